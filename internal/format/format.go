@@ -18,10 +18,17 @@ import "fmt"
 const (
 	// Base is the first format. A cluster whose state names none has this one.
 	Base uint32 = 1
+	// Batches is the first format in which one delivery carries many lanes.
+	Batches uint32 = 2
+	// Edge is the first format with sinks and sources.
+	Edge uint32 = 2
+
+	// current is the format of this version.
+	current uint32 = 2
 	// Max is the newest format that this program reads.
-	Max = Base + next
+	Max = current + next
 	// Note is the first format with recordv1.Note.
-	Note = Base + 1
+	Note = current + 1
 )
 
 // NewerError says that something was written in a format that this program does

@@ -28,7 +28,7 @@ func TestEntriesAreOfTheActiveFormat(t *testing.T) {
 			}
 			return n
 		}
-		for _, active := range []uint32{format.Base, format.Base + 1} {
+		for _, active := range []uint32{format.Base, format.Max, format.Note} {
 			b.active.Store(active)
 			b.propose("1", "2")
 			b.lease.Barrier(b.note("barrier"))

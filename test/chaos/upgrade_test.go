@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"writ/internal/format"
 )
 
 // A rolling upgrade in both directions under load: nodes of two versions serve
@@ -21,6 +23,7 @@ import (
 // name, with its folder and without.
 func TestProcessUpgrade(t *testing.T) {
 	beside(t)
+	const from, to = format.Max, format.Max + 1
 	next, err := buildNext()
 	must(t, err)
 	random := rand.New(rand.NewPCG(seed(t), 21))
@@ -80,24 +83,24 @@ func TestProcessUpgrade(t *testing.T) {
 		order("nothing to do", 0)
 		roll(next, nodes[0])
 		order("n2, n3", 1)
-		says("active format 1: not all nodes read 2 yet")
+		says(fmt.Sprintf("active format %d: not all nodes read %d yet", from, to))
 		roll(next, nodes[1:]...)
 	})
-	says("active format 1: all nodes read 2")
-	r.wantFormats(ctx, 1)
+	says(fmt.Sprintf("active format %d: all nodes read %d", from, to))
+	r.wantFormats(ctx, from)
 	phase("back", func() { roll(old, nodes[1]) })
 	order("n2", 1)
-	r.wantFormats(ctx, 1)
+	r.wantFormats(ctx, from)
 	phase("raised", func() {
 		roll(next, nodes[1])
-		r.wantFormats(ctx, 1)
-		order("is 2 now, it was 1", 0)
+		r.wantFormats(ctx, from)
+		order(fmt.Sprintf("is %d now, it was %d", to, from), 0)
 		order("nothing to do", 0)
-		says("active format 2\n")
+		says(fmt.Sprintf("active format %d\n", to))
 	})
 	// A deposit in every shard: each has an entry of the new format.
 	r.deposits(ctx, "new-", 64)
-	r.wantFormats(ctx, 2)
+	r.wantFormats(ctx, to)
 	r.audit()
 
 	refused := func(node string) {
@@ -119,7 +122,7 @@ func TestProcessUpgrade(t *testing.T) {
 	identity := filepath.Join(r.process.Dir(nodes[2]), "node.json")
 	text, err := os.ReadFile(identity)
 	must(t, err)
-	forgotten := strings.Replace(string(text), `"active_format": 2`, `"active_format": 1`, 1)
+	forgotten := strings.Replace(string(text), fmt.Sprintf(`"active_format": %d`, to), fmt.Sprintf(`"active_format": %d`, from), 1)
 	if forgotten == string(text) {
 		t.Fatalf("no active format in %s", text)
 	}
@@ -144,7 +147,7 @@ func TestProcessUpgrade(t *testing.T) {
 	r.process.SetBinary(nodes[2], next)
 	r.up(nodes[2])
 	must(t, AwaitReady(ctx, r.cluster, nodes...))
-	r.wantFormats(ctx, 2)
+	r.wantFormats(ctx, to)
 	r.audit()
 	before := r.contents(ctx)
 
