@@ -1,0 +1,140 @@
+// Package connectors is what a sink needs of the system that it sends to. Each package
+// below it speaks to one such system, and package all lists them.
+//
+// A connector makes one attempt and says truthfully what came of it. It remembers
+// nothing: retries, pauses, the ledger and parking are the sink's.
+package connectors
+
+import (
+	"context"
+	"fmt"
+	"time"
+)
+
+// Open makes a connector from its settings, a JSON object, or says what to mend in them.
+// It neither connects nor reads a secret, so it also serves to check a definition.
+type Open func(settings []byte, secrets Secrets) (Connector, error)
+
+// Connector sends events to one outside system. Many lanes use it at once.
+type Connector interface {
+	// Promise is the same for as long as the settings are.
+	Promise() Promise
+	// Send makes one attempt at the next events of one lane, in order, and returns when
+	// ctx ends at the latest. It gives the results of the first n events, n >= 1, of which
+	// only the last may be other than Taken or Replayed. The events after those are to be
+	// sent again; if the promise has OpenMark, they have surely not left.
+	Send(ctx context.Context, events []Event) []Result
+	// Check reads the secrets and reaches the system, without any effect there.
+	Check(ctx context.Context) error
+	// Close ends the connections. Send and Check must have returned.
+	Close()
+}
+
+// Promise says what the system does about an event that reaches it twice.
+type Promise struct {
+	// OpenMark is set if a repetition is safe within KeyWindow only. The sink then commits
+	// that a call is open before it makes it. Without it, an event whose outcome is
+	// unknown is simply sent again.
+	OpenMark bool
+	// KeyWindow is how long after its first attempt a call of unknown outcome may be
+	// repeated. With OpenMark, 0 means never.
+	KeyWindow time.Duration
+	// RetryFor is how long an event is tried before its lane parks, 0 for no limit.
+	RetryFor time.Duration
+	// Timeout is the time that one Send should be given.
+	Timeout time.Duration
+	// Target names the receiver for an operator. It holds no secret.
+	Target string
+	// Duplicates says in one clause who stops duplicates, for the guarantee.
+	Duplicates string
+	// Secrets are the names of the secrets that every node needs.
+	Secrets []string
+}
+
+// Event is one event of a lane. Every field but TraceParent is the same in every attempt.
+type Event struct {
+	ID                   string // a UUID in its usual form
+	Tenant               string
+	Sink, Key            string // the kind and the id that the event was emitted to
+	SourceKind, SourceID string // the emitter
+	// Epoch and Sequence, compared in this order, rise along a lane, perhaps with gaps.
+	Epoch, Sequence uint64
+	Type            string    // the full name of the message
+	Time            time.Time // when it was emitted
+	Body            []byte    // compact JSON, or the body of a Request
+	// Method, Path and Headers are set only if the event is a Request.
+	Method, Path string
+	Headers      map[string]string
+	TraceParent  string // of W3C Trace Context, or empty
+}
+
+// Outcome is what came of one attempt at one event.
+type Outcome int
+
+// The outcomes. The zero value claims nothing.
+const (
+	Unknown  Outcome = iota // it may have taken effect
+	Taken                   // it took effect
+	Replayed                // the receiver knew it already, and did not act again
+	Refused                 // the receiver, or the connector, will not take this event
+	Trouble                 // this attempt surely had no effect; a later one may succeed
+)
+
+func (o Outcome) String() string {
+	return [...]string{"unknown", "taken", "replayed", "refused", "trouble"}[o]
+}
+
+// Done reports whether the receiver has the event.
+func (o Outcome) Done() bool { return o == Taken || o == Replayed }
+
+// Result is an outcome with what the receiver said. It holds no secret.
+type Result struct {
+	Outcome Outcome
+	// Reason is for an operator, and empty if the outcome is Done.
+	Reason string
+	// Park says of a refusal that to ask again is useless.
+	Park bool
+	// RetryAfter is how long the receiver wants to be left alone, by all lanes.
+	RetryAfter time.Duration
+	// Answer is the receiver's last word on the event, if it gave one. A refusal without
+	// an answer is not the emitter's business.
+	Answer *Answer
+}
+
+// AnswerMax is the size at which the body of an answer is cut: an effect that has
+// happened must not fail by size.
+const AnswerMax = 256 << 10
+
+// Answer is what a receiver replied.
+type Answer struct {
+	Status   int
+	Headers  map[string]string // names in lower case
+	Body     []byte
+	Cut      bool // the body was longer than AnswerMax
+	Replayed bool // it is the stored answer to an earlier attempt
+}
+
+// Because is a result with this outcome and a reason.
+func (o Outcome) Because(format string, args ...any) Result {
+	return Result{Outcome: o, Reason: fmt.Sprintf(format, args...)}
+}
+
+// OneByOne is Send for a system that takes one event at a time. It begins no event after
+// a quarter of the time has passed: one that the deadline cuts off would be unknown.
+func OneByOne(ctx context.Context, events []Event, send func(*Event) Result) []Result {
+	deadline, bounded := ctx.Deadline()
+	reserve := time.Until(deadline) / 4 * 3
+	results := make([]Result, 0, len(events))
+	for i := range events {
+		results = append(results, send(&events[i]))
+		if !results[i].Outcome.Done() || ctx.Err() != nil || bounded && time.Until(deadline) < reserve {
+			break
+		}
+	}
+	return results
+}
+
+// Secrets reads the secret of a name, without the line end of its file. Connectors call it
+// for every Send, so that a new value needs no restart. The error for a secret that is
+// not there is [io/fs.ErrNotExist].
+type Secrets func(name string) (string, error)
