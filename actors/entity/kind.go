@@ -111,7 +111,9 @@ func Read[S, Q, R proto.Message](k *Kind[S], fn func(S, Q) (R, error)) {
 
 // Handler is one command, event or query of a kind.
 type Handler struct {
-	Type        protoreflect.MessageType
+	Type protoreflect.MessageType
+	// Reply is nil for an event, and where the handler chooses the type.
+	Reply       protoreflect.MessageType
 	AtLeastOnce bool
 	call        func(*Context, proto.Message, proto.Message) (proto.Message, error)
 }
@@ -141,6 +143,9 @@ type Definition struct {
 	window   time.Duration
 	problems []error
 
+	internal bool
+	// carrier handles the one event that every kind takes: see [Registry.Carry].
+	carrier    atomic.Pointer[Handler]
 	registered atomic.Bool
 }
 
@@ -160,12 +165,25 @@ func (d *Definition) Window() time.Duration { return d.window }
 func (d *Definition) Command(name string) *Handler { return d.commands[protoreflect.FullName(name)] }
 
 // Event finds the handler of an event, nil if none.
-func (d *Definition) Event(name string) *Handler { return d.events[protoreflect.FullName(name)] }
+func (d *Definition) Event(name string) *Handler {
+	if h := d.events[protoreflect.FullName(name)]; h != nil {
+		return h
+	}
+	if h := d.carrier.Load(); h != nil && string(h.name()) == name {
+		return h
+	}
+	return nil
+}
 
 // Commands are the full names of the messages of all commands, in order.
-func (d *Definition) Commands() []string {
-	names := make([]string, 0, len(d.commands))
-	for name := range d.commands {
+func (d *Definition) Commands() []string { return namesOf(d.commands) }
+
+// Queries are the full names of the messages of all queries, in order.
+func (d *Definition) Queries() []string { return namesOf(d.queries) }
+
+func namesOf(handlers map[protoreflect.FullName]*Handler) []string {
+	names := make([]string, 0, len(handlers))
+	for name := range handlers {
 		names = append(names, string(name))
 	}
 	slices.Sort(names)
@@ -194,7 +212,7 @@ func (d *Definition) add(what string, to map[protoreflect.FullName]*Handler, h *
 	if missing {
 		d.wrong("the handler of %s %s is nil", what, name)
 	}
-	if reply != nil && !linked(messageType(reply)) {
+	if h.Reply = messageType(reply); reply != nil && !linked(h.Reply) {
 		d.wrong("the reply to %s %s must be a generated message that is linked into the program", what, name)
 	}
 	if _, twice := to[name]; twice {
@@ -326,5 +344,7 @@ func (r *Registry) Find(name string) (*Definition, error) {
 // All are the definitions of all kinds, in any order.
 func (r *Registry) All() iter.Seq[*Definition] { return maps.Values(r.kinds) }
 
-// Kinds returns the names of all kinds, in order.
-func (r *Registry) Kinds() []string { return slices.Sorted(maps.Keys(r.kinds)) }
+// Kinds returns the names of all kinds that are not [Internal], in order.
+func (r *Registry) Kinds() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.kinds)), func(name string) bool { return r.kinds[name].internal })
+}

@@ -50,6 +50,10 @@ func (a *admission) enter(request proto.Message) (leave func(), err error) {
 	if mayWait(request) {
 		waits = 1
 	}
+	return a.take(size, waits)
+}
+
+func (a *admission) take(size int64, waits int) (leave func(), err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.calls >= a.callsMax {

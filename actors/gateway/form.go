@@ -79,6 +79,9 @@ func (f *form) submit(ctx context.Context, req *writv1.SubmitRequest) (*writv1.S
 	if err != nil {
 		return nil, err
 	}
+	if def.Internal() {
+		return nil, entity.Errorf(entity.Denied, "kind %s is a part of Writ: clients may only read it", def.Name())
+	}
 	handler, err := f.payload("command", f.commands[def.Name()], def.Command, req.GetCommand())
 	if err != nil {
 		return nil, err
