@@ -8,6 +8,8 @@ import (
 	"unicode"
 
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"writ/internal/commandjson"
 )
 
 // commandLine is one checked command of a file.
@@ -47,45 +49,45 @@ func (m *messageTypes) parseLine(o fileObject) (*commandLine, error) {
 	if o.err != nil {
 		return nil, o.err
 	}
-	v, err := parseJSON(o.text)
+	v, err := commandjson.Parse(o.text)
 	if err != nil {
 		return nil, err
 	}
 	l := &commandLine{place: o.place}
 	var unknown error // type of the command: the rest of the line may still be right
 	fields := map[string]*string{"kind": &l.kind, "id": &l.id, "key": &l.key}
-	for i, name := range v.names {
-		member := &v.members[i]
+	for i, name := range v.Names {
+		member := &v.Members[i]
 		switch name {
 		case "kind", "id", "key":
-			if member.sort == jsonNumber {
-				return nil, fmt.Errorf(`%q must be text: write "%s"`, name, member.text)
+			if member.Sort == commandjson.Number {
+				return nil, fmt.Errorf(`%q must be text: write "%s"`, name, member.Text)
 			}
-			if member.sort != jsonText {
+			if member.Sort != commandjson.Text {
 				return nil, fmt.Errorf("%q must be text, in double quotation marks", name)
 			}
-			if strings.ContainsRune(member.text, unicode.ReplacementChar) {
+			if strings.ContainsRune(member.Text, unicode.ReplacementChar) {
 				return nil, fmt.Errorf("%q has lost a letter, which now is \ufffd: two names may have become one; write it anew", name)
 			}
-			*fields[name] = member.text
+			*fields[name] = member.Text
 		case "issued_at":
-			if member.sort != jsonText {
+			if member.Sort != commandjson.Text {
 				return nil, errors.New(`"issued_at" must be a time, as "2026-01-05T10:00:00Z": that of the first attempt, or leave the field out`)
 			}
-			if l.issuedAt, err = parseIssued(member.text); err != nil {
+			if l.issuedAt, err = commandjson.IssuedAt(member.Text); err != nil {
 				return nil, fmt.Errorf(`"issued_at": %w`, err)
 			}
 		case "command":
-			if member.sort != jsonObject {
+			if member.Sort != commandjson.Object {
 				return nil, errors.New(`"command" must be an object: {"@type":…} with the command's fields`)
 			}
-			l.command, err = m.parseCommand("", member)
+			l.command, err = commandjson.Command(m, "", member)
 			if isUnknownType(err) {
 				unknown = fmt.Errorf(`"command": %w`, err)
 			} else if err != nil {
 				return nil, fmt.Errorf(`"command": %w`, err)
 			}
-			l.texts = member.texts(name, l.texts)
+			l.texts = textsOf(member, name, l.texts)
 		default:
 			return nil, fmt.Errorf("unknown field %q: a line has \"kind\", \"id\", \"key\", \"command\" and may have \"issued_at\", written so", name)
 		}
@@ -103,16 +105,16 @@ func (m *messageTypes) parseLine(o fileObject) (*commandLine, error) {
 	return l, unknown
 }
 
-// texts adds what an object says in words.
-func (v *jsonValue) texts(field string, all []fieldText) []fieldText {
-	for i := range v.members {
-		if v.sort == jsonObject {
-			field = v.names[i]
+// textsOf adds what an object says in words.
+func textsOf(v *commandjson.Value, field string, all []fieldText) []fieldText {
+	for i := range v.Members {
+		if v.Sort == commandjson.Object {
+			field = v.Names[i]
 		}
-		if m := &v.members[i]; m.sort == jsonText && field != "@type" {
-			all = append(all, fieldText{field, m.text})
+		if m := &v.Members[i]; m.Sort == commandjson.Text && field != "@type" {
+			all = append(all, fieldText{field, m.Text})
 		} else {
-			all = m.texts(field, all)
+			all = textsOf(m, field, all)
 		}
 	}
 	return all

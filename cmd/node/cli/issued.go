@@ -1,9 +1,9 @@
 package cli
 
 import (
-	"errors"
-	"fmt"
 	"time"
+
+	"writ/internal/commandjson"
 )
 
 // issuedAt is when a command was first sent, as a person has written it. Zero: it was
@@ -12,23 +12,7 @@ type issuedAt time.Time
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (t *issuedAt) UnmarshalText(text []byte) error {
-	at, err := parseIssued(string(text))
+	at, err := commandjson.IssuedAt(string(text))
 	*t = issuedAt(at)
 	return err
-}
-
-// parseIssued reads the time of a first attempt. One that says nothing, as programs
-// write it for "none", would switch off what protects a late retry.
-func parseIssued(text string) (time.Time, error) {
-	const otherwise = "give the time of the first attempt, or leave it out"
-	at, err := time.Parse(time.RFC3339Nano, text)
-	switch {
-	case text == "":
-		return time.Time{}, errors.New("it is empty: " + otherwise)
-	case err != nil:
-		return time.Time{}, fmt.Errorf("%q is no time with its zone: write it as 2026-01-05T10:00:00Z or 2026-01-05T11:00:00+01:00", text)
-	case at.Unix() <= 0:
-		return time.Time{}, fmt.Errorf("%s is no time at which a command was sent: %s", text, otherwise)
-	}
-	return at, nil
 }

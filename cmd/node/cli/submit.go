@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
+	"writ/internal/commandjson"
 )
 
 // submitCommand sends one command, or a file of commands with their keys.
@@ -146,11 +147,11 @@ func (f *jsonFlag) IsBool() bool { return true }
 
 // command makes the command from its type and the fields in --json.
 func (c *submitCommand) command(types *messageTypes, std streams) (*anypb.Any, error) {
-	fields, err := parseJSON([]byte(or(c.JSON.body, "{}")))
+	fields, err := commandjson.Parse([]byte(or(c.JSON.body, "{}")))
 	if err != nil {
 		return nil, usage("--json: %w; give the command's fields in single quotation marks, e.g. --json '{\"amount_minor\":5}'", err)
 	}
-	command, err := types.parseCommand(c.Command, fields)
+	command, err := commandjson.Command(types, c.Command, fields)
 	if isUnknownType(err) || err != nil && silent(err) {
 		return nil, err
 	}
@@ -162,7 +163,7 @@ func (c *submitCommand) command(types *messageTypes, std streams) (*anypb.Any, e
 			return nil, usage("--json has no value, so that %s would be sent without any field: if a variable is empty, mend that; if none is meant, add --json '{}'", c.Command)
 		}
 	}
-	for _, t := range fields.texts("", []fieldText{{"--id", c.ID}, {"--key", c.Key}}) {
+	for _, t := range textsOf(fields, "", []fieldText{{"--id", c.ID}, {"--key", c.Key}}) {
 		for _, odd := range t.odd() {
 			fmt.Fprintf(std.err, "warning: %s\n", odd)
 		}

@@ -3,9 +3,10 @@ package cli
 import (
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 	"text/tabwriter"
+
+	"writ/internal/userjson"
 )
 
 // newTable aligns what is written to it in columns. Flush it at the end.
@@ -21,25 +22,7 @@ func row(table io.Writer, cells ...any) error {
 	return err
 }
 
-// oneLine escapes, as Go does, what is not printed: names and reasons are anybody's
-// text, which could end its cell or its line, or give orders to a terminal.
-func oneLine(text string) string {
-	if strings.IndexFunc(text, unprinted) < 0 {
-		return text
-	}
-	var b strings.Builder
-	for _, r := range text {
-		if unprinted(r) {
-			b.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
-		} else {
-			b.WriteRune(r)
-		}
-	}
-	return b.String()
-}
-
-// The no-break space is of use in texts that are wrapped.
-func unprinted(r rune) bool { return !strconv.IsPrint(r) && r != '\u00a0' }
+func oneLine(text string) string { return userjson.OneLine(text) }
 
 // shellWord quotes an argument of a command that a person is told to type.
 func shellWord(text string) string {

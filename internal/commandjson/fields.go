@@ -1,6 +1,7 @@
-package cli
+package commandjson
 
 import (
+	"cmp"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
@@ -22,34 +24,40 @@ var (
 	thousands   = regexp.MustCompile(`^-?[1-9][0-9]{0,2}(\.[0-9]{3})+$`)
 )
 
-// parseCommand makes a command from its fields, of the type that is named or else of
+// Types finds messages by their names.
+type Types interface {
+	protoregistry.MessageTypeResolver
+	protoregistry.ExtensionTypeResolver
+}
+
+// Command makes a command from its fields, of the type that is named or else of
 // the one in "@type".
-func (m *messageTypes) parseCommand(typeName string, v *jsonValue) (*anypb.Any, error) {
-	url := v.get("@type")
+func Command(m Types, typeName string, v *Value) (*anypb.Any, error) {
+	url := v.Get("@type")
 	switch {
 	case typeName != "" && url != nil:
 		return nil, errors.New(`leave "@type" out, since the type is named beside the fields`)
 	case typeName == "":
-		if url == nil || url.sort != jsonText || url.text == "" {
+		if url == nil || url.Sort != Text || url.Text == "" {
 			return nil, errors.New(`its type is missing: add "@type":"type.googleapis.com/writ.account.v1.Deposit", or what the command is called`)
 		}
-		typeName = url.text
+		typeName = url.Text
 	}
 	mt, err := m.FindMessageByURL(typeName)
 	if err != nil {
 		return &anypb.Any{TypeUrl: typeName}, err
 	}
-	if err := m.checkFields(v, mt.Descriptor()); err != nil {
+	if err := checkFields(m, v, mt.Descriptor()); err != nil {
 		return nil, err
 	}
 	read := protojson.UnmarshalOptions{Resolver: m}
 	packed := &anypb.Any{}
 	if url != nil {
-		err = read.Unmarshal(v.raw, packed)
+		err = read.Unmarshal(v.Raw, packed)
 		packed.TypeUrl = "type.googleapis.com/" + string(mt.Descriptor().FullName())
 	} else {
 		command := mt.New().Interface()
-		if err = read.Unmarshal(v.raw, command); err == nil {
+		if err = read.Unmarshal(v.Raw, command); err == nil {
 			err = packed.MarshalFrom(command)
 		}
 	}
@@ -62,33 +70,33 @@ func (m *messageTypes) parseCommand(typeName string, v *jsonValue) (*anypb.Any, 
 // checkFields refuses what does not fit the fields of a message, or could mean
 // something else than the protobuf library makes of it. The error names the field and
 // says what to write.
-func (m *messageTypes) checkFields(v *jsonValue, message protoreflect.MessageDescriptor) error {
+func checkFields(m Types, v *Value, message protoreflect.MessageDescriptor) error {
 	switch name := message.FullName(); {
 	case name == "google.protobuf.Timestamp":
-		if v.sort != jsonText {
+		if v.Sort != Text {
 			return errors.New("write a time as 2026-01-05T10:00:00Z")
 		}
-		if _, err := time.Parse(time.RFC3339Nano, v.text); err != nil {
-			return fmt.Errorf("%q is no time with its zone: write it as 2026-01-05T10:00:00Z or 2026-01-05T11:00:00+01:00", v.text)
+		if _, err := time.Parse(time.RFC3339Nano, v.Text); err != nil {
+			return fmt.Errorf("%q is no time with its zone: write it as 2026-01-05T10:00:00Z or 2026-01-05T11:00:00+01:00", v.Text)
 		}
 		return nil
 	case name == "google.protobuf.Duration":
-		if v.sort != jsonText || !duration.MatchString(v.text) {
+		if v.Sort != Text || !duration.MatchString(v.Text) {
 			return errors.New("write a duration in seconds, as \"90s\" or \"1.5s\"")
 		}
 		return nil
-	case name == "google.protobuf.Any" && v.sort == jsonObject:
-		_, err := m.parseCommand("", v)
+	case name == "google.protobuf.Any" && v.Sort == Object:
+		_, err := Command(m, "", v)
 		return err
 	case name.Parent() == "google.protobuf" && message.Fields().Len() == 1 && strings.HasSuffix(string(name), "Value") && message.Fields().ByName("value") != nil:
-		return m.checkField(v, message.Fields().ByName("value")) // Int64Value and the like are written as their value
+		return checkField(m, v, message.Fields().ByName("value")) // Int64Value and the like are written as their value
 	case name.Parent() == "google.protobuf":
 		return nil // has a form of its own
-	case v.sort != jsonObject:
+	case v.Sort != Object:
 		return fmt.Errorf("write an object with its fields: {%s}", fieldNames(message))
 	}
 	given := map[protoreflect.FullName]string{}
-	for i, name := range v.names {
+	for i, name := range v.Names {
 		field := message.Fields().ByTextName(name)
 		if field == nil {
 			field = message.Fields().ByJSONName(name)
@@ -97,7 +105,7 @@ func (m *messageTypes) checkFields(v *jsonValue, message protoreflect.MessageDes
 			if name == "@type" {
 				continue
 			}
-			return fmt.Errorf("unknown field %q; its fields: %s", name, or(fieldNames(message), "none"))
+			return fmt.Errorf("unknown field %q; its fields: %s", name, cmp.Or(fieldNames(message), "none"))
 		}
 		place := field.FullName()
 		if one := field.ContainingOneof(); one != nil {
@@ -107,7 +115,7 @@ func (m *messageTypes) checkFields(v *jsonValue, message protoreflect.MessageDes
 			return fmt.Errorf("only one of %q and %q can be given", given[place], name)
 		}
 		given[place] = name
-		if err := m.checkField(&v.members[i], field); err != nil {
+		if err := checkField(m, &v.Members[i], field); err != nil {
 			return fmt.Errorf("%q: %w", name, err)
 		}
 	}
@@ -122,57 +130,57 @@ func fieldNames(message protoreflect.MessageDescriptor) string {
 	return strings.Join(names, ", ")
 }
 
-func (m *messageTypes) checkField(v *jsonValue, field protoreflect.FieldDescriptor) error {
+func checkField(m Types, v *Value, field protoreflect.FieldDescriptor) error {
 	switch {
-	case v.sort == jsonNull:
+	case v.Sort == Null:
 		return nil // it is not set
 	case field.IsMap():
-		if v.sort != jsonObject {
+		if v.Sort != Object {
 			return errors.New(`it has several values, each with a name: write {"name": …}`)
 		}
-		for _, name := range v.names {
+		for _, name := range v.Names {
 			if key := field.MapKey(); key.Kind() != protoreflect.BoolKind {
-				if err := m.checkValue(&jsonValue{sort: jsonText, text: name}, key); err != nil {
+				if err := checkValue(m, &Value{Sort: Text, Text: name}, key); err != nil {
 					return fmt.Errorf("%q: %w", name, err)
 				}
 			}
 		}
 		field = field.MapValue()
 	case field.IsList():
-		if v.sort != jsonList {
+		if v.Sort != List {
 			return errors.New("it has several values: write […, …]")
 		}
 	default:
-		return m.checkValue(v, field)
+		return checkValue(m, v, field)
 	}
-	for i := range v.members {
-		if err := m.checkValue(&v.members[i], field); err != nil {
+	for i := range v.Members {
+		if err := checkValue(m, &v.Members[i], field); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (m *messageTypes) checkValue(v *jsonValue, field protoreflect.FieldDescriptor) error {
+func checkValue(m Types, v *Value, field protoreflect.FieldDescriptor) error {
 	var wrong string
 	switch kind := field.Kind(); kind {
 	case protoreflect.MessageKind, protoreflect.GroupKind:
-		return m.checkFields(v, field.Message())
+		return checkFields(m, v, field.Message())
 	case protoreflect.BoolKind:
-		if v.sort != jsonBool {
+		if v.Sort != Bool {
 			wrong = "write true or false, without quotation marks"
 		}
 	case protoreflect.StringKind:
-		if v.sort != jsonText {
-			wrong = fmt.Sprintf(`it must be text: write "%s"`, or(v.text, "…"))
+		if v.Sort != Text {
+			wrong = fmt.Sprintf(`it must be text: write "%s"`, cmp.Or(v.Text, "…"))
 		}
 	case protoreflect.BytesKind:
-		if _, err := base64.StdEncoding.DecodeString(v.text); v.sort != jsonText || err != nil {
+		if _, err := base64.StdEncoding.DecodeString(v.Text); v.Sort != Text || err != nil {
 			wrong = "it must be base64, in quotation marks"
 		}
 	case protoreflect.EnumKind:
 		values := field.Enum().Values()
-		if v.sort != jsonNumber && (v.sort != jsonText || values.ByName(protoreflect.Name(v.text)) == nil) {
+		if v.Sort != Number && (v.Sort != Text || values.ByName(protoreflect.Name(v.Text)) == nil) {
 			var names []string
 			for i := range values.Len() {
 				names = append(names, string(values.Get(i).Name()))
@@ -180,8 +188,8 @@ func (m *messageTypes) checkValue(v *jsonValue, field protoreflect.FieldDescript
 			wrong = "write one of " + strings.Join(names, ", ")
 		}
 	case protoreflect.FloatKind, protoreflect.DoubleKind:
-		_, err := strconv.ParseFloat(v.text, 64)
-		if err != nil || v.sort == jsonText && thousands.MatchString(v.text) {
+		_, err := strconv.ParseFloat(v.Text, 64)
+		if err != nil || v.Sort == Text && thousands.MatchString(v.Text) {
 			wrong = "it is a number: write digits and a decimal point, without quotation marks"
 		}
 	default:
@@ -190,15 +198,15 @@ func (m *messageTypes) checkValue(v *jsonValue, field protoreflect.FieldDescript
 	if wrong == "" {
 		return nil
 	}
-	if v.text != "" && field.Kind() != protoreflect.StringKind {
-		wrong += fmt.Sprintf(", not %.40q", v.text)
+	if v.Text != "" && field.Kind() != protoreflect.StringKind {
+		wrong += fmt.Sprintf(", not %.40q", v.Text)
 	}
 	return errors.New(wrong)
 }
 
 // wholeNumberIn says what is wrong with a whole number, "" if nothing is.
-func wholeNumberIn(v *jsonValue, kind protoreflect.Kind) string {
-	if (v.sort != jsonNumber && v.sort != jsonText) || !wholeNumber.MatchString(v.text) {
+func wholeNumberIn(v *Value, kind protoreflect.Kind) string {
+	if (v.Sort != Number && v.Sort != Text) || !wholeNumber.MatchString(v.Text) {
 		return "it is a whole number: write digits alone, without a point, a comma or a unit"
 	}
 	bits := 64
@@ -209,9 +217,9 @@ func wholeNumberIn(v *jsonValue, kind protoreflect.Kind) string {
 	var err error
 	switch kind {
 	case protoreflect.Uint32Kind, protoreflect.Fixed32Kind, protoreflect.Uint64Kind, protoreflect.Fixed64Kind:
-		_, err = strconv.ParseUint(v.text, 10, bits)
+		_, err = strconv.ParseUint(v.Text, 10, bits)
 	default:
-		_, err = strconv.ParseInt(v.text, 10, bits)
+		_, err = strconv.ParseInt(v.Text, 10, bits)
 	}
 	if err != nil {
 		return "the number is out of range"
