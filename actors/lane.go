@@ -384,7 +384,7 @@ func (r *relay) refused(l *lane, sequence uint64, refusal *nodev1.Refusal) {
 			return
 		}
 		d.park = true
-	case nodev1.Refusal_HOP_LIMIT:
+	case nodev1.Refusal_HOP_LIMIT, nodev1.Refusal_UNKNOWN_EFFECT, nodev1.Refusal_UNDELIVERABLE:
 		d.park = true
 	case nodev1.Refusal_REJECTED, nodev1.Refusal_PANICKED, nodev1.Refusal_TOO_LARGE, nodev1.Refusal_CRASHED,
 		nodev1.Refusal_KIND_UNSPECIFIED:

@@ -16,6 +16,7 @@ import (
 	sync "sync"
 	unsafe "unsafe"
 	v11 "writ/proto/writ/record/v1"
+	v12 "writ/proto/writ/sink/v1"
 	v1 "writ/proto/writ/v1"
 )
 
@@ -41,6 +42,10 @@ const (
 	Refusal_HOP_LIMIT Refusal_Kind = 5
 	// The node that ran the row's handler before has crashed meanwhile.
 	Refusal_CRASHED Refusal_Kind = 6
+	// A sink's call may have taken effect, and must not be repeated.
+	Refusal_UNKNOWN_EFFECT Refusal_Kind = 7
+	// A sink will not send the event until an operator acts.
+	Refusal_UNDELIVERABLE Refusal_Kind = 8
 )
 
 // Enum value maps for Refusal_Kind.
@@ -53,6 +58,8 @@ var (
 		4: "TOO_LARGE",
 		5: "HOP_LIMIT",
 		6: "CRASHED",
+		7: "UNKNOWN_EFFECT",
+		8: "UNDELIVERABLE",
 	}
 	Refusal_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED": 0,
@@ -62,6 +69,8 @@ var (
 		"TOO_LARGE":        4,
 		"HOP_LIMIT":        5,
 		"CRASHED":          6,
+		"UNKNOWN_EFFECT":   7,
+		"UNDELIVERABLE":    8,
 	}
 )
 
@@ -1348,7 +1357,10 @@ type MetaState struct {
 	// is registered. It never falls.
 	ActiveFormat uint32 `protobuf:"varint,9,opt,name=active_format,json=activeFormat,proto3" json:"active_format,omitempty"`
 	// Destinations that take no events until an operator lets them go on.
-	Paused        []*PausedDestination `protobuf:"bytes,10,rep,name=paused,proto3" json:"paused,omitempty"`
+	Paused []*PausedDestination `protobuf:"bytes,10,rep,name=paused,proto3" json:"paused,omitempty"`
+	// By name; empty before format 2.
+	Sinks         map[string]*Definition `protobuf:"bytes,11,rep,name=sinks,proto3" json:"sinks,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Sources       map[string]*Definition `protobuf:"bytes,12,rep,name=sources,proto3" json:"sources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1449,6 +1461,20 @@ func (x *MetaState) GetActiveFormat() uint32 {
 func (x *MetaState) GetPaused() []*PausedDestination {
 	if x != nil {
 		return x.Paused
+	}
+	return nil
+}
+
+func (x *MetaState) GetSinks() map[string]*Definition {
+	if x != nil {
+		return x.Sinks
+	}
+	return nil
+}
+
+func (x *MetaState) GetSources() map[string]*Definition {
+	if x != nil {
+		return x.Sources
 	}
 	return nil
 }
@@ -5023,7 +5049,9 @@ type InspectResponse struct {
 	// Of the source asked for.
 	Applied uint64 `protobuf:"varint,11,opt,name=applied,proto3" json:"applied,omitempty"`
 	// There are more lanes to this entity than shown.
-	CutIncoming   bool `protobuf:"varint,12,opt,name=cut_incoming,json=cutIncoming,proto3" json:"cut_incoming,omitempty"`
+	CutIncoming bool `protobuf:"varint,12,opt,name=cut_incoming,json=cutIncoming,proto3" json:"cut_incoming,omitempty"`
+	// Set if the entity is a sink's.
+	Ledger        *v12.Ledger `protobuf:"bytes,13,opt,name=ledger,proto3" json:"ledger,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5142,6 +5170,13 @@ func (x *InspectResponse) GetCutIncoming() bool {
 	return false
 }
 
+func (x *InspectResponse) GetLedger() *v12.Ledger {
+	if x != nil {
+		return x.Ledger
+	}
+	return nil
+}
+
 // InspectedLane is a lane and its first rows, without their payloads.
 type InspectedLane struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5207,7 +5242,7 @@ var File_writ_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x1bwrit/record/v1/record.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\xee\x02\n" +
+	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x1ewrit/node/v1/definitions.proto\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\xee\x02\n" +
 	"\x0eForwardRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -5236,10 +5271,10 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12\x10\n" +
 	"\x03gap\x18\x02 \x01(\bR\x03gap\x12/\n" +
 	"\arefusal\x18\x03 \x01(\v2\x15.writ.node.v1.RefusalR\arefusal\x12\x18\n" +
-	"\askipped\x18\x04 \x01(\x04R\askipped\"\xc8\x01\n" +
+	"\askipped\x18\x04 \x01(\x04R\askipped\"\xf0\x01\n" +
 	"\aRefusal\x12.\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1a.writ.node.v1.Refusal.KindR\x04kind\x12\x16\n" +
-	"\x06reason\x18\x02 \x01(\tR\x06reason\"u\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\"\x9c\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bREJECTED\x10\x01\x12\f\n" +
@@ -5247,7 +5282,9 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\fUNKNOWN_KIND\x10\x03\x12\r\n" +
 	"\tTOO_LARGE\x10\x04\x12\r\n" +
 	"\tHOP_LIMIT\x10\x05\x12\v\n" +
-	"\aCRASHED\x10\x06\"`\n" +
+	"\aCRASHED\x10\x06\x12\x12\n" +
+	"\x0eUNKNOWN_EFFECT\x10\a\x12\x11\n" +
+	"\rUNDELIVERABLE\x10\b\"`\n" +
 	"\x0ePromiseRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1b\n" +
@@ -5304,7 +5341,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x0e\n" +
 	"\x02to\x18\x03 \x01(\tR\x02to\"\x1c\n" +
-	"\x1aTransferLeadershipResponse\"\x95\x04\n" +
+	"\x1aTransferLeadershipResponse\"\xb9\x06\n" +
 	"\tMetaState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -5317,11 +5354,20 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x10generation_width\x18\b \x01(\x03R\x0fgenerationWidth\x12#\n" +
 	"\ractive_format\x18\t \x01(\rR\factiveFormat\x127\n" +
 	"\x06paused\x18\n" +
-	" \x03(\v2\x1f.writ.node.v1.PausedDestinationR\x06paused\x1aQ\n" +
+	" \x03(\v2\x1f.writ.node.v1.PausedDestinationR\x06paused\x128\n" +
+	"\x05sinks\x18\v \x03(\v2\".writ.node.v1.MetaState.SinksEntryR\x05sinks\x12>\n" +
+	"\asources\x18\f \x03(\v2$.writ.node.v1.MetaState.SourcesEntryR\asources\x1aQ\n" +
 	"\n" +
 	"NodesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12-\n" +
-	"\x05value\x18\x02 \x01(\v2\x17.writ.node.v1.NodeEntryR\x05value:\x028\x01\"g\n" +
+	"\x05value\x18\x02 \x01(\v2\x17.writ.node.v1.NodeEntryR\x05value:\x028\x01\x1aR\n" +
+	"\n" +
+	"SinksEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.DefinitionR\x05value:\x028\x01\x1aT\n" +
+	"\fSourcesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.DefinitionR\x05value:\x028\x01\"g\n" +
 	"\x11PausedDestination\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x0e\n" +
@@ -5619,7 +5665,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12!\n" +
 	"\fcommand_type\x18\x02 \x01(\tR\vcommandType\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12+\n" +
-	"\x06source\x18\x04 \x01(\v2\x13.writ.record.v1.RefR\x06source\"\xb7\x03\n" +
+	"\x06source\x18\x04 \x01(\v2\x13.writ.record.v1.RefR\x06source\"\xe5\x03\n" +
 	"\x0fInspectResponse\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
@@ -5633,7 +5679,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x03cut\x18\n" +
 	" \x01(\bR\x03cut\x12\x18\n" +
 	"\aapplied\x18\v \x01(\x04R\aapplied\x12!\n" +
-	"\fcut_incoming\x18\f \x01(\bR\vcutIncoming\"\x99\x01\n" +
+	"\fcut_incoming\x18\f \x01(\bR\vcutIncoming\x12,\n" +
+	"\x06ledger\x18\r \x01(\v2\x14.writ.sink.v1.LedgerR\x06ledger\"\x99\x01\n" +
 	"\rInspectedLane\x125\n" +
 	"\vdestination\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12(\n" +
 	"\x04lane\x18\x02 \x01(\v2\x14.writ.record.v1.LaneR\x04lane\x12'\n" +
@@ -5648,7 +5695,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\vLookupLanes\x12 .writ.node.v1.LookupLanesRequest\x1a!.writ.node.v1.LookupLanesResponse\x12^\n" +
 	"\x0fExchangeCrashes\x12$.writ.node.v1.ExchangeCrashesRequest\x1a%.writ.node.v1.ExchangeCrashesResponse\x12L\n" +
 	"\tGuarantee\x12\x1e.writ.node.v1.GuaranteeRequest\x1a\x1f.writ.node.v1.GuaranteeResponse\x12g\n" +
-	"\x12TransferLeadership\x12'.writ.node.v1.TransferLeadershipRequest\x1a(.writ.node.v1.TransferLeadershipResponse2\xa7\v\n" +
+	"\x12TransferLeadership\x12'.writ.node.v1.TransferLeadershipRequest\x1a(.writ.node.v1.TransferLeadershipResponse2\x8f\x0e\n" +
 	"\fAdminService\x12C\n" +
 	"\x06Status\x12\x1b.writ.node.v1.StatusRequest\x1a\x1c.writ.node.v1.StatusResponse\x12O\n" +
 	"\n" +
@@ -5672,7 +5719,13 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\rForgetCrashes\x12\".writ.node.v1.ForgetCrashesRequest\x1a#.writ.node.v1.ForgetCrashesResponse\x12H\n" +
 	"\n" +
 	"ListOutbox\x12\x1f.writ.node.v1.ListOutboxRequest\x1a\x17.writ.node.v1.OutboxRow0\x01\x12F\n" +
-	"\aInspect\x12\x1c.writ.node.v1.InspectRequest\x1a\x1d.writ.node.v1.InspectResponseB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
+	"\aInspect\x12\x1c.writ.node.v1.InspectRequest\x1a\x1d.writ.node.v1.InspectResponse\x12^\n" +
+	"\x0fListDefinitions\x12$.writ.node.v1.ListDefinitionsRequest\x1a%.writ.node.v1.ListDefinitionsResponse\x12d\n" +
+	"\x11ChangeDefinitions\x12&.writ.node.v1.ChangeDefinitionsRequest\x1a'.writ.node.v1.ChangeDefinitionsResponse\x12O\n" +
+	"\n" +
+	"SettleCall\x12\x1f.writ.node.v1.SettleCallRequest\x1a .writ.node.v1.SettleCallResponse\x12O\n" +
+	"\n" +
+	"CountCalls\x12\x1f.writ.node.v1.CountCallsRequest\x1a .writ.node.v1.CountCallsResponseB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
 
 var (
 	file_writ_node_v1_node_proto_rawDescOnce sync.Once
@@ -5687,7 +5740,7 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                  // 0: writ.node.v1.Refusal.Kind
 	(NodeEntry_State)(0),               // 1: writ.node.v1.NodeEntry.State
@@ -5764,150 +5817,175 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*InspectResponse)(nil),            // 72: writ.node.v1.InspectResponse
 	(*InspectedLane)(nil),              // 73: writ.node.v1.InspectedLane
 	nil,                                // 74: writ.node.v1.MetaState.NodesEntry
-	nil,                                // 75: writ.node.v1.Contract.WindowByKindEntry
-	nil,                                // 76: writ.node.v1.SetContractRequest.WindowByKindEntry
-	nil,                                // 77: writ.node.v1.ExchangeCrashesRequest.CrashesEntry
-	nil,                                // 78: writ.node.v1.ExchangeCrashesResponse.CrashesEntry
-	(*v1.SubmitRequest)(nil),           // 79: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),             // 80: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),          // 81: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),          // 82: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),            // 83: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),         // 84: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                    // 85: writ.record.v1.Row
-	(*v11.Ref)(nil),                    // 86: writ.record.v1.Ref
-	(*v11.Lane)(nil),                   // 87: writ.record.v1.Lane
-	(v11.Lane_Status)(0),               // 88: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                  // 89: writ.record.v1.Timer
-	(*v1.Guarantee)(nil),               // 90: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),           // 91: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),              // 92: writ.record.v1.KeyRecord
+	nil,                                // 75: writ.node.v1.MetaState.SinksEntry
+	nil,                                // 76: writ.node.v1.MetaState.SourcesEntry
+	nil,                                // 77: writ.node.v1.Contract.WindowByKindEntry
+	nil,                                // 78: writ.node.v1.SetContractRequest.WindowByKindEntry
+	nil,                                // 79: writ.node.v1.ExchangeCrashesRequest.CrashesEntry
+	nil,                                // 80: writ.node.v1.ExchangeCrashesResponse.CrashesEntry
+	(*v1.SubmitRequest)(nil),           // 81: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),             // 82: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),          // 83: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),          // 84: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),            // 85: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),         // 86: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                    // 87: writ.record.v1.Row
+	(*v11.Ref)(nil),                    // 88: writ.record.v1.Ref
+	(*v11.Lane)(nil),                   // 89: writ.record.v1.Lane
+	(v11.Lane_Status)(0),               // 90: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                  // 91: writ.record.v1.Timer
+	(*v1.Guarantee)(nil),               // 92: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),           // 93: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),              // 94: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                 // 95: writ.sink.v1.Ledger
+	(*Definition)(nil),                 // 96: writ.node.v1.Definition
+	(*ListDefinitionsRequest)(nil),     // 97: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),   // 98: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),          // 99: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),          // 100: writ.node.v1.CountCallsRequest
+	(*ListDefinitionsResponse)(nil),    // 101: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil),  // 102: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),         // 103: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),         // 104: writ.node.v1.CountCallsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
-	79, // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	80, // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	81, // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	81, // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	82, // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	83, // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	84, // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
-	85, // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
-	7,  // 8: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
-	0,  // 9: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
-	27, // 10: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	74, // 11: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
-	21, // 12: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
-	23, // 13: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
-	19, // 14: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
-	1,  // 15: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
-	22, // 16: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	75, // 17: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
-	18, // 18: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
-	18, // 19: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	27, // 20: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	28, // 21: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	31, // 22: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	86, // 23: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	86, // 24: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	37, // 25: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	86, // 26: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	86, // 27: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	87, // 28: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	62, // 29: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	38, // 30: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	85, // 31: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	62, // 32: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	2,  // 33: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	38, // 34: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	37, // 35: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	85, // 36: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	88, // 37: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	86, // 38: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	89, // 39: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	48, // 40: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	1,  // 41: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	76, // 42: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	23, // 43: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	19, // 44: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	19, // 45: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	86, // 46: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	86, // 47: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	62, // 48: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	33, // 49: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	77, // 50: writ.node.v1.ExchangeCrashesRequest.crashes:type_name -> writ.node.v1.ExchangeCrashesRequest.CrashesEntry
-	78, // 51: writ.node.v1.ExchangeCrashesResponse.crashes:type_name -> writ.node.v1.ExchangeCrashesResponse.CrashesEntry
-	90, // 52: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	86, // 53: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	86, // 54: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	91, // 55: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	92, // 56: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	73, // 57: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	33, // 58: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	86, // 59: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	87, // 60: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	85, // 61: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	20, // 62: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	3,  // 63: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	5,  // 64: writ.node.v1.NodeService.Deliver:input_type -> writ.node.v1.DeliverRequest
-	8,  // 65: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	10, // 66: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	12, // 67: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	14, // 68: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	63, // 69: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	65, // 70: writ.node.v1.NodeService.ExchangeCrashes:input_type -> writ.node.v1.ExchangeCrashesRequest
-	67, // 71: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	16, // 72: writ.node.v1.NodeService.TransferLeadership:input_type -> writ.node.v1.TransferLeadershipRequest
-	25, // 73: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	29, // 74: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	32, // 75: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	34, // 76: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	36, // 77: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	52, // 78: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	54, // 79: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	56, // 80: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	58, // 81: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	69, // 82: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	39, // 83: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	41, // 84: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	60, // 85: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	45, // 86: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	47, // 87: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	50, // 88: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	43, // 89: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	71, // 90: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	4,  // 91: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	6,  // 92: writ.node.v1.NodeService.Deliver:output_type -> writ.node.v1.DeliverResponse
-	9,  // 93: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	11, // 94: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	13, // 95: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	15, // 96: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	64, // 97: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	66, // 98: writ.node.v1.NodeService.ExchangeCrashes:output_type -> writ.node.v1.ExchangeCrashesResponse
-	68, // 99: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	17, // 100: writ.node.v1.NodeService.TransferLeadership:output_type -> writ.node.v1.TransferLeadershipResponse
-	26, // 101: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	30, // 102: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	33, // 103: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	35, // 104: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	38, // 105: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	53, // 106: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	55, // 107: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	57, // 108: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	59, // 109: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	70, // 110: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	40, // 111: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	42, // 112: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	61, // 113: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	46, // 114: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	49, // 115: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	51, // 116: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	44, // 117: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	72, // 118: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	91, // [91:119] is the sub-list for method output_type
-	63, // [63:91] is the sub-list for method input_type
-	63, // [63:63] is the sub-list for extension type_name
-	63, // [63:63] is the sub-list for extension extendee
-	0,  // [0:63] is the sub-list for field type_name
+	81,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	82,  // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	83,  // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	83,  // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	84,  // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	85,  // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	86,  // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	87,  // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	7,   // 8: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
+	0,   // 9: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
+	27,  // 10: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
+	74,  // 11: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	21,  // 12: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
+	23,  // 13: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
+	19,  // 14: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
+	75,  // 15: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	76,  // 16: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	1,   // 17: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
+	22,  // 18: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
+	77,  // 19: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	18,  // 20: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
+	18,  // 21: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
+	27,  // 22: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	28,  // 23: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	31,  // 24: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	88,  // 25: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	88,  // 26: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	37,  // 27: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	88,  // 28: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	88,  // 29: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	89,  // 30: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	62,  // 31: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	38,  // 32: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	87,  // 33: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	62,  // 34: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	2,   // 35: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	38,  // 36: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	37,  // 37: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	87,  // 38: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	90,  // 39: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	88,  // 40: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	91,  // 41: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	48,  // 42: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	1,   // 43: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	78,  // 44: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	23,  // 45: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	19,  // 46: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	19,  // 47: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	88,  // 48: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	88,  // 49: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	62,  // 50: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	33,  // 51: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	79,  // 52: writ.node.v1.ExchangeCrashesRequest.crashes:type_name -> writ.node.v1.ExchangeCrashesRequest.CrashesEntry
+	80,  // 53: writ.node.v1.ExchangeCrashesResponse.crashes:type_name -> writ.node.v1.ExchangeCrashesResponse.CrashesEntry
+	92,  // 54: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	88,  // 55: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	88,  // 56: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	93,  // 57: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	94,  // 58: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	73,  // 59: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	33,  // 60: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	95,  // 61: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	88,  // 62: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	89,  // 63: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	87,  // 64: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	20,  // 65: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	96,  // 66: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	96,  // 67: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	3,   // 68: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	5,   // 69: writ.node.v1.NodeService.Deliver:input_type -> writ.node.v1.DeliverRequest
+	8,   // 70: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	10,  // 71: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	12,  // 72: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	14,  // 73: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	63,  // 74: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	65,  // 75: writ.node.v1.NodeService.ExchangeCrashes:input_type -> writ.node.v1.ExchangeCrashesRequest
+	67,  // 76: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	16,  // 77: writ.node.v1.NodeService.TransferLeadership:input_type -> writ.node.v1.TransferLeadershipRequest
+	25,  // 78: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	29,  // 79: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	32,  // 80: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	34,  // 81: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	36,  // 82: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	52,  // 83: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	54,  // 84: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	56,  // 85: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	58,  // 86: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	69,  // 87: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	39,  // 88: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	41,  // 89: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	60,  // 90: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	45,  // 91: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	47,  // 92: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	50,  // 93: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	43,  // 94: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	71,  // 95: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	97,  // 96: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	98,  // 97: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	99,  // 98: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	100, // 99: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	4,   // 100: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	6,   // 101: writ.node.v1.NodeService.Deliver:output_type -> writ.node.v1.DeliverResponse
+	9,   // 102: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	11,  // 103: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	13,  // 104: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	15,  // 105: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	64,  // 106: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	66,  // 107: writ.node.v1.NodeService.ExchangeCrashes:output_type -> writ.node.v1.ExchangeCrashesResponse
+	68,  // 108: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	17,  // 109: writ.node.v1.NodeService.TransferLeadership:output_type -> writ.node.v1.TransferLeadershipResponse
+	26,  // 110: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	30,  // 111: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	33,  // 112: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	35,  // 113: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	38,  // 114: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	53,  // 115: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	55,  // 116: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	57,  // 117: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	59,  // 118: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	70,  // 119: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	40,  // 120: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	42,  // 121: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	61,  // 122: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	46,  // 123: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	49,  // 124: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	51,  // 125: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	44,  // 126: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	72,  // 127: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	101, // 128: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	102, // 129: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	103, // 130: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	104, // 131: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	100, // [100:132] is the sub-list for method output_type
+	68,  // [68:100] is the sub-list for method input_type
+	68,  // [68:68] is the sub-list for extension type_name
+	68,  // [68:68] is the sub-list for extension extendee
+	0,   // [0:68] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
@@ -5915,6 +5993,7 @@ func file_writ_node_v1_node_proto_init() {
 	if File_writ_node_v1_node_proto != nil {
 		return
 	}
+	file_writ_node_v1_definitions_proto_init()
 	file_writ_node_v1_node_proto_msgTypes[0].OneofWrappers = []any{
 		(*ForwardRequest_Submit)(nil),
 		(*ForwardRequest_Read)(nil),
@@ -5934,7 +6013,7 @@ func file_writ_node_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   76,
+			NumMessages:   78,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -502,24 +502,28 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	AdminService_Status_FullMethodName           = "/writ.node.v1.AdminService/Status"
-	AdminService_AuditShard_FullMethodName       = "/writ.node.v1.AdminService/AuditShard"
-	AdminService_AuditLanes_FullMethodName       = "/writ.node.v1.AdminService/AuditLanes"
-	AdminService_DiskProbe_FullMethodName        = "/writ.node.v1.AdminService/DiskProbe"
-	AdminService_ListLanes_FullMethodName        = "/writ.node.v1.AdminService/ListLanes"
-	AdminService_SetNodeState_FullMethodName     = "/writ.node.v1.AdminService/SetNodeState"
-	AdminService_MoveShard_FullMethodName        = "/writ.node.v1.AdminService/MoveShard"
-	AdminService_Upgrade_FullMethodName          = "/writ.node.v1.AdminService/Upgrade"
-	AdminService_SetContract_FullMethodName      = "/writ.node.v1.AdminService/SetContract"
-	AdminService_AuditFindings_FullMethodName    = "/writ.node.v1.AdminService/AuditFindings"
-	AdminService_ShowLane_FullMethodName         = "/writ.node.v1.AdminService/ShowLane"
-	AdminService_ChangeLane_FullMethodName       = "/writ.node.v1.AdminService/ChangeLane"
-	AdminService_PauseDestination_FullMethodName = "/writ.node.v1.AdminService/PauseDestination"
-	AdminService_ListTimers_FullMethodName       = "/writ.node.v1.AdminService/ListTimers"
-	AdminService_ListCrashes_FullMethodName      = "/writ.node.v1.AdminService/ListCrashes"
-	AdminService_ForgetCrashes_FullMethodName    = "/writ.node.v1.AdminService/ForgetCrashes"
-	AdminService_ListOutbox_FullMethodName       = "/writ.node.v1.AdminService/ListOutbox"
-	AdminService_Inspect_FullMethodName          = "/writ.node.v1.AdminService/Inspect"
+	AdminService_Status_FullMethodName            = "/writ.node.v1.AdminService/Status"
+	AdminService_AuditShard_FullMethodName        = "/writ.node.v1.AdminService/AuditShard"
+	AdminService_AuditLanes_FullMethodName        = "/writ.node.v1.AdminService/AuditLanes"
+	AdminService_DiskProbe_FullMethodName         = "/writ.node.v1.AdminService/DiskProbe"
+	AdminService_ListLanes_FullMethodName         = "/writ.node.v1.AdminService/ListLanes"
+	AdminService_SetNodeState_FullMethodName      = "/writ.node.v1.AdminService/SetNodeState"
+	AdminService_MoveShard_FullMethodName         = "/writ.node.v1.AdminService/MoveShard"
+	AdminService_Upgrade_FullMethodName           = "/writ.node.v1.AdminService/Upgrade"
+	AdminService_SetContract_FullMethodName       = "/writ.node.v1.AdminService/SetContract"
+	AdminService_AuditFindings_FullMethodName     = "/writ.node.v1.AdminService/AuditFindings"
+	AdminService_ShowLane_FullMethodName          = "/writ.node.v1.AdminService/ShowLane"
+	AdminService_ChangeLane_FullMethodName        = "/writ.node.v1.AdminService/ChangeLane"
+	AdminService_PauseDestination_FullMethodName  = "/writ.node.v1.AdminService/PauseDestination"
+	AdminService_ListTimers_FullMethodName        = "/writ.node.v1.AdminService/ListTimers"
+	AdminService_ListCrashes_FullMethodName       = "/writ.node.v1.AdminService/ListCrashes"
+	AdminService_ForgetCrashes_FullMethodName     = "/writ.node.v1.AdminService/ForgetCrashes"
+	AdminService_ListOutbox_FullMethodName        = "/writ.node.v1.AdminService/ListOutbox"
+	AdminService_Inspect_FullMethodName           = "/writ.node.v1.AdminService/Inspect"
+	AdminService_ListDefinitions_FullMethodName   = "/writ.node.v1.AdminService/ListDefinitions"
+	AdminService_ChangeDefinitions_FullMethodName = "/writ.node.v1.AdminService/ChangeDefinitions"
+	AdminService_SettleCall_FullMethodName        = "/writ.node.v1.AdminService/SettleCall"
+	AdminService_CountCalls_FullMethodName        = "/writ.node.v1.AdminService/CountCalls"
 )
 
 // AdminServiceClient is the client API for AdminService service.
@@ -571,6 +575,16 @@ type AdminServiceClient interface {
 	ListOutbox(ctx context.Context, in *ListOutboxRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[OutboxRow], error)
 	// Inspect shows all that is stored about one entity, for people.
 	Inspect(ctx context.Context, in *InspectRequest, opts ...grpc.CallOption) (*InspectResponse, error)
+	// ListDefinitions describes sinks or sources as one node sees them.
+	ListDefinitions(ctx context.Context, in *ListDefinitionsRequest, opts ...grpc.CallOption) (*ListDefinitionsResponse, error)
+	// ChangeDefinitions sets, removes, pauses or resumes sinks or sources. It answers when
+	// all nodes know of the change, or names those that may not.
+	ChangeDefinitions(ctx context.Context, in *ChangeDefinitionsRequest, opts ...grpc.CallOption) (*ChangeDefinitionsResponse, error)
+	// SettleCall writes an operator's verdict into a sink's ledger. The lane acts on it
+	// when it is replayed.
+	SettleCall(ctx context.Context, in *SettleCallRequest, opts ...grpc.CallOption) (*SettleCallResponse, error)
+	// CountCalls adds up the ledgers of one shard.
+	CountCalls(ctx context.Context, in *CountCallsRequest, opts ...grpc.CallOption) (*CountCallsResponse, error)
 }
 
 type adminServiceClient struct {
@@ -797,6 +811,46 @@ func (c *adminServiceClient) Inspect(ctx context.Context, in *InspectRequest, op
 	return out, nil
 }
 
+func (c *adminServiceClient) ListDefinitions(ctx context.Context, in *ListDefinitionsRequest, opts ...grpc.CallOption) (*ListDefinitionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListDefinitionsResponse)
+	err := c.cc.Invoke(ctx, AdminService_ListDefinitions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) ChangeDefinitions(ctx context.Context, in *ChangeDefinitionsRequest, opts ...grpc.CallOption) (*ChangeDefinitionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ChangeDefinitionsResponse)
+	err := c.cc.Invoke(ctx, AdminService_ChangeDefinitions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) SettleCall(ctx context.Context, in *SettleCallRequest, opts ...grpc.CallOption) (*SettleCallResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SettleCallResponse)
+	err := c.cc.Invoke(ctx, AdminService_SettleCall_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) CountCalls(ctx context.Context, in *CountCallsRequest, opts ...grpc.CallOption) (*CountCallsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CountCallsResponse)
+	err := c.cc.Invoke(ctx, AdminService_CountCalls_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AdminServiceServer is the server API for AdminService service.
 // All implementations must embed UnimplementedAdminServiceServer
 // for forward compatibility.
@@ -846,6 +900,16 @@ type AdminServiceServer interface {
 	ListOutbox(*ListOutboxRequest, grpc.ServerStreamingServer[OutboxRow]) error
 	// Inspect shows all that is stored about one entity, for people.
 	Inspect(context.Context, *InspectRequest) (*InspectResponse, error)
+	// ListDefinitions describes sinks or sources as one node sees them.
+	ListDefinitions(context.Context, *ListDefinitionsRequest) (*ListDefinitionsResponse, error)
+	// ChangeDefinitions sets, removes, pauses or resumes sinks or sources. It answers when
+	// all nodes know of the change, or names those that may not.
+	ChangeDefinitions(context.Context, *ChangeDefinitionsRequest) (*ChangeDefinitionsResponse, error)
+	// SettleCall writes an operator's verdict into a sink's ledger. The lane acts on it
+	// when it is replayed.
+	SettleCall(context.Context, *SettleCallRequest) (*SettleCallResponse, error)
+	// CountCalls adds up the ledgers of one shard.
+	CountCalls(context.Context, *CountCallsRequest) (*CountCallsResponse, error)
 	mustEmbedUnimplementedAdminServiceServer()
 }
 
@@ -909,6 +973,18 @@ func (UnimplementedAdminServiceServer) ListOutbox(*ListOutboxRequest, grpc.Serve
 }
 func (UnimplementedAdminServiceServer) Inspect(context.Context, *InspectRequest) (*InspectResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Inspect not implemented")
+}
+func (UnimplementedAdminServiceServer) ListDefinitions(context.Context, *ListDefinitionsRequest) (*ListDefinitionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListDefinitions not implemented")
+}
+func (UnimplementedAdminServiceServer) ChangeDefinitions(context.Context, *ChangeDefinitionsRequest) (*ChangeDefinitionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ChangeDefinitions not implemented")
+}
+func (UnimplementedAdminServiceServer) SettleCall(context.Context, *SettleCallRequest) (*SettleCallResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SettleCall not implemented")
+}
+func (UnimplementedAdminServiceServer) CountCalls(context.Context, *CountCallsRequest) (*CountCallsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CountCalls not implemented")
 }
 func (UnimplementedAdminServiceServer) mustEmbedUnimplementedAdminServiceServer() {}
 func (UnimplementedAdminServiceServer) testEmbeddedByValue()                      {}
@@ -1227,6 +1303,78 @@ func _AdminService_Inspect_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AdminService_ListDefinitions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListDefinitionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).ListDefinitions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_ListDefinitions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).ListDefinitions(ctx, req.(*ListDefinitionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_ChangeDefinitions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ChangeDefinitionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).ChangeDefinitions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_ChangeDefinitions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).ChangeDefinitions(ctx, req.(*ChangeDefinitionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_SettleCall_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SettleCallRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).SettleCall(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_SettleCall_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).SettleCall(ctx, req.(*SettleCallRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_CountCalls_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CountCallsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).CountCalls(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_CountCalls_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).CountCalls(ctx, req.(*CountCallsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // AdminService_ServiceDesc is the grpc.ServiceDesc for AdminService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -1289,6 +1437,22 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Inspect",
 			Handler:    _AdminService_Inspect_Handler,
+		},
+		{
+			MethodName: "ListDefinitions",
+			Handler:    _AdminService_ListDefinitions_Handler,
+		},
+		{
+			MethodName: "ChangeDefinitions",
+			Handler:    _AdminService_ChangeDefinitions_Handler,
+		},
+		{
+			MethodName: "SettleCall",
+			Handler:    _AdminService_SettleCall_Handler,
+		},
+		{
+			MethodName: "CountCalls",
+			Handler:    _AdminService_CountCalls_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -446,7 +446,9 @@ type Row struct {
 	// event emitted by a command.
 	Hops uint32 `protobuf:"varint,9,opt,name=hops,proto3" json:"hops,omitempty"`
 	// W3C traceparent of the command.
-	Trace         string `protobuf:"bytes,10,opt,name=trace,proto3" json:"trace,omitempty"`
+	Trace string `protobuf:"bytes,10,opt,name=trace,proto3" json:"trace,omitempty"`
+	// No handler addressed it: it is a copy for a sink that subscribes to such events.
+	Copy          bool `protobuf:"varint,11,opt,name=copy,proto3" json:"copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -549,6 +551,13 @@ func (x *Row) GetTrace() string {
 		return x.Trace
 	}
 	return ""
+}
+
+func (x *Row) GetCopy() bool {
+	if x != nil {
+		return x.Copy
+	}
+	return false
 }
 
 // Entry is the content of one Raft log entry.
@@ -2652,7 +2661,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aEventId\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
-	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\xeb\x02\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\xff\x02\n" +
 	"\x03Row\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
@@ -2665,7 +2674,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x06parent\x18\b \x01(\v2\x17.writ.record.v1.EventIdR\x06parent\x12\x12\n" +
 	"\x04hops\x18\t \x01(\rR\x04hops\x12\x14\n" +
 	"\x05trace\x18\n" +
-	" \x01(\tR\x05trace\"l\n" +
+	" \x01(\tR\x05trace\x12\x12\n" +
+	"\x04copy\x18\v \x01(\bR\x04copy\"l\n" +
 	"\x05Entry\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x19\n" +
 	"\blog_time\x18\x02 \x01(\x03R\alogTime\x120\n" +

@@ -1,0 +1,223 @@
+// Package definitions is what sinks and sources have in common: the file in which an
+// operator defines them, their place in the meta group, and their secrets.
+package definitions
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"writ/internal/format"
+	"writ/internal/userjson"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Class understands the definitions of sinks, or those of sources.
+type Class interface {
+	// Describe gives type, target, promise and secrets of a definition, or says what to
+	// mend in it. It does no I/O.
+	Describe(name, text string, s *nodev1.MetaState) (*nodev1.DefinitionInfo, error)
+	// Check reaches the system outside from this node, without any effect there.
+	Check(ctx context.Context, name string) error
+	// Consequences are what an operator must know before a definition is replaced, or
+	// removed if next is empty.
+	Consequences(name, old, next string) []string
+}
+
+// Every change of the meta group writes its whole state, definitions included.
+const (
+	countMax = 100
+	textMax  = 16 << 10
+)
+
+const checkTimeout = 10 * time.Second
+
+// validName is a name that also serves as a kind, a file's name and a part of a URL.
+var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
+
+// Noun is "sink" or "source".
+func Noun(class nodev1.Definition_Class) string { return strings.ToLower(class.String()) }
+
+// Parse splits a file into its definitions, by name.
+func Parse(file []byte) (map[string]string, error) {
+	var parts map[string]json.RawMessage
+	if err := decode(file, &parts); err != nil {
+		return nil, err
+	}
+	if len(parts) == 0 {
+		return nil, errors.New(`it defines nothing: write {"NAME": {…}}`)
+	}
+	texts := map[string]string{}
+	for name, part := range parts {
+		texts[name] = string(part)
+	}
+	return texts, nil
+}
+
+func decode(file []byte, into any) error {
+	text, err := userjson.Object(file)
+	if err != nil {
+		return err
+	}
+	if name := userjson.Twice(text); name != "" {
+		return fmt.Errorf("%.64q stands twice in one object: keep one", name)
+	}
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.UseNumber()
+	return d.Decode(into)
+}
+
+// canonical sorts the names and drops the spaces, so that a file that was only laid out
+// anew changes nothing.
+func canonical(text string) (string, error) {
+	var value any
+	if err := decode([]byte(text), &value); err != nil {
+		return "", err
+	}
+	var out strings.Builder
+	e := json.NewEncoder(&out)
+	e.SetEscapeHTML(false)
+	if err := e.Encode(value); err != nil {
+		return "", err
+	}
+	if out.Len() > textMax {
+		return "", fmt.Errorf("it has %d bytes, and the most is %d", out.Len(), textMax)
+	}
+	return strings.TrimSpace(out.String()), nil
+}
+
+func stored(s *nodev1.MetaState, class nodev1.Definition_Class) *map[string]*nodev1.Definition {
+	if class == nodev1.Definition_SOURCE {
+		return &s.Sources
+	}
+	return &s.Sinks
+}
+
+func errUndefined(s *nodev1.MetaState, class nodev1.Definition_Class, name string) error {
+	names := slices.Sorted(maps.Keys(*stored(s, class)))
+	if len(names) == 0 {
+		names = []string{"none"}
+	}
+	return fmt.Errorf("%s %.64q is not defined; defined: %s", Noun(class), name, strings.Join(names, ", "))
+}
+
+// Change carries out a request on s. It leaves s as it is unless the answer says done.
+func Change(s *nodev1.MetaState, class Class, req *nodev1.ChangeDefinitionsRequest) (*nodev1.ChangeDefinitionsResponse, error) {
+	noun := Noun(req.GetClass())
+	if s.GetActiveFormat() < format.Edge {
+		return nil, fmt.Errorf(`%ss need format %d: run this version on all nodes, then "writ cluster upgrade"`, noun, format.Edge)
+	}
+	next := map[string]*nodev1.Definition{}
+	maps.Copy(next, *stored(s, req.GetClass()))
+	res := &nodev1.ChangeDefinitionsResponse{Done: true}
+	// An empty text stands for no definition.
+	put := func(name, what, text string, paused bool) {
+		old, change := next[name], &nodev1.DefinitionChange{Name: name, What: what}
+		res.Changes = append(res.Changes, change)
+		switch {
+		case old.GetJson() == text && old.GetPaused() == paused:
+			change.What = "unchanged"
+			return
+		case old == nil:
+			change.What = "created"
+		case old.GetJson() != text:
+			change.Consequences = class.Consequences(name, old.GetJson(), text)
+			res.Done = res.GetDone() && (req.GetConfirmed() || len(change.GetConsequences()) == 0)
+		}
+		next[name] = &nodev1.Definition{Json: text, Paused: paused, Revision: s.GetVersion() + 1}
+		if text == "" {
+			delete(next, name)
+		}
+	}
+	var errs []error
+	for _, name := range slices.Concat(req.GetRemove(), req.GetPause(), req.GetResume()) {
+		if next[name] == nil {
+			errs = append(errs, errUndefined(s, req.GetClass(), name))
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(req.GetSet())) {
+		if text, err := accept(s, class, name, req.GetSet()[name]); err != nil {
+			errs = append(errs, fmt.Errorf("%s %.64q: %w", noun, name, err))
+		} else {
+			put(name, "changed", text, next[name].GetPaused())
+		}
+	}
+	for _, name := range req.GetPause() {
+		put(name, "paused", next[name].GetJson(), true)
+	}
+	for _, name := range req.GetResume() {
+		put(name, "resumed", next[name].GetJson(), false)
+	}
+	for _, name := range req.GetRemove() {
+		put(name, "removed", "", false)
+	}
+	if len(next) > countMax {
+		errs = append(errs, fmt.Errorf("there would be %d %ss, and the most is %d", len(next), noun, countMax))
+	}
+	if err := errors.Join(errs...); err != nil {
+		return nil, err
+	}
+	if res.GetDone() {
+		*stored(s, req.GetClass()) = next
+	}
+	return res, nil
+}
+
+// accept checks a definition and returns it as it is stored.
+func accept(s *nodev1.MetaState, class Class, name, text string) (string, error) {
+	if !validName.MatchString(name) {
+		return "", errors.New("a name has 1 to 64 letters, digits, '-', '_' or '.', and begins with a letter or a digit")
+	}
+	text, err := canonical(text)
+	if err == nil {
+		_, err = class.Describe(name, text, s)
+	}
+	return text, err
+}
+
+// List describes definitions, in the order of their names, with what keeps them from
+// working on this node.
+func List(ctx context.Context, s *nodev1.MetaState, class Class, secrets func(string) (string, error), req *nodev1.ListDefinitionsRequest) ([]*nodev1.DefinitionInfo, error) {
+	all := *stored(s, req.GetClass())
+	names := slices.Sorted(maps.Keys(all))
+	if name := req.GetName(); name != "" {
+		if all[name] == nil {
+			return nil, errUndefined(s, req.GetClass(), name)
+		}
+		names = []string{name}
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	var checks sync.WaitGroup
+	var list []*nodev1.DefinitionInfo
+	for _, name := range names {
+		info, err := class.Describe(name, all[name].GetJson(), s)
+		if err != nil {
+			info = &nodev1.DefinitionInfo{Problems: []string{err.Error()}}
+		}
+		info.Name, info.Definition = name, all[name]
+		for _, secret := range info.GetSecrets() {
+			if _, err := secrets(secret); err != nil {
+				info.Problems = append(info.Problems, err.Error())
+			}
+		}
+		if req.GetCheck() && len(info.GetProblems()) == 0 {
+			checks.Go(func() {
+				if err := class.Check(ctx, name); err != nil {
+					info.Problems = []string{strings.ToValidUTF8(err.Error(), "?")}
+				}
+			})
+		}
+		list = append(list, info)
+	}
+	checks.Wait()
+	return list, nil
+}

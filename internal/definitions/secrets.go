@@ -1,0 +1,72 @@
+package definitions
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+)
+
+const (
+	// secretFresh is how long a secret is used before its file is read again.
+	secretFresh = time.Second
+	secretMax   = 64 << 10
+)
+
+// Secrets returns a function that reads a secret from the file of its name in dir. The
+// function is safe for concurrent use. Its errors hold nothing of a file's content; for
+// a secret that is not there, the error is [fs.ErrNotExist].
+func Secrets(dir string) func(name string) (string, error) {
+	type reading struct {
+		value string
+		err   error
+		at    time.Time
+	}
+	var latest sync.Map
+	return func(name string) (string, error) {
+		found, _ := latest.Load(name)
+		r, ok := found.(reading)
+		if !ok || time.Since(r.at) >= secretFresh {
+			r.at = time.Now()
+			if r.value, r.err = readSecret(dir, name); r.err != nil {
+				r.err = fmt.Errorf("secret %.70q: %w", name, r.err)
+			}
+			latest.Store(name, r)
+		}
+		return r.value, r.err
+	}
+}
+
+func readSecret(dir, name string) (string, error) {
+	if !filepath.IsLocal(name) || filepath.Base(name) != name {
+		return "", errors.New("its name must be that of a file, without a folder")
+	}
+	if dir == "" {
+		return "", fmt.Errorf("%w: start the node with --secrets DIR", fs.ErrNotExist)
+	}
+	path := filepath.Join(dir, name)
+	switch info, err := os.Stat(path); {
+	case errors.Is(err, fs.ErrNotExist):
+		return "", fmt.Errorf("%w: write it to %s", fs.ErrNotExist, path)
+	case err == nil && (!info.Mode().IsRegular() || info.Size() > secretMax):
+		return "", fmt.Errorf("%s must be a file of at most %d bytes", path, secretMax)
+	}
+	file, err := os.ReadFile(path)
+	if err != nil {
+		return "", err
+	}
+	// Editors and shells add a line end, and on Windows a byte order mark.
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), file)
+	value := strings.TrimRight(string(text), "\r\n")
+	if err != nil || value == "" {
+		return "", fmt.Errorf("%s holds no text", path)
+	}
+	return value, nil
+}
