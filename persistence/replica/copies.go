@@ -94,6 +94,15 @@ func (c *copies) make() (*fileCopy, error) {
 	if c.isClosed() {
 		return nil, ErrClosed
 	}
+	// Raft asks again at every new entry if it gets no copy. Without room that must cost
+	// no flush, and the pause is made here.
+	promised, err := c.promise()
+	if err != nil {
+		c.short.note(c.replica.logger, err)
+		pause(c.replica.ctx, c.replica.timing.Heartbeat)
+		return nil, err
+	}
+	promised.end()
 	store := c.replica.store
 	ctx, cancel := context.WithTimeout(c.replica.ctx, freshenLimit)
 	defer cancel()

@@ -32,6 +32,7 @@ type group struct {
 	changed chan struct{} // latest-wins: the believed leader has changed
 	broken  chan string   // servers whose last incoming connection has ended
 
+	handedIn  atomic.Uint64 // the last term in which a hand-over was begun
 	suspended atomic.Bool
 	hanging   atomic.Pointer[string] // what hangs, as the watchdog saw it last
 	ledFlush  bool                   // the watchdog's: it led when a flush was found to hang, and stays away
@@ -82,6 +83,7 @@ func (g *group) connect(h hello, d dialer) {
 		}
 	})
 	g.trans = newTransport(g.log, s, g.timing.RPC, newRaftLogger(g.logger))
+	g.trans.awaitReturn = g.awaitReturn
 	g.goroutine.Go(func() { g.trans.pass(g.catchUp, g.applied) })
 }
 

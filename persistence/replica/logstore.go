@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -28,6 +29,8 @@ const (
 	syncGather = 300 * time.Microsecond
 	// closeLimit bounds the wait for a log store that has failed.
 	closeLimit = 2 * time.Second
+	// slowDisk is how long a write or sync takes before it is warned of.
+	slowDisk = 5 * time.Second
 )
 
 var errLogClosed = errors.New("the shared log is closed")
@@ -36,14 +39,17 @@ var errLogClosed = errors.New("the shared log is closed")
 // concurrent use.
 //
 // Damage in the write-ahead log is told from the torn end that a crash leaves by
-// synced blocks behind it. Damage within the last 32 KiB cannot be told: the log
-// then ends early, which [Replica] notices only if its file has got further.
+// marks behind it that say how far it was synced. pebble leaves full blocks of 32 KiB
+// out of that count, so with large entries most of the newest file, which has up to
+// logMemTableBytes, is not covered. Damage there makes the log end early, which is
+// noticed only if a shard file has got further (see checkEnd).
 //
 // Its first failure is final: every goroutine that meets it, then or later, ends
 // (see die), because neither raft nor pebble can carry on after one.
 type nodeLog struct {
 	db      *pebble.DB
 	lock    *pebble.Lock
+	timer   io.Closer // of what times the disk
 	logger  *slog.Logger
 	born    time.Time // clock of appends
 	waiting atomic.Int64
@@ -76,8 +82,12 @@ func openNodeLog(dir string, fs vfs.FS, logger *slog.Logger) (*nodeLog, error) {
 	l := &nodeLog{logger: logger, born: time.Now(), lock: lock, failed: make(chan struct{})}
 	cache := pebble.NewCache(logCacheBytes)
 	defer cache.Unref()
+	// pebble itself times only a file system of its own choice.
+	fs, l.timer = vfs.WithDiskHealthChecks(aheadFS{fs}, slowDisk, nil, func(info vfs.DiskSlowInfo) {
+		logger.Warn("shared log: slow disk, unless the process has stood still", slog.String("info", info.String()))
+	})
 	options := &pebble.Options{
-		FS:                          aheadFS{fs},
+		FS:                          fs,
 		Lock:                        lock,
 		Cache:                       cache,
 		MemTableSize:                logMemTableBytes,
@@ -102,7 +112,7 @@ func openNodeLog(dir string, fs vfs.FS, logger *slog.Logger) (*nodeLog, error) {
 		err = fmt.Errorf("%w (%w)", *failure, errEnded)
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("open the shared log: %w", err), lock.Close())
+		return nil, errors.Join(fmt.Errorf("open the shared log: %w", err), l.timer.Close(), lock.Close())
 	}
 	l.db = db
 	l.close = sync.OnceValue(l.closeNow)
@@ -233,7 +243,7 @@ func (l *nodeLog) closeNow() error {
 		l.failure.Store(&errLogClosed)
 		healthy = true
 	})
-	shut := func() error { return errors.Join(aside(l.db.Close), l.lock.Close()) }
+	shut := func() error { return errors.Join(aside(l.db.Close), l.timer.Close(), l.lock.Close()) }
 	if healthy {
 		return wrap("close the shared log", shut())
 	}
@@ -253,9 +263,6 @@ func (l *nodeLog) events() *pebble.EventListener {
 			}
 		},
 		DataCorruption: func(info pebble.DataCorruptionInfo) { l.fail(fmt.Errorf("%w table: %w", errDamaged, info.Details)) },
-		DiskSlow: func(info pebble.DiskSlowInfo) {
-			l.logger.Warn("shared log: slow disk", slog.String("info", info.String()))
-		},
 		WriteStallBegin: func(info pebble.WriteStallBeginInfo) {
 			l.logger.Warn("shared log: writes stall", slog.String("info", info.String()))
 		},

@@ -93,6 +93,7 @@ func (g *group) transfer(ctx context.Context, to string) error {
 	if to == g.self.Node {
 		return nil
 	}
+	g.handedIn.Store(g.raft.CurrentTerm())
 	f := raft.Future(nil)
 	if to == "" {
 		f = g.raft.LeadershipTransfer()

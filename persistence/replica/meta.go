@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
@@ -210,6 +212,9 @@ func (m *Meta) watch() {
 		select {
 		case leads := <-m.notify:
 			m.led.Store(leads)
+			if leads {
+				m.owned.Go(m.checkHandOver)
+			}
 			m.fsm.poke()
 		case <-m.changed:
 			m.fsm.poke()
@@ -217,6 +222,35 @@ func (m *Meta) watch() {
 			return
 		}
 	}
+}
+
+// checkHandOver fails a new leader that raft keeps in the hand-over of an earlier term
+// (hashicorp/raft#696), so that another one is elected. A shard finds that out by its
+// TermStart; here raft is asked for a change whose condition never holds.
+func (m *Meta) checkHandOver() {
+	for began := time.Now(); pause(m.ctx, retryTermStart); {
+		switch err := await(m.ctx, m.raft.RemoveServer("", math.MaxUint64, m.timing.Enqueue)); {
+		case errors.Is(err, raft.ErrEnqueueTimeout):
+		case !errors.Is(err, raft.ErrLeadershipTransferInProgress):
+			return
+		case time.Since(began) > 2*m.timing.RPC:
+			m.fail(errHandOver)
+			return
+		}
+	}
+}
+
+// AwaitStuck returns the reason when the replica has failed in a way that a new host
+// on the same data mends. It returns nil for other failures, and when the context ends.
+func (m *Meta) AwaitStuck(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+	case <-m.failed:
+		if err := *m.failure.Load(); errors.Is(err, errHandOver) {
+			return fmt.Errorf("meta group: %w", err)
+		}
+	}
+	return nil
 }
 
 // ActiveFormat is the active format of a state.

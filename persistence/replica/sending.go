@@ -20,7 +20,7 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	if err := t.log.fill(args); err != nil {
 		return err
 	}
-	return t.NetworkTransport.AppendEntries(id, target, args, resp)
+	return t.send(id, target, args, resp)
 }
 
 // AppendEntries implements raft.AppendPipeline.

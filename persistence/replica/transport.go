@@ -43,6 +43,9 @@ type transport struct {
 	streams  *streams
 	timeout  time.Duration
 	incoming chan raft.RPC
+
+	absent      sync.Map // of raft.ServerID: the last heartbeat to it has failed
+	awaitReturn func(id raft.ServerID, term uint64) bool
 }
 
 func newTransport(log *groupLog, s *streams, timeout time.Duration, logger hclog.Logger) *transport {

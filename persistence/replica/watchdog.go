@@ -13,19 +13,28 @@ func (h *Host) watchLog() {
 	ticker := time.NewTicker(h.config.Timing.Stall / 8)
 	defer ticker.Stop()
 	for {
+		asleep := time.Now()
 		select {
 		case <-h.log.failed:
 			h.failAll(*h.log.failure.Load())
 			return
 		case <-ticker.C:
-			h.watchGroups()
+			h.watchGroups(time.Since(asleep))
 		case <-h.ctx.Done():
 			return
 		}
 	}
 }
 
-func (h *Host) watchGroups() {
+// watchGroups looks at all writes. If the watchdog itself has slept far too long, so
+// have they, through no fault of the disk: they get a moment to end.
+func (h *Host) watchGroups(slept time.Duration) {
+	if stall := h.config.Timing.Stall; slept > stall/2 {
+		h.logger.Warn("the process has stood still: it was stopped, or got no processor", slog.Duration("for", slept.Round(time.Millisecond)))
+		if !pause(h.ctx, stall/4) {
+			return
+		}
+	}
 	groups, flushes, log := h.groups(), 0, time.Duration(0)
 	for _, g := range groups {
 		log = max(log, g.log.appendingFor())
