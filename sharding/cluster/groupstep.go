@@ -29,7 +29,10 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 		self:   Server{Node: p.r.config.Node, Incarnation: p.r.config.Incarnation, Generation: here.GetReplicaGeneration()},
 		voters: voters, learners: learners, placed: servers(place), preferred: place.GetPreferred(),
 		health: func(s Server) health { return p.health(s, place.GetShard(), here) },
-		steady: p.r.steady,
+		// A node that knows a newer placement may have just handed the shard over by it.
+		steady: func(node string) bool {
+			return p.r.steady(node) && p.report(node).GetMetaVersion() <= p.state.GetVersion()
+		},
 	}
 	step := v.handOver() // raft cannot be kept from electing a node on a low disk
 	if fit && !old {
@@ -57,7 +60,7 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 		if err = fault.Point(fault.Move); err != nil {
 			break
 		}
-		if !p.r.mayTransfer(place.GetShard()) {
+		if !p.r.mayTransfer(place.GetShard(), p.state.GetVersion()) {
 			return false, nil
 		}
 		err = group.TransferLeadership(ctx, step.server.Node)
@@ -69,14 +72,15 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 	return true, nil
 }
 
-// mayTransfer keeps a pause between hand-overs, successful or not.
-func (r *Reconciler) mayTransfer(shard uint32) bool {
+// mayTransfer keeps a pause between hand-overs, successful or not. An operator's next
+// order does not wait for it.
+func (r *Reconciler) mayTransfer(shard uint32, version uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if last, ok := r.transfer[shard]; ok && time.Since(last) < r.config.TransferPause {
+	if last, ok := r.transfer[shard]; ok && last.version == version && time.Since(last.at) < r.config.TransferPause {
 		return false
 	}
-	r.transfer[shard] = time.Now()
+	r.transfer[shard] = handedOver{time.Now(), version}
 	return true
 }
 
@@ -98,7 +102,7 @@ func (p *pass) health(s Server, shard uint32, leader *nodev1.ShardStatus) health
 		}
 		return unseen
 	}
-	own := reportOf(p.reports(s.Node), shard)
+	own := reportOf(p.report(s.Node).GetShards(), shard)
 	switch {
 	case own == nil || own.GetReplicaGeneration() != s.Generation || own.GetState() != stateServing:
 		return unseen

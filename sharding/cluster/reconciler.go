@@ -18,12 +18,12 @@ type ReconcilerConfig struct {
 	Node, Incarnation string
 	Placements        Placements
 	Replicas          Replicas
-	Reporter          Reporter
+	Reporter          NodeReporter
 	// Steady is how long a node must have answered without a break before it is
 	// given the leadership that is meant for it. Default 3 s.
 	Steady time.Duration
-	// TransferPause is the least time between two hand-overs of one shard.
-	// Default 10 s.
+	// TransferPause is the least time between two hand-overs of one shard under one
+	// placement. Default 10 s.
 	TransferPause time.Duration
 	Logger        *slog.Logger
 }
@@ -48,10 +48,16 @@ type Reconciler struct {
 	config ReconcilerConfig
 	notice *notice
 
-	mu       sync.Mutex           // guards what follows
-	answers  map[string]time.Time // by node: since when it has answered without a break
-	transfer map[uint32]time.Time // by shard: last hand-over
-	reopen   map[uint32]reopening // by shard: of a failed replica
+	mu       sync.Mutex            // guards what follows
+	answers  map[string]time.Time  // by node: since when it has answered without a break
+	transfer map[uint32]handedOver // by shard: last hand-over
+	reopen   map[uint32]reopening  // by shard: of a failed replica
+}
+
+// handedOver is when a hand-over was tried, and under which version of the state.
+type handedOver struct {
+	at      time.Time
+	version uint64
 }
 
 // reopening is when a failed replica is opened anew next, and the pause before.
@@ -71,7 +77,7 @@ func NewReconciler(c ReconcilerConfig) *Reconciler {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Reconciler{config: c, notice: newNotice(c.Logger), answers: map[string]time.Time{}, transfer: map[uint32]time.Time{}, reopen: map[uint32]reopening{}}
+	return &Reconciler{config: c, notice: newNotice(c.Logger), answers: map[string]time.Time{}, transfer: map[uint32]handedOver{}, reopen: map[uint32]reopening{}}
 }
 
 // State says what is in the way, "" for nothing.
@@ -85,7 +91,7 @@ func (r *Reconciler) Step(ctx context.Context) (more bool, err error) {
 	if state.GetClusterId() == "" {
 		return false, nil
 	}
-	p := &pass{r: r, ctx: ctx, ready: ready, state: state, local: r.config.Replicas.Statuses(), asked: map[string]func() []*nodev1.ShardStatus{}}
+	p := &pass{r: r, ctx: ctx, ready: ready, state: state, local: r.config.Replicas.Statuses(), asked: map[string]func() *nodev1.ReportResponse{}}
 	places := state.GetShards()
 	moved, errs := make([]bool, len(places)), make([]error, len(places))
 	slots := make(chan struct{}, shardsAtOnce)
@@ -115,25 +121,25 @@ type pass struct {
 	local []*nodev1.ShardStatus
 
 	mu    sync.Mutex
-	asked map[string]func() []*nodev1.ShardStatus
+	asked map[string]func() *nodev1.ReportResponse
 }
 
-// reports asks a node about its replicas; nil if it does not answer.
-func (p *pass) reports(node string) []*nodev1.ShardStatus {
+// report asks a node about its replicas; nil if it does not answer.
+func (p *pass) report(node string) *nodev1.ReportResponse {
 	p.mu.Lock()
 	ask := p.asked[node]
 	if ask == nil {
-		ask = sync.OnceValue(func() []*nodev1.ShardStatus { return p.r.ask(p.ctx, node) })
+		ask = sync.OnceValue(func() *nodev1.ReportResponse { return p.r.ask(p.ctx, node) })
 		p.asked[node] = ask
 	}
 	p.mu.Unlock()
 	return ask()
 }
 
-func (r *Reconciler) ask(ctx context.Context, node string) []*nodev1.ShardStatus {
+func (r *Reconciler) ask(ctx context.Context, node string) *nodev1.ReportResponse {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	list, err := r.config.Reporter.Shards(ctx, node)
+	report, err := r.config.Reporter.Report(ctx, node)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch _, known := r.answers[node]; {
@@ -143,7 +149,7 @@ func (r *Reconciler) ask(ctx context.Context, node string) []*nodev1.ShardStatus
 	case !known:
 		r.answers[node] = time.Now()
 	}
-	return list
+	return report
 }
 
 // steady reports whether a node has been answering for long enough.
@@ -304,7 +310,7 @@ func (p *pass) excluded(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) 
 			continue
 		}
 		asked[node] = true
-		r := reportOf(p.reports(node), place.GetShard())
+		r := reportOf(p.report(node).GetShards(), place.GetShard())
 		if r.GetLeader() != node {
 			nodes = append(nodes, r.GetLeader())
 			continue

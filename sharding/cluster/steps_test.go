@@ -340,7 +340,7 @@ func TestDropAsksTheLeaderWhoeverItIs(t *testing.T) {
 		"nothing is committed":      {reporter{"n1": leads("n1", 5)}, false},
 	} {
 		r := NewReconciler(ReconcilerConfig{Node: "me", Reporter: x.reports})
-		p := &pass{r: r, ctx: t.Context(), asked: map[string]func() []*nodev1.ShardStatus{}}
+		p := &pass{r: r, ctx: t.Context(), asked: map[string]func() *nodev1.ReportResponse{}}
 		if got := p.excluded(place, &nodev1.ShardStatus{Term: 4}); got != x.want {
 			t.Errorf("%s: got %v", name, got)
 		}
@@ -349,9 +349,9 @@ func TestDropAsksTheLeaderWhoeverItIs(t *testing.T) {
 
 type reporter map[string][]*nodev1.ShardStatus
 
-func (r reporter) Shards(_ context.Context, node string) ([]*nodev1.ShardStatus, error) {
+func (r reporter) Report(_ context.Context, node string) (*nodev1.ReportResponse, error) {
 	if list, ok := r[node]; ok {
-		return list, nil
+		return &nodev1.ReportResponse{Shards: list}, nil
 	}
 	return nil, errors.New("no answer")
 }

@@ -128,6 +128,11 @@ func (d delegate) NotifyMerge(peers []*memberlist.Node) error {
 	var refusal error
 	welcome := false
 	for _, n := range peers {
+		// memberlist tells of a conflict only while the ghost of this node's last run counts
+		// as alive, and takes the new address only when told again after the ghost's death.
+		if n.Name == d.g.name && n.Address() != d.g.address.String() {
+			d.g.contested.Store(true)
+		}
 		if n.State != memberlist.StateAlive || n.Name == d.g.name {
 			continue
 		}

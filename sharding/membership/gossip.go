@@ -45,6 +45,8 @@ type Gossip struct {
 	established atomic.Bool // the name is this process's
 	beaten      atomic.Bool // the name is another process's
 
+	otherKey sync.Map // of gossip addresses whose last answer could not be decrypted
+
 	cancel context.CancelFunc
 	stop   context.CancelFunc // of the rejoin loop alone
 	wait   sync.WaitGroup
@@ -237,8 +239,8 @@ func signal(slot chan struct{}) {
 	}
 }
 
-// Leave tells the others that this node leaves on purpose, and waits until one of
-// them has heard it. Call Close afterwards.
+// Leave tells the others that this node leaves on purpose, and waits until that
+// has been sent. Call Close afterwards.
 func (g *Gossip) Leave(timeout time.Duration) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()

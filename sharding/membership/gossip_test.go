@@ -230,6 +230,32 @@ func TestBackAtAnotherAddress(t *testing.T) {
 	})
 }
 
+// The others refuse the new address until the last run is dead to them. The node must
+// tell them again then, and not leave it to their next full sync.
+func TestNewAddressIsToldUntilItIsTaken(t *testing.T) {
+	t.Parallel()
+	unsynced := func(name string, seeds ...string) Config {
+		c := config(name, seeds...)
+		c.tune = func(m *memberlist.Config) {
+			fast(m)
+			m.PushPullInterval, m.SuspicionMult, m.TCPTimeout = 0, 15, 10*time.Second
+		}
+		return c
+	}
+	a := start(t, unsynced("a"))
+	b := start(t, unsynced("b", addr(a)))
+	settled(t, b)
+	c := start(t, unsynced("c", addr(a), addr(b)))
+	await(t, c, "three members", sees(c, "a", "b", "c"))
+	if err := b.Close(); err != nil { // as if killed
+		t.Fatal(err)
+	}
+	b = start(t, unsynced("b", addr(a), addr(c)))
+	for _, g := range []*Gossip{a, c} {
+		await(t, g, "the new address", func() bool { m, _ := g.Lookup("b"); return m.Alive && m.Gossip == addr(b) })
+	}
+}
+
 func TestSecondProcessWithOneNameGivesUp(t *testing.T) {
 	t.Parallel()
 	patient := func(name string, seeds ...string) Config {

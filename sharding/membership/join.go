@@ -33,7 +33,7 @@ func (g *Gossip) rejoin(ctx context.Context) {
 type joiner struct {
 	g    *Gossip
 	seen map[string]string // what was logged last about a seed
-	sync bool              // next round: also with someone who is there
+	sync bool              // next round: also with all who are there
 }
 
 // How long to the next attempt while there is reason for haste: nobody has been
@@ -78,10 +78,12 @@ func (j *joiner) round(ctx context.Context, first bool) {
 		})
 	}
 	for _, addr := range j.g.table.missing() {
-		group.Go(func() { _, _ = j.g.list.Join([]string{addr}) }) // logged by the change it makes
+		group.Go(func() { _ = j.g.join(addr) }) // logged by the change it makes
 	}
-	if addr := j.g.table.anyone(); addr != "" && j.sync {
-		group.Go(func() { _, _ = j.g.list.Join([]string{addr}) })
+	for _, m := range j.g.Members() {
+		if j.sync && m.Alive && m.Name != j.g.name { // each of them buries a ghost in its own time
+			group.Go(func() { _ = j.g.join(m.Gossip) })
+		}
 	}
 	group.Wait()
 	for seed, state := range outcome {
@@ -105,6 +107,7 @@ const (
 	seedJoined     = "joined"
 	seedSelf       = "is this node"
 	seedUnresolved = "has a name that cannot be resolved: trying again"
+	seedOtherKey   = "has another gossip key: trying again"
 	seedSilent     = "does not answer: trying again"
 )
 
@@ -125,10 +128,13 @@ func (j *joiner) seed(ctx context.Context, seed string, present map[netip.AddrPo
 		case present[addr] && !first:
 			return seedJoined
 		}
-		if _, err = j.g.list.Join([]string{addr.String()}); err == nil {
+		if err = j.g.join(addr.String()); err == nil {
 			return seedJoined
 		}
 		state = seedSilent
+		if keysDiffer(err) {
+			state = seedOtherKey
+		}
 		j.g.logger.Debug("gossip: join seed", slog.String("seed", seed), slog.Any("address", addr), slog.Any("error", err))
 	}
 	return state

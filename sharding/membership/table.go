@@ -206,15 +206,3 @@ func (t *table) missing() []string {
 	}
 	return list
 }
-
-// anyone is the gossip address of some member believed alive, "" if there is none.
-func (t *table) anyone() string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, m := range t.members { // any will do
-		if m.Alive && !differ(t.self.ClusterID, m.ClusterID) {
-			return m.Gossip
-		}
-	}
-	return ""
-}
