@@ -8,6 +8,7 @@ package connectors
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -54,6 +55,7 @@ type Promise struct {
 // Event is one event of a lane. Every field but TraceParent is the same in every attempt.
 type Event struct {
 	ID                   string // a UUID in its usual form
+	Cluster              string // tells a cluster from an earlier one, whose lanes had the same names
 	Tenant               string
 	Sink, Key            string // the kind and the id that the event was emitted to
 	SourceKind, SourceID string // the emitter
@@ -92,7 +94,7 @@ type Result struct {
 	Outcome Outcome
 	// Reason is for an operator, and empty if the outcome is Done.
 	Reason string
-	// Park says of a refusal that to ask again is useless.
+	// Park says of a refusal, or of an unknown outcome, that to ask again is useless.
 	Park bool
 	// RetryAfter is how long the receiver wants to be left alone, by all lanes.
 	RetryAfter time.Duration
@@ -110,13 +112,13 @@ type Answer struct {
 	Status   int
 	Headers  map[string]string // names in lower case
 	Body     []byte
-	Cut      bool // the body was longer than AnswerMax
+	Cut      bool // the body was longer than AnswerMax, or broke off
 	Replayed bool // it is the stored answer to an earlier attempt
 }
 
 // Because is a result with this outcome and a reason.
 func (o Outcome) Because(format string, args ...any) Result {
-	return Result{Outcome: o, Reason: fmt.Sprintf(format, args...)}
+	return Result{Outcome: o, Reason: strings.ToValidUTF8(fmt.Sprintf(format, args...), "?")}
 }
 
 // OneByOne is Send for a system that takes one event at a time. It begins no event after
@@ -134,7 +136,9 @@ func OneByOne(ctx context.Context, events []Event, send func(*Event) Result) []R
 	return results
 }
 
-// Secrets reads the secret of a name, without the line end of its file. Connectors call it
-// for every Send, so that a new value needs no restart. The error for a secret that is
-// not there is [io/fs.ErrNotExist].
-type Secrets func(name string) (string, error)
+// Unfit is the result for an event that was not sent, and cannot be with these settings.
+func Unfit(why error) Result {
+	result := Refused.Because("not sent: %v", why)
+	result.Park = true
+	return result
+}

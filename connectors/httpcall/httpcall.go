@@ -1,0 +1,120 @@
+// Package httpcall is the connector "http": it calls an API that knows a repeated request
+// by its idempotency key, and brings the answer back.
+package httpcall
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"golang.org/x/net/http/httpguts"
+
+	"writ/connectors"
+	"writ/connectors/internal/web"
+)
+
+type settings struct {
+	web.Endpoint
+	KeyHeader      string              `json:"key_header"`
+	KeyQuoted      bool                `json:"key_quoted"`
+	KeyWindow      connectors.Duration `json:"key_window"`
+	ReplayedHeader string              `json:"replayed_header"`
+	Unknown        string              `json:"unknown"`
+}
+
+type caller struct {
+	settings
+	web.Client
+	secrets connectors.Secrets
+}
+
+// Open implements [connectors.Open].
+func Open(object []byte, secrets connectors.Secrets) (connectors.Connector, error) {
+	s := settings{KeyHeader: "Idempotency-Key", ReplayedHeader: "Idempotent-Replayed", Unknown: "repeat"}
+	if err := connectors.Decode(object, &s); err != nil {
+		return nil, err
+	}
+	if err := errors.Join(s.Init(s.KeyHeader), connectors.OneOf("unknown", s.Unknown, "repeat", "park")); err != nil {
+		return nil, err
+	}
+	switch {
+	case !httpguts.ValidHeaderFieldName(s.KeyHeader) || !httpguts.ValidHeaderFieldName(s.ReplayedHeader):
+		return nil, errors.New(`"key_header" and "replayed_header" are names of headers: letters, digits and "-"`)
+	case s.Unknown == "repeat" && s.KeyWindow == 0:
+		return nil, errors.New(`"key_window" is missing: how long the receiver remembers a key, such as "24h"; if it knows no keys, write "unknown": "park"`)
+	case s.Unknown == "park" && s.KeyWindow != 0:
+		return nil, errors.New(`"unknown": "park" repeats no call, so "key_window" would mean nothing: leave one of them out`)
+	}
+	// A request on an idle connection that the receiver is just closing has an unknown
+	// outcome. Where that takes an operator, a new connection is cheaper.
+	return &caller{s, web.NewClient(s.KeyWindow > 0), secrets}, nil
+}
+
+func (c *caller) Promise() connectors.Promise {
+	p := c.Endpoint.Promise()
+	p.OpenMark, p.KeyWindow = true, time.Duration(c.KeyWindow)
+	p.Duplicates = fmt.Sprintf("the receiver stops duplicates by %s for %v; after that an unknown outcome parks its lane", c.KeyHeader, p.KeyWindow)
+	if c.KeyWindow == 0 {
+		p.Duplicates = "at most once: an unknown outcome parks its lane"
+	}
+	return p
+}
+
+func (c *caller) Check(ctx context.Context) error { return c.Endpoint.Check(ctx, c.secrets, c.Client) }
+
+func (c *caller) Send(ctx context.Context, events []connectors.Event) []connectors.Result {
+	return connectors.OneByOne(ctx, events, func(e *connectors.Event) connectors.Result {
+		r, err := c.Request(ctx, c.secrets, e.Body)
+		if err != nil {
+			return connectors.Trouble.Because("%v", err)
+		}
+		if err := c.Apply(r, e); err != nil {
+			return connectors.Unfit(err)
+		}
+		key := e.ID
+		if c.KeyQuoted {
+			key = `"` + key + `"`
+		}
+		// In lower case net/http does not see the header. If it did, it would repeat the
+		// request by itself: uncounted, and whatever the key window says.
+		r.Header[strings.ToLower(c.KeyHeader)] = []string{key}
+		reply, failure := c.Do(r)
+		if reply == nil {
+			return failure
+		}
+		return c.judge(reply)
+	})
+}
+
+func (c *caller) judge(reply *web.Reply) connectors.Result {
+	flag := strings.ToLower(reply.Headers[strings.ToLower(c.ReplayedHeader)])
+	reply.Replayed = flag == "true" || flag == "1" || flag == "?1"
+	status, retry := reply.Status, reply.Headers["stripe-should-retry"]
+	switch {
+	case reply.Broken && c.KeyWindow > 0: // a repetition brings the whole of it
+		return connectors.Unknown.Because("the answer broke off after its status, %d", status)
+	case reply.OK() && reply.Replayed:
+		return connectors.Result{Outcome: connectors.Replayed, Answer: &reply.Answer}
+	case reply.OK():
+		return connectors.Result{Outcome: connectors.Taken, Answer: &reply.Answer}
+	case status >= 500, status < 200, status == http.StatusFound, status == http.StatusSeeOther:
+		// These may follow the effect. A stored one will come again for as long as the key lives.
+		result := reply.Failure(connectors.Unknown)
+		result.Park = reply.Replayed || retry == "false"
+		return result
+	case reply.Replayed: // the verdict on the first attempt, whatever its status
+	case status == http.StatusConflict && c.KeyWindow > 0 && retry != "false": // an earlier attempt still runs
+		return reply.Failure(connectors.Unknown)
+	case reply.Busy(), retry == "true", status < 400,
+		status == http.StatusUnauthorized, status == http.StatusForbidden, status == http.StatusProxyAuthRequired:
+		// The receiver has not looked at the key. As an answer this would tell the emitter
+		// "not charged" about a charge that an earlier attempt may have made.
+		return reply.Failure(connectors.Trouble)
+	}
+	result := reply.Failure(connectors.Refused)
+	result.Answer = &reply.Answer
+	return result
+}

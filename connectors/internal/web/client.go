@@ -1,0 +1,116 @@
+// Package web is what the connectors that speak HTTP have in common.
+package web
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"writ/connectors"
+)
+
+// Client makes single attempts. It follows no redirect, which would take the body and the
+// credentials to a place that no operator has named.
+type Client struct{ transport *http.Transport }
+
+// NewClient makes a client. Without reuse, every request has a connection of its own.
+func NewClient(reuse bool) Client {
+	return Client{&http.Transport{
+		Proxy:                  http.ProxyFromEnvironment,
+		DialContext:            (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
+		TLSHandshakeTimeout:    10 * time.Second,
+		DisableKeepAlives:      !reuse,
+		MaxIdleConnsPerHost:    256,
+		IdleConnTimeout:        30 * time.Second,
+		MaxResponseHeaderBytes: 64 << 10,
+	}}
+}
+
+// Close ends the connections.
+func (c Client) Close() { c.transport.CloseIdleConnections() }
+
+// Request is a request, and the values of the secrets in it.
+type Request struct {
+	*http.Request
+	Secrets []string
+}
+
+// Reply is a response without the secrets of its request.
+type Reply struct {
+	connectors.Answer
+	Broken bool // the body broke off
+}
+
+// Do sends a request. If there is no reply, the result says whether it may have arrived.
+func (c Client) Do(r Request) (*Reply, connectors.Result) {
+	var connected atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
+	response, err := c.transport.RoundTrip(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
+	if err != nil {
+		why := connectors.Redact(err.Error(), r.Secrets...)
+		if errors.Is(err, context.DeadlineExceeded) {
+			why = "the time ran out"
+		}
+		if !connected.Load() {
+			return nil, connectors.Trouble.Because("no connection to %s: %s", r.URL.Host, why)
+		}
+		return nil, connectors.Unknown.Because("no answer from %s: %s", r.URL.Host, why)
+	}
+	defer response.Body.Close()
+
+	// Read past the cut, so that a secret that lies across it is recognised.
+	raw, err := io.ReadAll(io.LimitReader(response.Body, connectors.AnswerMax+16<<10))
+	body := connectors.Redact(string(raw), r.Secrets...)
+	reply := &Reply{Broken: err != nil, Answer: connectors.Answer{
+		Status:  response.StatusCode,
+		Headers: make(map[string]string, len(response.Header)),
+		Body:    []byte(body[:min(len(body), connectors.AnswerMax)]),
+		Cut:     err != nil || max(len(raw), len(body)) > connectors.AnswerMax,
+	}}
+	response.Header.Del("Set-Cookie") // a session is a credential
+	for name, values := range response.Header {
+		value := connectors.Redact(strings.Join(values, ", "), r.Secrets...)
+		reply.Headers[strings.ToLower(name)] = strings.ToValidUTF8(value, "?")
+	}
+	return reply, connectors.Result{}
+}
+
+// OK reports whether the status is one of success.
+func (r *Reply) OK() bool { return r.Status/100 == 2 }
+
+// Busy reports whether the receiver turned the request away for now, unread.
+func (r *Reply) Busy() bool {
+	return r.Status == http.StatusRequestTimeout || r.Status == http.StatusTooEarly || r.Status == http.StatusTooManyRequests
+}
+
+// Failure is the result of a reply that is no success.
+func (r *Reply) Failure(outcome connectors.Outcome) connectors.Result {
+	detail := strings.Join(strings.Fields(string(r.Body[:min(len(r.Body), 300)])), " ")
+	if r.Status/100 == 3 {
+		detail = `redirects are not followed: set "url" to the final address`
+	}
+	result := outcome.Because("%d %s: %s", r.Status, http.StatusText(r.Status), cmp.Or(detail, "no body"))
+	result.RetryAfter = retryAfter(r.Headers["retry-after"])
+	return result
+}
+
+// retryAfterMax keeps one wrong header from stopping a sink for days.
+const retryAfterMax = time.Hour
+
+func retryAfter(header string) time.Duration {
+	if seconds, err := strconv.ParseFloat(header, 64); err == nil && seconds > 0 {
+		return time.Duration(min(seconds, retryAfterMax.Seconds()) * float64(time.Second))
+	}
+	if at, err := http.ParseTime(header); err == nil {
+		return min(max(time.Until(at), 0), retryAfterMax)
+	}
+	return 0
+}

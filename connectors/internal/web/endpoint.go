@@ -1,0 +1,213 @@
+package web
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"golang.org/x/net/http/httpguts"
+
+	"writ/connectors"
+)
+
+// Endpoint is the settings that say where requests go, and with which credentials.
+type Endpoint struct {
+	URL     connectors.Text            `json:"url" need:"the receiver's address, such as https://example.com/events"`
+	Bearer  connectors.Secret          `json:"bearer"`
+	Headers map[string]connectors.Text `json:"headers"`
+	Timeout connectors.Duration        `json:"timeout"`
+
+	own []string // the headers that the connector sets
+}
+
+// ParseURL reads the address of a receiver. Its errors do not quote it.
+func ParseURL(text string) (*url.URL, error) {
+	u, err := url.Parse(text)
+	switch {
+	case strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) || strings.ContainsRune(" {}#", r) }):
+		return nil, errors.New(`"url" may hold no space, invisible character, placeholder or "#"`)
+	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "":
+		return nil, errors.New(`"url" must begin with https:// or http:// and a host`)
+	case u.User != nil:
+		return nil, errors.New(`"url" may hold no user or password: credentials have settings of their own`)
+	}
+	if _, err := strconv.ParseUint(cmp.Or(u.Port(), "80"), 10, 16); err != nil {
+		return nil, errors.New(`"url": a port is at most 65535`)
+	}
+	return u, nil
+}
+
+// Init checks the settings, and reserves the headers that the connector sets itself.
+func (p *Endpoint) Init(own ...string) error {
+	p.own = slices.Concat(own, []string{"Host", "Content-Length", "Transfer-Encoding", "Connection", "Upgrade", "Accept-Encoding"})
+	if p.Bearer != "" {
+		p.own = append(p.own, "Authorization")
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.Headers)) {
+		value := p.Headers[name]
+		if err := p.checkHeader(name, value.Plain); err != nil {
+			return fmt.Errorf(`"headers": %w`, err)
+		}
+		if value == (connectors.Text{}) {
+			return fmt.Errorf(`"headers": %s has no value`, name)
+		}
+		if value.Secret == "" && strings.EqualFold(name, "Authorization") {
+			return errors.New(`"headers": write Authorization as "secret:NAME", or use "bearer": definitions are not secret`)
+		}
+		p.own = append(p.own, name)
+	}
+	if p.URL.Secret != "" {
+		return nil
+	}
+	_, err := ParseURL(p.URL.Plain)
+	return err
+}
+
+func (p *Endpoint) checkHeader(name, value string) error {
+	switch {
+	case !httpguts.ValidHeaderFieldName(name):
+		return errors.New(`the name of a header has letters, digits and "-", and no colon or space`)
+	case !httpguts.ValidHeaderFieldValue(value):
+		return fmt.Errorf("the header %s holds a line break or another control character", name)
+	case slices.ContainsFunc(p.own, func(own string) bool { return strings.EqualFold(own, name) }):
+		return fmt.Errorf("the sink sets the header %s already", name)
+	}
+	return nil
+}
+
+// Promise is the part of a promise that follows from the endpoint and from more secrets.
+func (p *Endpoint) Promise(secrets ...connectors.Secret) connectors.Promise {
+	for _, value := range p.Headers {
+		secrets = append(secrets, value.Secret)
+	}
+	target, _, _ := strings.Cut(p.URL.Plain, "?")
+	return connectors.Promise{
+		Target:  cmp.Or(target, "secret:"+string(p.URL.Secret)),
+		Timeout: p.Timeout.Or(connectors.DefaultTimeout),
+		Secrets: connectors.Names(append(secrets, p.URL.Secret, p.Bearer)...),
+	}
+}
+
+// Request is a POST of a body to the endpoint. An error is one of the secrets.
+func (p *Endpoint) Request(ctx context.Context, secrets connectors.Secrets, body []byte) (r Request, err error) {
+	address, err := p.URL.Read(secrets)
+	if err != nil {
+		return r, err
+	}
+	if p.URL.Secret != "" {
+		u, err := ParseURL(address)
+		if err != nil {
+			return r, fmt.Errorf("the secret %s: %w", p.URL.Secret, err)
+		}
+		r.Secrets = append(r.Secrets, address)
+		for _, part := range []string{u.EscapedPath(), u.RawQuery} {
+			if len(part) >= tokenMin {
+				r.Secrets = append(r.Secrets, part)
+			}
+		}
+	}
+	if r.Request, err = http.NewRequestWithContext(ctx, http.MethodPost, address, bytes.NewReader(body)); err != nil {
+		return r, err
+	}
+	r.Header.Set("User-Agent", "writ")
+	r.Header.Set("Content-Type", "application/json")
+	for name, value := range p.Headers {
+		err = cmp.Or(err, r.set(secrets, name, "", value))
+	}
+	if p.Bearer != "" {
+		err = cmp.Or(err, r.set(secrets, "Authorization", "Bearer ", connectors.Text{Secret: p.Bearer}))
+	}
+	return r, err
+}
+
+// tokenMin is the length from which a part of a secret is hidden by itself. To hide a path
+// such as "/v1" would spoil answers and protect nothing.
+const tokenMin = 12
+
+func (r *Request) set(secrets connectors.Secrets, name, prefix string, text connectors.Text) error {
+	value, err := text.Read(secrets)
+	if err != nil {
+		return err
+	}
+	if text.Secret != "" {
+		if !httpguts.ValidHeaderFieldValue(value) {
+			return fmt.Errorf("the secret %s must be one line of text", text.Secret)
+		}
+		r.Secrets = append(r.Secrets, value)
+		if _, token, _ := strings.Cut(value, " "); len(token) >= tokenMin { // "Basic …"
+			r.Secrets = append(r.Secrets, token)
+		}
+	}
+	r.Header.Set(name, prefix+value)
+	return nil
+}
+
+// Apply adds the event's method, path and headers to a request. An emitter may build them
+// from its users' text, so they can neither leave the endpoint nor replace what it sets.
+func (p *Endpoint) Apply(r Request, e *connectors.Event) error {
+	r.Method = strings.ToUpper(cmp.Or(e.Method, r.Method))
+	if err := connectors.OneOf("method", r.Method, "POST", "PUT", "PATCH", "DELETE", "GET"); err != nil {
+		return err
+	}
+	if e.TraceParent != "" {
+		r.Header.Set("Traceparent", e.TraceParent)
+	}
+	for _, name := range slices.Sorted(maps.Keys(e.Headers)) {
+		if err := p.checkHeader(name, e.Headers[name]); err != nil {
+			return err
+		}
+		r.Header.Set(name, e.Headers[name])
+	}
+	if e.Path == "" {
+		return nil
+	}
+	return extend(r.URL, e.Path)
+}
+
+func extend(u *url.URL, reference string) error {
+	path, query, _ := strings.Cut(reference, "?")
+	plain, err := url.PathUnescape(path)
+	// Some servers take "\" for "/", and drop what follows a ";".
+	segments := strings.FieldsFunc(plain, func(r rune) bool { return strings.ContainsRune(`/\;`, r) })
+	if err != nil || strings.Contains(path, "//") || slices.Contains(segments, "..") || slices.Contains(segments, ".") {
+		return fmt.Errorf(`the path %q must stay below the sink's "url": no host, "//", "." or "..", and "%%" written as %%25`, reference)
+	}
+	const legal = "%.~!$&'()*+,;=:@/?"
+	if path != "" {
+		u.RawPath = strings.TrimSuffix(u.EscapedPath(), "/") + "/" + connectors.Escape(strings.TrimPrefix(path, "/"), legal)
+		u.Path, _ = url.PathUnescape(u.RawPath) // both parts have been unescaped before
+	}
+	fixed := u.Query()
+	added, _ := url.ParseQuery(strings.ReplaceAll(query, ";", "&"))
+	for name := range added {
+		if fixed.Has(name) {
+			return fmt.Errorf(`the sink's "url" sets the parameter %q already`, name)
+		}
+	}
+	u.RawQuery = strings.Trim(u.RawQuery+"&"+connectors.Escape(query, legal), "&")
+	return nil
+}
+
+// Check reads the secrets and asks the receiver's host for its options. Any answer will do.
+// The path is left out, because some receivers act on whatever reaches it.
+func (p *Endpoint) Check(ctx context.Context, secrets connectors.Secrets, client Client) error {
+	r, err := p.Request(ctx, secrets, nil)
+	if err != nil {
+		return err
+	}
+	r.Method, r.Header = http.MethodOptions, http.Header{}
+	r.URL = &url.URL{Scheme: r.URL.Scheme, Host: r.URL.Host, Opaque: "*"}
+	if reply, failure := client.Do(r); reply == nil {
+		return errors.New(failure.Reason)
+	}
+	return nil
+}

@@ -1,0 +1,125 @@
+// Package kafka is the connector "kafka": it appends events to topics, with the key, the
+// headers and the topic names that readers of Debezium's outbox router expect.
+package kafka
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"writ/connectors"
+)
+
+type producer struct {
+	Cluster
+	Topic   connectors.Template `json:"topic"`
+	Timeout connectors.Duration `json:"timeout"`
+
+	secrets connectors.Secrets
+	client  func() (*kgo.Client, error) // made at first use: it has goroutines
+}
+
+var topicForm = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
+
+const topicRule = `the name of a topic has up to 249 letters, digits, ".", "_" and "-"`
+
+// Open implements [connectors.Open].
+func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, error) {
+	p := &producer{Topic: "outbox.event.{source.kind}", secrets: secrets}
+	if err := connectors.Decode(settings, p); err != nil {
+		return nil, err
+	}
+	if err := p.Validate(); err != nil {
+		return nil, err
+	}
+	if !topicForm.MatchString(p.Topic.Fill("x")) {
+		return nil, errors.New(`"topic": ` + topicRule)
+	}
+	p.client = sync.OnceValues(func() (*kgo.Client, error) {
+		// The defaults are an idempotent producer, acks=all, and Java's hash of the key.
+		return kgo.NewClient(append(p.Options(secrets),
+			kgo.AllowAutoTopicCreation(), // if the brokers allow it, as for Java's producer
+			kgo.ProducerLinger(0),
+			// Give up soon, with the cause: the sink retries, and tells the operator why.
+			kgo.RecordRetries(3), kgo.AllowIdempotentProduceCancellation(),
+		)...)
+	})
+	return p, nil
+}
+
+func (p *producer) Promise() connectors.Promise {
+	return connectors.Promise{
+		Timeout:    p.Timeout.Or(connectors.DefaultTimeout),
+		Target:     fmt.Sprintf("topic %s at %s", p.Topic, p.Brokers[0]),
+		Duplicates: "at least once: readers must drop duplicates by the header id",
+		Secrets:    connectors.Names(p.User.Secret, p.Password),
+	}
+}
+
+// Send has one record of the lane in flight. With more, one could fail before the next is
+// buffered, and that one would overtake it. Records of different lanes share batches.
+func (p *producer) Send(ctx context.Context, events []connectors.Event) []connectors.Result {
+	client, err := p.ready()
+	if err != nil {
+		return []connectors.Result{connectors.Trouble.Because("%v", err)}
+	}
+	return connectors.OneByOne(ctx, events, func(e *connectors.Event) connectors.Result {
+		topic := p.Topic.Expand(e, func(value string) string { return value })
+		if !topicForm.MatchString(topic) {
+			return connectors.Unfit(fmt.Errorf("topic %q: %s", topic, topicRule))
+		}
+		// The value is never nil, which would delete the key from a compacted topic.
+		record := &kgo.Record{Topic: topic, Key: []byte(e.Key), Value: append([]byte{}, e.Body...), Timestamp: e.Time}
+		for name, value := range e.Metadata {
+			record.Headers = append(record.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
+		}
+		done := make(chan error, 1)
+		client.Produce(ctx, record, func(_ *kgo.Record, err error) { done <- err })
+		select {
+		case err := <-done:
+			return produced(topic, err)
+		case <-ctx.Done():
+			return connectors.Unknown.Because("topic %s: no broker answered in time", topic)
+		}
+	})
+}
+
+func produced(topic string, err error) connectors.Result {
+	if err == nil {
+		return connectors.Result{Outcome: connectors.Taken}
+	}
+	outcome := connectors.Unknown
+	switch code, _ := errors.AsType[*kerr.Error](err); code {
+	case kerr.MessageTooLarge, kerr.RecordListTooLarge, kerr.InvalidRecord, kerr.InvalidTimestamp, kerr.InvalidTopicException:
+		outcome = connectors.Refused
+	case kerr.UnknownTopicOrPartition, kerr.TopicAuthorizationFailed, kerr.ClusterAuthorizationFailed, kerr.SaslAuthenticationFailed:
+		outcome = connectors.Trouble
+	}
+	return outcome.Because("topic %s: %v", topic, err)
+}
+
+func (p *producer) ready() (*kgo.Client, error) {
+	if _, err := p.login(p.secrets); err != nil {
+		return nil, err
+	}
+	return p.client()
+}
+
+func (p *producer) Check(ctx context.Context) error {
+	client, err := p.ready()
+	if err != nil {
+		return err
+	}
+	return client.Ping(ctx)
+}
+
+func (p *producer) Close() {
+	if client, err := p.client(); err == nil {
+		client.Close()
+	}
+}

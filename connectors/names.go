@@ -1,0 +1,109 @@
+package connectors
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// Escape writes every byte as %XX that is not a letter of ASCII, a digit, "-", "_" or one
+// of keep. An entity's id is any text, and must not become a part of the syntax around it.
+func Escape(text, keep string) string {
+	escaped := make([]byte, 0, len(text))
+	for _, c := range []byte(text) {
+		if 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '-' || c == '_' || strings.IndexByte(keep, c) >= 0 {
+			escaped = append(escaped, c)
+		} else {
+			escaped = fmt.Appendf(escaped, "%%%02X", c)
+		}
+	}
+	return string(escaped)
+}
+
+// Source names the emitter as tenant/kind/id, each part escaped.
+func (e *Event) Source() string {
+	return Escape(e.Tenant, ".") + "/" + Escape(e.SourceKind, ".") + "/" + Escape(e.SourceID, ".")
+}
+
+// Lane is a name that the events of one lane share, and no others.
+func (e *Event) Lane() string {
+	return Escape(e.Cluster, ".") + "/" + e.Source() + "/" + Escape(e.Sink, ".") + "/" + Escape(e.Key, ".")
+}
+
+// Position is the event's place in its lane, as a text that sorts in the lane's order.
+func (e *Event) Position() string { return fmt.Sprintf("%010d-%020d", e.Epoch, e.Sequence) }
+
+// IsRequest reports whether the emitter wrote the body itself, which then need not be JSON.
+func (e *Event) IsRequest() bool { return e.Type == "writ.sink.v1.Request" }
+
+// Metadata yields the headers that go with a message to a broker. The first two have the
+// names that readers of Debezium's outbox router know.
+func (e *Event) Metadata(yield func(name, value string) bool) {
+	_ = yield("id", e.ID) &&
+		yield("type", e.Type) &&
+		yield("writ-source", e.Source()) &&
+		yield("writ-epoch", strconv.FormatUint(e.Epoch, 10)) &&
+		yield("writ-sequence", strconv.FormatUint(e.Sequence, 10)) &&
+		e.TraceParent != "" && yield("traceparent", e.TraceParent)
+}
+
+// Template is a setting with placeholders, such as "outbox.event.{source.kind}".
+type Template string
+
+// UnmarshalText implements [encoding.TextUnmarshaler].
+func (t *Template) UnmarshalText(text []byte) error {
+	*t = Template(text)
+	if strings.ContainsAny(t.Fill("x"), "{}") || strings.Contains(string(text), "${") {
+		return errors.New("the placeholders are {tenant}, {sink}, {key}, {source.kind}, {source.id}, {type}, {id}, {position} and {date}")
+	}
+	if strings.TrimSpace(string(text)) != string(text) || len(text) == 0 {
+		return errors.New("it may not be empty, nor begin or end with a space")
+	}
+	return nil
+}
+
+// Fill puts one text in the place of every placeholder.
+func (t Template) Fill(text string) string {
+	return t.Expand(&Event{}, func(string) string { return text })
+}
+
+// Expand puts the event's values, passed through escape, in the place of the placeholders.
+func (t Template) Expand(e *Event, escape func(string) string) string {
+	var out strings.Builder
+	for rest := string(t); ; {
+		before, inner, _ := strings.Cut(rest, "{")
+		name, after, closed := strings.Cut(inner, "}")
+		value, known := e.placeholder(name)
+		if !closed || !known {
+			return out.String() + rest
+		}
+		out.WriteString(before)
+		out.WriteString(escape(value))
+		rest = after
+	}
+}
+
+func (e *Event) placeholder(name string) (value string, known bool) {
+	switch name {
+	case "tenant":
+		return e.Tenant, true
+	case "sink":
+		return e.Sink, true
+	case "key":
+		return e.Key, true
+	case "source.kind":
+		return e.SourceKind, true
+	case "source.id":
+		return e.SourceID, true
+	case "type":
+		return e.Type, true
+	case "id":
+		return e.ID, true
+	case "position":
+		return e.Position(), true
+	case "date":
+		return e.Time.UTC().Format("2006-01-02"), true
+	}
+	return "", false
+}

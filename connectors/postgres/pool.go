@@ -1,0 +1,78 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"writ/connectors"
+)
+
+// Config reads the connection string in a secret. Its errors do not quote it.
+func Config(url connectors.Secret, secrets connectors.Secrets) (*pgxpool.Config, error) {
+	text, err := url.Read(secrets)
+	if err != nil {
+		return nil, err
+	}
+	config, err := pgxpool.ParseConfig(text)
+	if err != nil {
+		return nil, fmt.Errorf("the secret %s is no connection string, or names a file that cannot be read: write postgres://USER:PASSWORD@HOST:5432/DATABASE, with special characters as %%XX", url)
+	}
+	if config.ConnConfig.ConnectTimeout == 0 {
+		config.ConnConfig.ConnectTimeout = 10 * time.Second
+	}
+	parameters := config.ConnConfig.RuntimeParams
+	parameters["client_encoding"] = "UTF8" // or a database in Latin-1 would store other letters
+	if parameters["application_name"] == "" {
+		parameters["application_name"] = "writ"
+	}
+	return config, nil
+}
+
+// database is a pool of connections that follows the secret with their address.
+type database struct {
+	closing sync.WaitGroup
+
+	mu   sync.Mutex
+	url  string
+	pool *pgxpool.Pool
+}
+
+func (d *database) acquire(ctx context.Context, url connectors.Secret, secrets connectors.Secrets) (*pgxpool.Conn, error) {
+	pool, err := d.current(url, secrets)
+	if err != nil {
+		return nil, err
+	}
+	return pool.Acquire(ctx)
+}
+
+func (d *database) current(url connectors.Secret, secrets connectors.Secrets) (*pgxpool.Pool, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if text, err := url.Read(secrets); err != nil || text == d.url {
+		return d.pool, err
+	}
+	config, err := Config(url, secrets)
+	if err != nil {
+		return nil, err
+	}
+	pool, err := pgxpool.NewWithConfig(context.Background(), config)
+	if err != nil {
+		return nil, err
+	}
+	if d.pool != nil {
+		d.closing.Go(d.pool.Close) // waits for the transactions that still run
+	}
+	d.url, d.pool = config.ConnString(), pool
+	return pool, nil
+}
+
+func (d *database) Close() {
+	if d.pool != nil {
+		d.pool.Close()
+	}
+	d.closing.Wait()
+}

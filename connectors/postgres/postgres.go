@@ -1,0 +1,190 @@
+// Package postgres is the connector "postgres": it runs a statement for each event, in one
+// transaction with the row of processed_events that keeps it from running again.
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"writ/connectors"
+)
+
+const (
+	createSQL = `create table if not exists %s (
+		lane text collate "C", position text collate "C", id uuid not null,
+		processed_at timestamptz not null default now(), primary key (lane, position))`
+
+	// markSQL inserts a row if the event is new. The primary key makes a copy wait for a
+	// transaction that still runs; a later row stops it after its own has been pruned.
+	markSQL = `insert into %[1]s (lane, position, id) select $1::text, $2::text, $3::uuid
+		where not exists (select from %[1]s where lane = $1 and position >= $2)
+		on conflict (lane, position) do nothing`
+
+	// limitsSQL keeps a frozen leader's transaction from holding up its successor for ever,
+	// and a commit from being acknowledged before it is on disk.
+	limitsSQL = `select set_config('idle_in_transaction_session_timeout', $1, true),
+		set_config('statement_timeout', $1, true),
+		set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true)`
+
+	undefinedTable = "42P01"
+)
+
+type writer struct {
+	URL       connectors.Secret   `json:"url" need:"secret:NAME, for a secret that holds the connection string"`
+	Statement statement           `json:"statement" need:"the SQL to run for each event"`
+	Table     string              `json:"processed_table"`
+	Timeout   connectors.Duration `json:"timeout"`
+
+	database
+	secrets      connectors.Secrets
+	create, mark string
+}
+
+var processedTableForm = regexp.MustCompile(`^([a-z_][a-z0-9_]{0,62}\.)?[a-z_][a-z0-9_]{0,62}$`)
+
+// Open implements [connectors.Open].
+func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, error) {
+	w := &writer{Table: "processed_events", Timeout: connectors.Duration(connectors.DefaultTimeout), secrets: secrets}
+	if err := connectors.Decode(settings, w); err != nil {
+		return nil, err
+	}
+	if !processedTableForm.MatchString(w.Table) {
+		return nil, errors.New(`"processed_table": write table or schema.table, in small letters, digits and "_"`)
+	}
+	table := pgx.Identifier(strings.Split(w.Table, ".")).Sanitize()
+	w.create, w.mark = fmt.Sprintf(createSQL, table), fmt.Sprintf(markSQL, table)
+	return w, nil
+}
+
+func (w *writer) Promise() connectors.Promise {
+	return connectors.Promise{
+		Timeout:    time.Duration(w.Timeout),
+		Target:     "the database of secret:" + string(w.URL),
+		Duplicates: "once: the table " + w.Table + " stops duplicates in the statement's own transaction",
+		Secrets:    connectors.Names(w.URL),
+	}
+}
+
+func (w *writer) Send(ctx context.Context, events []connectors.Event) []connectors.Result {
+	held, err := w.acquire(ctx, w.URL, w.secrets)
+	if err != nil {
+		return []connectors.Result{connectors.Trouble.Because("%v", err)}
+	}
+	defer held.Release() // closes a connection that is broken, or still in a transaction
+	conn := held.Conn().PgConn()
+	results := w.transact(ctx, conn, events)
+	if len(events) == 1 || results[0].Outcome != connectors.Refused {
+		return results
+	}
+	// One of them is refused, perhaps only at the commit. Those before it must get through.
+	return connectors.OneByOne(ctx, events, func(e *connectors.Event) connectors.Result {
+		return w.transact(ctx, conn, []connectors.Event{*e})[0]
+	})
+}
+
+// transact commits the first events together, or gives one result that says why not.
+func (w *writer) transact(ctx context.Context, conn *pgconn.PgConn, events []connectors.Event) []connectors.Result {
+	defer rollback(ctx, conn)
+	if err := w.begin(ctx, conn); err != nil {
+		return []connectors.Result{connectors.Trouble.Because("%v", err)}
+	}
+	results := connectors.OneByOne(ctx, events, func(e *connectors.Event) connectors.Result {
+		fresh, err := w.claim(ctx, conn, e)
+		if err != nil {
+			return connectors.Trouble.Because("table %s: %v", w.Table, err)
+		}
+		if !fresh {
+			return connectors.Result{Outcome: connectors.Replayed}
+		}
+		if _, err := conn.ExecParams(ctx, w.Statement.sql, w.Statement.arguments(e), w.Statement.types, nil, nil).Close(); err != nil {
+			return failure(err, connectors.Trouble)
+		}
+		return connectors.Result{Outcome: connectors.Taken}
+	})
+	if last := results[len(results)-1:]; !last[0].Outcome.Done() {
+		return last
+	}
+	if err := conn.Exec(ctx, "commit").Close(); err != nil {
+		return []connectors.Result{failure(err, connectors.Unknown)}
+	}
+	return results
+}
+
+// begin starts a transaction, after making the table if the connection has not seen it.
+func (w *writer) begin(ctx context.Context, conn *pgconn.PgConn) error {
+	if seen := conn.CustomData(); seen[w.Table] == nil {
+		if err := w.ensureTable(ctx, conn); err != nil {
+			return fmt.Errorf("table %s: %w", w.Table, err)
+		}
+		seen[w.Table] = true
+	}
+	var batch pgconn.Batch
+	batch.ExecParams("begin", nil, nil, nil, nil)
+	batch.ExecParams(limitsSQL, [][]byte{fmt.Append(nil, time.Duration(w.Timeout).Milliseconds())}, nil, nil, nil)
+	return conn.ExecBatch(ctx, &batch).Close()
+}
+
+// ensureTable looks first: a user who may not create tables may still use one.
+func (w *writer) ensureTable(ctx context.Context, conn *pgconn.PgConn) error {
+	if _, err := conn.Prepare(ctx, "", w.mark, nil); sqlState(err) != undefinedTable {
+		return err
+	}
+	// Without the lock, "if not exists" fails in all but one of those who try at once.
+	return conn.Exec(ctx, "select pg_advisory_xact_lock(hashtext('writ'));"+w.create).Close()
+}
+
+func (w *writer) claim(ctx context.Context, conn *pgconn.PgConn, e *connectors.Event) (fresh bool, err error) {
+	tag, err := conn.ExecParams(ctx, w.mark, [][]byte{[]byte(e.Lane()), []byte(e.Position()), []byte(e.ID)}, nil, nil, nil).Close()
+	if sqlState(err) == undefinedTable {
+		delete(conn.CustomData(), w.Table)
+	}
+	return tag.RowsAffected() == 1, err
+}
+
+func rollback(ctx context.Context, conn *pgconn.PgConn) {
+	if conn.TxStatus() != 'I' {
+		_ = conn.Exec(ctx, "rollback").Close() // if it fails, the connection ends, to the same effect
+	}
+}
+
+// failure is a refusal if the event is to blame, and otherwise has the given outcome. A
+// missing table or right is no refusal: once it is mended, no lane should need a replay.
+func failure(err error, otherwise connectors.Outcome) connectors.Result {
+	state := sqlState(err)
+	switch state[:min(len(state), 2)] {
+	case "", "08", "0A", "25", "28", "3D", "3F", "40", "42", "53", "55", "57", "58", "XX":
+		return otherwise.Because("%v", err)
+	}
+	return connectors.Refused.Because("%v", err)
+}
+
+func sqlState(err error) string {
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return e.Code
+	}
+	return ""
+}
+
+// Check has the server parse both statements, and runs neither.
+func (w *writer) Check(ctx context.Context) error {
+	held, err := w.acquire(ctx, w.URL, w.secrets)
+	if err != nil {
+		return err
+	}
+	defer held.Release()
+	conn := held.Conn().PgConn()
+	if _, err := conn.Prepare(ctx, "", w.mark, nil); err != nil && sqlState(err) != undefinedTable {
+		return fmt.Errorf(`table %s is not as Writ makes it; name another in "processed_table": %w`, w.Table, err)
+	}
+	if _, err := conn.Prepare(ctx, "", w.Statement.sql, w.Statement.types); err != nil {
+		return fmt.Errorf(`"statement": %w`, err)
+	}
+	return nil
+}

@@ -1,0 +1,88 @@
+package connectors
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Secrets reads the secret of a name, without the line end of its file. Connectors call it
+// as often as for every event, so that a new value needs no restart. The error for a
+// secret that is not there is [io/fs.ErrNotExist].
+type Secrets func(name string) (string, error)
+
+// Secret is the name in a setting that must be written "secret:NAME": definitions are
+// stored and shown as they are.
+type Secret string
+
+var secretForm = regexp.MustCompile(`^secret:([A-Za-z0-9_][A-Za-z0-9._-]*)$`)
+
+// UnmarshalText implements [encoding.TextUnmarshaler].
+func (s *Secret) UnmarshalText(text []byte) error {
+	match := secretForm.FindSubmatch(text)
+	if match == nil {
+		return errors.New(`write "secret:NAME", and put the value into the file NAME in each node's folder of secrets; NAME has letters, digits, ".", "_" and "-"`)
+	}
+	*s = Secret(match[1])
+	return nil
+}
+
+// Read gives the value of the secret, or "" if the setting was left out.
+func (s Secret) Read(secrets Secrets) (string, error) {
+	if s == "" {
+		return "", nil
+	}
+	value, err := secrets(string(s))
+	if err == nil && value == "" {
+		err = fmt.Errorf("the secret %s is empty", s)
+	}
+	return value, err
+}
+
+// Names lists the secrets that are set, each once.
+func Names(secrets ...Secret) []string {
+	var names []string
+	for _, s := range secrets {
+		if s != "" {
+			names = append(names, string(s))
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// Text is a setting that is either written out or a [Secret].
+type Text struct {
+	Plain  string
+	Secret Secret
+}
+
+// UnmarshalText implements [encoding.TextUnmarshaler].
+func (t *Text) UnmarshalText(text []byte) error {
+	// "Bearer secret:x" and "Secret:x" are meant as secrets, and must not be sent as they stand.
+	if strings.Contains(strings.ToLower(string(text)), "secret:") {
+		return t.Secret.UnmarshalText(text)
+	}
+	t.Plain = string(text)
+	return nil
+}
+
+// Read gives the text, or the value of the secret.
+func (t Text) Read(secrets Secrets) (string, error) {
+	if t.Secret == "" {
+		return t.Plain, nil
+	}
+	return t.Secret.Read(secrets)
+}
+
+// Redact takes the values of secrets out of what a receiver said: some quote the request.
+func Redact(text string, values ...string) string {
+	for _, value := range values {
+		if value != "" {
+			text = strings.ReplaceAll(text, value, "[secret]")
+		}
+	}
+	return text
+}

@@ -1,0 +1,126 @@
+package connectors
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Decode reads a JSON object into the tagged fields of a struct, also those of embedded
+// structs. Unlike encoding/json it takes no other name, no other case and no null. A field
+// with a tag `need:"what it is"` may not be empty. Errors do not quote values, which may be
+// passwords in the wrong place.
+func Decode(object []byte, into any) error {
+	var given map[string]json.RawMessage
+	if json.Unmarshal(object, &given) != nil || given == nil {
+		return errors.New("write a JSON object, {…}")
+	}
+	target := reflect.ValueOf(into).Elem()
+	var names []string
+	var missing error
+	for _, field := range reflect.VisibleFields(target.Type()) {
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		if name == "" {
+			continue
+		}
+		names = append(names, name)
+		value := target.FieldByIndex(field.Index)
+		if raw, ok := given[name]; ok {
+			if err := decodeValue(raw, value); err != nil {
+				return fmt.Errorf("%q: %w", name, err)
+			}
+		}
+		if what := field.Tag.Get("need"); what != "" && (value.IsZero() || value.Kind() == reflect.Slice && value.Len() == 0) {
+			missing = cmp.Or(missing, fmt.Errorf("%q is missing: %s", name, what))
+		}
+		delete(given, name)
+	}
+	if len(given) > 0 { // comes first: what seems to be missing may be misspelled
+		return fmt.Errorf("%q is not known here; the names are %s", slices.Sorted(maps.Keys(given))[0], strings.Join(names, ", "))
+	}
+	return missing
+}
+
+func decodeValue(raw []byte, value reflect.Value) error {
+	if string(raw) == "null" {
+		return errors.New("give it a value, or leave it out")
+	}
+	err := json.Unmarshal(raw, value.Addr().Interface())
+	if _, ok := errors.AsType[*json.UnmarshalTypeError](err); !ok {
+		return err
+	}
+	if value.Type() == reflect.TypeFor[Duration]() {
+		return errDuration
+	}
+	return errors.New("write " + cmp.Or(map[reflect.Kind]string{
+		reflect.Bool:  "true or false, without quotation marks",
+		reflect.Int:   "a whole number, without quotation marks",
+		reflect.Slice: `a list of texts, ["…"]`,
+		reflect.Map:   `an object of texts, {"name": "…"}`,
+	}[value.Kind()], "a text in quotation marks"))
+}
+
+// Duration is a setting such as "30s", "24h" or "3d". It is 0 only if it was left out.
+type Duration time.Duration
+
+var errDuration = errors.New(`write a time above zero with its unit, such as "30s", "15m", "24h" or "3d"`)
+
+// UnmarshalText implements [encoding.TextUnmarshaler].
+func (d *Duration) UnmarshalText(text []byte) error {
+	length, err := time.ParseDuration(string(text))
+	if number, ok := strings.CutSuffix(string(text), "d"); ok {
+		var days uint64
+		days, err = strconv.ParseUint(number, 10, 16)
+		length = time.Duration(days) * 24 * time.Hour
+	}
+	if err != nil || length <= 0 {
+		return errDuration
+	}
+	*d = Duration(length)
+	return nil
+}
+
+// Or is the duration, or another if it was left out.
+func (d Duration) Or(fallback time.Duration) time.Duration {
+	return cmp.Or(time.Duration(d), fallback)
+}
+
+// DefaultTimeout is [Promise.Timeout] unless the settings say otherwise.
+const DefaultTimeout = 30 * time.Second
+
+// Address is a setting of the form "host:port".
+type Address string
+
+// UnmarshalText implements [encoding.TextUnmarshaler].
+func (a *Address) UnmarshalText(text []byte) error {
+	host, port, _ := net.SplitHostPort(string(text))
+	number, err := strconv.ParseUint(port, 10, 16)
+	odd := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("/@,;", r) }
+	if err != nil || number == 0 || host == "" || strings.ContainsFunc(host, odd) {
+		return errors.New(`write one address as "host:port", without a scheme, a user or spaces`)
+	}
+	*a = Address(text)
+	return nil
+}
+
+// Host is the address without its port.
+func (a Address) Host() string {
+	host, _, _ := net.SplitHostPort(string(a))
+	return host
+}
+
+// OneOf checks that a setting has one of the values that it can have.
+func OneOf(name, value string, choices ...string) error {
+	if slices.Contains(choices, value) {
+		return nil
+	}
+	return fmt.Errorf(`%q: write "%s"`, name, strings.Join(choices, `" or "`))
+}

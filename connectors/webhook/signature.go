@@ -1,0 +1,28 @@
+package webhook
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"strings"
+)
+
+// Key is the signing key in a secret of Standard Webhooks: base64, usually after "whsec_".
+func Key(secret string) ([]byte, error) {
+	text := strings.TrimPrefix(strings.TrimSpace(secret), "whsec_")
+	key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(text, "="))
+	if err != nil || len(key) < 16 {
+		return nil, errors.New(`a signing secret is at least 16 bytes in base64, with or without "whsec_" in front: make one with "openssl rand -base64 32"`)
+	}
+	return key, nil
+}
+
+// Sign is one signature for the header webhook-signature, "v1,…". The id and the timestamp
+// are the texts of their headers.
+func Sign(key []byte, id, timestamp string, body []byte) string {
+	mac := hmac.New(sha256.New, key)
+	mac.Write([]byte(id + "." + timestamp + "."))
+	mac.Write(body)
+	return "v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil))
+}

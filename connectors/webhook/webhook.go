@@ -1,0 +1,153 @@
+// Package webhook is the connector "webhook": it posts events with the ids and signatures
+// of Standard Webhooks, as CloudEvents if asked.
+package webhook
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"writ/connectors"
+	"writ/connectors/internal/web"
+)
+
+type settings struct {
+	web.Endpoint
+	Secret      connectors.Secret   `json:"secret"`
+	CloudEvents bool                `json:"cloudevents"`
+	RetryFor    connectors.Duration `json:"retry_for"`
+}
+
+type sender struct {
+	settings
+	web.Client
+	secrets connectors.Secrets
+}
+
+// Open implements [connectors.Open].
+func Open(object []byte, secrets connectors.Secrets) (connectors.Connector, error) {
+	var s settings
+	if err := connectors.Decode(object, &s); err != nil {
+		return nil, err
+	}
+	if err := s.Init("Webhook-Id", "Webhook-Timestamp", "Webhook-Signature"); err != nil {
+		return nil, err
+	}
+	return &sender{s, web.NewClient(true), secrets}, nil
+}
+
+func (s *sender) Promise() connectors.Promise {
+	p := s.Endpoint.Promise(s.Secret)
+	p.RetryFor = s.RetryFor.Or(72 * time.Hour)
+	p.Duplicates = "at least once: the receiver must drop duplicates by webhook-id"
+	return p
+}
+
+func (s *sender) Check(ctx context.Context) error {
+	if _, err := s.keys(); err != nil {
+		return err
+	}
+	return s.Endpoint.Check(ctx, s.secrets, s.Client)
+}
+
+// keys are the signing key and, while receivers change over, the one before it.
+func (s *sender) keys() (keys [][]byte, err error) {
+	if s.Secret == "" {
+		return nil, nil
+	}
+	for _, name := range []connectors.Secret{s.Secret, s.Secret + ".old"} {
+		secret, err := name.Read(s.secrets)
+		if name != s.Secret && errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		key, err := Key(secret)
+		if err != nil {
+			return nil, fmt.Errorf("the secret %s: %w", name, err)
+		}
+		keys = append(keys, key)
+	}
+	return keys, nil
+}
+
+func (s *sender) Send(ctx context.Context, events []connectors.Event) []connectors.Result {
+	keys, err := s.keys()
+	if err != nil {
+		return []connectors.Result{connectors.Trouble.Because("%v", err)}
+	}
+	return connectors.OneByOne(ctx, events, func(e *connectors.Event) connectors.Result {
+		body := e.Body
+		if !s.CloudEvents && !e.IsRequest() {
+			body = envelope(e)
+		}
+		r, err := s.Request(ctx, s.secrets, body)
+		if err != nil {
+			return connectors.Trouble.Because("%v", err)
+		}
+		if err := s.Apply(r, e); err != nil {
+			return connectors.Unfit(err)
+		}
+		if s.CloudEvents {
+			describe(r.Header, e)
+		}
+		sign(r.Header, keys, e.ID, body)
+		reply, failure := s.Do(r)
+		if reply == nil {
+			return failure
+		}
+		return judge(reply)
+	})
+}
+
+// envelope puts what an event is, and whose, into the body: headers are not signed.
+func envelope(e *connectors.Event) []byte {
+	key, _ := json.Marshal(e.Key) // any string can be; the other texts are plain ASCII
+	return fmt.Appendf(nil, `{"type":%q,"timestamp":%q,"source":%q,"key":%s,"epoch":%d,"sequence":%d,"data":%s}`,
+		e.Type, e.Time.UTC().Format(time.RFC3339Nano), e.Source(), key, e.Epoch, e.Sequence, e.Body)
+}
+
+// describe sets the headers of a CloudEvent in binary mode, whose values are percent-encoded.
+func describe(h http.Header, e *connectors.Event) {
+	h.Set("Ce-Specversion", "1.0")
+	h.Set("Ce-Id", e.ID)
+	h.Set("Ce-Type", e.Type)
+	h.Set("Ce-Source", "/"+connectors.Escape(e.Source(), "./"))
+	h.Set("Ce-Subject", connectors.Escape(e.Key, "./:@"))
+	h.Set("Ce-Time", e.Time.UTC().Format(time.RFC3339Nano))
+	h.Set("Ce-Sequence", e.Position())
+}
+
+func sign(h http.Header, keys [][]byte, id string, body []byte) {
+	now := strconv.FormatInt(time.Now().Unix(), 10) // of the attempt: receivers refuse old ones
+	h.Set("Webhook-Id", id)
+	h.Set("Webhook-Timestamp", now)
+	var signatures []string
+	for _, key := range keys {
+		signatures = append(signatures, Sign(key, id, now, body))
+	}
+	if len(signatures) > 0 {
+		h.Set("Webhook-Signature", strings.Join(signatures, " "))
+	}
+}
+
+func judge(reply *web.Reply) connectors.Result {
+	switch {
+	case reply.OK():
+		return connectors.Result{Outcome: connectors.Taken, Answer: &reply.Answer}
+	case reply.Status == http.StatusGone:
+		result := reply.Failure(connectors.Refused)
+		result.Park = true
+		return result
+	case reply.Status >= 500:
+		return reply.Failure(connectors.Unknown)
+	}
+	return reply.Failure(connectors.Trouble)
+}
