@@ -3,6 +3,7 @@ package persistence
 import (
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"time"
@@ -16,8 +17,7 @@ import (
 
 const (
 	fileMode = 0o600
-	// mapSize is the address space that a file's memory map begins with. Growing
-	// beyond it waits for all readers, so it is large; it costs no memory.
+	// mapSize is the least address space that a file has to grow in: see mapFor.
 	mapSize = 16 << (30 * (^uint(0) >> 63)) // 16 GiB on 64 bit
 	// lockTimeout bounds the wait for a file that another process has open, and
 	// lockPause is the time between two tries.
@@ -44,7 +44,7 @@ func openBolt(path string, check func(*os.File) error) (*bolt.DB, error) {
 		Timeout:         lockTimeout,
 		NoFreelistSync:  true,
 		FreelistType:    bolt.FreelistMapType,
-		InitialMmapSize: mapSize,
+		InitialMmapSize: mapFor(path),
 		OpenFile: func(path string, _ int, _ os.FileMode) (*os.File, error) {
 			return openChecked(path, check)
 		},
@@ -58,6 +58,16 @@ func openBolt(path string, check func(*os.File) error) (*bolt.DB, error) {
 		return err
 	})
 	return db, err
+}
+
+// mapFor is the size of a file's memory map. Growing beyond it waits for all readers, a
+// copy or a recount too, and Apply waits with it. So it is large; it costs no memory.
+func mapFor(path string) int {
+	info, err := os.Stat(path)
+	if err != nil || info.Size() > math.MaxInt>>16 { // opening tells of the one; 32 bits have no space to spare
+		return mapSize
+	}
+	return mapSize + 4*int(info.Size()>>30<<30)
 }
 
 // openChecked opens the file, locks it as bbolt will do again, and checks it.
