@@ -26,13 +26,14 @@ const (
 	diskCheck    = 500 * time.Millisecond
 )
 
-// diskGuard watches the free space of the data folder. It is safe for concurrent
-// use.
+// diskGuard watches the free space of the data folder, parts of which may be disks of
+// their own. It is safe for concurrent use.
 type diskGuard struct {
 	dir     string
 	freeMin uint64
 	log     *slog.Logger
 	low     atomic.Bool
+	folder  atomic.Value // string: the fullest one; set before low
 	// onLow is called when the disk has become low: leaderships should go, now.
 	onLow func()
 }
@@ -60,20 +61,33 @@ func (g *diskGuard) run(ctx context.Context) {
 	}
 }
 
+// fullest finds the disk with the least room among those that commands fill.
+func (g *diskGuard) fullest() (folder string, free, total uint64, err error) {
+	folder = "the data folder"
+	free, total, err = system.Space(g.dir)
+	for _, part := range []string{"log", "shards"} { // not there before the cluster forms
+		if f, t, err := system.Space(filepath.Join(g.dir, part)); err == nil && f < free {
+			folder, free, total = part+"/ in the data folder", f, t
+		}
+	}
+	return folder, free, total, err
+}
+
 // look compares the free space with the watermark. A disk that was low must gain
 // some more than that before it counts as good again.
 func (g *diskGuard) look() {
-	free, _, err := system.Space(g.dir)
+	folder, free, _, err := g.fullest()
 	if err != nil {
 		g.log.Warn("free space is not known", slog.Any("error", err))
 		return
 	}
+	g.folder.Store(folder)
 	was := g.low.Load()
 	switch {
 	case free < g.freeMin && !was:
 		g.low.Store(true)
 		g.log.Error("the disk is nearly full: no commands are taken, leaderships are handed over",
-			slog.Uint64("free", free), slog.Uint64("wanted", g.freeMin))
+			slog.String("folder", folder), slog.Uint64("free", free), slog.Uint64("wanted", g.freeMin))
 		if err := os.Remove(g.ballast()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			g.log.Warn("ballast not released", slog.Any("error", err))
 		}
@@ -104,7 +118,7 @@ func (g *diskGuard) reason() string {
 	if !g.low.Load() {
 		return ""
 	}
-	return fmt.Sprintf("less than %d MiB are free on the data disk: make room", g.freeMin>>20)
+	return fmt.Sprintf("less than %d MiB are free on the data disk: make room for %s", g.freeMin>>20, g.folder.Load())
 }
 
 // room refuses shard files on their way that would take what must stay free.

@@ -71,3 +71,22 @@ func TestDiskGuardKeepsRoomFromFiles(t *testing.T) {
 		t.Error("a disk that is not known has room")
 	}
 }
+
+func TestDiskOfTheLogIsWatched(t *testing.T) {
+	t.Parallel()
+	const small = "/dev" // a file system of its own that takes no root to have; it is only measured
+	dir := t.TempDir()
+	much, _, _ := system.Space(dir)
+	little, _, err := system.Space(small)
+	if err != nil || little > much/2 {
+		t.Skipf("%s is no smaller disk than that of %s", small, dir)
+	}
+	if err := os.Symlink(small, filepath.Join(dir, "log")); err != nil {
+		t.Fatal(err)
+	}
+	g := newDiskGuard(dir, much/4*3, slog.New(slog.DiscardHandler), func() {})
+	g.look()
+	if err := g.admit(); entity.ReasonOf(err) != entity.Overloaded || !strings.Contains(err.Error(), "log/") {
+		t.Errorf("got %v, want a refusal that names the log", err)
+	}
+}

@@ -2,8 +2,6 @@ package node
 
 import (
 	"github.com/prometheus/client_golang/prometheus"
-
-	"writ/internal/system"
 )
 
 // guaranteeCollector tells at each scrape what this node knows of the guarantee,
@@ -55,7 +53,7 @@ func (c guaranteeCollector) Collect(out chan<- prometheus.Metric) {
 	}
 	gauge(d.build, 1, Version)
 	gauge(d.oldestPending, n.meter.oldestPending().Seconds())
-	if free, total, err := system.Space(n.cfg.Dir); err == nil {
+	if _, free, total, err := n.disk.fullest(); err == nil {
 		gauge(d.diskFree, float64(free))
 		gauge(d.diskTotal, float64(total))
 	}

@@ -56,6 +56,7 @@ func (n *Node) form(ctx context.Context) error {
 	}
 	n.inner.Store(p)
 	n.wg.Go(func() { n.check(n.noteLoss(p.host.AwaitLoss(ctx))) })
+	n.wg.Go(func() { n.check(stuck(p.meta.AwaitStuck(ctx))) })
 	n.wg.Go(func() { n.watchMeta(ctx, p) })
 	n.wg.Go(func() { n.exchangeCrashes(ctx) })
 	p.agent.Run(ctx)

@@ -57,17 +57,14 @@ func (t *table) Leader(shard uint32) (node string, term uint64) {
 	own := t.local[shard]
 	t.mu.Unlock()
 	hint, ok := t.gossip.Hint(shard)
-	if ok && (hint.Epoch > own.epoch || (hint.Epoch == own.epoch && hint.Term > own.term)) {
-		own = leaderView{node: hint.Node, term: hint.Term}
-	}
-	if own.node == "" || own.node == t.node {
-		return own.node, own.term
+	if newer := ok && (hint.Epoch > own.epoch || (hint.Epoch == own.epoch && hint.Term > own.term)); !newer {
+		return own.node, own.term // the replica hears it, even if gossip does not
 	}
 	// A leader that gossip holds for dead is no use; its successor is on the way.
-	if m, ok := t.gossip.Lookup(own.node); ok && !m.Alive {
-		return "", own.term
+	if m, ok := t.gossip.Lookup(hint.Node); ok && !m.Alive {
+		return "", hint.Term
 	}
-	return own.node, own.term
+	return hint.Node, hint.Term
 }
 
 // Address implements gateway.Table.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/url"
+	"os"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -51,12 +52,15 @@ func openTracing(cfg Config) (*tracing, error) {
 	if err != nil {
 		return nil, fmt.Errorf("traces: the environment's OTEL_RESOURCE_ATTRIBUTES: %w", err)
 	}
-	provider := sdktrace.NewTracerProvider(
+	options := []sdktrace.TracerProviderOption{
 		sdktrace.WithBatcher(&toldExporter{SpanExporter: exporter, log: cfg.Logger}),
 		sdktrace.WithResource(about),
+	}
+	if os.Getenv("OTEL_TRACES_SAMPLER") == "" { // which the SDK reads, unless it is given a sampler
 		// Who calls with a trace of its own has decided whether it is sampled.
-		sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.TraceIDRatioBased(cfg.TraceRatio))),
-	)
+		options = append(options, sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.TraceIDRatioBased(cfg.TraceRatio))))
+	}
+	provider := sdktrace.NewTracerProvider(options...)
 	return &tracing{provider: provider, tracer: provider.Tracer("writ", oteltrace.WithInstrumentationVersion(Version))}, nil
 }
 

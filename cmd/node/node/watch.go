@@ -133,6 +133,9 @@ func (n *Node) unready() Readiness {
 		r.Reasons["cluster"] = reason
 	}
 	p := n.parts()
+	if reason := n.gossip.CutOff(n.needed(p)); reason != "" {
+		r.Reasons["gossip"] = reason
+	}
 	if p == nil {
 		part := "formation"
 		if _, _, lost := n.identity.Loss(); lost {
@@ -163,6 +166,20 @@ func (n *Node) unready() Readiness {
 		}
 	}
 	return r
+}
+
+// needed are the nodes that this one must find by gossip. Its replicas do not show
+// whether it does: their leaders connect to them.
+func (n *Node) needed(p *parts) (leaders, voters []string) {
+	if p == nil {
+		return nil, nil
+	}
+	for shard := range n.table.Shards() {
+		leader, _ := n.table.Leader(shard)
+		leaders = append(leaders, leader)
+	}
+	servers, _ := p.meta.Members()
+	return append(leaders, p.meta.Leader()), serverNodes(servers)
 }
 
 // rival names another cluster under this cluster's name, "" for none. What a

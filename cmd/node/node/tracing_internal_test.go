@@ -1,0 +1,18 @@
+package node
+
+import (
+	"log/slog"
+	"testing"
+)
+
+func TestSamplerOfTheEnvironmentCounts(t *testing.T) {
+	t.Setenv("OTEL_TRACES_SAMPLER", "always_off")
+	traces, err := openTracing(Config{TraceEndpoint: "http://127.0.0.1:0", TraceRatio: 1, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer traces.close(t.Context())
+	if _, span := traces.tracer.Start(t.Context(), "a step"); span.IsRecording() {
+		t.Error("it is traced")
+	}
+}
