@@ -169,7 +169,16 @@ func printShards(w io.Writer, s *nodev1.StatusResponse) error {
 			return err
 		}
 	}
-	return table.Flush()
+	if err := table.Flush(); err != nil {
+		return err
+	}
+	if s.GetMeta().GetNodes()[s.GetNode()].GetState() == nodev1.NodeEntry_REMOVED {
+		fmt.Fprintf(w, "\n%s has been removed and hears of no changes: ask another node with --addr\n", s.GetNode())
+	}
+	if slices.ContainsFunc(s.GetShards(), func(sh *nodev1.ShardStatus) bool { return sh.GetState() == "quarantined" }) {
+		fmt.Fprintln(w, "\nA quarantined replica is replaced at once. If its successor breaks too, the node gets the next one after --dead-grace (5m unless set): check its disk.")
+	}
+	return nil
 }
 
 // count is a number with its noun.

@@ -10,6 +10,8 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
+	"strings"
 	"time"
 
 	"writ/actors/client"
@@ -18,9 +20,10 @@ import (
 // healthCommand asks a node whether it is ready; of use as a container's health
 // check, where there is no curl.
 type healthCommand struct {
-	HTTP string        `name:"http" default:"127.0.0.1:7401" env:"WRIT_HTTP" help:"HTTP address of the node."`
-	Path string        `default:"/readyz" enum:"/readyz,/healthz,/startupz" help:"Which check: /readyz, /healthz or /startupz."`
-	Wait time.Duration `help:"Keep asking for this long until the node is ready."`
+	HTTP        string        `name:"http" env:"WRIT_HTTP" help:"HTTP address of the node. Default: the one in --address-file, else 127.0.0.1:7401."`
+	AddressFile string        `env:"WRIT_ADDRESS_FILE" type:"path" help:"File into which \"writ serve\" has written that address."`
+	Path        string        `default:"/readyz" enum:"/readyz,/healthz,/startupz" help:"Which check: /readyz, /healthz or /startupz."`
+	Wait        time.Duration `help:"Keep asking for this long until the node is ready."`
 }
 
 // askTimeout bounds one question: a node that is frozen takes it and says nothing.
@@ -28,6 +31,10 @@ const askTimeout = 5 * time.Second
 
 // Run implements the subcommand.
 func (c *healthCommand) Run(ctx context.Context, std streams) error {
+	if c.HTTP == "" {
+		written, _ := os.ReadFile(c.AddressFile) // "writ dev" writes none
+		c.HTTP = cmp.Or(strings.TrimSpace(string(written)), "127.0.0.1:7401")
+	}
 	if err := client.CheckAddress(c.HTTP); err != nil {
 		return &usageError{fmt.Errorf("--http: %w", err)}
 	}

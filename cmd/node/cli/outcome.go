@@ -15,7 +15,7 @@ type keyFlags struct {
 	Key         string        `required:"" help:"Idempotency key."`
 	IssuedAt    issuedAt      `placeholder:"RFC3339" help:"When the command was first sent: a key that may have been forgotten since then is EXPIRED."`
 	Command     string        `required:"" placeholder:"TYPE" help:"Full name of the command's message, e.g. writ.account.v1.Deposit."`
-	Timeout     time.Duration `default:"60s" help:"How long to keep trying."`
+	Timeout     time.Duration `help:"How long to keep trying. Default: 60s, or 5s if no node answers at all."`
 	JSON        bool          `name:"json" help:"Print one JSON object: {\"state\",\"outcome\",\"rejection\",\"executed\",\"replayed\"}."`
 }
 
@@ -98,7 +98,7 @@ func (c *outcomeCommand) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	defer closeClient()
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	ctx, cancel := c.within(ctx, c.Timeout)
 	defer cancel()
 	res, err := cl.Outcome(ctx, c.Kind, c.ID, c.Key, c.Command, client.KeyOptions{IssuedAt: time.Time(c.IssuedAt)})
 	if err != nil {
@@ -123,7 +123,7 @@ func (c *cancelCommand) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	defer closeClient()
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	ctx, cancel := c.within(ctx, c.Timeout)
 	defer cancel()
 	res, err := cl.Cancel(ctx, c.Kind, c.ID, c.Key, c.Command, client.KeyOptions{IssuedAt: time.Time(c.IssuedAt)})
 	if err != nil {

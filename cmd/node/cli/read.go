@@ -16,7 +16,7 @@ type readCommand struct {
 	helpOfStatuses `embed:""`
 
 	Stale   bool          `help:"Let any replica answer, without waiting for the leader."`
-	Timeout time.Duration `default:"60s" help:"How long to keep trying."`
+	Timeout time.Duration `help:"How long to keep trying. Default: 60s, or 5s if no node answers at all."`
 	JSON    bool          `name:"json" help:"Print one JSON object: {\"state\",\"version\"}; with --stale also its age."`
 }
 
@@ -35,7 +35,7 @@ func (c *readCommand) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	defer closeClient()
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	ctx, cancel := c.within(ctx, c.Timeout)
 	defer cancel()
 	res, err := cl.Read(ctx, c.Kind, c.ID, client.ReadOptions{Stale: c.Stale})
 	if err != nil {

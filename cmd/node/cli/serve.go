@@ -30,6 +30,7 @@ type serveCommand struct {
 	FreeMinMB    uint64        `name:"free-min-mb" default:"256" env:"WRIT_FREE_MIN_MB" help:"Free space of the data disk, MiB, below which the node takes no commands and hands its leaderships over."`
 	DeadGrace    time.Duration `default:"5m" env:"WRIT_DEAD_GRACE" help:"How long a node may be away before its replicas are placed elsewhere."`
 	Limits       string        `env:"WRIT_LIMITS" type:"existingfile" help:"JSON file with limits that differ from the defaults; docs/limits.md lists them."`
+	AddressFile  string        `env:"WRIT_ADDRESS_FILE" type:"path" help:"File into which the node writes its HTTP address, for \"writ health\"."`
 	logFlags     `embed:""`
 }
 
@@ -103,6 +104,11 @@ func (c *serveCommand) serve(ctx context.Context, config node.Config) (anew bool
 		return false, err
 	}
 	defer onHangUp(n)()
+	if c.AddressFile != "" {
+		if err := os.WriteFile(c.AddressFile, []byte(n.Addresses().HTTP+"\n"), 0o644); err != nil {
+			config.Logger.Warn("the HTTP address was not written down: give \"writ health\" --http", slog.Any("error", err))
+		}
+	}
 	select {
 	case <-ctx.Done():
 	case err = <-n.Failed():
@@ -110,7 +116,7 @@ func (c *serveCommand) serve(ctx context.Context, config node.Config) (anew bool
 	stopCtx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
 	stopErr := n.Stop(stopCtx)
-	anew = errors.Is(err, node.ErrMemoryLost) && stopErr == nil
+	anew = (errors.Is(err, node.ErrMemoryLost) || errors.Is(err, node.ErrStuck)) && stopErr == nil
 	if errors.Is(stopErr, node.ErrUnfinished) {
 		// Nothing is lost, so it is no failure: whoever has sent the signal goes on.
 		config.Logger.Warn("the process ends before everything is closed", slog.Any("reason", stopErr))

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -32,6 +34,8 @@ type target struct {
 	tlsFlags `embed:""`
 
 	wait *patience
+	// unanswered is told how many attempts of a call were made while no node has answered; may be nil.
+	unanswered func(attempts int)
 }
 
 // AfterApply checks the addresses before anything waits for an answer from them.
@@ -52,6 +56,9 @@ func (t *target) client() (*client.Client, func(), error) {
 	}
 	cl, err := client.New(client.Config{Addresses: t.Addr, Token: t.Token, TLS: secure, Troubled: func(e *client.Error) {
 		t.wait.trouble(inWords(&client.Error{Message: e.Message, Address: e.Address}, ""))
+		if e.Reason == "" && t.unanswered != nil {
+			t.unanswered(e.Attempts)
+		}
 	}})
 	if err != nil {
 		return nil, nil, err
@@ -60,6 +67,22 @@ func (t *target) client() (*client.Client, func(), error) {
 		t.wait.over()
 		_ = cl.Close()
 	}, nil
+}
+
+// within bounds one call by --timeout. Without that flag a cluster has a minute, which
+// outlasts elections, but addresses at which nobody is have only connectFor.
+func (t *target) within(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if timeout != 0 {
+		return context.WithTimeout(ctx, timeout)
+	}
+	ctx, giveUp := context.WithCancelCause(ctx)
+	began := time.Now()
+	t.unanswered = func(attempts int) {
+		if attempts > 2*len(t.Addr) && time.Since(began) > connectFor {
+			giveUp(context.DeadlineExceeded)
+		}
+	}
+	return context.WithTimeout(ctx, time.Minute)
 }
 
 // entityFlags name one entity.
@@ -122,9 +145,10 @@ func (t *target) connect(ctx context.Context, probe func(context.Context, *grpc.
 	for {
 		var errs []error
 		other := 0
-		for _, at := range t.nodes(ctx) {
-			addr := at.name
-			conn, err := t.dial(addr, grpc.WithContextDialer(dial.Nth(at.place)))
+		all := t.nodes(ctx)
+		for _, at := range all {
+			addr, chosen := at.name, new(atomic.Bool)
+			conn, err := t.dial(addr, grpc.WithContextDialer(at.dialer(all, chosen)))
 			if err != nil {
 				return nil, nil, err
 			}
@@ -132,6 +156,7 @@ func (t *target) connect(ctx context.Context, probe func(context.Context, *grpc.
 			err = probe(probeCtx, conn)
 			cancel()
 			if err == nil {
+				chosen.Store(true)
 				return conn, func() { _ = conn.Close() }, nil
 			}
 			_ = conn.Close()
@@ -169,6 +194,32 @@ func (t *target) connect(ctx context.Context, probe func(context.Context, *grpc.
 type spot struct {
 	name  string
 	place int
+}
+
+// dialer connects to this node. Once it is chosen, the others stand in for it: it may
+// stop while a verb is at work, and any node will do.
+func (s spot) dialer(all []spot, chosen *atomic.Bool) func(context.Context, string) (net.Conn, error) {
+	return func(ctx context.Context, _ string) (net.Conn, error) {
+		conn, err := s.dial(ctx)
+		if err == nil || !chosen.Load() {
+			return conn, err
+		}
+		for _, other := range all {
+			if other == s {
+				continue
+			}
+			if conn, err := other.dial(ctx); err == nil {
+				return conn, nil
+			}
+		}
+		return nil, err
+	}
+}
+
+func (s spot) dial(ctx context.Context) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, probeFor)
+	defer cancel()
+	return dial.Nth(s.place)(ctx, s.name)
 }
 
 // nodes are all nodes that may be asked: a name can stand for several.
