@@ -19,6 +19,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/cmd/node/node"
+	"writ/internal/heap"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -67,6 +68,7 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 		}
 	}
 	fmt.Fprintf(std.err, "starting %s with data in %s\n", count(c.Nodes, "node"), c.Dir)
+	heap.SetFloor(uint64(c.HeapFloorMB) << 20)
 	level := new(slog.LevelVar)
 	level.Set(slog.LevelError) // a cluster that forms warns of much that passes
 	if c.Verbose {

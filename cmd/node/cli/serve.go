@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"writ/cmd/node/node"
+	"writ/internal/heap"
 )
 
 // serveCommand runs one node until it is told to stop.
@@ -42,6 +43,8 @@ type clusterFlags struct {
 	Shards    uint32        `env:"WRIT_SHARDS" help:"Number of shards; fixed when the cluster forms. Default: 8."`
 	Window    time.Duration `env:"WRIT_WINDOW" help:"Least time for which idempotency keys are remembered. Default for a new cluster: 24h. Later the contract holds, which \"writ contract set\" changes."`
 	RetryFor  time.Duration `name:"retry-horizon" env:"WRIT_RETRY_HORIZON" help:"For how long clients may retry one key, at most a window. Default for a new cluster: 1m. Later the contract holds, which \"writ contract set\" changes."`
+
+	HeapFloorMB uint32 `name:"heap-floor-mb" default:"128" env:"WRIT_HEAP_FLOOR_MB" help:"Size, MiB, to which the heap may grow before it is collected; at most a quarter of GOMEMLIMIT, or of the container's or machine's memory. With 0, or with GOGC set, Go decides."`
 
 	TraceEndpoint string  `env:"WRIT_TRACE_ENDPOINT,OTEL_EXPORTER_OTLP_TRACES_ENDPOINT,OTEL_EXPORTER_OTLP_ENDPOINT" placeholder:"URL" help:"Collector that takes traces, OTLP over gRPC, e.g. http://localhost:4317; without it nothing is traced."`
 	TraceRatio    float64 `default:"1" env:"WRIT_TRACE_RATIO" help:"Share of commands that are traced, 0 to 1; a caller that sends a traceparent decides itself."`
@@ -81,6 +84,7 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 		Kinds: kinds, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
 		Logger: log,
 	}
+	heap.SetFloor(uint64(c.HeapFloorMB) << 20)
 	var last time.Time
 	for {
 		anew, err := c.serve(ctx, config)
