@@ -66,13 +66,8 @@ func (r *Runtime) openSubmit(c *call, req *nodev1.ForwardRequest, body *writv1.S
 	if s.issuedAt, err = issuedAt(body.GetIssuedAt()); err != nil {
 		return err
 	}
-	s.command = h.Type.New().Interface()
-	if err := proto.Unmarshal(body.GetCommand().GetValue(), s.command); err != nil {
-		return entity.Errorf(entity.Invalid, "the command's bytes are not a %s", name)
-	}
-	if path, found := entity.UnknownField(s.command); found {
-		return entity.Errorf(entity.Invalid, "the command has a field that this node does not know: %s", cut(path, 256)).
-			With("field", cut(path, 256))
+	if s.command, err = decodePayload("command", h, body.GetCommand().GetValue()); err != nil {
+		return err
 	}
 	s.fingerprint = entity.Fingerprint(s.command)
 	c.ref, c.work = ref, s

@@ -52,12 +52,8 @@ func (r *Runtime) newQuery(tenant string, body *writv1.ReadRequest) (*query, err
 	if size := len(body.GetQuery().GetValue()); size > r.cfg.Limits.Command {
 		return nil, tooLarge("query", "Command", size, r.cfg.Limits.Command)
 	}
-	q.message = q.handler.Type.New().Interface()
-	if err := proto.Unmarshal(body.GetQuery().GetValue(), q.message); err != nil {
-		return nil, entity.Errorf(entity.Invalid, "the query's bytes are not a %s", name)
-	}
-	if path, found := entity.UnknownField(q.message); found {
-		return nil, entity.Errorf(entity.Invalid, "the query has a field that this node does not know: %s", cut(path, 256))
+	if q.message, err = decodePayload("query", q.handler, body.GetQuery().GetValue()); err != nil {
+		return nil, err
 	}
 	return q, nil
 }

@@ -229,7 +229,8 @@ func (f *form) key(ctx context.Context, req keyed, optional bool) (string, error
 	return key, nil
 }
 
-// payload finds the handler of a command or query and decodes the message.
+// payload finds the handler of a command or query. The node that runs the handler
+// decodes the message.
 func (f *form) payload(what, registered string, find func(string) *entity.Handler, packed *anypb.Any) (*entity.Handler, error) {
 	if packed == nil {
 		return nil, entity.Errorf(entity.Invalid, "the request holds no %s", what)
@@ -243,13 +244,6 @@ func (f *form) payload(what, registered string, find func(string) *entity.Handle
 	if size := len(packed.GetValue()); size > f.limits.Command {
 		return nil, entity.OverLimit(what+" "+name, "gateway.Command", size, f.limits.Command)
 	}
-	message := handler.Type.New().Interface()
-	if err := proto.Unmarshal(packed.GetValue(), message); err != nil {
-		return nil, entity.Errorf(entity.Invalid, "%s %s does not decode: %s", what, name, plain(err))
-	}
-	if err := noUnknown(what+" "+name, message); err != nil {
-		return nil, err
-	}
 	return handler, nil
 }
 
@@ -257,17 +251,8 @@ func unknownType(what, name, registered string) error {
 	return entity.Errorf(entity.Invalid, "%s %q is not registered for this kind; registered: %s", what, short(name, 128), registered)
 }
 
-// noUnknown refuses a payload with fields that this node does not know. To drop
-// what a client meant is worse than to refuse it.
-func noUnknown(what string, m proto.Message) error {
-	if path, found := entity.UnknownField(m); found {
-		return unknownFieldAt(what, path)
-	}
-	return nil
-}
-
-// noUnknownAround does the same for the messages around a payload, into which it
-// does not look: a field of a newer version could have limited what it does.
+// noUnknownAround refuses fields that this node does not know in the messages around a
+// payload: a field of a newer version could have limited what it does.
 func noUnknownAround(messages ...proto.Message) error {
 	for _, m := range messages {
 		fields := m.ProtoReflect().GetUnknown() // empty for a nil message
