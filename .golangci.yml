@@ -117,6 +117,8 @@ linters:
             - $gostd
             - writ/actors/entity$
             - writ/internal/dial$
+            - writ/internal/mux$
+            - writ/sharding$
             - writ/proto/writ/v1$
             - github.com/cenkalti/backoff/v5
             - google.golang.org/genproto/googleapis/rpc
@@ -166,7 +168,7 @@ linters:
           deny: [{pkg: go.opentelemetry.io, desc: "only cmd/node/node; others use internal/trace"}]
         grpc-at-the-edge:
           list-mode: lax
-          files: [$all, "!**/actors/gateway/*.go", "!**/actors/client/*.go", "!**/cmd/node/cli/*.go", "!**/cmd/node/node/*.go", "!**/proto/**", "!**/test/chaos/*.go", "!**/test/chaos/**/*.go", "!**/test/check/*.go"]
+          files: [$all, "!**/actors/gateway/*.go", "!**/actors/client/*.go", "!**/internal/mux/*.go", "!**/cmd/node/cli/*.go", "!**/cmd/node/node/*.go", "!**/proto/**", "!**/test/chaos/*.go", "!**/test/chaos/**/*.go", "!**/test/check/*.go"]
           deny: [{pkg: google.golang.org/grpc, desc: "only actors/gateway, actors/client and cmd/node"}]
         nobody:
           list-mode: lax

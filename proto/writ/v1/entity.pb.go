@@ -215,8 +215,10 @@ type SubmitRequest struct {
 	// "idempotency-key-bin" instead. Keys are compared by their bytes, whichever way
 	// they came.
 	IdempotencyKeyBytes []byte `protobuf:"bytes,8,opt,name=idempotency_key_bytes,json=idempotencyKeyBytes,proto3" json:"idempotency_key_bytes,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// Only in SubmitStream.
+	Control       *StreamControl `protobuf:"bytes,9,opt,name=control,proto3" json:"control,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SubmitRequest) Reset() {
@@ -305,6 +307,13 @@ func (x *SubmitRequest) GetIdempotencyKeyBytes() []byte {
 	return nil
 }
 
+func (x *SubmitRequest) GetControl() *StreamControl {
+	if x != nil {
+		return x.Control
+	}
+	return nil
+}
+
 // SubmitResponse is the outcome of a command.
 type SubmitResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -318,7 +327,9 @@ type SubmitResponse struct {
 	Tag     uint64 `protobuf:"varint,5,opt,name=tag,proto3" json:"tag,omitempty"`
 	// In SubmitStream: the error that Submit would return, a rejection or a refusal.
 	// In OutcomeResponse: a rejection.
-	Rejection     *status.Status `protobuf:"bytes,6,opt,name=rejection,proto3" json:"rejection,omitempty"`
+	Rejection *status.Status `protobuf:"bytes,6,opt,name=rejection,proto3" json:"rejection,omitempty"`
+	// Only on a shared stream, in place of an outcome.
+	Notice        *StreamNotice `protobuf:"bytes,7,opt,name=notice,proto3" json:"notice,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -391,6 +402,13 @@ func (x *SubmitResponse) GetTag() uint64 {
 func (x *SubmitResponse) GetRejection() *status.Status {
 	if x != nil {
 		return x.Rejection
+	}
+	return nil
+}
+
+func (x *SubmitResponse) GetNotice() *StreamNotice {
+	if x != nil {
+		return x.Notice
 	}
 	return nil
 }
@@ -675,10 +693,10 @@ var File_writ_v1_entity_proto protoreflect.FileDescriptor
 
 const file_writ_v1_entity_proto_rawDesc = "" +
 	"\n" +
-	"\x14writ/v1/entity.proto\x12\awrit.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17google/rpc/status.proto\"/\n" +
+	"\x14writ/v1/entity.proto\x12\awrit.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17google/rpc/status.proto\x1a\x14writ/v1/stream.proto\"/\n" +
 	"\tEntityRef\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\"\xdf\x02\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"\x91\x03\n" +
 	"\rSubmitRequest\x12*\n" +
 	"\x06entity\x18\x01 \x01(\v2\x12.writ.v1.EntityRefR\x06entity\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12.\n" +
@@ -688,8 +706,9 @@ const file_writ_v1_entity_proto_rawDesc = "" +
 	"\n" +
 	"if_version\x18\x06 \x01(\x04H\x00R\tifVersion\x88\x01\x01\x12\x17\n" +
 	"\ano_wait\x18\a \x01(\bR\x06noWait\x122\n" +
-	"\x15idempotency_key_bytes\x18\b \x01(\fR\x13idempotencyKeyBytesB\r\n" +
-	"\v_if_version\"\xf3\x01\n" +
+	"\x15idempotency_key_bytes\x18\b \x01(\fR\x13idempotencyKeyBytes\x120\n" +
+	"\acontrol\x18\t \x01(\v2\x16.writ.v1.StreamControlR\acontrolB\r\n" +
+	"\v_if_version\"\xa2\x02\n" +
 	"\x0eSubmitResponse\x12*\n" +
 	"\x05reply\x18\x01 \x01(\v2\x14.google.protobuf.AnyR\x05reply\x12\x1a\n" +
 	"\breplayed\x18\x02 \x01(\bR\breplayed\x12;\n" +
@@ -697,7 +716,8 @@ const file_writ_v1_entity_proto_rawDesc = "" +
 	"acceptedAt\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\x04R\aversion\x12\x10\n" +
 	"\x03tag\x18\x05 \x01(\x04R\x03tag\x120\n" +
-	"\trejection\x18\x06 \x01(\v2\x12.google.rpc.StatusR\trejection\"\xbe\x01\n" +
+	"\trejection\x18\x06 \x01(\v2\x12.google.rpc.StatusR\trejection\x12-\n" +
+	"\x06notice\x18\a \x01(\v2\x15.writ.v1.StreamNoticeR\x06notice\"\xbe\x01\n" +
 	"\vReadRequest\x12*\n" +
 	"\x06entity\x18\x01 \x01(\v2\x12.writ.v1.EntityRefR\x06entity\x12*\n" +
 	"\x05query\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\x05query\x126\n" +
@@ -763,40 +783,44 @@ var file_writ_v1_entity_proto_goTypes = []any{
 	(*OutcomeResponse)(nil),       // 8: writ.v1.OutcomeResponse
 	(*anypb.Any)(nil),             // 9: google.protobuf.Any
 	(*timestamppb.Timestamp)(nil), // 10: google.protobuf.Timestamp
-	(*status.Status)(nil),         // 11: google.rpc.Status
-	(*durationpb.Duration)(nil),   // 12: google.protobuf.Duration
+	(*StreamControl)(nil),         // 11: writ.v1.StreamControl
+	(*status.Status)(nil),         // 12: google.rpc.Status
+	(*StreamNotice)(nil),          // 13: writ.v1.StreamNotice
+	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
 }
 var file_writ_v1_entity_proto_depIdxs = []int32{
 	2,  // 0: writ.v1.SubmitRequest.entity:type_name -> writ.v1.EntityRef
 	9,  // 1: writ.v1.SubmitRequest.command:type_name -> google.protobuf.Any
 	10, // 2: writ.v1.SubmitRequest.issued_at:type_name -> google.protobuf.Timestamp
-	9,  // 3: writ.v1.SubmitResponse.reply:type_name -> google.protobuf.Any
-	10, // 4: writ.v1.SubmitResponse.accepted_at:type_name -> google.protobuf.Timestamp
-	11, // 5: writ.v1.SubmitResponse.rejection:type_name -> google.rpc.Status
-	2,  // 6: writ.v1.ReadRequest.entity:type_name -> writ.v1.EntityRef
-	9,  // 7: writ.v1.ReadRequest.query:type_name -> google.protobuf.Any
-	0,  // 8: writ.v1.ReadRequest.consistency:type_name -> writ.v1.Consistency
-	9,  // 9: writ.v1.ReadResponse.state:type_name -> google.protobuf.Any
-	12, // 10: writ.v1.ReadResponse.age:type_name -> google.protobuf.Duration
-	2,  // 11: writ.v1.OutcomeRequest.entity:type_name -> writ.v1.EntityRef
-	10, // 12: writ.v1.OutcomeRequest.issued_at:type_name -> google.protobuf.Timestamp
-	1,  // 13: writ.v1.OutcomeResponse.state:type_name -> writ.v1.OutcomeResponse.State
-	4,  // 14: writ.v1.OutcomeResponse.outcome:type_name -> writ.v1.SubmitResponse
-	3,  // 15: writ.v1.EntityService.Submit:input_type -> writ.v1.SubmitRequest
-	3,  // 16: writ.v1.EntityService.SubmitStream:input_type -> writ.v1.SubmitRequest
-	5,  // 17: writ.v1.EntityService.Read:input_type -> writ.v1.ReadRequest
-	7,  // 18: writ.v1.EntityService.Outcome:input_type -> writ.v1.OutcomeRequest
-	7,  // 19: writ.v1.EntityService.Cancel:input_type -> writ.v1.OutcomeRequest
-	4,  // 20: writ.v1.EntityService.Submit:output_type -> writ.v1.SubmitResponse
-	4,  // 21: writ.v1.EntityService.SubmitStream:output_type -> writ.v1.SubmitResponse
-	6,  // 22: writ.v1.EntityService.Read:output_type -> writ.v1.ReadResponse
-	8,  // 23: writ.v1.EntityService.Outcome:output_type -> writ.v1.OutcomeResponse
-	8,  // 24: writ.v1.EntityService.Cancel:output_type -> writ.v1.OutcomeResponse
-	20, // [20:25] is the sub-list for method output_type
-	15, // [15:20] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	11, // 3: writ.v1.SubmitRequest.control:type_name -> writ.v1.StreamControl
+	9,  // 4: writ.v1.SubmitResponse.reply:type_name -> google.protobuf.Any
+	10, // 5: writ.v1.SubmitResponse.accepted_at:type_name -> google.protobuf.Timestamp
+	12, // 6: writ.v1.SubmitResponse.rejection:type_name -> google.rpc.Status
+	13, // 7: writ.v1.SubmitResponse.notice:type_name -> writ.v1.StreamNotice
+	2,  // 8: writ.v1.ReadRequest.entity:type_name -> writ.v1.EntityRef
+	9,  // 9: writ.v1.ReadRequest.query:type_name -> google.protobuf.Any
+	0,  // 10: writ.v1.ReadRequest.consistency:type_name -> writ.v1.Consistency
+	9,  // 11: writ.v1.ReadResponse.state:type_name -> google.protobuf.Any
+	14, // 12: writ.v1.ReadResponse.age:type_name -> google.protobuf.Duration
+	2,  // 13: writ.v1.OutcomeRequest.entity:type_name -> writ.v1.EntityRef
+	10, // 14: writ.v1.OutcomeRequest.issued_at:type_name -> google.protobuf.Timestamp
+	1,  // 15: writ.v1.OutcomeResponse.state:type_name -> writ.v1.OutcomeResponse.State
+	4,  // 16: writ.v1.OutcomeResponse.outcome:type_name -> writ.v1.SubmitResponse
+	3,  // 17: writ.v1.EntityService.Submit:input_type -> writ.v1.SubmitRequest
+	3,  // 18: writ.v1.EntityService.SubmitStream:input_type -> writ.v1.SubmitRequest
+	5,  // 19: writ.v1.EntityService.Read:input_type -> writ.v1.ReadRequest
+	7,  // 20: writ.v1.EntityService.Outcome:input_type -> writ.v1.OutcomeRequest
+	7,  // 21: writ.v1.EntityService.Cancel:input_type -> writ.v1.OutcomeRequest
+	4,  // 22: writ.v1.EntityService.Submit:output_type -> writ.v1.SubmitResponse
+	4,  // 23: writ.v1.EntityService.SubmitStream:output_type -> writ.v1.SubmitResponse
+	6,  // 24: writ.v1.EntityService.Read:output_type -> writ.v1.ReadResponse
+	8,  // 25: writ.v1.EntityService.Outcome:output_type -> writ.v1.OutcomeResponse
+	8,  // 26: writ.v1.EntityService.Cancel:output_type -> writ.v1.OutcomeResponse
+	22, // [22:27] is the sub-list for method output_type
+	17, // [17:22] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_writ_v1_entity_proto_init() }
@@ -804,6 +828,7 @@ func file_writ_v1_entity_proto_init() {
 	if File_writ_v1_entity_proto != nil {
 		return
 	}
+	file_writ_v1_stream_proto_init()
 	file_writ_v1_entity_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
