@@ -34,6 +34,7 @@ type activation struct {
 	sources   map[entity.Ref]*source  // lanes of events in flight
 	waits     []*versionWait          // reads that wait for a version
 	timers    map[string]pendingTimer // of commits in flight
+	shared    sharedRecord
 	out       outbox
 
 	handles string // type of the message whose handler ran last
@@ -86,6 +87,12 @@ func (a *activation) Receive(c actor.Context) {
 			if call, ok := c.Message().(*call); ok {
 				call.refuse(entity.Errorf(entity.OutcomeUnknown, "the node failed while it worked on the call: retry with the same key"))
 			}
+			if together, ok := c.Message().(*deliveries); ok {
+				for _, call := range together.calls {
+					call.refuse(entity.Errorf(entity.OutcomeUnknown, "the node failed while it worked on the rows"))
+				}
+			}
+			a.proposeShared()
 			a.breakOff()
 			a.leave() // no further message may come
 		}
@@ -95,10 +102,12 @@ func (a *activation) Receive(c actor.Context) {
 		a.start(c)
 	case *call:
 		a.take(m)
+	case *deliveries:
+		a.takeTogether(m.calls)
 	case *proposal:
 		if answered := a.settle(m); answered {
 			// Let the callers run first: they are queued on this goroutine's
-			// processor, and what follows may start a relay.
+			// processor, and what follows may wake the relay.
 			runtime.Gosched()
 		}
 	case *versionWait:
@@ -107,22 +116,17 @@ func (a *activation) Receive(c actor.Context) {
 		a.retire()
 	case revoke:
 		a.revoke(m.now)
-	case startRelay:
-		a.startRelay(c)
-	case *laneMoved:
-		a.laneMoved(m)
-	case *relayIdle:
-		a.relayIdle(m)
-	case *relayDone:
-		if a.out.relay != nil {
-			c.Stop(a.out.relay)
-		}
+	case *laneChange:
+		a.laneChanged(m)
 	case *actor.Terminated:
 		a.relayEnded()
 	case routesChanged:
-		a.tellRelay(m)
+		if a.out.relay != nil {
+			a.rt.send(a.out.relay, m)
+		}
 	}
-	a.wakeRelay()
+	a.proposeShared()
+	a.wakeRelay(c)
 	a.leave()
 }
 
@@ -160,7 +164,7 @@ func (a *activation) load() error {
 	if err != nil {
 		return fmt.Errorf("read lanes: %w", err)
 	}
-	a.out.load(lanes)
+	a.loadLanes(lanes)
 	return nil
 }
 
@@ -258,7 +262,7 @@ func (a *activation) retire() {
 	case a.phase == breaking:
 		a.phase = leaving
 	case a.phase != active:
-	case a.queue.empty() && len(a.waits) == 0 && a.out.quiet():
+	case a.queue.empty() && len(a.waits) == 0 && a.entry.relaying.Load() == 0:
 		a.phase, a.idle = leaving, true
 	default:
 		a.tellGate(&busy{a.entry})
@@ -297,5 +301,5 @@ func (a *activation) leave() {
 	}
 	a.waits = nil
 	a.phase = over
-	a.tellGate(&finished{entry: a.entry, idle: a.idle, rows: a.out.open > 0, failed: a.unread != nil || a.out.fails})
+	a.tellGate(&finished{entry: a.entry, idle: a.idle, rows: a.entry.relaying.Load() > 0, failed: a.unread != nil || a.out.fails})
 }

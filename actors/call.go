@@ -107,7 +107,7 @@ func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 		return nil, err
 	}
 	c.size = int64(proto.Size(req))
-	value, err := r.enter(ctx, req.GetShard(), c, func(s *shard) *gauge { return &s.calls })
+	value, err := r.enter(ctx, req.GetShard(), c)
 	if err != nil {
 		return nil, err
 	}
@@ -116,9 +116,9 @@ func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 
 // enter hands a call to the gate and waits for its answer. Once the gate has it,
 // its fate does not depend on ctx.
-func (r *Runtime) enter(ctx context.Context, number uint32, c *call, count func(*shard) *gauge) (any, error) {
+func (r *Runtime) enter(ctx context.Context, number uint32, c *call) (any, error) {
 	c.metrics, c.reply = r.cfg.Metrics, make(chan answer, 1)
-	s, err := r.hand(number, c, count)
+	s, err := r.hand(number, c)
 	if err != nil {
 		r.cfg.Metrics.Add(Refused, string(entity.ReasonOf(err)), 1)
 		return nil, err
@@ -142,11 +142,11 @@ func (r *Runtime) enter(ctx context.Context, number uint32, c *call, count func(
 }
 
 // hand passes a call to the gate of its shard unless there is too much already.
-func (r *Runtime) hand(number uint32, c *call, count func(*shard) *gauge) (*shard, error) {
-	if n := r.cfg.Shards(); n > 0 && sharding.Locate(n, c.ref) != number {
-		return nil, entity.Errorf(entity.NotExecuted, "entity %s does not belong to shard %d", c.ref, number)
+func (r *Runtime) hand(number uint32, c *call) (*shard, error) {
+	if err := r.checkShard(number, c.ref); err != nil {
+		return nil, err
 	}
-	if _, isEvent := c.work.(*delivery); !isEvent && r.cfg.Admit != nil {
+	if r.cfg.Admit != nil {
 		if err := r.cfg.Admit(number); err != nil {
 			return nil, err
 		}
@@ -158,19 +158,36 @@ func (r *Runtime) hand(number uint32, c *call, count func(*shard) *gauge) (*shar
 	}
 	s := r.shards[number]
 	if s == nil {
-		return nil, entity.Errorf(entity.NotExecuted, "node %s has no replica of shard %d", r.cfg.Node, number)
+		return nil, r.errNoReplica(number)
 	}
-	g := count(s)
-	// Deliveries are few, in batches, and have a count of their own: the gate sees to them.
-	if g == &s.calls && s.crowded.full(c.ref, r.cfg.Limits.EntityCalls) {
+	if s.crowded.full(c.ref, r.cfg.Limits.EntityCalls) {
 		return nil, errCrowded(r.cfg.Limits.entityCalls())
 	}
-	if full := g.enter(c.size, bound{"ShardCalls", int64(r.cfg.Limits.ShardCalls)}, bound{"ShardBytes", r.cfg.Limits.ShardBytes}); full != nil {
-		return nil, overloaded(*full, "shard %d has too much work in progress", number)
+	if err := r.countIn(s, &s.calls, c); err != nil {
+		return nil, err
 	}
-	c.shard = g
 	r.send(s.gate, c) // under the lock: a gate that ends has got all its calls
 	return s, nil
+}
+
+func (r *Runtime) checkShard(number uint32, ref entity.Ref) error {
+	if n := r.cfg.Shards(); n > 0 && sharding.Locate(n, ref) != number {
+		return entity.Errorf(entity.NotExecuted, "entity %s does not belong to shard %d", ref, number)
+	}
+	return nil
+}
+
+func (r *Runtime) errNoReplica(number uint32) error {
+	return entity.Errorf(entity.NotExecuted, "node %s has no replica of shard %d", r.cfg.Node, number)
+}
+
+// countIn counts a call in one of its shard's gauges, if there is room.
+func (r *Runtime) countIn(s *shard, g *gauge, c *call) error {
+	if full := g.enter(c.size, bound{"ShardCalls", int64(r.cfg.Limits.ShardCalls)}, bound{"ShardBytes", r.cfg.Limits.ShardBytes}); full != nil {
+		return overloaded(*full, "shard %d has too much work in progress", s.number)
+	}
+	c.shard = g
+	return nil
 }
 
 // retryOverload is the hint for a caller that was refused for load.

@@ -241,7 +241,7 @@ func (a *activation) admit(s *submit) error {
 	if s.size > a.rt.cfg.Limits.Command {
 		return tooLarge("command", "Command", s.size, a.rt.cfg.Limits.Command)
 	}
-	if a.out.pending >= a.rt.cfg.Limits.Outbox {
+	if a.outboxIsFull() {
 		return a.outboxFull()
 	}
 	return a.room()
@@ -260,7 +260,7 @@ func (a *activation) room() error {
 }
 
 func (a *activation) outboxFull() error {
-	return overloaded(bound{"Outbox", int64(a.rt.cfg.Limits.Outbox)}, "the entity has %d events that are not confirmed yet", a.out.pending)
+	return overloaded(bound{"Outbox", int64(a.rt.cfg.Limits.Outbox)}, "the entity has %d events that are not confirmed yet", a.entry.pending.Load())
 }
 
 // accepted is the acceptance time of a command, or of a cancelled key, that says when it was issued. It is

@@ -10,7 +10,9 @@ import (
 	"github.com/cenkalti/backoff/v5"
 
 	"writ/actors/entity"
+	"writ/internal/format"
 	"writ/internal/trace"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 // Config is what a runtime needs to know. Registry and Courier have no default.
@@ -38,11 +40,14 @@ type Config struct {
 	Clock func() time.Time
 	// Courier carries events.
 	Courier Courier
-	// Sends is the number of concurrent deliveries from this node to one shard; a
-	// quarter of them may go to one entity. Healthy lanes and lanes in trouble are
-	// counted separately. Default 64.
-	Sends int
-	// SendTimeout ends one delivery. Default 10 s.
+	// HoldBack is asked before a lane's rows are taken; its error is trouble for that
+	// lane. Nil takes all.
+	HoldBack func(lane *nodev1.DeliverRequest) error
+	// Format is the cluster's active format. Nil: the newest.
+	Format func() uint32
+	// ConfirmInterval lies between two confirmations of a lane that flows. Default 500 ms.
+	ConfirmInterval time.Duration
+	// SendTimeout ends one batch. Default 10 s.
 	SendTimeout time.Duration
 	// Retry is the time between tries of a lane. Default 20 ms to 5 s.
 	Retry Retry
@@ -110,7 +115,10 @@ func (c Config) withDefaults() Config {
 	if c.Clock == nil {
 		c.Clock = time.Now
 	}
-	set(&c.Sends, 64)
+	if c.Format == nil {
+		c.Format = func() uint32 { return format.Max }
+	}
+	set(&c.ConfirmInterval, 500*time.Millisecond)
 	set(&c.SendTimeout, 10*time.Second)
 	set(&c.Retry, Retry{First: 20 * time.Millisecond, Most: 5 * time.Second})
 	set(&c.MaxAttempts, 8)
@@ -151,8 +159,8 @@ func (c Config) Validate() error {
 	if c.Skew < 0 || c.SendTimeout < 0 || c.Passivation < 0 || c.Patience < 0 {
 		errs = append(errs, errors.New("skew, send timeout, patience and passivation must not be negative"))
 	}
-	if c.Sends < 1 || c.MaxAttempts < 1 || c.MaxCrashes < 1 {
-		errs = append(errs, errors.New("sends, max attempts and max crashes must be at least 1"))
+	if c.MaxAttempts < 1 || c.MaxCrashes < 1 {
+		errs = append(errs, errors.New("max attempts and max crashes must be at least 1"))
 	}
 	if c.Retry.First <= 0 || c.Retry.Most < c.Retry.First {
 		errs = append(errs, fmt.Errorf("retry must go from a positive delay upwards, is %v to %v", c.Retry.First, c.Retry.Most))

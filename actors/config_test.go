@@ -29,7 +29,7 @@ func TestConfigInvalid(t *testing.T) {
 		{"no registry", func(c *actors.Config) { c.Registry = nil }, "registry"},
 		{"no courier", func(c *actors.Config) { c.Courier = nil }, "courier"},
 		{"negative skew", func(c *actors.Config) { c.Skew = -1 }, "skew"},
-		{"negative sends", func(c *actors.Config) { c.Sends = -1 }, "sends"},
+		{"negative attempts", func(c *actors.Config) { c.MaxAttempts = -1 }, "attempts"},
 		{"falling retry", func(c *actors.Config) { c.Retry = actors.Retry{First: 2, Most: 1} }, "retry"},
 		{"no rows", func(c *actors.Config) { c.Limits = limits(func(l *actors.Limits) { l.Rows = 0 }) }, "limit entities.Rows must"},
 		{"small record", func(c *actors.Config) { c.Limits = limits(func(l *actors.Limits) { l.Record = l.State }) }, "limit entities.Record "},

@@ -1,7 +1,6 @@
 package actors
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -15,52 +14,38 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// delivery is a batch of consecutive rows of one lane.
+// delivery is consecutive rows of one lane.
 type delivery struct {
 	source entity.Ref
 	rows   []*recordv1.Row
 	// again: it stood beyond the lane once and has waited for a barrier.
 	again bool
-}
-
-// Deliver takes a batch of one lane for a shard that this node leads. Its answer
-// reflects committed state only. Any error is trouble on the way: the rows count
-// as not sent. It is safe for concurrent use.
-func (r *Runtime) Deliver(ctx context.Context, req *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error) {
-	c := newCall(ctx)
-	if err := r.openDelivery(c, req); err != nil {
-		r.cfg.Metrics.Add(Refused, string(entity.ReasonOf(err)), 1)
-		return nil, err
-	}
-	value, err := r.enter(ctx, req.GetShard(), c, func(s *shard) *gauge { return &s.events })
-	if err != nil {
-		return nil, err
-	}
-	return value.(*nodev1.DeliverResponse), nil
+	// lane is set once all rows are applied or in flight: it hears of their commits.
+	lane *source
 }
 
 func (r *Runtime) openDelivery(c *call, req *nodev1.DeliverRequest) error {
 	rows := req.GetRows()
 	if len(rows) == 0 {
-		return entity.Errorf(entity.Invalid, "the batch has no rows")
+		return entity.Errorf(entity.Invalid, "the delivery has no rows")
 	}
 	source, destination := fromRef(rows[0].GetSource()), fromRef(rows[0].GetDestination())
 	for i, row := range rows {
 		if fromRef(row.GetSource()) != source || fromRef(row.GetDestination()) != destination {
-			return entity.Errorf(entity.Invalid, "the batch has rows of more than one lane")
+			return entity.Errorf(entity.Invalid, "the delivery has rows of more than one lane")
 		}
 		if row.GetLaneSequence() != rows[0].GetLaneSequence()+uint64(i) || row.GetLaneSequence() == 0 {
-			return entity.Errorf(entity.Invalid, "the rows of the batch are not consecutive")
+			return entity.Errorf(entity.Invalid, "the rows of the delivery are not consecutive")
 		}
 		c.size += int64(len(row.GetEvent().GetData()))
 	}
 	for _, ref := range []entity.Ref{source, destination} {
 		if !validName(ref.Tenant, r.cfg.Limits.Name) || !validName(ref.Kind, maxKind) || !validName(ref.ID, r.cfg.Limits.Name) {
-			return entity.Errorf(entity.Invalid, "the batch names an entity that cannot exist")
+			return entity.Errorf(entity.Invalid, "the delivery names an entity that cannot exist")
 		}
 	}
 	if source.Tenant != destination.Tenant {
-		return entity.Errorf(entity.Invalid, "the batch goes to another tenant")
+		return entity.Errorf(entity.Invalid, "the delivery goes to another tenant")
 	}
 	c.ref, c.work = destination, &delivery{source: source, rows: rows}
 	return nil
@@ -116,8 +101,7 @@ func (s *source) place(row *recordv1.Row) place {
 	}
 }
 
-// deliver applies what is new in a batch, each row by a record of its own, and
-// answers when all of it is committed.
+// deliver applies what is new in a delivery, and answers when all of it is committed.
 func (a *activation) deliver(c *call, d *delivery) {
 	s, err := a.source(d.source)
 	if err != nil {
@@ -150,14 +134,18 @@ func (a *activation) deliver(c *call, d *delivery) {
 			}
 		}
 	}
+	d.lane = s
 	a.settled(func(err error) { a.confirm(c, d, &nodev1.DeliverResponse{}, ownless(err)) })
 }
 
 // confirm answers with what is committed.
 func (a *activation) confirm(c *call, d *delivery, answer *nodev1.DeliverResponse, err error) {
 	if err == nil {
-		var s *source
-		if s, err = a.source(d.source); err == nil {
+		s := d.lane
+		if s == nil {
+			s, err = a.source(d.source)
+		}
+		if err == nil {
 			answer.Applied, answer.Skipped = s.applied, s.skipped
 			_ = fault.Point(fault.ConsumerAfterCommit)
 			c.answer(answer, nil)
@@ -169,8 +157,8 @@ func (a *activation) confirm(c *call, d *delivery, answer *nodev1.DeliverRespons
 }
 
 // gap deals with rows beyond the lane's end. That rows are missing is certain
-// only after a barrier, and by then they may have come: batches of one lane can
-// overtake each other.
+// only after a barrier, and by then they may have come: a node of format 1 has
+// several deliveries of a lane under way, which can overtake each other.
 func (a *activation) gap(c *call, d *delivery) {
 	a.barrier(func(err error) {
 		switch {
@@ -222,7 +210,8 @@ func (a *activation) apply(s *source, row *recordv1.Row, span trace.Span) (*node
 	commit.Applied = []*recordv1.AppliedMark{{
 		Source: row.GetSource(), Epoch: row.GetEpoch(), LaneSequence: row.GetLaneSequence(), Skipped: row.GetEvent() == nil,
 	}}
-	if size := proto.Size(commit); size > a.rt.cfg.Limits.Record {
+	size := proto.Size(commit)
+	if size > a.rt.cfg.Limits.Record {
 		return a.rowRefusal(tooLarge("record", "Record", size, a.rt.cfg.Limits.Record)), nil
 	}
 	if s.inFlight == 0 {
@@ -240,7 +229,7 @@ func (a *activation) apply(s *source, row *recordv1.Row, span trace.Span) (*node
 	if span != nil {
 		p.then = append(p.then, span.End)
 	}
-	a.advance(p)
+	a.gather(p, size)
 	return nil, nil
 }
 
@@ -321,6 +310,8 @@ func (a *activation) committedMarks(commit *recordv1.Commit) {
 		if s.inFlight == 0 {
 			delete(a.sources, ref)
 		}
-		a.rt.cfg.Metrics.Add(Applied, "", 1)
+	}
+	if n := len(commit.GetApplied()); n > 0 {
+		a.rt.cfg.Metrics.Add(Applied, "", n)
 	}
 }

@@ -7,15 +7,15 @@
 // A [Runtime] hosts shards. Each open shard has one permanent gate actor. The
 // gate is the only parent of the entity actors of its shard and the only one
 // that sends them work. An entity actor (an activation) decides commands and
-// events of its entity one after the other; its relay, a child actor that lives
-// only while rows wait, drains its outbox.
+// events of its entity one after the other; its relay, a child actor, owns its lanes
+// and drains its outbox. The sender packs what all relays have for a shard into batches.
 //
 // The gate counts what each entity has in progress and publishes which entities are
 // full. The front door, [Runtime.Forward], refuses further calls to those without
 // troubling the gate.
 //
-//	Forward, Deliver ─► gate ─► activation ─► Lease.Propose ─► (committed) ─► answer
-//	                                └─ relay ─► Courier.Deliver ─► another gate
+//	Forward, DeliverBatch ─► gate ─► activation ─► Lease.Propose ─► (committed) ─► answer
+//	                                     └─ relay ─► sender ─► Courier ─► another gate
 //
 // # Invariants
 //
@@ -45,8 +45,7 @@
 //
 // # Goroutines
 //
-// The runtime owns: one ticker; for each destination shard at most [Config].Sends
-// senders for healthy lanes and as many for lanes in trouble; and per gate one reader
+// The runtime owns: one ticker; one goroutine for each batch in flight; and per gate one reader
 // of pending sources, while it takes over, and one of timers. Actors run on goroutines
 // of the actor system, none while idle.
 package actors

@@ -127,9 +127,9 @@ func TestConfirmsCommittedOnly(t *testing.T) {
 		return done
 	}
 	first := deliver(rows[:2])
-	w.held(0, 2)
+	w.held(0, 1)
 	second := deliver(rows[2:])
-	w.held(0, 3)
+	w.held(0, 2)
 	repeat := deliver(rows[:3])
 	lease.release()
 	if d := <-first; d.err != nil || d.answer.GetApplied() != 2 {

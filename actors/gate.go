@@ -49,8 +49,12 @@ type entry struct {
 	// Work in progress, counted down by whoever answers it.
 	calls  gauge
 	events gauge
-	// relays is set by the activation while it has a relay.
-	relays atomic.Bool
+	// pending counts unconfirmed rows, those of commits in flight too: the activation adds
+	// what it numbers, the relay takes off what is confirmed.
+	pending atomic.Int64
+	// relaying counts lanes that are not at rest, and work on its way to the relay. Only
+	// the activation raises it from 0, so when it sees 0 it may end without leaving rows.
+	relaying atomic.Int64
 	// bytes of its encoded state, as the activation knows them.
 	bytes atomic.Int64
 
@@ -119,6 +123,8 @@ func (g *gate) Receive(c actor.Context) {
 	switch m := c.Message().(type) {
 	case *call:
 		g.take(c, m)
+	case *batch:
+		g.takeBatch(c, m)
 	case *lead:
 		g.begin(m.lease)
 	case *leaseEnded:
@@ -161,7 +167,7 @@ func (g *gate) Receive(c actor.Context) {
 		g.housekeep(c, m.now)
 	case routesChanged:
 		for _, e := range g.entries {
-			if e.relays.Load() {
+			if e.relaying.Load() > 0 {
 				g.rt.send(e.pid, m)
 			}
 		}
@@ -243,13 +249,21 @@ func (g *gate) refuseHeld(e *entry) {
 
 // take routes one call to the activation of its entity.
 func (g *gate) take(c actor.Context, call *call) {
+	if e := g.admit(c, call); e != nil {
+		g.rt.send(e.pid, call)
+	}
+}
+
+// admit counts a call in and finds the activation to send it to; nil if the call is
+// refused or held back.
+func (g *gate) admit(c actor.Context, call *call) *entry {
 	if !g.leads() {
 		call.refuse(g.refusal())
-		return
+		return nil
 	}
 	if call.abandoned() {
 		call.refuse(errAbandoned())
-		return
+		return nil
 	}
 	e := g.entries[call.ref]
 	if e == nil {
@@ -257,7 +271,7 @@ func (g *gate) take(c actor.Context, call *call) {
 		if e, err = g.activate(c, call.ref, false); err != nil {
 			g.rt.log.Error("cannot start an activation", g.attr(), slog.Any("error", err))
 			call.refuse(entity.Errorf(entity.NotExecuted, "the entity could not be started: retry with the same key; the log of node %s says why", g.rt.cfg.Node))
-			return
+			return nil
 		}
 	}
 	count, limits := &e.calls, g.rt.cfg.Limits
@@ -270,16 +284,16 @@ func (g *gate) take(c actor.Context, call *call) {
 			g.shard.crowded.add(e, limits.EntityCalls)
 		}
 		call.refuse(errCrowded(*full))
-		return
+		return nil
 	}
 	call.entity = count
 	g.touch(e)
 	g.markBusy(e, false)
-	if e.state == serving {
-		g.rt.send(e.pid, call)
-	} else {
+	if e.state != serving {
 		e.held = append(e.held, call)
+		return nil
 	}
+	return e
 }
 
 // activate starts the activation of an entity.

@@ -20,9 +20,9 @@ func (g *gauge) enter(size int64, items, bytes bound) (full *bound) {
 	n, sum := g.items.Add(1), g.bytes.Add(size)
 	switch {
 	case n > items.most:
-		full = &items
+		full = new(items) // a copy: only a refusal allocates
 	case sum > bytes.most && n > 1:
-		full = &bytes
+		full = new(bytes)
 	default:
 		return nil
 	}

@@ -247,9 +247,14 @@ const maxKind = 64
 
 // advance proposes a commit and goes on with what it leads to.
 func (a *activation) advance(p *proposal) {
+	a.runAhead(p)
+	a.propose(p)
+}
+
+// runAhead makes what a commit leads to the state that the next message works on.
+func (a *activation) runAhead(p *proposal) {
 	a.current = p.after
-	a.sequence += uint64(len(p.commit.GetRows()))
-	a.out.number(p.commit.GetRows())
+	a.number(p.commit.GetRows())
 	a.proposedTimers(p)
 	if p.commit.GetTombstone() {
 		a.weigh(0)
@@ -259,7 +264,6 @@ func (a *activation) advance(p *proposal) {
 			a.weigh(len(m.GetValue().GetData()))
 		}
 	}
-	a.propose(&recordv1.Record{Body: &recordv1.Record_Commit{Commit: p.commit}}, p)
 }
 
 func errAttr(err error) slog.Attr { return slog.Any("error", err) }

@@ -119,7 +119,7 @@ func newWorld(tb testing.TB, c worldConfig) *world {
 	cfg := actors.Config{
 		Node: "n1", Registry: registry, Shards: func() uint32 { return c.shards }, Courier: w.courier, Metrics: w.metrics,
 		Retry:  actors.Retry{First: time.Millisecond, Most: 4 * time.Millisecond},
-		Logger: slog.New(slog.DiscardHandler),
+		Logger: slog.New(slog.DiscardHandler), ConfirmInterval: time.Millisecond,
 	}
 	if c.change != nil {
 		c.change(&cfg)
@@ -382,7 +382,7 @@ func (m *metrics) until(tb testing.TB, condition func() bool) {
 	}
 }
 
-// courier delivers within the world; a test can come in between.
+// courier delivers within the world; a test can come in between, lane by lane.
 type courier struct {
 	world *world
 	mu    sync.Mutex
@@ -397,15 +397,28 @@ func (c *courier) set(via func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.Del
 	c.via = via
 }
 
-func (c *courier) Deliver(ctx context.Context, req *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error) {
-	to := req.GetRows()[0].GetDestination()
+func (c *courier) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered answerFunc) error {
+	to := req.GetLanes()[0].GetRows()[0].GetDestination()
 	req.Shard = c.world.shard(entity.Ref{Tenant: to.GetTenant(), Kind: to.GetKind(), ID: to.GetId()})
-	deliver := func() (*nodev1.DeliverResponse, error) { return c.world.rt.Deliver(ctx, req) }
 	c.mu.Lock()
 	via := c.via
 	c.mu.Unlock()
-	if via != nil {
-		return via(req, deliver)
+	if via == nil {
+		return c.world.rt.DeliverBatch(ctx, req, answered)
 	}
-	return deliver()
+	var lanes sync.WaitGroup
+	var mu sync.Mutex
+	for i, lane := range proto.CloneOf(req).GetLanes() {
+		lane.Shard = req.GetShard()
+		lanes.Go(func() {
+			answer, err := via(lane, func() (*nodev1.DeliverResponse, error) { return c.world.rt.Deliver(ctx, lane) })
+			mu.Lock()
+			defer mu.Unlock()
+			answered(i, answer, err)
+		})
+	}
+	lanes.Wait()
+	return nil
 }
+
+type answerFunc = func(lane int, answer *nodev1.DeliverResponse, err error)

@@ -1,6 +1,7 @@
 package actors
 
 import (
+	"cmp"
 	"context"
 
 	"writ/actors/entity"
@@ -13,6 +14,7 @@ import (
 type laneChange struct {
 	to     entity.Ref
 	update *recordv1.LaneUpdate
+	err    error // the verdict
 }
 
 // UpdateLane carries out an operator's change of a lane of a shard that this node
@@ -46,7 +48,7 @@ func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv
 	c := newCall(ctx)
 	c.ref = source
 	c.work = &laneChange{to: destination, update: update}
-	_, err = r.enter(ctx, number, c, func(s *shard) *gauge { return &s.calls })
+	_, err = r.enter(ctx, number, c)
 	return err
 }
 
@@ -58,7 +60,7 @@ func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv
 func (r *Runtime) skipThere(ctx context.Context, number uint32, source, destination entity.Ref, sequence uint64) (taken bool, err error) {
 	s := r.shard(number)
 	if s == nil {
-		return false, entity.Errorf(entity.NotExecuted, "node %s has no replica of shard %d", r.cfg.Node, number)
+		return false, r.errNoReplica(number)
 	}
 	lane, err := s.store.Lane(source, destination)
 	if err != nil || lane.GetConfirmed()+1 != sequence {
@@ -71,7 +73,7 @@ func (r *Runtime) skipThere(ctx context.Context, number uint32, source, destinat
 	rows[0].Event = nil
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.SendTimeout)
 	defer cancel()
-	answer, err := r.cfg.Courier.Deliver(ctx, &nodev1.DeliverRequest{Rows: rows})
+	answer, err := deliverOne(ctx, r.cfg.Courier, &nodev1.DeliverRequest{Rows: rows})
 	switch {
 	case err != nil:
 		return false, entity.Errorf(entity.OutcomeUnknown, "whether %v has skipped the row is not known (%v): repeat the skip", destination, err)
@@ -84,31 +86,41 @@ func (r *Runtime) skipThere(ctx context.Context, number uint32, source, destinat
 	return true, nil
 }
 
-// changeLane proposes the change and then takes over what has come of it.
-func (a *activation) changeLane(c *call, change *laneChange) {
-	p := &proposal{lane: true, then: []func(error){func(err error) {
-		if err == nil {
-			err = a.reloadLane(change.to)
-		}
-		c.answer(nil, err)
-	}}}
-	a.propose(&recordv1.Record{Body: &recordv1.Record_Lane{Lane: change.update}}, p)
+// deliverOne sends a batch of one lane.
+func deliverOne(ctx context.Context, by Courier, lane *nodev1.DeliverRequest) (answer *nodev1.DeliverResponse, trouble error) {
+	req := &nodev1.DeliverBatchRequest{Shard: lane.GetShard(), Lanes: []*nodev1.DeliverRequest{lane}}
+	err := by.DeliverBatch(ctx, req, func(_ int, a *nodev1.DeliverResponse, err error) { answer, trouble = a, err })
+	if answer == nil {
+		return nil, cmp.Or(trouble, err, errNoAnswer)
+	}
+	return answer, nil
 }
 
-func (a *activation) reloadLane(to entity.Ref) error {
-	stored, err := a.shard.store.Lane(a.ref, to)
-	if err != nil {
-		a.rt.log.Error("cannot read a lane", a.attr(), errAttr(err))
-		return entity.Errorf(entity.OutcomeUnknown, "the lane was changed but could not be read again: repeat the change")
+// changeLane hands the change to the lane's owner. The call stays here, so that it is
+// answered however the relay ends.
+func (a *activation) changeLane(c *call, change *laneChange) {
+	if a.out.changes == nil {
+		a.out.changes = map[*laneChange]*call{}
 	}
-	if stored == nil {
-		return nil
+	a.out.changes[change] = c
+	a.giveRelay(change)
+}
+
+func (a *activation) laneChanged(change *laneChange) {
+	if c := a.out.changes[change]; c != nil { // word of the relay's end overtakes its messages
+		delete(a.out.changes, change)
+		c.answer(nil, change.err)
 	}
-	state := stateOf(stored)
-	if l := a.out.lanes[to]; l != nil { // else nothing waits in it
-		a.out.pending -= int(state.confirmed - l.lane.confirmed)
-		a.out.update(to, state)
+}
+
+// changed takes in the verdict of an operator's change, and begins the lane anew.
+func (r *relay) changed(l *lane, err error) {
+	change := shift(&l.changes)
+	change.err = err
+	if entity.ReasonOf(err) != entity.NotExecuted {
+		r.reload(l)
+		r.release(l)
+		l.decision, l.outdated = nil, true
 	}
-	a.tellRelay(&laneChanged{to: to, lane: state})
-	return nil
+	r.rt.send(r.owner, change)
 }

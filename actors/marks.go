@@ -2,138 +2,159 @@ package actors
 
 import (
 	"log/slog"
+	"time"
 
 	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// What a relay writes about its lanes: how far they are confirmed, refused
-// attempts, and their parking. All of it goes through the log under the lease,
-// after the send that it tells of and before the next one that depends on it.
+// What a relay writes about its lanes: how far they are confirmed, refused attempts,
+// their parking, and operators' changes. All of it goes through the log under the
+// lease, after the send that it tells of and before the next one that depends on it.
 
-// confirm has rows removed that the destination has applied. One record is in
-// flight at a time; what is applied meanwhile goes with the next.
+// written is the verdict of a lane's record.
+type written struct {
+	lane   *lane
+	update *recordv1.LaneUpdate
+	err    error
+}
+
+// confirmDue says that a lane's next confirmation may be written.
+type confirmDue struct{ lane *lane }
+
+// write proposes the next record of a lane, if one is due. Confirmations come first:
+// only the first row of a lane can be counted or skipped.
+func (r *relay) write(l *lane) {
+	switch {
+	case l.writing:
+	case l.acked > l.state.confirmed && !l.writeFailed:
+		r.confirm(l)
+	case len(l.changes) > 0:
+		r.propose(l, l.changes[0].update)
+	case l.decision != nil && l.pause == nil:
+		r.settle(l, l.decision)
+	}
+}
+
+// confirm has rows removed that the destination has applied. A lane that flows is
+// confirmed once in an interval, unless its rows would fill memory or the outbox.
 func (r *relay) confirm(l *lane) {
-	if r.ending || l.marking || l.unwell || l.acked <= l.state.confirmed {
+	now := time.Now()
+	wait := r.rt.cfg.ConfirmInterval - now.Sub(l.confirmedAt)
+	flows := !l.awaited() && l.retry == nil && l.state.attempts == 0 && l.state.open()
+	if wait > 0 && flows && l.acked-l.state.confirmed < laneRows && r.entry.pending.Load() < int64(r.rt.cfg.Limits.Outbox/2) {
+		if l.confirmDue == nil {
+			l.confirmDue = time.AfterFunc(wait, func() { r.rt.send(r.self, confirmDue{l}) })
+		}
 		return
 	}
-	l.marking = true
-	r.update(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Confirm{Confirm: l.acked}})
+	l.stopConfirmTimer()
+	l.confirmedAt = now
+	r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Confirm{Confirm: l.acked}})
 }
 
-// settle proposes a decision once everything before the row is confirmed: only
-// the first row of a lane can be counted.
-func (r *relay) settle(l *lane) {
-	d := l.decision
-	if r.ending || d == nil || d.proposed || l.marking || l.unwell || l.pause != pauseNone || l.acked > l.state.confirmed {
-		return
+func (l *lane) stopConfirmTimer() {
+	if l.confirmDue != nil {
+		l.confirmDue.Stop()
+		l.confirmDue = nil
 	}
-	if l.state.status != recordv1.Lane_ACTIVE || d.sequence <= l.state.confirmed && !d.park {
-		l.decision = nil // overtaken by an operator
-		return
-	}
-	d.proposed = true
-	if d.skip {
-		r.update(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Skip{Skip: d.sequence}})
-		return
-	}
-	if mutant.Off(mutant.Attempt) && !d.park {
-		l.decision = nil
-		r.later(l, pauseRefused, l.delay.NextBackOff())
-		return
-	}
-	if d.park || int(l.state.attempts) >= r.most(d) {
+}
+
+// settle proposes a decision.
+func (r *relay) settle(l *lane, d *decisionOnRow) {
+	switch {
+	case l.state.status != recordv1.Lane_ACTIVE || d.sequence <= l.state.confirmed && !d.park:
+		l.decision = nil // a record whose verdict was lost has done it
+	case d.skip:
+		r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Skip{Skip: d.sequence}})
+	case d.park || int(l.state.attempts) >= r.most(d):
 		park := &recordv1.Park{LaneSequence: d.sequence, Reason: d.reason}
-		r.update(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Park{Park: park}})
-		return
-	}
-	attempt := &recordv1.Attempt{LaneSequence: d.sequence, Count: l.state.attempts + 1, Reason: d.reason}
-	r.update(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Attempt{Attempt: attempt}})
-}
-
-// marked acts on the verdict of a lane update.
-func (r *relay) marked(m *marked) {
-	l := m.lane
-	if _, isConfirm := m.update.GetChange().(*recordv1.LaneUpdate_Confirm); isConfirm {
-		l.marking = false
-	} else if l.decision != nil {
-		l.decision.proposed = false
-	}
-	if m.err != nil {
-		r.unmarked(l, m.err)
-		return
-	}
-	state, counted := l.state, l.decision
-	switch change := m.update.GetChange().(type) {
-	case *recordv1.LaneUpdate_Confirm:
-		if n := change.Confirm; n > state.confirmed { // else an operator's change told it first
-			r.rt.cfg.Metrics.Add(Confirms, "", int(n-state.confirmed))
-			state.confirmed, state.attempts = n, 0
-		}
-	case *recordv1.LaneUpdate_Attempt:
-		state.attempts = change.Attempt.GetCount()
-		r.rt.cfg.Metrics.Add(Attempts, label(counted), 1)
-		if int(state.attempts) < r.most(counted) { // else settle parks the lane
-			l.decision = nil
-			r.later(l, pauseRefused, l.delay.NextBackOff())
-		}
-	case *recordv1.LaneUpdate_Skip:
-		state.attempts = 0
+		r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Park{Park: park}})
+	case mutant.Off(mutant.Attempt):
 		l.decision = nil
-	case *recordv1.LaneUpdate_Park:
-		state.status = recordv1.Lane_PARKED
-		l.decision = nil
-		r.rt.cfg.Metrics.Add(Parks, label(counted), 1)
-		r.rt.log.Warn("a lane is parked", r.attr(), slog.String("destination", l.to.String()),
-			slog.Uint64("row", change.Park.GetLaneSequence()), slog.String("reason", change.Park.GetReason()))
+		r.backOff(l, 0)
+	default:
+		attempt := &recordv1.Attempt{LaneSequence: d.sequence, Count: l.state.attempts + 1, Reason: d.reason}
+		r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Attempt{Attempt: attempt}})
 	}
-	r.set(l, state)
-	r.tell(&laneMoved{to: l.to, lane: state})
-	r.confirm(l)
-	r.settle(l)
-	r.pump(l)
-	r.tidy(l)
 }
 
 // most is the number of attempts after which a lane is parked.
 func (r *relay) most(d *decisionOnRow) int {
-	if d != nil && d.kind == nodev1.Refusal_CRASHED {
+	if d.kind == nodev1.Refusal_CRASHED {
 		return r.rt.cfg.MaxCrashes
 	}
 	return r.rt.cfg.MaxAttempts
 }
 
-func label(d *decisionOnRow) string {
-	if d == nil {
-		return ""
-	}
-	return d.kind.String()
-}
-
-// unmarked deals with an update that failed: the lane is read again, and tried
-// again after a pause. If the lease has ended the relay will hear of it.
-func (r *relay) unmarked(l *lane, err error) {
-	if r.ending {
+// propose hands a change of a lane's record to the log.
+func (r *relay) propose(l *lane, u *recordv1.LaneUpdate) {
+	l.writing = true
+	r.records++
+	rec := &recordv1.Record{Body: &recordv1.Record_Lane{Lane: &recordv1.LaneUpdate{Source: toRef(r.ref), Destination: toRef(l.to), Change: u.GetChange()}}}
+	then := func(err error) { r.rt.send(r.self, &written{l, u, err}) }
+	if l.awaited() {
+		r.lease.Propose(rec, then)
 		return
 	}
-	r.rt.log.Debug("a lane update failed", r.attr(), errAttr(err))
-	if stored, err := r.shard.store.Lane(r.ref, l.to); err == nil && stored != nil {
-		state := stateOf(stored)
-		r.set(l, state)
-		l.acked = max(l.acked, state.confirmed)
-		r.tell(&laneMoved{to: l.to, lane: state})
-	}
-	l.failures++
-	l.unwell = true
-	r.later(l, pauseTrouble, l.delay.NextBackOff())
+	// A confirmation rides in an entry that is written anyway. If it is lost, the rows
+	// are sent again and confirmed without effect.
+	r.lease.ProposeWithin(confirmPatience, rec, then)
 }
 
-// resume ends a pause.
-func (r *relay) resume(l *lane) {
-	l.stopTimer()
-	l.unwell = false
-	r.confirm(l)
-	r.settle(l)
-	r.pump(l)
+// hasten has records that may wait go now: a barrier calls for an entry, which takes
+// along what is queued.
+func (r *relay) hasten() { r.lease.Barrier(func(error) {}) }
+
+// written acts on the verdict of a lane's record.
+func (r *relay) written(m *written) {
+	l := m.lane
+	l.writing = false
+	r.records--
+	switch {
+	case len(l.changes) > 0 && l.changes[0].update == m.update:
+		r.changed(l, m.err)
+	case m.err == nil:
+		r.committed(l, m.update)
+	case !r.stopped():
+		r.rt.log.Debug("a lane update failed", r.attr(), errAttr(m.err))
+		r.backOff(l, 0).trouble = true
+		l.writeFailed = true
+		r.reload(l) // it may have taken effect
+	}
+	r.step(l)
+}
+
+// committed does to a lane what Apply has done to its record.
+func (r *relay) committed(l *lane, u *recordv1.LaneUpdate) {
+	switch d := l.decision; change := u.GetChange().(type) {
+	case *recordv1.LaneUpdate_Confirm:
+		r.confirmed(l, change.Confirm)
+	case *recordv1.LaneUpdate_Attempt:
+		l.state.attempts = change.Attempt.GetCount()
+		r.rt.cfg.Metrics.Add(Attempts, d.kind.String(), 1)
+		if int(l.state.attempts) < r.most(d) && !r.stopped() { // else settle parks the lane
+			l.decision = nil
+			r.backOff(l, 0)
+		}
+	case *recordv1.LaneUpdate_Skip:
+		l.state.attempts, l.decision = 0, nil
+	case *recordv1.LaneUpdate_Park:
+		l.state.status, l.decision = recordv1.Lane_PARKED, nil
+		r.rt.cfg.Metrics.Add(Parks, d.kind.String(), 1)
+		r.rt.log.Warn("a lane is parked", r.attr(), slog.String("destination", l.to.String()),
+			slog.Uint64("row", change.Park.GetLaneSequence()), slog.String("reason", change.Park.GetReason()))
+	}
+}
+
+// confirmed takes note that rows have left the outbox.
+func (r *relay) confirmed(l *lane, through uint64) {
+	if through <= l.state.confirmed {
+		return
+	}
+	rows := through - l.state.confirmed
+	l.state.confirmed, l.state.attempts, l.acked = through, 0, max(l.acked, through)
+	r.entry.pending.Add(-int64(rows))
+	r.rt.cfg.Metrics.Add(Confirms, "", int(rows))
 }

@@ -57,39 +57,11 @@ type (
 	revoke struct{ now bool }
 )
 
-// Messages between an activation and its relay.
+// Messages from an activation to its relay, beside a *recordv1.Commit whose rows are
+// committed and a *laneChange, which comes back with its verdict.
 type (
-	// startRelay: the turns to an activation that waits for one.
-	startRelay struct{}
-	// grown: a lane has new rows.
-	grown struct {
-		to   entity.Ref
-		lane laneState
-	}
-	// laneChanged: an operator has changed a lane.
-	laneChanged struct {
-		to   entity.Ref
-		lane laneState
-	}
-	// endRelay: start nothing new, and answer relayDone when nothing is in flight.
+	// waitingLanes are the destinations of rows that an activation has found at its start.
+	waitingLanes []entity.Ref
+	// endRelay: begin nothing new, and end. now: without waiting for records in flight.
 	endRelay struct{ now bool }
-	// released: the answer to laneMoved.spent, with what that said. What the activation
-	// sends from here on rests on it, so that the relay may forget the lane, unless the
-	// lane has moved on meanwhile.
-	released struct {
-		to   entity.Ref
-		lane laneState
-	}
-
-	// laneMoved: the relay has changed a lane's record. spent: it has nothing left to
-	// do in the lane, and would forget it.
-	laneMoved struct {
-		to    entity.Ref
-		lane  laneState
-		spent bool
-	}
-	// relayIdle: no rows wait. seen counts the messages from the activation that
-	// the relay had taken by then.
-	relayIdle struct{ seen uint64 }
-	relayDone struct{}
 )

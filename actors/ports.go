@@ -52,11 +52,13 @@ type Store interface {
 	ExpiredThrough() int64
 }
 
-// Courier carries rows to the leader of their destination's shard, found from
-// rows[0].destination. Any error is trouble on the way: it says nothing about
-// the rows and is tried again.
+// Courier carries a batch to the leader of its destinations' shard. It calls answered
+// for each lane as soon as that lane's answer or trouble is known: from one goroutine at
+// a time, and not after it has returned. The first word on a lane counts; the error
+// stands for lanes without one. Trouble says nothing about the rows and is tried again,
+// not before the RetryAfter of an *entity.Error. Rows are shared and must not be changed.
 type Courier interface {
-	Deliver(ctx context.Context, req *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error)
+	DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(lane int, answer *nodev1.DeliverResponse, err error)) error
 }
 
 // Freshness says how far a shard's local store is and how long ago it was known

@@ -8,14 +8,12 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// proposal is one thing that an activation waits for: a commit, a lane update
-// that an operator asked for, or a barrier. An activation's proposals form a
-// queue; they get their verdicts in order.
+// proposal is one thing that an activation waits for: a commit or a barrier.
+// An activation's proposals form a queue; they get their verdicts in order.
 type proposal struct {
-	commit *recordv1.Commit // nil for the others
+	commit *recordv1.Commit // nil for a barrier
 	after  snapshot         // what a commit leads to
 	timers *timerChanges    // nil: none
-	lane   bool             // a lane update: neither rests on commits nor they on it
 	// then are the answers that wait for the verdict, in order.
 	then []func(error)
 	next *proposal
@@ -53,15 +51,22 @@ func (q *queue) pop() *proposal {
 
 // propose sends a record to the log and goes on. The proposal comes back as a
 // message with its verdict.
-func (a *activation) propose(rec *recordv1.Record, p *proposal) {
+func (a *activation) propose(p *proposal) {
+	a.proposeShared()
+	a.queue.push(p)
+	a.handOver(p)
+}
+
+// handOver gives the lease a commit that stands in the queue.
+func (a *activation) handOver(p *proposal) {
 	if mutant.Off(mutant.OutputGate) {
 		for _, then := range p.then {
 			then(nil)
 		}
 		p.then = nil
 	}
-	a.queue.push(p)
-	if len(rec.GetCommit().GetApplied()) > 0 {
+	rec := &recordv1.Record{Body: &recordv1.Record_Commit{Commit: p.commit}}
+	if len(p.commit.GetApplied()) > 0 {
 		// No client waits for a handled event; a command behind it takes it along.
 		a.lease.ProposeWithin(eventPatience, rec, a.verdict(p))
 		return
@@ -84,6 +89,7 @@ func (a *activation) barrier(then func(error)) {
 		then(nil)
 		return
 	}
+	a.proposeShared()
 	p := &proposal{then: []func(error){then}}
 	a.queue.push(p)
 	a.lease.Barrier(a.verdict(p))
@@ -130,7 +136,7 @@ func (a *activation) conclude(p *proposal) {
 	err := p.err
 	switch {
 	case p.commit == nil:
-		if err == nil && a.failure != nil && !p.lane {
+		if err == nil && a.failure != nil {
 			err = errEarlier()
 		}
 	case err == nil && a.failure == nil:
@@ -180,7 +186,7 @@ func ownless(err error) error {
 func (a *activation) abandon() {
 	for p := a.queue.first; p != nil; p = p.next {
 		err := error(errEarlier())
-		if p.commit != nil || p.lane {
+		if p.commit != nil {
 			err = entity.Errorf(entity.OutcomeUnknown, "the shard was closed here: retry with the same key")
 		}
 		for _, then := range p.then {

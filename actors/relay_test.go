@@ -552,7 +552,7 @@ func TestConsumerGate(t *testing.T) {
 	lease := w.leases[w.shard(b)]
 	lease.hold()
 	w.must(a, "k", &text{Value: "b/1 b/1 b/1"})
-	w.held(int(w.shard(b)), 3) // two records and the barrier of the refusal
+	w.held(int(w.shard(b)), 2) // the record of two rows and the barrier of the refusal
 	select {
 	case answer := <-answers:
 		t.Errorf("answered before the commit: %v", answer)

@@ -24,11 +24,7 @@ type Runtime struct {
 	actors *dispatcher
 	// handlings are the handlers that run now.
 	handlings handlings
-	// turns start relays.
-	turns *turns
-	// healthy and troubled send rows; see sender.go.
-	healthy  *senders
-	troubled *senders
+	sender    *sender
 
 	quit chan struct{}
 	wg   sync.WaitGroup
@@ -70,13 +66,11 @@ func New(cfg Config) (*Runtime, error) {
 		system: actor.NewActorSystem(actor.WithLoggerFactory(func(*actor.ActorSystem) *slog.Logger {
 			return slog.New(quiet{log.Handler()})
 		})),
-		actors:   newDispatcher(),
-		healthy:  newSenders(cfg.Shards, cfg.Sends),
-		troubled: newSenders(cfg.Shards, cfg.Sends),
-		quit:     make(chan struct{}),
-		shards:   map[uint32]*shard{},
+		actors: newDispatcher(),
+		quit:   make(chan struct{}),
+		shards: map[uint32]*shard{},
 	}
-	r.turns = &turns{start: func(activation *actor.PID) { r.send(activation, startRelay{}) }}
+	r.sender = newSender(r)
 	r.wg.Go(r.keepTime)
 	return r, nil
 }
@@ -179,11 +173,9 @@ func (r *Runtime) Close(ctx context.Context) error {
 			})
 		}
 		drops.Wait()
-		r.healthy.close()
-		r.troubled.close()
+		r.sender.close()
 		if first {
 			close(r.quit)
-			r.turns.close()
 			r.system.Shutdown() // panics when called twice
 		}
 		r.wg.Wait()

@@ -1,133 +1,336 @@
 package actors
 
 import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/fault"
+	"writ/internal/mutant"
+	"writ/internal/trace"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
 
-// senders runs deliveries on a bounded number of goroutines: so many for each
-// destination shard, and so many of those for each destination. Without the first
-// bound one node that does not answer would hold up rows to all others, without
-// the second one slow entity would hold up its shard. Destinations take turns.
-// Waiting costs a closure, not a goroutine and not the rows. Goroutines start on
-// demand and end when there is nothing to do.
-type senders struct {
-	shards func() uint32 // 0: not known, all destinations count as one shard's
-	most   int           // at once to a shard
-	each   int           // at once to a destination
+// Bounds of a batch, and of one lane's delivery in it. A larger row travels alone.
+const (
+	batchLanes = 256
+	batchBytes = 1 << 20
+	laneRows   = 512
+	// laneBytesFew is what a lane may take of memory that is scarce: while it is queued,
+	// and on a route whose unanswered rows have used up half of their room.
+	laneBytesFew = 2 << 10
+)
+
+// The pace of batches on one route.
+const (
+	// batchDelay is the least that a row waits. Until then the processors are free for
+	// the callers that have just been answered.
+	batchDelay = time.Millisecond
+	// batchInterval lies between two batches. Rows that travel together share a call, a
+	// record and a sync, which they would otherwise take from commands.
+	batchInterval = 8 * time.Millisecond
+	// Every open batch beyond batchesOpen adds batchSlowdown to the interval. A batch is
+	// open until its slowest lane is answered, so a fixed bound would let lanes that hang
+	// stop all others; with none they would use up the streams of a connection.
+	batchesOpen   = 32
+	batchSlowdown = 500 * time.Microsecond
+)
+
+var (
+	errRowGone  = errors.New("the row is gone from the outbox")
+	errNoAnswer = errors.New("the destination's node gave no answer for the lane")
+)
+
+// job is the delivery of one lane's next rows. The sender has it from queue until it
+// sends it back to the relay, once; it never looks into lane.
+type job struct {
+	relay   *relay
+	lane    *lane
+	to      entity.Ref
+	from    uint64
+	attempt int             // 1, and one more for each failure and refusal since the lane's last success
+	rows    []*recordv1.Row // nil: they are read when their batch is packed
+
+	target *target
+	bytes  int64
+	spans  []trace.Span
+
+	last   uint64 // that was sent; 0: none
+	answer *nodev1.DeliverResponse
+	err    error
+}
+
+// sender packs the deliveries of all relays of a node into batches by destination
+// shard. Each lane goes back to its relay as soon as its own answer is there. It is safe
+// for concurrent use.
+type sender struct {
+	rt     *Runtime
+	life   context.Context //nolint:containedctx // ends the batches in flight at close
+	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
 	mu     sync.Mutex
-	pools  map[uint32]*pool
-	closed bool
+	routes map[routeKey]*route
 }
 
-// pool is what is sent to one shard.
-type pool struct {
-	workers      int
-	destinations map[entity.Ref]*target
-	ready        []*target // those that may send now
+// routeKey keeps apart the lanes that are likely to be slow: however many they are, the
+// others do not queue behind them.
+type routeKey struct {
+	shard   uint32
+	again   bool // they have failed or were refused
+	outside bool // their destinations are of no kind of this program: sinks
 }
 
-// target is what is sent to one destination. It is ready while it has jobs and not
-// too many of them run.
+// outsideTimeouts is how many times longer than an entity a sink is waited for.
+const outsideTimeouts = 4
+
+// unanswered counts deliveries in flight.
+type unanswered struct {
+	lanes int
+	bytes int64
+}
+
+// route is what is sent to one shard. It takes half of the room that the shard has for
+// deliveries, and a quarter of an entity's.
+type route struct {
+	unanswered
+	timeout time.Duration          // of a batch
+	targets map[entity.Ref]*target // those with jobs, queued or in flight
+	ready   []*target              // those with queued jobs and room; they take turns
+	open    int                    // batches in flight
+	last    time.Time              // when the last one was packed
+	timer   *time.Timer            // not nil from when a batch is planned until it is packed
+}
+
+// target is what is sent to one entity.
 type target struct {
-	to      entity.Ref
-	jobs    []func()
-	running int
-	ready   bool
+	unanswered
+	jobs  []*job
+	ready bool // it stands in route.ready, or a job of it is being packed
 }
 
-func newSenders(shards func() uint32, most int) *senders {
-	return &senders{shards: shards, most: most, each: max(1, most/4), pools: map[uint32]*pool{}}
+func newSender(rt *Runtime) *sender {
+	life, cancel := context.WithCancel(context.Background())
+	return &sender{rt: rt, life: life, cancel: cancel, routes: map[routeKey]*route{}}
 }
 
-// run queues a job. It is dropped if the senders are closed.
-func (s *senders) run(to entity.Ref, job func()) {
-	var shard uint32
-	if n := s.shards(); n > 0 {
-		shard = sharding.Locate(n, to)
+// queue has a job travel with one of the next batches to its shard.
+func (s *sender) queue(j *job) {
+	key := routeKey{again: j.attempt > 1, outside: s.rt.cfg.Registry.Kind(j.to.Kind) == nil}
+	if n := s.rt.cfg.Shards(); n > 0 {
+		key.shard = sharding.Locate(n, j.to)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed {
+	r := s.routes[key]
+	if r == nil {
+		r = &route{targets: map[entity.Ref]*target{}, timeout: s.rt.cfg.SendTimeout}
+		if key.outside {
+			r.timeout *= outsideTimeouts
+		}
+		s.routes[key] = r
+	}
+	if j.target = r.targets[j.to]; j.target == nil {
+		j.target = &target{}
+		r.targets[j.to] = j.target
+	}
+	j.target.jobs = append(j.target.jobs, j)
+	s.offer(r, j.target)
+}
+
+// offer has a target take its turn if it may. The caller holds mu.
+func (s *sender) offer(r *route, t *target) {
+	if limits := &s.rt.cfg.Limits; !t.ready && len(t.jobs) > 0 && 4*t.lanes < limits.EntityCalls && 4*t.bytes < limits.EntityBytes {
+		t.ready = true
+		r.ready = append(r.ready, t)
+	}
+	s.plan(r)
+}
+
+// sendable reports whether a route has a job that may go. The caller holds mu.
+func (s *sender) sendable(r *route) bool {
+	limits := &s.rt.cfg.Limits
+	return len(r.ready) > 0 && 2*r.lanes < limits.ShardCalls && 2*r.bytes < limits.ShardBytes && s.life.Err() == nil
+}
+
+// plan sets the time of a route's next batch. The caller holds mu.
+func (s *sender) plan(r *route) {
+	if r.timer != nil || !s.sendable(r) {
 		return
 	}
-	p := s.pools[shard]
-	if p == nil {
-		p = &pool{destinations: map[entity.Ref]*target{}}
-		s.pools[shard] = p
-	}
-	q := p.destinations[to]
-	if q == nil {
-		q = &target{to: to}
-		p.destinations[to] = q
-	}
-	q.jobs = append(q.jobs, job)
-	s.offer(p, q)
-	if len(p.ready) > 0 && p.workers < s.most {
-		p.workers++
-		s.wg.Go(func() { s.work(p) })
-	}
+	interval := batchInterval + time.Duration(max(0, r.open-batchesOpen))*batchSlowdown
+	s.wg.Add(1)
+	r.timer = time.AfterFunc(max(batchDelay, interval-time.Since(r.last)), func() {
+		defer s.wg.Done()
+		s.carry(r, s.pack(r))
+	})
 }
 
-// offer has a destination take its turn. The caller holds mu.
-func (s *senders) offer(p *pool, q *target) {
-	if !q.ready && len(q.jobs) > 0 && q.running < s.each {
-		q.ready = true
-		p.ready = append(p.ready, q)
-	}
-}
-
-func (s *senders) work(p *pool) {
-	var q *target
-	for {
-		var job func()
-		if q, job = s.next(p, q); job == nil {
-			return
-		}
-		job()
-	}
-}
-
-// next takes note that a job for before has ended, and takes another; none ends
-// the worker that asks.
-func (s *senders) next(p *pool, before *target) (q *target, job func()) {
+// pack takes the jobs of one batch and reads their rows.
+func (s *sender) pack(r *route) (jobs []*job) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if before != nil {
-		before.running--
-		s.offer(p, before)
-		if before.running == 0 && len(before.jobs) == 0 {
-			delete(p.destinations, before.to)
+	for size := int64(0); len(jobs) < batchLanes && size < batchBytes && s.sendable(r); {
+		t := shift(&r.ready)
+		j, most := shift(&t.jobs), batchBytes
+		if 4*r.bytes >= s.rt.cfg.Limits.ShardBytes {
+			most = laneBytesFew
 		}
+		r.lanes, t.lanes = r.lanes+1, t.lanes+1
+		s.mu.Unlock() // the store may have to wait for the disk
+		err := j.read(most)
+		if err != nil {
+			s.finish(r, j, nil, err)
+		}
+		s.mu.Lock()
+		if err == nil {
+			r.bytes, t.bytes, size = r.bytes+j.bytes, t.bytes+j.bytes, size+j.bytes
+			if size <= batchBytes {
+				jobs = append(jobs, j)
+			} else { // together they might be too large for a message
+				r.open++
+				s.wg.Go(func() { s.carry(r, []*job{j}) })
+			}
+		}
+		t.ready = false
+		s.offer(r, t)
 	}
-	if len(p.ready) == 0 {
-		p.workers--
-		return nil, nil
-	}
-	q = p.ready[0]
-	p.ready[0] = nil
-	p.ready = p.ready[1:]
-	q.ready = false
-	job = q.jobs[0]
-	q.jobs[0] = nil
-	q.jobs = q.jobs[1:]
-	q.running++
-	s.offer(p, q)
-	return q, job
+	r.open++
+	r.timer, r.last = nil, time.Now()
+	s.plan(r)
+	return jobs
 }
 
-// close drops what waits and waits for what runs.
-func (s *senders) close() {
+// shift takes the first of a queue.
+func shift[T any](queue *[]*T) *T {
+	q := *queue
+	first := q[0]
+	q[0] = nil
+	if *queue = q[1:]; len(q) == 1 {
+		*queue = q[:0] // keeps its room
+	}
+	return first
+}
+
+// read fetches a job's rows, all of one epoch.
+func (j *job) read(bytes int) error {
+	if j.relay.stopped() {
+		return context.Canceled
+	}
+	if j.rows == nil {
+		most := laneRows
+		if j.attempt > 1 {
+			most = 1 // a probe: what is sent in vain should be little
+		}
+		rows, err := j.relay.shard.store.Rows(j.relay.ref, j.to, j.from, most, bytes)
+		if err != nil {
+			return fmt.Errorf("read rows: %w", err)
+		}
+		if len(rows) == 0 || rows[0].GetLaneSequence() != j.from {
+			return errRowGone
+		}
+		j.rows = rows
+	}
+	for i, row := range j.rows {
+		if row.GetEpoch() != j.rows[0].GetEpoch() {
+			j.rows = j.rows[:i]
+			break
+		}
+		j.last, j.bytes = row.GetLaneSequence(), j.bytes+int64(proto.Size(row))
+	}
+	return nil
+}
+
+// carry sends one batch and finishes each of its jobs.
+func (s *sender) carry(r *route, jobs []*job) {
+	if len(jobs) > 0 {
+		err := cmp.Or(s.deliver(r, jobs), errNoAnswer)
+		for _, j := range jobs {
+			switch {
+			case j == nil:
+			case mutant.Off(mutant.AnswerPerLane) && slices.Contains(jobs, nil):
+				s.finish(r, j, &nodev1.DeliverResponse{Applied: j.last}, nil)
+			default:
+				s.finish(r, j, nil, err)
+			}
+		}
+	}
 	s.mu.Lock()
-	s.closed = true
-	for _, p := range s.pools {
-		p.ready = nil
-		for _, q := range p.destinations {
-			q.jobs = nil
+	defer s.mu.Unlock()
+	r.open--
+}
+
+// deliver makes the call. Jobs that get an answer are finished and set to nil.
+func (s *sender) deliver(r *route, jobs []*job) error {
+	if err := fault.Point(fault.BeforeSend); err != nil {
+		return err
+	}
+	// Lanes to one entity stand together, and so share its record. Their order does not
+	// depend on which relay ran first, so that a simulation repeats.
+	slices.SortFunc(jobs, func(a, b *job) int {
+		if a.target != b.target {
+			return compareRefs(&a.to, &b.to)
+		}
+		return compareRefs(&a.relay.ref, &b.relay.ref)
+	})
+	req, rows := &nodev1.DeliverBatchRequest{Lanes: make([]*nodev1.DeliverRequest, len(jobs))}, 0
+	for i, j := range jobs {
+		req.Lanes[i], j.spans = &nodev1.DeliverRequest{Rows: j.rows}, s.rt.sendSpans(j, j.rows)
+		rows += len(j.rows)
+	}
+	s.rt.cfg.Metrics.Add(RowsSent, "", rows)
+	ctx, cancel := context.WithTimeout(s.life, r.timeout)
+	defer cancel()
+	return s.rt.cfg.Courier.DeliverBatch(ctx, req, func(lane int, answer *nodev1.DeliverResponse, err error) {
+		if j := jobs[lane]; j != nil {
+			jobs[lane] = nil
+			s.finish(r, j, answer, cmp.Or(fault.Point(fault.AfterSend), err))
+		}
+	})
+}
+
+func compareRefs(a, b *entity.Ref) int {
+	if byID := cmp.Compare(a.ID, b.ID); byID != 0 {
+		return byID
+	}
+	return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Tenant, b.Tenant))
+}
+
+// finish frees a job's room and hands it back to its relay.
+func (s *sender) finish(r *route, j *job, answer *nodev1.DeliverResponse, err error) {
+	if j.err = err; err == nil {
+		j.answer = answer
+	}
+	endSends(j.spans, j.rows, answer, err)
+	t := j.target
+	s.mu.Lock()
+	r.lanes, r.bytes, t.lanes, t.bytes = r.lanes-1, r.bytes-j.bytes, t.lanes-1, t.bytes-j.bytes
+	if t.lanes == 0 && len(t.jobs) == 0 {
+		delete(r.targets, j.to)
+	}
+	s.offer(r, t)
+	s.mu.Unlock()
+	if !j.relay.stopped() {
+		s.rt.send(j.relay.self, j)
+	}
+}
+
+// close drops what is queued, breaks off what is in flight, and waits for it.
+func (s *sender) close() {
+	s.mu.Lock()
+	s.cancel()
+	for _, r := range s.routes {
+		if r.timer != nil && r.timer.Stop() {
+			s.wg.Done()
 		}
 	}
 	s.mu.Unlock()

@@ -1,6 +1,7 @@
 package actors
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -45,6 +46,17 @@ func (t *timerChanges) put(name string, timer *recordv1.Timer) {
 		t.names = append(t.names, name)
 	}
 	t.byName[name] = timer
+}
+
+// then adds later changes. Either may be nil.
+func (t *timerChanges) then(later *timerChanges) *timerChanges {
+	if t == nil || later == nil {
+		return cmp.Or(t, later)
+	}
+	for _, name := range later.names {
+		t.put(name, later.byName[name])
+	}
+	return t
 }
 
 // pendingTimer is a timer as a commit in flight leaves it.
@@ -247,7 +259,7 @@ func (a *activation) committedTimers(p *proposal) {
 	}
 	next := int64(0)
 	for name, timer := range p.timers.byName {
-		if a.timers[name].by == p.after.version {
+		if a.timers[name].by <= p.after.version {
 			delete(a.timers, name)
 		}
 		if at := timer.GetNext(); at != 0 && (next == 0 || at < next) {
@@ -321,7 +333,7 @@ func effective(timer *recordv1.Timer, term uint64, skew time.Duration) int64 {
 
 // admitTimer: a timer waits where a command would be refused.
 func (a *activation) admitTimer() error {
-	if a.out.pending >= a.rt.cfg.Limits.Outbox {
+	if a.outboxIsFull() {
 		return a.outboxFull()
 	}
 	return a.room()

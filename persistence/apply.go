@@ -126,7 +126,7 @@ func (s *Store) applyRecord(r *record, term uint64) error {
 func (s *Store) commit(c *commit) {
 	p, n := &s.apply.plan, s.meta.Counters
 	v := p.value
-	v.version++
+	v.version += 1 + c.further
 	v.sequence += uint64(len(c.rows))
 	statePut := false
 	for i := range c.mutations {
@@ -159,7 +159,7 @@ func (s *Store) commit(c *commit) {
 	for i := range p.marks {
 		s.put(appliedBucket, p.marks[i].key, p.marks[i].value.encode(), p.marks[i].old)
 	}
-	n.Changes++
+	n.Changes += 1 + c.further
 	n.Numbered += uint64(len(c.rows))
 	n.RowsPending += uint64(len(c.rows))
 	n.Applied += uint64(len(c.marks))

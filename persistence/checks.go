@@ -180,6 +180,9 @@ func (s *Store) lane(key string) (found, laneValue) {
 func (s *Store) checkMarks(c *commit) error {
 	p := &s.apply.plan
 	p.marks = p.marks[:0]
+	if c.further > 0 && c.further >= uint64(len(c.marks)) {
+		return refuse("applied", "the record has %d further versions for %d events", c.further, len(c.marks))
+	}
 	if len(c.marks) == 0 {
 		return nil
 	}

@@ -59,6 +59,7 @@ type commit struct {
 	rows      []row
 	marks     []mark
 	tombstone bool
+	further   uint64 // versions
 }
 
 type mutation struct {
@@ -253,6 +254,8 @@ func (c *commit) decode(b []byte) error {
 			err = c.marks[len(c.marks)-1].decode(s.item())
 		case 8:
 			c.tombstone = s.flag()
+		case 9:
+			c.further = s.uint()
 		default:
 			s.unknown()
 		}

@@ -31,7 +31,7 @@ func everyRecord() []*recordv1.Record {
 				Parent: &recordv1.EventId{Source: ref("c"), Epoch: 1, Sequence: 2}, Hops: 3, Trace: "trace",
 			}},
 			Applied:   []*recordv1.AppliedMark{{Source: ref("c"), Epoch: 1, LaneSequence: 11, Skipped: true}},
-			Tombstone: true,
+			Tombstone: true, FurtherVersions: 1,
 		}}},
 		lane(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Confirm{Confirm: 1}}),
 		lane(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Attempt{Attempt: &recordv1.Attempt{LaneSequence: 1, Count: 2, Reason: "r"}}}),
@@ -63,7 +63,7 @@ func fromProto(t *testing.T, r *recordv1.Record) record {
 	case *recordv1.Record_Commit:
 		c := b.Commit
 		d.body = bodyCommit
-		d.commit = commit{entity: n(c.Entity), base: c.BaseVersion, tombstone: c.Tombstone}
+		d.commit = commit{entity: n(c.Entity), base: c.BaseVersion, tombstone: c.Tombstone, further: c.FurtherVersions}
 		for _, m := range c.Mutations {
 			u := mutation{bucket: m.Bucket, subkey: m.Subkey, delete: m.Delete, present: m.Value != nil}
 			if m.Entity != nil {

@@ -73,24 +73,6 @@ func (s *NodeService) Forward(ctx context.Context, req *nodev1.ForwardRequest) (
 	return resp, s.status(err)
 }
 
-// Deliver takes rows of one lane.
-func (s *NodeService) Deliver(ctx context.Context, req *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error) {
-	ref, err := deliverRef(req)
-	if err == nil {
-		err = s.check(req.GetClusterId(), req.GetShard(), ref)
-	}
-	if err != nil {
-		return nil, s.status(err)
-	}
-	leave, err := s.admission.enter(req)
-	if err != nil {
-		return nil, s.status(err)
-	}
-	defer leave()
-	resp, err := s.cfg.Host.Deliver(ctx, req)
-	return resp, s.status(err)
-}
-
 // Promise binds this node to one cluster.
 func (s *NodeService) Promise(ctx context.Context, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error) {
 	resp, err := s.cfg.Control.Promise(ctx, req)
@@ -214,16 +196,4 @@ func forwardRef(req *nodev1.ForwardRequest) (entity.Ref, error) {
 		return entity.Ref{}, entity.Errorf(entity.Invalid, "the forwarded call names no tenant or entity")
 	}
 	return entity.Ref{Tenant: req.GetTenant(), Kind: ref.GetKind(), ID: ref.GetId()}, nil
-}
-
-// deliverRef names the destination of a batch.
-func deliverRef(req *nodev1.DeliverRequest) (entity.Ref, error) {
-	if len(req.GetRows()) == 0 {
-		return entity.Ref{}, entity.Errorf(entity.Invalid, "the batch holds no rows")
-	}
-	to := req.GetRows()[0].GetDestination()
-	if to == nil {
-		return entity.Ref{}, entity.Errorf(entity.Invalid, "the first row names no destination")
-	}
-	return entity.Ref{Tenant: to.GetTenant(), Kind: to.GetKind(), ID: to.GetId()}, nil
 }

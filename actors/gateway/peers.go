@@ -22,11 +22,6 @@ func (p *Peers) Forward(ctx context.Context, node string, req *nodev1.ForwardReq
 	return invoke(ctx, p.pool, node, commands, req, nodev1.NodeServiceClient.Forward)
 }
 
-// Deliver hands a batch of rows to a node.
-func (p *Peers) Deliver(ctx context.Context, node string, req *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error) {
-	return invoke(ctx, p.pool, node, events, req, nodev1.NodeServiceClient.Deliver)
-}
-
 // Promise asks a node to belong to one cluster for ever.
 func (p *Peers) Promise(ctx context.Context, node string, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error) {
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Promise)

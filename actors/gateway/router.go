@@ -22,7 +22,7 @@ import (
 // answers reads with consistency STALE from any replica that it holds.
 type Host interface {
 	Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error)
-	Deliver(ctx context.Context, req *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error)
+	DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered Answered) error
 }
 
 // Table is what this node knows about shards and nodes. All of it may be old.
@@ -57,7 +57,7 @@ const triesMax = 12
 // some milliseconds before it may serve: an entry of the log has to open its term.
 const againFirst = 10 * time.Millisecond
 
-// RouterConfig holds what a [Router] needs. All fields but the
+// RouterConfig holds what a [Router] needs. All fields but Format and the
 // durations must be set.
 type RouterConfig struct {
 	// Node is this node's name.
@@ -67,6 +67,8 @@ type RouterConfig struct {
 	Host      Host
 	Table     Table
 	Peers     *Peers
+	// Format is the cluster's active format; nil: the newest.
+	Format func() uint32
 	// LeaderWait bounds the wait for a leader; 0: DefaultLeaderWait.
 	LeaderWait time.Duration
 	// SupersededGrace is how long a node that no longer leads is still waited
@@ -161,22 +163,6 @@ func (r *Router) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*node
 func mayBeLate(req *nodev1.ForwardRequest) bool {
 	command := req.GetSubmit()
 	return command == nil || command.GetIssuedAt() != nil
-}
-
-// Deliver carries a batch of rows to the leader of their destination's shard. It
-// does not wait for a leader: the relay does.
-func (r *Router) Deliver(ctx context.Context, req *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error) {
-	ref, err := deliverRef(req)
-	if err != nil {
-		return nil, err
-	}
-	return toLeader(ctx, r, ref, 0, func(ctx context.Context, at target) (*nodev1.DeliverResponse, error) {
-		own := &nodev1.DeliverRequest{ClusterId: r.cfg.ClusterID(), Shard: at.shard, TermHint: at.term, Rows: req.GetRows()}
-		if at.node == r.cfg.Node {
-			return r.cfg.Host.Deliver(ctx, own)
-		}
-		return r.cfg.Peers.Deliver(ctx, at.node, own)
-	})
 }
 
 // target is where a try goes.

@@ -31,9 +31,9 @@ func (h *counted) Forward(c context.Context, req *nodev1.ForwardRequest) (*nodev
 	return h.Host.Forward(c, req)
 }
 
-func (h *counted) Deliver(c context.Context, req *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error) {
+func (h *counted) DeliverBatch(c context.Context, req *nodev1.DeliverBatchRequest, answered gateway.Answered) error {
 	h.delivers.Add(1)
-	return h.Host.Deliver(c, req)
+	return h.Host.DeliverBatch(c, req, answered)
 }
 
 func pointsTo(leader string) *entity.Error {

@@ -41,14 +41,16 @@ const (
 	BeforeFlush Name = "before-flush"
 	// AfterFlush: the shard file has taken in what was applied.
 	AfterFlush Name = "after-flush"
-	// BeforeSend: a relay has read rows and not sent them.
+	// BeforeSend: a batch is packed and not sent.
 	BeforeSend Name = "before-send"
-	// AfterSend: the destination has answered, the rows are not marked.
+	// AfterSend: the destination has answered for one lane of a batch, whose rows are not marked.
 	AfterSend Name = "after-send"
 	// ConsumerBeforeCommit: the handler of an event has run.
 	ConsumerBeforeCommit Name = "consumer-before-commit"
 	// ConsumerAfterCommit: an event is applied and not confirmed to its source.
 	ConsumerAfterCommit Name = "consumer-after-commit"
+	// MidBatch: one lane of a batch is answered, and the others may not be.
+	MidBatch Name = "mid-batch"
 	// Snapshot: a shard file is copied, not synced.
 	Snapshot Name = "snapshot"
 	// Receive: a piece of a shard file has come from the leader.
@@ -74,7 +76,7 @@ const (
 func All() []Name {
 	return []Name{
 		BeforePropose, BeforeAppend, AfterAppend, AfterCommit, BeforeFlush, AfterFlush, BeforeSend, AfterSend, ConsumerBeforeCommit,
-		ConsumerAfterCommit, Snapshot, Receive, Restore, Restored, Expiry, Move, AddReplica, PromoteReplica,
+		ConsumerAfterCommit, MidBatch, Snapshot, Receive, Restore, Restored, Expiry, Move, AddReplica, PromoteReplica,
 		RemoveReplica, LeaseLoss,
 	}
 }

@@ -40,8 +40,10 @@ const (
 	LogFloor Safeguard = "log floor"
 	// A command with a key that is in flight waits for the first one's outcome.
 	InFlightKey Safeguard = "key in flight"
-	// The first batch of a new epoch is not overtaken.
-	EpochAlone Safeguard = "first batch of an epoch"
+	// A lane of a batch counts as applied only by an answer of its own.
+	AnswerPerLane Safeguard = "answer for each lane"
+	// A refusal from before an operator's change of the lane counts for nothing.
+	OutdatedAnswer Safeguard = "answer from before a change"
 	// Entries are written in the active format.
 	ActiveFormat Safeguard = "active format"
 	// A refused event is counted through the log.
@@ -54,7 +56,7 @@ const (
 func All() []Safeguard {
 	return []Safeguard{
 		Term, Version, Lane, Applied, Key, SendBeforeMark, OutputGate, TermStart, ReadBarrier, IndexWithContent,
-		DropAtRestore, MonotonicTime, Sync, LogFloor, InFlightKey, EpochAlone, ActiveFormat, Attempt, SkipThere,
+		DropAtRestore, MonotonicTime, Sync, LogFloor, InFlightKey, AnswerPerLane, OutdatedAnswer, ActiveFormat, Attempt, SkipThere,
 	}
 }
 

@@ -67,6 +67,7 @@ func Cases() []Case {
 		{fault.AfterSend, Source, "after the send, before the mark", outcomes(GoesOn, Hangs)},
 		{fault.ConsumerBeforeCommit, Destination, "during the consumer's apply", outcomes(GoesOn, Hangs)},
 		{fault.ConsumerAfterCommit, Destination, "after the consumer's commit, before the confirmation", outcomes(GoesOn, Hangs)},
+		{fault.MidBatch, Destination, "between the answers of one batch", outcomes(GoesOn, Hangs)},
 		{fault.BeforeFlush, Source, "before a flush", outcomes(Fails, Yields)},
 		{fault.AfterFlush, Source, "behind a flush", outcomes(Fails, Yields)},
 		{fault.Move, Drained, "while leadership is handed over", outcomes(GoesOn, Hangs)},

@@ -144,7 +144,7 @@ func (l *ledger) commit(p *peer, index uint64, c *recordv1.Commit) {
 	if c.GetBaseVersion() != l.versions[entityName] {
 		p.fail("%s: version %d follows %d at index %d", entityName, c.GetBaseVersion()+1, l.versions[entityName], index)
 	}
-	l.versions[entityName] = c.GetBaseVersion() + 1
+	l.versions[entityName] = c.GetBaseVersion() + 1 + c.GetFurtherVersions()
 	if k := c.GetKey(); k != nil {
 		key := entityName + " " + k.GetCommandType() + " " + string(k.GetKey())
 		if _, again := l.keys[key]; again {
@@ -161,7 +161,10 @@ func (l *ledger) commit(p *peer, index uint64, c *recordv1.Commit) {
 	for _, m := range c.GetMutations() {
 		l.timer(p, entityName, m)
 	}
-	l.counts[entityName]++
+	l.counts[entityName] += 1 + int64(c.GetFurtherVersions())
+	if c.GetFurtherVersions() > 0 {
+		p.world.count("records shared by events")
+	}
 	if c.GetTombstone() {
 		l.counts[entityName] = 0
 		p.world.count("entities deleted")

@@ -318,7 +318,7 @@ func (o *outage) judgeOutage(sources []string, rows []int, drained time.Duration
 	}
 }
 
-// wantApplied: a consumer's version is the number of its records, one for each row.
+// wantApplied: a consumer's version rises by one for each row.
 func (o *outage) wantApplied(id string, n int) {
 	ref := entity.Ref{Tenant: "t", Kind: "consumer", ID: id}
 	s := locate(ref)
@@ -333,6 +333,6 @@ func (o *outage) wantApplied(id string, n int) {
 		return
 	}
 	if int(v.GetValue()) != n || int(rec.GetVersion()) != n {
-		o.t.Errorf("%v has applied %d rows in %d records, want %d", ref, v.GetValue(), rec.GetVersion(), n)
+		o.t.Errorf("%v has applied %d rows and is at version %d, want %d", ref, v.GetValue(), rec.GetVersion(), n)
 	}
 }

@@ -18,7 +18,6 @@ import (
 	"writ/actors/account"
 	"writ/actors/entity"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/sharding"
 	"writ/test/check"
 )
 
@@ -62,7 +61,8 @@ type settings struct {
 	flush time.Duration
 	// slice is how long keys go into one generation, 0 an hour.
 	slice time.Duration
-	// way comes between a relay and the network, on the sending node.
+	// way comes between a relay and the network, on the sending node: then each lane
+	// travels alone. May be nil.
 	way func(ctx context.Context, req *nodev1.DeliverRequest, send deliverFunc) (*nodev1.DeliverResponse, error)
 }
 
@@ -76,9 +76,6 @@ func faultySettings() settings {
 			c.SendTimeout = time.Second
 			c.Retry = actors.Retry{First: 20 * time.Millisecond, Most: time.Second, Steady: true}
 			c.Passivation = time.Second
-		},
-		way: func(_ context.Context, _ *nodev1.DeliverRequest, send deliverFunc) (*nodev1.DeliverResponse, error) {
-			return send()
 		},
 	}
 }
@@ -311,42 +308,4 @@ func (w *world) carry(ctx context.Context, dice *rand.Rand, from, to int, call f
 		return errNetwork
 	}
 	return err
-}
-
-// courier carries the events of one node.
-type courier struct {
-	world *world
-	from  int
-}
-
-func (c *courier) Deliver(ctx context.Context, req *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error) {
-	return c.world.settings.way(ctx, req, func() (*nodev1.DeliverResponse, error) { return c.send(ctx, req) })
-}
-
-func (c *courier) send(ctx context.Context, req *nodev1.DeliverRequest) (answer *nodev1.DeliverResponse, err error) {
-	w := c.world
-	source, destination := req.GetRows()[0].GetSource(), req.GetRows()[0].GetDestination()
-	w.ledgers[locate(entity.Ref{Tenant: source.GetTenant(), Kind: source.GetKind(), ID: source.GetId()})].send(w, req.GetRows())
-	// A relay that ends while rows are told to it may send them and be followed at
-	// once by another that sends them again, or not send them: both have one luck.
-	dice := w.fresh(fmt.Sprint(c.from, source.GetKind(), source.GetId(), destination.GetKind(), destination.GetId(),
-		req.GetRows()[0].GetLaneSequence(), time.Since(w.began)))
-	shard := sharding.Locate(shards, entity.Ref{Tenant: destination.GetTenant(), Kind: destination.GetKind(), ID: destination.GetId()})
-	to := w.guess(shard, dice)
-	got := make(chan *nodev1.DeliverResponse, 2)
-	err = w.carry(ctx, dice, c.from, to, func(ctx context.Context) error {
-		rt, _ := w.nodes[to].process()
-		if rt == nil {
-			return errNetwork
-		}
-		res, err := rt.Deliver(ctx, &nodev1.DeliverRequest{Shard: shard, Rows: req.GetRows()})
-		if err == nil {
-			got <- res
-		}
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	return <-got, nil
 }

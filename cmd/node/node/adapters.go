@@ -36,17 +36,21 @@ func (h localHost) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*no
 	return res, h.redirected(req.GetShard(), err)
 }
 
-// Deliver implements gateway.Host.
-func (h localHost) Deliver(ctx context.Context, req *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error) {
+// DeliverBatch implements gateway.Host.
+func (h localHost) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(int, *nodev1.DeliverResponse, error)) error {
 	p := h.node.parts()
 	if p == nil {
-		return nil, h.node.errNotFormed()
+		return h.node.errNotFormed()
 	}
-	if err := p.holdBack(req); err != nil {
-		return nil, err
+	return h.redirected(req.GetShard(), p.runtime.DeliverBatch(ctx, req, answered))
+}
+
+// activeFormat is the cluster's active format as far as this node knows it.
+func (n *Node) activeFormat() uint32 {
+	if p := n.parts(); p != nil {
+		return p.host.ActiveFormat()
 	}
-	res, err := p.runtime.Deliver(ctx, req)
-	return res, h.redirected(req.GetShard(), err)
+	return replica.ActiveFormat(nil)
 }
 
 // redirected names the leader in a refusal, if it is another node: the caller's

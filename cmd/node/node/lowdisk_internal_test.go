@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"path/filepath"
 	"testing"
 	"time"
@@ -31,12 +32,15 @@ func TestEventsWaitOnALowDisk(t *testing.T) {
 		Event:       &recordv1.Payload{Type: string(proto.MessageName(&accountv1.CreditOffered{}))}, LaneSequence: 1, Sequence: 1,
 	}}}
 	for tick, over := time.Tick(20*time.Millisecond), time.After(time.Minute); ; {
-		res, err := localHost{n}.Deliver(t.Context(), req)
+		var trouble error
+		err := localHost{n}.DeliverBatch(t.Context(), &nodev1.DeliverBatchRequest{Lanes: []*nodev1.DeliverRequest{req}},
+			func(_ int, _ *nodev1.DeliverResponse, err error) { trouble = err })
+		err = cmp.Or(trouble, err)
 		switch reason := entity.ReasonOf(err); {
 		case reason == entity.Overloaded:
 			return
 		case err == nil || reason != entity.NotExecuted: // as long as the node starts
-			t.Fatalf("the event was let in: %v, %v", res, err)
+			t.Fatalf("the event was let in: %v", err)
 		}
 		select {
 		case <-tick:

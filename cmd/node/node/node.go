@@ -208,7 +208,7 @@ func (n *Node) openGateway() (err error) {
 	n.peers = gateway.NewPeers(n.pool)
 	local := localHost{n}
 	if n.router, err = gateway.NewRouter(gateway.RouterConfig{
-		Node: n.cfg.ID, ClusterID: n.clusterID, Host: local, Table: n.table, Peers: n.peers,
+		Node: n.cfg.ID, ClusterID: n.clusterID, Host: local, Table: n.table, Peers: n.peers, Format: n.activeFormat,
 	}); err != nil {
 		return err
 	}

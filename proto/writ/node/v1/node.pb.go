@@ -10,6 +10,7 @@
 package nodev1
 
 import (
+	status "google.golang.org/genproto/googleapis/rpc/status"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -98,7 +99,7 @@ func (x Refusal_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Refusal_Kind.Descriptor instead.
 func (Refusal_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{4, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{7, 0}
 }
 
 type NodeEntry_State int32
@@ -153,7 +154,7 @@ func (x NodeEntry_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeEntry_State.Descriptor instead.
 func (NodeEntry_State) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{17, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20, 0}
 }
 
 type ChangeLaneRequest_Verb int32
@@ -211,7 +212,7 @@ func (x ChangeLaneRequest_Verb) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeLaneRequest_Verb.Descriptor instead.
 func (ChangeLaneRequest_Verb) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41, 0}
 }
 
 // ForwardRequest is one client call, checked by the gateway that accepted it.
@@ -613,6 +614,184 @@ func (x *DeliverResponse) GetSkipped() uint64 {
 	return 0
 }
 
+// DeliverBatchRequest is what a node has for one shard.
+type DeliverBatchRequest struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Shard     uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
+	TermHint  uint64                 `protobuf:"varint,3,opt,name=term_hint,json=termHint,proto3" json:"term_hint,omitempty"`
+	// Of each only the rows count. Neighbours with one destination share a record.
+	Lanes         []*DeliverRequest `protobuf:"bytes,4,rep,name=lanes,proto3" json:"lanes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeliverBatchRequest) Reset() {
+	*x = DeliverBatchRequest{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeliverBatchRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeliverBatchRequest) ProtoMessage() {}
+
+func (x *DeliverBatchRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeliverBatchRequest.ProtoReflect.Descriptor instead.
+func (*DeliverBatchRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *DeliverBatchRequest) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *DeliverBatchRequest) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *DeliverBatchRequest) GetTermHint() uint64 {
+	if x != nil {
+		return x.TermHint
+	}
+	return 0
+}
+
+func (x *DeliverBatchRequest) GetLanes() []*DeliverRequest {
+	if x != nil {
+		return x.Lanes
+	}
+	return nil
+}
+
+// DeliverBatchResponse has the answers that were ready together.
+type DeliverBatchResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Answers       []*LaneAnswer          `protobuf:"bytes,1,rep,name=answers,proto3" json:"answers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeliverBatchResponse) Reset() {
+	*x = DeliverBatchResponse{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeliverBatchResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeliverBatchResponse) ProtoMessage() {}
+
+func (x *DeliverBatchResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeliverBatchResponse.ProtoReflect.Descriptor instead.
+func (*DeliverBatchResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *DeliverBatchResponse) GetAnswers() []*LaneAnswer {
+	if x != nil {
+		return x.Answers
+	}
+	return nil
+}
+
+// LaneAnswer has either an answer or trouble.
+type LaneAnswer struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Place of the lane in its batch, from 0.
+	Lane   uint32           `protobuf:"varint,1,opt,name=lane,proto3" json:"lane,omitempty"`
+	Answer *DeliverResponse `protobuf:"bytes,2,opt,name=answer,proto3" json:"answer,omitempty"`
+	// It says nothing about the rows: they are sent again.
+	Trouble       *status.Status `protobuf:"bytes,3,opt,name=trouble,proto3" json:"trouble,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LaneAnswer) Reset() {
+	*x = LaneAnswer{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LaneAnswer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LaneAnswer) ProtoMessage() {}
+
+func (x *LaneAnswer) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LaneAnswer.ProtoReflect.Descriptor instead.
+func (*LaneAnswer) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *LaneAnswer) GetLane() uint32 {
+	if x != nil {
+		return x.Lane
+	}
+	return 0
+}
+
+func (x *LaneAnswer) GetAnswer() *DeliverResponse {
+	if x != nil {
+		return x.Answer
+	}
+	return nil
+}
+
+func (x *LaneAnswer) GetTrouble() *status.Status {
+	if x != nil {
+		return x.Trouble
+	}
+	return nil
+}
+
 // Refusal says why an event handler did not take a row.
 type Refusal struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -624,7 +803,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[4]
+	mi := &file_writ_node_v1_node_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -636,7 +815,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[4]
+	mi := &file_writ_node_v1_node_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -649,7 +828,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{4}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Refusal) GetKind() Refusal_Kind {
@@ -679,7 +858,7 @@ type PromiseRequest struct {
 
 func (x *PromiseRequest) Reset() {
 	*x = PromiseRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[5]
+	mi := &file_writ_node_v1_node_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -691,7 +870,7 @@ func (x *PromiseRequest) String() string {
 func (*PromiseRequest) ProtoMessage() {}
 
 func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[5]
+	mi := &file_writ_node_v1_node_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -704,7 +883,7 @@ func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseRequest.ProtoReflect.Descriptor instead.
 func (*PromiseRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{5}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PromiseRequest) GetClusterId() string {
@@ -740,7 +919,7 @@ type PromiseResponse struct {
 
 func (x *PromiseResponse) Reset() {
 	*x = PromiseResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[6]
+	mi := &file_writ_node_v1_node_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -752,7 +931,7 @@ func (x *PromiseResponse) String() string {
 func (*PromiseResponse) ProtoMessage() {}
 
 func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[6]
+	mi := &file_writ_node_v1_node_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -765,7 +944,7 @@ func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseResponse.ProtoReflect.Descriptor instead.
 func (*PromiseResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{6}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PromiseResponse) GetNode() string {
@@ -808,7 +987,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[7]
+	mi := &file_writ_node_v1_node_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -820,7 +999,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[7]
+	mi := &file_writ_node_v1_node_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -833,7 +1012,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{7}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RegisterRequest) GetClusterId() string {
@@ -892,7 +1071,7 @@ type RegisterResponse struct {
 
 func (x *RegisterResponse) Reset() {
 	*x = RegisterResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[8]
+	mi := &file_writ_node_v1_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -904,7 +1083,7 @@ func (x *RegisterResponse) String() string {
 func (*RegisterResponse) ProtoMessage() {}
 
 func (x *RegisterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[8]
+	mi := &file_writ_node_v1_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -917,7 +1096,7 @@ func (x *RegisterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterResponse.ProtoReflect.Descriptor instead.
 func (*RegisterResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{8}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RegisterResponse) GetClusterId() string {
@@ -954,7 +1133,7 @@ type ReplicaStatusRequest struct {
 
 func (x *ReplicaStatusRequest) Reset() {
 	*x = ReplicaStatusRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[9]
+	mi := &file_writ_node_v1_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -966,7 +1145,7 @@ func (x *ReplicaStatusRequest) String() string {
 func (*ReplicaStatusRequest) ProtoMessage() {}
 
 func (x *ReplicaStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[9]
+	mi := &file_writ_node_v1_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -979,7 +1158,7 @@ func (x *ReplicaStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatusRequest.ProtoReflect.Descriptor instead.
 func (*ReplicaStatusRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{9}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReplicaStatusRequest) GetClusterId() string {
@@ -1025,7 +1204,7 @@ type ReplicaStatusResponse struct {
 
 func (x *ReplicaStatusResponse) Reset() {
 	*x = ReplicaStatusResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[10]
+	mi := &file_writ_node_v1_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1037,7 +1216,7 @@ func (x *ReplicaStatusResponse) String() string {
 func (*ReplicaStatusResponse) ProtoMessage() {}
 
 func (x *ReplicaStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[10]
+	mi := &file_writ_node_v1_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1050,7 +1229,7 @@ func (x *ReplicaStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatusResponse.ProtoReflect.Descriptor instead.
 func (*ReplicaStatusResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{10}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReplicaStatusResponse) GetNode() string {
@@ -1140,7 +1319,7 @@ type ReportRequest struct {
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[11]
+	mi := &file_writ_node_v1_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1152,7 +1331,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[11]
+	mi := &file_writ_node_v1_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1165,7 +1344,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{11}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReportRequest) GetClusterId() string {
@@ -1189,7 +1368,7 @@ type ReportResponse struct {
 
 func (x *ReportResponse) Reset() {
 	*x = ReportResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[12]
+	mi := &file_writ_node_v1_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1201,7 +1380,7 @@ func (x *ReportResponse) String() string {
 func (*ReportResponse) ProtoMessage() {}
 
 func (x *ReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[12]
+	mi := &file_writ_node_v1_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1214,7 +1393,7 @@ func (x *ReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportResponse.ProtoReflect.Descriptor instead.
 func (*ReportResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{12}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReportResponse) GetShards() []*ShardStatus {
@@ -1251,7 +1430,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[13]
+	mi := &file_writ_node_v1_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1263,7 +1442,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[13]
+	mi := &file_writ_node_v1_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1276,7 +1455,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{13}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TransferLeadershipRequest) GetClusterId() string {
@@ -1309,7 +1488,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[14]
+	mi := &file_writ_node_v1_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1321,7 +1500,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[14]
+	mi := &file_writ_node_v1_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1334,7 +1513,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{14}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{17}
 }
 
 // MetaState is the content of the meta group.
@@ -1367,7 +1546,7 @@ type MetaState struct {
 
 func (x *MetaState) Reset() {
 	*x = MetaState{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[15]
+	mi := &file_writ_node_v1_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1379,7 +1558,7 @@ func (x *MetaState) String() string {
 func (*MetaState) ProtoMessage() {}
 
 func (x *MetaState) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[15]
+	mi := &file_writ_node_v1_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1392,7 +1571,7 @@ func (x *MetaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetaState.ProtoReflect.Descriptor instead.
 func (*MetaState) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{15}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MetaState) GetClusterId() string {
@@ -1492,7 +1671,7 @@ type PausedDestination struct {
 
 func (x *PausedDestination) Reset() {
 	*x = PausedDestination{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[16]
+	mi := &file_writ_node_v1_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1504,7 +1683,7 @@ func (x *PausedDestination) String() string {
 func (*PausedDestination) ProtoMessage() {}
 
 func (x *PausedDestination) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[16]
+	mi := &file_writ_node_v1_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1517,7 +1696,7 @@ func (x *PausedDestination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausedDestination.ProtoReflect.Descriptor instead.
 func (*PausedDestination) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{16}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PausedDestination) GetTenant() string {
@@ -1562,7 +1741,7 @@ type NodeEntry struct {
 
 func (x *NodeEntry) Reset() {
 	*x = NodeEntry{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[17]
+	mi := &file_writ_node_v1_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1574,7 +1753,7 @@ func (x *NodeEntry) String() string {
 func (*NodeEntry) ProtoMessage() {}
 
 func (x *NodeEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[17]
+	mi := &file_writ_node_v1_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1587,7 +1766,7 @@ func (x *NodeEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeEntry.ProtoReflect.Descriptor instead.
 func (*NodeEntry) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{17}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *NodeEntry) GetName() string {
@@ -1643,7 +1822,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	mi := &file_writ_node_v1_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1655,7 +1834,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	mi := &file_writ_node_v1_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1668,7 +1847,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{18}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -1732,7 +1911,7 @@ type ReplicaPlacement struct {
 
 func (x *ReplicaPlacement) Reset() {
 	*x = ReplicaPlacement{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[19]
+	mi := &file_writ_node_v1_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1744,7 +1923,7 @@ func (x *ReplicaPlacement) String() string {
 func (*ReplicaPlacement) ProtoMessage() {}
 
 func (x *ReplicaPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[19]
+	mi := &file_writ_node_v1_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1757,7 +1936,7 @@ func (x *ReplicaPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaPlacement.ProtoReflect.Descriptor instead.
 func (*ReplicaPlacement) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReplicaPlacement) GetNode() string {
@@ -1797,7 +1976,7 @@ type Contract struct {
 
 func (x *Contract) Reset() {
 	*x = Contract{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[20]
+	mi := &file_writ_node_v1_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1809,7 +1988,7 @@ func (x *Contract) String() string {
 func (*Contract) ProtoMessage() {}
 
 func (x *Contract) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[20]
+	mi := &file_writ_node_v1_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1822,7 +2001,7 @@ func (x *Contract) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contract.ProtoReflect.Descriptor instead.
 func (*Contract) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Contract) GetWindow() int64 {
@@ -1860,7 +2039,7 @@ type MetaCommand struct {
 
 func (x *MetaCommand) Reset() {
 	*x = MetaCommand{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[21]
+	mi := &file_writ_node_v1_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1872,7 +2051,7 @@ func (x *MetaCommand) String() string {
 func (*MetaCommand) ProtoMessage() {}
 
 func (x *MetaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[21]
+	mi := &file_writ_node_v1_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1885,7 +2064,7 @@ func (x *MetaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetaCommand.ProtoReflect.Descriptor instead.
 func (*MetaCommand) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *MetaCommand) GetBaseVersion() uint64 {
@@ -1917,7 +2096,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[22]
+	mi := &file_writ_node_v1_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1929,7 +2108,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[22]
+	mi := &file_writ_node_v1_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1942,7 +2121,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{25}
 }
 
 // StatusResponse is one node's view.
@@ -1970,7 +2149,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[23]
+	mi := &file_writ_node_v1_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1982,7 +2161,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[23]
+	mi := &file_writ_node_v1_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1995,7 +2174,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StatusResponse) GetNode() string {
@@ -2113,7 +2292,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[24]
+	mi := &file_writ_node_v1_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2125,7 +2304,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[24]
+	mi := &file_writ_node_v1_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2138,7 +2317,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ShardStatus) GetShard() uint32 {
@@ -2277,7 +2456,7 @@ type MemberStatus struct {
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	mi := &file_writ_node_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2289,7 +2468,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	mi := &file_writ_node_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2302,7 +2481,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MemberStatus) GetName() string {
@@ -2372,7 +2551,7 @@ type AuditShardRequest struct {
 
 func (x *AuditShardRequest) Reset() {
 	*x = AuditShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	mi := &file_writ_node_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2384,7 +2563,7 @@ func (x *AuditShardRequest) String() string {
 func (*AuditShardRequest) ProtoMessage() {}
 
 func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	mi := &file_writ_node_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2397,7 +2576,7 @@ func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardRequest.ProtoReflect.Descriptor instead.
 func (*AuditShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *AuditShardRequest) GetShard() uint32 {
@@ -2440,7 +2619,7 @@ type AuditShardResponse struct {
 
 func (x *AuditShardResponse) Reset() {
 	*x = AuditShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2452,7 +2631,7 @@ func (x *AuditShardResponse) String() string {
 func (*AuditShardResponse) ProtoMessage() {}
 
 func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2465,7 +2644,7 @@ func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardResponse.ProtoReflect.Descriptor instead.
 func (*AuditShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *AuditShardResponse) GetShard() uint32 {
@@ -2580,7 +2759,7 @@ type ReplicaHash struct {
 
 func (x *ReplicaHash) Reset() {
 	*x = ReplicaHash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[28]
+	mi := &file_writ_node_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2592,7 +2771,7 @@ func (x *ReplicaHash) String() string {
 func (*ReplicaHash) ProtoMessage() {}
 
 func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[28]
+	mi := &file_writ_node_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2605,7 +2784,7 @@ func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaHash.ProtoReflect.Descriptor instead.
 func (*ReplicaHash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReplicaHash) GetNode() string {
@@ -2647,7 +2826,7 @@ type AuditLanesRequest struct {
 
 func (x *AuditLanesRequest) Reset() {
 	*x = AuditLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[29]
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2659,7 +2838,7 @@ func (x *AuditLanesRequest) String() string {
 func (*AuditLanesRequest) ProtoMessage() {}
 
 func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[29]
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2672,7 +2851,7 @@ func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLanesRequest.ProtoReflect.Descriptor instead.
 func (*AuditLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AuditLanesRequest) GetShard() uint32 {
@@ -2707,7 +2886,7 @@ type AuditLane struct {
 
 func (x *AuditLane) Reset() {
 	*x = AuditLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2719,7 +2898,7 @@ func (x *AuditLane) String() string {
 func (*AuditLane) ProtoMessage() {}
 
 func (x *AuditLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2732,7 +2911,7 @@ func (x *AuditLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLane.ProtoReflect.Descriptor instead.
 func (*AuditLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AuditLane) GetSource() *v11.Ref {
@@ -2796,7 +2975,7 @@ type DiskProbeRequest struct {
 
 func (x *DiskProbeRequest) Reset() {
 	*x = DiskProbeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[31]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2808,7 +2987,7 @@ func (x *DiskProbeRequest) String() string {
 func (*DiskProbeRequest) ProtoMessage() {}
 
 func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[31]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2821,7 +3000,7 @@ func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeRequest.ProtoReflect.Descriptor instead.
 func (*DiskProbeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DiskProbeRequest) GetSamples() uint32 {
@@ -2849,7 +3028,7 @@ type DiskProbeResponse struct {
 
 func (x *DiskProbeResponse) Reset() {
 	*x = DiskProbeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2861,7 +3040,7 @@ func (x *DiskProbeResponse) String() string {
 func (*DiskProbeResponse) ProtoMessage() {}
 
 func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2874,7 +3053,7 @@ func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeResponse.ProtoReflect.Descriptor instead.
 func (*DiskProbeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DiskProbeResponse) GetFdatasyncP50() int64 {
@@ -2904,7 +3083,7 @@ type ListLanesRequest struct {
 
 func (x *ListLanesRequest) Reset() {
 	*x = ListLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2916,7 +3095,7 @@ func (x *ListLanesRequest) String() string {
 func (*ListLanesRequest) ProtoMessage() {}
 
 func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2929,7 +3108,7 @@ func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLanesRequest.ProtoReflect.Descriptor instead.
 func (*ListLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListLanesRequest) GetShard() uint32 {
@@ -2976,7 +3155,7 @@ type LaneFilter struct {
 
 func (x *LaneFilter) Reset() {
 	*x = LaneFilter{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2988,7 +3167,7 @@ func (x *LaneFilter) String() string {
 func (*LaneFilter) ProtoMessage() {}
 
 func (x *LaneFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3001,7 +3180,7 @@ func (x *LaneFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneFilter.ProtoReflect.Descriptor instead.
 func (*LaneFilter) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LaneFilter) GetTenant() string {
@@ -3061,7 +3240,7 @@ type LaneInfo struct {
 
 func (x *LaneInfo) Reset() {
 	*x = LaneInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3073,7 +3252,7 @@ func (x *LaneInfo) String() string {
 func (*LaneInfo) ProtoMessage() {}
 
 func (x *LaneInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3086,7 +3265,7 @@ func (x *LaneInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneInfo.ProtoReflect.Descriptor instead.
 func (*LaneInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LaneInfo) GetSource() *v11.Ref {
@@ -3130,7 +3309,7 @@ type ShowLaneRequest struct {
 
 func (x *ShowLaneRequest) Reset() {
 	*x = ShowLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3142,7 +3321,7 @@ func (x *ShowLaneRequest) String() string {
 func (*ShowLaneRequest) ProtoMessage() {}
 
 func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3155,7 +3334,7 @@ func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneRequest.ProtoReflect.Descriptor instead.
 func (*ShowLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ShowLaneRequest) GetLane() *LaneName {
@@ -3192,7 +3371,7 @@ type ShowLaneResponse struct {
 
 func (x *ShowLaneResponse) Reset() {
 	*x = ShowLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3204,7 +3383,7 @@ func (x *ShowLaneResponse) String() string {
 func (*ShowLaneResponse) ProtoMessage() {}
 
 func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3217,7 +3396,7 @@ func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneResponse.ProtoReflect.Descriptor instead.
 func (*ShowLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ShowLaneResponse) GetLane() *LaneInfo {
@@ -3255,7 +3434,7 @@ type ChangeLaneRequest struct {
 
 func (x *ChangeLaneRequest) Reset() {
 	*x = ChangeLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3267,7 +3446,7 @@ func (x *ChangeLaneRequest) String() string {
 func (*ChangeLaneRequest) ProtoMessage() {}
 
 func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3280,7 +3459,7 @@ func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneRequest.ProtoReflect.Descriptor instead.
 func (*ChangeLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ChangeLaneRequest) GetLane() *LaneName {
@@ -3321,7 +3500,7 @@ type ChangeLaneResponse struct {
 
 func (x *ChangeLaneResponse) Reset() {
 	*x = ChangeLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3333,7 +3512,7 @@ func (x *ChangeLaneResponse) String() string {
 func (*ChangeLaneResponse) ProtoMessage() {}
 
 func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3346,7 +3525,7 @@ func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneResponse.ProtoReflect.Descriptor instead.
 func (*ChangeLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ChangeLaneResponse) GetLane() *LaneInfo {
@@ -3368,7 +3547,7 @@ type ListOutboxRequest struct {
 
 func (x *ListOutboxRequest) Reset() {
 	*x = ListOutboxRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3380,7 +3559,7 @@ func (x *ListOutboxRequest) String() string {
 func (*ListOutboxRequest) ProtoMessage() {}
 
 func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3393,7 +3572,7 @@ func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOutboxRequest.ProtoReflect.Descriptor instead.
 func (*ListOutboxRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ListOutboxRequest) GetShard() uint32 {
@@ -3430,7 +3609,7 @@ type OutboxRow struct {
 
 func (x *OutboxRow) Reset() {
 	*x = OutboxRow{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3442,7 +3621,7 @@ func (x *OutboxRow) String() string {
 func (*OutboxRow) ProtoMessage() {}
 
 func (x *OutboxRow) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3455,7 +3634,7 @@ func (x *OutboxRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxRow.ProtoReflect.Descriptor instead.
 func (*OutboxRow) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *OutboxRow) GetRow() *v11.Row {
@@ -3497,7 +3676,7 @@ type ListTimersRequest struct {
 
 func (x *ListTimersRequest) Reset() {
 	*x = ListTimersRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3509,7 +3688,7 @@ func (x *ListTimersRequest) String() string {
 func (*ListTimersRequest) ProtoMessage() {}
 
 func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3522,7 +3701,7 @@ func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTimersRequest.ProtoReflect.Descriptor instead.
 func (*ListTimersRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListTimersRequest) GetShard() uint32 {
@@ -3590,7 +3769,7 @@ type TimerInfo struct {
 
 func (x *TimerInfo) Reset() {
 	*x = TimerInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3602,7 +3781,7 @@ func (x *TimerInfo) String() string {
 func (*TimerInfo) ProtoMessage() {}
 
 func (x *TimerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3615,7 +3794,7 @@ func (x *TimerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimerInfo.ProtoReflect.Descriptor instead.
 func (*TimerInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *TimerInfo) GetEntity() *v11.Ref {
@@ -3663,7 +3842,7 @@ type ListCrashesRequest struct {
 
 func (x *ListCrashesRequest) Reset() {
 	*x = ListCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3675,7 +3854,7 @@ func (x *ListCrashesRequest) String() string {
 func (*ListCrashesRequest) ProtoMessage() {}
 
 func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3688,7 +3867,7 @@ func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ListCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListCrashesRequest) GetNode() string {
@@ -3715,7 +3894,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3727,7 +3906,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3740,7 +3919,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Crash) GetWhat() string {
@@ -3788,7 +3967,7 @@ type ListCrashesResponse struct {
 
 func (x *ListCrashesResponse) Reset() {
 	*x = ListCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3800,7 +3979,7 @@ func (x *ListCrashesResponse) String() string {
 func (*ListCrashesResponse) ProtoMessage() {}
 
 func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3813,7 +3992,7 @@ func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ListCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ListCrashesResponse) GetNode() string {
@@ -3842,7 +4021,7 @@ type ForgetCrashesRequest struct {
 
 func (x *ForgetCrashesRequest) Reset() {
 	*x = ForgetCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3854,7 +4033,7 @@ func (x *ForgetCrashesRequest) String() string {
 func (*ForgetCrashesRequest) ProtoMessage() {}
 
 func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3867,7 +4046,7 @@ func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ForgetCrashesRequest) GetNode() string {
@@ -3895,7 +4074,7 @@ type ForgetCrashesResponse struct {
 
 func (x *ForgetCrashesResponse) Reset() {
 	*x = ForgetCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3907,7 +4086,7 @@ func (x *ForgetCrashesResponse) String() string {
 func (*ForgetCrashesResponse) ProtoMessage() {}
 
 func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3920,7 +4099,7 @@ func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ForgetCrashesResponse) GetNode() string {
@@ -3947,7 +4126,7 @@ type SetNodeStateRequest struct {
 
 func (x *SetNodeStateRequest) Reset() {
 	*x = SetNodeStateRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3959,7 +4138,7 @@ func (x *SetNodeStateRequest) String() string {
 func (*SetNodeStateRequest) ProtoMessage() {}
 
 func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3972,7 +4151,7 @@ func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeStateRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SetNodeStateRequest) GetNode() string {
@@ -3999,7 +4178,7 @@ type SetNodeStateResponse struct {
 
 func (x *SetNodeStateResponse) Reset() {
 	*x = SetNodeStateResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4011,7 +4190,7 @@ func (x *SetNodeStateResponse) String() string {
 func (*SetNodeStateResponse) ProtoMessage() {}
 
 func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4024,7 +4203,7 @@ func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateResponse.ProtoReflect.Descriptor instead.
 func (*SetNodeStateResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SetNodeStateResponse) GetVersion() uint64 {
@@ -4047,7 +4226,7 @@ type MoveShardRequest struct {
 
 func (x *MoveShardRequest) Reset() {
 	*x = MoveShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4059,7 +4238,7 @@ func (x *MoveShardRequest) String() string {
 func (*MoveShardRequest) ProtoMessage() {}
 
 func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4072,7 +4251,7 @@ func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardRequest.ProtoReflect.Descriptor instead.
 func (*MoveShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *MoveShardRequest) GetShard() uint32 {
@@ -4106,7 +4285,7 @@ type MoveShardResponse struct {
 
 func (x *MoveShardResponse) Reset() {
 	*x = MoveShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4118,7 +4297,7 @@ func (x *MoveShardResponse) String() string {
 func (*MoveShardResponse) ProtoMessage() {}
 
 func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4131,7 +4310,7 @@ func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardResponse.ProtoReflect.Descriptor instead.
 func (*MoveShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *MoveShardResponse) GetVersion() uint64 {
@@ -4149,7 +4328,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4161,7 +4340,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4174,7 +4353,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 // UpgradeResponse tells the active format before and after.
@@ -4188,7 +4367,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4200,7 +4379,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4213,7 +4392,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *UpgradeResponse) GetFrom() uint32 {
@@ -4244,7 +4423,7 @@ type SetContractRequest struct {
 
 func (x *SetContractRequest) Reset() {
 	*x = SetContractRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4256,7 +4435,7 @@ func (x *SetContractRequest) String() string {
 func (*SetContractRequest) ProtoMessage() {}
 
 func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4269,7 +4448,7 @@ func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractRequest.ProtoReflect.Descriptor instead.
 func (*SetContractRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SetContractRequest) GetWindow() int64 {
@@ -4303,7 +4482,7 @@ type SetContractResponse struct {
 
 func (x *SetContractResponse) Reset() {
 	*x = SetContractResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4315,7 +4494,7 @@ func (x *SetContractResponse) String() string {
 func (*SetContractResponse) ProtoMessage() {}
 
 func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4328,7 +4507,7 @@ func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractResponse.ProtoReflect.Descriptor instead.
 func (*SetContractResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *SetContractResponse) GetContract() *Contract {
@@ -4349,7 +4528,7 @@ type PauseDestinationRequest struct {
 
 func (x *PauseDestinationRequest) Reset() {
 	*x = PauseDestinationRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4361,7 +4540,7 @@ func (x *PauseDestinationRequest) String() string {
 func (*PauseDestinationRequest) ProtoMessage() {}
 
 func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4374,7 +4553,7 @@ func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationRequest.ProtoReflect.Descriptor instead.
 func (*PauseDestinationRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *PauseDestinationRequest) GetDestination() *PausedDestination {
@@ -4401,7 +4580,7 @@ type PauseDestinationResponse struct {
 
 func (x *PauseDestinationResponse) Reset() {
 	*x = PauseDestinationResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4413,7 +4592,7 @@ func (x *PauseDestinationResponse) String() string {
 func (*PauseDestinationResponse) ProtoMessage() {}
 
 func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4426,7 +4605,7 @@ func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationResponse.ProtoReflect.Descriptor instead.
 func (*PauseDestinationResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *PauseDestinationResponse) GetPaused() []*PausedDestination {
@@ -4447,7 +4626,7 @@ type LaneName struct {
 
 func (x *LaneName) Reset() {
 	*x = LaneName{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4459,7 +4638,7 @@ func (x *LaneName) String() string {
 func (*LaneName) ProtoMessage() {}
 
 func (x *LaneName) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4472,7 +4651,7 @@ func (x *LaneName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneName.ProtoReflect.Descriptor instead.
 func (*LaneName) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *LaneName) GetSource() *v11.Ref {
@@ -4502,7 +4681,7 @@ type LookupLanesRequest struct {
 
 func (x *LookupLanesRequest) Reset() {
 	*x = LookupLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4514,7 +4693,7 @@ func (x *LookupLanesRequest) String() string {
 func (*LookupLanesRequest) ProtoMessage() {}
 
 func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4527,7 +4706,7 @@ func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesRequest.ProtoReflect.Descriptor instead.
 func (*LookupLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *LookupLanesRequest) GetClusterId() string {
@@ -4568,7 +4747,7 @@ type LookupLanesResponse struct {
 
 func (x *LookupLanesResponse) Reset() {
 	*x = LookupLanesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4580,7 +4759,7 @@ func (x *LookupLanesResponse) String() string {
 func (*LookupLanesResponse) ProtoMessage() {}
 
 func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4593,7 +4772,7 @@ func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesResponse.ProtoReflect.Descriptor instead.
 func (*LookupLanesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *LookupLanesResponse) GetLanes() []*AuditLane {
@@ -4619,7 +4798,7 @@ type ExchangeCrashesRequest struct {
 
 func (x *ExchangeCrashesRequest) Reset() {
 	*x = ExchangeCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4631,7 +4810,7 @@ func (x *ExchangeCrashesRequest) String() string {
 func (*ExchangeCrashesRequest) ProtoMessage() {}
 
 func (x *ExchangeCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4644,7 +4823,7 @@ func (x *ExchangeCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ExchangeCrashesRequest) GetClusterId() string {
@@ -4685,7 +4864,7 @@ type ExchangeCrashesResponse struct {
 
 func (x *ExchangeCrashesResponse) Reset() {
 	*x = ExchangeCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4697,7 +4876,7 @@ func (x *ExchangeCrashesResponse) String() string {
 func (*ExchangeCrashesResponse) ProtoMessage() {}
 
 func (x *ExchangeCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4710,7 +4889,7 @@ func (x *ExchangeCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ExchangeCrashesResponse) GetCrashes() map[string]uint32 {
@@ -4729,7 +4908,7 @@ type GuaranteeRequest struct {
 
 func (x *GuaranteeRequest) Reset() {
 	*x = GuaranteeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4741,7 +4920,7 @@ func (x *GuaranteeRequest) String() string {
 func (*GuaranteeRequest) ProtoMessage() {}
 
 func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4754,7 +4933,7 @@ func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeRequest.ProtoReflect.Descriptor instead.
 func (*GuaranteeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *GuaranteeRequest) GetClusterId() string {
@@ -4774,7 +4953,7 @@ type GuaranteeResponse struct {
 
 func (x *GuaranteeResponse) Reset() {
 	*x = GuaranteeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4786,7 +4965,7 @@ func (x *GuaranteeResponse) String() string {
 func (*GuaranteeResponse) ProtoMessage() {}
 
 func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4799,7 +4978,7 @@ func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeResponse.ProtoReflect.Descriptor instead.
 func (*GuaranteeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *GuaranteeResponse) GetGuarantee() *v1.Guarantee {
@@ -4818,7 +4997,7 @@ type AuditFindingsRequest struct {
 
 func (x *AuditFindingsRequest) Reset() {
 	*x = AuditFindingsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4830,7 +5009,7 @@ func (x *AuditFindingsRequest) String() string {
 func (*AuditFindingsRequest) ProtoMessage() {}
 
 func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4843,7 +5022,7 @@ func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsRequest.ProtoReflect.Descriptor instead.
 func (*AuditFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *AuditFindingsRequest) GetShard() uint32 {
@@ -4872,7 +5051,7 @@ type AuditFindingsResponse struct {
 
 func (x *AuditFindingsResponse) Reset() {
 	*x = AuditFindingsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4884,7 +5063,7 @@ func (x *AuditFindingsResponse) String() string {
 func (*AuditFindingsResponse) ProtoMessage() {}
 
 func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4897,7 +5076,7 @@ func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsResponse.ProtoReflect.Descriptor instead.
 func (*AuditFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *AuditFindingsResponse) GetShard() uint32 {
@@ -4970,7 +5149,7 @@ type InspectRequest struct {
 
 func (x *InspectRequest) Reset() {
 	*x = InspectRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4982,7 +5161,7 @@ func (x *InspectRequest) String() string {
 func (*InspectRequest) ProtoMessage() {}
 
 func (x *InspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4995,7 +5174,7 @@ func (x *InspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectRequest.ProtoReflect.Descriptor instead.
 func (*InspectRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *InspectRequest) GetEntity() *v11.Ref {
@@ -5058,7 +5237,7 @@ type InspectResponse struct {
 
 func (x *InspectResponse) Reset() {
 	*x = InspectResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5070,7 +5249,7 @@ func (x *InspectResponse) String() string {
 func (*InspectResponse) ProtoMessage() {}
 
 func (x *InspectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5083,7 +5262,7 @@ func (x *InspectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectResponse.ProtoReflect.Descriptor instead.
 func (*InspectResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *InspectResponse) GetShard() uint32 {
@@ -5189,7 +5368,7 @@ type InspectedLane struct {
 
 func (x *InspectedLane) Reset() {
 	*x = InspectedLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5201,7 +5380,7 @@ func (x *InspectedLane) String() string {
 func (*InspectedLane) ProtoMessage() {}
 
 func (x *InspectedLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5214,7 +5393,7 @@ func (x *InspectedLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedLane.ProtoReflect.Descriptor instead.
 func (*InspectedLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *InspectedLane) GetDestination() *v11.Ref {
@@ -5242,7 +5421,7 @@ var File_writ_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x1ewrit/node/v1/definitions.proto\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\xee\x02\n" +
+	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x17google/rpc/status.proto\x1a\x1ewrit/node/v1/definitions.proto\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\xee\x02\n" +
 	"\x0eForwardRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -5271,7 +5450,20 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12\x10\n" +
 	"\x03gap\x18\x02 \x01(\bR\x03gap\x12/\n" +
 	"\arefusal\x18\x03 \x01(\v2\x15.writ.node.v1.RefusalR\arefusal\x12\x18\n" +
-	"\askipped\x18\x04 \x01(\x04R\askipped\"\xf0\x01\n" +
+	"\askipped\x18\x04 \x01(\x04R\askipped\"\x9b\x01\n" +
+	"\x13DeliverBatchRequest\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x1b\n" +
+	"\tterm_hint\x18\x03 \x01(\x04R\btermHint\x122\n" +
+	"\x05lanes\x18\x04 \x03(\v2\x1c.writ.node.v1.DeliverRequestR\x05lanes\"J\n" +
+	"\x14DeliverBatchResponse\x122\n" +
+	"\aanswers\x18\x01 \x03(\v2\x18.writ.node.v1.LaneAnswerR\aanswers\"\x85\x01\n" +
+	"\n" +
+	"LaneAnswer\x12\x12\n" +
+	"\x04lane\x18\x01 \x01(\rR\x04lane\x125\n" +
+	"\x06answer\x18\x02 \x01(\v2\x1d.writ.node.v1.DeliverResponseR\x06answer\x12,\n" +
+	"\atrouble\x18\x03 \x01(\v2\x12.google.rpc.StatusR\atrouble\"\xf0\x01\n" +
 	"\aRefusal\x12.\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1a.writ.node.v1.Refusal.KindR\x04kind\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"\x9c\x01\n" +
@@ -5684,9 +5876,10 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\rInspectedLane\x125\n" +
 	"\vdestination\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12(\n" +
 	"\x04lane\x18\x02 \x01(\v2\x14.writ.record.v1.LaneR\x04lane\x12'\n" +
-	"\x04rows\x18\x03 \x03(\v2\x13.writ.record.v1.RowR\x04rows2\xba\x06\n" +
+	"\x04rows\x18\x03 \x03(\v2\x13.writ.record.v1.RowR\x04rows2\x93\a\n" +
 	"\vNodeService\x12F\n" +
-	"\aForward\x12\x1c.writ.node.v1.ForwardRequest\x1a\x1d.writ.node.v1.ForwardResponse\x12F\n" +
+	"\aForward\x12\x1c.writ.node.v1.ForwardRequest\x1a\x1d.writ.node.v1.ForwardResponse\x12W\n" +
+	"\fDeliverBatch\x12!.writ.node.v1.DeliverBatchRequest\x1a\".writ.node.v1.DeliverBatchResponse0\x01\x12F\n" +
 	"\aDeliver\x12\x1c.writ.node.v1.DeliverRequest\x1a\x1d.writ.node.v1.DeliverResponse\x12F\n" +
 	"\aPromise\x12\x1c.writ.node.v1.PromiseRequest\x1a\x1d.writ.node.v1.PromiseResponse\x12I\n" +
 	"\bRegister\x12\x1d.writ.node.v1.RegisterRequest\x1a\x1e.writ.node.v1.RegisterResponse\x12X\n" +
@@ -5740,7 +5933,7 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                  // 0: writ.node.v1.Refusal.Kind
 	(NodeEntry_State)(0),               // 1: writ.node.v1.NodeEntry.State
@@ -5749,243 +5942,253 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*ForwardResponse)(nil),            // 4: writ.node.v1.ForwardResponse
 	(*DeliverRequest)(nil),             // 5: writ.node.v1.DeliverRequest
 	(*DeliverResponse)(nil),            // 6: writ.node.v1.DeliverResponse
-	(*Refusal)(nil),                    // 7: writ.node.v1.Refusal
-	(*PromiseRequest)(nil),             // 8: writ.node.v1.PromiseRequest
-	(*PromiseResponse)(nil),            // 9: writ.node.v1.PromiseResponse
-	(*RegisterRequest)(nil),            // 10: writ.node.v1.RegisterRequest
-	(*RegisterResponse)(nil),           // 11: writ.node.v1.RegisterResponse
-	(*ReplicaStatusRequest)(nil),       // 12: writ.node.v1.ReplicaStatusRequest
-	(*ReplicaStatusResponse)(nil),      // 13: writ.node.v1.ReplicaStatusResponse
-	(*ReportRequest)(nil),              // 14: writ.node.v1.ReportRequest
-	(*ReportResponse)(nil),             // 15: writ.node.v1.ReportResponse
-	(*TransferLeadershipRequest)(nil),  // 16: writ.node.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 17: writ.node.v1.TransferLeadershipResponse
-	(*MetaState)(nil),                  // 18: writ.node.v1.MetaState
-	(*PausedDestination)(nil),          // 19: writ.node.v1.PausedDestination
-	(*NodeEntry)(nil),                  // 20: writ.node.v1.NodeEntry
-	(*ShardPlacement)(nil),             // 21: writ.node.v1.ShardPlacement
-	(*ReplicaPlacement)(nil),           // 22: writ.node.v1.ReplicaPlacement
-	(*Contract)(nil),                   // 23: writ.node.v1.Contract
-	(*MetaCommand)(nil),                // 24: writ.node.v1.MetaCommand
-	(*StatusRequest)(nil),              // 25: writ.node.v1.StatusRequest
-	(*StatusResponse)(nil),             // 26: writ.node.v1.StatusResponse
-	(*ShardStatus)(nil),                // 27: writ.node.v1.ShardStatus
-	(*MemberStatus)(nil),               // 28: writ.node.v1.MemberStatus
-	(*AuditShardRequest)(nil),          // 29: writ.node.v1.AuditShardRequest
-	(*AuditShardResponse)(nil),         // 30: writ.node.v1.AuditShardResponse
-	(*ReplicaHash)(nil),                // 31: writ.node.v1.ReplicaHash
-	(*AuditLanesRequest)(nil),          // 32: writ.node.v1.AuditLanesRequest
-	(*AuditLane)(nil),                  // 33: writ.node.v1.AuditLane
-	(*DiskProbeRequest)(nil),           // 34: writ.node.v1.DiskProbeRequest
-	(*DiskProbeResponse)(nil),          // 35: writ.node.v1.DiskProbeResponse
-	(*ListLanesRequest)(nil),           // 36: writ.node.v1.ListLanesRequest
-	(*LaneFilter)(nil),                 // 37: writ.node.v1.LaneFilter
-	(*LaneInfo)(nil),                   // 38: writ.node.v1.LaneInfo
-	(*ShowLaneRequest)(nil),            // 39: writ.node.v1.ShowLaneRequest
-	(*ShowLaneResponse)(nil),           // 40: writ.node.v1.ShowLaneResponse
-	(*ChangeLaneRequest)(nil),          // 41: writ.node.v1.ChangeLaneRequest
-	(*ChangeLaneResponse)(nil),         // 42: writ.node.v1.ChangeLaneResponse
-	(*ListOutboxRequest)(nil),          // 43: writ.node.v1.ListOutboxRequest
-	(*OutboxRow)(nil),                  // 44: writ.node.v1.OutboxRow
-	(*ListTimersRequest)(nil),          // 45: writ.node.v1.ListTimersRequest
-	(*TimerInfo)(nil),                  // 46: writ.node.v1.TimerInfo
-	(*ListCrashesRequest)(nil),         // 47: writ.node.v1.ListCrashesRequest
-	(*Crash)(nil),                      // 48: writ.node.v1.Crash
-	(*ListCrashesResponse)(nil),        // 49: writ.node.v1.ListCrashesResponse
-	(*ForgetCrashesRequest)(nil),       // 50: writ.node.v1.ForgetCrashesRequest
-	(*ForgetCrashesResponse)(nil),      // 51: writ.node.v1.ForgetCrashesResponse
-	(*SetNodeStateRequest)(nil),        // 52: writ.node.v1.SetNodeStateRequest
-	(*SetNodeStateResponse)(nil),       // 53: writ.node.v1.SetNodeStateResponse
-	(*MoveShardRequest)(nil),           // 54: writ.node.v1.MoveShardRequest
-	(*MoveShardResponse)(nil),          // 55: writ.node.v1.MoveShardResponse
-	(*UpgradeRequest)(nil),             // 56: writ.node.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),            // 57: writ.node.v1.UpgradeResponse
-	(*SetContractRequest)(nil),         // 58: writ.node.v1.SetContractRequest
-	(*SetContractResponse)(nil),        // 59: writ.node.v1.SetContractResponse
-	(*PauseDestinationRequest)(nil),    // 60: writ.node.v1.PauseDestinationRequest
-	(*PauseDestinationResponse)(nil),   // 61: writ.node.v1.PauseDestinationResponse
-	(*LaneName)(nil),                   // 62: writ.node.v1.LaneName
-	(*LookupLanesRequest)(nil),         // 63: writ.node.v1.LookupLanesRequest
-	(*LookupLanesResponse)(nil),        // 64: writ.node.v1.LookupLanesResponse
-	(*ExchangeCrashesRequest)(nil),     // 65: writ.node.v1.ExchangeCrashesRequest
-	(*ExchangeCrashesResponse)(nil),    // 66: writ.node.v1.ExchangeCrashesResponse
-	(*GuaranteeRequest)(nil),           // 67: writ.node.v1.GuaranteeRequest
-	(*GuaranteeResponse)(nil),          // 68: writ.node.v1.GuaranteeResponse
-	(*AuditFindingsRequest)(nil),       // 69: writ.node.v1.AuditFindingsRequest
-	(*AuditFindingsResponse)(nil),      // 70: writ.node.v1.AuditFindingsResponse
-	(*InspectRequest)(nil),             // 71: writ.node.v1.InspectRequest
-	(*InspectResponse)(nil),            // 72: writ.node.v1.InspectResponse
-	(*InspectedLane)(nil),              // 73: writ.node.v1.InspectedLane
-	nil,                                // 74: writ.node.v1.MetaState.NodesEntry
-	nil,                                // 75: writ.node.v1.MetaState.SinksEntry
-	nil,                                // 76: writ.node.v1.MetaState.SourcesEntry
-	nil,                                // 77: writ.node.v1.Contract.WindowByKindEntry
-	nil,                                // 78: writ.node.v1.SetContractRequest.WindowByKindEntry
-	nil,                                // 79: writ.node.v1.ExchangeCrashesRequest.CrashesEntry
-	nil,                                // 80: writ.node.v1.ExchangeCrashesResponse.CrashesEntry
-	(*v1.SubmitRequest)(nil),           // 81: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),             // 82: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),          // 83: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),          // 84: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),            // 85: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),         // 86: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                    // 87: writ.record.v1.Row
-	(*v11.Ref)(nil),                    // 88: writ.record.v1.Ref
-	(*v11.Lane)(nil),                   // 89: writ.record.v1.Lane
-	(v11.Lane_Status)(0),               // 90: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                  // 91: writ.record.v1.Timer
-	(*v1.Guarantee)(nil),               // 92: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),           // 93: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),              // 94: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                 // 95: writ.sink.v1.Ledger
-	(*Definition)(nil),                 // 96: writ.node.v1.Definition
-	(*ListDefinitionsRequest)(nil),     // 97: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),   // 98: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),          // 99: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),          // 100: writ.node.v1.CountCallsRequest
-	(*ListDefinitionsResponse)(nil),    // 101: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil),  // 102: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),         // 103: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),         // 104: writ.node.v1.CountCallsResponse
+	(*DeliverBatchRequest)(nil),        // 7: writ.node.v1.DeliverBatchRequest
+	(*DeliverBatchResponse)(nil),       // 8: writ.node.v1.DeliverBatchResponse
+	(*LaneAnswer)(nil),                 // 9: writ.node.v1.LaneAnswer
+	(*Refusal)(nil),                    // 10: writ.node.v1.Refusal
+	(*PromiseRequest)(nil),             // 11: writ.node.v1.PromiseRequest
+	(*PromiseResponse)(nil),            // 12: writ.node.v1.PromiseResponse
+	(*RegisterRequest)(nil),            // 13: writ.node.v1.RegisterRequest
+	(*RegisterResponse)(nil),           // 14: writ.node.v1.RegisterResponse
+	(*ReplicaStatusRequest)(nil),       // 15: writ.node.v1.ReplicaStatusRequest
+	(*ReplicaStatusResponse)(nil),      // 16: writ.node.v1.ReplicaStatusResponse
+	(*ReportRequest)(nil),              // 17: writ.node.v1.ReportRequest
+	(*ReportResponse)(nil),             // 18: writ.node.v1.ReportResponse
+	(*TransferLeadershipRequest)(nil),  // 19: writ.node.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 20: writ.node.v1.TransferLeadershipResponse
+	(*MetaState)(nil),                  // 21: writ.node.v1.MetaState
+	(*PausedDestination)(nil),          // 22: writ.node.v1.PausedDestination
+	(*NodeEntry)(nil),                  // 23: writ.node.v1.NodeEntry
+	(*ShardPlacement)(nil),             // 24: writ.node.v1.ShardPlacement
+	(*ReplicaPlacement)(nil),           // 25: writ.node.v1.ReplicaPlacement
+	(*Contract)(nil),                   // 26: writ.node.v1.Contract
+	(*MetaCommand)(nil),                // 27: writ.node.v1.MetaCommand
+	(*StatusRequest)(nil),              // 28: writ.node.v1.StatusRequest
+	(*StatusResponse)(nil),             // 29: writ.node.v1.StatusResponse
+	(*ShardStatus)(nil),                // 30: writ.node.v1.ShardStatus
+	(*MemberStatus)(nil),               // 31: writ.node.v1.MemberStatus
+	(*AuditShardRequest)(nil),          // 32: writ.node.v1.AuditShardRequest
+	(*AuditShardResponse)(nil),         // 33: writ.node.v1.AuditShardResponse
+	(*ReplicaHash)(nil),                // 34: writ.node.v1.ReplicaHash
+	(*AuditLanesRequest)(nil),          // 35: writ.node.v1.AuditLanesRequest
+	(*AuditLane)(nil),                  // 36: writ.node.v1.AuditLane
+	(*DiskProbeRequest)(nil),           // 37: writ.node.v1.DiskProbeRequest
+	(*DiskProbeResponse)(nil),          // 38: writ.node.v1.DiskProbeResponse
+	(*ListLanesRequest)(nil),           // 39: writ.node.v1.ListLanesRequest
+	(*LaneFilter)(nil),                 // 40: writ.node.v1.LaneFilter
+	(*LaneInfo)(nil),                   // 41: writ.node.v1.LaneInfo
+	(*ShowLaneRequest)(nil),            // 42: writ.node.v1.ShowLaneRequest
+	(*ShowLaneResponse)(nil),           // 43: writ.node.v1.ShowLaneResponse
+	(*ChangeLaneRequest)(nil),          // 44: writ.node.v1.ChangeLaneRequest
+	(*ChangeLaneResponse)(nil),         // 45: writ.node.v1.ChangeLaneResponse
+	(*ListOutboxRequest)(nil),          // 46: writ.node.v1.ListOutboxRequest
+	(*OutboxRow)(nil),                  // 47: writ.node.v1.OutboxRow
+	(*ListTimersRequest)(nil),          // 48: writ.node.v1.ListTimersRequest
+	(*TimerInfo)(nil),                  // 49: writ.node.v1.TimerInfo
+	(*ListCrashesRequest)(nil),         // 50: writ.node.v1.ListCrashesRequest
+	(*Crash)(nil),                      // 51: writ.node.v1.Crash
+	(*ListCrashesResponse)(nil),        // 52: writ.node.v1.ListCrashesResponse
+	(*ForgetCrashesRequest)(nil),       // 53: writ.node.v1.ForgetCrashesRequest
+	(*ForgetCrashesResponse)(nil),      // 54: writ.node.v1.ForgetCrashesResponse
+	(*SetNodeStateRequest)(nil),        // 55: writ.node.v1.SetNodeStateRequest
+	(*SetNodeStateResponse)(nil),       // 56: writ.node.v1.SetNodeStateResponse
+	(*MoveShardRequest)(nil),           // 57: writ.node.v1.MoveShardRequest
+	(*MoveShardResponse)(nil),          // 58: writ.node.v1.MoveShardResponse
+	(*UpgradeRequest)(nil),             // 59: writ.node.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),            // 60: writ.node.v1.UpgradeResponse
+	(*SetContractRequest)(nil),         // 61: writ.node.v1.SetContractRequest
+	(*SetContractResponse)(nil),        // 62: writ.node.v1.SetContractResponse
+	(*PauseDestinationRequest)(nil),    // 63: writ.node.v1.PauseDestinationRequest
+	(*PauseDestinationResponse)(nil),   // 64: writ.node.v1.PauseDestinationResponse
+	(*LaneName)(nil),                   // 65: writ.node.v1.LaneName
+	(*LookupLanesRequest)(nil),         // 66: writ.node.v1.LookupLanesRequest
+	(*LookupLanesResponse)(nil),        // 67: writ.node.v1.LookupLanesResponse
+	(*ExchangeCrashesRequest)(nil),     // 68: writ.node.v1.ExchangeCrashesRequest
+	(*ExchangeCrashesResponse)(nil),    // 69: writ.node.v1.ExchangeCrashesResponse
+	(*GuaranteeRequest)(nil),           // 70: writ.node.v1.GuaranteeRequest
+	(*GuaranteeResponse)(nil),          // 71: writ.node.v1.GuaranteeResponse
+	(*AuditFindingsRequest)(nil),       // 72: writ.node.v1.AuditFindingsRequest
+	(*AuditFindingsResponse)(nil),      // 73: writ.node.v1.AuditFindingsResponse
+	(*InspectRequest)(nil),             // 74: writ.node.v1.InspectRequest
+	(*InspectResponse)(nil),            // 75: writ.node.v1.InspectResponse
+	(*InspectedLane)(nil),              // 76: writ.node.v1.InspectedLane
+	nil,                                // 77: writ.node.v1.MetaState.NodesEntry
+	nil,                                // 78: writ.node.v1.MetaState.SinksEntry
+	nil,                                // 79: writ.node.v1.MetaState.SourcesEntry
+	nil,                                // 80: writ.node.v1.Contract.WindowByKindEntry
+	nil,                                // 81: writ.node.v1.SetContractRequest.WindowByKindEntry
+	nil,                                // 82: writ.node.v1.ExchangeCrashesRequest.CrashesEntry
+	nil,                                // 83: writ.node.v1.ExchangeCrashesResponse.CrashesEntry
+	(*v1.SubmitRequest)(nil),           // 84: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),             // 85: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),          // 86: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),          // 87: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),            // 88: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),         // 89: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                    // 90: writ.record.v1.Row
+	(*status.Status)(nil),              // 91: google.rpc.Status
+	(*v11.Ref)(nil),                    // 92: writ.record.v1.Ref
+	(*v11.Lane)(nil),                   // 93: writ.record.v1.Lane
+	(v11.Lane_Status)(0),               // 94: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                  // 95: writ.record.v1.Timer
+	(*v1.Guarantee)(nil),               // 96: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),           // 97: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),              // 98: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                 // 99: writ.sink.v1.Ledger
+	(*Definition)(nil),                 // 100: writ.node.v1.Definition
+	(*ListDefinitionsRequest)(nil),     // 101: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),   // 102: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),          // 103: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),          // 104: writ.node.v1.CountCallsRequest
+	(*ListDefinitionsResponse)(nil),    // 105: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil),  // 106: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),         // 107: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),         // 108: writ.node.v1.CountCallsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
-	81,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	82,  // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	83,  // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	83,  // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	84,  // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	85,  // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	86,  // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
-	87,  // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
-	7,   // 8: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
-	0,   // 9: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
-	27,  // 10: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	74,  // 11: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
-	21,  // 12: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
-	23,  // 13: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
-	19,  // 14: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
-	75,  // 15: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	76,  // 16: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
-	1,   // 17: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
-	22,  // 18: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	77,  // 19: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
-	18,  // 20: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
-	18,  // 21: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	27,  // 22: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	28,  // 23: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	31,  // 24: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	88,  // 25: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	88,  // 26: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	37,  // 27: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	88,  // 28: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	88,  // 29: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	89,  // 30: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	62,  // 31: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	38,  // 32: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	87,  // 33: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	62,  // 34: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	2,   // 35: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	38,  // 36: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	37,  // 37: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	87,  // 38: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	90,  // 39: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	88,  // 40: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	91,  // 41: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	48,  // 42: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	1,   // 43: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	78,  // 44: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	23,  // 45: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	19,  // 46: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	19,  // 47: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	88,  // 48: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	88,  // 49: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	62,  // 50: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	33,  // 51: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	79,  // 52: writ.node.v1.ExchangeCrashesRequest.crashes:type_name -> writ.node.v1.ExchangeCrashesRequest.CrashesEntry
-	80,  // 53: writ.node.v1.ExchangeCrashesResponse.crashes:type_name -> writ.node.v1.ExchangeCrashesResponse.CrashesEntry
-	92,  // 54: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	88,  // 55: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	88,  // 56: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	93,  // 57: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	94,  // 58: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	73,  // 59: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	33,  // 60: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	95,  // 61: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	88,  // 62: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	89,  // 63: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	87,  // 64: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	20,  // 65: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	96,  // 66: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	96,  // 67: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	3,   // 68: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	5,   // 69: writ.node.v1.NodeService.Deliver:input_type -> writ.node.v1.DeliverRequest
-	8,   // 70: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	10,  // 71: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	12,  // 72: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	14,  // 73: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	63,  // 74: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	65,  // 75: writ.node.v1.NodeService.ExchangeCrashes:input_type -> writ.node.v1.ExchangeCrashesRequest
-	67,  // 76: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	16,  // 77: writ.node.v1.NodeService.TransferLeadership:input_type -> writ.node.v1.TransferLeadershipRequest
-	25,  // 78: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	29,  // 79: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	32,  // 80: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	34,  // 81: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	36,  // 82: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	52,  // 83: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	54,  // 84: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	56,  // 85: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	58,  // 86: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	69,  // 87: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	39,  // 88: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	41,  // 89: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	60,  // 90: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	45,  // 91: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	47,  // 92: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	50,  // 93: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	43,  // 94: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	71,  // 95: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	97,  // 96: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	98,  // 97: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	99,  // 98: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	100, // 99: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	4,   // 100: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	6,   // 101: writ.node.v1.NodeService.Deliver:output_type -> writ.node.v1.DeliverResponse
-	9,   // 102: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	11,  // 103: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	13,  // 104: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	15,  // 105: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	64,  // 106: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	66,  // 107: writ.node.v1.NodeService.ExchangeCrashes:output_type -> writ.node.v1.ExchangeCrashesResponse
-	68,  // 108: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	17,  // 109: writ.node.v1.NodeService.TransferLeadership:output_type -> writ.node.v1.TransferLeadershipResponse
-	26,  // 110: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	30,  // 111: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	33,  // 112: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	35,  // 113: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	38,  // 114: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	53,  // 115: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	55,  // 116: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	57,  // 117: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	59,  // 118: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	70,  // 119: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	40,  // 120: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	42,  // 121: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	61,  // 122: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	46,  // 123: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	49,  // 124: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	51,  // 125: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	44,  // 126: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	72,  // 127: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	101, // 128: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	102, // 129: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	103, // 130: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	104, // 131: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	100, // [100:132] is the sub-list for method output_type
-	68,  // [68:100] is the sub-list for method input_type
-	68,  // [68:68] is the sub-list for extension type_name
-	68,  // [68:68] is the sub-list for extension extendee
-	0,   // [0:68] is the sub-list for field type_name
+	84,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	85,  // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	86,  // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	86,  // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	87,  // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	88,  // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	89,  // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	90,  // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	10,  // 8: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
+	5,   // 9: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
+	9,   // 10: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
+	6,   // 11: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
+	91,  // 12: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	0,   // 13: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
+	30,  // 14: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
+	77,  // 15: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	24,  // 16: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
+	26,  // 17: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
+	22,  // 18: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
+	78,  // 19: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	79,  // 20: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	1,   // 21: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
+	25,  // 22: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
+	80,  // 23: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	21,  // 24: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
+	21,  // 25: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
+	30,  // 26: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	31,  // 27: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	34,  // 28: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	92,  // 29: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	92,  // 30: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	40,  // 31: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	92,  // 32: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	92,  // 33: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	93,  // 34: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	65,  // 35: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	41,  // 36: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	90,  // 37: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	65,  // 38: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	2,   // 39: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	41,  // 40: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	40,  // 41: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	90,  // 42: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	94,  // 43: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	92,  // 44: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	95,  // 45: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	51,  // 46: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	1,   // 47: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	81,  // 48: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	26,  // 49: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	22,  // 50: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	22,  // 51: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	92,  // 52: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	92,  // 53: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	65,  // 54: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	36,  // 55: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	82,  // 56: writ.node.v1.ExchangeCrashesRequest.crashes:type_name -> writ.node.v1.ExchangeCrashesRequest.CrashesEntry
+	83,  // 57: writ.node.v1.ExchangeCrashesResponse.crashes:type_name -> writ.node.v1.ExchangeCrashesResponse.CrashesEntry
+	96,  // 58: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	92,  // 59: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	92,  // 60: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	97,  // 61: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	98,  // 62: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	76,  // 63: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	36,  // 64: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	99,  // 65: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	92,  // 66: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	93,  // 67: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	90,  // 68: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	23,  // 69: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	100, // 70: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	100, // 71: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	3,   // 72: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	7,   // 73: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	5,   // 74: writ.node.v1.NodeService.Deliver:input_type -> writ.node.v1.DeliverRequest
+	11,  // 75: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	13,  // 76: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	15,  // 77: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	17,  // 78: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	66,  // 79: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	68,  // 80: writ.node.v1.NodeService.ExchangeCrashes:input_type -> writ.node.v1.ExchangeCrashesRequest
+	70,  // 81: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	19,  // 82: writ.node.v1.NodeService.TransferLeadership:input_type -> writ.node.v1.TransferLeadershipRequest
+	28,  // 83: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	32,  // 84: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	35,  // 85: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	37,  // 86: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	39,  // 87: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	55,  // 88: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	57,  // 89: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	59,  // 90: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	61,  // 91: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	72,  // 92: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	42,  // 93: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	44,  // 94: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	63,  // 95: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	48,  // 96: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	50,  // 97: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	53,  // 98: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	46,  // 99: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	74,  // 100: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	101, // 101: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	102, // 102: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	103, // 103: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	104, // 104: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	4,   // 105: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	8,   // 106: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	6,   // 107: writ.node.v1.NodeService.Deliver:output_type -> writ.node.v1.DeliverResponse
+	12,  // 108: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	14,  // 109: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	16,  // 110: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	18,  // 111: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	67,  // 112: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	69,  // 113: writ.node.v1.NodeService.ExchangeCrashes:output_type -> writ.node.v1.ExchangeCrashesResponse
+	71,  // 114: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	20,  // 115: writ.node.v1.NodeService.TransferLeadership:output_type -> writ.node.v1.TransferLeadershipResponse
+	29,  // 116: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	33,  // 117: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	36,  // 118: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	38,  // 119: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	41,  // 120: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	56,  // 121: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	58,  // 122: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	60,  // 123: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	62,  // 124: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	73,  // 125: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	43,  // 126: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	45,  // 127: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	64,  // 128: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	49,  // 129: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	52,  // 130: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	54,  // 131: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	47,  // 132: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	75,  // 133: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	105, // 134: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	106, // 135: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	107, // 136: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	108, // 137: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	105, // [105:138] is the sub-list for method output_type
+	72,  // [72:105] is the sub-list for method input_type
+	72,  // [72:72] is the sub-list for extension type_name
+	72,  // [72:72] is the sub-list for extension extendee
+	0,   // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
@@ -6005,15 +6208,15 @@ func file_writ_node_v1_node_proto_init() {
 		(*ForwardResponse_Read)(nil),
 		(*ForwardResponse_Outcome)(nil),
 	}
-	file_writ_node_v1_node_proto_msgTypes[37].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[55].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[40].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[58].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   78,
+			NumMessages:   81,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -23,6 +23,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	NodeService_Forward_FullMethodName            = "/writ.node.v1.NodeService/Forward"
+	NodeService_DeliverBatch_FullMethodName       = "/writ.node.v1.NodeService/DeliverBatch"
 	NodeService_Deliver_FullMethodName            = "/writ.node.v1.NodeService/Deliver"
 	NodeService_Promise_FullMethodName            = "/writ.node.v1.NodeService/Promise"
 	NodeService_Register_FullMethodName           = "/writ.node.v1.NodeService/Register"
@@ -44,7 +45,11 @@ type NodeServiceClient interface {
 	// Forward hands a client's call to the shard's leader. Errors are gRPC
 	// statuses out of the same outcome table as the client's.
 	Forward(ctx context.Context, in *ForwardRequest, opts ...grpc.CallOption) (*ForwardResponse, error)
-	// Deliver hands a batch of one lane's rows to their destination's leader.
+	// DeliverBatch hands rows of many lanes to the leader of their destinations' shard,
+	// from format 2 on. Each lane is answered as soon as it can be; the call's status
+	// stands for those that were not.
+	DeliverBatch(ctx context.Context, in *DeliverBatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[DeliverBatchResponse], error)
+	// Deliver does the same for one lane, in format 1.
 	Deliver(ctx context.Context, in *DeliverRequest, opts ...grpc.CallOption) (*DeliverResponse, error)
 	// Promise binds a node to one cluster (formation, phase one).
 	Promise(ctx context.Context, in *PromiseRequest, opts ...grpc.CallOption) (*PromiseResponse, error)
@@ -85,6 +90,25 @@ func (c *nodeServiceClient) Forward(ctx context.Context, in *ForwardRequest, opt
 	}
 	return out, nil
 }
+
+func (c *nodeServiceClient) DeliverBatch(ctx context.Context, in *DeliverBatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[DeliverBatchResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &NodeService_ServiceDesc.Streams[0], NodeService_DeliverBatch_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[DeliverBatchRequest, DeliverBatchResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type NodeService_DeliverBatchClient = grpc.ServerStreamingClient[DeliverBatchResponse]
 
 func (c *nodeServiceClient) Deliver(ctx context.Context, in *DeliverRequest, opts ...grpc.CallOption) (*DeliverResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -186,7 +210,11 @@ type NodeServiceServer interface {
 	// Forward hands a client's call to the shard's leader. Errors are gRPC
 	// statuses out of the same outcome table as the client's.
 	Forward(context.Context, *ForwardRequest) (*ForwardResponse, error)
-	// Deliver hands a batch of one lane's rows to their destination's leader.
+	// DeliverBatch hands rows of many lanes to the leader of their destinations' shard,
+	// from format 2 on. Each lane is answered as soon as it can be; the call's status
+	// stands for those that were not.
+	DeliverBatch(*DeliverBatchRequest, grpc.ServerStreamingServer[DeliverBatchResponse]) error
+	// Deliver does the same for one lane, in format 1.
 	Deliver(context.Context, *DeliverRequest) (*DeliverResponse, error)
 	// Promise binds a node to one cluster (formation, phase one).
 	Promise(context.Context, *PromiseRequest) (*PromiseResponse, error)
@@ -220,6 +248,9 @@ type UnimplementedNodeServiceServer struct{}
 
 func (UnimplementedNodeServiceServer) Forward(context.Context, *ForwardRequest) (*ForwardResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Forward not implemented")
+}
+func (UnimplementedNodeServiceServer) DeliverBatch(*DeliverBatchRequest, grpc.ServerStreamingServer[DeliverBatchResponse]) error {
+	return status.Error(codes.Unimplemented, "method DeliverBatch not implemented")
 }
 func (UnimplementedNodeServiceServer) Deliver(context.Context, *DeliverRequest) (*DeliverResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Deliver not implemented")
@@ -286,6 +317,17 @@ func _NodeService_Forward_Handler(srv interface{}, ctx context.Context, dec func
 	}
 	return interceptor(ctx, in, info, handler)
 }
+
+func _NodeService_DeliverBatch_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(DeliverBatchRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(NodeServiceServer).DeliverBatch(m, &grpc.GenericServerStream[DeliverBatchRequest, DeliverBatchResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type NodeService_DeliverBatchServer = grpc.ServerStreamingServer[DeliverBatchResponse]
 
 func _NodeService_Deliver_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(DeliverRequest)
@@ -497,7 +539,13 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _NodeService_TransferLeadership_Handler,
 		},
 	},
-	Streams:  []grpc.StreamDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "DeliverBatch",
+			Handler:       _NodeService_DeliverBatch_Handler,
+			ServerStreams: true,
+		},
+	},
 	Metadata: "writ/node/v1/node.proto",
 }
 

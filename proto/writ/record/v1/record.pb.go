@@ -1038,9 +1038,12 @@ type Commit struct {
 	Rows    []*Row         `protobuf:"bytes,6,rep,name=rows,proto3" json:"rows,omitempty"`
 	Applied []*AppliedMark `protobuf:"bytes,7,rep,name=applied,proto3" json:"applied,omitempty"`
 	// The entity is deleted; its version and counters stay as a tombstone.
-	Tombstone     bool `protobuf:"varint,8,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Tombstone bool `protobuf:"varint,8,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
+	// From format 2 on, events that are handled together share a commit, and each
+	// raises the version: this is their number less one.
+	FurtherVersions uint64 `protobuf:"varint,9,opt,name=further_versions,json=furtherVersions,proto3" json:"further_versions,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Commit) Reset() {
@@ -1127,6 +1130,13 @@ func (x *Commit) GetTombstone() bool {
 		return x.Tombstone
 	}
 	return false
+}
+
+func (x *Commit) GetFurtherVersions() uint64 {
+	if x != nil {
+		return x.FurtherVersions
+	}
+	return 0
 }
 
 // Key is one accepted idempotency key. Its scope is (entity, command type, key).
@@ -2456,7 +2466,7 @@ func (x *ShardMeta) GetSum() uint64 {
 // Counters are a shard's running totals; all are part of its content.
 type Counters struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Accepted commit records; the change number of the last one.
+	// Versions of all entities together.
 	Changes uint64 `protobuf:"varint,1,opt,name=changes,proto3" json:"changes,omitempty"`
 	// Commands decided under a key.
 	Decided     uint64 `protobuf:"varint,2,opt,name=decided,proto3" json:"decided,omitempty"`
@@ -2708,7 +2718,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x06entity\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x16\n" +
 	"\x06subkey\x18\x03 \x01(\fR\x06subkey\x12\x16\n" +
 	"\x06delete\x18\x04 \x01(\bR\x06delete\x12-\n" +
-	"\x05value\x18\x05 \x01(\v2\x17.writ.record.v1.PayloadR\x05value\"\xe8\x02\n" +
+	"\x05value\x18\x05 \x01(\v2\x17.writ.record.v1.PayloadR\x05value\"\x93\x03\n" +
 	"\x06Commit\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12!\n" +
 	"\fbase_version\x18\x02 \x01(\x04R\vbaseVersion\x126\n" +
@@ -2717,7 +2727,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aoutcome\x18\x05 \x01(\v2\x17.writ.record.v1.OutcomeR\aoutcome\x12'\n" +
 	"\x04rows\x18\x06 \x03(\v2\x13.writ.record.v1.RowR\x04rows\x125\n" +
 	"\aapplied\x18\a \x03(\v2\x1b.writ.record.v1.AppliedMarkR\aapplied\x12\x1c\n" +
-	"\ttombstone\x18\b \x01(\bR\ttombstone\"\xd1\x01\n" +
+	"\ttombstone\x18\b \x01(\bR\ttombstone\x12)\n" +
+	"\x10further_versions\x18\t \x01(\x04R\x0ffurtherVersions\"\xd1\x01\n" +
 	"\x03Key\x12!\n" +
 	"\fcommand_type\x18\x01 \x01(\tR\vcommandType\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x123\n" +

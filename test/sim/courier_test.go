@@ -1,0 +1,89 @@
+package sim_test
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"writ/actors/entity"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// courier carries the events of one node.
+type courier struct {
+	world *world
+	from  int
+}
+
+type answerFunc = func(lane int, answer *nodev1.DeliverResponse, err error)
+
+func (c *courier) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered answerFunc) error {
+	if c.world.settings.way == nil {
+		return c.send(ctx, req.GetLanes(), answered)
+	}
+	var lanes sync.WaitGroup
+	var mu sync.Mutex
+	for i, lane := range req.GetLanes() {
+		lanes.Go(func() {
+			answer, err := c.world.settings.way(ctx, lane, func() (answer *nodev1.DeliverResponse, trouble error) {
+				err := c.send(ctx, req.GetLanes()[i:i+1], func(_ int, a *nodev1.DeliverResponse, err error) { answer, trouble = a, err })
+				return answer, cmp.Or(trouble, err)
+			})
+			mu.Lock()
+			defer mu.Unlock()
+			answered(i, answer, err)
+		})
+	}
+	lanes.Wait()
+	return nil
+}
+
+// send carries a batch. The answer of each lane has its own way back, and may be lost.
+func (c *courier) send(ctx context.Context, lanes []*nodev1.DeliverRequest, answered answerFunc) error {
+	w, first := c.world, lanes[0].GetRows()[0]
+	dice := w.fresh(fmt.Sprint(c.from, laneOf(first), first.GetLaneSequence(), time.Since(w.began)))
+	shard := locateRef(first.GetDestination())
+	to := w.guess(shard, dice)
+	lost, late := make([]bool, len(lanes)), make([]time.Duration, len(lanes))
+	for i, lane := range lanes {
+		w.ledgers[locateRef(lane.GetRows()[0].GetSource())].send(w, lane.GetRows())
+		lost[i], late[i] = w.lucky(dice, 25), 100*time.Microsecond+w.span(dice, time.Millisecond)
+	}
+	if len(lanes) > 1 {
+		w.count("batches of several lanes")
+	}
+	var mu sync.Mutex
+	over := false // a doubled call may answer after the first has returned
+	defer func() {
+		mu.Lock()
+		defer mu.Unlock()
+		over = true
+	}()
+	return w.carry(ctx, dice, c.from, to, func(ctx context.Context) error {
+		rt, _ := w.nodes[to].process()
+		if rt == nil {
+			return errNetwork
+		}
+		var back sync.WaitGroup
+		defer back.Wait()
+		return rt.DeliverBatch(ctx, &nodev1.DeliverBatchRequest{Shard: shard, Lanes: lanes}, func(i int, answer *nodev1.DeliverResponse, err error) {
+			back.Go(func() {
+				if pause(late[i]); lost[i] || !w.reach(to, c.from) {
+					return
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				if !over {
+					answered(i, answer, err)
+				}
+			})
+		})
+	})
+}
+
+func locateRef(r *recordv1.Ref) uint32 {
+	return locate(entity.Ref{Tenant: r.GetTenant(), Kind: r.GetKind(), ID: r.GetId()})
+}
