@@ -2,6 +2,9 @@ package connectors
 
 import (
 	"cmp"
+	"context"
+	"crypto/tls"
+	"encoding"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -60,6 +63,9 @@ func decodeValue(raw []byte, value reflect.Value) error {
 	if value.Type() == reflect.TypeFor[Duration]() {
 		return errDuration
 	}
+	if _, isText := value.Addr().Interface().(encoding.TextUnmarshaler); isText {
+		value = reflect.ValueOf("")
+	}
 	return errors.New("write " + cmp.Or(map[reflect.Kind]string{
 		reflect.Bool:  "true or false, without quotation marks",
 		reflect.Int:   "a whole number, without quotation marks",
@@ -115,6 +121,14 @@ func (a *Address) UnmarshalText(text []byte) error {
 func (a Address) Host() string {
 	host, _, _ := net.SplitHostPort(string(a))
 	return host
+}
+
+// Dial connects to the address, with TLS if secure.
+func (a Address) Dial(ctx context.Context, secure bool) (net.Conn, error) {
+	if secure {
+		return new(tls.Dialer).DialContext(ctx, "tcp", string(a))
+	}
+	return new(net.Dialer).DialContext(ctx, "tcp", string(a))
 }
 
 // OneOf checks that a setting has one of the values that it can have.

@@ -5,7 +5,11 @@ import (
 	"writ/connectors"
 	"writ/connectors/httpcall"
 	"writ/connectors/kafka"
+	"writ/connectors/mail"
+	"writ/connectors/nats"
 	"writ/connectors/postgres"
+	"writ/connectors/redis"
+	"writ/connectors/s3"
 	"writ/connectors/webhook"
 )
 
@@ -14,7 +18,11 @@ func Connectors() map[string]connectors.Open {
 	return map[string]connectors.Open{
 		"http":     httpcall.Open,
 		"kafka":    kafka.Open,
+		"mail":     mail.Open,
+		"nats":     nats.Open,
 		"postgres": postgres.Open,
+		"redis":    redis.Open,
+		"s3":       s3.Open,
 		"webhook":  webhook.Open,
 	}
 }

@@ -41,12 +41,15 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 		return nil, errors.New(`"topic": ` + topicRule)
 	}
 	p.client = sync.OnceValues(func() (*kgo.Client, error) {
-		// The defaults are an idempotent producer, acks=all, and Java's hash of the key.
+		// The defaults are acks=all and Java's hash of the key.
 		return kgo.NewClient(append(p.Options(secrets),
 			kgo.AllowAutoTopicCreation(), // if the brokers allow it, as for Java's producer
 			kgo.ProducerLinger(0),
 			// Give up soon, with the cause: the sink retries, and tells the operator why.
-			kgo.RecordRetries(3), kgo.AllowIdempotentProduceCancellation(),
+			kgo.RecordRetries(3),
+			// An idempotent producer that has given up a record may use its number again.
+			// The broker then acknowledges the next record without appending it.
+			kgo.DisableIdempotentWrite(),
 		)...)
 	})
 	return p, nil

@@ -1,0 +1,115 @@
+package mail
+
+import (
+	"bytes"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"mime/quotedprintable"
+	"net/mail"
+	"slices"
+	"strings"
+	"time"
+
+	"writ/connectors"
+)
+
+// letter is the fields that an event to this connector has.
+type letter struct {
+	To      addresses `json:"to" need:"the recipients"`
+	Cc      addresses `json:"cc"`
+	Subject string    `json:"subject"`
+	Text    string    `json:"text"`
+	HTML    string    `json:"html"`
+}
+
+// addresses are written as in a header, with commas between them.
+type addresses []*mail.Address
+
+// lineMax leaves room for a header's name in the 998 bytes that a line of a mail may have.
+const lineMax = 900
+
+func (a *addresses) UnmarshalText(text []byte) (err error) {
+	if len(text) == 0 {
+		return nil
+	}
+	if *a, err = mail.ParseAddressList(strings.TrimSpace(string(text))); err != nil {
+		return fmt.Errorf(`write "a@example.com" or "Name <a@example.com>", with commas between several: %w`, err)
+	}
+	for _, address := range *a {
+		if len(address.String()) > lineMax {
+			return errors.New("an address with its name is too long for a line of a mail")
+		}
+	}
+	return nil
+}
+
+func (a addresses) String() string {
+	var texts []string
+	for _, address := range a {
+		texts = append(texts, address.String())
+	}
+	return strings.Join(texts, ",\r\n ")
+}
+
+// path is an address as SMTP's commands need it: without a name, but with its quotes.
+func path(a *mail.Address) string {
+	bracketed := (&mail.Address{Address: a.Address}).String()
+	return bracketed[1 : len(bracketed)-1]
+}
+
+// compose writes the mail. It has no clock and no randomness: every attempt has these bytes.
+func (l *letter) compose(from *mail.Address, e *connectors.Event) []byte {
+	var m bytes.Buffer
+	header := func(name, value string) {
+		if value != "" {
+			m.WriteString(name + ": " + value + "\r\n")
+		}
+	}
+	part := func(subtype, text string) {
+		header("Content-Type", "text/"+subtype+"; charset=utf-8")
+		header("Content-Transfer-Encoding", "quoted-printable")
+		m.WriteString("\r\n")
+		w := quotedprintable.NewWriter(&m)
+		_, _ = w.Write([]byte(text)) // a buffer does not fail
+		_ = w.Close()
+	}
+	header("Message-ID", "<"+e.ID+"@"+domain(from)+">")
+	header("Date", e.Time.UTC().Format(time.RFC1123Z))
+	header("From", from.String())
+	header("To", l.To.String())
+	header("Cc", l.Cc.String())
+	header("Subject", encodeSubject(l.Subject))
+	header("MIME-Version", "1.0")
+	switch {
+	case l.HTML == "":
+		part("plain", l.Text)
+	case l.Text == "":
+		part("html", l.HTML)
+	default:
+		const boundary = "=_part" // cannot occur in quoted-printable text
+		header("Content-Type", `multipart/alternative; boundary="`+boundary+`"`)
+		m.WriteString("\r\n--" + boundary + "\r\n")
+		part("plain", l.Text)
+		m.WriteString("\r\n--" + boundary + "\r\n")
+		part("html", l.HTML)
+		m.WriteString("\r\n--" + boundary + "--\r\n")
+	}
+	return m.Bytes()
+}
+
+func domain(a *mail.Address) string { return a.Address[strings.LastIndexByte(a.Address, '@')+1:] }
+
+// encodeSubject makes one line of any text. Package mime would leave a long text unfolded,
+// and one that merely looks encoded to be decoded by the reader.
+func encodeSubject(text string) string {
+	text = strings.TrimSpace(strings.NewReplacer("\r\n", " ", "\n", " ", "\r", " ").Replace(text))
+	if len(text) <= lineMax && !strings.Contains(text, "=?") && !strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' }) {
+		return text
+	}
+	var words []string
+	for chunk := range slices.Chunk([]rune(text), 9) { // at most 36 bytes, for lines of 76
+		words = append(words, "=?utf-8?b?"+base64.StdEncoding.EncodeToString([]byte(string(chunk)))+"?=")
+	}
+	return strings.Join(words, "\r\n ")
+}

@@ -1,0 +1,184 @@
+// Package nats is the connector "nats": it publishes events to a stream of JetStream, with
+// the message id by which the stream drops duplicates.
+package nats
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"writ/connectors"
+)
+
+type publisher struct {
+	Servers     []connectors.Address `json:"servers" need:"a list of addresses, such as [\"nats:4222\"]"`
+	Subject     connectors.Template  `json:"subject" need:"a subject that a stream listens to, such as orders.{key}"`
+	TLS         bool                 `json:"tls"`
+	User        string               `json:"user"`
+	Password    connectors.Secret    `json:"password"`
+	Token       connectors.Secret    `json:"token"`
+	Credentials connectors.Secret    `json:"credentials"`
+	Timeout     connectors.Duration  `json:"timeout"`
+
+	secrets connectors.Secrets
+	conn    chan *nats.Conn // holds the connection, or nil; empty while somebody looks at it or dials
+}
+
+var subjectForm = regexp.MustCompile(`^[^\pZ\pC.*>$]+(\.[^\pZ\pC.*>]+)*$`)
+
+const (
+	// subjectMax leaves room in the server's line of 4 KiB. A longer one would end the
+	// connection of all lanes.
+	subjectMax = 3 << 10
+
+	messageTooLarge nats.ErrorCode = 10054
+)
+
+// Open implements [connectors.Open].
+func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, error) {
+	p := &publisher{secrets: secrets, conn: make(chan *nats.Conn, 1)}
+	p.conn <- nil
+	switch err := connectors.Decode(settings, p); {
+	case err != nil:
+		return nil, err
+	case slices.Contains(p.Servers, ""):
+		return nil, errors.New(`"servers": write each as "host:port"`)
+	case !subjectForm.MatchString(p.Subject.Fill("x")):
+		return nil, errors.New(`"subject": write words with "." between them, without spaces, wildcards or a "$" in front`)
+	case (p.User == "") != (p.Password == "") || len(p.Promise().Secrets) > 1:
+		return nil, errors.New(`log in one way: with "user" and "password", with "token", or with "credentials"`)
+	}
+	return p, nil
+}
+
+func (p *publisher) Promise() connectors.Promise {
+	return connectors.Promise{
+		Timeout:    p.Timeout.Or(connectors.DefaultTimeout),
+		Target:     fmt.Sprintf("subject %s at %s", p.Subject, p.Servers[0]),
+		Duplicates: "the stream stops duplicates within its duplicate window; after that readers must, by the header id",
+		Secrets:    connectors.Names(p.Password, p.Token, p.Credentials),
+	}
+}
+
+// dial makes a connection that does not mend itself: it would send what it had buffered.
+func (p *publisher) dial() (*nats.Conn, error) {
+	secret, err := cmp.Or(p.Password, p.Token, p.Credentials).Read(p.secrets)
+	if err != nil {
+		return nil, err
+	}
+	options := []nats.Option{
+		nats.Name("writ"), nats.NoReconnect(), nats.Timeout(10 * time.Second),
+		nats.PingInterval(10 * time.Second), nats.FlusherTimeout(10 * time.Second),
+		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), // or it prints them
+	}
+	switch {
+	case p.Password != "":
+		options = append(options, nats.UserInfo(p.User, secret))
+	case p.Token != "":
+		options = append(options, nats.Token(secret))
+	case p.Credentials != "":
+		options = append(options, nats.UserCredentialBytes([]byte(secret+"\n")))
+	}
+	if p.TLS {
+		options = append(options, nats.Secure())
+	}
+	var servers []string
+	for _, server := range p.Servers {
+		servers = append(servers, string(server))
+	}
+	return nats.Connect(strings.Join(servers, ","), options...)
+}
+
+// connect gives the one connection. The library dials without a context, so that is done aside.
+func (p *publisher) connect(ctx context.Context) (conn *nats.Conn, err error) {
+	select {
+	case conn = <-p.conn:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if conn != nil && !conn.IsClosed() {
+		p.conn <- conn
+		return conn, nil
+	}
+	var fresh *nats.Conn
+	dialed := make(chan error, 1)
+	go func() {
+		var err error
+		fresh, err = p.dial()
+		p.conn <- fresh
+		dialed <- err
+	}()
+	select {
+	case err := <-dialed:
+		return fresh, err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func (p *publisher) Send(ctx context.Context, events []connectors.Event) []connectors.Result {
+	conn, err := p.connect(ctx)
+	if err != nil {
+		return []connectors.Result{connectors.Trouble.Because("no connection: %v", err)}
+	}
+	stream, _ := conn.JetStream() // fails only for bad options
+	return connectors.OneByOne(ctx, events, func(e *connectors.Event) connectors.Result {
+		message := nats.NewMsg(p.Subject.Expand(e, func(value string) string { return connectors.Escape(value, "") }))
+		if len(message.Subject) > subjectMax {
+			return connectors.Unfit(fmt.Errorf("the subject is longer than %d bytes", subjectMax))
+		}
+		message.Data = e.Body
+		for name, value := range e.Metadata {
+			message.Header.Set(name, value)
+		}
+		ack, err := stream.PublishMsg(message, nats.MsgId(e.ID), nats.Context(ctx), nats.RetryAttempts(0))
+		refusal, refused := errors.AsType[*nats.APIError](err)
+		switch {
+		case err == nil && ack.Duplicate:
+			return connectors.Result{Outcome: connectors.Replayed}
+		case err == nil:
+			return connectors.Result{Outcome: connectors.Taken}
+		case errors.Is(err, nats.ErrNoStreamResponse):
+			return connectors.Trouble.Because("no stream listens to %s", message.Subject)
+		case errors.Is(err, nats.ErrMaxPayload), refused && refusal.ErrorCode == messageTooLarge:
+			return connectors.Refused.Because("%v", err)
+		case refused:
+			return connectors.Trouble.Because("%v", err)
+		}
+		// A missing permission is told to the connection, and the request gets no answer.
+		return connectors.Unknown.Because("no acknowledgement: %v", cmp.Or(conn.LastError(), err))
+	})
+}
+
+// Check asks for a stream that listens to the subject.
+func (p *publisher) Check(ctx context.Context) error {
+	conn, err := p.connect(ctx)
+	if err != nil {
+		return err
+	}
+	words := strings.Split(p.Subject.Fill("*"), ".")
+	for i, word := range words {
+		if strings.Contains(word, "*") {
+			words[i] = "*"
+		}
+	}
+	stream, _ := conn.JetStream()
+	if _, err := stream.StreamNameBySubject(strings.Join(words, "."), nats.Context(ctx)); err != nil {
+		return fmt.Errorf("find the stream of %s: %w", p.Subject, err)
+	}
+	return nil
+}
+
+func (p *publisher) Close() {
+	if conn := <-p.conn; conn != nil {
+		conn.Close()
+	}
+	p.conn <- nil
+}

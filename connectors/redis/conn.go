@@ -1,0 +1,49 @@
+package redis
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+)
+
+// conn speaks as much of Redis's protocol as commands need whose reply is one line.
+type conn struct {
+	net.Conn
+	replies *bufio.Reader
+}
+
+// serverError is a reply that says that the command was not carried out.
+type serverError string
+
+func (e serverError) Error() string { return string(e) }
+
+// do sends a command and reads its reply. After an error the connection must be closed.
+func (c *conn) do(ctx context.Context, command ...string) (reply string, err error) {
+	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
+	defer func() {
+		if !stop() {
+			err = ctx.Err()
+		}
+	}()
+	request := fmt.Appendf(nil, "*%d\r\n", len(command))
+	for _, word := range command {
+		request = fmt.Appendf(request, "$%d\r\n%s\r\n", len(word), word)
+	}
+	if _, err := c.Write(request); err != nil {
+		return "", err
+	}
+	line, err := c.replies.ReadSlice('\n')
+	if err != nil {
+		return "", err
+	}
+	switch text := strings.TrimSpace(string(line[1:])); line[0] {
+	case '+', ':':
+		return text, nil
+	case '-':
+		return "", serverError(text)
+	}
+	return "", errors.New("the server does not answer as Redis does")
+}

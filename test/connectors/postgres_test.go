@@ -1,0 +1,84 @@
+package connectors_test
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+
+	"writ/connectors"
+	"writ/test/servers"
+)
+
+func TestPostgres(t *testing.T) {
+	t.Parallel()
+	db := servers.Postgres(t)
+	// run gives a case a table t, and a connector with a statement, in a schema of its own.
+	run := func(name, columns, statement string, test func(t *testing.T, c connectors.Connector, query func(string) string)) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			query := func(sql string) string { return fmt.Sprint(db.Query(t, "set search_path = "+name+";"+sql)) }
+			query("create schema " + name + "; create sequence tries; create table t (" + columns + ")")
+			test(t, open(t, "postgres", fmt.Sprintf(`{"url": "secret:db", "statement": %q}`, statement), secrets("db", db.URL+"&search_path="+name)), query)
+		})
+	}
+	const insert = "insert into t values (@sequence)"
+
+	run("parameters", "v text", `-- all of them
+		insert into t select concat_ws(' ', @id, @tenant, @key, @source_kind, @source_id, @type, @epoch, @sequence,
+			@time at time zone 'utc', @body->>'reference', '@key $1') where @body @> '{}';`,
+		func(t *testing.T, c connectors.Connector, query func(string) string) {
+			t.Helper()
+			e := lane("'ü", 1)[0]
+			send(t, c, "taken", e)
+			equal(t, "row", query("table t"), "["+e.ID+" default 'ü account 'ü writ.account.v1.Posted 1 1 2026-01-02 03:04:05 'ü @key $1]")
+		})
+
+	for _, when := range []string{"immediate", "deferred"} {
+		run("refusal_"+when, "n int unique deferrable initially "+when, insert, func(t *testing.T, c connectors.Connector, query func(string) string) {
+			t.Helper()
+			query("insert into t values (3)")
+			says(t, send(t, c, "taken taken refused", lane("a", 4)...).Reason, "23505")
+			equal(t, "rows and marks", query("select n from t order by n; select count(*) from processed_events"), "[1 2 3 2]")
+		})
+	}
+
+	run("killed_between_mark_and_effect", "n int",
+		"insert into t select @sequence where case nextval('tries') when 2 then pg_terminate_backend(pg_backend_pid()) else true end",
+		func(t *testing.T, c connectors.Connector, query func(string) string) {
+			t.Helper()
+			send(t, c, "trouble", lane("a", 2)...)
+			equal(t, "rows and marks", query("table t; table processed_events"), "[]")
+			send(t, c, "taken taken", lane("a", 2)...)
+			equal(t, "rows", query("select n from t order by n"), "[1 2]")
+		})
+
+	run("rival_leaders", "n int", insert, func(t *testing.T, c connectors.Connector, query func(string) string) {
+		t.Helper()
+		var leaders sync.WaitGroup
+		for i := range 4 {
+			leaders.Go(func() { equal(t, "reason", c.Send(within(t), lane("a", 20-i))[0].Reason, "") })
+		}
+		leaders.Wait()
+		equal(t, "rows", query("select count(*), count(distinct n) from t"), "[20|20]")
+	})
+
+	run("pruned", "n int", insert, func(t *testing.T, c connectors.Connector, query func(string) string) {
+		t.Helper()
+		send(t, c, "taken taken", lane("a", 2)...)
+		query("delete from processed_events p using processed_events q where q.lane = p.lane and q.position > p.position")
+		send(t, c, "replayed replayed taken", lane("a", 3)...)
+		equal(t, "rows and marks", query("select count(*) from t; select count(*) from processed_events"), "[3 2]")
+	})
+
+	run("mended", "n int", "insert into later values (@sequence)", func(t *testing.T, c connectors.Connector, query func(string) string) {
+		t.Helper()
+		query("create table processed_events (somebody_elses int)")
+		says(t, c.Check(within(t)), "processed_table")
+		send(t, c, "trouble", lane("a", 1)...)
+		query("drop table processed_events")
+		says(t, c.Check(within(t)), `"later" does not exist`)
+		send(t, c, "trouble", lane("a", 1)...)
+		query("alter table t rename to later")
+		send(t, c, "taken", lane("a", 1)...)
+	})
+}

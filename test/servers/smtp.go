@@ -1,0 +1,55 @@
+package servers
+
+import (
+	"bytes"
+	_ "embed" // for the script
+	"encoding/json"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+)
+
+//go:embed smtp.py
+var smtpScript string
+
+// Mailbox is an SMTP server for [User] and [Password]. It knows no nobody@, and full@ is full.
+type Mailbox struct {
+	Addr string
+	file string
+}
+
+// Mail is a mail as its reader sees it.
+type Mail struct {
+	Recipients []string
+	Headers    map[string]string
+	Parts      map[string]string // by media type
+}
+
+// SMTP starts aiosmtpd. Given a file with a certificate and its key, it demands STARTTLS.
+func SMTP(t T, certificate string) *Mailbox {
+	t.Helper()
+	const install = "install the package python3-aiosmtpd"
+	python := program(t, "python3", install, "/usr/bin")
+	if exec.Command(python, "-c", "import aiosmtpd").Run() != nil {
+		t.Skipf("aiosmtpd is not installed: %s", install)
+	}
+	file := filepath.Join(folder(t), "mails")
+	must(t, os.WriteFile(file, nil, 0o600))
+	return &Mailbox{start(t, "mailbox is open", syscall.SIGKILL, func(port string) *exec.Cmd {
+		return exec.Command(python, "-c", smtpScript, port, file, User, Password, certificate)
+	}), file}
+}
+
+// Mails are those that the server has taken, in order.
+func (m *Mailbox) Mails(t T) (mails []Mail) {
+	t.Helper()
+	text, err := os.ReadFile(m.file)
+	must(t, err)
+	for line := range bytes.Lines(text[:bytes.LastIndexByte(text, '\n')+1]) {
+		var mail Mail
+		must(t, json.Unmarshal(line, &mail))
+		mails = append(mails, mail)
+	}
+	return mails
+}

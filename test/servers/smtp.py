@@ -1,0 +1,52 @@
+"""Runs aiosmtpd, and appends each mail to a file as JSON, read by Python's own parser."""
+
+import asyncio
+import email
+import email.header
+import json
+import ssl
+import sys
+
+from aiosmtpd.smtp import SMTP, AuthResult
+
+port, file, user, password, certificate = sys.argv[1:]
+
+
+class Mailbox:
+    async def handle_RCPT(self, server, session, envelope, address, options):
+        if address.startswith("nobody@"):
+            return "550 no such user"
+        if address.startswith("full@"):
+            return "452 mailbox full"
+        envelope.rcpt_tos.append(address)
+        return "250 OK"
+
+    async def handle_DATA(self, server, session, envelope):
+        mail = email.message_from_bytes(envelope.content)
+        headers = {k: str(email.header.make_header(email.header.decode_header(v))) for k, v in mail.items()}
+        parts = {p.get_content_type(): p.get_payload(decode=True).decode() for p in mail.walk() if not p.is_multipart()}
+        with open(file, "a") as out:
+            print(json.dumps({"Recipients": envelope.rcpt_tos, "Headers": headers, "Parts": parts}), file=out)
+        return "250 OK"
+
+
+def log_in(server, session, envelope, mechanism, login):
+    return AuthResult(success=login == (user.encode(), password.encode()), handled=False)
+
+
+async def main():
+    tls = None
+    if certificate:
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(certificate)
+
+    def session():
+        return SMTP(Mailbox(), hostname="localhost", tls_context=tls,
+                    authenticator=log_in, auth_required=True, auth_require_tls=bool(tls))
+
+    server = await asyncio.get_running_loop().create_server(session, "127.0.0.1", int(port))
+    print("mailbox is open", flush=True)
+    await server.serve_forever()
+
+
+asyncio.run(main())
