@@ -143,7 +143,7 @@ pages: build ## Type every command of README.md and docs as it stands there, PAG
 	WRIT_NODE='$(CURDIR)/dist/writ' go test -v -vet=off -count=1 -parallel=8 -timeout=20m -run '$(if $(PAGE),^TestPages$$/^$(PAGE)$$)' ./test/pages | grep -a --line-buffered -vE '^=== '
 
 # Tests that have a long form, which WRIT_LONG=1 runs.
-LONG := HotEntity|PoisonCostsOthersNothing|TimersAcrossLeaders|BrokenStoresShow|BrokenPreconditionsShow|PrometheusFiresAnAlert
+LONG := Browser|HotEntity|PoisonCostsOthersNothing|TimersAcrossLeaders|BrokenStoresShow|BrokenPreconditionsShow|PrometheusFiresAnAlert
 
 # -v prints what each case did and measured. The cases that run side by side wait most of
 # the time: six of them keep two cores busy.

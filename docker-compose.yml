@@ -1,7 +1,7 @@
 # Three nodes on one machine: "make up" builds the image and starts them. Works
 # with docker-compose 1.29 and with "docker compose". Clients: 127.0.0.1:7400,
-# :7410 and :7420. Without tokens whoever reaches these ports may send commands,
-# so they are published on loopback only.
+# :7410 and :7420, and HTTP one port higher. Without tokens whoever reaches these
+# ports may send commands, so they are published on loopback only.
 x-node: &node
   image: ${WRIT_IMAGE:-writ:dev}
   restart: unless-stopped
@@ -16,10 +16,13 @@ x-node: &node
 x-environment: &environment
   WRIT_CLUSTER: compose
   WRIT_DIR: /data
+  WRIT_HTTP_API: "on"
   WRIT_INITIAL_NODES: n1,n2,n3
   WRIT_JOIN: n1:7402,n2:7402,n3:7402
   # Taken from the shell of "docker-compose up"; not set there: no encryption.
   WRIT_GOSSIP_KEY:
+  # The same; not set: no web page may call.
+  WRIT_HTTP_ORIGINS:
 
 services:
   n1:

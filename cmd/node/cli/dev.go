@@ -29,6 +29,7 @@ type devCommand struct {
 	Nodes        int    `default:"3" help:"Number of nodes: 1, 3 or 5."`
 	BasePort     int    `default:"7400" help:"Ports of the first node: this one for gRPC, the next three for HTTP, gossip and Raft; each further node's are 10 higher."`
 	ReadyFile    string `type:"path" help:"JSON file with the nodes' addresses, written when all shards serve."`
+	browserFlags `embed:""`
 	clusterFlags `embed:""`
 	logFlags     `embed:""`
 }
@@ -212,7 +213,7 @@ func (c *devCommand) start(ctx context.Context, kinds definers, logs io.Writer, 
 		names, join = append(names, id), append(join, at(2))
 		ready.Nodes = append(ready.Nodes, readyNode{ID: id, GRPC: at(0), HTTP: at(1), Gossip: at(2), Raft: at(3), PID: os.Getpid()})
 		configs = append(configs, node.Config{
-			ID: id, Dir: filepath.Join(c.Dir, id), GRPC: at(0), HTTP: at(1), Gossip: at(2), Raft: at(3),
+			ID: id, Dir: filepath.Join(c.Dir, id), GRPC: at(0), HTTP: at(1), Gossip: at(2), Raft: at(3), Web: c.web(webFlags{API: "on"}),
 			Cluster: c.Cluster, GossipKey: c.GossipKey, Tokens: c.Tokens, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
 			Kinds: kinds, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
 			Logger: c.logger(logs, id, level),
@@ -364,8 +365,9 @@ func (c *devCommand) announce(out io.Writer, ready readyFile, kinds definers) er
   %s read   --addr %s --kind account --id alice
   %s audit  --addr %s
 
+  curl http://%s/v1/account/alice/Deposit -H 'Idempotency-Key: order-1' -d '{"amount_minor":500,"currency":"EUR"}'
   grpcurl -plaintext -d '{"entity":{"kind":"account","id":"alice"},"idempotency_key":"order-1","command":{"@type":"type.googleapis.com/writ.account.v1.Deposit","amount_minor":500,"currency":"EUR"}}' %s writ.v1.EntityService/Submit
-`, program, all, program, all, program, all, first.GRPC)
+`, program, all, program, all, program, all, first.HTTP, first.GRPC)
 	} else {
 		fmt.Fprintf(&guide, "  %s cluster status --addr %s\n  %s audit --addr %s\n\nThe kinds, and the commands that \"submit\" can send to them:\n\n", program, all, program, all)
 		for _, k := range kinds {

@@ -27,6 +27,8 @@ type serveCommand struct {
 	InitialNodes []string `env:"WRIT_INITIAL_NODES" help:"Names of the nodes that form the cluster, the same list on each of them."`
 	Join         []string `env:"WRIT_JOIN" help:"Gossip addresses of other nodes, host:port."`
 	Zone         string   `type:"word" env:"WRIT_ZONE" help:"Zone of this node; replicas are spread over zones."`
+	webFlags     `embed:""`
+	browserFlags `embed:""`
 	clusterFlags `embed:""`
 	FreeMinMB    uint64        `name:"free-min-mb" default:"256" env:"WRIT_FREE_MIN_MB" help:"Free space of the data disk, MiB, below which the node takes no commands and hands its leaderships over."`
 	DeadGrace    time.Duration `default:"5m" env:"WRIT_DEAD_GRACE" help:"How long a node may be away before its replicas are placed elsewhere."`
@@ -78,7 +80,7 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 	}
 	config := node.Config{
 		ID: c.ID, Dir: c.Dir, GRPC: c.GRPC, HTTP: c.HTTP, Gossip: c.Gossip, Raft: c.Raft, Advertise: c.Advertise,
-		InitialNodes: c.InitialNodes, Join: c.Join, Zone: c.Zone,
+		InitialNodes: c.InitialNodes, Join: c.Join, Zone: c.Zone, Web: c.web(c.webFlags),
 		Cluster: c.Cluster, GossipKey: c.GossipKey, Tokens: c.Tokens, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
 		FreeMin: min(c.FreeMinMB, math.MaxUint64>>20) << 20, DeadNodeGrace: c.DeadGrace, Limits: limits,
 		Kinds: kinds, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,

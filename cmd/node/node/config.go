@@ -25,6 +25,8 @@ type Config struct {
 	Dir string
 	// Addresses to listen on, host:port; an empty host means all interfaces.
 	GRPC, HTTP, Gossip, Raft string
+	// Web says where commands may come in over HTTP.
+	Web WebConfig
 	// Advertise is the host by which others reach this node.
 	Advertise    string
 	InitialNodes []string
@@ -161,6 +163,7 @@ func (c Config) Validate() error {
 	if err := c.Limits.Validate(); err != nil && c.Limits != (Limits{}) {
 		errs = append(errs, err)
 	}
+	errs = append(errs, c.checkWeb())
 	if err := c.checkTraces(); err != nil {
 		errs = append(errs, err)
 	}

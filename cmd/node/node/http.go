@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -22,9 +21,9 @@ type Readiness struct {
 	Shards  map[uint32]string `json:"shards,omitempty"`
 }
 
-// newHTTPServer serves health and metrics. Liveness says only that the process
+// healthHandler serves health and metrics. Liveness says only that the process
 // answers: restarting a node cures neither a lost quorum nor a full disk.
-func newHTTPServer(readiness func() Readiness, started func() bool, registry *prometheus.Registry) *http.Server {
+func healthHandler(readiness func() Readiness, started func() bool, registry *prometheus.Registry) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
 		writeJSON(w, http.StatusOK, map[string]bool{"alive": true})
@@ -37,7 +36,7 @@ func newHTTPServer(readiness func() Readiness, started func() bool, registry *pr
 		r := readiness()
 		writeJSON(w, statusOf(r.Ready), r)
 	})
-	// Profiles, for whoever may reach this port: it is not meant for clients.
+	// Profiles, for whoever may reach this port.
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
@@ -46,7 +45,7 @@ func newHTTPServer(readiness func() Readiness, started func() bool, registry *pr
 		mux.Handle("POST /debug/clock", faults)
 	}
 	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
-	return &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second}
+	return mux
 }
 
 func statusOf(ok bool) int {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"net/http"
 	"sync"
 	"sync/atomic"
 
@@ -40,7 +39,8 @@ type Node struct {
 	peers     *gateway.Peers
 	router    *gateway.Router
 	server    *gateway.Server
-	http      *http.Server
+	entities  *gateway.EntityService
+	web       web
 	listeners listeners
 	disk      *diskGuard
 	hands     *hands
@@ -86,7 +86,9 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel = cancel
 	n.wg.Go(func() { n.check(n.server.Serve(n.listeners.grpc)) })
-	n.wg.Go(func() { n.check(serveHTTP(n.http, n.listeners.http)) })
+	for _, port := range n.web.ports {
+		n.wg.Go(func() { n.check(serveHTTP(port.server, port.listener)) })
+	}
 	n.wg.Go(func() { n.watchGossip(ctx) })
 	n.wg.Go(func() { n.check(n.form(ctx)) })
 	n.wg.Go(func() { n.keepServing(ctx) })
@@ -212,7 +214,7 @@ func (n *Node) openGateway() (err error) {
 	}); err != nil {
 		return err
 	}
-	entities, err := gateway.NewEntityService(gateway.EntityConfig{
+	n.entities, err = gateway.NewEntityService(gateway.EntityConfig{
 		Registry: n.registry, Forwarder: n.router, Credentials: n.credentials, Limits: limits, Names: n.cfg.Limits.names(), Tracer: n.tracing.port(), Logger: n.log,
 	})
 	if err != nil {
@@ -225,7 +227,7 @@ func (n *Node) openGateway() (err error) {
 		return err
 	}
 	if n.server, err = gateway.NewServer(gateway.ServerConfig{
-		Entity: entities, Node: nodes, Credentials: n.credentials, Secret: secret, Limits: limits, Logger: n.log,
+		Entity: n.entities, Node: nodes, Credentials: n.credentials, Secret: secret, Limits: limits, Logger: n.log,
 	}); err != nil {
 		return err
 	}
@@ -242,8 +244,7 @@ func (n *Node) openGateway() (err error) {
 		folders, _ := n.identity.Quarantine() // none can be counted on a disk that cannot be read
 		return float64(len(folders))
 	}))
-	n.http = newHTTPServer(n.Readiness, func() bool { return n.parts() != nil }, registry)
-	return nil
+	return n.openWeb(healthHandler(n.Readiness, func() bool { return n.parts() != nil }, registry))
 }
 
 // check ends the node if a part of it has ended with an error.

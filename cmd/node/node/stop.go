@@ -73,7 +73,10 @@ func (n *Node) stop(ctx context.Context) error {
 	n.step.Store(stepCalls)
 	calls, cancel := context.WithTimeout(ctx, inFlightTimeout)
 	defer cancel()
+	var drained sync.WaitGroup
+	drained.Go(func() { n.web.drain(calls) })
 	n.server.Shutdown(calls)
+	drained.Wait()
 	n.step.Store(stepGossip)
 	if err := n.gossip.Leave(leaveTimeout); err != nil {
 		// Nobody heard; they will notice.
@@ -128,9 +131,7 @@ func (n *Node) handOver(ctx context.Context, p *parts) {
 // close ends whatever is open.
 func (n *Node) close(ctx context.Context) error {
 	var errs []error
-	if n.http != nil {
-		errs = append(errs, n.http.Close())
-	}
+	n.web.close()
 	if p := n.parts(); p != nil {
 		errs = append(errs, p.close(ctx))
 	}

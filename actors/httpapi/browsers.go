@@ -1,0 +1,90 @@
+package httpapi
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+
+	"writ/actors/entity"
+)
+
+// Browsers says which web pages may call. A browser reaches whatever its machine
+// reaches, for any page that it shows: a trusted network does not keep those out.
+type Browsers struct {
+	// Origins are the allowed pages, such as https://shop.example; "*" is all.
+	Origins []string
+	// Hosts are the names under which the node may be called, besides localhost and
+	// addresses. With tokens any name will do.
+	Hosts []string
+	// Tokens: every caller needs one.
+	Tokens bool
+}
+
+// Validate names everything that is wrong.
+func (b Browsers) Validate() error {
+	var errs []error
+	for _, origin := range b.Origins {
+		switch {
+		case origin == "*" && !b.Tokens:
+			errs = append(errs, errors.New(`http origin "*" would let every website send commands: name the origins, or give --tokens`))
+		case origin != "*" && normalOrigin(origin) == "":
+			errs = append(errs, fmt.Errorf("http origin %q: give scheme, host and perhaps port, such as https://shop.example or http://localhost:3000", origin))
+		}
+	}
+	for _, host := range b.Hosts {
+		if strings.ContainsAny(host, "/*") {
+			errs = append(errs, fmt.Errorf("http host %q: give one name alone, such as writ.internal", host))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// normalOrigin is an origin as browsers send it, "" if the text is none.
+func normalOrigin(text string) string {
+	text = strings.TrimSuffix(strings.ToLower(strings.TrimSpace(text)), "/")
+	u, err := url.Parse(text)
+	if err != nil || u.Host == "" || strings.Contains(text, "*") || text != u.Scheme+"://"+u.Host {
+		return ""
+	}
+	return strings.TrimSuffix(text, map[string]string{"http": ":80", "https": ":443"}[u.Scheme])
+}
+
+func normalHost(host string) string {
+	return strings.TrimSuffix(strings.ToLower((&url.URL{Host: strings.TrimSpace(host)}).Hostname()), ".")
+}
+
+// admit refuses a request that a foreign page may have made, and gives an allowed page
+// the headers of CORS.
+func (b Browsers) admit(w http.ResponseWriter, r *http.Request) error {
+	// A site that points its own name at this node (DNS rebinding) is the node's own
+	// origin to the browser. Only the name gives it away.
+	if host := normalHost(r.Host); !b.Tokens && !b.knows(host) {
+		return entity.Errorf(entity.Denied, "the node has no tokens and does not know the name %.255q: call it by its IP address, or add the name to --http-hosts", host)
+	}
+	h := w.Header()
+	h.Set("Vary", "Origin")
+	origin := r.Header.Get("Origin")
+	if origin == "" { // browsers leave it out only for GET and HEAD, whose answer the page cannot read then
+		return nil
+	}
+	if !slices.ContainsFunc(b.Origins, func(o string) bool { return o == "*" || normalOrigin(o) == origin }) {
+		return entity.Errorf(entity.Denied, "pages from %.255q may not call this node: add that origin to --http-origins", origin)
+	}
+	h.Set("Access-Control-Allow-Origin", origin)
+	h.Set("Access-Control-Expose-Headers", replayedHeader+", Retry-After")
+	if r.Method == http.MethodOptions {
+		h.Set("Access-Control-Allow-Methods", "GET, POST")
+		h.Set("Access-Control-Allow-Headers", r.Header.Get("Access-Control-Request-Headers"))
+		h.Set("Access-Control-Max-Age", "600")
+	}
+	return nil
+}
+
+func (b Browsers) knows(host string) bool {
+	_, err := netip.ParseAddr(host)
+	return err == nil || host == "localhost" || slices.ContainsFunc(b.Hosts, func(h string) bool { return normalHost(h) == host })
+}

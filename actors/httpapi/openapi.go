@@ -1,0 +1,177 @@
+package httpapi
+
+import (
+	"strings"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"writ/actors/entity"
+	"writ/internal/commandjson"
+)
+
+// describe makes the OpenAPI description of the node's kinds.
+func (a *API) describe() object {
+	paths, all := object{}, schemas{}
+	all["Problem"] = outcomeSchema(object{
+		"title": typed("string"), "status": typed("integer"), "metadata": object{"type": "object", "additionalProperties": typed("string")},
+	})
+	for _, kind := range a.cfg.Registry.Kinds() {
+		def := a.cfg.Registry.Kind(kind)
+		for _, rt := range routes() {
+			add := func(name string, h *entity.Handler) {
+				paths["/v1/"+kind+"/{id}"+strings.Replace(rt.path, "*", name, 1)] = object{strings.ToLower(rt.method): all.operation(def, rt, name, h)}
+			}
+			if rt.path == "" {
+				add("", nil)
+				continue
+			}
+			names, find := rt.messages(def)
+			for _, name := range names {
+				h := find(name)
+				if short := commandjson.ShortName(name); clearName(short, name, names) {
+					name = short
+				}
+				if rt.body || !h.AtLeastOnce { // else no outcome is kept
+					add(name, h)
+				}
+			}
+		}
+	}
+	doc := object{
+		"openapi": "3.0.3", "info": object{"title": "Writ", "version": a.cfg.Version}, "paths": paths,
+		"components": object{"schemas": all, "securitySchemes": object{"token": object{"type": "http", "scheme": "bearer"}}},
+	}
+	if a.cfg.Browsers.Tokens {
+		doc["security"] = []object{{"token": []string{}}}
+	}
+	return doc
+}
+
+func clearName(short, full string, names []string) bool {
+	found, err := commandjson.FullName(short, names)
+	return err == nil && found == full
+}
+
+// schemas are those of the messages met so far, by name.
+type schemas map[string]object
+
+func (s schemas) operation(def *entity.Definition, rt route, name string, h *entity.Handler) object {
+	parameters := []object{{"name": "id", "in": "path", "required": true, "schema": typed("string")}}
+	for _, name := range rt.parameters {
+		parameters = append(parameters, parameter(name))
+	}
+	answer := object{"reply": object{}}
+	switch {
+	case h == nil:
+		answer = object{"state": s.message(def.NewState().ProtoReflect().Descriptor())}
+	case h.Reply != nil:
+		answer["reply"] = s.message(h.Reply.Descriptor())
+	}
+	var schema object
+	if rt.keyed {
+		parameters = append(parameters, object{
+			"name": keyHeader, "in": "header", "required": !h.AtLeastOnce, "schema": typed("string"),
+			"description": "One for each intent, the same in every retry.",
+		})
+		if !rt.body {
+			answer["state"] = choice("NEVER_SEEN", "IN_FLIGHT", "EXECUTED", "REJECTED", "EXPIRED", "CANCELLED")
+		}
+		schema = outcomeSchema(answer)
+	} else {
+		answer["version"], answer["log_index"], answer["age_seconds"] = formatted("integer", "int64"), formatted("integer", "int64"), typed("number")
+		schema = object{"type": "object", "properties": answer}
+	}
+	op := object{
+		"operationId": strings.TrimSuffix(def.Name()+"_"+rt.name+"_"+name, "_"), "summary": rt.summary, "tags": []string{def.Name()}, "parameters": parameters,
+		"responses": object{
+			"200":     object{"description": "The answer.", "content": content(plainJSON, schema)},
+			"default": object{"description": "A rejection or a refusal. After 409, 429 and 5xx, retry with the same key.", "content": content(problemJSON, reference("Problem"))},
+		},
+	}
+	if rt.body {
+		op["requestBody"] = object{"required": true, "content": content(plainJSON, s.message(h.Type.Descriptor()))}
+	}
+	return op
+}
+
+func parameter(name string) object {
+	p := map[string]object{
+		"issued_at":   {"schema": formatted("string", "date-time"), "description": "The time of the first attempt. It protects retries after the window."},
+		"if_version":  {"schema": formatted("integer", "int64"), "description": "Execute only if the entity has this version."},
+		"no_wait":     {"schema": typed("boolean"), "description": "Answer 409 if the key is being executed."},
+		"min_version": {"schema": formatted("integer", "int64"), "description": "Wait until the entity has this version."},
+		"stale":       {"schema": typed("boolean"), "description": "Let any replica answer."},
+	}[name]
+	p["name"], p["in"] = name, "query"
+	return p
+}
+
+func outcomeSchema(p object) object {
+	p["executed"], p["replayed"], p["rejected"] = choice("yes", "no", "unknown"), typed("boolean"), typed("boolean")
+	p["reason"], p["detail"] = typed("string"), typed("string")
+	p["version"], p["accepted_at"] = formatted("integer", "int64"), formatted("string", "date-time")
+	return object{"type": "object", "required": []string{"executed", "replayed"}, "properties": p}
+}
+
+// message is the schema of a message in protobuf's JSON.
+func (s schemas) message(m protoreflect.MessageDescriptor) object {
+	name := string(m.FullName())
+	switch strings.TrimPrefix(m.ParentFile().Path(), "google/protobuf") {
+	case "/timestamp.proto":
+		return formatted("string", "date-time")
+	case "/duration.proto", "/field_mask.proto":
+		return typed("string")
+	case "/wrappers.proto":
+		return s.value(m.Fields().Get(0))
+	case "/any.proto", "/struct.proto":
+		return object{}
+	}
+	if s[name] == nil {
+		properties := object{}
+		s[name] = object{"type": "object", "properties": properties} // first: a message may hold itself
+		for i := range m.Fields().Len() {
+			switch f := m.Fields().Get(i); {
+			case f.IsMap():
+				properties[f.TextName()] = object{"type": "object", "additionalProperties": s.value(f.MapValue())}
+			case f.IsList():
+				properties[f.TextName()] = object{"type": "array", "items": s.value(f)}
+			default:
+				properties[f.TextName()] = s.value(f)
+			}
+		}
+	}
+	return reference(name)
+}
+
+func (s schemas) value(f protoreflect.FieldDescriptor) object {
+	switch f.Kind() {
+	case protoreflect.MessageKind, protoreflect.GroupKind:
+		return s.message(f.Message())
+	case protoreflect.EnumKind:
+		var names []string
+		for i := range f.Enum().Values().Len() {
+			names = append(names, string(f.Enum().Values().Get(i).Name()))
+		}
+		return choice(names...)
+	case protoreflect.BoolKind:
+		return typed("boolean")
+	case protoreflect.StringKind:
+		return typed("string")
+	case protoreflect.BytesKind:
+		return formatted("string", "byte")
+	case protoreflect.FloatKind, protoreflect.DoubleKind:
+		return typed("number")
+	case protoreflect.Int32Kind, protoreflect.Sint32Kind, protoreflect.Sfixed32Kind:
+		return formatted("integer", "int32")
+	case protoreflect.Uint32Kind, protoreflect.Fixed32Kind:
+		return formatted("integer", "int64")
+	default: // 64 bits are written as text, which JavaScript does not round
+		return object{"type": "string", "pattern": "^-?[0-9]+$", "example": "0"}
+	}
+}
+
+func typed(name string) object              { return object{"type": name} }
+func formatted(name, format string) object  { return object{"type": name, "format": format} }
+func choice(values ...string) object        { return object{"type": "string", "enum": values} }
+func reference(name string) object          { return object{"$ref": "#/components/schemas/" + name} }
+func content(media string, s object) object { return object{media: object{"schema": s}} }

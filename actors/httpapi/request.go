@@ -1,0 +1,149 @@
+package httpapi
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"writ/actors/entity"
+	"writ/internal/commandjson"
+)
+
+const keyHeader = "Idempotency-Key"
+
+// quoted is a string of RFC 9651, as which the IETF's draft writes a key.
+var quoted = regexp.MustCompile(`^"([^"\\]|\\["\\])*"$`)
+
+// keyOf is the idempotency key of a request, bare or quoted.
+func keyOf(h http.Header, optional bool) (string, error) {
+	key := h.Get(keyHeader)
+	switch {
+	case slices.ContainsFunc(h.Values(keyHeader), func(v string) bool { return v != key }):
+		return "", entity.Errorf(entity.Invalid, "the request has two different %s headers: send one", keyHeader)
+	case !utf8.ValidString(key):
+		// Browsers and Python send Latin-1, curl UTF-8: one key would become two.
+		return "", entity.Errorf(entity.Invalid, "the %s is not UTF-8: keep to ASCII, which all clients send alike", keyHeader)
+	case key == "undefined" || key == "null":
+		// All of a page's commands would be taken for retries of its first one.
+		return "", entity.Errorf(entity.Invalid, "the %s is %s, as JavaScript sends a variable without a value; if that is the key, put it in quotation marks", keyHeader, key)
+	case quoted.MatchString(key):
+		key = strings.NewReplacer(`\"`, `"`, `\\`, `\`).Replace(key[1 : len(key)-1])
+	case strings.HasPrefix(key, `"`):
+		return "", entity.Errorf(entity.Invalid, `the %s begins with a quotation mark but is not one quoted text: write order-1 or "order-1"`, keyHeader)
+	}
+	if key == "" && !optional {
+		return "", entity.Errorf(entity.Invalid, "the header %s is missing or empty: choose a key, and send the same one in every retry", keyHeader)
+	}
+	return key, nil
+}
+
+// options are the parameters of a URL.
+type options struct {
+	issuedAt      *timestamppb.Timestamp
+	ifVersion     *uint64
+	minVersion    uint64
+	noWait, stale bool
+}
+
+// optionsOf refuses parameters that are not allowed: a misspelt condition must not be
+// taken for none.
+func optionsOf(query string, allowed []string) (o options, err error) {
+	// No value here has a space, and few people encode the + of a time zone.
+	values, err := url.ParseQuery(strings.ReplaceAll(query, "+", "%2B"))
+	if err != nil {
+		return o, entity.Errorf(entity.Invalid, "the parameters of the URL cannot be read: %v", err)
+	}
+	for name, list := range values {
+		switch {
+		case !slices.Contains(allowed, name):
+			err = errors.New("it is not known here; this call takes " + strings.Join(allowed, ", "))
+		case len(list) > 1:
+			err = errors.New("it is given twice")
+		default:
+			err = o.set(name, list[0])
+		}
+		if err != nil {
+			return o, entity.Errorf(entity.Invalid, "parameter %.64q: %.300s", name, err)
+		}
+	}
+	return o, nil
+}
+
+func (o *options) set(name, text string) (err error) {
+	want := "a whole number"
+	switch name {
+	case "issued_at":
+		at, err := commandjson.IssuedAt(text)
+		o.issuedAt = timestamppb.New(at)
+		return err
+	case "if_version":
+		o.ifVersion = new(uint64)
+		*o.ifVersion, err = strconv.ParseUint(text, 10, 64)
+	case "min_version":
+		o.minVersion, err = strconv.ParseUint(text, 10, 64)
+	case "no_wait":
+		o.noWait, err = strconv.ParseBool(text)
+		want = "true or false"
+	case "stale":
+		o.stale, err = strconv.ParseBool(text)
+		want = "true or false"
+	}
+	if err != nil {
+		return errors.New("write " + want)
+	}
+	return nil
+}
+
+// readBody reads up to a limit. The Content-Type does not matter: curl -d calls JSON a form.
+func readBody(r *http.Request, limit string, most int) ([]byte, error) {
+	if packed := r.Header.Get("Content-Encoding"); packed != "" && packed != "identity" {
+		return nil, invalid(http.StatusUnsupportedMediaType, "the body has the Content-Encoding %.32q: send it uncompressed", packed)
+	}
+	if r.ContentLength > int64(most) {
+		return nil, entity.OverLimit("body", limit, int(r.ContentLength), most)
+	}
+	body, err := io.ReadAll(io.LimitReader(r.Body, int64(most)+1))
+	if err != nil {
+		return nil, entity.Errorf(entity.NotExecuted, "the body did not arrive whole: retry with the same key")
+	}
+	if len(body) > most {
+		return nil, entity.OverLimit("beginning of the body", limit, len(body), most)
+	}
+	return body, nil
+}
+
+// message reads the body as the message that a handler takes.
+func (a *API) message(r *http.Request, h *entity.Handler) (*anypb.Any, error) {
+	body, err := readBody(r, "gateway.Message", a.cfg.Limits.Message)
+	if err != nil {
+		return nil, err
+	}
+	leave, err := a.cfg.Service.Admit(commandjson.Cost(body))
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	of := h.Type.Descriptor()
+	if len(body) == 0 && of.Fields().Len() == 0 {
+		body = []byte("{}")
+	}
+	fields, err := commandjson.Body(body)
+	if err != nil {
+		return nil, entity.Errorf(entity.Invalid, "the body, which must be JSON: %.1000s", err)
+	}
+	packed, err := commandjson.Command(protoregistry.GlobalTypes, string(of.FullName()), fields)
+	if err != nil {
+		return nil, entity.Errorf(entity.Invalid, "%s: %.1000s", of.FullName(), err)
+	}
+	return packed, nil
+}

@@ -1,0 +1,110 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+
+	"writ/actors/httpapi"
+)
+
+// WebConfig says where commands may come in over HTTP.
+type WebConfig struct {
+	// API is "on" for the HTTP port, "off", or an address of its own. Empty is "on" only
+	// if there are tokens: the HTTP port may be open to a network that must not send commands.
+	API string
+	// Origins are the web pages that may call, and Hosts further names of this node.
+	Origins, Hosts []string
+	// Hooks is an address for webhooks alone. Without it they come to the HTTP port.
+	Hooks string
+}
+
+// apiPlace says whether the API is on the HTTP port, or has an address of its own.
+func (c Config) apiPlace() (shared bool, own string) {
+	switch strings.ToLower(c.Web.API) {
+	case "":
+		return c.Tokens != "", ""
+	case "on", "true":
+		return true, ""
+	case "off", "false":
+		return false, ""
+	}
+	return false, c.Web.API
+}
+
+func (c Config) browsers() httpapi.Browsers {
+	machine, _ := os.Hostname() // then it has no such name
+	return httpapi.Browsers{Origins: c.Web.Origins, Hosts: append([]string{machine, c.Advertise}, c.Web.Hosts...), Tokens: c.Tokens != ""}
+}
+
+func (c Config) checkWeb() error {
+	errs := []error{c.browsers().Validate()}
+	_, own := c.apiPlace()
+	if _, _, err := net.SplitHostPort(own); own != "" && err != nil {
+		errs = append(errs, fmt.Errorf("http api %q: give on, off, host:port or :port", own))
+	}
+	if _, _, err := net.SplitHostPort(c.Web.Hooks); c.Web.Hooks != "" && err != nil {
+		errs = append(errs, fmt.Errorf("hooks address %q: give host:port or :port", c.Web.Hooks))
+	}
+	return errors.Join(errs...)
+}
+
+// web is all of a node's HTTP ports, by the names of their flags.
+type web struct {
+	api   *httpapi.API
+	ports map[string]webPort
+}
+
+type webPort struct {
+	server   *http.Server
+	listener net.Listener
+}
+
+func (n *Node) openWeb(health http.Handler) error {
+	api := httpapi.New(httpapi.Config{
+		Service: n.entities, Registry: n.registry, Limits: n.cfg.Limits.Gateway, Browsers: n.cfg.browsers(), Version: Version,
+	})
+	shared, own := n.cfg.apiPlace()
+	first, hooks := httpapi.Port{Commands: shared, Other: health}, httpapi.Port{}
+	if n.cfg.Web.Hooks == "" {
+		first.Webhooks = hooks.Webhooks
+	}
+	n.web = web{api, map[string]webPort{"http": {api.Server(first), n.listeners.http}}}
+	return errors.Join(n.web.listen("http-api", own, httpapi.Port{Commands: true}), n.web.listen("hooks", n.cfg.Web.Hooks, hooks))
+}
+
+func (w web) listen(name, addr string, serves httpapi.Port) error {
+	if addr == "" {
+		return nil
+	}
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		return fmt.Errorf("%s address %s: %w; it needs a port of its own", name, addr, err)
+	}
+	w.ports[name] = webPort{w.api.Server(serves), l}
+	return nil
+}
+
+// WebAddresses are where the HTTP API and webhooks are served, if they are.
+func (n *Node) WebAddresses() (api, hooks string) {
+	address := func(name string) string {
+		if port, own := n.web.ports[name]; own {
+			return port.listener.Addr().String()
+		}
+		return n.listeners.http.Addr().String()
+	}
+	return address("http-api"), address("hooks")
+}
+
+func (w web) drain(ctx context.Context) { w.api.Drain(ctx, w.close) }
+
+func (w web) close() {
+	for _, port := range w.ports {
+		_ = port.server.Close()
+		_ = port.listener.Close() // if it was never served
+	}
+}

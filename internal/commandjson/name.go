@@ -1,0 +1,27 @@
+package commandjson
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// ShortName is the name of a message without its package.
+func ShortName(full string) string { return full[strings.LastIndexByte(full, '.')+1:] }
+
+// FullName finds a message among those of a kind: by its full name, or by its short one,
+// in any case, if that is clear.
+func FullName(name string, known []string) (string, error) {
+	if slices.Contains(known, name) {
+		return name, nil
+	}
+	found := slices.DeleteFunc(slices.Clone(known), func(full string) bool { return !strings.EqualFold(ShortName(full), name) })
+	switch len(found) {
+	case 0:
+		return "", fmt.Errorf("%.128q is not registered for this kind; registered: %s", name, cmp.Or(strings.Join(known, ", "), "none"))
+	case 1:
+		return found[0], nil
+	}
+	return "", fmt.Errorf("%q could be %s: give the full name", name, strings.Join(found, " or "))
+}
