@@ -18,6 +18,7 @@ import (
 
 	"writ/actors/entity"
 	writv1 "writ/proto/writ/v1"
+	"writ/sharding"
 )
 
 const replayedHeader = "idempotency-replayed"
@@ -44,8 +45,21 @@ func New(cfg Config) (*Client, error) {
 // Close ends all connections; calls in progress fail.
 func (c *Client) Close() error { return c.nodes.close() }
 
-// first is where a call begins: the nodes in turn.
-func (c *Client) first() uint64 { return c.next.Add(1) - 1 }
+// first is where a call begins: at the leader of its entity if that is one of the client's
+// nodes, else at the nodes in turn. No other address is dialled: those by which nodes know
+// each other may mean nothing here.
+func (c *Client) first(ref *writv1.EntityRef) uint64 {
+	routes := c.nodes.routes.Load()
+	if leaders := routes.GetLeaders(); ref != nil && len(leaders) > 0 {
+		shard := sharding.Locate(uint32(len(leaders)), entity.Ref{Tenant: routes.GetTenant(), Kind: ref.GetKind(), ID: ref.GetId()})
+		for at, e := range c.nodes.all() {
+			if name := e.name.Load(); name != nil && *name == leaders[shard] {
+				return uint64(at)
+			}
+		}
+	}
+	return c.next.Add(1) - 1
+}
 
 // pick is the node at a place in the turn, or the next one that is not thought
 // to be in trouble. If all are, it is the node itself. It returns the place after
@@ -62,11 +76,11 @@ func (c *Client) pick(at uint64) (node *endpoint, next uint64) {
 	return all[at%n], at + 1
 }
 
-func (c *Client) authorize(ctx context.Context) context.Context {
-	if c.cfg.Token == "" {
+func (c *Config) authorize(ctx context.Context) context.Context {
+	if c.Token == "" {
 		return ctx
 	}
-	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+c.cfg.Token)
+	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+c.Token)
 }
 
 // Outcome is what became of a command that was executed.
@@ -105,21 +119,21 @@ func (c *Client) Submit(ctx context.Context, kind, id, key string, command proto
 	if err != nil {
 		return nil, err
 	}
-	return c.submit(ctx, req, false)
+	return c.submit(ctx, req)
 }
 
-// submit runs a prepared request. unknown tells that it may have been executed.
-func (c *Client) submit(ctx context.Context, req *writv1.SubmitRequest, unknown bool) (*Outcome, error) {
-	var resp *writv1.SubmitResponse
-	call := c.newCall(true, func(ctx context.Context, s writv1.EntityServiceClient, opts ...grpc.CallOption) (err error) {
-		resp, err = s.Submit(ctx, req, opts...)
+// submit runs a prepared request.
+func (c *Client) submit(ctx context.Context, req *writv1.SubmitRequest) (*Outcome, error) {
+	k := c.newCall(true, nil)
+	k.command, k.entity = req, req.GetEntity()
+	k.try = func(ctx context.Context, s writv1.EntityServiceClient, opts ...grpc.CallOption) (err error) {
+		k.outcome, err = s.Submit(ctx, req, opts...)
 		return err
-	})
-	call.unknown = unknown
-	if err := call.run(ctx); err != nil {
+	}
+	if err := k.run(ctx); err != nil {
 		return nil, err
 	}
-	return outcome(resp, call.attempts), nil
+	return outcome(k.outcome, k.attempts), nil
 }
 
 func (c *Client) request(kind, id, key string, command proto.Message, opts SubmitOptions) (*writv1.SubmitRequest, error) {

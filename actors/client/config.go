@@ -18,7 +18,8 @@ const DefaultCallTimeout = 60 * time.Second
 // Config says whom to call and how patiently. Only Addresses must be set.
 type Config struct {
 	// Addresses are host:port of nodes; any node serves any entity, so a few are
-	// enough. Calls go to them in turn.
+	// enough. A command goes to its leader if that is among them, which saves a hop,
+	// and otherwise to them in turn.
 	Addresses []string
 	// Token is sent as bearer token; "" sends none.
 	Token string
@@ -39,6 +40,9 @@ type Config struct {
 	Troubled func(*Error)
 	// MessageMax is the largest request or answer, bytes. 0: 16 MiB.
 	MessageMax int
+	// Unary gives every command a gRPC call of its own, for proxies that balance, limit
+	// or log by call. Otherwise commands share one stream to each node, which is faster.
+	Unary bool
 }
 
 func (c Config) withDefaults() Config {

@@ -18,6 +18,10 @@
 // A process that may die between attempts keeps the key and the time of its
 // first attempt (SubmitOptions.IssuedAt) somewhere durable before it calls.
 //
+// Use one Client for all goroutines: their commands share one stream to each node, and
+// each keeps its own deadline and cancellation. A command gets a gRPC call of its own if
+// it is over 60 KiB, if its context has outgoing metadata, or while there is no stream.
+//
 // Kinds and ids are UTF-8 strings; a key may be any bytes. Connections are direct:
 // proxies named in the environment are not used.
 package client

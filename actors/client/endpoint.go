@@ -43,6 +43,9 @@ type endpoint struct {
 	address string
 	conn    *grpc.ClientConn
 	service writv1.EntityServiceClient
+	stream  *sharedStream
+	// name is that of the node that has answered the latest stream; nil before.
+	name atomic.Pointer[string]
 	// born is where the times of this struct begin, nanoseconds by the monotonic
 	// clock: a step of the wall clock must not make a node look silent.
 	born time.Time

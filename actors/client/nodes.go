@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"writ/internal/dial"
+	writv1 "writ/proto/writ/v1"
 )
 
 // nodes are the endpoints that calls go to: one for an address, and for a host name
@@ -18,6 +19,8 @@ type nodes struct {
 	cfg     Config
 	current atomic.Pointer[[]*endpoint]
 	first   sync.Once // before the first call names are resolved
+	// routes are the latest that any node has told; nil after an attempt has failed.
+	routes atomic.Pointer[writv1.Routes]
 
 	mu     sync.Mutex
 	count  map[string]int // endpoints of each address
@@ -56,6 +59,7 @@ func (n *nodes) grow(address string, to int) error {
 		if err != nil {
 			return fmt.Errorf("address %q: %w", address, err)
 		}
+		e.stream = n.newSharedStream(e)
 		all = append(all, e)
 	}
 	n.current.Store(&all)
@@ -87,6 +91,7 @@ func (n *nodes) close() error {
 	var errs []error
 	for _, e := range n.all() {
 		errs = append(errs, e.conn.Close())
+		e.stream.Close()
 	}
 	return errors.Join(errs...)
 }

@@ -53,10 +53,14 @@ func (c *Client) Read(ctx context.Context, kind, id string, opts ReadOptions) (*
 		return nil, err
 	}
 	var resp *writv1.ReadResponse
-	err = c.newCall(false, func(ctx context.Context, s writv1.EntityServiceClient, opts ...grpc.CallOption) (err error) {
+	call := c.newCall(false, func(ctx context.Context, s writv1.EntityServiceClient, opts ...grpc.CallOption) (err error) {
 		resp, err = s.Read(ctx, req, opts...)
 		return err
-	}).run(ctx)
+	})
+	if !opts.Stale {
+		call.entity = req.GetEntity()
+	}
+	err = call.run(ctx)
 	if err != nil {
 		return nil, err
 	}

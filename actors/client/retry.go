@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"writ/internal/mux"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -32,6 +33,11 @@ type attempt func(ctx context.Context, service writv1.EntityServiceClient, opts 
 type call struct {
 	client *Client
 	try    attempt
+	// entity is set if the call is best sent to this entity's leader.
+	entity *writv1.EntityRef
+	// command and its outcome are set in a call of Submit.
+	command *writv1.SubmitRequest
+	outcome *writv1.SubmitResponse
 	// effect: the call can change something, so its fate may be unknown.
 	effect bool
 	// unknown: an attempt may have been executed.
@@ -42,7 +48,7 @@ type call struct {
 	exhausted int
 	strangers int
 	switches  int
-	backoff   *backoff.ExponentialBackOff
+	backoff   backoff.ExponentialBackOff
 	replayed  bool // flag in the metadata of the last answer
 	// told is the last answer of Writ itself: of a cluster in trouble it says more
 	// than the refused connection of a node that is down.
@@ -50,7 +56,7 @@ type call struct {
 }
 
 func (c *Client) newCall(effect bool, try attempt) *call {
-	return &call{client: c, try: try, effect: effect, backoff: &backoff.ExponentialBackOff{
+	return &call{client: c, try: try, effect: effect, backoff: backoff.ExponentialBackOff{
 		InitialInterval:     c.cfg.BackoffMin,
 		MaxInterval:         c.cfg.BackoffMax,
 		Multiplier:          2,
@@ -68,7 +74,7 @@ func (k *call) run(ctx context.Context) error {
 	}
 	k.client.nodes.begin(ctx)
 	var node *endpoint
-	for at := k.client.first(); ; {
+	for at := k.client.first(k.entity); ; {
 		k.attempts++
 		node, at = k.client.pick(at)
 		a, v := k.once(ctx, node)
@@ -96,6 +102,7 @@ func (k *call) run(ctx context.Context) error {
 			return k.failed(*a.err, nil)
 		}
 		if ctx.Err() == nil {
+			k.client.nodes.routes.Store(nil) // they may lead to a node that is cut off
 			k.tell(a.err)
 		}
 		if !k.pause(ctx, v, a.err.RetryAfter) {
@@ -125,17 +132,33 @@ func (k *call) tell(last *Error) {
 func (k *call) once(ctx context.Context, node *endpoint) (*answer, verdict) {
 	ctx, cancel := context.WithTimeout(ctx, k.client.cfg.AttemptTimeout)
 	defer cancel()
-	ctx, sent := withSent(k.client.authorize(ctx))
-	var header, trailer metadata.MD
 	node.ask(time.Now())
 	defer node.heard()
-	err := k.try(ctx, node.service, grpc.Header(&header), grpc.Trailer(&trailer))
+	sent, err := k.send(ctx, node)
 	if err == nil {
 		return nil, verdict{}
 	}
-	k.replayed = len(header.Get(replayedHeader))+len(trailer.Get(replayedHeader)) > 0
 	a := read(status.Convert(err))
-	return &a, judge(a, sent.Load())
+	return &a, judge(a, sent)
+}
+
+// send uses the shared stream if it can, and else a unary call. It reports whether the
+// request may have left this process.
+func (k *call) send(ctx context.Context, node *endpoint) (bool, error) {
+	shares := k.shares(ctx)
+	if shares {
+		if fate, err := k.onStream(ctx, node); fate == mux.Sent {
+			return true, err
+		}
+	}
+	ctx, sent := withSent(k.client.cfg.authorize(ctx))
+	var header, trailer metadata.MD
+	err := k.try(ctx, node.service, grpc.Header(&header), grpc.Trailer(&trailer))
+	k.replayed = len(header.Get(replayedHeader))+len(trailer.Get(replayedHeader)) > 0
+	if shares && err == nil {
+		node.stream.Prepare()
+	}
+	return sent.Load(), err
 }
 
 // givesUp reports whether going on is no use: something is over a limit, or nobody at

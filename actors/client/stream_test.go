@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -21,40 +19,6 @@ import (
 )
 
 func toStatus(err error) error { return gateway.ToStatus(err) }
-
-// streamNode counts by key what it has executed: a command is executed once.
-// On its stream it answers as its function says; alone always with the outcome.
-type streamNode struct {
-	fakeNode
-	onStream func(req *writv1.SubmitRequest) *writv1.SubmitResponse // nil: no answer
-
-	once     sync.Mutex
-	executed map[string]int
-}
-
-func (n *streamNode) execute(key string) {
-	n.once.Lock()
-	defer n.once.Unlock()
-	if n.executed == nil {
-		n.executed = map[string]int{}
-	}
-	n.executed[key]++
-}
-
-func (n *streamNode) SubmitStream(stream grpc.BidiStreamingServer[writv1.SubmitRequest, writv1.SubmitResponse]) error {
-	for {
-		req, err := stream.Recv()
-		if err != nil {
-			return nil
-		}
-		if resp := n.onStream(req); resp != nil {
-			resp.Tag = req.GetTag()
-			if err := stream.Send(resp); err != nil {
-				return err
-			}
-		}
-	}
-}
 
 // results collects what a stream's commands came to.
 type results struct {
@@ -81,26 +45,23 @@ func newResults() *results {
 	return &results{outs: map[string]*client.Outcome{}, errs: map[string]error{}}
 }
 
-// TestStream: every command has one answer; troubles are sent again alone.
+// TestStream: every command has one answer; troubles are sent again.
 func TestStream(t *testing.T) {
 	t.Parallel()
 	const commands = 500
-	var n atomic.Int64
-	node := &streamNode{}
-	node.onStream = func(req *writv1.SubmitRequest) *writv1.SubmitResponse {
-		switch n.Add(1) % 5 {
-		case 0:
-			return &writv1.SubmitResponse{Rejection: status.Convert(answer(entity.NotExecuted)).Proto()}
-		case 1:
-			node.execute(req.GetIdempotencyKey())
-			return &writv1.SubmitResponse{Rejection: rejection(codes.OutOfRange, "LIMIT", "no"), Replayed: true}
-		case 2:
-			return &writv1.SubmitResponse{Rejection: status.Convert(answer(entity.Invalid)).Proto()}
-		default:
-			node.execute(req.GetIdempotencyKey())
-			return executed(req)
+	var seen sync.Map
+	node := &fakeNode{reply: func(_ context.Context, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
+		n, _ := strconv.Atoi(req.GetIdempotencyKey())
+		switch _, again := seen.LoadOrStore(n, true); {
+		case n%5 == 0 && !again:
+			return nil, answer(entity.NotExecuted)
+		case n%5 == 1:
+			return nil, status.ErrorProto(rejection(codes.OutOfRange, "LIMIT", "no"))
+		case n%5 == 2:
+			return nil, answer(entity.Invalid)
 		}
-	}
+		return executed(req), nil
+	}}
 	address, _ := serve(t, node)
 	s := connect(t, nil, address).Stream(t.Context(), 32)
 	r := newResults()
@@ -115,12 +76,12 @@ func TestStream(t *testing.T) {
 	rejected := 0
 	for _, err := range r.errs {
 		var rej *client.RejectedError
-		if errors.As(err, &rej) && rej.Replayed && rej.Reason == "LIMIT" {
+		if errors.As(err, &rej) && rej.Reason == "LIMIT" {
 			rejected++
 		}
 	}
-	if rejected != commands/5 || len(node.submits()) != commands/5 {
-		t.Errorf("%d rejected, %d sent alone", rejected, len(node.submits()))
+	if rejected != commands/5 || len(node.submits()) != commands*6/5 {
+		t.Errorf("%d rejected, %d sent", rejected, len(node.submits()))
 	}
 	if err := s.Submit("account", "a", "late", deposit(), client.SubmitOptions{}, r.done("late")); err == nil {
 		t.Error("a closed stream takes commands")
@@ -133,20 +94,21 @@ func TestStreamBreaks(t *testing.T) {
 	t.Parallel()
 	const commands = 200
 	var taken atomic.Int64
-	half := make(chan struct{})
-	dying := &streamNode{onStream: func(req *writv1.SubmitRequest) *writv1.SubmitResponse {
-		if taken.Add(1) == commands/4 {
-			close(half)
+	inHand := make(chan struct{})
+	dying := &fakeNode{reply: func(ctx context.Context, _ *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
+		if taken.Add(1) == 1 {
+			close(inHand)
 		}
-		return nil
+		<-ctx.Done()
+		return nil, ctx.Err()
 	}}
-	heir := &streamNode{onStream: executed}
+	heir := &fakeNode{}
 	addressA, stopA := serve(t, dying)
 	addressB, _ := serve(t, heir)
 	s := connect(t, nil, addressA, addressB).Stream(t.Context(), commands)
 	r := newResults()
 	go func() {
-		<-half
+		<-inHand
 		stopA()
 	}()
 	for i := range commands {
@@ -156,25 +118,6 @@ func TestStreamBreaks(t *testing.T) {
 	s.Close()
 	if r.n != commands || len(r.outs) != commands {
 		t.Errorf("%d answers, %d outcomes; %v", r.n, len(r.outs), r.errs)
-	}
-}
-
-// TestStreamAnswerMissing: a command without an answer is sent alone in time.
-func TestStreamAnswerMissing(t *testing.T) {
-	t.Parallel()
-	node := &streamNode{onStream: func(*writv1.SubmitRequest) *writv1.SubmitResponse { return nil }}
-	address, _ := serve(t, node)
-	c := connect(t, func(cfg *client.Config) { cfg.AttemptTimeout = 20 * time.Millisecond }, address)
-	node.reply = func(_ context.Context, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
-		return executed(req), nil
-	}
-	s := c.Stream(t.Context(), 4)
-	r := newResults()
-	must(t, s.Submit("account", "a", "k", deposit(), client.SubmitOptions{}, r.done("k")))
-	s.Close()
-	sent := node.submits() // more than one if an attempt has taken too long
-	if len(r.outs) != 1 || len(sent) == 0 || slices.ContainsFunc(sent, func(r *writv1.SubmitRequest) bool { return r.GetIdempotencyKey() != "k" }) {
-		t.Errorf("got %v, %v of %v", r.outs, r.errs, sent)
 	}
 }
 

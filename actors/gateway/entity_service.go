@@ -43,6 +43,7 @@ type EntityService struct {
 	limits      Limits
 	tracer      trace.Tracer
 	log         *slog.Logger
+	stopping    <-chan struct{} // of its server
 }
 
 // NewEntityService makes the service; it must be registered with a [Server].

@@ -75,6 +75,9 @@ func (f *form) submit(ctx context.Context, req *writv1.SubmitRequest) (*writv1.S
 	if err := noUnknownAround(req, req.GetEntity(), req.GetCommand(), req.GetIssuedAt()); err != nil {
 		return nil, err
 	}
+	if req.GetControl() != nil {
+		return nil, entity.Errorf(entity.Invalid, "control is for commands on a SubmitStream: leave it out, and give the call a deadline")
+	}
 	def, err := f.entity(req.GetEntity())
 	if err != nil {
 		return nil, err

@@ -181,6 +181,7 @@ type setup struct {
 	hosts       map[string]gateway.Host // by node name
 	leader      string
 	credentials *gateway.Credentials
+	secret      *gateway.NodeSecret
 	limits      func(*gateway.Limits)
 	wait        time.Duration
 	grace       time.Duration // of a superseded node
@@ -197,8 +198,8 @@ type cluster struct {
 }
 
 // start runs the nodes of a cluster on loopback.
-func start(t *testing.T, s setup) *cluster {
-	t.Helper()
+func start(tb testing.TB, s setup) *cluster {
+	tb.Helper()
 	c := &cluster{
 		table:   &fakeTable{shards: shards, leader: s.leader, term: 1, addresses: map[string]string{}},
 		routers: map[string]*gateway.Router{},
@@ -214,22 +215,22 @@ func start(t *testing.T, s setup) *cluster {
 		c.table.replicas = append(c.table.replicas, node)
 	}
 	for node, host := range s.hosts {
-		c.node(t, node, host, s)
+		c.node(tb, node, host, s)
 	}
 	return c
 }
 
-func (c *cluster) node(t *testing.T, node string, host gateway.Host, s setup) {
-	t.Helper()
+func (c *cluster) node(tb testing.TB, node string, host gateway.Host, s setup) {
+	tb.Helper()
 	id := func() string { return clusterID }
-	pool, err := gateway.NewPool(gateway.PoolConfig{Addresses: c.table, Limits: c.limits})
-	must(t, err)
+	pool, err := gateway.NewPool(gateway.PoolConfig{Addresses: c.table, Secret: s.secret, Limits: c.limits})
+	must(tb, err)
 	c.peers[node] = gateway.NewPeers(pool)
 	router, err := gateway.NewRouter(gateway.RouterConfig{
 		Node: node, ClusterID: id, Host: host, Table: c.table, Peers: c.peers[node], LeaderWait: max(s.wait, time.Millisecond),
 		SupersededGrace: max(s.grace, time.Millisecond),
 	})
-	must(t, err)
+	must(tb, err)
 	c.routers[node] = router
 	creds := s.credentials
 	if creds == nil {
@@ -237,52 +238,52 @@ func (c *cluster) node(t *testing.T, node string, host gateway.Host, s setup) {
 	}
 	log := slog.New(slog.DiscardHandler)
 	clients, err := gateway.NewEntityService(gateway.EntityConfig{
-		Registry: registry(t), Forwarder: router, Credentials: creds, Limits: c.limits, Logger: log,
+		Registry: registry(tb), Forwarder: router, Credentials: creds, Limits: c.limits, Logger: log,
 	})
-	must(t, err)
+	must(tb, err)
 	nodes, err := gateway.NewNodeService(gateway.NodeConfig{
 		ClusterID: id, Shards: c.table.Shards, Host: host, Control: fakeControl{}, Limits: c.limits, Logger: log,
 	})
-	must(t, err)
+	must(tb, err)
 	server, err := gateway.NewServer(gateway.ServerConfig{
-		Entity: clients, Node: nodes, Credentials: creds, Limits: c.limits, Logger: log,
+		Entity: clients, Node: nodes, Secret: s.secret, Credentials: creds, Limits: c.limits, Logger: log,
 	})
-	must(t, err)
+	must(tb, err)
 	c.servers[node] = server
 	if s.admin {
 		nodev1.RegisterAdminServiceServer(server.Registrar(), nodev1.UnimplementedAdminServiceServer{})
 	}
-	address := serve(t, server)
+	address := serve(tb, server)
 	c.table.move(node, address)
-	c.conns[node] = dial(t, address)
-	t.Cleanup(func() { _ = pool.Close() })
+	c.conns[node] = dial(tb, address)
+	tb.Cleanup(func() { _ = pool.Close() })
 }
 
 // serve runs a server until the test ends and returns its address.
-func serve(t *testing.T, server *gateway.Server) string {
-	t.Helper()
+func serve(tb testing.TB, server *gateway.Server) string {
+	tb.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	must(tb, err)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
-	t.Cleanup(func() {
+	tb.Cleanup(func() {
 		gone, cancel := context.WithCancel(context.Background())
 		cancel()
 		server.Shutdown(gone)
 		if err := <-served; err != nil {
-			t.Errorf("serve: %v", err)
+			tb.Errorf("serve: %v", err)
 		}
 	})
 	return l.Addr().String()
 }
 
-func dial(t *testing.T, address string, opts ...grpc.DialOption) *grpc.ClientConn {
-	t.Helper()
+func dial(tb testing.TB, address string, opts ...grpc.DialOption) *grpc.ClientConn {
+	tb.Helper()
 	opts = append(opts, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy(),
 		grpc.WithDefaultCallOptions(grpc.MaxCallSendMsgSize(64<<20)))
 	conn, err := grpc.NewClient("passthrough:///"+address, opts...)
-	must(t, err)
-	t.Cleanup(func() { _ = conn.Close() })
+	must(tb, err)
+	tb.Cleanup(func() { _ = conn.Close() })
 	return conn
 }
 

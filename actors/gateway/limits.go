@@ -28,7 +28,8 @@ type Limits struct {
 	// InFlightBytes is the size of their requests together, bytes.
 	InFlightBytes int64
 	// StreamInFlight is the number of commands in progress on one SubmitStream.
-	// A stream that has reached it is not read from until one is answered.
+	// A stream that has reached it is not read from until one is answered. A shared
+	// stream has the bound ConnectionStreams instead.
 	StreamInFlight int
 	// ConnectionStreams is the number of concurrent calls on one connection.
 	ConnectionStreams int

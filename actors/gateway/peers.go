@@ -17,11 +17,6 @@ type Peers struct{ pool *Pool }
 // NewPeers makes the caller's side; the pool stays the property of who made it.
 func NewPeers(pool *Pool) *Peers { return &Peers{pool: pool} }
 
-// Forward hands a client's call to a node.
-func (p *Peers) Forward(ctx context.Context, node string, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
-	return invoke(ctx, p.pool, node, commands, req, nodev1.NodeServiceClient.Forward)
-}
-
 // Promise asks a node to belong to one cluster for ever.
 func (p *Peers) Promise(ctx context.Context, node string, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error) {
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Promise)

@@ -80,8 +80,14 @@ type linkKey struct {
 type link struct {
 	address string
 	conn    *grpc.ClientConn
-	users   int // guarded by Pool.mu
+	stream  *forwardStream // used by commands alone
+	users   int            // guarded by Pool.mu
 	retired bool
+}
+
+func (l *link) close() error {
+	defer l.stream.Close()
+	return l.conn.Close()
 }
 
 // NewPool makes a pool without connections.
@@ -134,7 +140,7 @@ func (p *Pool) Close() error {
 	p.mu.Unlock()
 	var errs []error
 	for _, l := range links {
-		errs = append(errs, l.conn.Close())
+		errs = append(errs, l.close())
 	}
 	return errors.Join(errs...)
 }
@@ -148,7 +154,7 @@ func (p *Pool) acquire(node string, t traffic) (*link, error) {
 	}
 	l, old, err := p.use(linkKey{node, t}, address)
 	if old != nil {
-		_ = old.conn.Close() // nobody uses it
+		_ = old.close() // nobody uses it
 	}
 	if err != nil {
 		return nil, entity.Errorf(entity.NotExecuted, "connect to node %s: %s", short(node, 64), err)
@@ -179,7 +185,7 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 			delete(p.links, key)
 			return nil, old, fmt.Errorf("address %q: %w", address, err)
 		}
-		l = &link{address: address, conn: conn}
+		l = &link{address: address, conn: conn, stream: newForwardStream(conn)}
 		p.links[key] = l
 	}
 	l.users++
@@ -192,7 +198,7 @@ func (p *Pool) release(l *link) {
 	last := l.retired && l.users == 0
 	p.mu.Unlock()
 	if last {
-		_ = l.conn.Close() // nobody uses it
+		_ = l.close() // nobody uses it
 	}
 }
 

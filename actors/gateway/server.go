@@ -7,11 +7,14 @@ import (
 	"net"
 	"runtime/debug"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
@@ -53,10 +56,11 @@ type ServerConfig struct {
 
 // Server is a node's gRPC port: client API, node service, health and reflection.
 type Server struct {
-	grpc        *grpc.Server
-	health      *health.Server
-	connections int
-	listener    atomic.Pointer[boundedListener] // nil before Serve
+	grpc         *grpc.Server
+	health       *health.Server
+	connections  int
+	closeStreams func()                          // asks the callers of shared streams to close them
+	listener     atomic.Pointer[boundedListener] // nil before Serve
 }
 
 // NewServer builds the server and registers the services. Health says
@@ -68,13 +72,17 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	if err := cfg.Limits.Validate(); err != nil {
 		return nil, err
 	}
+	stopping := make(chan struct{})
+	cfg.Entity.stopping = stopping
 	s := &Server{
-		grpc:        grpc.NewServer(options(cfg)...),
-		health:      health.NewServer(),
-		connections: cfg.Limits.Connections,
+		grpc:         grpc.NewServer(options(cfg)...),
+		health:       health.NewServer(),
+		connections:  cfg.Limits.Connections,
+		closeStreams: sync.OnceFunc(func() { close(stopping) }),
 	}
 	writv1.RegisterEntityServiceServer(s.grpc, cfg.Entity)
 	nodev1.RegisterNodeServiceServer(s.grpc, cfg.Node)
+	nodev1.RegisterForwardServiceServer(s.grpc, forwardService{node: cfg.Node, stopping: stopping})
 	grpc_health_v1.RegisterHealthServer(s.grpc, s.health)
 	for _, service := range []string{"", writv1.EntityService_ServiceDesc.ServiceName} {
 		s.SetServing(service, false)
@@ -88,6 +96,7 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 func options(cfg ServerConfig) []grpc.ServerOption {
 	guard := guard{credentials: cfg.Credentials, secret: cfg.Secret, log: cfg.Logger}
 	opts := []grpc.ServerOption{
+		grpc.ForceServerCodecV2(lenientCodec{encoding.GetCodecV2(proto.Name)}),
 		grpc.MaxRecvMsgSize(cfg.Limits.Message),
 		grpc.MaxSendMsgSize(cfg.Limits.Message),
 		grpc.MaxConcurrentStreams(uint32(cfg.Limits.ConnectionStreams)),
@@ -136,6 +145,7 @@ func (s *Server) Serve(l net.Listener) error {
 // unknown outcome. It returns when no handler runs any more.
 func (s *Server) Shutdown(ctx context.Context) {
 	s.health.Shutdown()
+	s.closeStreams()
 	if l := s.listener.Load(); l != nil {
 		l.hangUp()
 	}
@@ -189,7 +199,7 @@ func (g guard) allow(ctx context.Context, method string) error {
 	switch service {
 	case nodev1.AdminService_ServiceDesc.ServiceName:
 		return g.credentials.Admin(ctx)
-	case nodev1.NodeService_ServiceDesc.ServiceName:
+	case nodev1.NodeService_ServiceDesc.ServiceName, nodev1.ForwardService_ServiceDesc.ServiceName:
 		return g.secret.check(ctx)
 	}
 	return nil

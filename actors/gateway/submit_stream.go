@@ -2,12 +2,10 @@ package gateway
 
 import (
 	"context"
-	"errors"
-	"io"
-	"sync"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
 	writv1 "writ/proto/writ/v1"
@@ -16,7 +14,9 @@ import (
 // SubmitStream sends many commands. Up to StreamInFlight of them are in progress
 // at once, in no order, even those for one entity: a client that needs an order
 // waits for the answer. Each answer carries its request's tag; a refusal or a
-// rejection stands in it, so the stream itself only fails with its connection.
+// rejection stands in it, also for a request that does not decode. The stream itself
+// fails with its connection, or with a message over Limits.Message, which gRPC refuses
+// to read.
 //
 // When the client has closed its side, the stream ends after the last answer.
 func (s *EntityService) SubmitStream(stream grpc.BidiStreamingServer[writv1.SubmitRequest, writv1.SubmitResponse]) error {
@@ -31,68 +31,44 @@ func (s *EntityService) SubmitStream(stream grpc.BidiStreamingServer[writv1.Subm
 				"a stream carries many commands: set idempotency_key in each of them instead of the metadata %s", header))
 		}
 	}
-	w := &streamWriter{stream: stream}
-	slots := make(chan struct{}, s.limits.StreamInFlight)
-	var workers sync.WaitGroup
-	defer workers.Wait() // a handler must not outlive its stream
-	for {
-		select {
-		case slots <- struct{}{}:
-		case <-ctx.Done():
-			return s.status(ctx.Err())
-		}
-		req, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			workers.Wait()
-			return s.status(w.failure())
-		}
-		if err != nil {
-			return err
-		}
-		workers.Go(func() {
-			defer func() { <-slots }()
-			w.send(s.streamAnswer(ctx, id.Tenant, req))
-		})
-	}
+	return serveStream(stream, submitCalls{s, id.Tenant}, s.limits, s.stopping, s.log)
 }
 
-// streamAnswer never fails: what Submit returns as an error is in the answer.
-func (s *EntityService) streamAnswer(ctx context.Context, tenant string, req *writv1.SubmitRequest) (answer *writv1.SubmitResponse) {
-	defer func() {
-		if p := recover(); p != nil {
-			answer = refused(recovered(s.log, writv1.EntityService_SubmitStream_FullMethodName, p), req.GetTag())
-		}
-	}()
-	answer, err := s.submit(ctx, tenant, req)
+// submitCalls are the commands on the stream of a client.
+type submitCalls struct {
+	service *EntityService
+	tenant  string // when the stream began: for routes alone
+}
+
+func (submitCalls) request() *writv1.SubmitRequest { return new(writv1.SubmitRequest) }
+
+func (c submitCalls) answer(ctx context.Context, req *writv1.SubmitRequest) (proto.Message, error) {
+	// For each command: a token that is withdrawn must not live on in its streams.
+	id, err := c.service.credentials.Authenticate(ctx)
 	if err != nil {
-		logUntyped(s.log, err)
-		return refused(err, req.GetTag())
+		return nil, err
 	}
-	return answer
+	if err := noUnknownAround(req.GetControl()); err != nil {
+		return nil, err
+	}
+	req.Control = nil // it is in ctx now
+	return c.service.submit(ctx, id.Tenant, req)
 }
 
-// streamWriter lets many workers write to one stream.
-type streamWriter struct {
-	stream interface {
-		Send(*writv1.SubmitResponse) error
-		Context() context.Context
-	}
-	mu  sync.Mutex
-	err error
+func (submitCalls) refusal(err error, tag uint64) proto.Message { return refused(err, tag) }
+
+func (submitCalls) notice(n *writv1.StreamNotice) proto.Message {
+	return &writv1.SubmitResponse{Notice: n}
 }
 
-// send blocks while the client does not read; its slot stays taken meanwhile.
-func (w *streamWriter) send(answer *writv1.SubmitResponse) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.err == nil {
-		w.err = w.stream.Send(answer)
+func (c submitCalls) routes() *writv1.Routes {
+	router, ok := c.service.forwarder.(*Router)
+	if !ok {
+		return nil
 	}
-}
-
-// failure is why answers could not be sent, nil if all were.
-func (w *streamWriter) failure() error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.err
+	leaders := make([]string, router.cfg.Table.Shards())
+	for shard := range leaders {
+		leaders[shard], _ = router.cfg.Table.Leader(uint32(shard))
+	}
+	return &writv1.Routes{Node: router.cfg.Node, Tenant: c.tenant, Leaders: leaders}
 }

@@ -1,0 +1,67 @@
+package client
+
+import (
+	"context"
+	"math"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"writ/internal/mux"
+	writv1 "writ/proto/writ/v1"
+)
+
+// sharedStream carries the commands of all callers to one node.
+type sharedStream = mux.Client[*writv1.SubmitRequest, *writv1.SubmitResponse]
+
+func (n *nodes) newSharedStream(e *endpoint) *sharedStream {
+	return mux.New(mux.Config[*writv1.SubmitRequest, *writv1.SubmitResponse]{
+		Open: func(ctx context.Context) (grpc.ClientStream, error) {
+			// gRPC would end the stream for one answer that is too large: onStream checks each.
+			return e.service.SubmitStream(n.cfg.authorize(ctx), grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32))
+		},
+		Wrap: func(req *writv1.SubmitRequest, tag uint64, control *writv1.StreamControl) proto.Message {
+			if req == nil {
+				req = new(writv1.SubmitRequest)
+			}
+			req.Tag, req.Control = tag, control
+			return req
+		},
+		New: func() *writv1.SubmitResponse { return new(writv1.SubmitResponse) },
+		Routes: func(routes *writv1.Routes) {
+			e.name.Store(&routes.Node)
+			n.routes.Store(routes)
+		},
+	})
+}
+
+// shares reports whether the call may go on a shared stream. Metadata of the caller, such
+// as a traceparent or a token, needs a call of its own.
+func (k *call) shares(ctx context.Context) bool {
+	if k.command == nil || k.client.cfg.Unary {
+		return false
+	}
+	_, own := metadata.FromOutgoingContext(ctx)
+	return !own
+}
+
+// onStream makes an attempt on the node's shared stream. The error is that of a unary call.
+func (k *call) onStream(ctx context.Context, node *endpoint) (mux.Fate, error) {
+	resp, fate, err := node.stream.Call(ctx, k.command)
+	k.command.Tag, k.command.Control = 0, nil // a unary call with them would be refused
+	if fate == mux.Declined || err != nil {
+		return fate, err
+	}
+	if resp.GetRejection() != nil {
+		k.replayed = resp.GetReplayed()
+		return fate, status.ErrorProto(resp.GetRejection())
+	}
+	if size, most := proto.Size(resp), k.client.cfg.MessageMax; size > most {
+		return fate, status.Errorf(codes.ResourceExhausted, "received message larger than max (%d vs. %d)", size, most)
+	}
+	k.outcome = resp
+	return fate, nil
+}

@@ -1,0 +1,46 @@
+package gateway
+
+import (
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+)
+
+// lenient receives a message of a stream that may not decode. If gRPC saw the error it
+// would end the stream, and the answers to all other commands on it would be lost.
+type lenient struct {
+	message proto.Message
+	err     error
+	tag     uint64 // with err: the message's tag, or 0 if even that cannot be read
+}
+
+// lenientCodec is gRPC's codec for protobuf, which also fills a *lenient.
+type lenientCodec struct{ encoding.CodecV2 }
+
+// Unmarshal implements encoding.CodecV2.
+func (c lenientCodec) Unmarshal(data mem.BufferSlice, v any) error {
+	in, ok := v.(*lenient)
+	if !ok {
+		return c.CodecV2.Unmarshal(data, v)
+	}
+	if in.err = c.CodecV2.Unmarshal(data, in.message); in.err != nil {
+		in.tag = findVarint(data.Materialize(), in.message.ProtoReflect().Descriptor().Fields().ByName("tag").Number())
+	}
+	return nil
+}
+
+// findVarint reads one field of a message without looking into the others.
+func findVarint(message []byte, field protowire.Number) (value uint64) {
+	for {
+		number, kind, size := protowire.ConsumeField(message)
+		if size < 0 {
+			return value
+		}
+		if number == field && kind == protowire.VarintType {
+			_, _, head := protowire.ConsumeTag(message)
+			value, _ = protowire.ConsumeVarint(message[head:])
+		}
+		message = message[size:]
+	}
+}

@@ -1,0 +1,191 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	writv1 "writ/proto/writ/v1"
+)
+
+const (
+	// routesEvery is how often a busy shared stream is told who leads.
+	routesEvery = 250 * time.Millisecond
+	// sharedFrom is the least limit of calls on a connection at which streams are shared.
+	// They last, and would leave no room for other calls.
+	sharedFrom = 8
+)
+
+// streamRequest is a message that comes in on a stream of commands.
+type streamRequest interface {
+	proto.Message
+	GetTag() uint64
+	GetControl() *writv1.StreamControl
+}
+
+// streamCalls is what differs between the streams of clients and those of nodes.
+type streamCalls[Req streamRequest] interface {
+	request() Req
+	answer(ctx context.Context, req Req) (proto.Message, error)
+	refusal(err error, tag uint64) proto.Message
+	notice(n *writv1.StreamNotice) proto.Message
+	// routes may be nil.
+	routes() *writv1.Routes
+}
+
+// streamServer answers the commands of one stream, each with its own context. Its workers
+// stay until the stream ends: a new goroutine would grow its stack for every command.
+type streamServer[Req streamRequest] struct {
+	wire  grpc.ServerStream
+	calls streamCalls[Req]
+	log   *slog.Logger
+
+	// Of the goroutine that receives.
+	window, workers int
+	shared          bool
+	routed          time.Time
+
+	jobs    chan streamJob[Req]
+	running sync.WaitGroup
+
+	mu      sync.Mutex
+	cancels map[uint64]context.CancelFunc // of the commands in progress, by tag
+
+	sendMu sync.Mutex
+}
+
+type streamJob[Req any] struct {
+	ctx    context.Context //nolint:containedctx // on its way to a worker
+	cancel context.CancelFunc
+	req    Req
+}
+
+// serveStream returns when the caller has closed its side and has all answers, or is gone.
+// The caller of a shared stream is asked to close it once stopping is closed.
+func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Req], limits Limits, stopping <-chan struct{}, log *slog.Logger) error {
+	s := &streamServer[Req]{
+		wire: wire, calls: calls, log: log, window: limits.StreamInFlight,
+		jobs: make(chan streamJob[Req]), cancels: map[uint64]context.CancelFunc{},
+	}
+	ended := make(chan struct{})
+	defer s.running.Wait() // a handler must not outlive its stream
+	defer close(s.jobs)
+	defer close(ended)
+	var in lenient
+	for first := true; ; first = false {
+		req := calls.request()
+		in = lenient{message: req}
+		switch err := wire.RecvMsg(&in); {
+		case errors.Is(err, io.EOF):
+			return nil
+		case err != nil:
+			return err
+		case in.err != nil:
+			s.send(calls.refusal(entity.Errorf(entity.Invalid, "the request does not decode: %s", plain(in.err)), in.tag))
+		case req.GetControl().GetHello() && first && limits.ConnectionStreams >= sharedFrom:
+			// It stands for the unary calls of its connection, and has their bound.
+			s.share(limits.ConnectionStreams, stopping, ended)
+		case req.GetControl().GetAbandon():
+			s.abandon(req.GetTag())
+		default:
+			s.start(req)
+			s.tellRoutes()
+		}
+	}
+}
+
+func (s *streamServer[Req]) share(window int, stopping, ended <-chan struct{}) {
+	s.shared, s.window, s.routed = true, window, time.Now()
+	s.send(s.calls.notice(&writv1.StreamNotice{Window: uint32(window), Routes: s.calls.routes()}))
+	s.running.Go(func() {
+		select {
+		case <-stopping:
+			s.send(s.calls.notice(&writv1.StreamNotice{Closing: true}))
+		case <-ended:
+		}
+	})
+}
+
+func (s *streamServer[Req]) tellRoutes() {
+	if !s.shared || time.Since(s.routed) < routesEvery {
+		return
+	}
+	s.routed = time.Now()
+	if routes := s.calls.routes(); routes != nil {
+		s.send(s.calls.notice(&writv1.StreamNotice{Routes: routes}))
+	}
+}
+
+// start hands a command to a worker. While the window is full it waits, and the stream is
+// not read from.
+func (s *streamServer[Req]) start(req Req) {
+	job := streamJob[Req]{req: req}
+	if timeout := req.GetControl().GetTimeoutNanos(); timeout != 0 {
+		job.ctx, job.cancel = context.WithTimeout(s.wire.Context(), time.Duration(timeout))
+	} else {
+		job.ctx, job.cancel = context.WithCancel(s.wire.Context())
+	}
+	s.mu.Lock()
+	s.cancels[req.GetTag()] = job.cancel
+	s.mu.Unlock()
+	select {
+	case s.jobs <- job:
+		return
+	default:
+	}
+	if s.workers < s.window {
+		s.workers++
+		s.running.Go(s.work)
+	}
+	s.jobs <- job // workers come free when the stream ends, at the latest
+}
+
+func (s *streamServer[Req]) abandon(tag uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if cancel := s.cancels[tag]; cancel != nil {
+		cancel()
+	}
+}
+
+func (s *streamServer[Req]) work() {
+	for job := range s.jobs {
+		answer := s.answer(job.ctx, job.req)
+		s.mu.Lock()
+		delete(s.cancels, job.req.GetTag())
+		s.mu.Unlock()
+		job.cancel()
+		s.send(answer)
+	}
+}
+
+// answer never fails: what a unary call returns as an error is in the answer.
+func (s *streamServer[Req]) answer(ctx context.Context, req Req) (answer proto.Message) {
+	defer func() {
+		if p := recover(); p != nil {
+			method, _ := grpc.Method(ctx)
+			answer = s.calls.refusal(recovered(s.log, method, p), req.GetTag())
+		}
+	}()
+	answer, err := s.calls.answer(ctx, req)
+	if err != nil {
+		logUntyped(s.log, err)
+		return s.calls.refusal(err, req.GetTag())
+	}
+	return answer
+}
+
+// send blocks while the caller does not read. That holds a place in this stream's window,
+// and nothing that other streams need.
+func (s *streamServer[Req]) send(message proto.Message) {
+	s.sendMu.Lock()
+	defer s.sendMu.Unlock()
+	_ = s.wire.SendMsg(message) // gRPC ends the stream with the error
+}
