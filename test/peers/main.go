@@ -1,0 +1,74 @@
+// Command peers measures Writ in turns with what one would build instead: a gRPC service
+// on PostgreSQL, Redis, etcd, NATS JetStream or a bare log. It prints the tables of
+// docs/performance.md. Run it with "make peers", on Linux and on a quiet machine.
+//
+// It is a module of its own, so that Writ does not depend on the servers linked in here.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"regexp"
+	"syscall"
+	"time"
+)
+
+// The load, which is that of "writ bench" by default.
+const (
+	clients    = 64
+	entities   = 1000
+	payload    = 256
+	duplicates = 0.01
+)
+
+// options are those of a whole comparison.
+type options struct {
+	writ, dir        string
+	only             *regexp.Regexp
+	rounds, port     int
+	warmup, duration time.Duration
+}
+
+func main() {
+	log.SetFlags(0)
+	if len(os.Args) > 2 && os.Args[1] == "child" {
+		log.Fatalf("%s: %v", os.Args[2], child(os.Args[2], os.Args[3:]))
+	}
+	o := options{only: regexp.MustCompile("")}
+	flag.StringVar(&o.writ, "writ", "dist/writ", "the program to measure")
+	flag.StringVar(&o.dir, "dir", "/var/tmp", "a folder on the disk to measure")
+	flag.TextVar(o.only, "only", o.only, "measure only the rows that match this `expression`")
+	flag.IntVar(&o.rounds, "rounds", 3, "runs of each row; the tables show medians")
+	flag.IntVar(&o.port, "port", 22100, "the first of 20 free ports on loopback")
+	flag.DurationVar(&o.warmup, "warmup", time.Second, "load before each measurement")
+	flag.DurationVar(&o.duration, "duration", 5*time.Second, "length of each measurement")
+	loads := flag.Bool("loads", false, "measure Writ alone: 1 to 1,024 clients, reads and a file")
+	flag.Parse()
+	rows := comparison()
+	if *loads {
+		rows = otherLoads()
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := compare(ctx, o, rows, os.Stdout)
+	stop()
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+// child is a server that a run has started. It returns only if it fails.
+func child(role string, args []string) error {
+	switch role {
+	case "service":
+		return serve(args[0], args[1], args[2:])
+	case "etcd":
+		return serveEtcd(args[0], args[1], args[2], args[3:])
+	case "nats":
+		return serveNATS(args[0], args[1], args[2], args[3:])
+	}
+	return fmt.Errorf("no such role")
+}

@@ -1,0 +1,157 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+func startPostgres(r *run) ([]string, error) {
+	bin := "" // by PATH, unless it is where Debian keeps it
+	if found, _ := filepath.Glob("/usr/lib/postgresql/*/bin"); len(found) > 0 {
+		bin = slices.Max(found)
+	}
+	attr := &syscall.SysProcAttr{Pdeathsig: syscall.SIGQUIT} // ends its children, too
+	if os.Getuid() == 0 {                                    // as whom PostgreSQL does not run
+		u, err := user.Lookup("postgres")
+		if err != nil {
+			return nil, fmt.Errorf("install PostgreSQL: %w", err)
+		}
+		uid, _ := strconv.Atoi(u.Uid)
+		gid, _ := strconv.Atoi(u.Gid)
+		attr.Credential = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
+		if err := os.Chown(r.dir, uid, gid); err != nil {
+			return nil, err
+		}
+	}
+	tool := func(name string, args ...string) *exec.Cmd {
+		cmd := exec.Command(filepath.Join(bin, name), append(args, "-D", "data")...)
+		cmd.SysProcAttr, cmd.Dir = attr, r.dir
+		return cmd
+	}
+	// One large segment, written ahead, stands for the recycled ones of a server that has run for a while.
+	if out, err := tool("initdb", "--locale=C", "-A", "trust", "-U", "postgres", "--wal-segsize=256").CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("initdb of PostgreSQL: %w: %s", err, out)
+	}
+	address := r.address()
+	host, port, _ := net.SplitHostPort(address)
+	return []string{address}, r.start(tool("postgres", "-h", host, "-p", port, "-k", "", "--shared_buffers=2GB", "--wal_buffers=64MB"))
+}
+
+const postgresSchema = `
+CREATE TABLE accounts(id int PRIMARY KEY, n bigint NOT NULL, total bigint NOT NULL) WITH (fillfactor=50);
+CREATE TABLE statements(LIKE accounts INCLUDING ALL) WITH (fillfactor=50);
+CREATE TABLE answers(key uuid PRIMARY KEY, n bigint NOT NULL, total bigint NOT NULL, created timestamptz NOT NULL DEFAULT now());
+CREATE TABLE applied(key uuid PRIMARY KEY, created timestamptz NOT NULL DEFAULT now());
+CREATE TABLE outbox(id bigint GENERATED ALWAYS AS IDENTITY (CACHE 32) PRIMARY KEY, event bytea NOT NULL);
+INSERT INTO accounts SELECT g, 0, 0 FROM generate_series(0, %d) g;
+ANALYZE accounts`
+
+// One statement is one transaction and one round trip.
+const postgresExecute = `
+WITH a AS (
+	UPDATE accounts SET n = n + 1, total = total + $3
+	WHERE id = $2 AND NOT EXISTS (SELECT 1 FROM answers WHERE key = $1) RETURNING n, total
+), k AS (INSERT INTO answers(key, n, total) SELECT $1, n, total FROM a
+), o AS (INSERT INTO outbox(event) SELECT $4::bytea FROM a)
+SELECT n, total FROM a`
+
+// Statements are taken in order, so that two relays cannot deadlock.
+const postgresApply = `
+WITH events AS (SELECT * FROM unnest($1::uuid[], $2::int[], $3::bigint[]) AS t(key, id, amount)
+), fresh AS (INSERT INTO applied(key) SELECT key FROM events ON CONFLICT DO NOTHING RETURNING key)
+INSERT INTO statements AS s SELECT id, count(*), sum(amount) FROM events JOIN fresh USING (key) GROUP BY id ORDER BY id
+ON CONFLICT (id) DO UPDATE SET n = s.n + excluded.n, total = s.total + excluded.total`
+
+type postgresStore struct {
+	commands, events *pgxpool.Pool
+	wake             chan struct{}
+}
+
+func openPostgres(ctx context.Context, endpoints []string) (_ store, err error) {
+	// The tables outgrow their statistics at once: never read a table to find a key.
+	url := "postgres://postgres@" + endpoints[0] + "/postgres?sslmode=disable&enable_seqscan=off&jit=off&pool_max_conns=32"
+	s := &postgresStore{wake: make(chan struct{}, 1)}
+	if s.commands, err = pgxpool.New(ctx, url); err != nil {
+		return nil, err
+	}
+	if s.events, err = pgxpool.New(ctx, url); err != nil {
+		return nil, err
+	}
+	return s, eventually(ctx, func() error {
+		_, err := s.commands.Exec(ctx, fmt.Sprintf(postgresSchema, entities-1))
+		return err
+	})
+}
+
+func (s *postgresStore) execute(ctx context.Context, c command) (t tally, err error) {
+	err = s.commands.QueryRow(ctx, postgresExecute, c.key(), c.entity(), c.effect().Sum, []byte(c)).Scan(&t.Count, &t.Sum)
+	if errors.Is(err, pgx.ErrNoRows) {
+		err = s.commands.QueryRow(ctx, `SELECT n, total FROM answers WHERE key = $1`, c.key()).Scan(&t.Count, &t.Sum)
+	}
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+	return t, err
+}
+
+func (s *postgresStore) relay(ctx context.Context) error {
+	step := func() error {
+		var n int
+		err := pgx.BeginFunc(ctx, s.events, func(tx pgx.Tx) (err error) {
+			n, err = s.deliver(ctx, tx)
+			return err
+		})
+		if n < relayBatch {
+			select {
+			case <-s.wake:
+			case <-time.After(100 * time.Millisecond):
+			}
+		}
+		return err
+	}
+	return repeat(slices.Repeat([]func() error{step}, relays)...)
+}
+
+func (s *postgresStore) deliver(ctx context.Context, claim pgx.Tx) (int, error) {
+	var (
+		id           int64
+		event        []byte
+		ids, amounts []int64
+		keys         [][16]byte
+		to           []int
+	)
+	rows, _ := claim.Query(ctx, `SELECT id, event FROM outbox ORDER BY id LIMIT $1 FOR UPDATE SKIP LOCKED`, relayBatch)
+	if _, err := pgx.ForEachRow(rows, []any{&id, &event}, func() error { // also has the error of Query
+		c := command(event)
+		ids, keys, to, amounts = append(ids, id), append(keys, c.key()), append(to, c.entity()), append(amounts, c.effect().Sum)
+		return nil
+	}); err != nil || len(ids) == 0 {
+		return 0, err
+	}
+	if _, err := s.events.Exec(ctx, postgresApply, keys, to, amounts); err != nil {
+		return 0, err
+	}
+	_, err := claim.Exec(ctx, `DELETE FROM outbox WHERE id = ANY($1)`, ids)
+	return len(ids), err
+}
+
+func (s *postgresStore) audit(ctx context.Context) (a audit, err error) {
+	err = s.commands.QueryRow(ctx, `SELECT a.*, s.*, (SELECT count(*) FROM answers) + (SELECT count(*) FROM applied), (SELECT count(*) FROM outbox)
+		FROM (SELECT sum(n) n, sum(total) total FROM accounts) a, (SELECT sum(n) n, sum(total) total FROM statements) s`).
+		Scan(&a.Accounts.Count, &a.Accounts.Sum, &a.Statements.Count, &a.Statements.Sum, &a.Keys, &a.Outbox)
+	return a, err
+}

@@ -1,0 +1,63 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"strings"
+)
+
+// writ measures a cluster of processes with default settings, by "writ bench".
+func writ(nodes int, flags ...string) func(context.Context, *run) (figures, error) {
+	return func(ctx context.Context, r *run) (figures, error) {
+		addresses, err := startWrit(ctx, r, nodes)
+		if err != nil {
+			return figures{}, err
+		}
+		bench := exec.CommandContext(ctx, r.writ, append([]string{
+			"bench", "--json", "--addr", strings.Join(addresses, ","), "--warmup", r.warmup.String(), "--duration", r.duration.String(),
+		}, flags...)...)
+		bench.Stderr = r.output
+		out, err := bench.Output() // fails unless its audit passes
+		if err != nil {
+			return figures{}, fmt.Errorf("writ bench: %w: %s", err, out)
+		}
+		var report struct {
+			PerSecond float64                    `json:"acked_per_s"`
+			Latency   struct{ P50, P99 float64 } `json:"latency_ms"`
+			Processor float64                    `json:"processor_s_per_1000"`
+			Sync      struct {
+				MS    float64 `json:"p50_ms"`
+				Ratio float64 `json:"answer_ratio"`
+			} `json:"lone_fdatasync"`
+		}
+		err = json.Unmarshal(out, &report)
+		return figures{
+			perSecond: report.PerSecond, p50: report.Latency.P50, p99: report.Latency.P99,
+			processor: report.Processor, syncMS: report.Sync.MS, p50InSyncs: report.Sync.Ratio,
+		}, err
+	}
+}
+
+func startWrit(ctx context.Context, r *run, nodes int) (addresses []string, err error) {
+	var names, gossip, http []string
+	for i := range nodes {
+		names, addresses = append(names, fmt.Sprint("n", i+1)), append(addresses, r.address())
+		gossip, http = append(gossip, r.address()), append(http, r.address())
+	}
+	for i, name := range names {
+		if err := r.start(exec.Command(r.writ, "serve", "--cluster", "peers", "--id", name, "--dir", filepath.Join(r.dir, name),
+			"--grpc", addresses[i], "--http", http[i], "--gossip", gossip[i], "--raft", r.address(),
+			"--initial-nodes", strings.Join(names, ","), "--join", strings.Join(gossip, ","))); err != nil {
+			return nil, err
+		}
+	}
+	for _, address := range http {
+		if out, err := exec.CommandContext(ctx, r.writ, "health", "--http", address, "--wait", "30s").CombinedOutput(); err != nil {
+			return nil, fmt.Errorf("writ health: %w: %s", err, out)
+		}
+	}
+	return addresses, nil
+}
