@@ -197,6 +197,11 @@ bench-compare: ## Go benchmarks against REF=, fails if allocations grow by more 
 	$(call install,golang.org/x/perf/cmd/benchstat,$(BENCHSTAT_VERSION))
 	@scripts/bench-compare '$(REF)' '$(BENCH)' '$(COUNT)' '$(GROWTH)'
 
+.PHONY: peers
+peers: build ## Writ in turns with PostgreSQL, Redis, etcd and JetStream, on a quiet machine; PEERS=-h lists options
+	go build -C test/peers -o ../../dist/peers .
+	@dist/peers $(PEERS)
+
 # What "make ci" runs besides "make test", two at a time (scripts/stages says what + and -
 # are). One of them waits more than it works: three clusters that do nothing take half a
 # processor, and what has none for a second elects new leaders.

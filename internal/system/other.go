@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"runtime"
+	"time"
 )
 
 var errNoNodes = errors.New("nodes run on Linux and macOS, not on " + runtime.GOOS + ": here are the Go client and the commands that talk to a cluster")
@@ -21,3 +22,6 @@ func Space(string) (free, total uint64, err error) { return 0, 0, errNoNodes }
 
 // Map fails.
 func Map(*os.File, int) ([]byte, error) { return nil, errNoNodes }
+
+// ProcessorTime is not known.
+func ProcessorTime() time.Duration { return 0 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	mrand "math/rand/v2"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -26,8 +27,11 @@ import (
 // a deposit, which changes one account and emits one event to the statement.
 type benchCommand struct {
 	target     `embed:""`
+	Load       string        `default:"commands" enum:"commands,reads,stale-reads,file" help:"What to measure: commands, reads, stale-reads, or a file of commands as \"submit --file\" sends it."`
+	Lines      int           `default:"50000" help:"Commands in the file of --load file, which is sent once and whole."`
+	Unary      bool          `help:"Make a gRPC call for each command, as clients in other languages usually do."`
 	Clients    int           `default:"64" help:"Clients, each with one command in flight."`
-	Entities   int           `default:"1000" help:"Accounts, chosen at random."`
+	Entities   int           `default:"1000" help:"Accounts, chosen at random; 1 measures a hot entity."`
 	Payload    int           `default:"256" help:"Bytes of free text in each command, 0 to 4096."`
 	Duration   time.Duration `default:"10s" help:"How long to send."`
 	Warmup     time.Duration `default:"1s" help:"How long to send before measuring."`
@@ -39,6 +43,7 @@ type benchCommand struct {
 
 // benchReport is the result of a run.
 type benchReport struct {
+	Load        string  `json:"load"`
 	Clients     int     `json:"clients"`
 	Entities    int     `json:"entities"`
 	Payload     int     `json:"payload"`
@@ -53,6 +58,9 @@ type benchReport struct {
 		P99 float64 `json:"p99"`
 		Max float64 `json:"max"`
 	} `json:"latency_ms"`
+	// ProcessorS is the processor time of all nodes for 1,000 calls, their events
+	// included. It is left out unless --addr names every node.
+	ProcessorS float64 `json:"processor_s_per_1000,omitempty"`
 	// Fdatasync is one sync among syncs, LoneFdatasync one after a pause of
 	// lonePause, as a single client's commands make them: what has been idle, disk
 	// or processor, answers later. Each is measured before and after the load.
@@ -80,6 +88,7 @@ func (c *benchCommand) Run(ctx context.Context, std streams) error {
 	if err := c.validate(); err != nil {
 		return err
 	}
+	c.unary = c.Unary
 	admin, closeConn, err := c.admin(ctx)
 	if err != nil {
 		return err
@@ -158,6 +167,10 @@ func (c *benchCommand) validate() error {
 	switch {
 	case c.Clients < 1 || c.Entities < 1:
 		return usage("--clients and --entities must be at least 1")
+	case c.Lines < 1:
+		return usage("--lines must be at least 1")
+	case c.Load == "file" && (c.Rate != 0 || c.Every != 0):
+		return usage("--rate and --every do not go with --load file: a file is sent as fast as it can be")
 	case c.Payload < 0 || c.Payload > 4096:
 		return usage("--payload must be 0 to 4096 bytes")
 	case c.Duplicates < 0 || c.Duplicates > 1:
@@ -173,17 +186,23 @@ func (c *benchCommand) validate() error {
 }
 
 func (r *benchReport) print(w io.Writer) error {
-	_, err := fmt.Fprintf(w, `%s, %s, %d B: %s in %.1f s
-acknowledged  %.0f/s    applied at the consumer  %.0f/s (drained %.1f s after the last answer)
-answer        p50 %.2f ms   p90 %.2f ms   p99 %.2f ms   max %.1f ms
-fdatasync     p50 %.2f ms one after the other (answer p50 ÷ it = %.2f), %.2f ms one at a time (%.2f)
-retries %d, duplicates sent %d (answered differently: %d), failed %d
-`, count(r.Clients, "client"), count(r.Entities, "account"), r.Payload, count(r.Commands, "command"), r.Seconds, r.AckedPerS, r.AppliedPerS, r.DrainS,
-		r.LatencyMS.P50, r.LatencyMS.P90, r.LatencyMS.P99, r.LatencyMS.Max,
-		r.Fdatasync.P50MS, r.Fdatasync.AnswerRatio, r.LoneFdatasync.P50MS, r.LoneFdatasync.AnswerRatio, r.Retries, r.DuplicatesSent, r.DuplicatesMismatch, r.Failed)
-	if err != nil {
-		return err
+	what, events := "command", fmt.Sprintf("    applied at the consumer  %.0f/s (drained %.1f s after the last answer)", r.AppliedPerS, r.DrainS)
+	if readsOnly(r.Load) {
+		what, events = "read", ""
 	}
+	fmt.Fprintf(w, "%s, %s, %d B: %s in %.1f s\n", count(r.Clients, "client"), count(r.Entities, "account"), r.Payload, count(r.Commands, what), r.Seconds)
+	fmt.Fprintf(w, "acknowledged  %.0f/s%s\n", r.AckedPerS, events)
+	if r.Load != "file" {
+		fmt.Fprintf(w, "answer        p50 %.2f ms   p90 %.2f ms   p99 %.2f ms   max %.1f ms\n", r.LatencyMS.P50, r.LatencyMS.P90, r.LatencyMS.P99, r.LatencyMS.Max)
+		fmt.Fprintf(w, "fdatasync     p50 %.2f ms one after the other (answer p50 ÷ it = %.2f), %.2f ms one at a time (%.2f)\n",
+			r.Fdatasync.P50MS, r.Fdatasync.AnswerRatio, r.LoneFdatasync.P50MS, r.LoneFdatasync.AnswerRatio)
+	}
+	if r.ProcessorS > 0 {
+		fmt.Fprintf(w, "processor     %.3f s of the nodes for 1,000 %ss\n", r.ProcessorS, what)
+	} else {
+		fmt.Fprintln(w, "processor     not known: every node must be named in --addr, and tell its time")
+	}
+	fmt.Fprintf(w, "retries %d, duplicates sent %d (answered differently: %d), failed %d\n", r.Retries, r.DuplicatesSent, r.DuplicatesMismatch, r.Failed)
 	return r.Audit.print(w)
 }
 
@@ -228,14 +247,51 @@ func (l *benchLoad) measure(ctx context.Context, admin nodev1.AdminServiceClient
 	if err != nil {
 		return nil, err
 	}
+	if readsOnly(l.config.Load) {
+		if err := l.fill(ctx, cl); err != nil {
+			return nil, err
+		}
+	}
+	used := l.config.processorTimes(ctx)
+	begin, seconds, err := l.send(ctx, cl)
+	if err != nil {
+		return nil, err
+	}
+	answered := time.Now()
+	if err := awaitQuiet(ctx, admin, status.GetMeta().GetShards(), 2*time.Minute); err != nil {
+		return nil, err
+	}
+	drained := time.Now()
 
+	r := &benchReport{
+		Load: l.config.Load, Clients: l.config.Clients, Entities: l.config.Entities, Payload: l.config.Payload, Seconds: seconds,
+		Commands: l.counted.Load(), Retries: l.retries.Load(), Failed: l.failed.Load(),
+		DuplicatesSent: l.sentTwice.Load(), DuplicatesMismatch: l.mismatched.Load(),
+	}
+	r.AckedPerS = float64(r.Commands) / seconds
+	r.ProcessorS = 1000 * l.config.processorTimes(ctx).since(used).Seconds() / float64(max(1, l.acked.Load()))
+	if !readsOnly(r.Load) {
+		r.AppliedPerS = float64(l.acked.Load()) / drained.Sub(begin).Seconds()
+	}
+	r.DrainS = drained.Sub(answered).Seconds()
+	r.LatencyMS.P50, r.LatencyMS.P90, r.LatencyMS.P99 = milliseconds(l.latency, 50), milliseconds(l.latency, 90), milliseconds(l.latency, 99)
+	r.LatencyMS.Max = float64(l.latency.Max()) / 1e3
+	r.Intervals = l.intervals
+	return r, nil
+}
+
+// send makes the load. It tells when that began, and for how long it was measured.
+func (l *benchLoad) send(ctx context.Context, cl *client.Client) (begin time.Time, seconds float64, err error) {
+	if l.config.Load == "file" {
+		return l.sendFile(ctx)
+	}
 	sending, refuse := context.WithCancelCause(ctx)
 	defer refuse(nil)
 	l.refuse = refuse
 	sendCtx, stop := context.WithTimeout(sending, l.config.Warmup+l.config.Duration)
 	defer stop()
 	var wg sync.WaitGroup
-	begin := time.Now()
+	begin = time.Now()
 	for range l.config.Clients {
 		wg.Go(func() { l.client(ctx, sendCtx, cl) })
 	}
@@ -248,31 +304,12 @@ func (l *benchLoad) measure(ctx context.Context, admin nodev1.AdminServiceClient
 	start := time.Now()
 	l.watch(sendCtx, start)
 	l.measuring.Store(false)
-	seconds := time.Since(start).Seconds()
+	seconds = time.Since(start).Seconds()
 	wg.Wait()
-	answered := time.Now()
 	if ctx.Err() == nil {
-		if err := cmp.Or(context.Cause(sending), l.nothing()); err != nil {
-			return nil, err
-		}
+		err = cmp.Or(context.Cause(sending), l.nothing())
 	}
-	if err := awaitQuiet(ctx, admin, status.GetMeta().GetShards(), 2*time.Minute); err != nil {
-		return nil, err
-	}
-	drained := time.Now()
-
-	r := &benchReport{
-		Clients: l.config.Clients, Entities: l.config.Entities, Payload: l.config.Payload, Seconds: seconds,
-		Commands: l.counted.Load(), Retries: l.retries.Load(), Failed: l.failed.Load(),
-		DuplicatesSent: l.sentTwice.Load(), DuplicatesMismatch: l.mismatched.Load(),
-	}
-	r.AckedPerS = float64(r.Commands) / seconds
-	r.AppliedPerS = float64(l.acked.Load()) / drained.Sub(begin).Seconds()
-	r.DrainS = drained.Sub(answered).Seconds()
-	r.LatencyMS.P50, r.LatencyMS.P90, r.LatencyMS.P99 = milliseconds(l.latency, 50), milliseconds(l.latency, 90), milliseconds(l.latency, 99)
-	r.LatencyMS.Max = float64(l.latency.Max()) / 1e3
-	r.Intervals = l.intervals
-	return r, nil
+	return begin, seconds, err
 }
 
 // fails takes down a command without an outcome. What package client does not repeat
@@ -334,8 +371,16 @@ func (l *benchLoad) watch(sendCtx context.Context, start time.Time) {
 	}
 }
 
-// record takes down one answer that counts.
-func (l *benchLoad) record(took time.Duration) {
+func (l *benchLoad) account(i int) string { return "bench-" + l.run + "-" + strconv.Itoa(i) }
+func (l *benchLoad) anyAccount() string   { return l.account(mrand.IntN(l.config.Entities)) }
+
+// answered takes down the answer to a call that began at start.
+func (l *benchLoad) answered(start time.Time) {
+	l.acked.Add(1)
+	if !l.measuring.Load() {
+		return
+	}
+	took := time.Since(start)
 	l.counted.Add(1)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -373,7 +418,11 @@ func (l *benchLoad) client(ctx, sendCtx context.Context, cl *client.Client) {
 		if wait(sendCtx); sendCtx.Err() != nil {
 			return
 		}
-		id := fmt.Sprintf("bench-%s-%d", l.run, mrand.IntN(l.config.Entities))
+		id := l.anyAccount()
+		if readsOnly(l.config.Load) {
+			l.read(ctx, cl, id)
+			continue
+		}
 		command := &accountv1.Deposit{AmountMinor: 1, Currency: "EUR", Reference: text}
 		key := client.NewKey()
 		start := time.Now()
@@ -382,11 +431,8 @@ func (l *benchLoad) client(ctx, sendCtx context.Context, cl *client.Client) {
 			l.fails(ctx, err)
 			continue
 		}
-		l.acked.Add(1)
+		l.answered(start)
 		l.retries.Add(int64(out.Attempts - 1))
-		if l.measuring.Load() {
-			l.record(time.Since(start))
-		}
 		if mrand.Float64() < l.config.Duplicates {
 			l.sendAgain(ctx, cl, id, key, command, out)
 		}

@@ -33,7 +33,9 @@ type target struct {
 	Token    string   `env:"WRIT_TOKEN" help:"Bearer token, where the cluster asks for one."`
 	tlsFlags `embed:""`
 
-	wait *patience
+	// unary: commands share no stream.
+	unary bool
+	wait  *patience
 	// unanswered is told how many attempts of a call were made while no node has answered; may be nil.
 	unanswered func(attempts int)
 }
@@ -54,7 +56,7 @@ func (t *target) client() (*client.Client, func(), error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	cl, err := client.New(client.Config{Addresses: t.Addr, Token: t.Token, TLS: secure, Troubled: func(e *client.Error) {
+	cl, err := client.New(client.Config{Addresses: t.Addr, Token: t.Token, TLS: secure, Unary: t.unary, Troubled: func(e *client.Error) {
 		t.wait.trouble(inWords(&client.Error{Message: e.Message, Address: e.Address}, ""))
 		if e.Reason == "" && t.unanswered != nil {
 			t.unanswered(e.Attempts)

@@ -12,6 +12,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/gateway"
 	"writ/internal/format"
+	"writ/internal/system"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -35,12 +36,16 @@ const (
 	hashWait = 10 * time.Second
 )
 
+// process tells this process from others; in containers all may have the same pid.
+var process = rand.Text() //nolint:gochecknoglobals // one for the process
+
 // Status implements AdminService. For a shard without a replica here, or with one that
 // does not serve, it reports whom the shard's leader knows as its replicas.
 func (a *admin) Status(ctx context.Context, _ *nodev1.StatusRequest) (*nodev1.StatusResponse, error) {
 	n := a.node
 	readiness := n.Readiness()
 	res := &nodev1.StatusResponse{Node: n.cfg.ID, ClusterId: n.clusterID(), Version: Version, Ready: readiness.Ready, FormatMax: format.Max, Kinds: n.registry.Kinds()}
+	res.Process, res.ProcessorNanos = process, int64(system.ProcessorTime())
 	for _, m := range n.gossip.Members() {
 		res.Members = append(res.Members, memberStatus(m))
 	}

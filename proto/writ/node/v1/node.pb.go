@@ -2141,10 +2141,14 @@ type StatusResponse struct {
 	Kinds []string `protobuf:"bytes,10,rep,name=kinds,proto3" json:"kinds,omitempty"`
 	// Nodes of the meta group's committed configuration; both empty: not known. A
 	// node that has left the group does not hear of it, and still lists itself.
-	MetaVoters    []string `protobuf:"bytes,11,rep,name=meta_voters,json=metaVoters,proto3" json:"meta_voters,omitempty"`
-	MetaLearners  []string `protobuf:"bytes,12,rep,name=meta_learners,json=metaLearners,proto3" json:"meta_learners,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	MetaVoters   []string `protobuf:"bytes,11,rep,name=meta_voters,json=metaVoters,proto3" json:"meta_voters,omitempty"`
+	MetaLearners []string `protobuf:"bytes,12,rep,name=meta_learners,json=metaLearners,proto3" json:"meta_learners,omitempty"`
+	// A random name of the node's process, which nodes may share, and the processor time
+	// that the process has used.
+	Process        string `protobuf:"bytes,20,opt,name=process,proto3" json:"process,omitempty"`
+	ProcessorNanos int64  `protobuf:"varint,21,opt,name=processor_nanos,json=processorNanos,proto3" json:"processor_nanos,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -2259,6 +2263,20 @@ func (x *StatusResponse) GetMetaLearners() []string {
 		return x.MetaLearners
 	}
 	return nil
+}
+
+func (x *StatusResponse) GetProcess() string {
+	if x != nil {
+		return x.Process
+	}
+	return ""
+}
+
+func (x *StatusResponse) GetProcessorNanos() int64 {
+	if x != nil {
+		return x.ProcessorNanos
+	}
+	return 0
 }
 
 // ShardStatus is this node's view of one shard.
@@ -5605,7 +5623,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\fbase_version\x18\x01 \x01(\x04R\vbaseVersion\x12+\n" +
 	"\x04next\x18\x02 \x01(\v2\x17.writ.node.v1.MetaStateR\x04next\x12\x16\n" +
 	"\x06format\x18\x03 \x01(\rR\x06format\"\x0f\n" +
-	"\rStatusRequest\"\xa5\x03\n" +
+	"\rStatusRequest\"\xe8\x03\n" +
 	"\x0eStatusResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1d\n" +
 	"\n" +
@@ -5623,7 +5641,9 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	" \x03(\tR\x05kinds\x12\x1f\n" +
 	"\vmeta_voters\x18\v \x03(\tR\n" +
 	"metaVoters\x12#\n" +
-	"\rmeta_learners\x18\f \x03(\tR\fmetaLearners\"\xdb\x03\n" +
+	"\rmeta_learners\x18\f \x03(\tR\fmetaLearners\x12\x18\n" +
+	"\aprocess\x18\x14 \x01(\tR\aprocess\x12'\n" +
+	"\x0fprocessor_nanos\x18\x15 \x01(\x03R\x0eprocessorNanos\"\xdb\x03\n" +
 	"\vShardStatus\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +

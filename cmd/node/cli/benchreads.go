@@ -1,0 +1,46 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"writ/actors/client"
+	accountv1 "writ/proto/writ/account/v1"
+)
+
+func readsOnly(load string) bool { return strings.HasSuffix(load, "reads") }
+
+// fill gives every account a state to read.
+func (l *benchLoad) fill(ctx context.Context, cl *client.Client) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	stream := cl.Stream(ctx, l.config.Clients)
+	var err error
+	for i := 0; i < l.config.Entities && err == nil; i++ {
+		err = stream.Submit("account", l.account(i), "fill", &accountv1.Deposit{AmountMinor: 1, Currency: "EUR"}, client.SubmitOptions{},
+			func(_ *client.Outcome, err error) {
+				if err != nil {
+					fail(fmt.Errorf("the accounts to read were not made: %w", inWords(err, "")))
+				}
+			})
+	}
+	stream.Close()
+	return cmp.Or(context.Cause(ctx), err)
+}
+
+// read is one turn of a client that reads.
+func (l *benchLoad) read(ctx context.Context, cl *client.Client, id string) {
+	start, stale := time.Now(), l.config.Load == "stale-reads"
+	state, err := cl.Read(ctx, "account", id, client.ReadOptions{Stale: stale})
+	switch {
+	case err != nil:
+		l.fails(ctx, err)
+	case state.Version == 0 && !stale:
+		l.refuse(fmt.Errorf("a read of account %s does not show its deposit", id))
+	default:
+		l.answered(start)
+	}
+}
