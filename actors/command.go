@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
+	"writ/internal/format"
 	"writ/internal/mutant"
 	"writ/internal/trace"
 	nodev1 "writ/proto/writ/node/v1"
@@ -69,7 +70,11 @@ func (r *Runtime) openSubmit(c *call, req *nodev1.ForwardRequest, body *writv1.S
 	if s.command, err = decodePayload("command", h, body.GetCommand().GetValue()); err != nil {
 		return err
 	}
-	s.fingerprint = entity.Fingerprint(s.command)
+	if r.cfg.Format() >= format.Fingerprints {
+		s.fingerprint = entity.Fingerprints(s.command)
+	} else {
+		s.fingerprint = entity.Fingerprint(s.command)
+	}
 	c.ref, c.work = ref, s
 	return nil
 }
@@ -191,7 +196,7 @@ func (a *activation) recall(c *call, s *submit, stored *recordv1.KeyRecord) {
 }
 
 func sameCommand(s *submit, key *recordv1.Key) bool {
-	return bytes.Equal(s.fingerprint, key.GetFingerprint())
+	return bytes.Equal(s.fingerprint, key.GetFingerprint()) || entity.SameCommand(s.command, key.GetFingerprint())
 }
 
 func errKeyReused() *entity.Error {

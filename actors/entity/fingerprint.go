@@ -34,8 +34,51 @@ const anyName protoreflect.FullName = "google.protobuf.Any"
 // zero without presence is absent, a zero with presence is there. A message in
 // an Any counts by its content if its type is linked in and by its bytes if not.
 // Unknown fields take no part: refuse them first with [UnknownField].
-func Fingerprint(command proto.Message) []byte {
-	w := &walker{sum: sha256.New()}
+func Fingerprint(command proto.Message) []byte { return new(walker).command(command) }
+
+// Fingerprints is [Fingerprint] and, if that has looked into an Any, a second one behind
+// it that has not. A program that lacks the type in the Any can compare that one.
+func Fingerprints(command proto.Message) []byte {
+	w := new(walker)
+	sum := w.command(command)
+	if len(w.opened) == 0 {
+		return sum
+	}
+	return append(sum, (&walker{opaque: w.opened}).command(command)...)
+}
+
+// typesTried bounds the work of SameCommand, which doubles with each type.
+const typesTried = 4
+
+// SameCommand reports whether stored is what [Fingerprint] or [Fingerprints] has made of
+// this command, possibly in a program that links other types than this one.
+func SameCommand(command proto.Message, stored []byte) bool {
+	matches := func(w *walker) bool {
+		sum := w.command(command)
+		return bytes.HasPrefix(stored, sum) || bytes.HasSuffix(stored, sum)
+	}
+	own := new(walker)
+	if matches(own) || len(own.opened) > 0 && matches(&walker{opaque: own.opened}) {
+		return true
+	}
+	// A single fingerprint may be of a program that had only some of the types.
+	types := own.opened[:min(len(own.opened), typesTried)]
+	for lacking := 1; lacking < 1<<len(types); lacking++ {
+		w := new(walker)
+		for i, name := range types {
+			if lacking>>i&1 == 1 {
+				w.opaque = append(w.opaque, name)
+			}
+		}
+		if matches(w) {
+			return true
+		}
+	}
+	return false
+}
+
+func (w *walker) command(command proto.Message) []byte {
+	w.sum = sha256.New()
 	m := command.ProtoReflect()
 	w.text(string(m.Descriptor().FullName()))
 	w.message(m, 0)
@@ -48,6 +91,9 @@ func Fingerprint(command proto.Message) []byte {
 type walker struct {
 	sum hash.Hash
 	buf [8]byte
+
+	opaque []string // types in an Any that count by their bytes, as if they were not linked in
+	opened []string // those that were looked into
 }
 
 func (w *walker) number(n uint64) {
@@ -90,10 +136,13 @@ func (w *walker) any(m protoreflect.Message, depth int) {
 	name, data := anyParts(m)
 	w.text(name)
 	content := anyContent(name, data)
-	if content == nil || depth >= anyDepth {
+	if content == nil || depth >= anyDepth || slices.Contains(w.opaque, name) {
 		w.number(0)
 		w.text(string(data))
 		return
+	}
+	if !slices.Contains(w.opened, name) {
+		w.opened = append(w.opened, name)
 	}
 	w.number(1)
 	w.message(content, depth+1)

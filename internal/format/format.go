@@ -22,6 +22,8 @@ const (
 	Batches uint32 = 2
 	// Edge is the first format with sinks and sources.
 	Edge uint32 = 2
+	// Fingerprints is the first format in which a key may have two fingerprints.
+	Fingerprints uint32 = 2
 
 	// current is the format of this version.
 	current uint32 = 2
