@@ -170,7 +170,7 @@ func (s *NodeService) checkCluster(id string) error {
 }
 
 func notFormed() *entity.Error {
-	return entity.Errorf(entity.NotExecuted, "the cluster is not formed yet: \"writ health\" says which nodes it waits for")
+	return entity.Errorf(entity.NotExecuted, "this node does not know the shards yet: \"writ health\" says what it waits for")
 }
 
 func (s *NodeService) status(err error) error {

@@ -99,8 +99,10 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("gossip address: %w", err))
 	}
 	if c.Advertise != "" {
-		if _, _, err := splitPort(c.Advertise); err != nil {
+		if host, _, err := splitPort(c.Advertise); err != nil {
 			errs = append(errs, fmt.Errorf("advertised gossip address: %w", err))
+		} else if alone, _, err := splitPort(host); err == nil {
+			errs = append(errs, fmt.Errorf("advertise a host without a port: %q, not %q", alone, host))
 		}
 	}
 	for _, seed := range c.Join {

@@ -238,7 +238,7 @@ func TestNewAddressIsToldUntilItIsTaken(t *testing.T) {
 		c := config(name, seeds...)
 		c.tune = func(m *memberlist.Config) {
 			fast(m)
-			m.PushPullInterval, m.SuspicionMult, m.TCPTimeout = 0, 15, 10*time.Second
+			m.PushPullInterval, m.SuspicionMult, m.TCPTimeout = 0, 40, 10*time.Second // the suspicion outlasts the start
 		}
 		return c
 	}
@@ -251,6 +251,10 @@ func TestNewAddressIsToldUntilItIsTaken(t *testing.T) {
 		t.Fatal(err)
 	}
 	b = start(t, unsynced("b", addr(a), addr(c)))
+	// As after a suspicion that it has refuted: news of its death is too old to be answered.
+	for range 5 {
+		_ = b.list.UpdateNode(time.Nanosecond)
+	}
 	for _, g := range []*Gossip{a, c} {
 		await(t, g, "the new address", func() bool { m, _ := g.Lookup("b"); return m.Alive && m.Gossip == addr(b) })
 	}

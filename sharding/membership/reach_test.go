@@ -42,3 +42,14 @@ func TestWhoIsCutOff(t *testing.T) {
 		}
 	}
 }
+
+func TestAdvertisedHostHasNoPort(t *testing.T) {
+	t.Parallel()
+	for advertise, refused := range map[string]bool{"[host1:7402]:7402": true, "host1:7402": false, "[fd00::1]:7402": false} {
+		c := config("a")
+		c.Advertise = advertise
+		if err := c.Validate(); (err != nil) != refused {
+			t.Errorf("%s: %v", advertise, err)
+		}
+	}
+}

@@ -111,6 +111,29 @@ func TestComposeNames(t *testing.T) {
 	}
 }
 
+// The image has what a node needs beside the program: CA certificates, and a health check
+// that follows --http.
+func TestComposeImageAlone(t *testing.T) {
+	beside(t)
+	_, c := prepareCompose(t, ComposeConfig{})
+	id, err := c.docker(t.Context(), strings.Fields("run -d --network none "+c.image()+
+		" serve --id n1 --cluster c --initial-nodes n1 --shards 1 --advertise 127.0.0.1 --http :8080")...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	id = strings.TrimSpace(id)
+	defer func() { _, _ = c.docker(t.Context(), "rm", "-f", "-v", id) }()
+	for _, args := range [][]string{
+		{"exec", id, "/node", "health", "--http", ":8080", "--wait", "60s"},
+		{"exec", id, "/node", "health", "--wait", "5s"},
+		{"cp", id + ":/etc/ssl/certs/ca-certificates.crt", t.TempDir()},
+	} {
+		if text, err := c.docker(t.Context(), args...); err != nil {
+			t.Errorf("docker %v: %q, %v", args, text, err)
+		}
+	}
+}
+
 // README does a small one of these for each change: see test/pages.
 func TestComposeTransfersUnderKills(t *testing.T) {
 	beside(t)

@@ -378,6 +378,7 @@ func (c *devCommand) announce(out io.Writer, ready readyFile, kinds definers) er
 	fmt.Fprintf(&guide, `
   curl http://%s/readyz
 
+The nodes listen on loopback only: to be reached from outside a container, use "serve".
 Ctrl-C ends the cluster; the data stays in %s.
 `, first.HTTP, c.Dir)
 	_, err := io.WriteString(out, guide.String())

@@ -135,6 +135,8 @@ func run(ctx context.Context, args []string, kinds definers, std streams) error 
 	return &statusError{err, v.status}
 }
 
+var noDuration = regexp.MustCompile(`expected duration but got ("[^"]*"): time: .*?duration "[^"]*"`)
+
 // parse parses the arguments and runs what they name.
 func parse(parser *kong.Kong, args []string) error {
 	if err := readSettings(); err != nil {
@@ -143,6 +145,7 @@ func parse(parser *kong.Kong, args []string) error {
 	parsed, err := parser.Parse(args)
 	if err != nil {
 		text := negative.ReplaceAllString(err.Error(), "$1 is $2: it must not be negative")
+		text = noDuration.ReplaceAllString(text, "$1 is no duration: write hours, minutes or seconds with their unit, as 48h, 30m or 90s")
 		if strings.HasPrefix(text, "unexpected argument") && slices.Contains(args, "--json") {
 			text += ": put the whole value of --json in single quotation marks"
 		}

@@ -107,6 +107,8 @@ func TestSettingsRefused(t *testing.T) {
 	}{
 		"twice":          {serve + " --id n2", "", "", "--id is given twice"},
 		"log format":     {serve + " --log-format xml", "", "", "give text or json"},
+		"days":           {serve + " --window 2d", "", "", `--window: "2d" is no duration`},
+		"no unit":        {serve, "WRIT_WINDOW", "86400", `"86400" is no duration`},
 		"both":           {serve, "WRIT_GOSSIP_KEY", "a2V5", "both set"},
 		"empty file":     {serve, "", "", "is empty"},
 		"file not there": {serve, "", "", "no such file"},

@@ -97,7 +97,7 @@ func openHands(dir string, clock func() time.Time, log *slog.Logger) (*hands, er
 		return nil, fmt.Errorf("make room for the crash marker: %w", err)
 	}
 	if h.data, err = system.Map(f, handSlots*handSize); err != nil {
-		return nil, fmt.Errorf("map crash marker: %w", err)
+		return nil, fmt.Errorf("the file system of %s cannot map files into memory: put the data folder on a local disk or volume: %w", dir, err)
 	}
 	h.load()
 	for slot := range handSlots {

@@ -137,7 +137,7 @@ func (n *Node) observe() observation {
 	o := observation{disk: n.disk.reason(), audits: n.auditor.views()}
 	p := n.parts()
 	if p == nil {
-		o.meta = "the cluster is not formed yet"
+		o.meta = "this node has not joined its cluster yet"
 		return o
 	}
 	ok, reason := p.meta.Ready() // first: it says nothing of a state read before
