@@ -129,6 +129,13 @@ linters:
           files: ["**/actors/account/*.go", "!$test"]
           allow: [$gostd, writ/actors/entity$, writ/proto/writ/account/v1$]
           deny: [{pkg: net, desc: a handler does no I/O}, {pkg: os, desc: a handler does no I/O}]
+        connectors:
+          list-mode: lax
+          files: ["**/connectors/**", "!$test"]
+          deny:
+            - {pkg: writ/actors, desc: a connector knows nothing of the cluster}
+            - {pkg: writ/persistence, desc: a connector knows nothing of the cluster}
+            - {pkg: writ/sharding, desc: a connector knows nothing of the cluster}
         chaos:
           list-mode: lax
           # test/chaos/alarm is a node with one kind more, not a test.
@@ -162,6 +169,18 @@ linters:
           list-mode: lax
           files: [$all, "!**/actors/*.go"]
           deny: [{pkg: github.com/asynkron/protoactor-go, desc: only actors}]
+        kafka-in-its-connector:
+          list-mode: lax
+          files: [$all, "!$test", "!**/connectors/kafka/*.go", "!**/test/**"]
+          deny: [{pkg: github.com/twmb/franz-go, desc: only connectors/kafka}]
+        postgres-in-its-connector:
+          list-mode: lax
+          files: [$all, "!$test", "!**/connectors/postgres/*.go", "!**/test/**"]
+          deny: [{pkg: github.com/jackc/pgx, desc: only connectors/postgres}]
+        nats-in-its-connector:
+          list-mode: lax
+          files: [$all, "!$test", "!**/connectors/nats/*.go", "!**/test/**"]
+          deny: [{pkg: github.com/nats-io, desc: only connectors/nats}]
         opentelemetry-in-node:
           list-mode: lax
           files: [$all, "!**/cmd/node/node/*.go"]
@@ -172,7 +191,7 @@ linters:
           deny: [{pkg: google.golang.org/grpc, desc: "only actors/gateway, actors/client and cmd/node"}]
         nobody:
           list-mode: lax
-          files: [$all, "!**/cmd/node/*.go", "!**/cmd/node/cli/*.go", "!**/cmd/node/node/*_test.go", "!**/test/chaos/alarm/*.go", "!**/examples/piggybank/*.go"]
+          files: [$all, "!**/cmd/node/*.go", "!**/cmd/node/cli/*.go", "!**/cmd/node/node/*_test.go", "!**/test/chaos/alarm/*.go", "!**/examples/piggybank/*.go", "!**/examples/checkout/*.go"]
           deny:
             - {pkg: writ/cmd, desc: cmd is the top layer}
             - {pkg: github.com/stretchr/testify, desc: use the standard library and go-cmp}

@@ -8,6 +8,7 @@ BUF_VERSION                := v1.75.0
 PROTOC_GEN_GO_VERSION      := v1.36.12
 PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
 GOLANGCI_LINT_VERSION      := v2.15.0
+VERSITYGW_VERSION          := v1.8.0
 BENCHSTAT_VERSION          := v0.0.0-20250813145418-2f7363a06fe1
 
 IMAGE    ?= writ:dev
@@ -55,6 +56,11 @@ tools-generate:
 .PHONY: tools-lint
 tools-lint:
 	$(call install,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,$(GOLANGCI_LINT_VERSION))
+
+# An S3 server that checks signatures. It takes minutes to build.
+.PHONY: tools-servers
+tools-servers:
+	$(call install,github.com/versity/versitygw/cmd/versitygw,$(VERSITYGW_VERSION))
 
 ## Code.
 
@@ -177,6 +183,7 @@ sim: ## Simulated clusters under virtual time, SEEDS=300, or SEED= for one of th
 faults: ## Kill processes at every named boundary, lose messages and verdicts there
 	go test -tags faults -vet=off -count=1 -parallel 6 -timeout=30m -v ./test/faults | grep -a --line-buffered -vE '^=== '
 	go test -tags faults -vet=off -count=1 -timeout=10m -v -run '^TestFault' ./cmd/node/node | grep -a --line-buffered -vE '^=== '
+	go test -tags faults -vet=off -count=1 -timeout=60m -v -run '^TestKilledLeaders$(if $(WRIT_LONG),|^TestContract)' ./test/connectors | grep -a --line-buffered -vE '^=== '
 
 .PHONY: mutants
 mutants: ## Switch off one safeguard at a time: a test must notice
@@ -217,14 +224,14 @@ ci-rest: tools build ## "make ci" without "make test", for who has just run that
 
 # Every night the same tests have their full numbers, and there is time for chance:
 # - chaos: more rounds, longer faults, and the cases on containers
-# - faults: all actions, also those that others include
+# - faults: all actions, also those that others include; 100,000 events for each connector
 # - mutants: whether the simulation notices them, too
 # - sim: thousands of worlds that nobody has seen
 # - fuzz: inputs that nobody has tried; those kept with the tests run for each change
 # - race: stores and replicas, too
 # - long: hot entities, poison and alerts for minutes
 .PHONY: nightly
-nightly: tools build ## What takes longer than a change may wait: full numbers, new seeds, fuzzing
+nightly: tools tools-servers build ## What takes longer than a change may wait: full numbers, new seeds, fuzzing
 	@WRIT_LONG=1 CHAOS_LONG=1 SIM_FIRST=$$(date +%s) SEEDS=5000 RACE='./actors/... ./persistence/... ./sharding/...' \
 	  scripts/stages 2 chaos-beside faults -mutants -sim -fuzz race +chaos-alone +long
 
