@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -36,6 +37,8 @@ type activation struct {
 	timers    map[string]pendingTimer // of commits in flight
 	shared    sharedRecord
 	out       outbox
+	// outCalls are a sink's calls under way, by emitter. It is nil until the ledger is read.
+	outCalls map[entity.Ref]*outCall
 
 	handles string // type of the message whose handler ran last
 
@@ -110,6 +113,8 @@ func (a *activation) Receive(c actor.Context) {
 			// processor, and what follows may wake the relay.
 			runtime.Gosched()
 		}
+	case *outCall:
+		a.returned(m)
 	case *versionWait:
 		a.expire(m)
 	case retire:
@@ -239,6 +244,8 @@ func (a *activation) take(c *call) {
 		a.fire(c, work)
 	case *laneChange:
 		a.changeLane(c, work)
+	case *nodev1.SettleCallRequest:
+		a.settleCall(c, work)
 	default:
 		c.refuse(errors.New("unknown work"))
 	}
@@ -262,7 +269,7 @@ func (a *activation) retire() {
 	case a.phase == breaking:
 		a.phase = leaving
 	case a.phase != active:
-	case a.queue.empty() && len(a.waits) == 0 && a.entry.relaying.Load() == 0:
+	case a.queue.empty() && len(a.waits) == 0 && len(a.outCalls) == 0 && a.entry.relaying.Load() == 0:
 		a.phase, a.idle = leaving, true
 	default:
 		a.tellGate(&busy{a.entry})
@@ -290,6 +297,9 @@ func (a *activation) revoke(now bool) {
 func (a *activation) leave() {
 	if a.phase != leaving && a.phase != revoked {
 		return
+	}
+	for _, out := range a.outCalls {
+		a.hangUp(out)
 	}
 	a.endRelay(false)
 	if !a.queue.empty() || a.out.relay != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/cenkalti/backoff/v5"
 
 	"writ/actors/entity"
+	"writ/actors/sink"
 	"writ/internal/format"
 	"writ/internal/trace"
 	nodev1 "writ/proto/writ/node/v1"
@@ -25,6 +26,8 @@ type Config struct {
 	// A call for an entity of another shard is refused, and sends to one shard do
 	// not wait for those to another.
 	Shards func() uint32
+	// Sinks may be nil: then no event leaves the cluster.
+	Sinks *sink.Set
 	// Limits are DefaultLimits if left zero.
 	Limits Limits
 	// Window says how long a kind's idempotency keys are remembered, in log time.

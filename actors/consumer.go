@@ -103,6 +103,10 @@ func (s *source) place(row *recordv1.Row) place {
 
 // deliver applies what is new in a delivery, and answers when all of it is committed.
 func (a *activation) deliver(c *call, d *delivery) {
+	if a.isSink() {
+		a.sendOut(c, d)
+		return
+	}
 	s, err := a.source(d.source)
 	if err != nil {
 		a.unreadable(c, "applied mark", err)

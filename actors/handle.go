@@ -206,6 +206,9 @@ func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error)
 		row.Sequence, row.LaneSequence = a.sequence+uint64(i)+1, numbered[e.To]
 		commit.Rows = append(commit.Rows, row)
 	}
+	if err := a.copyToSinks(commit); err != nil {
+		return nil, err
+	}
 	if len(d.timers) == 0 && !d.deleted && d.fired == nil {
 		return commit, nil
 	}

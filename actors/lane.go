@@ -253,7 +253,7 @@ func (r *relay) refused(l *lane, sequence uint64, refusal *nodev1.Refusal) {
 // does not know the kind, the event or a field of it: in a rolling upgrade that node
 // may be the older one. false: there is nothing to wait for, or it took too long.
 func (r *relay) awaitUpgrade(l *lane, reason string) bool {
-	if r.rt.cfg.Registry.Kind(l.to.Kind) == nil {
+	if r.rt.cfg.Registry.Kind(l.to.Kind) == nil && !r.rt.cfg.Sinks.MayBe(l.to.Kind) {
 		return false // unknown at both ends: a mistake
 	}
 	if r.retries(l).unknown.IsZero() {

@@ -354,6 +354,11 @@ func (a *activation) fireEvent(c *call, fired *firedTimer, now time.Time, late i
 		Source: toRef(a.ref), Epoch: a.lease.Epoch(), Sequence: a.sequence + 1, Destination: toRef(to), LaneSequence: numbered + 1,
 		Event: fired.timer.GetMessage(), AcceptedAt: now.UnixNano(), Hops: 1, Trace: traceAfter(fired.span, fired.timer.GetTrace()),
 	}}
+	if err := a.copyToSinks(commit); err != nil {
+		endSpan(fired.span, err)
+		c.refuse(err)
+		return
+	}
 	a.concludeTimer(c, d, commit, late, TimersFired)
 }
 

@@ -57,6 +57,7 @@ tests:
       - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="replicas_complete"}', values: '1 0 0 0'}
       - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="storage_sound"}', values: '1 0 0 0'}
       - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="disk_space"}', values: '1 0 0 0'}
+      - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="sinks_ready"}', values: '1 0 0 0'}
       - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="lanes_agree"}', values: '1 0 0 0'}
       - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="one_that_is_met"}', values: '1x3'}
     alert_rule_test:
@@ -64,6 +65,10 @@ tests:
       - eval_time: 15s
         alertname: WritPreconditionUnmet
         exp_alerts:
+          - exp_labels: {severity: info, precondition: sinks_ready}
+            exp_annotations:
+              summary: Precondition sinks_ready of the guarantee is not met
+              description: Run "writ contract show"; it names the node and the reason.
           - exp_labels: {severity: info, precondition: disk_space}
             exp_annotations:
               summary: Precondition disk_space of the guarantee is not met

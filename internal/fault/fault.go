@@ -51,6 +51,10 @@ const (
 	ConsumerAfterCommit Name = "consumer-after-commit"
 	// MidBatch: one lane of a batch is answered, and the others may not be.
 	MidBatch Name = "mid-batch"
+	// BeforeCall: a sink is about to call outside; its ledger may say so already.
+	BeforeCall Name = "before-call"
+	// AfterCall: the receiver has answered, and nothing of that is committed.
+	AfterCall Name = "after-call"
 	// Snapshot: a shard file is copied, not synced.
 	Snapshot Name = "snapshot"
 	// Receive: a piece of a shard file has come from the leader.
@@ -77,7 +81,7 @@ func All() []Name {
 	return []Name{
 		BeforePropose, BeforeAppend, AfterAppend, AfterCommit, BeforeFlush, AfterFlush, BeforeSend, AfterSend, ConsumerBeforeCommit,
 		ConsumerAfterCommit, MidBatch, Snapshot, Receive, Restore, Restored, Expiry, Move, AddReplica, PromoteReplica,
-		RemoveReplica, LeaseLoss,
+		RemoveReplica, LeaseLoss, BeforeCall, AfterCall,
 	}
 }
 

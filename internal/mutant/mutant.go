@@ -46,6 +46,12 @@ const (
 	OutdatedAnswer Safeguard = "answer from before a change"
 	// Entries are written in the active format.
 	ActiveFormat Safeguard = "active format"
+	// A sink marks an event after the receiver has answered, not before.
+	CallBeforeMark Safeguard = "call before mark"
+	// Every attempt of a sink at an event has the same id.
+	StableID Safeguard = "same id in every attempt"
+	// A call in doubt is repeated only while the receiver knows its key.
+	KeyWindow Safeguard = "key window"
 	// A refused event is counted through the log.
 	Attempt Safeguard = "attempts in the log"
 	// A skip is marked at the destination before its row loses the event.
@@ -57,6 +63,7 @@ func All() []Safeguard {
 	return []Safeguard{
 		Term, Version, Lane, Applied, Key, SendBeforeMark, OutputGate, TermStart, ReadBarrier, IndexWithContent,
 		DropAtRestore, MonotonicTime, Sync, LogFloor, InFlightKey, AnswerPerLane, OutdatedAnswer, ActiveFormat, Attempt, SkipThere,
+		CallBeforeMark, StableID, KeyWindow,
 	}
 }
 

@@ -11,6 +11,8 @@ const (
 	Source Victim = "source"
 	// Destination: the leader of the receiver's shard.
 	Destination Victim = "destination"
+	// Caller: the leader of the shard of a sink's entity.
+	Caller Victim = "caller"
 	// Drained: a node that is told to give its leaderships away.
 	Drained Victim = "drained"
 	// Idle: any node, while keys expire.
@@ -68,6 +70,8 @@ func Cases() []Case {
 		{fault.ConsumerBeforeCommit, Destination, "during the consumer's apply", outcomes(GoesOn, Hangs)},
 		{fault.ConsumerAfterCommit, Destination, "after the consumer's commit, before the confirmation", outcomes(GoesOn, Hangs)},
 		{fault.MidBatch, Destination, "between the answers of one batch", outcomes(GoesOn, Hangs)},
+		{fault.BeforeCall, Caller, "after a call is recorded as open, before it is made", outcomes(GoesOn, Hangs)},
+		{fault.AfterCall, Caller, "after the effect outside, before the mark", outcomes(GoesOn, Hangs)},
 		{fault.BeforeFlush, Source, "before a flush", outcomes(Fails, Yields)},
 		{fault.AfterFlush, Source, "behind a flush", outcomes(Fails, Yields)},
 		{fault.Move, Drained, "while leadership is handed over", outcomes(GoesOn, Hangs)},

@@ -47,6 +47,9 @@ var hunts = []hunt{
 	{mutant.OutputGate, "actors", "TestLeaseEndsInFlight|TestFailedRecord"},
 	{mutant.InFlightKey, "actors", "TestOneKeyAtOnce|TestInFlight"},
 	{mutant.ReadBarrier, "actors", "TestRead$"},
+	{mutant.CallBeforeMark, "actors", "TestSinkMarksOnlyWhatWasTaken"},
+	{mutant.StableID, "actors", "TestSinkChargesOnce"},
+	{mutant.KeyWindow, "actors", "TestSinkParksWhatItCannotRepeat"},
 }
 
 // worlds are the safeguards without which the simulation fails, and the number of

@@ -40,6 +40,8 @@ type auditReport struct {
 	ReplicasEqual bool     `json:"replicas_equal"`
 	OK            bool     `json:"ok"`
 	Findings      []string `json:"findings,omitempty"`
+	// Sinks are those that have had an event.
+	Sinks []sinkAudit `json:"sinks,omitempty"`
 	// Unreachable are nodes whose replicas could not be compared. Nothing is wrong
 	// with what was counted; the audit is not ok because it is not complete.
 	Unreachable []string `json:"unreachable,omitempty"`
@@ -93,6 +95,9 @@ func (r *auditReport) print(w io.Writer) error {
 	}
 	_, err := fmt.Fprintf(w, "%s: effects %d ÷ keys %d = %.3f\nevents applied %d, pending %d, parked lanes %d, phantom %d, lost %d\nreplicas equal: %s\n",
 		verdict, r.Effects, r.Keys, r.Ratio, r.Applied, r.OutboxPending, r.Parked, r.Phantoms, r.Lost, equal)
+	for _, s := range r.Sinks {
+		fmt.Fprintln(w, s)
+	}
 	if standing := r.Parked + r.Paused; standing > 0 {
 		fmt.Fprintf(w, "%s, %d parked and %d paused, and what waits there is not delivered: see writ lanes list\n",
 			number(standing, "lane stands still", "lanes stand still"), r.Parked, r.Paused)
@@ -166,6 +171,10 @@ func recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Dur
 		return nil, err
 	}
 	r := &auditReport{ReplicasEqual: true}
+	callsBefore, err := countCalls(ctx, admin)
+	if err != nil {
+		return nil, err
+	}
 	before, err := collectLanes(ctx, admin, shards, false)
 	if err != nil {
 		return nil, err
@@ -179,6 +188,11 @@ func recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Dur
 		return nil, err
 	}
 	r.compareLanes(before, applied, after)
+	calls, err := countCalls(ctx, admin)
+	if err != nil {
+		return nil, err
+	}
+	r.compareSinks(callsBefore, calls, applied, after)
 
 	id := rand.Text()
 	for _, s := range shards {

@@ -215,7 +215,7 @@ func (c *devCommand) start(ctx context.Context, kinds definers, logs io.Writer, 
 		configs = append(configs, node.Config{
 			ID: id, Dir: filepath.Join(c.Dir, id), GRPC: at(0), HTTP: at(1), Gossip: at(2), Raft: at(3), Web: c.web(webFlags{API: "on"}),
 			Cluster: c.Cluster, GossipKey: c.GossipKey, Tokens: c.Tokens, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
-			Kinds: kinds, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
+			Kinds: kinds, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
 			Logger: c.logger(logs, id, level),
 		})
 	}

@@ -222,6 +222,7 @@ func (x *explainer) walk(ctx context.Context, ref *recordv1.Ref, seen *nodev1.In
 		open := laneTo(seen, to)
 		lane := open.GetLane()
 		x.say(1, "%s in its lane to %s: %s.", rowsOf(e), nameOf(to), delivered(open, last, there.GetApplied()))
+		x.calls(2, there.GetLedger(), ref, e.GetLaneSequence(), last)
 		if open == nil { // not among the lanes that are shown
 			w.miss("the lane from %s to %s is not among those that are shown", nameOf(ref), nameOf(to))
 		} else if lane.GetConfirmed() < last {
@@ -317,6 +318,7 @@ func (x *explainer) onward(ctx context.Context, depth int, at *recordv1.Ref, see
 			w.miss("the leader of %s does not answer", nameOf(to))
 			continue
 		}
+		x.calls(depth+1, there.GetLedger(), at, lane.GetNumbered(), lane.GetNumbered())
 		x.onward(ctx, depth+1, to, there, w)
 	}
 }
@@ -472,6 +474,7 @@ func (x *explainer) entity(ctx context.Context, ref *recordv1.Ref, seen *nodev1.
 	if e.GetDeleted() {
 		x.say(0, "It is deleted; version and counters stay.")
 	}
+	x.ledger(seen.GetLedger())
 	for _, l := range seen.GetIncoming() {
 		x.say(0, "From %s it has applied %s.", nameOf(l.GetSource()), events(l.GetApplied()))
 	}
@@ -544,6 +547,8 @@ func (x *explainer) why(l *nodev1.InspectedLane, row *recordv1.Row, there *desti
 		return "The lane goes on without it; the confirmation is on its way back."
 	case there.err == nil && row.GetLaneSequence() <= there.seen.GetApplied():
 		return fmt.Sprintf("%s has applied it; the confirmation is on its way back.", to)
+	case parkedAsUnknown(lane):
+		return fmt.Sprintf("The lane is parked at row %d: %s.", lane.GetConfirmed()+1, lane.GetReason())
 	case lane.GetStatus() == recordv1.Lane_PARKED:
 		return fmt.Sprintf("The lane is parked at row %d after %s: %s. It stands still until \"writ lanes replay %[4]s\" or \"writ lanes skip %[4]s\".",
 			lane.GetConfirmed()+1, number(uint64(lane.GetAttempts()), "refused delivery", "refused deliveries"), lane.GetReason(), laneFlags(l))
@@ -551,6 +556,8 @@ func (x *explainer) why(l *nodev1.InspectedLane, row *recordv1.Row, there *desti
 		return fmt.Sprintf("An operator has paused the lane: %s.", lane.GetReason())
 	case there.err != nil:
 		return fmt.Sprintf("The leader of %s does not answer (%v): it is sent again until it does, which costs no attempt.", to, there.err)
+	case pendingCall(there.seen.GetLedger(), row) != nil:
+		return x.call(pendingCall(there.seen.GetLedger(), row))
 	case lane.GetAttempts() > 0:
 		return fmt.Sprintf("Row %d was refused (%s): %s. It is tried again; rows behind it wait.", lane.GetConfirmed()+1, count(lane.GetAttempts(), "attempt"), lane.GetReason())
 	case row.GetLaneSequence() > there.seen.GetApplied()+1:

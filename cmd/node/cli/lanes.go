@@ -88,7 +88,7 @@ func checkKinds(ctx context.Context, admin nodev1.AdminServiceClient, kinds ...s
 		return err
 	}
 	for _, kind := range kinds {
-		if known := status.GetKinds(); kind != "" && len(known) > 0 && !slices.Contains(known, kind) {
+		if known := status.GetKinds(); kind != "" && len(known) > 0 && !slices.Contains(known, kind) && status.GetMeta().GetSinks()[kind] == nil {
 			return fmt.Errorf("nothing passes the filter, and kind %q is not registered; registered: %s", kind, strings.Join(known, ", "))
 		}
 	}

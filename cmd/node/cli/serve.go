@@ -42,6 +42,7 @@ type clusterFlags struct {
 	Cluster   string        `type:"word" env:"WRIT_CLUSTER" help:"Name of the cluster, the same on all its nodes; nodes with another one are kept out. Needed by serve; dev takes \"dev\"."`
 	GossipKey string        `type:"word" env:"WRIT_GOSSIP_KEY" help:"Key that encrypts gossip, 16, 24 or 32 bytes in base64."`
 	Tokens    string        `env:"WRIT_TOKENS" type:"path" help:"JSON file of bearer tokens, {\"TOKEN\": \"TENANT\"} or, for operators, {\"TOKEN\": {\"tenant\": \"TENANT\", \"admin\": true}}; read at start, and again on SIGHUP. Without it every caller is an operator of tenant \"default\"."`
+	Secrets   string        `env:"WRIT_SECRETS" type:"path" placeholder:"DIR" help:"Folder with the secrets of sinks and sources: \"secret:NAME\" in a definition stands for the content of the file NAME."`
 	Shards    uint32        `env:"WRIT_SHARDS" help:"Number of shards; fixed when the cluster forms. Default: 8."`
 	Window    time.Duration `env:"WRIT_WINDOW" help:"Least time for which idempotency keys are remembered. Default for a new cluster: 24h. Later the contract holds, which \"writ contract set\" changes."`
 	RetryFor  time.Duration `name:"retry-horizon" env:"WRIT_RETRY_HORIZON" help:"For how long clients may retry one key, at most a window. Default for a new cluster: 1m. Later the contract holds, which \"writ contract set\" changes."`
@@ -83,7 +84,7 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 		InitialNodes: c.InitialNodes, Join: c.Join, Zone: c.Zone, Web: c.web(c.webFlags),
 		Cluster: c.Cluster, GossipKey: c.GossipKey, Tokens: c.Tokens, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
 		FreeMin: min(c.FreeMinMB, math.MaxUint64>>20) << 20, DeadNodeGrace: c.DeadGrace, Limits: limits,
-		Kinds: kinds, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
+		Kinds: kinds, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
 		Logger: log,
 	}
 	heap.SetFloor(uint64(c.HeapFloorMB) << 20)

@@ -12,6 +12,7 @@ import (
 	"writ/actors/account"
 	"writ/actors/entity"
 	"writ/actors/gateway"
+	"writ/connectors"
 	"writ/internal/fault"
 )
 
@@ -44,6 +45,10 @@ type Config struct {
 	Window, RetryHorizon time.Duration
 	// Kinds are the kinds of entities; the example's if nil.
 	Kinds []entity.Definer
+	// Secrets is the folder with the secrets of sinks and sources, one in each file.
+	Secrets string
+	// Connectors are added to the built-in ones, by their names in a sink's definition.
+	Connectors map[string]connectors.Open
 	// AuditInterval is the least time between two rounds of the background
 	// auditor, which also rests for 50 times as long as a round took.
 	AuditInterval time.Duration

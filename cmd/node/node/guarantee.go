@@ -112,6 +112,7 @@ func merge(views []*writv1.Guarantee, silent []string, down func(node string) bo
 			}
 		}
 	}
+	evidence[clauseBoundary] = append(evidence[clauseBoundary], sinkEvidenceIn(views[0])...)
 	gone := func(node string) bool { return connected(views[0]) && down(node) }
 	for _, pre := range preconditions() {
 		for _, node := range silent {

@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/gateway"
+	"writ/actors/sink"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -89,7 +90,7 @@ func (a *admin) Inspect(ctx context.Context, req *nodev1.InspectRequest) (*nodev
 // findKinds refuses kinds that are not registered, with the list of those that are.
 func (a *admin) findKinds(kinds ...string) error {
 	for _, kind := range kinds {
-		if _, err := a.node.registry.Find(kind); err != nil {
+		if _, err := a.node.registry.Find(kind); err != nil && a.node.sinks.Find(kind) != nil {
 			return err
 		}
 	}
@@ -107,6 +108,9 @@ func messageOf(err error) string {
 // inspect reads an entity without payloads: they may be nobody's business.
 func inspect(store *persistence.Store, def *entity.Definition, ref entity.Ref, req *nodev1.InspectRequest, res *nodev1.InspectResponse) (err error) {
 	if res.Entity, err = store.Entity(ref); err != nil {
+		return err
+	}
+	if res.Ledger, err = sink.LedgerOf(res.GetEntity()); err != nil {
 		return err
 	}
 	if res.GetEntity().GetState() != nil {

@@ -65,7 +65,6 @@ func newMetrics(registry *prometheus.Registry) *metrics {
 		Buckets: []float64{0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 3600},
 	})
 	registry.MustRegister(m.lateness)
-	registerExternal(registry)
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
 }
@@ -92,20 +91,4 @@ func (m *metrics) Add(counter actors.Counter, label string, n int) {
 	if v := m.labelled[counter]; v != nil {
 		v.WithLabelValues(label).Add(float64(n))
 	}
-}
-
-// registerExternal registers what effects outside of Writ will be counted by.
-// There are no external sinks yet: the counters stand at 0, so that rules and
-// dashboards made today go on to fit.
-func registerExternal(registry *prometheus.Registry) {
-	registry.MustRegister(
-		prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "writ_external_call_idempotent_replay_total",
-			Help: "Calls of external sinks that were answered from the sink's own memory of the event id. Always 0: this version has no external sinks.",
-		}),
-		prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "writ_external_call_duplicate_total",
-			Help: "Calls of external sinks that took effect more than once. Always 0: this version has no external sinks.",
-		}),
-	)
 }

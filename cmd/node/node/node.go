@@ -13,6 +13,9 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/gateway"
+	"writ/actors/sink"
+	"writ/connectors"
+	"writ/internal/definitions"
 	"writ/internal/format"
 	"writ/internal/system"
 	nodev1 "writ/proto/writ/node/v1"
@@ -30,6 +33,8 @@ type Node struct {
 	meter    *meter
 	auditor  *auditor
 	watcher  *watcher
+	sinks    *sink.Set
+	secrets  connectors.Secrets
 
 	identity  *cluster.Identity
 	formation *cluster.Formation
@@ -79,7 +84,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("kinds: %w", err)
 	}
-	n := &Node{cfg: cfg, log: cfg.Logger, registry: registry, failed: make(chan error, 1)}
+	n := &Node{cfg: cfg, log: cfg.Logger, registry: registry, secrets: definitions.Secrets(cfg.Secrets), failed: make(chan error, 1)}
 	if err := n.open(); err != nil {
 		return nil, errors.Join(err, n.close(context.Background()))
 	}
@@ -234,6 +239,7 @@ func (n *Node) openGateway() (err error) {
 	nodev1.RegisterAdminServiceServer(n.server.Registrar(), &admin{node: n})
 	registry := prometheus.NewRegistry()
 	n.metrics, n.meter = newMetrics(registry), newMeter(registry)
+	n.openSinks(registry)
 	n.auditor, n.watcher = newAuditor(n, registry), newWatcher(n)
 	writv1.RegisterGuaranteeServiceServer(n.server.Registrar(), &guaranteeService{node: n, credentials: n.credentials})
 	registry.MustRegister(shardCollector{n}, guaranteeCollector{n}, prometheus.NewGaugeFunc(prometheus.GaugeOpts{

@@ -104,7 +104,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *parts, err error) {
 	if p.runtime, err = actors.New(actors.Config{
 		HoldBack: p.holdBack, Format: n.activeFormat,
 		Node: n.cfg.ID, Registry: n.registry, Shards: n.table.Shards, Window: p.window, Clock: n.cfg.Clock, Courier: n.router, Admit: p.admit,
-		Limits: n.cfg.Limits.Entities, Freshness: p.freshness, Hands: n.hands, Metrics: n.metrics, Tracer: n.tracing.port(), Logger: n.log,
+		Limits: n.cfg.Limits.Entities, Freshness: p.freshness, Hands: n.hands, Sinks: n.sinks, Metrics: n.metrics, Tracer: n.tracing.port(), Logger: n.log,
 	}); err != nil {
 		return nil, err
 	}

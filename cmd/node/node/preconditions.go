@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"writ/actors/sink"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -34,7 +35,7 @@ func promises() []struct {
 		{clauseWindow, "a key is remembered for at least its window, counted in log time from its acceptance"},
 		{clauseReplay, "the first outcome, verbatim and flagged; the same key with another payload is refused"},
 		{clauseDegradation, "fail closed: what cannot be kept is refused, nothing is executed on a guess; held means that nothing is degraded now"},
-		{clauseBoundary, "events between entities are applied once, for ever; Writ makes no effects outside itself"},
+		{clauseBoundary, "events between entities are applied once, for ever; effects outside are made by sinks alone, each with the promise of its receiver, and an unknown outcome is never guessed"},
 	}
 }
 
@@ -48,6 +49,7 @@ type observation struct {
 	shards    []observedShard
 	disk      string // why the disk is no good
 	audits    []auditView
+	sinks     []sink.Status
 	replicate int // replicas that each shard should have
 }
 
@@ -88,6 +90,7 @@ func preconditions() []precondition {
 		{"replicas_complete", clauseDegradation, "every shard has all its voters, and they are alive", true, replicasComplete},
 		{"storage_sound", clauseDegradation, "no replica is in quarantine or has failed", true, storageSound},
 		{"disk_space", clauseDegradation, "the data disk has room", true, func(o observation) string { return o.disk }},
+		{"sinks_ready", clauseDegradation, "the node has the connector and the secrets of every sink", true, sinksReady},
 		{"lanes_agree", clauseBoundary, "both ends of every lane agree: nothing is applied that was not sent, nothing confirmed that was not applied", true, found(foundPhantom, foundLost)},
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
+	"writ/actors/sink"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -52,6 +53,9 @@ func TestEveryPreconditionCanBreak(t *testing.T) {
 		"replicas_complete":     {func(o *observation) { o.shards[0].live = 2 }, func(o *observation) { o.shards[1].dead = []string{"n3"} }},
 		"storage_sound":         {func(o *observation) { o.shards[1].trouble = "quarantined: truncated" }},
 		"disk_space":            {func(o *observation) { o.disk = "full" }},
+		"sinks_ready": {func(o *observation) {
+			o.sinks = []sink.Status{{DefinitionInfo: &nodev1.DefinitionInfo{Problems: []string{"no secret"}}}}
+		}},
 	}
 	for _, pre := range preconditions() {
 		if reason := pre.unmet(sound()); reason != "" {

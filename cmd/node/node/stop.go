@@ -135,6 +135,9 @@ func (n *Node) close(ctx context.Context) error {
 	if p := n.parts(); p != nil {
 		errs = append(errs, p.close(ctx))
 	}
+	if n.sinks != nil {
+		n.sinks.Close()
+	}
 	if n.pool != nil {
 		errs = append(errs, n.pool.Close())
 	}

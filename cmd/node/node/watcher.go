@@ -90,7 +90,7 @@ func (w *watcher) look(now time.Time) {
 	}
 	conclude(g, map[clause][]string{
 		clauseScope: scopeEvidence(w.node.cfg.ID, o), clauseReplay: replayEvidence(w.node.cfg.ID, o),
-		clauseBoundary: boundaryEvidence(w.node.cfg.ID, o),
+		clauseBoundary: append(boundaryEvidence(w.node.cfg.ID, o), sinkEvidence(o)...),
 	})
 	w.last.Store(g)
 }
@@ -134,7 +134,7 @@ func (w *watcher) lookAtRows(ctx context.Context) {
 
 // observe collects what the preconditions are judged by.
 func (n *Node) observe() observation {
-	o := observation{disk: n.disk.reason(), audits: n.auditor.views()}
+	o := observation{disk: n.disk.reason(), audits: n.auditor.views(), sinks: n.sinks.Statuses()}
 	p := n.parts()
 	if p == nil {
 		o.meta = "this node has not joined its cluster yet"

@@ -1,0 +1,188 @@
+package sink
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"writ/connectors"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// every stands for all tenants, or for all events of a kind.
+const every = "*"
+
+// definition is what an operator has written of a sink.
+type definition struct {
+	connector string
+	settings  string
+	subscribe map[string][]string // names of events, by the kind that emits them
+	tenants   []string
+	discard   bool
+}
+
+func includes(list []string, name string) bool {
+	return slices.Contains(list, name) || slices.Contains(list, every)
+}
+
+// parse reads a definition as far as it can, also if it returns an error: a node that lacks
+// the connector must still copy the events that the sink subscribes to.
+func (s *Set) parse(text string) (definition, error) {
+	d := definition{tenants: []string{"default"}}
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal([]byte(text), &fields); err != nil {
+		return d, errors.New("it must be a JSON object")
+	}
+	var errs []error
+	take := func(name string, into any, example string) {
+		if value, given := fields[name]; given && (string(value) == "null" || json.Unmarshal(value, into) != nil) {
+			errs = append(errs, fmt.Errorf("%q must look like %s", name, example))
+		}
+		delete(fields, name)
+	}
+	take("subscribe", &d.subscribe, `{"account": ["writ.account.v1.Posted"]}`)
+	take("tenants", &d.tenants, `["default"]`)
+	take("discard", &d.discard, "true or false, without quotation marks")
+	known := strings.Join(slices.Sorted(maps.Keys(s.cfg.Connectors)), ", ")
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		switch {
+		case s.cfg.Connectors[name] == nil:
+			errs = append(errs, fmt.Errorf("%.64q is not known: a sink has subscribe, tenants, discard and one connector (%s)", name, known))
+		case d.connector != "":
+			errs = append(errs, fmt.Errorf("it has two connectors, %s and %s: define a sink for each", d.connector, name))
+		default:
+			d.connector, d.settings = name, string(fields[name])
+		}
+	}
+	if len(fields) == 0 {
+		errs = append(errs, fmt.Errorf("it needs one connector (%s)", known))
+	}
+	return d, errors.Join(errs...)
+}
+
+// checkNames refuses names that would match nothing: the sink would be silent, and the
+// events that it has missed could not be had again.
+func (s *Set) checkNames(d definition) error {
+	if len(d.tenants) == 0 {
+		return errors.New(`"tenants" is empty: name them, or write ["*"] for all`)
+	}
+	for _, tenant := range d.tenants {
+		if tenant == "" || tenant != strings.TrimSpace(tenant) {
+			return fmt.Errorf("tenant %.64q is empty, or has spaces around it", tenant)
+		}
+	}
+	for _, kind := range slices.Sorted(maps.Keys(d.subscribe)) {
+		if kinds := s.cfg.Registry.Kinds(); !slices.Contains(kinds, kind) {
+			return fmt.Errorf("subscribe: kind %.64q is not registered; registered: %s", kind, strings.Join(kinds, ", "))
+		}
+		if len(d.subscribe[kind]) == 0 {
+			return fmt.Errorf(`subscribe: name the events of %s, or write ["*"] for all`, kind)
+		}
+		for _, event := range d.subscribe[kind] {
+			if _, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName(event)); err != nil && event != every {
+				return fmt.Errorf("subscribe: event %.100q is not known: give the full name of its message, such as writ.account.v1.Posted", event)
+			}
+			if s.cfg.Registry.Kind(kind).Command(event) != nil && !s.handled(event) {
+				return fmt.Errorf(`subscribe: %s is a command of %s: name an event that the kind emits, or write ["*"] for all`, event, kind)
+			}
+		}
+	}
+	return nil
+}
+
+// handled reports whether any kind takes a message as an event.
+func (s *Set) handled(event string) bool {
+	for def := range s.cfg.Registry.All() {
+		if def.Event(event) != nil {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *Set) connect(text string) (definition, connectors.Connector, error) {
+	d, err := s.parse(text)
+	if err != nil {
+		return d, nil, err
+	}
+	connector, err := s.cfg.Connectors[d.connector]([]byte(d.settings), s.cfg.Secrets)
+	if err != nil {
+		return d, nil, fmt.Errorf("%s: %w", d.connector, err)
+	}
+	return d, connector, nil
+}
+
+// Describe implements definitions.Class.
+func (s *Set) Describe(name, text string, _ *nodev1.MetaState) (*nodev1.DefinitionInfo, error) {
+	if s.cfg.Registry.Kind(name) != nil {
+		return nil, errors.New("a kind has this name: give the sink another one")
+	}
+	d, connector, err := s.connect(text)
+	if err != nil {
+		return nil, err
+	}
+	defer connector.Close()
+	if err := s.checkNames(d); err != nil {
+		return nil, err
+	}
+	return d.info(connector.Promise()), nil
+}
+
+func (d definition) info(p connectors.Promise) *nodev1.DefinitionInfo {
+	if d.discard {
+		return &nodev1.DefinitionInfo{Type: d.connector, Target: p.Target, Promise: "nothing is sent: events are discarded"}
+	}
+	return &nodev1.DefinitionInfo{Type: d.connector, Target: p.Target, Promise: p.Duplicates, Secrets: p.Secrets}
+}
+
+// Check implements definitions.Class.
+func (s *Set) Check(ctx context.Context, name string) error {
+	k := s.view().sinks[name]
+	if k == nil || k.broken != nil || !k.inUse.TryRLock() {
+		return errors.New("the sink has just changed: check again")
+	}
+	defer k.inUse.RUnlock()
+	if err := k.out.Check(ctx); err != nil {
+		return errors.New(k.printable(err.Error()))
+	}
+	return nil
+}
+
+// Consequences implements definitions.Class.
+func (s *Set) Consequences(name, old, next string) []string {
+	was, _ := s.parse(old)
+	if next == "" {
+		list := []string{fmt.Sprintf(`Waiting events, and those that handlers emit to it later, stay in their emitters' outboxes, and their lanes park. `+
+			`They are sent if you define the sink again and run "writ lanes replay --destination %s". To drop them, set "discard": true before you remove the sink.`, name)}
+		if len(was.subscribe) > 0 {
+			list = append(list, "Its subscription ends: events from now on are not kept for it.")
+		}
+		return list
+	}
+	is, _ := s.parse(next)
+	var list []string
+	if is.discard && !was.discard {
+		list = append(list, "Waiting and later events are dropped for good, without being sent.")
+	}
+	if is.connector != was.connector || is.settings != was.settings {
+		list = append(list, "Waiting events are sent by the new settings, with the ids that they have. Another receiver cannot know which of them the old one has taken.")
+		if k := s.view().sinks[name]; k != nil && k.promise.OpenMark {
+			list = append(list, `A call whose outcome is in doubt is not repeated: its lane parks until "writ sinks settle".`)
+		}
+	}
+	if !reflect.DeepEqual(is.subscribe, was.subscribe) {
+		list = append(list, "The new subscription holds for events from now on. Waiting events are still sent.")
+	}
+	if slices.ContainsFunc(was.tenants, func(tenant string) bool { return !includes(is.tenants, tenant) }) {
+		list = append(list, "Waiting events of tenants that it no longer serves are kept, and their lanes park.")
+	}
+	return list
+}

@@ -1,0 +1,119 @@
+package sink
+
+import (
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// Every commit of an entity holds its whole ledger, so the ledger stays small however many
+// entities emit to it.
+const (
+	pendingMax = 128
+	endedMax   = 4
+)
+
+// LedgerOf is the ledger in an entity's record, nil if its state is none.
+func LedgerOf(rec *recordv1.EntityRecord) (*sinkv1.Ledger, error) {
+	l := &sinkv1.Ledger{}
+	if rec.GetState().GetType() != string(proto.MessageName(l)) {
+		return nil, nil
+	}
+	if err := proto.Unmarshal(rec.GetState().GetData(), l); err != nil {
+		return nil, fmt.Errorf("decode ledger: %w", err)
+	}
+	return l, nil
+}
+
+// AddCounts is the sum of two counts, each of which may be nil.
+func AddCounts(a, b *sinkv1.Counts) *sinkv1.Counts {
+	return &sinkv1.Counts{
+		Taken: a.GetTaken() + b.GetTaken(), Declined: a.GetDeclined() + b.GetDeclined(),
+		Discarded: a.GetDiscarded() + b.GetDiscarded(), Skipped: a.GetSkipped() + b.GetSkipped(),
+	}
+}
+
+// draft is a copy of a ledger that may be changed. Calls are shared between ledgers: they
+// are replaced, never changed.
+type draft struct{ *sinkv1.Ledger }
+
+func edit(l *sinkv1.Ledger) draft {
+	return draft{&sinkv1.Ledger{Pending: slices.Clone(l.GetPending()), Ended: slices.Clone(l.GetEnded()), Counts: AddCounts(l.GetCounts(), nil)}}
+}
+
+// pending is a copy of the pending call of an event, or nil.
+func pending(l *sinkv1.Ledger, id string) *sinkv1.Call {
+	for _, call := range l.GetPending() {
+		if call.GetEventId() == id {
+			return proto.CloneOf(call)
+		}
+	}
+	return nil
+}
+
+func newCall(id string, row *recordv1.Row) *sinkv1.Call {
+	return &sinkv1.Call{EventId: id, SourceKind: row.GetSource().GetKind(), SourceId: row.GetSource().GetId(), LaneSequence: row.GetLaneSequence()}
+}
+
+// guarded reports that to repeat a call blindly could double its effect. Such a call leaves
+// the ledger only with its event's mark.
+func guarded(call *sinkv1.Call) bool { return call.GetInDoubt() && len(call.GetRequestSha256()) > 0 }
+
+// drop removes the pending call of an emitter.
+func (d draft) drop(of *sinkv1.Call) {
+	d.Pending = slices.DeleteFunc(d.Pending, func(call *sinkv1.Call) bool {
+		return call.GetSourceId() == of.GetSourceId() && call.GetSourceKind() == of.GetSourceKind()
+	})
+}
+
+// keep makes a call its emitter's pending one. A full ledger forgets the oldest call that is
+// not guarded, which costs only its count of attempts; false: all are guarded.
+func (d draft) keep(call *sinkv1.Call) bool {
+	d.drop(call)
+	if len(d.Pending) >= pendingMax {
+		at := slices.IndexFunc(d.Pending, func(other *sinkv1.Call) bool { return !guarded(other) })
+		if at < 0 {
+			return false
+		}
+		d.Pending = slices.Delete(d.Pending, at, at+1)
+	}
+	d.Pending = append(d.Pending, call)
+	return true
+}
+
+func (d draft) end(call *sinkv1.Call, state sinkv1.Call_State) {
+	d.drop(call)
+	call.State, call.NotBefore, call.Revision = state, 0, 0
+	d.Ended = append(d.Ended[max(0, len(d.Ended)+1-endedMax):], call)
+}
+
+// Settle writes an operator's verdict on an unknown call into a copy of the ledger. The same
+// verdict may be given again.
+func Settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, error) {
+	call, state := pending(l, req.GetEventId()), sinkv1.Call_OPEN
+	if req.GetHappened() {
+		state = sinkv1.Call_TAKEN
+	}
+	switch {
+	case call == nil || call.GetAttempts() != req.GetAttempts():
+		return nil, entity.Errorf(entity.Invalid, "the call of event %.64s has ended, or was tried again: look at it anew", req.GetEventId())
+	case call.GetSettled() && call.GetState() == state:
+		return l, nil
+	case call.GetState() != sinkv1.Call_UNKNOWN:
+		return nil, entity.Errorf(entity.Invalid, "the call of event %s is %s: only an unknown one can be settled", call.GetEventId(), call.GetState())
+	}
+	// One that happened stays guarded until its mark. One that did not begins anew.
+	call.State, call.Settled, call.NotBefore, call.Reason = state, true, 0, ""
+	if !req.GetHappened() {
+		call.InDoubt, call.FirstAt, call.LastAt = false, 0, 0
+	}
+	d := edit(l)
+	d.keep(call)
+	return d.Ledger, nil
+}

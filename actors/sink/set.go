@@ -1,0 +1,214 @@
+package sink
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"writ/actors/entity"
+	"writ/connectors"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Config is what a node gives to its sinks. All fields must be set.
+type Config struct {
+	Node       string
+	Registry   *entity.Registry
+	Connectors map[string]connectors.Open
+	Secrets    connectors.Secrets
+	// State is the meta group's, which nobody changes. It is nil after a start, for as long
+	// as the node's copy may be an old one.
+	State func() *nodev1.MetaState
+	Clock func() time.Time
+	// Count is told the outcome of each attempt, and whether an earlier attempt at the
+	// same event is in doubt.
+	Count func(sink string, outcome connectors.Outcome, repeated bool)
+}
+
+// Set is the sinks of one node. It follows the meta group, and is safe for concurrent use.
+type Set struct {
+	cfg     Config
+	latest  atomic.Pointer[view]
+	mu      sync.Mutex // held while latest is replaced
+	closing sync.WaitGroup
+}
+
+// view is the sinks of one state of the meta group. It is immutable.
+type view struct {
+	state       *nodev1.MetaState
+	sinks       map[string]*sink
+	subscribers map[string][]*sink // by kind, in the order of their names
+	closed      bool
+}
+
+// sink is one revision of a definition, with its connector.
+type sink struct {
+	definition
+	cfg     *Config
+	name    string
+	stored  *nodev1.Definition
+	cluster string
+	broken  error // why this node has no connector
+	out     connectors.Connector
+	promise connectors.Promise
+	slots   chan struct{} // one element for each call under way
+	breaker breaker
+	// inUse is held for reading during calls, and for writing from the revision's end on.
+	inUse sync.RWMutex
+}
+
+// callsMax bounds the calls of one sink that a node has under way, and so its connections.
+const callsMax = 256
+
+// NewSet opens nothing yet. End the set with Close.
+func NewSet(cfg Config) *Set {
+	s := &Set{cfg: cfg}
+	s.latest.Store(&view{})
+	return s
+}
+
+func (s *Set) view() *view {
+	if v := s.latest.Load(); v.state == s.cfg.State() {
+		return v
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	old, state := s.latest.Load(), s.cfg.State()
+	if old.closed || old.state == state {
+		return old
+	}
+	v := &view{state: state, sinks: map[string]*sink{}, subscribers: map[string][]*sink{}}
+	for _, name := range slices.Sorted(maps.Keys(state.GetSinks())) {
+		if s.cfg.Registry.Kind(name) != nil {
+			continue // a later program has taken the name; Describe tells the operator
+		}
+		k, stored := old.sinks[name], state.GetSinks()[name]
+		if k == nil || k.stored.GetRevision() != stored.GetRevision() {
+			k = &sink{cfg: &s.cfg, name: name, stored: stored, cluster: state.GetClusterId(), slots: make(chan struct{}, callsMax)}
+			if k.definition, k.out, k.broken = s.connect(stored.GetJson()); k.broken == nil {
+				k.promise = k.out.Promise()
+			}
+		}
+		v.sinks[name] = k
+		for kind := range k.subscribe {
+			v.subscribers[kind] = append(v.subscribers[kind], k)
+		}
+	}
+	s.replace(v)
+	return v
+}
+
+// replace closes the connectors that v does not have, each when its calls have ended.
+func (s *Set) replace(v *view) {
+	for name, k := range s.latest.Swap(v).sinks {
+		if v.sinks[name] != k && k.broken == nil {
+			s.closing.Go(func() {
+				k.inUse.Lock()
+				k.out.Close()
+			})
+		}
+	}
+}
+
+// Close waits for the calls under way and closes all connectors.
+func (s *Set) Close() {
+	s.mu.Lock()
+	s.replace(&view{closed: true})
+	s.mu.Unlock()
+	s.closing.Wait()
+}
+
+// MayBe reports whether a kind is a sink, or the node cannot tell yet. A nil set has none.
+func (s *Set) MayBe(kind string) bool {
+	if s == nil {
+		return false
+	}
+	v := s.view()
+	return v.state == nil || v.sinks[kind] != nil
+}
+
+// Find returns an error unless a kind is surely a sink.
+func (s *Set) Find(kind string) error {
+	switch v := s.view(); {
+	case v.state == nil:
+		return s.errUnsure()
+	case v.sinks[kind] == nil:
+		return entity.Errorf(entity.NotExecuted, "the sink %q is not defined on node %s", kind, s.cfg.Node)
+	}
+	return nil
+}
+
+func (s *Set) errUnsure() error {
+	return entity.Errorf(entity.NotExecuted, "node %s does not know the sinks until the meta group has answered", s.cfg.Node)
+}
+
+// Subscribers are the sinks that get a copy of an event that source emits to a kind. An
+// event that is addressed to a sink is for that sink alone. A nil set has no subscribers.
+func (s *Set) Subscribers(source entity.Ref, event, to string) (names []string, err error) {
+	if s == nil {
+		return nil, nil
+	}
+	v := s.view()
+	if v.state == nil { // to go on would lose copies for good
+		return nil, s.errUnsure()
+	}
+	for _, k := range v.subscribers[source.Kind] {
+		if includes(k.subscribe[source.Kind], event) && includes(k.tenants, source.Tenant) && s.cfg.Registry.Kind(to) != nil {
+			names = append(names, k.name)
+		}
+	}
+	return names, nil
+}
+
+// Status is how a sink stands on one node.
+type Status struct {
+	*nodev1.DefinitionInfo
+	// Calls are under way.
+	Calls int
+}
+
+// Statuses are those of all sinks, in the order of their names.
+func (s *Set) Statuses() []Status {
+	var list []Status
+	sinks := s.view().sinks
+	for _, name := range slices.Sorted(maps.Keys(sinks)) {
+		k := sinks[name]
+		info := k.info(k.promise)
+		info.Name, info.Definition = name, k.stored
+		if err := k.unready(); err != nil && !k.discard {
+			info.Problems = []string{err.Error()}
+		}
+		list = append(list, Status{info, len(k.slots)})
+	}
+	return list
+}
+
+// unready says what this node lacks to make a call.
+func (k *sink) unready() error {
+	for _, name := range k.promise.Secrets {
+		if _, err := k.cfg.Secrets(name); err != nil {
+			return err
+		}
+	}
+	return k.broken
+}
+
+// reasonMax bounds a reason in bytes: every commit of an entity holds its whole ledger.
+const reasonMax = 400
+
+// printable makes a connector's text fit to be stored and shown. Receivers and libraries
+// quote what they were given, secrets included.
+func (k *sink) printable(text string) string {
+	if text == "" {
+		return ""
+	}
+	for _, name := range k.promise.Secrets {
+		if value, err := k.cfg.Secrets(name); err == nil {
+			text = strings.ReplaceAll(text, value, "secret:"+name)
+		}
+	}
+	return strings.ToValidUTF8(text[:min(len(text), reasonMax)], "?")
+}

@@ -1,0 +1,184 @@
+package sink
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"writ/actors/entity"
+	"writ/connectors"
+	"writ/internal/mutant"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// Step is what a sink's entity does next in one lane.
+type Step struct {
+	// Ledger and Marks are committed first, in one record. Without a ledger there is none.
+	Ledger *sinkv1.Ledger
+	Marks  []Mark
+	// At most one of these follows; without any, the lane goes on to its next row.
+	// Attempt must wait until all of the entity's records are committed.
+	Attempt *Attempt
+	Refusal *nodev1.Refusal
+	Trouble error
+}
+
+// Mark is a row that is done, with the answer for its emitter if that wants one.
+type Mark struct {
+	Row    *recordv1.Row
+	Answer *sinkv1.Answer
+}
+
+func refusal(kind nodev1.Refusal_Kind, format string, args ...any) *nodev1.Refusal {
+	return &nodev1.Refusal{Kind: kind, Reason: strings.ToValidUTF8(fmt.Sprintf(format, args...), "?")}
+}
+
+// trouble has the lane come again after a while.
+func (k *sink) trouble(wait time.Duration, format string, args ...any) error {
+	return entity.Errorf(entity.NotExecuted, "sink %s on node %s: %s", k.name, k.cfg.Node, fmt.Sprintf(format, args...)).Retry(wait)
+}
+
+// Begin decides what to do about the next rows of a lane, at least one, while no attempt of
+// that lane is under way. It does not change the ledger.
+func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
+	v, row := s.view(), rows[0]
+	if v.state == nil {
+		return Step{Trouble: s.errUnsure()}
+	}
+	to, id := row.GetDestination(), eventID(v.state.GetClusterId(), row)
+	k, d, call := v.sinks[to.GetKind()], edit(l), cmp.Or(pending(l, id), newCall(id, row))
+	switch {
+	case row.GetEvent() == nil:
+		d.Counts.Skipped++
+		d.end(call, sinkv1.Call_DROPPED)
+		return Step{Ledger: d.Ledger, Marks: []Mark{{Row: row}}}
+	case call.GetState() == sinkv1.Call_TAKEN: // by an operator's word
+		call.InDoubt = false
+		d.Counts.Taken++
+		d.end(call, sinkv1.Call_TAKEN)
+		return Step{Ledger: d.Ledger, Marks: []Mark{{row, s.cfg.answer(row, call, nil)}}}
+	case k == nil:
+		return Step{Refusal: refusal(nodev1.Refusal_UNKNOWN_KIND, "the sink %q is not defined on node %s", to.GetKind(), s.cfg.Node)}
+	case !includes(k.tenants, to.GetTenant()):
+		return Step{Refusal: refusal(nodev1.Refusal_UNDELIVERABLE, `sink %s does not serve tenant %q: add it to "tenants"`, k.name, to.GetTenant())}
+	case k.stored.GetPaused():
+		return Step{Trouble: k.trouble(0, `it is paused until "writ sinks resume %s"`, k.name)}
+	case k.discard && (guarded(call) || call.GetInDoubt() && s.cfg.answers(row)):
+		return k.unknown(d, call, "the sink discards its events")
+	case k.discard:
+		return k.dropAll(d, k.batch(rows))
+	}
+	if err := k.unready(); err != nil {
+		return Step{Trouble: k.trouble(0, "%v", err)}
+	}
+	return k.begin(d, call, k.batch(rows))
+}
+
+// batch is the first rows that one record can mark.
+func (k *sink) batch(rows []*recordv1.Row) []*recordv1.Row {
+	for i, row := range rows {
+		if row.GetEvent() == nil || i >= answersMax && k.cfg.answers(row) {
+			return rows[:i]
+		}
+	}
+	return rows
+}
+
+func (k *sink) dropAll(d draft, rows []*recordv1.Row) Step {
+	step := Step{Ledger: d.Ledger}
+	for _, row := range rows {
+		call := newCall(eventID(k.cluster, row), row)
+		d.Counts.Discarded++
+		d.end(call, sinkv1.Call_DROPPED)
+		step.Marks = append(step.Marks, Mark{row, k.cfg.answer(row, call, nil)})
+	}
+	return step
+}
+
+// begin prepares an attempt, if one may be made now.
+func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row) Step {
+	first, err := k.event(rows[0])
+	if errors.Is(err, protoregistry.NotFound) { // the lane waits for this node's upgrade
+		return Step{Refusal: refusal(nodev1.Refusal_UNKNOWN_KIND, "node %s does not know event %s: %v", k.cfg.Node, first.Type, err)}
+	} else if err != nil {
+		return Step{Refusal: refusal(nodev1.Refusal_UNDELIVERABLE, "event %s cannot be written as JSON: %v", first.Type, err)}
+	}
+	now := k.cfg.Clock().UnixNano()
+	a := &Attempt{sink: k, rows: rows, events: []connectors.Event{first}, call: call}
+	if guarded(call) && !mutant.Off(mutant.KeyWindow) {
+		left, why := k.repeatable(call, &first, now)
+		if why != "" {
+			return k.unknown(d, call, why)
+		}
+		a.expires = time.Now().Add(left)
+	}
+	if limit := k.promise.RetryFor; limit > 0 && time.Duration(call.GetLastAt()-call.GetFirstAt()) >= limit {
+		if guarded(call) {
+			return k.unknown(d, call, fmt.Sprintf("it was tried for %v", limit))
+		}
+		d.end(call, sinkv1.Call_REFUSED) // a replay has the whole time again
+		return Step{Ledger: d.Ledger, Refusal: refusal(nodev1.Refusal_UNDELIVERABLE, "it was tried for %v: %s", limit, call.GetReason())}
+	}
+	// A definition that has changed may have mended the cause. A wait that is longer than
+	// any pause comes of another leader's clock.
+	if wait := time.Duration(call.GetNotBefore() - now); wait > 0 && wait <= retryAfterMax && call.GetRevision() == k.stored.GetRevision() {
+		return Step{Trouble: k.trouble(wait, "attempt %d: %s", call.GetAttempts(), call.GetReason())}
+	}
+	if wait, reason := k.breaker.admit(); wait > 0 {
+		return Step{Trouble: k.trouble(wait, "the receiver is left alone for now: %s", reason)}
+	}
+	if call.GetFirstAt() == 0 || call.GetState() == sinkv1.Call_REFUSED && !guarded(call) {
+		call.FirstAt = now
+	}
+	call.Attempts++
+	call.State, call.LastAt, call.Revision, call.Settled, call.RequestSha256 = sinkv1.Call_OPEN, now, k.stored.GetRevision(), false, nil
+	if mutant.Off(mutant.CallBeforeMark) {
+		return Step{Ledger: d.Ledger, Marks: []Mark{{Row: rows[0]}}, Attempt: a}
+	}
+	if !k.promise.OpenMark {
+		return Step{Attempt: a}
+	}
+	// One event alone: a crash puts in doubt all that the open call stands for.
+	a.rows, call.RequestSha256 = rows[:1], k.digest(&first)
+	open := proto.CloneOf(call)
+	open.InDoubt, open.Reason = true, "no reply is recorded"
+	if !d.keep(open) {
+		return Step{Trouble: k.trouble(0, "%d calls under this id are open or unknown, which is the most", pendingMax)}
+	}
+	return Step{Ledger: d.Ledger, Attempt: a}
+}
+
+// repeatable says for how much longer the receiver recognises a guarded call, or why it
+// might not. A tenth of the window is left for clocks that differ and for the way there.
+func (k *sink) repeatable(call *sinkv1.Call, e *connectors.Event, now int64) (left time.Duration, whyNot string) {
+	window := k.promise.KeyWindow
+	margin := window / 10
+	left = window - margin - time.Duration(now-call.GetFirstAt())
+	switch {
+	case !bytes.Equal(call.GetRequestSha256(), k.digest(e)):
+		return 0, "the request or the sink's settings have changed since"
+	case window == 0:
+		return 0, "the receiver would not recognise a repetition"
+	case left <= 0:
+		return 0, fmt.Sprintf("the receiver forgets its key after %v", window)
+	case time.Duration(call.GetLastAt()-now) > margin:
+		return 0, "a clock is wrong, so the age of its key is not known"
+	}
+	return left, ""
+}
+
+// unknown parks the lane of a call that may have taken effect.
+func (k *sink) unknown(d draft, call *sinkv1.Call, why string) Step {
+	call.State = sinkv1.Call_UNKNOWN
+	d.keep(call)
+	return Step{Ledger: d.Ledger, Refusal: refusal(nodev1.Refusal_UNKNOWN_EFFECT,
+		`event %s may have taken effect (%s), and %s: ask the receiver, then run "writ sinks settle %s"`, call.GetEventId(), call.GetReason(), why, k.name)}
+}

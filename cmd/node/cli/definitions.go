@@ -1,0 +1,294 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+
+	"writ/internal/definitions"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// definitionClass tells the verbs whether they are about sinks or sources.
+type definitionClass interface {
+	class() nodev1.Definition_Class
+}
+
+type ofSinks struct{}
+
+func (ofSinks) class() nodev1.Definition_Class { return nodev1.Definition_SINK }
+
+// definitionCommands are the verbs that sinks and sources share.
+type definitionCommands[C definitionClass] struct {
+	List   definitionsList[C]   `cmd:"" default:"withargs" help:"List them, with what any node lacks for them."`
+	Set    definitionsSet[C]    `cmd:"" help:"Create or replace those that a JSON file defines. Others stay as they are."`
+	Show   definitionsShow[C]   `cmd:"" help:"Show one, with its definition."`
+	Check  definitionsCheck[C]  `cmd:"" help:"Have every node read the secrets and reach the other system, without any effect there; exit 1 if one cannot."`
+	Pause  definitionsPause[C]  `cmd:"" help:"Stop one until it is resumed."`
+	Resume definitionsResume[C] `cmd:"" help:"Let a paused one go on."`
+	Remove definitionsRemove[C] `cmd:"" help:"Remove one."`
+}
+
+// definitionVerb is what all of these verbs have.
+type definitionVerb[C definitionClass] struct {
+	target `embed:""`
+	JSON   bool `name:"json" help:"Print one JSON object."`
+	of     C
+}
+
+type definitionsSet[C definitionClass] struct {
+	definitionVerb[C] `embed:""`
+	File              string `short:"f" required:"" placeholder:"FILE" help:"The definitions, {\"NAME\": {…}}; - is standard input."`
+	Yes               bool   `help:"Also make changes that have consequences. Without this, they are only described."`
+}
+
+type definitionsRemove[C definitionClass] struct {
+	definitionVerb[C] `embed:""`
+	Name              string `arg:"" help:"Its name."`
+	Yes               bool   `help:"Do it. Without this, the consequences are only described."`
+}
+
+type definitionsShow[C definitionClass] struct {
+	definitionVerb[C] `embed:""`
+	Name              string `arg:"" help:"Its name."`
+}
+
+type (
+	definitionsPause[C definitionClass]  definitionsShow[C]
+	definitionsResume[C definitionClass] definitionsShow[C]
+)
+
+type definitionsList[C definitionClass] struct {
+	definitionVerb[C] `embed:""`
+}
+
+type definitionsCheck[C definitionClass] struct {
+	definitionVerb[C] `embed:""`
+	Name              string `arg:"" optional:"" help:"Its name; all if left out."`
+}
+
+// Run implements the subcommand.
+func (c *definitionsSet[C]) Run(ctx context.Context, std streams) error {
+	name, read := c.File, os.ReadFile
+	if name == "-" {
+		name, read = "standard input", func(string) ([]byte, error) { return io.ReadAll(os.Stdin) }
+	}
+	file, err := read(name)
+	if err != nil {
+		return err
+	}
+	texts, err := definitions.Parse(file)
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	return c.change(ctx, std, &nodev1.ChangeDefinitionsRequest{Set: texts, Confirmed: c.Yes})
+}
+
+// Run implements the subcommand.
+func (c *definitionsRemove[C]) Run(ctx context.Context, std streams) error {
+	return c.change(ctx, std, &nodev1.ChangeDefinitionsRequest{Remove: []string{c.Name}, Confirmed: c.Yes})
+}
+
+// Run implements the subcommand.
+func (c *definitionsPause[C]) Run(ctx context.Context, std streams) error {
+	return c.change(ctx, std, &nodev1.ChangeDefinitionsRequest{Pause: []string{c.Name}})
+}
+
+// Run implements the subcommand.
+func (c *definitionsResume[C]) Run(ctx context.Context, std streams) error {
+	return c.change(ctx, std, &nodev1.ChangeDefinitionsRequest{Resume: []string{c.Name}})
+}
+
+func (c *definitionVerb[C]) change(ctx context.Context, std streams, req *nodev1.ChangeDefinitionsRequest) error {
+	admin, closeConn, err := c.admin(ctx)
+	if err != nil {
+		return err
+	}
+	defer closeConn()
+	req.Class = c.of.class()
+	res, err := admin.ChangeDefinitions(ctx, req)
+	if err != nil {
+		return err
+	}
+	if c.JSON {
+		err = printMessage(std.out, res)
+	} else {
+		err = c.printChanges(ctx, admin, std.out, res)
+	}
+	if !res.GetDone() {
+		return errors.Join(err, errors.New("nothing was changed: add --yes to do it"))
+	}
+	if behind := res.GetBehind(); len(behind) > 0 {
+		fmt.Fprintf(std.err, "warning: %s may go by the old definitions until the meta group reaches them\n", strings.Join(behind, ", "))
+	} else if len(req.GetSet()) > 0 {
+		list, _ := c.ask(ctx, admin, "", false) // the change is made, whatever comes of this
+		printProblems(std.err, list)
+	}
+	return err
+}
+
+func (c *definitionVerb[C]) printChanges(ctx context.Context, admin nodev1.AdminServiceClient, out io.Writer, res *nodev1.ChangeDefinitionsResponse) error {
+	verb := "is"
+	if !res.GetDone() {
+		verb = "would be"
+	}
+	for _, change := range res.GetChanges() {
+		fmt.Fprintf(out, "%s %s %s %s\n", definitions.Noun(c.of.class()), change.GetName(), verb, change.GetWhat())
+		for _, text := range change.GetConsequences() {
+			fmt.Fprintf(out, "  %s\n", text)
+		}
+		if !res.GetDone() && len(change.GetConsequences()) > 0 && c.of.class() == nodev1.Definition_SINK {
+			b, err := backlogOf(ctx, admin, change.GetName())
+			if err != nil {
+				return err
+			}
+			fmt.Fprintf(out, "  Waiting now: %v.\n", b)
+		}
+	}
+	return nil
+}
+
+// ask lists definitions with the problems that each node has with them.
+func (c *definitionVerb[C]) ask(ctx context.Context, admin nodev1.AdminServiceClient, name string, check bool) ([]*nodev1.DefinitionInfo, error) {
+	own, err := admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: c.of.class(), Name: name})
+	if err != nil || len(own.GetDefinitions()) == 0 {
+		return nil, err
+	}
+	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
+	if err != nil {
+		return nil, err
+	}
+	entries := status.GetMeta().GetNodes()
+	maps.DeleteFunc(entries, func(_ string, e *nodev1.NodeEntry) bool { return e.GetState() == nodev1.NodeEntry_REMOVED })
+	nodes := slices.Sorted(maps.Keys(entries))
+	views := make([]*nodev1.ListDefinitionsResponse, len(nodes))
+	var wg sync.WaitGroup
+	for i, node := range nodes {
+		wg.Go(func() { // a missing view is a problem of its own
+			views[i], _ = admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: c.of.class(), Name: name, Node: node, Check: check})
+		})
+	}
+	wg.Wait()
+	for _, info := range own.GetDefinitions() {
+		having := map[string][]string{} // nodes by problem
+		for i, node := range nodes {
+			for _, problem := range problemsIn(views[i], info) {
+				having[problem] = append(having[problem], node)
+			}
+		}
+		info.Problems = nil
+		for _, problem := range slices.Sorted(maps.Keys(having)) {
+			info.Problems = append(info.Problems, "on "+strings.Join(having[problem], ", ")+": "+problem)
+		}
+	}
+	return own.GetDefinitions(), nil
+}
+
+func problemsIn(view *nodev1.ListDefinitionsResponse, of *nodev1.DefinitionInfo) []string {
+	if view == nil {
+		return []string{`no answer: see "writ cluster status"`}
+	}
+	for _, info := range view.GetDefinitions() {
+		if info.GetName() == of.GetName() && info.GetDefinition().GetRevision() == of.GetDefinition().GetRevision() {
+			return info.GetProblems()
+		}
+	}
+	return []string{"another revision of the definition is in use"}
+}
+
+func printProblems(out io.Writer, list []*nodev1.DefinitionInfo) {
+	for _, info := range list {
+		for _, problem := range info.GetProblems() {
+			fmt.Fprintln(out, info.GetName(), "is not ready", oneLine(problem))
+		}
+	}
+}
+
+func hasProblems(info *nodev1.DefinitionInfo) bool { return len(info.GetProblems()) > 0 }
+
+func definitionState(info *nodev1.DefinitionInfo) string {
+	switch {
+	case info.GetDefinition().GetPaused():
+		return "paused"
+	case hasProblems(info):
+		return "not ready"
+	}
+	return "ready"
+}
+
+// Run implements the subcommand.
+func (c *definitionsList[C]) Run(ctx context.Context, std streams) error {
+	return c.list(ctx, std, "", false)
+}
+
+// Run implements the subcommand.
+func (c *definitionsCheck[C]) Run(ctx context.Context, std streams) error {
+	return c.list(ctx, std, c.Name, true)
+}
+
+func (c *definitionVerb[C]) list(ctx context.Context, std streams, name string, check bool) error {
+	admin, closeConn, err := c.admin(ctx)
+	if err != nil {
+		return err
+	}
+	defer closeConn()
+	list, err := c.ask(ctx, admin, name, check)
+	switch {
+	case err != nil:
+	case c.JSON:
+		err = printMessage(std.out, &nodev1.ListDefinitionsResponse{Definitions: list})
+	case len(list) == 0:
+		fmt.Fprintf(std.err, "no %s is defined: see \"writ %[1]ss set --help\"\n", definitions.Noun(c.of.class()))
+	default:
+		table := newTable(std.out)
+		fmt.Fprintln(table, "NAME\tTYPE\tSTATE\tTARGET")
+		for _, info := range list {
+			err = errors.Join(err, row(table, info.GetName(), info.GetType(), definitionState(info), info.GetTarget()))
+		}
+		err = errors.Join(err, table.Flush())
+		printProblems(std.out, list)
+	}
+	if err == nil && check && slices.ContainsFunc(list, hasProblems) {
+		return errSilent
+	}
+	return err
+}
+
+// Run implements the subcommand.
+func (c *definitionsShow[C]) Run(ctx context.Context, std streams) error {
+	if c.Name == "" {
+		return usage("the name is empty")
+	}
+	admin, closeConn, err := c.admin(ctx)
+	if err != nil {
+		return err
+	}
+	defer closeConn()
+	list, err := c.ask(ctx, admin, c.Name, false)
+	if err != nil {
+		return err
+	}
+	info := list[0]
+	if c.JSON {
+		return printMessage(std.out, info)
+	}
+	file := json.NewEncoder(std.out)
+	file.SetEscapeHTML(false)
+	file.SetIndent("", "  ")
+	if err := file.Encode(map[string]json.RawMessage{c.Name: json.RawMessage(info.GetDefinition().GetJson())}); err != nil {
+		return err
+	}
+	fmt.Fprintf(std.out, "state: %s\npromise: %s\n", definitionState(info), oneLine(info.GetPromise()))
+	printProblems(std.out, list)
+	if c.of.class() == nodev1.Definition_SINK {
+		return printSink(ctx, admin, std.out, c.Name)
+	}
+	return nil
+}
