@@ -26,6 +26,10 @@ const (
 	// lifetime is for how long a stream takes commands. Proxies cut calls that last long
 	// (Envoy after 15 s), which would leave the outcomes of all commands on them unknown.
 	lifetime = 10 * time.Second
+	// proxyBytes is how much is sent on one stream through a proxy, to which the stream is
+	// one request: nginx cuts that at 1 MiB. Each command counts with framingBytes more.
+	proxyBytes   = 1000 << 10
+	framingBytes = 64
 	// linger is how long the other side may take to end a stream that nobody waits on.
 	linger = time.Second
 	// The pause after a stream that was refused or broke doubles between these.
@@ -81,11 +85,25 @@ const (
 // Call sends a request and waits for its answer. The error is a gRPC status: that of ctx,
 // or UNAVAILABLE if the stream broke. The request is not read after Call has returned.
 func (c *Client[Req, Resp]) Call(ctx context.Context, req Req) (resp Resp, fate Fate, err error) {
-	s := c.current.Load()
-	if s == nil || ctx.Err() != nil || proto.Size(req) > RequestMax {
+	s, size := c.current.Load(), proto.Size(req)
+	if s == nil || ctx.Err() != nil || size > RequestMax {
+		return resp, Declined, nil
+	}
+	if s.room.Add(-int64(size+framingBytes)) < 0 {
+		c.replace(s)
 		return resp, Declined, nil
 	}
 	return s.call(ctx, req)
+}
+
+// replace retires a stream before its time, and makes the next one due.
+func (c *Client[Req, Resp]) replace(s *stream[Req, Resp]) {
+	s.retire()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.current.CompareAndSwap(s, nil) {
+		c.next = time.Time{}
+	}
 }
 
 // Prepare opens a stream in the background, if one is due. Call it when a unary call has

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/proto"
@@ -179,6 +180,39 @@ func TestOldStreamFinishesBesideItsSuccessor(t *testing.T) {
 		expect(t, c, "on the next", Sent, codes.OK)
 		if synctest.Wait(); ended.Load() != 2 {
 			t.Errorf("%d of 2 streams have ended", ended.Load())
+		}
+	})
+}
+
+func TestStreamsStayWithinAProxysLimitForRequests(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := connect(t, func(w wire) error {
+			_ = w.SetHeader(metadata.Pairs("server", "nginx"))
+			accept(w, 8)
+			bytes := 0
+			for req, err := w.Recv(); err == nil; req, err = w.Recv() {
+				if bytes += proto.Size(req); bytes > 1<<20 {
+					return status.Error(codes.Internal, "too large a body")
+				}
+				_ = w.Send(&response{Tag: req.GetTag()})
+			}
+			return nil
+		})
+		declined := 0
+		for range 100 {
+			_, fate, err := c.Call(t.Context(), &request{IdempotencyKey: strings.Repeat("k", 40_000)})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if fate == Declined {
+				declined++
+				c.Prepare()
+				synctest.Wait()
+			}
+		}
+		if declined != 3 {
+			t.Errorf("%d commands fell between four streams", declined)
 		}
 	})
 }

@@ -2,6 +2,7 @@ package mux
 
 import (
 	"context"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,6 +22,7 @@ type stream[Req proto.Message, Resp Response] struct {
 	cfg  *Config[Req, Resp]
 	wire grpc.ClientStream
 	tags atomic.Uint64
+	room atomic.Int64 // bytes that may still be sent
 
 	mu   sync.Mutex
 	work sync.Cond // wakes the writer
@@ -92,6 +94,11 @@ func (s *stream[Req, Resp]) greet(ctx context.Context) bool {
 	resp := s.cfg.New()
 	if s.wire.SendMsg(s.control(0, &writv1.StreamControl{Hello: true})) != nil || s.wire.RecvMsg(resp) != nil {
 		return false
+	}
+	s.room.Store(math.MaxInt64)
+	// Proxies add these headers, and a node sends none of them.
+	if header, _ := s.wire.Header(); len(header["server"])+len(header["date"])+len(header["via"]) > 0 {
+		s.room.Store(proxyBytes)
 	}
 	s.note(resp.GetNotice())
 	s.window = int(resp.GetNotice().GetWindow())
