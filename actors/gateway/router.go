@@ -248,7 +248,10 @@ func toLeader[Resp any](ctx context.Context, r *Router, ref entity.Ref, wait tim
 // first that names another leader is followed, once.
 func follow[Resp any](ctx context.Context, shard uint32, targets []target, send sender[Resp]) (Resp, error) {
 	var resp Resp
-	var err error = entity.Errorf(entity.NotExecuted, "no leader and no replica of shard %d is known", shard)
+	if len(targets) == 0 {
+		return resp, entity.Errorf(entity.NotExecuted, "no leader and no replica of shard %d is known", shard)
+	}
+	var err error
 	for _, at := range targets {
 		resp, err = send(ctx, at)
 		if next, ok := redirect(at, err); ok {
