@@ -30,6 +30,7 @@ type commands struct {
 	Cluster clusterCommand `cmd:"" help:"Show and change nodes and shards."`
 	Lanes   lanesCommand   `cmd:"" help:"List, show, replay, skip, pause and resume lanes of events."`
 	Sinks   sinksCommand   `cmd:"" help:"Define and tend sinks, which send events to other systems."`
+	Sources sourcesCommand `cmd:"" help:"Define and tend sources, which make commands of webhooks, topics and tables."`
 	Timers  timersCommand  `cmd:"" help:"List timers."`
 	Crashes crashesCommand `cmd:"" help:"List what has ended processes, and let it run again."`
 	Outbox  outboxCommand  `cmd:"" help:"List events that are not confirmed yet."`

@@ -183,7 +183,7 @@ func (a *admin) SetContract(ctx context.Context, req *nodev1.SetContractRequest)
 		}
 		changed = proto.CloneOf(s.GetContract())
 		amend(changed, req)
-		if err := checkAmended(changed, a.node.registry); err != nil {
+		if err := errors.Join(checkAmended(changed, a.node.registry), a.node.sources.CheckContract(changed, s.GetSources())); err != nil {
 			return entity.Errorf(entity.Invalid, "%v", err)
 		}
 		s.Contract = changed

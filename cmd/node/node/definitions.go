@@ -20,6 +20,8 @@ func (a *admin) classOf(class nodev1.Definition_Class) (*parts, definitions.Clas
 		return nil, nil, a.node.errNotFormed()
 	case class == nodev1.Definition_SINK:
 		return p, a.node.sinks, nil
+	case class == nodev1.Definition_SOURCE:
+		return p, a.node.sources, nil
 	}
 	return nil, nil, entity.Errorf(entity.Invalid, "say whether sinks or sources are meant")
 }

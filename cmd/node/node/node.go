@@ -14,6 +14,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/gateway"
 	"writ/actors/sink"
+	"writ/actors/source"
 	"writ/connectors"
 	"writ/internal/definitions"
 	"writ/internal/format"
@@ -34,6 +35,7 @@ type Node struct {
 	auditor  *auditor
 	watcher  *watcher
 	sinks    *sink.Set
+	sources  *source.Sources
 	secrets  connectors.Secrets
 
 	identity  *cluster.Identity
@@ -80,7 +82,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	registry, err := entity.NewRegistry(cfg.Kinds...)
+	registry, err := source.NewRegistry(cfg.Kinds...)
 	if err != nil {
 		return nil, fmt.Errorf("kinds: %w", err)
 	}
@@ -98,6 +100,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.check(n.form(ctx)) })
 	n.wg.Go(func() { n.keepServing(ctx) })
 	n.wg.Go(func() { n.watcher.run(ctx) })
+	n.wg.Go(func() { n.sources.Run(ctx) })
 	n.wg.Go(func() { n.auditor.run(ctx) })
 	n.wg.Go(func() { n.disk.run(ctx) })
 	n.wg.Go(func() { n.check(n.watchFolder(ctx)) })
@@ -240,6 +243,7 @@ func (n *Node) openGateway() (err error) {
 	registry := prometheus.NewRegistry()
 	n.metrics, n.meter = newMetrics(registry), newMeter(registry)
 	n.openSinks(registry)
+	n.openSources(registry)
 	n.auditor, n.watcher = newAuditor(n, registry), newWatcher(n)
 	writv1.RegisterGuaranteeServiceServer(n.server.Registrar(), &guaranteeService{node: n, credentials: n.credentials})
 	registry.MustRegister(shardCollector{n}, guaranteeCollector{n}, prometheus.NewGaugeFunc(prometheus.GaugeOpts{

@@ -69,7 +69,7 @@ func (n *Node) openWeb(health http.Handler) error {
 		Service: n.entities, Registry: n.registry, Limits: n.cfg.Limits.Gateway, Browsers: n.cfg.browsers(), Version: Version,
 	})
 	shared, own := n.cfg.apiPlace()
-	first, hooks := httpapi.Port{Commands: shared, Other: health}, httpapi.Port{}
+	first, hooks := httpapi.Port{Commands: shared, Other: health}, httpapi.Port{Webhooks: n.sources.Receive}
 	if n.cfg.Web.Hooks == "" {
 		first.Webhooks = hooks.Webhooks
 	}
