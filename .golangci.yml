@@ -38,6 +38,10 @@ linters:
           files: ["**/actors/entity/*.go", "!$test"]
           allow: [$gostd, google.golang.org/protobuf]
           deny: [{pkg: net, desc: vocabulary only}]
+        sink:
+          list-mode: strict
+          files: ["**/actors/sink/*.go", "!$test"]
+          allow: [$gostd, writ/actors/entity$, writ/connectors$, writ/internal/, writ/proto/, google.golang.org/protobuf]
         sharding:
           list-mode: strict
           files: ["**/sharding/*.go", "!$test"]

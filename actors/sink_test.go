@@ -77,7 +77,7 @@ func TestSinkRepeatsAnOpenCallInANewTerm(t *testing.T) {
 	if open := w.ledger().GetPending(); len(open) != 1 || open[0].GetState() != sinkv1.Call_OPEN || !open[0].GetInDoubt() {
 		t.Fatalf("the call has left, and the store has %v", open)
 	}
-	wantReason(t, w.settle(1, true), entity.Invalid)
+	wantReason(t, w.settle(1, sinkv1.Call_TAKEN), entity.Invalid)
 	w.ahead.Store(int64(21 * time.Hour))
 	w.lead(0)
 	w.answered(1)
@@ -95,8 +95,8 @@ func TestSinkParksWhatItCannotRepeat(t *testing.T) {
 		"would not recognise": {keylessSink, keylessSink, 0},
 		"have changed":        {keyedSink, strings.Replace(keyedSink, "URL", "URL/v2", 1), 0},
 	} {
-		for _, happened := range []bool{true, false} {
-			t.Run(fmt.Sprint(reason, "/", happened), func(t *testing.T) {
+		for verdict, requests := range map[sinkv1.Call_State]int{sinkv1.Call_TAKEN: 2, sinkv1.Call_OPEN: 3} {
+			t.Run(fmt.Sprint(reason, "/", verdict), func(t *testing.T) {
 				t.Parallel()
 				w := newSinkWorld(t, tt.first, statuses(hangs))
 				w.emit(asker, 2)
@@ -109,16 +109,16 @@ func TestSinkParksWhatItCannotRepeat(t *testing.T) {
 				w.wantParked(asker, "UNKNOWN_EFFECT")
 				w.wantRequests(1, 1)
 
-				wantReason(t, w.settle(2, happened), entity.Invalid)
-				if err := errors.Join(w.settle(1, happened), w.settle(1, happened)); err != nil {
+				wantReason(t, w.settle(2, verdict), entity.Invalid)
+				if err := errors.Join(w.settle(1, verdict), w.settle(1, verdict)); err != nil {
 					t.Fatal(err)
 				}
-				wantReason(t, w.settle(1, !happened), entity.Invalid)
+				wantReason(t, w.settle(1, sinkv1.Call_REFUSED), entity.Invalid)
 				w.replay(asker)
-				if a := w.answered(2); !a.GetTaken() || a.GetSettled() != happened {
+				if a := w.answered(2); !a.GetTaken() || a.GetSettled() != (verdict == sinkv1.Call_TAKEN) {
 					t.Errorf("answer: %v", a)
 				}
-				w.wantRequests(map[bool]int{true: 2, false: 3}[happened], 2)
+				w.wantRequests(requests, 2)
 			})
 		}
 	}
@@ -137,11 +137,32 @@ func TestSinkKeepsItsDoubt(t *testing.T) {
 	w.wantParked(asker, "UNKNOWN_EFFECT")
 }
 
+func TestSinkDoubtsTheRefusalOfARepetition(t *testing.T) {
+	t.Parallel()
+	receive := statuses(0, http.StatusPaymentRequired, 0, http.StatusNotFound)
+	w := newSinkWorld(t, keyedSink, func(n int, reply http.ResponseWriter, r *http.Request) int {
+		reply.Header().Del("Idempotent-Replayed")
+		return receive(n, reply, r)
+	})
+	w.emit(asker, 2)
+	w.wantParked(asker, "says nothing of the earlier attempt")
+	if a := w.answered(1); a.GetStatus() != http.StatusPaymentRequired {
+		t.Errorf("answer: %v", a)
+	}
+}
+
 func TestSinkParksAStoredFailureAsUnknown(t *testing.T) {
 	t.Parallel()
 	w := newSinkWorld(t, keyedSink, statuses(500, 500))
 	w.emit(asker, 1)
 	w.wantParked(asker, "UNKNOWN_EFFECT")
+	if err := w.settle(2, sinkv1.Call_REFUSED); err != nil {
+		t.Fatal(err)
+	}
+	w.replay(asker)
+	if a := w.answered(1); a.GetTaken() || !a.GetSettled() {
+		t.Errorf("answer: %v", a)
+	}
 	w.wantRequests(2, 1)
 }
 

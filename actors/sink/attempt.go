@@ -3,6 +3,7 @@ package sink
 import (
 	"cmp"
 	"context"
+	"net/http"
 	"time"
 
 	"writ/connectors"
@@ -112,19 +113,18 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 		}
 		switch {
 		case r.Outcome.Done():
-			d.Counts.Taken++
-			d.end(call, sinkv1.Call_TAKEN)
+			d.decide(call, sinkv1.Call_TAKEN)
 		case r.Outcome == connectors.Unknown && r.Park && k.promise.OpenMark:
 			call.InDoubt = true
 			return k.unknown(d, call, "to ask again would bring the same reply")
 		case r.Outcome != connectors.Refused:
 			step.Trouble = k.postpone(d, call, r)
 			return step
-		case guarded(call) && r.Answer == nil:
+		case guarded(call) && !knowsKey(r.Answer):
 			return k.unknown(d, call, "the refusal of its repetition says nothing of the earlier attempt")
-		case r.Answer != nil && k.cfg.answers(row):
-			d.Counts.Declined++
-			d.end(call, sinkv1.Call_REFUSED)
+		case r.Answer != nil && k.cfg.answers(row) && (guarded(call) || !call.GetInDoubt()):
+			// Only a receiver that knows the key speaks for the earlier attempts, too.
+			d.decide(call, sinkv1.Call_REFUSED)
 		default:
 			call.State = sinkv1.Call_REFUSED
 			d.keep(call)
@@ -133,10 +133,15 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 			}
 			return step
 		}
-		call.InDoubt = false
 		step.Marks = append(step.Marks, Mark{row, k.cfg.answer(row, call, r.Answer)})
 	}
 	return step
+}
+
+// knowsKey reports whether a refusal surely comes from behind the receiver's store of keys.
+// Any other may be that of a proxy, or of a check in front of the store.
+func knowsKey(reply *connectors.Answer) bool {
+	return reply != nil && (reply.Replayed || reply.Status == http.StatusPaymentRequired)
 }
 
 // postpone notes an attempt that has failed, and when the next one may follow.

@@ -93,14 +93,23 @@ func (d draft) end(call *sinkv1.Call, state sinkv1.Call_State) {
 	d.Ended = append(d.Ended[max(0, len(d.Ended)+1-endedMax):], call)
 }
 
+// decide ends a call that was taken, or refused for good.
+func (d draft) decide(call *sinkv1.Call, state sinkv1.Call_State) {
+	if call.InDoubt = false; state == sinkv1.Call_TAKEN {
+		d.Counts.Taken++
+	} else {
+		d.Counts.Declined++
+	}
+	d.end(call, state)
+}
+
 // Settle writes an operator's verdict on an unknown call into a copy of the ledger. The same
 // verdict may be given again.
 func Settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, error) {
-	call, state := pending(l, req.GetEventId()), sinkv1.Call_OPEN
-	if req.GetHappened() {
-		state = sinkv1.Call_TAKEN
-	}
+	call, state := pending(l, req.GetEventId()), req.GetVerdict()
 	switch {
+	case state != sinkv1.Call_TAKEN && state != sinkv1.Call_OPEN && state != sinkv1.Call_REFUSED:
+		return nil, entity.Errorf(entity.Invalid, "the verdict must be TAKEN, OPEN or REFUSED")
 	case call == nil || call.GetAttempts() != req.GetAttempts():
 		return nil, entity.Errorf(entity.Invalid, "the call of event %.64s has ended, or was tried again: look at it anew", req.GetEventId())
 	case call.GetSettled() && call.GetState() == state:
@@ -108,9 +117,9 @@ func Settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, er
 	case call.GetState() != sinkv1.Call_UNKNOWN:
 		return nil, entity.Errorf(entity.Invalid, "the call of event %s is %s: only an unknown one can be settled", call.GetEventId(), call.GetState())
 	}
-	// One that happened stays guarded until its mark. One that did not begins anew.
+	// A call that is over stays guarded until its mark, so that the verdict is not forgotten.
 	call.State, call.Settled, call.NotBefore, call.Reason = state, true, 0, ""
-	if !req.GetHappened() {
+	if state == sinkv1.Call_OPEN {
 		call.InDoubt, call.FirstAt, call.LastAt = false, 0, 0
 	}
 	d := edit(l)

@@ -60,10 +60,8 @@ func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
 		d.Counts.Skipped++
 		d.end(call, sinkv1.Call_DROPPED)
 		return Step{Ledger: d.Ledger, Marks: []Mark{{Row: row}}}
-	case call.GetState() == sinkv1.Call_TAKEN: // by an operator's word
-		call.InDoubt = false
-		d.Counts.Taken++
-		d.end(call, sinkv1.Call_TAKEN)
+	case call.GetSettled() && call.GetState() != sinkv1.Call_OPEN:
+		d.decide(call, call.GetState())
 		return Step{Ledger: d.Ledger, Marks: []Mark{{row, s.cfg.answer(row, call, nil)}}}
 	case k == nil:
 		return Step{Refusal: refusal(nodev1.Refusal_UNKNOWN_KIND, "the sink %q is not defined on node %s", to.GetKind(), s.cfg.Node)}

@@ -99,3 +99,40 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Shard {{ $labels.shard }} has not been recounted for {{ $value }} s
+  - name: writ-sinks
+    interval: 5s
+    rules:
+      - alert: WritSinkCallUnknown
+        expr: sum by (sink) (writ_sink_parked_lanes{cause="unknown"}) > 0
+        labels: {severity: page}
+        annotations:
+          summary: Sink {{ $labels.sink }} has calls that may or may not have taken effect
+          description: Their lanes wait until somebody has asked the receiver. Run "writ sinks settle {{ $labels.sink }}".
+      - alert: WritSinkRefuses
+        expr: sum by (sink) (writ_sink_parked_lanes{cause="refused"}) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: Sink {{ $labels.sink }} has given up on some events
+          description: Mend the cause, then replay or skip them. Run "writ lanes list --parked --destination {{ $labels.sink }}".
+      - alert: WritSinkFailing
+        expr: sum by (sink) (increase(writ_sink_calls_total{outcome=~"trouble|unknown"}[10m])) > sum by (sink) (increase(writ_sink_calls_total{outcome!~"trouble|unknown"}[10m]))
+        for: 15m
+        labels: {severity: page}
+        annotations:
+          summary: Most calls of sink {{ $labels.sink }} fail
+          description: Its events wait, and an entity whose outbox is full refuses commands. Run "writ sinks check {{ $labels.sink }}".
+      - alert: WritSinkNotReady
+        expr: min by (sink) (writ_sink_ready) == 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: A node lacks a secret or the connector of sink {{ $labels.sink }}
+          description: Run "writ sinks show {{ $labels.sink }}"; it names the node.
+      - alert: WritSinkPaused
+        expr: max by (sink) (writ_sink_paused) == 1
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: Sink {{ $labels.sink }} has been paused for an hour
+          description: Its events wait, and an entity whose outbox is full refuses commands. Run "writ sinks resume {{ $labels.sink }}".

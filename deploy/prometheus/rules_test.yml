@@ -187,3 +187,54 @@ tests:
       - {series: 'writ_effects_total{instance="n1",shard="0",term="4"}', values: '_ _ _ _ _ _ _ _ 1400 1450 1500 1550 1600'}
     promql_expr_test:
       - {expr: 'sum(rate(writ_effects_total[1m])) < bool 10.5', eval_time: 1m, exp_samples: [{labels: '{}', value: 1}]}
+  - name: one sink needs a person in every way, the other in none
+    interval: 1m
+    input_series:
+      - {series: 'writ_sink_parked_lanes{cause="unknown",sink="bad"}', values: '1x70'}
+      - {series: 'writ_sink_parked_lanes{cause="unknown",sink="good"}', values: '0x70'}
+      - {series: 'writ_sink_parked_lanes{cause="refused",sink="bad"}', values: '1x70'}
+      - {series: 'writ_sink_parked_lanes{cause="refused",sink="good"}', values: '0x70'}
+      - {series: 'writ_sink_calls_total{outcome="trouble",sink="bad"}', values: '0+1x70'}
+      - {series: 'writ_sink_calls_total{outcome="trouble",sink="good"}', values: '0+1x70'}
+      - {series: 'writ_sink_calls_total{outcome="taken",sink="bad"}', values: '9x70'}
+      - {series: 'writ_sink_calls_total{outcome="taken",sink="good"}', values: '0+9x70'}
+      - {series: 'writ_sink_ready{sink="bad"}', values: '0x70'}
+      - {series: 'writ_sink_ready{sink="good"}', values: '1x70'}
+      - {series: 'writ_sink_paused{sink="bad"}', values: '1x70'}
+      - {series: 'writ_sink_paused{sink="good"}', values: '0x70'}
+    alert_rule_test:
+      - eval_time: 61m
+        alertname: WritSinkCallUnknown
+        exp_alerts:
+          - exp_labels: {severity: page, sink: bad}
+            exp_annotations:
+              summary: Sink bad has calls that may or may not have taken effect
+              description: Their lanes wait until somebody has asked the receiver. Run "writ sinks settle bad".
+      - eval_time: 61m
+        alertname: WritSinkRefuses
+        exp_alerts:
+          - exp_labels: {severity: ticket, sink: bad}
+            exp_annotations:
+              summary: Sink bad has given up on some events
+              description: Mend the cause, then replay or skip them. Run "writ lanes list --parked --destination bad".
+      - eval_time: 61m
+        alertname: WritSinkFailing
+        exp_alerts:
+          - exp_labels: {severity: page, sink: bad}
+            exp_annotations:
+              summary: Most calls of sink bad fail
+              description: Its events wait, and an entity whose outbox is full refuses commands. Run "writ sinks check bad".
+      - eval_time: 61m
+        alertname: WritSinkNotReady
+        exp_alerts:
+          - exp_labels: {severity: ticket, sink: bad}
+            exp_annotations:
+              summary: A node lacks a secret or the connector of sink bad
+              description: Run "writ sinks show bad"; it names the node.
+      - eval_time: 61m
+        alertname: WritSinkPaused
+        exp_alerts:
+          - exp_labels: {severity: ticket, sink: bad}
+            exp_annotations:
+              summary: Sink bad has been paused for an hour
+              description: Its events wait, and an entity whose outbox is full refuses commands. Run "writ sinks resume bad".

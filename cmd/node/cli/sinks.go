@@ -99,6 +99,7 @@ type sinksSettleCommand struct {
 	Event       string `arg:"" optional:"" help:"The event's id, which is the key that the receiver was given."`
 	Happened    bool   `xor:"verdict" help:"The call took effect: go on without repeating it."`
 	NotHappened bool   `xor:"verdict" help:"The call had no effect: make it again."`
+	Failed      bool   `xor:"verdict" help:"The call had no effect: go on without it. An emitter that takes answers is told."`
 	JSON        bool   `name:"json" help:"List one JSON object per call."`
 }
 
@@ -110,8 +111,8 @@ type unknownCall struct {
 
 // Run implements the subcommand.
 func (c *sinksSettleCommand) Run(ctx context.Context, std streams) error {
-	if (c.Event != "") != (c.Happened || c.NotHappened) {
-		return usage("give an event's id with --happened or --not-happened; \"writ sinks settle %s\" lists the ids", c.Name)
+	if (c.Event != "") != (c.Happened || c.NotHappened || c.Failed) {
+		return usage("give an event's id with --happened, --not-happened or --failed; \"writ sinks settle %s\" lists the ids", c.Name)
 	}
 	admin, closeConn, err := c.admin(ctx)
 	if err != nil {
@@ -129,9 +130,14 @@ func (c *sinksSettleCommand) Run(ctx context.Context, std streams) error {
 	if at < 0 {
 		return fmt.Errorf("no call of event %q is unknown; \"writ sinks settle %s\" lists those that are", c.Event, c.Name)
 	}
-	u := calls[at]
+	u, verdict := calls[at], sinkv1.Call_OPEN
+	if c.Happened {
+		verdict = sinkv1.Call_TAKEN
+	} else if c.Failed {
+		verdict = sinkv1.Call_REFUSED
+	}
 	if _, err := admin.SettleCall(ctx, &nodev1.SettleCallRequest{
-		Entity: u.lane.info.GetDestination(), EventId: u.GetEventId(), Attempts: u.GetAttempts(), Happened: c.Happened,
+		Entity: u.lane.info.GetDestination(), EventId: u.GetEventId(), Attempts: u.GetAttempts(), Verdict: verdict,
 	}); err != nil {
 		return err
 	}
@@ -183,6 +189,6 @@ func (c *sinksSettleCommand) list(std streams, calls []unknownCall) (err error) 
 			time.Unix(0, u.GetFirstAt()).UTC().Format(time.RFC3339), u.GetAttempts(), u.GetReason()))
 	}
 	err = errors.Join(err, table.Flush())
-	fmt.Fprintf(std.err, "ask the receiver about each, then: writ sinks settle %s EVENT --happened, or --not-happened\n", c.Name)
+	fmt.Fprintf(std.err, "ask the receiver about each, then: writ sinks settle %s EVENT --happened, --not-happened or --failed\n", c.Name)
 	return err
 }

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"writ/cmd/node/node"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 const deployDir = "../../../deploy"
@@ -43,6 +44,11 @@ func known(text string) map[string]bool {
 func TestRulesAndDashboardNameRealMetrics(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, func(cfg *node.Config) { newActing().conf(cfg); cfg.AuditInterval = 50 * time.Millisecond })
+	if _, err := c.admin().ChangeDefinitions(t.Context(), &nodev1.ChangeDefinitionsRequest{
+		Class: nodev1.Definition_SINK, Set: map[string]string{"unused": `{"webhook": {"url": "http://receiver.invalid"}}`},
+	}); err != nil {
+		t.Fatal(err)
+	}
 	text := eventually(t, func(ctx context.Context) (string, error) {
 		text := c.metrics(ctx, "n1")
 		if !strings.Contains(text, "writ_audit_finished_timestamp_seconds{") {

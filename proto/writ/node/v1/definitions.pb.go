@@ -565,9 +565,11 @@ type SettleCallRequest struct {
 	// The sink's entity.
 	Entity *v1.Ref `protobuf:"bytes,1,opt,name=entity,proto3" json:"entity,omitempty"`
 	// As the ledger has them: a verdict does not hold for a later attempt.
-	EventId       string `protobuf:"bytes,2,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
-	Attempts      uint32 `protobuf:"varint,3,opt,name=attempts,proto3" json:"attempts,omitempty"`
-	Happened      bool   `protobuf:"varint,4,opt,name=happened,proto3" json:"happened,omitempty"`
+	EventId  string `protobuf:"bytes,2,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
+	Attempts uint32 `protobuf:"varint,3,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	// TAKEN: it took effect. OPEN: it did not, and is to be made again. REFUSED: it did not,
+	// and is given up.
+	Verdict       v11.Call_State `protobuf:"varint,4,opt,name=verdict,proto3,enum=writ.sink.v1.Call_State" json:"verdict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -623,11 +625,11 @@ func (x *SettleCallRequest) GetAttempts() uint32 {
 	return 0
 }
 
-func (x *SettleCallRequest) GetHappened() bool {
+func (x *SettleCallRequest) GetVerdict() v11.Call_State {
 	if x != nil {
-		return x.Happened
+		return x.Verdict
 	}
-	return false
+	return v11.Call_State(0)
 }
 
 type SettleCallResponse struct {
@@ -804,12 +806,12 @@ const file_writ_node_v1_definitions_proto_rawDesc = "" +
 	"\x10DefinitionChange\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04what\x18\x02 \x01(\tR\x04what\x12\"\n" +
-	"\fconsequences\x18\x03 \x03(\tR\fconsequences\"\x93\x01\n" +
+	"\fconsequences\x18\x03 \x03(\tR\fconsequences\"\xab\x01\n" +
 	"\x11SettleCallRequest\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x19\n" +
 	"\bevent_id\x18\x02 \x01(\tR\aeventId\x12\x1a\n" +
-	"\battempts\x18\x03 \x01(\rR\battempts\x12\x1a\n" +
-	"\bhappened\x18\x04 \x01(\bR\bhappened\"\x14\n" +
+	"\battempts\x18\x03 \x01(\rR\battempts\x122\n" +
+	"\averdict\x18\x04 \x01(\x0e2\x18.writ.sink.v1.Call.StateR\averdict\"\x14\n" +
 	"\x12SettleCallResponse\")\n" +
 	"\x11CountCallsRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\"\xac\x01\n" +
@@ -849,7 +851,8 @@ var file_writ_node_v1_definitions_proto_goTypes = []any{
 	nil,                               // 12: writ.node.v1.ChangeDefinitionsRequest.SetEntry
 	nil,                               // 13: writ.node.v1.CountCallsResponse.BySinkEntry
 	(*v1.Ref)(nil),                    // 14: writ.record.v1.Ref
-	(*v11.Counts)(nil),                // 15: writ.sink.v1.Counts
+	(v11.Call_State)(0),               // 15: writ.sink.v1.Call.State
+	(*v11.Counts)(nil),                // 16: writ.sink.v1.Counts
 }
 var file_writ_node_v1_definitions_proto_depIdxs = []int32{
 	1,  // 0: writ.node.v1.DefinitionInfo.definition:type_name -> writ.node.v1.Definition
@@ -859,13 +862,14 @@ var file_writ_node_v1_definitions_proto_depIdxs = []int32{
 	12, // 4: writ.node.v1.ChangeDefinitionsRequest.set:type_name -> writ.node.v1.ChangeDefinitionsRequest.SetEntry
 	7,  // 5: writ.node.v1.ChangeDefinitionsResponse.changes:type_name -> writ.node.v1.DefinitionChange
 	14, // 6: writ.node.v1.SettleCallRequest.entity:type_name -> writ.record.v1.Ref
-	13, // 7: writ.node.v1.CountCallsResponse.by_sink:type_name -> writ.node.v1.CountCallsResponse.BySinkEntry
-	15, // 8: writ.node.v1.CountCallsResponse.BySinkEntry.value:type_name -> writ.sink.v1.Counts
-	9,  // [9:9] is the sub-list for method output_type
-	9,  // [9:9] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	15, // 7: writ.node.v1.SettleCallRequest.verdict:type_name -> writ.sink.v1.Call.State
+	13, // 8: writ.node.v1.CountCallsResponse.by_sink:type_name -> writ.node.v1.CountCallsResponse.BySinkEntry
+	16, // 9: writ.node.v1.CountCallsResponse.BySinkEntry.value:type_name -> writ.sink.v1.Counts
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_definitions_proto_init() }

@@ -163,7 +163,7 @@ type Answer struct {
 	EventId string `protobuf:"bytes,1,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
 	// The event itself. One of more than 64 KiB has only its type here.
 	Event *anypb.Any `protobuf:"bytes,2,opt,name=event,proto3" json:"event,omitempty"`
-	// false: the receiver declined the event for good, or the sink discarded it.
+	// false: the receiver declined the event for good, or an operator gave it up.
 	Taken bool `protobuf:"varint,3,opt,name=taken,proto3" json:"taken,omitempty"`
 	// What the receiver replied, if it is a system that replies. Names of headers are in
 	// lower case.
@@ -175,7 +175,7 @@ type Answer struct {
 	// The receiver knew the event from an earlier attempt.
 	Replayed bool   `protobuf:"varint,8,opt,name=replayed,proto3" json:"replayed,omitempty"`
 	Attempts uint32 `protobuf:"varint,9,opt,name=attempts,proto3" json:"attempts,omitempty"`
-	// The reply was lost, and an operator has said that the call took effect.
+	// The reply was lost, and an operator has said what came of the call.
 	Settled       bool `protobuf:"varint,10,opt,name=settled,proto3" json:"settled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -348,7 +348,7 @@ func (x *Ledger) GetCounts() *Counts {
 type Counts struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Taken uint64                 `protobuf:"varint,1,opt,name=taken,proto3" json:"taken,omitempty"`
-	// The receiver refused them, and their emitters were told.
+	// The receiver refused them and their emitters were told, or an operator gave them up.
 	Declined      uint64 `protobuf:"varint,2,opt,name=declined,proto3" json:"declined,omitempty"`
 	Discarded     uint64 `protobuf:"varint,3,opt,name=discarded,proto3" json:"discarded,omitempty"`
 	Skipped       uint64 `protobuf:"varint,4,opt,name=skipped,proto3" json:"skipped,omitempty"`

@@ -1,0 +1,185 @@
+package sink
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"writ/actors/account"
+	"writ/actors/entity"
+	"writ/connectors"
+	"writ/connectors/httpcall"
+	"writ/connectors/webhook"
+	"writ/internal/definitions"
+	"writ/internal/format"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// careless is a user's own connector that panics with its secret.
+type careless struct{ connectors.Connector }
+
+func (careless) Close() {}
+
+func (careless) Promise() connectors.Promise {
+	return connectors.Promise{OpenMark: true, Secrets: []string{"token"}}
+}
+
+func (careless) Send(context.Context, []connectors.Event) []connectors.Result {
+	panic("bad hunter2\xff")
+}
+
+// define makes a set from a file of definitions.
+func define(tb testing.TB, file string) (*Set, error) {
+	tb.Helper()
+	registry, err := entity.NewRegistry(account.Kinds()...)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	state := &nodev1.MetaState{ActiveFormat: format.Edge}
+	s := NewSet(Config{
+		Registry: registry, Clock: time.Now, Count: func(string, connectors.Outcome, bool) {},
+		State: func() *nodev1.MetaState { return state }, Secrets: func(string) (string, error) { return "hunter2", nil },
+		Connectors: map[string]connectors.Open{
+			"http": httpcall.Open, "webhook": webhook.Open,
+			"own": func([]byte, connectors.Secrets) (connectors.Connector, error) { return careless{}, nil },
+		},
+	})
+	tb.Cleanup(s.Close)
+	texts, err := definitions.Parse([]byte(file))
+	if err == nil {
+		_, err = definitions.Change(state, s, &nodev1.ChangeDefinitionsRequest{Class: nodev1.Definition_SINK, Set: texts})
+	}
+	if err != nil && len(state.GetSinks()) > 0 {
+		tb.Errorf("%s is refused, and has changed the state", file)
+	}
+	return s, err
+}
+
+var mistakes = map[string]string{
+	`{}`:                                     "defines nothing",
+	`{"a": {"own": {}}, "a": {}}`:            "twice",
+	`{"a": {"own": {}}, "b": {}}`:            "needs one connector",
+	`{"a": null}`:                            "JSON object",
+	`{"a b": {"own": {}}}`:                   "a name has",
+	`{"account": {"own": {}}}`:               "a kind has this name",
+	`{"a": {"Webhook": {}}}`:                 `"Webhook" is not known`,
+	`{"a": {"own": {}, "http": {}}}`:         "two connectors",
+	`{"a": {"webhook": {}}}`:                 "url",
+	`{"a": {"own": {}, "discard": "no"}}`:    "true or false",
+	`{"a": {"own": {}, "tenants": []}}`:      "is empty",
+	`{"a": {"own": {}, "tenants": ["x "]}}`:  "spaces",
+	`{"a": {"own": {}, "subscribe": null}}`:  "must look like",
+	`{"a": {"own": {}, "subscribe": ["x"]}}`: "must look like",
+
+	`{"a": {"own": {}, "subscribe": {"Account": ["*"]}}}`:                       "registered: account",
+	`{"a": {"own": {}, "subscribe": {"account": []}}}`:                          "name the events",
+	`{"a": {"own": {}, "subscribe": {"account": ["Posted"]}}}`:                  "full name",
+	`{"a": {"own": {}, "subscribe": {"account": ["writ.account.v1.Deposit"]}}}`: "is a command",
+	`{"a": {"webhook": {"url": "http://a.invalid", "bearer": "hunter2"}}}`:      "secret:",
+}
+
+func TestMistakesInDefinitions(t *testing.T) {
+	t.Parallel()
+	for file, want := range mistakes {
+		if _, err := define(t, file); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: %v, want %q", file, err, want)
+		}
+	}
+}
+
+// What is accepted must open from the form in which it is stored.
+func FuzzDefinitions(f *testing.F) {
+	f.Add("\ufeff" + `{"a": {"webhook": {"url": "http://a.invalid"}, "subscribe": {"account": ["*"]}}}` + "\r\n")
+	for file := range mistakes {
+		f.Add(file)
+	}
+	f.Fuzz(func(t *testing.T, file string) {
+		s, _ := define(t, file)
+		for _, status := range s.Statuses() {
+			if len(status.GetProblems()) > 0 {
+				t.Error(status.GetProblems())
+			}
+		}
+	})
+}
+
+func posted(by string) []*recordv1.Row {
+	return []*recordv1.Row{{
+		Source: &recordv1.Ref{Tenant: "default", Kind: "account", Id: by}, Destination: &recordv1.Ref{Tenant: "default", Kind: "a", Id: "all"},
+		Epoch: 1, Sequence: 2, LaneSequence: 1, Event: &recordv1.Payload{Type: "writ.account.v1.Posted"},
+	}}
+}
+
+// Receivers remember ids across upgrades of Writ.
+func TestEventIDNeverChanges(t *testing.T) {
+	t.Parallel()
+	if got := eventID("c", posted("alice")[0]); got != "8f9b7946-d4d8-890c-875a-a1fa03ba5339" {
+		t.Error(got)
+	}
+}
+
+func TestFullLedgerForgetsNoOpenCall(t *testing.T) {
+	t.Parallel()
+	s, _ := define(t, `{"a": {"own": {}}}`)
+	ledger := &sinkv1.Ledger{Pending: []*sinkv1.Call{{SourceId: "harmless"}}}
+	for i := range pendingMax {
+		ledger = s.Begin(ledger, posted(fmt.Sprint(i))).Ledger
+	}
+	if step := s.Begin(ledger, posted("one more")); step.Trouble == nil || step.Attempt != nil || step.Ledger != nil {
+		t.Errorf("a call without room: %+v", step)
+	}
+	for i := range pendingMax {
+		if step := s.Begin(ledger, posted(fmt.Sprint(i))); step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
+			t.Fatalf("call %d is forgotten: %+v", i, step)
+		}
+	}
+}
+
+func TestConnectorThatPanics(t *testing.T) {
+	t.Parallel()
+	s, _ := define(t, `{"a": {"own": {}}}`)
+	step := s.Begin(nil, posted("alice"))
+	step.Attempt.Send(t.Context())
+	call := step.Attempt.End(step.Ledger).Ledger.GetPending()[0]
+	if !call.GetInDoubt() || call.GetReason() != "the connector panicked: bad secret:token?" {
+		t.Error(call)
+	}
+}
+
+func TestEventOfANewerNodeWaits(t *testing.T) {
+	t.Parallel()
+	s, _ := define(t, `{"a": {"own": {}}}`)
+	rows := posted("alice")
+	rows[0].Event.Data = []byte{15 << 3, 1}
+	if step := s.Begin(nil, rows); step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_KIND {
+		t.Errorf("an unknown field would be dropped: %+v", step)
+	}
+}
+
+func TestBreaker(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var b breaker
+		want := func(waits ...time.Duration) {
+			t.Helper()
+			for _, want := range waits {
+				if wait, _ := b.admit(); wait != want {
+					t.Fatalf("wait %v, want %v", wait, want)
+				}
+			}
+		}
+		for range failuresMax {
+			want(0)
+			b.note(connectors.Trouble.Because("down"))
+		}
+		want(0, probeEvery)
+		b.note(connectors.Result{Outcome: connectors.Taken})
+		<-time.After(probeEvery)
+		want(0, 0)
+	})
+}
