@@ -3,6 +3,7 @@ package commandjson
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -10,7 +11,11 @@ import (
 // write it for "none", would switch off what protects a late retry.
 func IssuedAt(text string) (time.Time, error) {
 	const otherwise = "give the time of the first attempt, or leave it out"
-	at, err := time.Parse(time.RFC3339Nano, text)
+	withT := strings.Replace(text, " ", "T", 1) // as databases and Python print it
+	at, err := time.Parse(time.RFC3339Nano, withT)
+	if err != nil {
+		at, err = time.Parse("2006-01-02T15:04:05Z0700", withT)
+	}
 	switch {
 	case text == "":
 		return time.Time{}, errors.New("it is empty: " + otherwise)

@@ -98,6 +98,12 @@ func Explain(text []byte, err error) (what string, at int) {
 	digit := last >= '0' && last <= '9'
 	what = "this does not belong there"
 	switch {
+	case bytes.HasPrefix(rest, []byte("```")):
+		what = "remove the lines with ``` around the JSON"
+	case r == '#' || bytes.HasPrefix(rest, []byte("//")) || bytes.HasPrefix(rest, []byte("/*")):
+		what = "JSON has no comments: remove this one"
+	case last != '{' && last != ',' && (bytes.HasPrefix(rest, []byte("NaN")) || bytes.HasPrefix(rest, []byte("Infinity"))):
+		what = "NaN and Infinity are no numbers in JSON: write digits"
 	case digit && (r >= '0' && r <= '9' || strings.ContainsRune("._'’", r)), last == ',' && r >= '0' && r <= '9':
 		what = "write a number with digits alone, and no 0 in front"
 	case strings.ContainsRune("“”„‟«»‘’‚‛′″", r):

@@ -165,7 +165,10 @@ func (c *fileCheck) compareAccents(at place, t fieldText) {
 	other, met := c.accents[form]
 	if met && other.text != t.text {
 		c.warnings.add(at, fmt.Sprintf("%q is %q, written before (%s) with its accents stored otherwise: these are two names", t.field, t.text, other.field))
-	} else if !met && len(c.accents) < accentsMax && !norm.NFD.IsNormalString(form) {
+	} else if form != t.text {
+		c.warnings.add(at, fmt.Sprintf("%q has its accents stored apart from their letters: as a keyboard types it, it is another name", t.field))
+	}
+	if !met && len(c.accents) < accentsMax && !norm.NFD.IsNormalString(form) {
 		c.accents[form] = fieldText{fmt.Sprintf("%v, %q", at, t.field), t.text}
 	}
 }

@@ -32,6 +32,9 @@ func TestParseLimits(t *testing.T) {
 		`{"entities": {"Rows": 30.0}}`:                    "entities.Rows must be a whole number",
 		`{"entities": {"Rows": "30"}}`:                    "entities.Rows must be a whole number",
 		`{"entities": {"Rows": 3, "Name": 9, "Rows": 4}}`: `"Rows" stands there twice`,
+		"```json\n{}\n```":                                "remove the lines with ```",
+		"// ours\n{}":                                     "no comments",
+		`{"entities": {"Rows": NaN}}`:                     "are no numbers",
 		`{"entities": 30}`:                                "entities must be",
 		`{"entities": {}} {"gateway":{}}`:                 "something follows",
 	} {

@@ -134,6 +134,7 @@ func (n *Node) open() (err error) {
 		if n.credentials, err = gateway.LoadCredentials(n.cfg.Tokens); err != nil {
 			return err
 		}
+		n.warnOfTenants()
 	}
 	if err := n.openGossip(); err != nil {
 		return err
@@ -277,7 +278,14 @@ func (n *Node) ReloadTokens() error {
 		return err
 	}
 	n.log.Info("the token table was read again", slog.Int("tokens", tokens))
+	n.warnOfTenants()
 	return nil
+}
+
+func (n *Node) warnOfTenants() {
+	if alike := n.credentials.LookAlikes(); len(alike) > 0 {
+		n.log.Warn("tenants in the token table look alike, but share no entity: spell them the same if they are one", slog.Any("tenants", alike))
+	}
 }
 
 // Failed yields an error when the node cannot go on. Stop it then.

@@ -1,0 +1,18 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+// No other line need spell the name otherwise: whoever reads the account will.
+func TestAccentsApartAreWarnedOf(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "commands.jsonl")
+	const line = `{"kind":"account","id":"Jo\u0308rg","key":"k","issued_at":"2026-01-05 10:00:00+0100","command":{"@type":"writ.account.v1.Deposit","amount_minor":1}}`
+	if err := os.WriteFile(file, []byte(line), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	call(t, "submit", "--check", "--file", file, "--addr", startNode(t, nil).Addresses().GRPC).says(t, 0, `"id" has its accents stored apart`)
+}
