@@ -188,7 +188,14 @@ func (w *sinkWorld) wantParked(from entity.Ref, reason string) {
 
 func (w *sinkWorld) awaitTrouble(from entity.Ref, reason string) {
 	w.t.Helper()
-	w.metrics.until(w.t, func() bool { return strings.Contains(w.rt.LaneTrouble(0, from, outlet), reason) })
+	// Nothing is counted when a lane notes its trouble, so there is no event to wait on.
+	for over := time.After(2 * time.Minute); !strings.Contains(w.rt.LaneTrouble(0, from, outlet), reason); {
+		select {
+		case <-time.After(5 * time.Millisecond):
+		case <-over:
+			w.t.Fatalf("the lane waits for %q, want %q", w.rt.LaneTrouble(0, from, outlet), reason)
+		}
+	}
 }
 
 func (w *sinkWorld) operate(from entity.Ref, u *recordv1.LaneUpdate) {

@@ -138,7 +138,7 @@ func (s *Set) Describe(name, text string, _ *nodev1.MetaState) (*nodev1.Definiti
 
 func (d definition) info(p connectors.Promise) *nodev1.DefinitionInfo {
 	if d.discard {
-		return &nodev1.DefinitionInfo{Type: d.connector, Target: p.Target, Promise: "nothing is sent: events are discarded"}
+		return &nodev1.DefinitionInfo{Type: d.connector, Target: "none: events are discarded", Promise: "nothing is sent: events are discarded"}
 	}
 	return &nodev1.DefinitionInfo{Type: d.connector, Target: p.Target, Promise: p.Duplicates, Secrets: p.Secrets}
 }

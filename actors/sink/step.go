@@ -43,7 +43,7 @@ func refusal(kind nodev1.Refusal_Kind, format string, args ...any) *nodev1.Refus
 
 // trouble has the lane come again after a while.
 func (k *sink) trouble(wait time.Duration, format string, args ...any) error {
-	return entity.Errorf(entity.NotExecuted, "sink %s on node %s: %s", k.name, k.cfg.Node, fmt.Sprintf(format, args...)).Retry(wait)
+	return entity.Errorf(entity.NotExecuted, "sink %s on node %s: %s", k.name, k.cfg.Node, fmt.Sprintf(format, args...)).Retry(min(wait, askAgain))
 }
 
 // Begin decides what to do about the next rows of a lane, at least one, while no attempt of

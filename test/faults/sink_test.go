@@ -114,6 +114,9 @@ func TestPointsAroundCalls(t *testing.T) {
 	define(`"key_window": "24h"`)
 	for _, c := range casesOf(faults.Caller) {
 		for _, action := range actions() {
+			if action != fault.Crash && action != fault.Drop && os.Getenv("WRIT_LONG") == "" {
+				continue
+			}
 			w.await("sinks show pay", strike(c, action))
 			requests, charges := p.counts()
 			t.Logf("%s/%s: %d events, %d charges, %d requests", c.Point, action, events, charges, requests)
