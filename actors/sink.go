@@ -203,6 +203,9 @@ func (a *activation) composeStep(step sink.Step) (*recordv1.Commit, error) {
 // commit with their originals, and go to the sink's entity that has the emitter's id.
 func (a *activation) copyToSinks(commit *recordv1.Commit) error {
 	for _, row := range commit.GetRows() {
+		if to := a.rt.cfg.Registry.Kind(row.GetDestination().GetKind()); to != nil && to.Internal() {
+			continue // Writ's own report, such as a rejection to its source: no event of the kind
+		}
 		sinks, err := a.rt.cfg.Sinks.Subscribers(a.ref, row.GetEvent().GetType(), row.GetDestination().GetKind())
 		if err != nil {
 			return err

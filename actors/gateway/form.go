@@ -83,7 +83,7 @@ func (f *form) submit(ctx context.Context, req *writv1.SubmitRequest) (*writv1.S
 		return nil, err
 	}
 	if def.Internal() {
-		return nil, entity.Errorf(entity.Denied, "kind %s is a part of Writ: clients may only read it", def.Name())
+		return nil, errInternal(def)
 	}
 	handler, err := f.payload("command", f.commands[def.Name()], def.Command, req.GetCommand())
 	if err != nil {
@@ -138,6 +138,9 @@ func (f *form) outcome(ctx context.Context, req *writv1.OutcomeRequest) (*writv1
 	def, err := f.entity(req.GetEntity())
 	if err != nil {
 		return nil, err
+	}
+	if def.Internal() {
+		return nil, errInternal(def)
 	}
 	name := req.GetCommandType()
 	handler := def.Command(name)
@@ -248,6 +251,10 @@ func (f *form) payload(what, registered string, find func(string) *entity.Handle
 		return nil, entity.OverLimit(what+" "+name, "gateway.Command", size, f.limits.Command)
 	}
 	return handler, nil
+}
+
+func errInternal(def *entity.Definition) error {
+	return entity.Errorf(entity.Denied, "kind %s is a part of Writ: clients may only read it", def.Name())
 }
 
 func unknownType(what, name, registered string) error {

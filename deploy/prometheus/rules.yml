@@ -136,3 +136,22 @@ groups:
         annotations:
           summary: Sink {{ $labels.sink }} has been paused for an hour
           description: Its events wait, and an entity whose outbox is full refuses commands. Run "writ sinks resume {{ $labels.sink }}".
+  - name: writ-sources
+    rules:
+      - alert: WritSourceFailing
+        expr: max by (source) (writ_source_failing) == 1
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: Source {{ $labels.source }} cannot be read
+      - alert: WritSourceProblems
+        expr: time() - max by (source) (writ_source_last_problem_timestamp_seconds > 0) < 3600
+        labels: {severity: ticket}
+        annotations:
+          summary: Records of source {{ $labels.source }} were unreadable or rejected in the last hour
+      - alert: WritWebhooksRefused
+        # Not for a single one: senders retry, and strangers try any open port.
+        expr: sum by (source, outcome) (increase(writ_source_webhooks_total{outcome=~"unsigned|failed"}[1h])) > 3
+        labels: {severity: ticket}
+        annotations:
+          summary: Webhooks for source {{ $labels.source }} are refused as {{ $labels.outcome }}

@@ -238,3 +238,29 @@ tests:
             exp_annotations:
               summary: Sink bad has been paused for an hour
               description: Its events wait, and an entity whose outbox is full refuses commands. Run "writ sinks resume bad".
+  - name: sources that need a person
+    interval: 1m
+    input_series:
+      - {series: 'writ_source_failing{source="in"}', values: '0 1x10'}
+      - {series: 'writ_source_last_problem_timestamp_seconds{source="in"}', values: '0 60x70'}
+      - {series: 'writ_source_webhooks_total{source="in",outcome="unsigned"}', values: '0+1x10'}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: WritSourceFailing}
+      - {eval_time: 0m, alertname: WritSourceProblems}
+      - {eval_time: 65m, alertname: WritSourceProblems}
+      - {eval_time: 1m, alertname: WritWebhooksRefused}
+      - eval_time: 7m
+        alertname: WritSourceFailing
+        exp_alerts:
+          - exp_labels: {severity: page, source: in}
+            exp_annotations: {summary: Source in cannot be read}
+      - eval_time: 7m
+        alertname: WritSourceProblems
+        exp_alerts:
+          - exp_labels: {severity: ticket, source: in}
+            exp_annotations: {summary: Records of source in were unreadable or rejected in the last hour}
+      - eval_time: 7m
+        alertname: WritWebhooksRefused
+        exp_alerts:
+          - exp_labels: {severity: ticket, source: in, outcome: unsigned}
+            exp_annotations: {summary: Webhooks for source in are refused as unsigned}

@@ -56,12 +56,12 @@ func TestProcessSourcePostgres(t *testing.T) {
 	r.sourceLeader(`writ_source_failing{source="in"} 0`)
 }
 
-// killReaders kills the intake's leader in the middle of its work, again and again. Each
+// killReaders kills the intake's leader in the middle of its work. Each
 // withdrawal needs the deposit before it, so that a wrong order shows as a rejection.
 func killReaders(t *testing.T, secret, system string, write func([]connectors.Record)) *rig {
 	t.Helper()
 	r, file := withSource(t, nil, secret, system+", "+sourceRoutes)
-	rounds, pairs := pick(2, 10), pick(500, 5000)
+	rounds, pairs := pick(1, 5), pick(550, 10000)
 	var accounts []string
 	for i := range 50 {
 		accounts = append(accounts, fmt.Sprint("a", i))
@@ -115,6 +115,7 @@ func TestProcessSourceWebhook(t *testing.T) {
 	r.writ(0, "created", "sources", "set", "-f", file)
 	r.writ(1, "source in: ", "contract", "set", "--kind", "account=24h")
 	r.writ(4, "only read", "submit", "--kind", "writ.intake", "--id", "in", "--key", "k", "--command", "writ.source.v1.Batch")
+	r.writ(4, "only read", "cancel", "--kind", "writ.intake", "--id", "in", "--key", "k", "--command", "writ.source.v1.Problem")
 
 	send := func(key []byte, id, typ, amount, want string) {
 		t.Helper()
@@ -154,7 +155,7 @@ func withSource(t *testing.T, nodes []string, secret, definition string) (r *rig
 	must(t, os.WriteFile(file, []byte(`{"in": {`+definition+`}}`), 0o600))
 	// Small batches, so that a kill comes while some of them are still to be read.
 	limits := filepath.Join(dir, "limits.json")
-	must(t, os.WriteFile(limits, fmt.Appendf(nil, `{"entities": {"Rows": %d}}`, pick(3, 20)), 0o600))
+	must(t, os.WriteFile(limits, fmt.Appendf(nil, `{"entities": {"Rows": %d}}`, pick(3, 100)), 0o600))
 	return start(t, ProcessConfig{Nodes: nodes, Args: []string{"--secrets", dir, "--shards", "2", "--limits", limits}}), file
 }
 

@@ -49,6 +49,7 @@ func TestRulesAndDashboardNameRealMetrics(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+	c.defineSource()
 	text := eventually(t, func(ctx context.Context) (string, error) {
 		text := c.metrics(ctx, "n1")
 		if !strings.Contains(text, "writ_audit_finished_timestamp_seconds{") {
