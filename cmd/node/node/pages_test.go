@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"writ/cmd/node/node"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 // Every metric that the pages name is one that a node has: what it shows, or a
@@ -20,6 +21,7 @@ func TestPagesNameRealMetrics(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, func(cfg *node.Config) { cfg.AuditInterval = 50 * time.Millisecond })
 	c.defineSource()
+	c.setDefinition(nodev1.Definition_SINK, `{"webhook": {"url": "http://receiver.invalid"}}`)
 	text := eventually(t, func(ctx context.Context) (string, error) {
 		text := c.metrics(ctx, "n1")
 		if !strings.Contains(text, "writ_audit_finished_timestamp_seconds{") {
