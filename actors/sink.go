@@ -143,7 +143,7 @@ func (a *activation) hangUp(out *outCall) {
 	out.cancel()
 	delete(a.outCalls, out.source)
 	for _, c := range out.waiting {
-		c.refuse(entity.Errorf(entity.NotExecuted, "the sink's entity ended on node %s during a call", a.rt.cfg.Node))
+		c.refuse(entity.Errorf(entity.OutcomeUnknown, "node %s broke a call off, as it does when the shard changes its leader", a.rt.cfg.Node))
 	}
 }
 

@@ -133,6 +133,7 @@ func TestSinkKeepsItsDoubt(t *testing.T) {
 	})
 	w.emit(asker, 1)
 	w.awaitTrouble(asker, "429")
+	w.awaitTrouble(asker, "OUTCOME_UNKNOWN")
 	w.ahead.Store(int64(24 * time.Hour))
 	w.wantParked(asker, "UNKNOWN_EFFECT")
 }

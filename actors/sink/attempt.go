@@ -150,5 +150,5 @@ func (k *sink) postpone(d draft, call *sinkv1.Call, r connectors.Result) error {
 	call.NotBefore = k.cfg.Clock().Add(wait).UnixNano()
 	call.InDoubt = call.GetInDoubt() || r.Outcome == connectors.Unknown
 	d.keep(call) // a guarded call has its place already
-	return k.trouble(wait, "attempt %d: %s", call.GetAttempts(), r.Reason)
+	return k.retry(wait, call)
 }

@@ -42,8 +42,18 @@ func refusal(kind nodev1.Refusal_Kind, format string, args ...any) *nodev1.Refus
 }
 
 // trouble has the lane come again after a while.
-func (k *sink) trouble(wait time.Duration, format string, args ...any) error {
+func (k *sink) trouble(wait time.Duration, format string, args ...any) *entity.Error {
 	return entity.Errorf(entity.NotExecuted, "sink %s on node %s: %s", k.name, k.cfg.Node, fmt.Sprintf(format, args...)).Retry(min(wait, askAgain))
+}
+
+// retry is the trouble of a call that has failed. Operators read it, so it must not say "not
+// executed" of one in doubt.
+func (k *sink) retry(wait time.Duration, call *sinkv1.Call) error {
+	err := k.trouble(wait, "attempt %d: %s", call.GetAttempts(), call.GetReason())
+	if call.GetInDoubt() {
+		err.Reason = entity.OutcomeUnknown
+	}
+	return err
 }
 
 // Begin decides what to do about the next rows of a lane, at least one, while no attempt of
@@ -128,9 +138,12 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row) Step {
 	// A definition that has changed may have mended the cause. A wait that is longer than
 	// any pause comes of another leader's clock.
 	if wait := time.Duration(call.GetNotBefore() - now); wait > 0 && wait <= retryAfterMax && call.GetRevision() == k.stored.GetRevision() {
-		return Step{Trouble: k.trouble(wait, "attempt %d: %s", call.GetAttempts(), call.GetReason())}
+		return Step{Trouble: k.retry(wait, call)}
 	}
 	if wait, reason := k.breaker.admit(); wait > 0 {
+		if call.GetInDoubt() {
+			return Step{Trouble: k.retry(wait, call)}
+		}
 		return Step{Trouble: k.trouble(wait, "the receiver is left alone for now: %s", reason)}
 	}
 	if call.GetFirstAt() == 0 || call.GetState() == sinkv1.Call_REFUSED && !guarded(call) {
