@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"runtime"
 	"runtime/debug"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -22,6 +21,7 @@ type activation struct {
 	lease Lease
 	entry *entry
 	ref   entity.Ref
+	name  *recordv1.Ref      // ref, shared by all its records
 	def   *entity.Definition // nil: the kind is not defined here
 	self  *actor.PID
 
@@ -75,7 +75,7 @@ const (
 
 func newActivation(rt *Runtime, s *shard, lease Lease, e *entry) *activation {
 	return &activation{
-		rt: rt, shard: s, lease: lease, entry: e, ref: e.ref,
+		rt: rt, shard: s, lease: lease, entry: e, ref: e.ref, name: toRef(e.ref),
 		def:      rt.cfg.Registry.Kind(e.ref.Kind),
 		announce: e.starting,
 	}
@@ -108,11 +108,7 @@ func (a *activation) Receive(c actor.Context) {
 	case *deliveries:
 		a.takeTogether(m.calls)
 	case *proposal:
-		if answered := a.settle(m); answered {
-			// Let the callers run first: they are queued on this goroutine's
-			// processor, and what follows may wake the relay.
-			runtime.Gosched()
-		}
+		a.settle(m)
 	case *outCall:
 		a.returned(m)
 	case *versionWait:
@@ -123,6 +119,8 @@ func (a *activation) Receive(c actor.Context) {
 		a.revoke(m.now)
 	case *laneChange:
 		a.laneChanged(m)
+	case checkRelay:
+		a.checkRelay()
 	case *actor.Terminated:
 		a.relayEnded()
 	case routesChanged:

@@ -112,6 +112,9 @@ func (r *Runtime) admitDelivery(s *shard, c *call, lane *nodev1.DeliverRequest) 
 			return err
 		}
 	}
+	if r.cfg.Registry.Kind(c.ref.Kind) == nil {
+		return r.countIn(s, &s.outside, c)
+	}
 	return r.countIn(s, &s.events, c)
 }
 

@@ -337,3 +337,21 @@ func TestComeAgainLater(t *testing.T) {
 		}
 	})
 }
+
+// Rows and operators' changes that come just as an idle relay ends go to the next one.
+func TestRelayComesAndGoes(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		w := newSkipped(t)
+		const rounds = 100
+		for i := range rounds {
+			if i%2 == 1 {
+				w.must(w.change(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Resume{Resume: true}}))
+			}
+			w.world.must(w.a, fmt.Sprint(i), &text{Value: "x/1"})
+			<-time.After(4 * time.Second) // until its second check
+			if lane := w.lane(w.a, w.x); lane.GetConfirmed() != uint64(i+1) {
+				t.Fatalf("round %d: lane %v", i, lane)
+			}
+		}
+	})
+}

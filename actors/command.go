@@ -234,7 +234,11 @@ func (a *activation) issued(at time.Time) error {
 	if a.mayBeForgotten(at) {
 		return errExpired()
 	}
-	if ahead, most := at.Sub(a.rt.cfg.Clock()), a.rt.cfg.ahead(); ahead > most {
+	ahead := at.Sub(a.rt.cfg.Clock())
+	if ahead <= 0 { // the usual case, without a look at the windows of all kinds
+		return nil
+	}
+	if most := a.rt.cfg.ahead(); ahead > most {
 		return entity.Errorf(entity.Invalid, "issued_at lies %v ahead of the clock of node %s, more than %v: set the clock that is wrong, the client's or the node's, and issue the command anew",
 			ahead.Round(time.Millisecond), a.rt.cfg.Node, most)
 	}

@@ -172,7 +172,7 @@ func (c Config) Validate() error {
 }
 
 // window is how long keys of a kind are remembered.
-func (c Config) window(def *entity.Definition) time.Duration {
+func (c *Config) window(def *entity.Definition) time.Duration {
 	if c.Window != nil {
 		if d := c.Window(def.Name()); d > 0 {
 			return d
@@ -186,15 +186,15 @@ func (c Config) window(def *entity.Definition) time.Duration {
 
 // skew is the tolerance for clients' clocks in what is compared with what was
 // forgotten.
-func (c Config) skew() time.Duration { return c.bounded(c.Skew) }
+func (c *Config) skew() time.Duration { return c.bounded(c.Skew) }
 
 // ahead is how far issued_at may lie ahead of the leader's clock. The clock that is
 // wrong may be the leader's, so it is as much as does no harm.
-func (c Config) ahead() time.Duration { return c.bounded(math.MaxInt64) }
+func (c *Config) ahead() time.Duration { return c.bounded(math.MaxInt64) }
 
 // bounded keeps a tolerance well below the shortest window: else a command issued
 // just now could look older than what is forgotten.
-func (c Config) bounded(d time.Duration) time.Duration {
+func (c *Config) bounded(d time.Duration) time.Duration {
 	for def := range c.Registry.All() {
 		d = min(d, c.window(def)/4)
 	}

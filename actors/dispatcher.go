@@ -2,16 +2,19 @@ package actors
 
 import "sync"
 
-// dispatcher runs mailboxes on goroutines that it keeps, so that their stacks,
-// which handlers make grow, are there for the next one. It starts as many as are
-// needed: a handler that blocks holds up nobody else.
+// dispatcher runs mailboxes on goroutines that it keeps, so that their stacks, which
+// handlers make grow, are there for the next one. A worker goes from mailbox to mailbox
+// without sleeping, which is much cheaper than to wake a goroutine for each.
+//
+// Invariant: while mailboxes are queued, one worker is called and has not taken any yet.
+// So a handler that blocks holds up nobody else, however many do.
 type dispatcher struct {
-	work chan func() // handed over only to a goroutine that waits
-	quit chan struct{}
-	wg   sync.WaitGroup
+	wg sync.WaitGroup
 
 	mu     sync.Mutex
-	idle   int
+	queue  []func()
+	called bool
+	idle   []chan struct{} // of sleeping workers; the last to fall asleep is called first
 	closed bool
 }
 
@@ -22,63 +25,68 @@ const (
 	throughput = 300
 )
 
-func newDispatcher() *dispatcher {
-	return &dispatcher{work: make(chan func()), quit: make(chan struct{})}
-}
-
 // Schedule is called by a mailbox that has messages.
 func (d *dispatcher) Schedule(run func()) {
-	select {
-	case d.work <- run:
-		return
-	default:
-	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.closed { // what comes now comes too late for anybody
 		go run()
 		return
 	}
-	d.wg.Go(func() { d.loop(run) })
+	d.queue = append(d.queue, run)
+	d.call()
 }
 
 // Throughput is asked by mailboxes.
 func (d *dispatcher) Throughput() int { return throughput }
 
-func (d *dispatcher) loop(run func()) {
-	for {
-		run()
-		if !d.rest(1) {
-			return
-		}
-		select {
-		case run = <-d.work:
-			d.rest(-1)
-		case <-d.quit:
-			return
-		}
+// call keeps the invariant. The caller holds mu.
+func (d *dispatcher) call() {
+	if d.called || len(d.queue) == 0 {
+		return
+	}
+	d.called = true
+	if last := len(d.idle) - 1; last >= 0 {
+		d.idle[last] <- struct{}{}
+		d.idle = d.idle[:last]
+		return
+	}
+	d.wg.Go(d.work)
+}
+
+func (d *dispatcher) work() {
+	wake := make(chan struct{}, 1)
+	for called := true; called && d.drain(wake); {
+		_, called = <-wake
 	}
 }
 
-// rest counts idle goroutines; false: there are enough.
-func (d *dispatcher) rest(n int) bool {
+// drain runs mailboxes until none is queued, and reports whether the worker is kept.
+func (d *dispatcher) drain(wake chan struct{}) bool {
 	d.mu.Lock()
+	d.called = false
+	for len(d.queue) > 0 {
+		run := shift(&d.queue)
+		d.call()
+		d.mu.Unlock()
+		run()
+		d.mu.Lock()
+	}
 	defer d.mu.Unlock()
-	if n > 0 && d.idle >= idleMost {
+	if d.closed || len(d.idle) >= idleMost {
 		return false
 	}
-	d.idle += n
+	d.idle = append(d.idle, wake)
 	return true
 }
 
 // close ends the goroutines and waits for those that still run a handler.
 func (d *dispatcher) close() {
 	d.mu.Lock()
-	closed := d.closed
-	d.closed = true
-	d.mu.Unlock()
-	if !closed {
-		close(d.quit)
+	for _, wake := range d.idle {
+		close(wake)
 	}
+	d.closed, d.idle = true, nil
+	d.mu.Unlock()
 	d.wg.Wait()
 }

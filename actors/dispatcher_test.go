@@ -10,7 +10,7 @@ import (
 // A mailbox that blocks holds up no other, however many there are.
 func TestDispatcher(t *testing.T) {
 	t.Parallel()
-	d := newDispatcher()
+	d := &dispatcher{}
 	const n = 3 * idleMost
 	var begun, ended sync.WaitGroup
 	release := make(chan struct{})
@@ -31,14 +31,16 @@ func TestDispatcher(t *testing.T) {
 		d.Schedule(ended.Done)
 	}
 	ended.Wait()
+	d.mu.Lock()
+	if len(d.idle) > idleMost {
+		t.Errorf("%d idle", len(d.idle))
+	}
+	d.mu.Unlock()
 	d.close()
 	d.close()
 	late := make(chan struct{})
 	d.Schedule(func() { close(late) })
 	<-late
-	if d.idle > idleMost {
-		t.Errorf("%d idle", d.idle)
-	}
 }
 
 func TestCut(t *testing.T) {

@@ -170,7 +170,7 @@ func (a *activation) encode(m proto.Message) (*recordv1.Payload, error) {
 
 // emptyCommit changes nothing but the version.
 func (a *activation) emptyCommit() *recordv1.Commit {
-	return &recordv1.Commit{Entity: toRef(a.ref), BaseVersion: a.current.version}
+	return &recordv1.Commit{Entity: a.name, BaseVersion: a.current.version}
 }
 
 // compose makes the commit of a decision. It changes nothing in the activation:
@@ -235,7 +235,7 @@ func (a *activation) row(e entity.Emission, from origin) (*recordv1.Row, error) 
 		return nil, tooLarge("event", "Event", size, most)
 	}
 	return &recordv1.Row{
-		Source: toRef(a.ref), Epoch: a.lease.Epoch(), Destination: toRef(e.To), Event: event,
+		Source: a.name, Epoch: a.lease.Epoch(), Destination: toRef(e.To), Event: event,
 		AcceptedAt: from.acceptedAt, Parent: from.parent, Hops: from.hops, Trace: from.trace,
 	}, nil
 }

@@ -55,30 +55,40 @@ func (a *activation) crashReason() string {
 
 // commandInHand names a command that is in hand, by its key.
 func commandInHand(ref entity.Ref, commandType, key string) string {
-	b := append(make([]byte, 0, 128), commandHand...)
+	b := append(make([]byte, 0, 256), commandHand...)
 	b = append(b, commandType...)
 	b = append(b, " key "...)
-	b = strconv.AppendQuote(b, key)
+	b = appendQuoted(b, key)
 	return string(appendEntity(append(b, " of "...), ref))
 }
 
 // callInHand names a query, or a command without a key, by what it asks.
 func callInHand(hand string, ref entity.Ref, name string, fingerprint []byte) string {
-	b := append(append(make([]byte, 0, 128), hand...), name...)
+	b := append(append(make([]byte, 0, 256), hand...), name...)
 	b = hex.AppendEncode(append(b, ' '), fingerprint)
 	return string(appendEntity(append(b, " of "...), ref))
 }
 
 // rowInHand names a row that is in hand.
 func rowInHand(ref entity.Ref, row *recordv1.Row) string {
-	b := appendEntity(append(make([]byte, 0, 128), "event "...), fromRef(row.GetSource()))
+	b := appendEntity(append(make([]byte, 0, 256), "event "...), fromRef(row.GetSource()))
 	b = strconv.AppendUint(append(b, '#'), row.GetEpoch(), 10)
 	b = strconv.AppendUint(append(b, '.'), row.GetSequence(), 10)
 	return string(appendEntity(append(b, " in "...), ref))
 }
 
+// appendQuoted is strconv.AppendQuote, quicker for text that needs no escapes.
+func appendQuoted(b []byte, s string) []byte {
+	for i := range len(s) {
+		if c := s[i]; c < ' ' || c > '~' || c == '"' || c == '\\' {
+			return strconv.AppendQuote(b, s)
+		}
+	}
+	return append(append(append(b, '"'), s...), '"')
+}
+
 func appendEntity(b []byte, ref entity.Ref) []byte {
-	b = append(strconv.AppendQuote(b, ref.Tenant), '/')
+	b = append(appendQuoted(b, ref.Tenant), '/')
 	b = append(append(b, ref.Kind...), '/')
-	return strconv.AppendQuote(b, ref.ID)
+	return appendQuoted(b, ref.ID)
 }

@@ -1,6 +1,8 @@
 package actors
 
 import (
+	"time"
+
 	"github.com/asynkron/protoactor-go/actor"
 
 	"writ/actors/entity"
@@ -16,6 +18,8 @@ type outbox struct {
 
 	relay *actor.PID // nil: none
 	work  []any      // for the relay, at the end of this turn
+	used  bool       // it has had work since the last check
+	check *time.Timer
 	// changes are the calls of operators that the relay has not answered.
 	changes map[*laneChange]*call
 	stops   bool // the relay has been asked to end
@@ -79,6 +83,7 @@ func (a *activation) committedRows(commit *recordv1.Commit) {
 
 func (a *activation) giveRelay(work any) {
 	a.entry.relaying.Add(1)
+	a.out.used = true
 	a.out.work = append(a.out.work, work)
 }
 
@@ -86,6 +91,9 @@ func (a *activation) giveRelay(work any) {
 // every message. Work that finds no relay stays counted: the next activation does it.
 func (a *activation) wakeRelay(c actor.Context) {
 	o := &a.out
+	if o.stops && a.phase == active {
+		return // an idle relay is ending: the work is for the next one
+	}
 	if len(o.work) > 0 && o.relay == nil && a.phase == active {
 		a.startRelay(c)
 	}
@@ -100,10 +108,30 @@ func (a *activation) wakeRelay(c actor.Context) {
 
 func (a *activation) startRelay(c actor.Context) {
 	r := &relay{rt: a.rt, shard: a.shard, lease: a.lease, entry: a.entry, ref: a.ref, owner: a.self, lanes: map[entity.Ref]*lane{}}
+	a.out.check = time.AfterFunc(relayTicks*a.rt.cfg.tick(), func() { r.rt.send(r.owner, checkRelay{}) })
 	var err error
 	if a.out.relay, err = c.SpawnNamed(a.rt.props(func() actor.Actor { return r }), a.rt.name("relay")); err != nil {
 		a.rt.log.Error("cannot start a relay", a.attr(), errAttr(err))
 		a.relayEnded()
+	}
+}
+
+// checkRelay comes to an activation every relayTicks while it has a relay.
+type checkRelay struct{}
+
+const relayTicks = 2
+
+// checkRelay ends a relay that had nothing to do for a while: it takes twice the memory of
+// its entity, and idle entities are many.
+func (a *activation) checkRelay() {
+	switch o := &a.out; {
+	case o.relay == nil:
+	case o.used || a.entry.relaying.Load() > 0 || !a.queue.empty():
+		o.used = false
+		o.check.Reset(relayTicks * a.rt.cfg.tick())
+	default:
+		o.numbered = nil
+		a.endRelay(false)
 	}
 }
 
@@ -122,8 +150,13 @@ func (a *activation) relayEnded() {
 		a.out.fails = true
 		a.breakOff()
 	}
+	a.out.check.Stop()
+	a.out.relay, a.out.stops, a.out.check = nil, false, nil
+	if a.phase == active {
+		return
+	}
 	for _, c := range a.out.changes {
 		c.refuse(entity.Errorf(entity.OutcomeUnknown, "the lane's source ended on node %s before the change was committed: repeat it", a.rt.cfg.Node))
 	}
-	a.out.relay, a.out.changes = nil, nil
+	a.out.changes = nil
 }

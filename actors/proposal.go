@@ -112,22 +112,19 @@ func (a *activation) verdict(p *proposal) func(error) {
 	}
 }
 
-// settle notes a verdict and concludes, in order, all proposals that have theirs. It
-// reports whether anybody waited for one of them.
-func (a *activation) settle(p *proposal) (answered bool) {
+// settle notes a verdict and concludes, in order, all proposals that have theirs.
+func (a *activation) settle(p *proposal) {
 	p.settled = true
 	for {
 		p := a.queue.pop()
 		if p == nil {
 			break
 		}
-		answered = answered || len(p.then) > 0
 		a.conclude(p)
 	}
 	if a.queue.empty() { // idle entities are many: keep nothing that is empty
 		a.keys, a.sources, a.timers = nil, nil, nil
 	}
-	return answered
 }
 
 // conclude acts on a verdict: a commit becomes the committed state, a failed one

@@ -12,8 +12,8 @@ import (
 )
 
 // relay drains the outbox of one entity and owns its lanes. It is a child of the
-// entity's activation, from the first row until the activation ends. Lanes do not
-// wait for each other.
+// entity's activation, and lives from a row until there has been none for some
+// seconds. Lanes do not wait for each other.
 type relay struct {
 	// These do not change once it has started: the sender and timers read them.
 	rt    *Runtime

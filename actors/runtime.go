@@ -36,14 +36,15 @@ type Runtime struct {
 
 // shard is one hosted shard, as the front door and the gate share it.
 type shard struct {
-	number uint32
-	store  Store
-	gate   *actor.PID
-	calls  gauge        // client calls in progress
-	events gauge        // deliveries in progress
-	waits  gauge        // reads that wait for a version
-	timers gauge        // timers that fire
-	states atomic.Int64 // encoded bytes of the states in memory
+	number  uint32
+	store   Store
+	gate    *actor.PID
+	calls   gauge        // client calls in progress
+	events  gauge        // deliveries in progress
+	outside gauge        // those to sinks, which may hang: they leave the others their room
+	waits   gauge        // reads that wait for a version
+	timers  gauge        // timers that fire
+	states  atomic.Int64 // encoded bytes of the states in memory
 	// crowded is written by the gate and read by the front door.
 	crowded crowded
 	// troubles is written by relays and read for operators.
@@ -66,7 +67,7 @@ func New(cfg Config) (*Runtime, error) {
 		system: actor.NewActorSystem(actor.WithLoggerFactory(func(*actor.ActorSystem) *slog.Logger {
 			return slog.New(quiet{log.Handler()})
 		})),
-		actors: newDispatcher(),
+		actors: &dispatcher{},
 		quit:   make(chan struct{}),
 		shards: map[uint32]*shard{},
 	}

@@ -35,9 +35,12 @@ const (
 	// batchDelay is the least that a row waits. Until then the processors are free for
 	// the callers that have just been answered.
 	batchDelay = time.Millisecond
-	// batchInterval lies between two batches. Rows that travel together share a call, a
-	// record and a sync, which they would otherwise take from commands.
-	batchInterval = 8 * time.Millisecond
+	// Between two batches lies rowInterval for each row of the first, within these bounds.
+	// Rows that travel together share a call, a record and a sync, which they would
+	// otherwise take from commands. Few rows gain little by waiting, a backlog nothing.
+	intervalLeast = 4 * time.Millisecond
+	intervalMost  = 12 * time.Millisecond
+	rowInterval   = time.Millisecond
 	// Every open batch beyond batchesOpen adds batchSlowdown to the interval. A batch is
 	// open until its slowest lane is answered, so a fixed bound would let lanes that hang
 	// stop all others; with none they would use up the streams of a connection.
@@ -107,7 +110,7 @@ type route struct {
 	targets map[entity.Ref]*target // those with jobs, queued or in flight
 	ready   []*target              // those with queued jobs and room; they take turns
 	open    int                    // batches in flight
-	last    time.Time              // when the last one was packed
+	next    time.Time              // the earliest for the next one
 	timer   *time.Timer            // not nil from when a batch is planned until it is packed
 }
 
@@ -167,9 +170,9 @@ func (s *sender) plan(r *route) {
 	if r.timer != nil || !s.sendable(r) {
 		return
 	}
-	interval := batchInterval + time.Duration(max(0, r.open-batchesOpen))*batchSlowdown
+	slowdown := time.Duration(max(0, r.open-batchesOpen)) * batchSlowdown
 	s.wg.Add(1)
-	r.timer = time.AfterFunc(max(batchDelay, interval-time.Since(r.last)), func() {
+	r.timer = time.AfterFunc(max(batchDelay, time.Until(r.next)+slowdown), func() {
 		defer s.wg.Done()
 		s.carry(r, s.pack(r))
 	})
@@ -179,7 +182,8 @@ func (s *sender) plan(r *route) {
 func (s *sender) pack(r *route) (jobs []*job) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for size := int64(0); len(jobs) < batchLanes && size < batchBytes && s.sendable(r); {
+	rows, size := 0, int64(0)
+	for len(jobs) < batchLanes && size < batchBytes && s.sendable(r) {
 		t := shift(&r.ready)
 		j, most := shift(&t.jobs), batchBytes
 		if 4*r.bytes >= s.rt.cfg.Limits.ShardBytes {
@@ -194,6 +198,7 @@ func (s *sender) pack(r *route) (jobs []*job) {
 		s.mu.Lock()
 		if err == nil {
 			r.bytes, t.bytes, size = r.bytes+j.bytes, t.bytes+j.bytes, size+j.bytes
+			rows += len(j.rows)
 			if size <= batchBytes {
 				jobs = append(jobs, j)
 			} else { // together they might be too large for a message
@@ -204,17 +209,21 @@ func (s *sender) pack(r *route) (jobs []*job) {
 		t.ready = false
 		s.offer(r, t)
 	}
+	interval := intervalLeast
+	if rows < batchLanes && size < batchBytes/2 {
+		interval = min(max(interval, time.Duration(rows)*rowInterval), intervalMost)
+	}
 	r.open++
-	r.timer, r.last = nil, time.Now()
+	r.timer, r.next = nil, time.Now().Add(interval)
 	s.plan(r)
 	return jobs
 }
 
 // shift takes the first of a queue.
-func shift[T any](queue *[]*T) *T {
+func shift[T any](queue *[]T) T {
 	q := *queue
 	first := q[0]
-	q[0] = nil
+	clear(q[:1])
 	if *queue = q[1:]; len(q) == 1 {
 		*queue = q[:0] // keeps its room
 	}

@@ -51,6 +51,7 @@ func (s *Store) Apply(index, term uint64, entry []byte) (results []error, err er
 		s.fail(err)
 		return nil, fmt.Errorf("apply entry %d: %w", index, err)
 	}
+	s.active.logged += len(entry)
 	if s.active.records >= s.cfg.FlushRecords {
 		s.askFlush()
 	}
@@ -182,7 +183,7 @@ func (s *Store) mutate(m *mutation) {
 // putKey remembers an idempotency key and its outcome in its generation.
 func (s *Store) putKey(c *commit) {
 	p := &s.apply.plan
-	g := s.generations.at(p.generation)
+	g := s.generations.forKey(p.generation)
 	s.apply.key = append(appendNumber(s.apply.key[:0], p.generation), p.tuple...)
 	g.hash += s.put(idemBucket, string(s.apply.key), encodeKeyRecord(c.key.raw, c.outcome), found{})
 	if g.keys == 0 {

@@ -462,3 +462,22 @@ func TestMarksOfSkippedRows(t *testing.T) {
 		}
 	}
 }
+
+// A commit raises the version once for each of its events if it says so, and never more.
+func TestFurtherVersions(t *testing.T) {
+	t.Parallel()
+	for further, want := range []uint64{1, 2, 0} {
+		s := newShard(t, create(t, config(t)))
+		r, c := s.commit(ref("a"))
+		s.mark(c, ref("b"))
+		s.mark(c, ref("c"))
+		c.FurtherVersions = uint64(further)
+		results, err := s.Apply(s.index+1, s.term, encode(t, s.logTime, r))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if stored, _ := s.Entity(ref("a")); stored.GetVersion() != want || (results[0] != nil) != (want == 0) {
+			t.Errorf("%d further versions: %v, version %d, want %d", further, results[0], stored.GetVersion(), want)
+		}
+	}
+}

@@ -2,6 +2,9 @@ package persistence_test
 
 import (
 	"fmt"
+	"math/rand/v2"
+	"os"
+	"runtime"
 	"testing"
 
 	recordv1 "writ/proto/writ/record/v1"
@@ -62,6 +65,54 @@ func benchmarkApply(b *testing.B, size int, cold bool) {
 		records += size
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(records), "ns/record")
+}
+
+// BenchmarkGrowthKeys is what the store does for a command with a random key (look-up,
+// Apply and its share of a flush) against the keys that it remembers, in 24 generations.
+// WRIT_LONG=1 adds ten million, which take minutes and some gigabytes of disk.
+func BenchmarkGrowthKeys(b *testing.B) {
+	sizes := []int{100_000}
+	if os.Getenv("WRIT_LONG") != "" {
+		sizes = append(sizes, 10_000_000)
+	}
+	for _, keys := range sizes {
+		b.Run(fmt.Sprint("keys=", keys), func(b *testing.B) {
+			cfg := config(b)
+			s := newShard(b, create(b, cfg))
+			defer func() { _ = s.Close() }() // an audit would take longer than the rest
+			dice := rand.New(rand.NewPCG(1, 2))
+			var records []*recordv1.Record
+			command := func() {
+				on, key := ref(fmt.Sprint(dice.IntN(1000))), fmt.Sprintf("%036x", dice.Uint64())
+				if known, err := s.Key(on, "test.Do", []byte(key)); known != nil || err != nil {
+					b.Fatal(known, err)
+				}
+				if records = append(records, s.command(on, key)); len(records) == 50 {
+					s.must(records...)
+					if records = records[:0]; s.index%400 == 0 {
+						flush(b, s.Store)
+					}
+				}
+			}
+			for i := range keys {
+				s.logTime = int64(i) * 24 / int64(keys) * int64(width)
+				command()
+			}
+			var heap runtime.MemStats
+			runtime.GC()
+			runtime.ReadMemStats(&heap)
+			file, err := os.Stat(cfg.Path)
+			if err != nil {
+				b.Fatal(err)
+			}
+			b.ReportAllocs()
+			for b.Loop() {
+				command()
+			}
+			b.ReportMetric(float64(file.Size())/float64(keys), "file-B/key")
+			b.ReportMetric(float64(heap.HeapAlloc)/1e6, "heap-MB")
+		})
+	}
 }
 
 // BenchmarkFlush writes 20,000 commits in one transaction.

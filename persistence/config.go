@@ -22,8 +22,8 @@ type Config struct {
 	// GenerationWidth is the log time covered by one generation of idempotency
 	// keys. Create fixes it for the shard; Open takes it from the file.
 	GenerationWidth time.Duration
-	// FlushInterval is the longest time that an applied record stays in memory
-	// only; 1 s if 0. FlushRecords is the number of records after which a flush
+	// FlushInterval lies between two flushes, up to five times under load; 1 s if 0.
+	// FlushRecords is the number of records after which a flush
 	// begins at once; 20,000 if 0.
 	FlushInterval time.Duration
 	FlushRecords  int

@@ -28,11 +28,16 @@ func (s *Store) run() {
 	defer close(s.done)
 	tick := time.NewTicker(s.cfg.FlushInterval)
 	defer tick.Stop()
+	var put postponed
 	for {
 		select {
 		case <-tick.C:
-			s.flush()
+			if !s.postpone(&put) {
+				put = postponed{}
+				s.flush()
+			}
 		case <-s.kick:
+			put = postponed{}
 			s.flush()
 		case r := <-s.replace:
 			r.done <- s.replaceFile(r.path)
@@ -41,6 +46,27 @@ func (s *Store) run() {
 			return
 		}
 	}
+}
+
+// A flush costs by the pages that it touches, and a busy shard touches the same ones in
+// every interval. So while each interval brings busyRecords, up to busyIntervals share a
+// flush, unless their entries, which a restart replays, are more than busyBytes.
+const (
+	busyRecords   = 200
+	busyIntervals = 5
+	busyBytes     = 16 << 20
+)
+
+// postponed is how often a flush was put off, and the records it had then.
+type postponed struct{ times, records int }
+
+// postpone reports whether the flush that is due may wait for another interval.
+func (s *Store) postpone(p *postponed) bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	busy := s.active.records-p.records >= busyRecords
+	p.times, p.records = p.times+1, s.active.records
+	return busy && p.times < busyIntervals && s.active.logged < busyBytes
 }
 
 // askFlush asks for a flush, if none is asked for.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -33,6 +34,25 @@ func TestFlushHappensByItself(t *testing.T) {
 		s := newShard(t, create(t, cfg))
 		s.must(s.command(ref("a"), "k"))
 		awaitFlushed(t, s.Store, 1)
+	})
+	t.Run("later under load", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			cfg := config(t)
+			s := newShard(t, create(t, cfg))
+			for i, step := range []struct {
+				records int
+				flushed bool
+			}{{200, false}, {200, false}, {200, false}, {200, false}, {200, true}, {200, false}, {1, true}} {
+				for n := range step.records {
+					s.must(s.command(ref("a"), fmt.Sprint(i, "-", n)))
+				}
+				<-time.After(cfg.FlushInterval)
+				synctest.Wait()
+				if at, _ := s.FlushedIndex(); (at == s.index) != step.flushed {
+					t.Errorf("after interval %d the file is at %d of %d", i+1, at, s.index)
+				}
+			}
+		})
 	})
 	t.Run("at the end", func(t *testing.T) {
 		cfg := config(t)

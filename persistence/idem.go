@@ -69,6 +69,18 @@ func (gs *generations) at(n uint64) *generation {
 	return (*gs)[i]
 }
 
+// forKey returns generation n for a new key. Its filter begins with room for as many keys
+// as the generation before has, so that under steady load it stays one layer.
+func (gs *generations) forKey(n uint64) *generation {
+	g := gs.at(n)
+	if len(g.seen.layers) == 0 {
+		if i, _ := gs.find(n); i > 0 {
+			g.seen.reserve((*gs)[i-1].keys * 5 / 4)
+		}
+	}
+	return g
+}
+
 // through is the number of generations up to and including n.
 func (gs generations) through(n uint64) int {
 	i, ok := gs.find(n)
@@ -78,11 +90,12 @@ func (gs generations) through(n uint64) int {
 	return i
 }
 
-// Dimensions of the filters: one false alarm in a hundred, at about 10 bits a
-// key. A false alarm costs a lookup in the file, nothing else.
+// Dimensions of the filters: one false alarm in a thousand, at about 15 bits a key. A
+// false alarm costs a lookup in the file, and a fresh key meets every layer of every
+// generation: their rates add up.
 const (
 	filterKeysMin = 1 << 12
-	filterRate    = 0.01
+	filterRate    = 0.001
 	filterHashes  = 7
 )
 

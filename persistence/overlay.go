@@ -21,6 +21,7 @@ type level struct {
 	trees   [bucketCount + 1]*btree.Map[string, *item] // by number of the bucket
 	bytes   int64
 	records int
+	logged  int  // bytes of the entries
 	shared  bool // a snapshot uses the same items
 }
 

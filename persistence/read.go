@@ -18,9 +18,17 @@ func (s *Store) access(access func(*view) error) error {
 		return ErrClosed
 	}
 	return guard(s.cfg.Path, func() error {
-		v := view{active: s.active, frozen: s.frozen, db: s.db}
-		defer v.close()
-		return access(&v)
+		v, _ := s.views.Get().(*view)
+		if v == nil {
+			v = &view{}
+		}
+		v.active, v.frozen, v.db = s.active, s.frozen, s.db
+		defer func() {
+			v.close()
+			*v = view{key: v.key}
+			s.views.Put(v)
+		}()
+		return access(v)
 	})
 }
 
@@ -58,7 +66,7 @@ func (s *Store) Applied(destination, source entity.Ref) (*recordv1.Applied, erro
 // Key is what is remembered under an idempotency key of an entity, nil if
 // nothing is.
 func (s *Store) Key(ref entity.Ref, commandType string, key []byte) (*recordv1.KeyRecord, error) {
-	tuple := appendPart(appendPart(appendRef(nil, ref), commandType), key)
+	tuple := appendPart(appendPart(appendRef(make([]byte, 0, keyRoom), ref), commandType), key)
 	var r *recordv1.KeyRecord
 	err := s.read(func(v *view) error {
 		f := v.findKey(s.generations, tuple)

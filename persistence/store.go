@@ -29,6 +29,8 @@ var ErrFailed = errors.New("store has failed")
 // state machine. All other methods are safe for concurrent use. A goroutine of
 // the store, the flusher, is the only writer of the file; Close waits for it.
 type Store struct {
+	views sync.Pool // of *view, for short reads
+
 	cfg Config
 
 	mu          sync.RWMutex // guards what follows, down to the blank line

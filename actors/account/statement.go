@@ -52,6 +52,10 @@ func add(totals map[string]*accountv1.Total, p *accountv1.Posted) {
 		totals[p.GetCurrency()] = total
 	}
 	total.Postings++
+	if sum := total.GetAmountMinor() + p.GetAmountMinor(); total.GetExact() == "" && (sum < total.GetAmountMinor()) == (p.GetAmountMinor() < 0) {
+		total.AmountMinor = sum // no overflow
+		return
+	}
 	sum := new(big.Int)
 	if _, ok := sum.SetString(total.GetExact(), 10); !ok {
 		sum.SetInt64(total.GetAmountMinor())

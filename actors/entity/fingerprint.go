@@ -212,12 +212,26 @@ func unknownIn(m protoreflect.Message, depth int) string {
 	if m.Descriptor().FullName() == anyName {
 		return unknownInAny(m, depth)
 	}
+	if !nests(m.Descriptor()) {
+		return ""
+	}
 	for _, fd := range populated(m) {
 		if path := unknownInField(fd, m.Get(fd), depth); path != "" {
 			return "." + fd.TextName() + path
 		}
 	}
 	return ""
+}
+
+// nests reports whether a message can hold other messages.
+func nests(d protoreflect.MessageDescriptor) bool {
+	fields := d.Fields()
+	for i := range fields.Len() {
+		if fields.Get(i).Message() != nil {
+			return true
+		}
+	}
+	return d.ExtensionRanges().Len() > 0
 }
 
 func unknownInField(fd protoreflect.FieldDescriptor, v protoreflect.Value, depth int) string {
