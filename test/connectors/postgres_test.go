@@ -65,7 +65,7 @@ func TestPostgres(t *testing.T) {
 	run("pruned", "n int", insert, func(t *testing.T, c connectors.Connector, query func(string) string) {
 		t.Helper()
 		send(t, c, "taken taken", lane("a", 2)...)
-		query("delete from processed_events p using processed_events q where q.lane = p.lane and q.position > p.position")
+		query("delete from processed_events p using (select lane, max(position) from processed_events group by lane) latest where p.lane = latest.lane and p.position < latest.max")
 		send(t, c, "replayed replayed taken", lane("a", 3)...)
 		equal(t, "rows and marks", query("select count(*) from t; select count(*) from processed_events"), "[3 2]")
 	})

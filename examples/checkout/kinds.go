@@ -1,0 +1,95 @@
+package main
+
+import (
+	"net/mail"
+	"net/url"
+	"strconv"
+
+	"writ/actors/entity"
+	checkoutv1 "writ/proto/writ/checkout/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// kinds are all of the shop's own code. It has no retry and no idempotency key: payments,
+// books, topic and mail are sinks, which sinks.json defines.
+func kinds() []entity.Definer {
+	order := entity.NewKind[*checkoutv1.Order]("order")
+	entity.Handle(order, place)
+	entity.On(order, answered)
+	entity.On(order, reserved)
+
+	stock := entity.NewKind[*checkoutv1.Stock]("stock")
+	entity.Handle(stock, restock)
+	entity.On(stock, reserve)
+	return []entity.Definer{order, stock}
+}
+
+func place(c *entity.Context, o *checkoutv1.Order, cmd *checkoutv1.Place) (*checkoutv1.Order, error) {
+	if o.GetStatus() != checkoutv1.Order_STATUS_UNSPECIFIED {
+		return nil, c.Reject(entity.AlreadyExists, "PLACED", "this order has been placed")
+	}
+	// What could fail after the charge is looked at before it.
+	if _, err := mail.ParseAddress(cmd.GetEmail()); err != nil || cmd.GetAmountMinor() <= 0 || cmd.GetItem() == "" || len(cmd.GetItem()) > 64 {
+		return nil, c.Reject(entity.OutOfRange, "INCOMPLETE", "an order needs an item of up to 64 bytes, an amount above 0 and a mail address")
+	}
+	o.Status, o.Item, o.AmountMinor, o.Email = checkoutv1.Order_CHARGING, cmd.GetItem(), cmd.GetAmountMinor(), cmd.GetEmail()
+	callProcessor(c, o, "/charges", url.Values{"card": {cmd.GetCard()}})
+	return o, nil
+}
+
+func callProcessor(c *entity.Context, o *checkoutv1.Order, path string, form url.Values) {
+	form.Set("order", c.ID())
+	form.Set("amount", strconv.FormatInt(o.GetAmountMinor(), 10))
+	c.Emit(entity.To("payments", c.ID()), &sinkv1.Request{
+		Path: path, Headers: map[string]string{"Content-Type": "application/x-www-form-urlencoded"}, Body: []byte(form.Encode()),
+	})
+}
+
+// answered gets the processor's last word once, however many attempts that took.
+func answered(c *entity.Context, o *checkoutv1.Order, answer *sinkv1.Answer) error {
+	switch charging := o.GetStatus() == checkoutv1.Order_CHARGING; {
+	case c.Source().Kind != "payments": // the other sinks answer, too
+	case charging && answer.GetTaken():
+		o.Status = checkoutv1.Order_RESERVING
+		c.Emit(entity.To("stock", o.GetItem()), &checkoutv1.Reserve{})
+	case charging:
+		finish(c, o, checkoutv1.Order_DECLINED, "Your card was declined.")
+	case answer.GetTaken():
+		finish(c, o, checkoutv1.Order_REFUNDED, "We are sold out, and have given your money back.")
+	default:
+		finish(c, o, checkoutv1.Order_REFUND_REFUSED, "We are sold out. Please tell us where to send your money.")
+	}
+	return nil
+}
+
+func reserved(c *entity.Context, o *checkoutv1.Order, reservation *checkoutv1.Reservation) error {
+	if reservation.GetGranted() {
+		finish(c, o, checkoutv1.Order_CONFIRMED, "Your order is on its way.")
+		return nil
+	}
+	o.Status = checkoutv1.Order_REFUNDING
+	callProcessor(c, o, "/refunds", url.Values{})
+	return nil
+}
+
+// finish tells three systems. The events commit with the order's new status, or not at all.
+func finish(c *entity.Context, o *checkoutv1.Order, status checkoutv1.Order_Status, text string) {
+	o.Status = status
+	c.Emit(entity.To("books", c.ID()), o)
+	c.Emit(entity.To("topic", c.ID()), o)
+	c.Emit(entity.To("mail", c.ID()), &checkoutv1.Mail{To: o.GetEmail(), Subject: "Your order " + c.ID(), Text: text})
+}
+
+func restock(_ *entity.Context, s *checkoutv1.Stock, cmd *checkoutv1.Restock) (*checkoutv1.Stock, error) {
+	s.Count += uint64(cmd.GetCount())
+	return s, nil
+}
+
+func reserve(c *entity.Context, s *checkoutv1.Stock, _ *checkoutv1.Reserve) error {
+	granted := s.GetCount() > 0
+	if granted {
+		s.Count--
+	}
+	c.Emit(entity.To("order", c.Source().ID), &checkoutv1.Reservation{Granted: granted})
+	return nil
+}

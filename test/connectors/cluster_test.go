@@ -1,0 +1,111 @@
+//go:build faults
+
+package connectors_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"writ/actors/client"
+	"writ/test/chaos"
+)
+
+// cluster is three processes of the program.
+type cluster struct {
+	*chaos.Process
+	tb      testing.TB
+	cli     chaos.CLI
+	client  *client.Client
+	addrs   string
+	secrets string // the folder
+}
+
+func newCluster(tb testing.TB, tag string) *cluster {
+	tb.Helper()
+	binary, err := chaos.Build("cmd/node", tag)
+	must(tb, err)
+	c := &cluster{tb: tb, cli: chaos.CLI{Binary: binary}, secrets: tb.TempDir()}
+	c.Process, err = chaos.NewProcess(chaos.ProcessConfig{Binary: binary, Dir: tb.TempDir(), Args: []string{"--secrets", c.secrets}})
+	must(tb, err)
+	tb.Cleanup(func() {
+		for _, node := range c.Nodes() {
+			if tb.Failed() {
+				tb.Logf("%s:\n%s", node, c.Logs(node, 10))
+			}
+		}
+		must(tb, c.Close())
+	})
+	var addrs []string
+	for _, node := range c.Nodes() {
+		must(tb, c.Start(node))
+		addrs = append(addrs, c.Addrs(node).GRPC)
+	}
+	c.addrs = strings.Join(addrs, ",")
+	c.client, err = client.New(client.Config{Addresses: addrs, CallTimeout: patience})
+	must(tb, err)
+	tb.Cleanup(func() { _ = c.client.Close() })
+	must(tb, chaos.AwaitReady(within(tb), c, c.Nodes()...))
+	return c
+}
+
+// until asks until nothing is missing any more.
+func (c *cluster) until(ctx context.Context, missing func() string) {
+	c.tb.Helper()
+	for what := missing(); what != ""; what = missing() {
+		select {
+		case <-ctx.Done():
+			c.tb.Fatal(what)
+		case <-time.After(200 * time.Millisecond):
+		}
+	}
+}
+
+// writ runs a subcommand, again if it meets an election.
+func (c *cluster) writ(args ...string) (out []byte) {
+	c.tb.Helper()
+	c.until(within(c.tb), func() string {
+		result, err := c.cli.Run(c.tb.Context(), append(args, "--addr", c.addrs)...)
+		must(c.tb, err)
+		if out = result.Stdout; result.Code != 0 {
+			return fmt.Sprintf("writ %v: %s%s", args, out, result.Stderr)
+		}
+		return ""
+	})
+	return out
+}
+
+// subscribe defines sinks for the postings of all accounts, and waits until each node can use them.
+func (c *cluster) subscribe(sinks map[string]receiver) {
+	c.tb.Helper()
+	var definitions []string
+	for name, r := range sinks {
+		must(c.tb, os.WriteFile(filepath.Join(c.secrets, r.connector), []byte(r.at(r.secret)+"\n"), 0o600))
+		definitions = append(definitions, fmt.Sprintf(`%q: {%q: %s, "subscribe": {"account": ["writ.account.v1.Posted"]}}`, name, r.connector, r.at(r.settings)))
+	}
+	file := filepath.Join(c.tb.TempDir(), "sinks.json")
+	must(c.tb, os.WriteFile(file, []byte("{"+strings.Join(definitions, ",")+"}"), 0o600))
+	c.writ("sinks", "set", "-f", file, "--yes")
+	for name := range sinks {
+		c.writ("sinks", "check", name)
+	}
+}
+
+// drain waits until no event waits, and wants the audit to pass.
+func (c *cluster) drain() {
+	c.tb.Helper()
+	for before := ^uint64(0); ; {
+		report, err := c.cli.Audit(within(c.tb), c.addrs) // waits for a minute itself
+		must(c.tb, err)
+		if report.OutboxPending == 0 || report.OutboxPending >= before {
+			must(c.tb, report.Verdict())
+			return
+		}
+		before = report.OutboxPending
+		c.tb.Logf("%d events wait", before)
+	}
+}
