@@ -292,3 +292,26 @@ func TestSinkCallsThatHangHoldUpNothing(t *testing.T) {
 		t.Errorf("%d calls have ended, want only the last", ended)
 	}
 }
+
+// Deliveries from other nodes hang at a sink until they are as many as the shard takes.
+func TestSinkCallsThatHangLeaveTheShardItsRoom(t *testing.T) {
+	t.Parallel()
+	const room = 8
+	w := newSinkWorld(t, hookSink, statuses(slices.Repeat([]int{hangs}, room)...), func(c *actors.Config) {
+		c.Limits = actors.DefaultLimits()
+		c.Limits.ShardCalls, c.Limits.EntityCalls = room, room/2
+	})
+	for i := range room {
+		row := &recordv1.Row{
+			Source: &recordv1.Ref{Tenant: "t", Kind: "far", Id: fmt.Sprint(i)}, Destination: &recordv1.Ref{Tenant: "t", Kind: "out", Id: fmt.Sprint(i)},
+			Epoch: 1, Sequence: 1, LaneSequence: 1, Event: &recordv1.Payload{Type: "google.protobuf.Int64Value"},
+		}
+		go func() { _, _ = w.rt.Deliver(t.Context(), &nodev1.DeliverRequest{Rows: []*recordv1.Row{row}}) }()
+	}
+	w.awaitRequests(room)
+	w.must(teller, "k", &text{Value: "teller/near"})
+	w.drained(teller, ref("teller", "near"), 1)
+	if ended := w.metrics.get("calls"); ended != 0 {
+		t.Errorf("the event waited until %d calls had ended", ended)
+	}
+}

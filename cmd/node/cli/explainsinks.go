@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -48,6 +49,7 @@ func (x *explainer) call(c *sinkv1.Call) string {
 	if c.GetLastAt() != 0 {
 		text += fmt.Sprintf(" after %s, the latest at %s", count(c.GetAttempts(), "attempt"), x.ago(c.GetLastAt()))
 	}
+	parts := []string{text}
 	for _, part := range []struct {
 		applies bool
 		text    string
@@ -59,8 +61,8 @@ func (x *explainer) call(c *sinkv1.Call) string {
 		{c.GetInDoubt() && !c.GetSettled(), "it may have taken effect"},
 	} {
 		if part.applies {
-			text += "; " + part.text
+			parts = append(parts, part.text)
 		}
 	}
-	return text + "."
+	return strings.Join(parts, "; ") + "."
 }
