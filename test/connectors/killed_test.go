@@ -4,6 +4,7 @@ package connectors_test
 
 import (
 	"encoding/json"
+	"flag"
 	"fmt"
 	"io"
 	"net/http"
@@ -22,6 +23,8 @@ import (
 	"writ/test/servers"
 )
 
+var longEvents = flag.Int("events", 100_000, "events for each connector with WRIT_LONG=1")
+
 // TestKilledLeaders sends every posting through every connector, while receivers misbehave
 // and a leader gets SIGKILL at one boundary after the other. With WRIT_LONG=1 there are
 // 100,000 events for each connector, and all boundaries on an event's way.
@@ -30,9 +33,10 @@ func TestKilledLeaders(t *testing.T) {
 	accounts, wave, loseEvery, leftOut := 8, 2, int64(7), "versitygw"
 	points := []fault.Name{fault.BeforeCall, fault.AfterCall, fault.AfterSend}
 	if os.Getenv("WRIT_LONG") != "" {
-		accounts, wave, loseEvery, leftOut = 200, 42, 499, "s3"
+		accounts, loseEvery, leftOut = 100, 499, "s3"
 		points = append(points, fault.BeforePropose, fault.BeforeAppend, fault.AfterAppend, fault.AfterCommit, fault.BeforeSend,
 			fault.ConsumerBeforeCommit, fault.ConsumerAfterCommit, fault.BeforeFlush, fault.AfterFlush)
+		wave = *longEvents/accounts/len(points) + 1
 	}
 	sinks, lost := map[string]receiver{}, map[string]*atomic.Int64{}
 	for name, start := range receivers {
