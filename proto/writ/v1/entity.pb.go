@@ -689,11 +689,207 @@ func (x *OutcomeResponse) GetOutcome() *SubmitResponse {
 	return nil
 }
 
+// StreamControl gives a command on a stream what gRPC gives a call.
+type StreamControl struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In the first message, which holds no command: the stream is shared. The node
+	// answers with a StreamNotice, or with a refusal if it does not share streams. On a
+	// shared stream, commands have tags that differ from each other and from 0.
+	Hello bool `protobuf:"varint,1,opt,name=hello,proto3" json:"hello,omitempty"`
+	// For how long the caller waits for this command; 0: as long as the stream lasts.
+	TimeoutNanos int64 `protobuf:"varint,2,opt,name=timeout_nanos,json=timeoutNanos,proto3" json:"timeout_nanos,omitempty"`
+	// In a message without a command: nobody waits for the command with this tag any
+	// more. It is not started if it still waits, but it may have been executed.
+	Abandon       bool `protobuf:"varint,3,opt,name=abandon,proto3" json:"abandon,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StreamControl) Reset() {
+	*x = StreamControl{}
+	mi := &file_writ_v1_entity_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StreamControl) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StreamControl) ProtoMessage() {}
+
+func (x *StreamControl) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_v1_entity_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StreamControl.ProtoReflect.Descriptor instead.
+func (*StreamControl) Descriptor() ([]byte, []int) {
+	return file_writ_v1_entity_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *StreamControl) GetHello() bool {
+	if x != nil {
+		return x.Hello
+	}
+	return false
+}
+
+func (x *StreamControl) GetTimeoutNanos() int64 {
+	if x != nil {
+		return x.TimeoutNanos
+	}
+	return 0
+}
+
+func (x *StreamControl) GetAbandon() bool {
+	if x != nil {
+		return x.Abandon
+	}
+	return false
+}
+
+// StreamNotice is a message of the node on a shared stream. It has the tag 0.
+type StreamNotice struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In the answer to hello: how many commands may be in progress on the stream.
+	Window uint32 `protobuf:"varint,1,opt,name=window,proto3" json:"window,omitempty"`
+	// The node stops. It answers all that it receives; close the stream soon.
+	Closing bool `protobuf:"varint,2,opt,name=closing,proto3" json:"closing,omitempty"`
+	// In the answer to hello, and now and then while commands come.
+	Routes        *Routes `protobuf:"bytes,3,opt,name=routes,proto3" json:"routes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StreamNotice) Reset() {
+	*x = StreamNotice{}
+	mi := &file_writ_v1_entity_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StreamNotice) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StreamNotice) ProtoMessage() {}
+
+func (x *StreamNotice) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_v1_entity_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StreamNotice.ProtoReflect.Descriptor instead.
+func (*StreamNotice) Descriptor() ([]byte, []int) {
+	return file_writ_v1_entity_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *StreamNotice) GetWindow() uint32 {
+	if x != nil {
+		return x.Window
+	}
+	return 0
+}
+
+func (x *StreamNotice) GetClosing() bool {
+	if x != nil {
+		return x.Closing
+	}
+	return false
+}
+
+func (x *StreamNotice) GetRoutes() *Routes {
+	if x != nil {
+		return x.Routes
+	}
+	return nil
+}
+
+// Routes say where a command saves a hop. They may be out of date, and every node
+// takes every command.
+type Routes struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the node that speaks.
+	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// The caller's tenant, which is part of an entity's hash.
+	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The name of the leader of each shard; empty if it is not known.
+	Leaders       []string `protobuf:"bytes,3,rep,name=leaders,proto3" json:"leaders,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Routes) Reset() {
+	*x = Routes{}
+	mi := &file_writ_v1_entity_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Routes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Routes) ProtoMessage() {}
+
+func (x *Routes) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_v1_entity_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Routes.ProtoReflect.Descriptor instead.
+func (*Routes) Descriptor() ([]byte, []int) {
+	return file_writ_v1_entity_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Routes) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *Routes) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *Routes) GetLeaders() []string {
+	if x != nil {
+		return x.Leaders
+	}
+	return nil
+}
+
 var File_writ_v1_entity_proto protoreflect.FileDescriptor
 
 const file_writ_v1_entity_proto_rawDesc = "" +
 	"\n" +
-	"\x14writ/v1/entity.proto\x12\awrit.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17google/rpc/status.proto\x1a\x14writ/v1/stream.proto\"/\n" +
+	"\x14writ/v1/entity.proto\x12\awrit.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17google/rpc/status.proto\"/\n" +
 	"\tEntityRef\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\"\x91\x03\n" +
@@ -746,7 +942,19 @@ const file_writ_v1_entity_proto_rawDesc = "" +
 	"\bEXECUTED\x10\x03\x12\f\n" +
 	"\bREJECTED\x10\x04\x12\v\n" +
 	"\aEXPIRED\x10\x05\x12\r\n" +
-	"\tCANCELLED\x10\x06**\n" +
+	"\tCANCELLED\x10\x06\"d\n" +
+	"\rStreamControl\x12\x14\n" +
+	"\x05hello\x18\x01 \x01(\bR\x05hello\x12#\n" +
+	"\rtimeout_nanos\x18\x02 \x01(\x03R\ftimeoutNanos\x12\x18\n" +
+	"\aabandon\x18\x03 \x01(\bR\aabandon\"i\n" +
+	"\fStreamNotice\x12\x16\n" +
+	"\x06window\x18\x01 \x01(\rR\x06window\x12\x18\n" +
+	"\aclosing\x18\x02 \x01(\bR\aclosing\x12'\n" +
+	"\x06routes\x18\x03 \x01(\v2\x0f.writ.v1.RoutesR\x06routes\"N\n" +
+	"\x06Routes\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x16\n" +
+	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x18\n" +
+	"\aleaders\x18\x03 \x03(\tR\aleaders**\n" +
 	"\vConsistency\x12\x10\n" +
 	"\fLINEARIZABLE\x10\x00\x12\t\n" +
 	"\x05STALE\x10\x012\xbf\x02\n" +
@@ -770,7 +978,7 @@ func file_writ_v1_entity_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_v1_entity_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_writ_v1_entity_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_writ_v1_entity_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_writ_v1_entity_proto_goTypes = []any{
 	(Consistency)(0),              // 0: writ.v1.Consistency
 	(OutcomeResponse_State)(0),    // 1: writ.v1.OutcomeResponse.State
@@ -781,46 +989,48 @@ var file_writ_v1_entity_proto_goTypes = []any{
 	(*ReadResponse)(nil),          // 6: writ.v1.ReadResponse
 	(*OutcomeRequest)(nil),        // 7: writ.v1.OutcomeRequest
 	(*OutcomeResponse)(nil),       // 8: writ.v1.OutcomeResponse
-	(*anypb.Any)(nil),             // 9: google.protobuf.Any
-	(*timestamppb.Timestamp)(nil), // 10: google.protobuf.Timestamp
-	(*StreamControl)(nil),         // 11: writ.v1.StreamControl
-	(*status.Status)(nil),         // 12: google.rpc.Status
-	(*StreamNotice)(nil),          // 13: writ.v1.StreamNotice
-	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
+	(*StreamControl)(nil),         // 9: writ.v1.StreamControl
+	(*StreamNotice)(nil),          // 10: writ.v1.StreamNotice
+	(*Routes)(nil),                // 11: writ.v1.Routes
+	(*anypb.Any)(nil),             // 12: google.protobuf.Any
+	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
+	(*status.Status)(nil),         // 14: google.rpc.Status
+	(*durationpb.Duration)(nil),   // 15: google.protobuf.Duration
 }
 var file_writ_v1_entity_proto_depIdxs = []int32{
 	2,  // 0: writ.v1.SubmitRequest.entity:type_name -> writ.v1.EntityRef
-	9,  // 1: writ.v1.SubmitRequest.command:type_name -> google.protobuf.Any
-	10, // 2: writ.v1.SubmitRequest.issued_at:type_name -> google.protobuf.Timestamp
-	11, // 3: writ.v1.SubmitRequest.control:type_name -> writ.v1.StreamControl
-	9,  // 4: writ.v1.SubmitResponse.reply:type_name -> google.protobuf.Any
-	10, // 5: writ.v1.SubmitResponse.accepted_at:type_name -> google.protobuf.Timestamp
-	12, // 6: writ.v1.SubmitResponse.rejection:type_name -> google.rpc.Status
-	13, // 7: writ.v1.SubmitResponse.notice:type_name -> writ.v1.StreamNotice
+	12, // 1: writ.v1.SubmitRequest.command:type_name -> google.protobuf.Any
+	13, // 2: writ.v1.SubmitRequest.issued_at:type_name -> google.protobuf.Timestamp
+	9,  // 3: writ.v1.SubmitRequest.control:type_name -> writ.v1.StreamControl
+	12, // 4: writ.v1.SubmitResponse.reply:type_name -> google.protobuf.Any
+	13, // 5: writ.v1.SubmitResponse.accepted_at:type_name -> google.protobuf.Timestamp
+	14, // 6: writ.v1.SubmitResponse.rejection:type_name -> google.rpc.Status
+	10, // 7: writ.v1.SubmitResponse.notice:type_name -> writ.v1.StreamNotice
 	2,  // 8: writ.v1.ReadRequest.entity:type_name -> writ.v1.EntityRef
-	9,  // 9: writ.v1.ReadRequest.query:type_name -> google.protobuf.Any
+	12, // 9: writ.v1.ReadRequest.query:type_name -> google.protobuf.Any
 	0,  // 10: writ.v1.ReadRequest.consistency:type_name -> writ.v1.Consistency
-	9,  // 11: writ.v1.ReadResponse.state:type_name -> google.protobuf.Any
-	14, // 12: writ.v1.ReadResponse.age:type_name -> google.protobuf.Duration
+	12, // 11: writ.v1.ReadResponse.state:type_name -> google.protobuf.Any
+	15, // 12: writ.v1.ReadResponse.age:type_name -> google.protobuf.Duration
 	2,  // 13: writ.v1.OutcomeRequest.entity:type_name -> writ.v1.EntityRef
-	10, // 14: writ.v1.OutcomeRequest.issued_at:type_name -> google.protobuf.Timestamp
+	13, // 14: writ.v1.OutcomeRequest.issued_at:type_name -> google.protobuf.Timestamp
 	1,  // 15: writ.v1.OutcomeResponse.state:type_name -> writ.v1.OutcomeResponse.State
 	4,  // 16: writ.v1.OutcomeResponse.outcome:type_name -> writ.v1.SubmitResponse
-	3,  // 17: writ.v1.EntityService.Submit:input_type -> writ.v1.SubmitRequest
-	3,  // 18: writ.v1.EntityService.SubmitStream:input_type -> writ.v1.SubmitRequest
-	5,  // 19: writ.v1.EntityService.Read:input_type -> writ.v1.ReadRequest
-	7,  // 20: writ.v1.EntityService.Outcome:input_type -> writ.v1.OutcomeRequest
-	7,  // 21: writ.v1.EntityService.Cancel:input_type -> writ.v1.OutcomeRequest
-	4,  // 22: writ.v1.EntityService.Submit:output_type -> writ.v1.SubmitResponse
-	4,  // 23: writ.v1.EntityService.SubmitStream:output_type -> writ.v1.SubmitResponse
-	6,  // 24: writ.v1.EntityService.Read:output_type -> writ.v1.ReadResponse
-	8,  // 25: writ.v1.EntityService.Outcome:output_type -> writ.v1.OutcomeResponse
-	8,  // 26: writ.v1.EntityService.Cancel:output_type -> writ.v1.OutcomeResponse
-	22, // [22:27] is the sub-list for method output_type
-	17, // [17:22] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	11, // 17: writ.v1.StreamNotice.routes:type_name -> writ.v1.Routes
+	3,  // 18: writ.v1.EntityService.Submit:input_type -> writ.v1.SubmitRequest
+	3,  // 19: writ.v1.EntityService.SubmitStream:input_type -> writ.v1.SubmitRequest
+	5,  // 20: writ.v1.EntityService.Read:input_type -> writ.v1.ReadRequest
+	7,  // 21: writ.v1.EntityService.Outcome:input_type -> writ.v1.OutcomeRequest
+	7,  // 22: writ.v1.EntityService.Cancel:input_type -> writ.v1.OutcomeRequest
+	4,  // 23: writ.v1.EntityService.Submit:output_type -> writ.v1.SubmitResponse
+	4,  // 24: writ.v1.EntityService.SubmitStream:output_type -> writ.v1.SubmitResponse
+	6,  // 25: writ.v1.EntityService.Read:output_type -> writ.v1.ReadResponse
+	8,  // 26: writ.v1.EntityService.Outcome:output_type -> writ.v1.OutcomeResponse
+	8,  // 27: writ.v1.EntityService.Cancel:output_type -> writ.v1.OutcomeResponse
+	23, // [23:28] is the sub-list for method output_type
+	18, // [18:23] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_writ_v1_entity_proto_init() }
@@ -828,7 +1038,6 @@ func file_writ_v1_entity_proto_init() {
 	if File_writ_v1_entity_proto != nil {
 		return
 	}
-	file_writ_v1_stream_proto_init()
 	file_writ_v1_entity_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -836,7 +1045,7 @@ func file_writ_v1_entity_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_v1_entity_proto_rawDesc), len(file_writ_v1_entity_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   7,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

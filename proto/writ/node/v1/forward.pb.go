@@ -159,7 +159,7 @@ var File_writ_node_v1_forward_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_forward_proto_rawDesc = "" +
 	"\n" +
-	"\x1awrit/node/v1/forward.proto\x12\fwrit.node.v1\x1a\x17google/rpc/status.proto\x1a\x17writ/node/v1/node.proto\x1a\x14writ/v1/stream.proto\"\x8c\x01\n" +
+	"\x1awrit/node/v1/forward.proto\x12\fwrit.node.v1\x1a\x17google/rpc/status.proto\x1a\x17writ/node/v1/node.proto\x1a\x14writ/v1/entity.proto\"\x8c\x01\n" +
 	"\x14ForwardStreamRequest\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\x04R\x03tag\x120\n" +
 	"\acontrol\x18\x02 \x01(\v2\x16.writ.v1.StreamControlR\acontrol\x120\n" +
