@@ -172,7 +172,7 @@ func (r results) targets() string {
 		if t.sign == "≥" && t.value < t.target || t.sign == "≤" && t.value > t.target {
 			met = "no"
 		}
-		fmt.Fprintf(&b, "| %s | %.3g | %s %g | %s |\n", t.name, t.value, t.sign, t.target, met)
+		fmt.Fprintf(&b, "| %s | %.4g | %s %g | %s |\n", t.name, t.value, t.sign, t.target, met)
 	}
 	if b.Len() == 0 {
 		return ""

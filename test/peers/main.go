@@ -7,8 +7,8 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
-	"fmt"
 	"log"
 	"os"
 	"os/signal"
@@ -45,7 +45,7 @@ func main() {
 	flag.IntVar(&o.rounds, "rounds", 3, "runs of each row; the tables show medians")
 	flag.IntVar(&o.port, "port", 22100, "the first of 20 free ports on loopback")
 	flag.DurationVar(&o.warmup, "warmup", time.Second, "load before each measurement")
-	flag.DurationVar(&o.duration, "duration", 5*time.Second, "length of each measurement")
+	flag.DurationVar(&o.duration, "duration", 4*time.Second, "length of each measurement")
 	loads := flag.Bool("loads", false, "measure Writ alone: 1 to 1,024 clients, reads and a file")
 	flag.Parse()
 	rows := comparison()
@@ -70,5 +70,5 @@ func child(role string, args []string) error {
 	case "nats":
 		return serveNATS(args[0], args[1], args[2], args[3:])
 	}
-	return fmt.Errorf("no such role")
+	return errors.New("no such role")
 }
