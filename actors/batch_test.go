@@ -108,7 +108,7 @@ func TestEventsShareARecord(t *testing.T) {
 		}, []uint64{2, 1}, 6, 3, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inVirtualTime(t, func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 				w := newWorld(t, worldConfig{kinds: []entity.Definer{kind("b", hooks{event: consumer}), kind("c", hooks{})}, change: tt.change})
 				var records atomic.Int64
 				w.leases[0].fail(func(*recordv1.Record) (error, bool) { records.Add(1); return nil, true })
@@ -137,7 +137,7 @@ func TestEventsShareARecord(t *testing.T) {
 
 // Rows of many sources make one batch, and a lane that flows is confirmed now and then.
 func TestRowsShareBatchesAndConfirmations(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		var w *world
 		var batches, confirmations atomic.Int64
 		w = newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}, change: func(c *actors.Config) {
@@ -169,7 +169,7 @@ func TestRowsShareBatchesAndConfirmations(t *testing.T) {
 
 // Deliveries that hang hold up no other lane, in their batch or behind it.
 func TestHangingLanesHoldUpNoOther(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		hanging := 700
 		if os.Getenv("WRIT_LONG") != "" {
 			hanging = 7000
@@ -198,7 +198,7 @@ func TestHangingLanesHoldUpNoOther(t *testing.T) {
 
 // An entity that needs longer for its lanes than a batch may take answers those it has done.
 func TestSlowEntityAnswersInParts(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		w := newWorld(t, worldConfig{kinds: []entity.Definer{kind("b", hooks{event: func(*entity.Context, *num, int64) error {
 			<-time.After(4 * time.Second)
 			return nil
@@ -245,7 +245,7 @@ func (s sendSpan) End(err error) {
 // Of a batch that breaks off, the lanes without an answer are sent again, and only they.
 // The span of each send tells of its own lane.
 func TestBatchBreaksOff(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		var w *world
 		spans := &sendTracer{}
 		w = newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}, change: func(c *actors.Config) {
@@ -268,7 +268,7 @@ func TestBatchBreaksOff(t *testing.T) {
 
 // An operator skips a row whose refusal is still on its way back: that parks nothing.
 func TestChangeInTheMiddleOfABatch(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		w, back := newSkipped(t), make(chan struct{})
 		w.courier.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 			if row := req.GetRows()[0]; row.GetDestination().GetId() == "1" && row.GetLaneSequence() == 1 && row.GetEvent() != nil {
@@ -291,7 +291,7 @@ func TestChangeInTheMiddleOfABatch(t *testing.T) {
 // A shard is closed while a batch's records and an operator's change are in flight: all
 // are answered, and the next leader applies each row once.
 func TestCloseInTheMiddleOfABatch(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		w := newSkipped(t)
 		w.leases[0].holdOnly(func(rec *recordv1.Record) bool {
 			return rec.GetLane() != nil || rec.GetCommit().GetEntity().GetId() == "2"
@@ -321,7 +321,7 @@ func TestCloseInTheMiddleOfABatch(t *testing.T) {
 
 // A destination may send a lane away for up to five minutes, as often as it likes.
 func TestComeAgainLater(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		tries := make(chan time.Time, 20)
 		w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}, change: func(c *actors.Config) {
 			c.MaxAttempts = 1
@@ -340,7 +340,7 @@ func TestComeAgainLater(t *testing.T) {
 
 // Rows and operators' changes that come just as an idle relay ends go to the next one.
 func TestRelayComesAndGoes(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		w := newSkipped(t)
 		const rounds = 100
 		for i := range rounds {

@@ -3,6 +3,7 @@ package actors
 import (
 	"log/slog"
 	"runtime/debug"
+	"slices"
 	"sync/atomic"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -173,10 +174,10 @@ func (r *relay) reload(l *lane) {
 // grow takes in the rows of a commit.
 func (r *relay) grow(rows []*recordv1.Row) {
 	// Backwards, so that a lane is known in its whole length before it is sent.
-	for i := len(rows) - 1; i >= 0; i-- {
-		l := r.lane(fromRef(rows[i].GetDestination()))
-		l.state.numbered = max(l.state.numbered, rows[i].GetLaneSequence())
-		r.step(l, rows[i])
+	for _, row := range slices.Backward(rows) {
+		l := r.lane(fromRef(row.GetDestination()))
+		l.state.numbered = max(l.state.numbered, row.GetLaneSequence())
+		r.step(l, row)
 	}
 }
 
