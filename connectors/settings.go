@@ -63,7 +63,7 @@ func decodeValue(raw []byte, value reflect.Value) error {
 	if value.Type() == reflect.TypeFor[Duration]() {
 		return errDuration
 	}
-	if _, isText := value.Addr().Interface().(encoding.TextUnmarshaler); isText {
+	if _, isText := reflect.TypeAssert[encoding.TextUnmarshaler](value.Addr()); isText {
 		value = reflect.ValueOf("")
 	}
 	return errors.New("write " + cmp.Or(map[reflect.Kind]string{
