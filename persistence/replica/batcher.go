@@ -5,7 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
@@ -25,8 +24,6 @@ const (
 	// arrives meanwhile goes together into the next one. More, smaller entries
 	// are much slower.
 	batchesInFlight = 2
-	// queueBytes bounds the queue: beyond it records are refused as Overloaded.
-	queueBytes = 64 << 20
 	// answerGrace is how long an ended lease waits for the answers to its entries
 	// in flight before it calls them unknown. They may never come.
 	answerGrace = 100 * time.Millisecond
@@ -39,32 +36,21 @@ type item struct {
 	done    func(error)
 }
 
-// batch is the items of one log entry and the future of its proposal; no future
-// if it was never proposed.
+// batch is the items of one log entry, or of one read if all of them are barriers.
 type batch struct {
 	items   []item
-	records int // not counting the shared checkpoint
-	bytes   int
-	future  raft.ApplyFuture
+	bytes   int      // of the records; 0: there are none
+	request *request // nil exactly if err was set before it could be made
 	err     error
 }
 
-// live reports whether anything of the batch needs an entry.
-func (b *batch) live() bool {
-	for _, it := range b.items {
-		if it.refused == nil {
-			return true
-		}
-	}
-	return false
-}
-
 // batcher packs a lease's records into log entries and brings the answers back.
-// Two goroutines do it: propose hands entries to raft, settle waits for the
-// answers and makes all callbacks. They end after the lease has.
+// Two goroutines do it: propose hands entries to the loop, settle waits for the
+// answers and makes all callbacks. They end after the lease has. The queue has no bound
+// of its own: whoever proposes looks at Lease.Load.
 type batcher struct {
 	lease  *Lease
-	submit func([]byte) raft.ApplyFuture
+	submit func(term uint64, entry []byte) *request
 
 	wake     chan struct{} // the queue is not empty
 	slots    chan struct{} // one value for each entry in flight
@@ -80,7 +66,7 @@ type batcher struct {
 	overdue  time.Time     // when a patient record will call for an entry; zero: none waits
 }
 
-func newBatcher(l *Lease, submit func([]byte) raft.ApplyFuture) *batcher {
+func newBatcher(l *Lease, submit func(term uint64, entry []byte) *request) *batcher {
 	b := &batcher{
 		lease: l, submit: submit,
 		wake:     make(chan struct{}, 1),
@@ -105,9 +91,6 @@ func (b *batcher) add(rec *recordv1.Record, done func(error), patience time.Dura
 		it.record = encoded
 	}
 	b.mu.Lock()
-	if b.bytes+len(it.record) > queueBytes && it.refused == nil {
-		it.refused = entity.Overload("bytes of records that wait in a replica", queueBytes, "%d bytes wait for shard %d", b.bytes, b.lease.shard)
-	}
 	if it.refused != nil {
 		it.record = nil
 	}
@@ -131,7 +114,7 @@ func (b *batcher) add(rec *recordv1.Record, done func(error), patience time.Dura
 	case call:
 		time.AfterFunc(patience, b.callOverdue)
 	case patience <= 0:
-		b.rouse()
+		signal(b.wake)
 	}
 }
 
@@ -140,14 +123,7 @@ func (b *batcher) callOverdue() {
 	b.mu.Lock()
 	b.overdue = time.Time{}
 	b.mu.Unlock()
-	b.rouse()
-}
-
-func (b *batcher) rouse() {
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
+	signal(b.wake)
 }
 
 func (b *batcher) load() (records, bytes int) {
@@ -191,12 +167,14 @@ func (b *batcher) propose() {
 			switch {
 			case b.lease.ctx.Err() != nil:
 				next.err = b.ended()
-			case next.live():
+			case next.bytes == 0:
+				next.request = b.submit(b.lease.term, nil)
+			default:
 				if err := fault.Point(fault.BeforePropose); err != nil {
 					next.err = entity.Errorf(entity.NotExecuted, "not proposed: %v", err)
 					break
 				}
-				next.future = b.submit(b.encode(next))
+				next.request = b.submit(b.lease.term, b.encode(next))
 			}
 			b.proposed <- next
 		}
@@ -218,38 +196,28 @@ func (b *batcher) take() *batch {
 		n++
 	}
 	next.items = b.queue[:n:n]
-	next.records = n
 	if b.queue = b.queue[n:]; len(b.queue) == 0 {
 		b.queue = nil
 	}
 	return next
 }
 
-// encode makes the Entry of a batch: its records, then one checkpoint if there are
-// barriers.
+// encode makes the Entry of a batch.
 func (b *batcher) encode(next *batch) []byte {
 	active := b.lease.format()
 	if mutant.Off(mutant.ActiveFormat) {
 		active = format.Max + 1
 	}
-	out := entryHeader(make([]byte, 0, next.bytes+8*next.records+64), active, b.lease.LogTime())
-	barrier := false
+	out := entryHeader(make([]byte, 0, next.bytes+8*len(next.items)+64), active, b.lease.LogTime())
 	for _, it := range next.items {
-		switch {
-		case it.refused != nil:
-		case it.record == nil:
-			barrier = true
-		default:
+		if it.record != nil {
 			out = protowire.AppendTag(out, 3, protowire.BytesType)
 			out = protowire.AppendBytes(out, it.record)
 		}
 	}
 	if format.Max >= format.Note && active >= format.Note {
-		// Behind the items' records and before the checkpoint: deliver counts so.
+		// Behind the items' records: deliver counts so.
 		out = b.append(out, &recordv1.Record{Body: &recordv1.Record_Note{Note: &recordv1.Note{}}})
-	}
-	if barrier {
-		out = b.append(out, &recordv1.Record{Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{}}})
 	}
 	return out
 }
@@ -288,16 +256,16 @@ func (b *batcher) drain(done chan struct{}) {
 // is nothing.
 func (b *batcher) deliverQueued() bool {
 	b.mu.Lock()
-	left := &batch{items: b.queue, records: len(b.queue)}
+	left := &batch{items: b.queue}
 	for _, it := range b.queue {
 		left.bytes += len(it.record)
 	}
 	b.queue = nil
-	if left.records == 0 {
+	if len(left.items) == 0 {
 		b.closed, b.draining = true, nil
 	}
 	b.mu.Unlock()
-	if left.records == 0 {
+	if len(left.items) == 0 {
 		return false
 	}
 	left.err = b.ended()
@@ -308,53 +276,33 @@ func (b *batcher) deliverQueued() bool {
 // wait returns the results of a batch's records, or sets its error. An answer that
 // speaks of lost leadership ends the lease.
 func (b *batcher) wait(next *batch) []error {
-	if next.err != nil || next.future == nil {
+	r := next.request
+	if r == nil {
 		return nil
 	}
-	answered, err := b.outcome(next.future)
-	if !answered {
-		next.err = entity.Errorf(entity.OutcomeUnknown, "the lease has ended: %v", context.Cause(b.lease.ctx))
-		return nil
+	select {
+	case <-r.done:
+	case <-b.lease.ctx.Done():
+		select {
+		case <-r.done:
+		case <-time.After(answerGrace):
+			next.err = entity.Errorf(entity.OutcomeUnknown, "the lease has ended: %v", context.Cause(b.lease.ctx))
+			return nil
+		}
 	}
-	if err != nil {
-		e, lost := answerTo(err)
-		if lost {
+	if r.err != nil {
+		var lost bool
+		if next.err, lost = answerTo(r.err); lost {
 			b.lease.end(errLost)
 		}
-		next.err = e
-		return nil
 	}
-	response, ok := next.future.Response().(*applied)
-	if !ok {
-		next.err = entity.Errorf(entity.OutcomeUnknown, "unexpected answer %v", next.future.Response())
-		return nil
-	}
-	return response.results
-}
-
-// outcome waits for a future; after the end of the lease only for a grace period.
-func (b *batcher) outcome(f raft.ApplyFuture) (answered bool, err error) {
-	done := make(chan error, 1)
-	go func() { done <- f.Error() }()
-	select {
-	case err := <-done:
-		return true, err
-	case <-b.lease.ctx.Done():
-	}
-	timer := time.NewTimer(answerGrace)
-	defer timer.Stop()
-	select {
-	case err := <-done:
-		return true, err
-	case <-timer.C:
-		return false, nil
-	}
+	return r.results
 }
 
 // deliver calls the callbacks of a batch in order.
 func (b *batcher) deliver(next *batch, results []error) {
 	b.mu.Lock()
-	b.records -= next.records
+	b.records -= len(next.items)
 	b.bytes -= next.bytes
 	b.mu.Unlock()
 	at := 0
@@ -363,10 +311,7 @@ func (b *batcher) deliver(next *batch, results []error) {
 		switch {
 		case it.refused != nil:
 			err = it.refused
-		case err != nil:
-		case it.record == nil: // the shared checkpoint is the last record
-			err = b.result(results, len(results)-1)
-		default:
+		case err == nil && it.record != nil:
 			err = b.result(results, at)
 			at++
 		}
@@ -377,7 +322,7 @@ func (b *batcher) deliver(next *batch, results []error) {
 // result is the state machine's answer to one record. A refusal for its term means
 // that the lease is over.
 func (b *batcher) result(results []error, i int) error {
-	if i < 0 || i >= len(results) {
+	if i >= len(results) {
 		return entity.Errorf(entity.OutcomeUnknown, "the state machine gave no answer to record %d", i)
 	}
 	if results[i] != nil && persistence.Refused(results[i]) == "term" {

@@ -9,35 +9,24 @@ import (
 	"testing/synctest"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
 	"writ/internal/format"
+	"writ/persistence/consensus"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// future is an apply future that the test answers.
+// future is a request that the test answers.
 type future struct {
-	entry    *recordv1.Entry
-	done     chan struct{}
-	err      error
-	response any
+	*request
+	entry *recordv1.Entry
 }
 
-func (f *future) Error() error  { <-f.done; return f.err }
-func (f *future) Response() any { return f.response }
-func (f *future) Index() uint64 { return 0 }
+func newFuture() *future { return &future{&request{done: make(chan struct{})}, &recordv1.Entry{}} }
 
-func (f *future) fail(err error) {
-	f.err = err
-	close(f.done)
-}
-
-func (f *future) succeed() {
-	f.response = &applied{results: make([]error, len(f.entry.GetRecords()))}
-	close(f.done)
-}
+func (f *future) fail(err error) { answer(f.request, nil, err) }
+func (f *future) succeed()       { answer(f.request, make([]error, len(f.entry.GetRecords())), nil) }
 
 // bench is a lease whose proposals wait for the test.
 type bench struct {
@@ -53,13 +42,13 @@ func newBench(t *testing.T) *bench {
 	t.Helper()
 	b := &bench{proposed: make(chan *future, 16)}
 	b.active.Store(format.Base)
-	b.lease = newLease(3, 2, 7, 1000, b.active.Load, func(encoded []byte) raft.ApplyFuture {
-		f := &future{entry: &recordv1.Entry{}, done: make(chan struct{})}
+	b.lease = newLease(t.Context(), 3, 2, 7, 1000, b.active.Load, func(_ uint64, encoded []byte) *request {
+		f := newFuture()
 		if err := proto.Unmarshal(encoded, f.entry); err != nil {
 			t.Error(err)
 		}
 		b.proposed <- f
-		return f
+		return f.request
 	})
 	return b
 }
@@ -139,7 +128,7 @@ func TestRecordsGatherWhileTwoEntriesAreInFlight(t *testing.T) {
 	})
 }
 
-func TestBarriersOfAnEntryShareOneCheckpoint(t *testing.T) {
+func TestBarriersRideWithRecords(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
@@ -161,12 +150,12 @@ func TestBarriersOfAnEntryShareOneCheckpoint(t *testing.T) {
 		for _, rec := range f.entry.GetRecords() {
 			kinds = append(kinds, fmt.Sprintf("%T", rec.GetBody()))
 		}
-		want := []string{"*recordv1.Record_Commit", "*recordv1.Record_Commit", "*recordv1.Record_Checkpoint"}
+		want := []string{"*recordv1.Record_Commit", "*recordv1.Record_Commit"}
 		if diff := cmp.Diff(want, kinds); diff != "" {
 			t.Error(diff)
 		}
 		refused := entity.Errorf(entity.NotExecuted, "no").With("refused", "version")
-		f.response = &applied{results: []error{refused, nil, nil}}
+		f.results = []error{refused, nil}
 		close(f.done)
 		b.want(t, "b0", "b1", "1 NOT_EXECUTED", "b2", "2", "b3")
 		if b.lease.ctx.Err() != nil {
@@ -183,11 +172,10 @@ func TestFailedEntriesAndTheLease(t *testing.T) {
 		want string
 		ends bool
 	}{
-		{"not leader", raft.ErrNotLeader, "NOT_EXECUTED", true},
-		{"enqueue timeout", raft.ErrEnqueueTimeout, "NOT_EXECUTED", false},
-		{"transfer", raft.ErrLeadershipTransferInProgress, "NOT_EXECUTED", false},
-		{"leadership lost", raft.ErrLeadershipLost, "OUTCOME_UNKNOWN", true},
-		{"shutdown", raft.ErrRaftShutdown, "OUTCOME_UNKNOWN", true},
+		{"not leader", consensus.ErrNotLeader, "NOT_EXECUTED", true},
+		{"transfer", consensus.ErrBusy, "NOT_EXECUTED", false},
+		{"leadership lost", consensus.ErrUnknown, "OUTCOME_UNKNOWN", true},
+		{"shutdown", errStopped, "OUTCOME_UNKNOWN", true},
 		{"anything else", errors.New("disk"), "OUTCOME_UNKNOWN", true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -231,7 +219,6 @@ func TestEndedLeaseAnswersEverythingOnce(t *testing.T) {
 		b.want(t, "1", "2 OUTCOME_UNKNOWN", "3 NOT_EXECUTED", "b NOT_EXECUTED")
 		b.propose("4", "5")
 		b.want(t, "4 NOT_EXECUTED", "5 NOT_EXECUTED")
-		(<-b.proposed).succeed() // lets its waiting goroutine go
 	})
 }
 
@@ -243,42 +230,12 @@ func TestRefusedTermEndsTheLease(t *testing.T) {
 		b.propose("1")
 		synctest.Wait()
 		f := <-b.proposed
-		f.response = &applied{results: []error{entity.Errorf(entity.NotExecuted, "no").With("refused", "term")}}
+		f.results = []error{entity.Errorf(entity.NotExecuted, "no").With("refused", "term")}
 		close(f.done)
 		b.want(t, "1 NOT_EXECUTED")
 		if b.lease.ctx.Err() == nil {
 			t.Error("the lease goes on")
 		}
-	})
-}
-
-func TestFullQueueRefusesInOrder(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		defer b.end()
-		big := make([]byte, 20<<20)
-		var details map[string]string
-		for i := range 4 {
-			note := b.note(fmt.Sprint(i))
-			b.lease.Propose(commitOf("e", 0, string(big)), func(err error) {
-				if refusal, ok := errors.AsType[*entity.Error](err); ok {
-					details = refusal.Details
-				}
-				note(err)
-			})
-		}
-		go func() {
-			for f := range b.proposed {
-				f.succeed()
-			}
-		}()
-		b.want(t, "0", "1", "2", "3 OVERLOADED")
-		// The name stands in docs/limits.md.
-		if diff := cmp.Diff(map[string]string{"limit": "bytes of records that wait in a replica", "max": "67108864"}, details); diff != "" {
-			t.Errorf("details (-want +got):\n%s", diff)
-		}
-		close(b.proposed)
 	})
 }
 
@@ -312,11 +269,11 @@ func TestBatchesAreBounded(t *testing.T) {
 }
 
 func BenchmarkBatcher(b *testing.B) {
-	l := newLease(1, 1, 1, 0, func() uint32 { return format.Base }, func(encoded []byte) raft.ApplyFuture {
-		f := &future{entry: &recordv1.Entry{}, done: make(chan struct{})}
+	l := newLease(b.Context(), 1, 1, 1, 0, func() uint32 { return format.Base }, func(_ uint64, encoded []byte) *request {
+		f := newFuture()
 		_ = proto.Unmarshal(encoded, f.entry)
 		f.succeed()
-		return f
+		return f.request
 	})
 	b.ReportAllocs()
 	var pending sync.WaitGroup

@@ -6,14 +6,12 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/hashicorp/raft"
 )
 
 // throttle lets a node's incoming connections carry so many bytes, all together,
@@ -26,7 +24,10 @@ type throttle struct {
 	open chan struct{} // closed by release
 }
 
-const freePiece = 1 << 10
+const (
+	freePiece       = 1 << 10
+	messageAndAHalf = 3 << 19
+)
 
 func newThrottle(bytes int) *throttle {
 	return &throttle{left: bytes, shut: make(chan struct{}), open: make(chan struct{})}
@@ -103,14 +104,14 @@ func TestVoterFarBehindIsNotReady(t *testing.T) {
 	if err := c.stop("c"); err != nil {
 		t.Fatal(err)
 	}
-	value := strings.Repeat("x", 4<<10)
+	value := strings.Repeat("x", 24<<10)
 	for i := range 120 {
 		c.write(0, fmt.Sprintf("late%d", i), 0, value)
 	}
 	node, _ := c.lease(0, 0)
 	committed := c.host(node).Replica(0).Status().CommitIndex
 
-	slow = newThrottle(150 << 10)
+	slow = newThrottle(messageAndAHalf)
 	c.start("c")
 	r := c.open("c", shardConfig(0, 1, c.servers(1)))
 	before := r.Status().AppliedIndex
@@ -126,7 +127,7 @@ func TestVoterFarBehindIsNotReady(t *testing.T) {
 	var status Status
 	eventually(t, "what has come to be applied", func() bool {
 		status = r.Status()
-		return status.Leader != "" && status.AppliedIndex > before && r.lastApplicable(r.raft.CommitIndex()) == status.AppliedIndex
+		return status.Leader != "" && status.AppliedIndex > before && status.CommitIndex == status.AppliedIndex
 	})
 	if status.AppliedIndex >= committed {
 		t.Fatalf("it is not behind: %d of %d", status.AppliedIndex, committed)
@@ -185,49 +186,6 @@ func TestReadyAfterARestartOfAll(t *testing.T) {
 	}
 }
 
-// A leader that is new says less than was committed before it, and a long silence
-// makes what was reached before worth nothing.
-func TestCatchUpAims(t *testing.T) {
-	t.Parallel()
-	c := &catchUp{born: time.Now(), silence: time.Hour}
-	want := func(what string, term, index uint64) {
-		t.Helper()
-		if got := c.aim(term, milestone{}); got.index != index {
-			t.Errorf("%s: aims at %+v, want %d", what, got, index)
-		}
-	}
-	want("before a word", 3, 0)
-	c.hear(milestone{3, 0}) // a message that says nothing of it
-	want("after no word", 3, 0)
-	c.hear(milestone{3, 10})
-	want("the first word", 3, 10)
-	c.hear(milestone{3, 20})
-	want("it is kept", 3, 10)
-	c.missed(milestone{3, 10})
-	want("it said too little", 3, 20)
-	want("another leader", 4, 0)
-	c.hear(milestone{2, 90}) // of a leader that is no more
-	want("an old leader", 4, 0)
-	c.hear(milestone{4, 15})
-	want("its word", 4, 15)
-	if c.reached(milestone{3, 10}) || c.done.Load() {
-		t.Error("what was aimed at before counts")
-	}
-	if !c.reached(milestone{4, 15}) || !c.done.Load() {
-		t.Error("what is aimed at does not count")
-	}
-	c.hear(milestone{4, 30})
-	if !c.done.Load() {
-		t.Error("a word without a silence undoes what was reached")
-	}
-	c.silence = 0
-	c.hear(milestone{4, 40})
-	if c.done.Load() {
-		t.Error("after a silence it is still ready")
-	}
-	want("after a silence", 4, 40)
-}
-
 // A snapshot that broke off before an election is not on its way to the leader.
 func TestLeaderReceivesNothing(t *testing.T) {
 	t.Parallel()
@@ -235,7 +193,7 @@ func TestLeaderReceivesNothing(t *testing.T) {
 	c.startAll(1)
 	c.lease(0, 0)
 	r := c.host("a").Replica(0)
-	r.catchUp.receiving.Store(&reception{size: 10})
+	r.receiving.Store(&reception{size: 10})
 	eventually(t, "the leader to be ready", func() bool { ok, _ := r.Ready(); return ok })
 }
 
@@ -386,49 +344,21 @@ func TestSilentSenderOfAFileIsGivenUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const limit, pieces = 5 * time.Second, 20
-		from, to := io.Pipe()
-		var given atomic.Bool
-		r := &reception{from: from, patience: limit, giveUp: func() {
-			given.Store(true)
-			_ = to.CloseWithError(net.ErrClosed)
-		}}
+		from, to := net.Pipe()
+		r := patientConn{from, limit}
 		go func() {
 			for range pieces {
 				<-time.After(limit - time.Millisecond)
 				_, _ = to.Write([]byte{1})
 			}
 		}()
-		if _, err := io.ReadFull(r, make([]byte, pieces)); err != nil || given.Load() {
-			t.Errorf("slow: %v, given up: %v", err, given.Load())
+		if _, err := io.ReadFull(r, make([]byte, pieces)); err != nil {
+			t.Errorf("slow: %v", err)
 		}
 		began := time.Now()
 		n, err := r.Read(make([]byte, 1))
-		if took := time.Since(began); n != 0 || !errors.Is(err, net.ErrClosed) || !strings.Contains(err.Error(), "silent for 5s") || took != limit {
+		if took := time.Since(began); n != 0 || !errors.Is(err, os.ErrDeadlineExceeded) || took != limit {
 			t.Errorf("silent: %d bytes, %v, after %v", n, err, took)
 		}
 	})
 }
-
-// Whoever asks for readiness gets an answer, even if the log has none.
-func TestReadinessOfALogThatCannotBeRead(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 1, nil)
-	c.startAll(1)
-	c.write(0, "e", 0, "x")
-	r := c.host("a").Replica(0)
-	eventually(t, "readiness", func() bool { ok, _ := r.Ready(); return ok })
-	takeEntry(t, r.log, r.raft.CommitIndex())
-	r.catchUp.again()
-	answers := make(chan string, 1)
-	go func() {
-		defer close(answers)
-		ok, reason := r.Ready()
-		answers <- fmt.Sprint(ok, ": ", reason)
-	}()
-	if got, answered := <-answers; !answered || !strings.HasPrefix(got, "false: the log cannot be read") {
-		t.Errorf("answered: %v: %q", answered, got)
-	}
-	eventually(t, "the failure", func() bool { return r.Status().State == Failed })
-}
-
-var _ raft.Transport = (*transport)(nil)

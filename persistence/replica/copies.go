@@ -10,8 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/raft"
-
+	"writ/persistence/consensus"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -20,8 +19,7 @@ const (
 	// freshenLimit bounds the flush that makes a file younger before it is copied.
 	freshenLimit = 5 * time.Second
 	// copyLife is how long a copy is given to further followers, or to the same one
-	// again: raft opens a snapshot before it dials, and does so at every attempt to
-	// reach a follower that is away.
+	// again after an attempt that has failed.
 	copyLife = 30 * time.Second
 	// The log behind a copy is kept, for its receiver continues from there: pinWhile
 	// after each piece that was read, and pinAfter after the end. The log grows
@@ -50,7 +48,7 @@ type copies struct {
 // later one has taken its place, or it has grown old.
 type fileCopy struct {
 	path    string
-	meta    raft.SnapshotMeta
+	head    snapshotHead
 	made    time.Time
 	readers int
 	until   time.Time // when the log behind it is no longer kept, unless more is read
@@ -58,30 +56,31 @@ type fileCopy struct {
 }
 
 // open gives the latest copy, or makes one, of the file as fresh as it can be had.
-func (c *copies) open() (*raft.SnapshotMeta, io.ReadCloser, error) {
+func (c *copies) open() (snapshotHead, io.ReadCloser, error) {
 	c.making.Lock()
 	defer c.making.Unlock()
 	copied := c.recent()
 	if copied == nil {
 		var err error
 		if copied, err = c.make(); err != nil {
-			return nil, nil, fmt.Errorf("copy the shard file: %w", err)
+			return snapshotHead{}, nil, fmt.Errorf("copy the shard file: %w", err)
 		}
 	}
 	file, err := os.Open(copied.path)
 	if err != nil {
 		c.release(copied)
-		return nil, nil, fmt.Errorf("open the copy: %w", err)
+		return snapshotHead{}, nil, fmt.Errorf("open the copy: %w", err)
 	}
-	meta := copied.meta
-	return &meta, &sentFile{file: file, copies: c, copied: copied}, nil
+	return copied.head, &sentFile{file: file, copies: c, copied: copied}, nil
 }
 
-// recent is the latest copy with one more reader, nil if it is too old.
+// recent is the latest copy with one more reader, nil if it is too old, or if the log
+// does not reach back to it.
 func (c *copies) recent() *fileCopy {
+	first, _ := c.replica.log.bounds()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.latest == nil || time.Since(c.latest.made) > copyLife {
+	if c.latest == nil || time.Since(c.latest.made) > copyLife || c.latest.head.Index < first {
 		return nil
 	}
 	c.latest.readers++
@@ -94,12 +93,10 @@ func (c *copies) make() (*fileCopy, error) {
 	if c.isClosed() {
 		return nil, ErrClosed
 	}
-	// Raft asks again at every new entry if it gets no copy. Without room that must cost
-	// no flush, and the pause is made here.
+	// Without room, attempt after attempt must cost no flush.
 	promised, err := c.promise()
 	if err != nil {
 		c.short.note(c.replica.logger, err)
-		pause(c.replica.ctx, c.replica.timing.Heartbeat)
 		return nil, err
 	}
 	promised.end()
@@ -114,17 +111,14 @@ func (c *copies) make() (*fileCopy, error) {
 		return nil, err
 	}
 	info, err := os.Stat(path)
-	var configuration raft.Configuration
+	var at consensus.Snapshot
 	if err == nil {
-		configuration, err = configurationOf(head)
+		at, err = snapshotOf(head)
 	}
 	if err != nil {
 		return nil, errors.Join(err, os.Remove(path))
 	}
-	copied := &fileCopy{path: path, made: time.Now(), readers: 1, meta: raft.SnapshotMeta{
-		Version: 1, ID: fileID, Index: head.GetIndex(), Term: head.GetTerm(), Size: info.Size(),
-		Configuration: configuration, ConfigurationIndex: head.GetConfigurationIndex(),
-	}}
+	copied := &fileCopy{path: path, made: time.Now(), readers: 1, head: snapshotHead{Snapshot: at, Size: info.Size()}}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
@@ -183,7 +177,7 @@ func (c *copies) copyFile() (path string, head *recordv1.ShardMeta, err error) {
 // keep keeps the log behind a copy that is being read. The caller holds mu.
 func (c *copies) keep(copied *fileCopy) {
 	copied.until = time.Now().Add(pinWhile)
-	c.pin(copied.meta.Index)
+	c.pin(copied.head.Index)
 }
 
 // pin keeps the log from an index on, and what those need who read older copies. The
@@ -191,11 +185,11 @@ func (c *copies) keep(copied *fileCopy) {
 func (c *copies) pin(index uint64) {
 	now := time.Now()
 	if c.latest != nil && c.latest.readers > 0 && now.Before(c.latest.until) {
-		index = min(index, c.latest.meta.Index)
+		index = min(index, c.latest.head.Index)
 	}
 	for copied := range c.older {
 		if now.Before(copied.until) {
-			index = min(index, copied.meta.Index)
+			index = min(index, copied.head.Index)
 		}
 	}
 	c.replica.log.pin(index, now.Add(pinWhile))
@@ -212,7 +206,7 @@ func (c *copies) renew(copied *fileCopy) {
 	case !copied.slow:
 		copied.slow = true
 		c.replica.logger.Warn("sending a shard file takes too long: the log behind it is kept no longer, and whoever gets it may need the next one; make the network faster or the load lower",
-			slog.Uint64("index", copied.meta.Index), slog.Int64("bytes", copied.meta.Size), slog.Duration("took", took))
+			slog.Uint64("index", copied.head.Index), slog.Int64("bytes", copied.head.Size), slog.Duration("took", took))
 	}
 }
 
@@ -229,7 +223,7 @@ func (c *copies) release(copied *fileCopy) {
 		c.remove(copied)
 	}
 	if len(c.older) == 0 && (c.latest == nil || c.latest.readers == 0) {
-		c.replica.log.pin(copied.meta.Index, time.Now().Add(pinAfter))
+		c.replica.log.pin(copied.head.Index, time.Now().Add(pinAfter))
 	}
 }
 

@@ -12,8 +12,6 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/hashicorp/raft"
 )
 
 // told is a log that several hosts write to.
@@ -62,11 +60,11 @@ func TestClosedReplicaLeavesNoCopy(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	open := func(shard uint32) (*snapshots, io.Closer) {
+	open := func(shard uint32) (*copies, io.Closer) {
 		t.Helper()
 		c.write(shard, "e", 0, "x")
-		s := c.host("a").Replica(shard).snaps
-		_, sent, err := s.Open(fileID)
+		s := c.host("a").Replica(shard).copies
+		_, sent, err := s.open()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -83,7 +81,7 @@ func TestClosedReplicaLeavesNoCopy(t *testing.T) {
 
 	s, sent := open(1)
 	drop(1)
-	if _, _, err := s.Open(fileID); !errors.Is(err, ErrClosed) {
+	if _, _, err := s.open(); !errors.Is(err, ErrClosed) {
 		t.Errorf("a copy of a closed replica: %v", err)
 	}
 	if err := sent.Close(); err != nil {
@@ -92,57 +90,45 @@ func TestClosedReplicaLeavesNoCopy(t *testing.T) {
 	want("dropped while it was sent", 0)
 
 	c.write(2, "e", 0, "x")
-	s = c.host("a").Replica(2).snaps
+	s = c.host("a").Replica(2).copies
 	midway = s.close
-	if _, _, err := s.Open(fileID); !errors.Is(err, ErrClosed) {
+	if _, _, err := s.open(); !errors.Is(err, ErrClosed) {
 		t.Errorf("a copy that was finished too late: %v", err)
 	}
 	want("closed while it was made", 0)
 }
 
-// A file that has come and that raft does not get to is deleted with its replica, and
-// one that comes to its end after that as well.
+// sendTo sends a replica a snapshot as its leader would.
+func sendTo(t *testing.T, g *group, o offer, content io.Reader) error {
+	t.Helper()
+	conn, err := g.host.dial(t.Context(), g.self, forSnapshot)
+	if err != nil {
+		return err
+	}
+	return conn.sendFile(o, content)
+}
+
+func offerFor(g *group, head snapshotHead) offer {
+	return offer{g.key.shard, g.key.epoch, g.view().Term, g.view().Leader, g.self, head}
+}
+
+func patientDials(config *Config) { config.Timing.Dial, config.Timing.RPC = patience, patience }
+
+// A file that is coming in is deleted with its replica.
 func TestClosedReplicaLeavesNoReceivedFile(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, nil)
+	c := newCluster(t, 1, patientDials)
 	c.startAll(1)
-	c.write(0, "e", 0, "x")
-	s := newSnapshots(c.host("a").Replica(0), t.TempDir(), nil)
-	meta, sent, err := s.Open(fileID)
-	if err != nil {
+	r := c.host("a").Replica(0)
+	content, more := io.Pipe()
+	result := make(chan error)
+	go func() { result <- sendTo(t, r.group, offerFor(r.group, snapshotHead{Size: 100}), content) }()
+	eventually(t, "the file to begin", func() bool { return len(filesIn(t, r.copies.dir)) == 1 })
+	if err := errors.Join(c.host("a").Drop(0), more.Close()); err != nil {
 		t.Fatal(err)
 	}
-	var file bytes.Buffer
-	if _, err := file.ReadFrom(sent); err != nil {
-		t.Fatal(err)
-	}
-	if err := sent.Close(); err != nil {
-		t.Error(err)
-	}
-	receive := func() raft.SnapshotSink {
-		t.Helper()
-		sink, err := s.Create(meta.Version, meta.Index, meta.Term, meta.Configuration, meta.ConfigurationIndex, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := sink.Write(file.Bytes()); err != nil {
-			t.Fatal(err)
-		}
-		return sink
-	}
-	late := receive()
-	if err := receive().Close(); err != nil {
-		t.Fatal(err)
-	}
-	if names := filesIn(t, s.dir); len(names) != 3 {
-		t.Errorf("a copy and two received files are %v", names)
-	}
-	s.close()
-	if err := late.Close(); !errors.Is(err, ErrClosed) {
-		t.Errorf("a file that came too late: %v", err)
-	}
-	if names := filesIn(t, s.dir); len(names) != 0 {
-		t.Errorf("left are %v", names)
+	if names, err := filesIn(t, r.copies.dir), <-result; len(names) != 0 || err == nil {
+		t.Errorf("left are %v, the sender hears %v", names, err)
 	}
 }
 
@@ -155,8 +141,8 @@ func TestReadingKeepsTheLog(t *testing.T) {
 	c.startAll(1)
 	c.write(0, "e", 0, strings.Repeat("x", 256<<10))
 	r := c.host("a").Replica(0)
-	s := newSnapshots(r, t.TempDir(), nil)
-	meta, sent, err := s.Open(fileID)
+	s := r.copies
+	meta, sent, err := s.open()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -164,7 +150,7 @@ func TestReadingKeepsTheLog(t *testing.T) {
 		c.write(0, fmt.Sprint("e", i), 0, "x")
 	}
 	lapse := func() { // as if pinWhile had passed
-		s.copies.latest.until = time.Now()
+		s.latest.until = time.Now()
 		r.log.pin(meta.Index, time.Now())
 	}
 	read := func(n int64) {
@@ -176,9 +162,7 @@ func TestReadingKeepsTheLog(t *testing.T) {
 	keeps := func() bool {
 		t.Helper()
 		flush(t, r)
-		if err := r.raft.Snapshot().Error(); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) {
-			t.Fatal(err)
-		}
+		trimNow(t, r.group)
 		first, _ := r.log.bounds()
 		return first <= meta.Index
 	}
@@ -192,7 +176,7 @@ func TestReadingKeepsTheLog(t *testing.T) {
 		t.Error("a copy that was made just now is called slow")
 	}
 	lapse()
-	s.copies.latest.made = s.copies.latest.made.Add(-pinMost)
+	s.latest.made = s.latest.made.Add(-pinMost)
 	read(64 << 10) // many pieces
 	if _, err := io.Copy(bufio.NewWriter(io.Discard), sent); err != nil {
 		t.Fatal(err)
@@ -209,7 +193,7 @@ func TestReadingKeepsTheLog(t *testing.T) {
 	}
 }
 
-// Raft reads a copy by io.Copy, which knows ways past Read.
+// A copy is read by io.Copy, which knows ways past Read.
 func TestCopyIsReadByRead(t *testing.T) {
 	t.Parallel()
 	var sent io.ReadCloser = &sentFile{}
@@ -229,7 +213,7 @@ func TestOneCopyIsMadeAtATime(t *testing.T) {
 		flush(t, h.Replica(shard))
 	}
 	for shard := range uint32(2) {
-		_, sent, err := h.Replica(shard).snaps.Open(fileID)
+		_, sent, err := h.Replica(shard).copies.open()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -241,8 +225,8 @@ func TestOneCopyIsMadeAtATime(t *testing.T) {
 	}
 	h.copySlot <- struct{}{} // as if another file were being copied
 	r := h.Replica(2)
-	r.cancel() // who waits ends with its replica
-	if _, _, err := r.snaps.Open(fileID); !errors.Is(err, context.Canceled) {
+	r.cancel(nil) // who waits ends with its replica
+	if _, _, err := r.copies.open(); !errors.Is(err, context.Canceled) {
 		t.Errorf("a second copy beside one that is being made: %v", err)
 	}
 	<-h.copySlot

@@ -1,11 +1,24 @@
 // Package replica runs the Raft groups of one node: one group for each shard
 // that the node holds a replica of, and the meta group.
 //
-// A [Host] owns what the groups of a node share: one log store (a pebble
-// database whose single write-ahead log lets one fsync serve many groups), one
-// listener, and the folder of shard files. A [Replica] is one shard's group: its
-// state machine is a persistence.Store, and its snapshot is the shard file
-// itself. A [Lease] is the right to lead a shard, and [Meta] is the meta group.
+// A [Host] owns what the groups of a node share: one loop, one log store (a pebble
+// database), the connections to other nodes, and the folder of shard files. A
+// [Replica] is one shard's group: its state machine is a persistence.Store, and its
+// snapshot is the shard file itself. A [Lease] is the right to lead a shard, and
+// [Meta] is the meta group. What Raft decides is in package consensus; this package
+// gives it time, disk and network.
+//
+// # The way of a record
+//
+//   - lease.go: the replica that consensus has elected gets a lease, once its
+//     TermStart is applied.
+//   - batcher.go: the lease packs waiting records into one entry.
+//   - loop.go: one goroutine steps the cores of all groups. Another writes their
+//     entries and votes with one sync (grouplog.go, logstore.go), while link.go
+//     carries their messages.
+//   - apply.go: one goroutine for each group applies what is committed, and answers.
+//   - trim.go shortens the log; a follower that is behind its beginning gets a copy of
+//     the file (copies.go, snapshot.go).
 //
 // # Invariants
 //
@@ -21,18 +34,16 @@
 //   - A lease has one term for its whole life: the term of the log entry that
 //     carried its TermStart. Apply refuses its records under any other term.
 //   - Raft messages reach exactly the replica they are meant for: every
-//     connection opens with a handshake that names cluster, shard, epoch and both
-//     replica ids.
+//     connection opens with a handshake that names the cluster and both disks, and
+//     every message names shard, epoch and both generations.
 //
 // # Failures
 //
-// hashicorp/raft panics in goroutines of its own when a store returns an error,
-// and pebble ends the process when a commit fails. Neither may happen: on the
-// first error of a store its replica, or all replicas of the node if it is the
-// shared log, are marked failed, their connections are cut and their leases
-// ended, and the goroutine that met the error is ended by runtime.Goexit, so
-// that raft never sees it. Deferred calls run, so raft's own bookkeeping stays
-// sound. A failed log store may leave goroutines behind that wait inside pebble;
+// A core panics when it cannot go on, and pebble ends the process when a commit
+// fails. Neither may take the node down: the replica, or all replicas of the node if
+// it is the shared log, are marked failed, fall silent and lose their leases. A
+// goroutine that meets a failed log is ended by runtime.Goexit; its deferred calls
+// run. A failed log store may leave goroutines behind that wait inside pebble;
 // only a new process recovers from it.
 //
 // A proposal's answer is one of three: nil (committed and applied),

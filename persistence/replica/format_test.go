@@ -5,10 +5,10 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/format"
+	"writ/persistence/consensus"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -36,7 +36,9 @@ func TestEntriesAreOfTheActiveFormat(t *testing.T) {
 			entries := []*recordv1.Entry{}
 			for len(b.proposed) > 0 {
 				f := <-b.proposed
-				entries = append(entries, f.entry)
+				if len(f.entry.GetRecords()) > 0 { // else it is a read
+					entries = append(entries, f.entry)
+				}
 				f.succeed()
 				synctest.Wait()
 			}
@@ -62,13 +64,13 @@ func TestANewerEntryStopsItsReplicaOnly(t *testing.T) {
 	c.startAll(2)
 	c.write(0, "a", 0, "v")
 	c.write(1, "a", 0, "v")
-	c.lease(0, 0)
+	_, l := c.lease(0, 0)
 	entry, err := encodeEntry(format.Max+1, 0, &recordv1.Record{Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{}}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	name := c.nodes[0]
-	c.host(name).Replica(0).raft.Apply(entry, 0)
+	c.host(name).Replica(0).submit(l.Term(), entry)
 	stopped := func() bool {
 		st := c.host(name).Replica(0).Status()
 		return st.State == Failed && strings.Contains(st.Reason, "start a newer version")
@@ -105,7 +107,7 @@ func TestANewerMetaStateStopsTheMetaReplica(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			leader.raft.Apply(encoded, 0)
+			leader.submit(leader.view().Term, encoded)
 			eventually(t, "the end of the meta replica", func() bool {
 				ok, reason := leader.Ready()
 				return !ok && strings.Contains(reason, "start a newer version")
@@ -152,12 +154,12 @@ func TestMetaCommandsAreOfTheActiveFormat(t *testing.T) {
 // entryAt is the data of a command in the log, nil if the entry is another.
 func entryAt(t *testing.T, g *group, index uint64) []byte {
 	t.Helper()
-	var l raft.Log
-	if err := g.log.GetLog(index, &l); err != nil {
+	found, err := g.log.read(index, index+1, 0)
+	if err != nil {
 		t.Fatal(err)
 	}
-	if l.Type != raft.LogCommand {
+	if found[0].Kind != consensus.KindCommand {
 		return nil
 	}
-	return l.Data
+	return found[0].Data
 }

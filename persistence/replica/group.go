@@ -2,301 +2,296 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft"
+	"writ/persistence/consensus"
+	"writ/sharding"
 )
 
-// stopLimit bounds the wait for raft's goroutines of a healthy group. They end at
-// once unless a disk hangs.
+// Server names one replica of a group for all time.
+type Server = sharding.Server
+
+// stopLimit bounds the wait for the goroutines of a healthy group. They end at once
+// unless a disk hangs.
 const stopLimit = 10 * time.Second
 
 // group is one Raft group of the node: what shards and the meta group share.
 type group struct {
-	self   Server
-	key    groupKey
-	timing Timing
-	logger *slog.Logger
-	log    *groupLog
-	trans  *transport
-	raft   *raft.Raft
+	host      *Host
+	self      Server
+	key       groupKey
+	timing    Timing
+	logger    *slog.Logger
+	log       *groupLog
+	machine   machine
+	committed *queue[applyTask]
 
-	catchUp *catchUp
-	ready   chan struct{} // closed by start, when raft may be used
-	notify  chan bool     // raft's leadership notices, drained by the owner
-	changed chan struct{} // latest-wins: the believed leader has changed
-	broken  chan string   // servers whose last incoming connection has ended
+	// Of the loop's goroutine.
+	core    *consensus.Core
+	touched bool
+	sending map[Server]bool // to whom a snapshot is on its way
 
-	handedIn  atomic.Uint64 // the last term in which a hand-over was begun
-	suspended atomic.Bool
+	// Written by the applier. Invariant: the state machine has got at least this far.
+	applied atomic.Uint64
+	members atomic.Pointer[consensus.Configuration]
+
+	receiving atomic.Pointer[reception] // nil: no snapshot is coming in
+	short     shortage                  // of room for one
+
+	suspended atomic.Bool            // it neither sends nor receives
 	hanging   atomic.Pointer[string] // what hangs, as the watchdog saw it last
 	ledFlush  bool                   // the watchdog's: it led when a flush was found to hang, and stays away
-	// What the watchdog needs of the owner.
-	onSuspend   func() // ends the lease; may be nil
-	leads       func() bool
-	flushingFor func() (writing, waiting time.Duration)
-	members     atomic.Pointer[members]
-	failOnce    sync.Once
-	failed      chan struct{} // closed by fail
-	failure     atomic.Pointer[error]
-	shutdown    func() raft.Future // the first call shuts raft down
-	ctx         context.Context    //nolint:containedctx // the group's life: ends when it stops or fails
-	cancel      context.CancelFunc
-	goroutine   sync.WaitGroup
+	flushes   flushWatch
+	lease     atomic.Pointer[Lease] // the last one; the meta group has none
+
+	failure atomic.Pointer[error]
+	ctx     context.Context //nolint:containedctx // the group's life: ends when it stops or fails
+	cancel  context.CancelCauseFunc
+	// busy counts all who may touch the group's log or files. Nobody joins after the end
+	// of ctx (see enter), so once it is zero then, the replica may be opened anew.
+	busy  sync.WaitGroup
+	ended atomic.Bool // it is so
+
+	viewMu sync.Mutex
+	latest view
 }
 
-// members is a committed configuration and its index.
-type members struct {
-	index         uint64
-	configuration raft.Configuration
+// view is the core's status at the end of a turn.
+type view struct {
+	consensus.Status
+	contact time.Time     // when a leader was last heard
+	stale   chan struct{} // closed when the Role changes
 }
 
-func newGroup(self Server, key groupKey, timing Timing, logger *slog.Logger) *group {
+func (h *Host) newGroup(key groupKey, m machine, logger *slog.Logger) *group {
 	g := &group{
-		self: self, key: key, timing: timing, logger: logger,
-		ready:       make(chan struct{}),
-		notify:      make(chan bool),
-		changed:     make(chan struct{}, 1),
-		broken:      make(chan string, 16),
-		leads:       func() bool { return false },
-		flushingFor: func() (writing, waiting time.Duration) { return 0, 0 },
-		failed:      make(chan struct{}),
-		catchUp:     &catchUp{born: time.Now(), silence: 2 * timing.Heartbeat},
+		host: h, self: h.server(key.generation), key: key, timing: h.config.Timing, logger: logger, machine: m,
+		committed: newQueue[applyTask](), sending: map[Server]bool{},
+		flushes: flushWatch{born: time.Now()}, latest: view{stale: make(chan struct{})},
 	}
-	g.members.Store(&members{})
-	g.ctx, g.cancel = context.WithCancel(context.Background())
+	g.members.Store(&consensus.Configuration{})
+	g.ctx, g.cancel = context.WithCancelCause(context.Background())
 	return g
 }
 
-// connect makes the group's transport. From here on peers can reach it, but
-// nobody answers before start.
-func (g *group) connect(h hello, d dialer) {
-	s := newStreams(g.self, h, d, g.timing.Dial, func(from string) {
-		select {
-		case g.broken <- from:
-		default: // the election timeout is there for what is lost here
-		}
-	})
-	g.trans = newTransport(g.log, s, g.timing.RPC, newRaftLogger(g.logger))
-	g.trans.awaitReturn = g.awaitReturn
-	g.goroutine.Go(func() { g.trans.pass(g.catchUp, g.applied) })
-}
-
-// applied is the last index that raft has applied, 0 while it starts.
-func (g *group) applied() uint64 {
-	if !g.started() {
-		return 0
+// start checks the log against the state machine, which stands at a snapshot, and joins
+// the loop. It must be called through aside: a failing log ends the goroutine.
+func (g *group) start(at consensus.Snapshot, bootstrap []Server) error {
+	if len(bootstrap) > 0 && g.log.pristine() && at.Index == 0 {
+		g.log.write(consensus.Bootstrap(bootstrap))
 	}
-	return g.raft.AppliedIndex()
-}
-
-// start runs raft. The owner drains notify from ready on. It must be called
-// through aside: the stores may end the goroutine.
-func (g *group) start(fsm raft.FSM, snapshots raft.SnapshotStore, restoreOnStart bool) error {
-	config := &raft.Config{
-		ProtocolVersion:          raft.ProtocolVersionMax,
-		HeartbeatTimeout:         g.timing.Heartbeat,
-		ElectionTimeout:          g.timing.Election,
-		LeaderLeaseTimeout:       g.timing.Lease,
-		CommitTimeout:            g.timing.Commit,
-		MaxAppendEntries:         g.timing.AppendEntries,
-		TrailingLogs:             g.timing.TrailingLogs,
-		SnapshotThreshold:        g.timing.SnapshotThreshold,
-		SnapshotInterval:         g.timing.SnapshotInterval,
-		ShutdownOnRemove:         false, // the owner of the placement closes replicas
-		NoSnapshotRestoreOnStart: !restoreOnStart,
-		NoLegacyTelemetry:        true,
-		LocalID:                  g.self.id(),
-		NotifyCh:                 g.notify,
-		Logger:                   newRaftLogger(g.logger),
-	}
-	var r *raft.Raft
-	err := guarded(func() (err error) {
-		r, err = raft.NewRaft(config, fsm, g.log, g.log, snapshots, g.trans)
-		return err
-	})
+	stored, err := g.log.load(at)
 	if err != nil {
-		return fmt.Errorf("start raft: %w", err)
+		return err
 	}
-	g.raft = r
-	g.shutdown = sync.OnceValue(r.Shutdown)
-	close(g.ready)
-	r.RegisterObserver(raft.NewObserver(nil, false, g.observe))
-	g.goroutine.Go(g.awaitFailure)
-	g.goroutine.Go(g.runFailover)
-	g.goroutine.Go(g.runPatience)
-	g.goroutine.Go(g.runPartings)
-	g.signal()
+	g.applied.Store(at.Index)
+	g.members.Store(&at.Configuration)
+	g.core = consensus.New(consensus.Config{Self: g.self, Stored: stored, Read: g.log.read, Seed: rand.Uint64(), Eager: g.key.shard == metaShard})
+	g.show(g.core.Status(), time.Time{})
+	g.do(func(*consensus.Core) { g.host.loop.groups[g.key.shard] = g })
+	g.spawn(g.runApplier)
+	g.spawn(g.runTrimmer)
+	context.AfterFunc(g.ctx, g.sayGoodbye)
 	return nil
 }
 
-// started reports whether raft may be used.
-func (g *group) started() bool {
-	select {
-	case <-g.ready:
-		return true
-	default:
+// enter adds the caller to busy, unless the group has stopped.
+func (g *group) enter() bool {
+	g.viewMu.Lock()
+	defer g.viewMu.Unlock()
+	if g.ctx.Err() != nil {
 		return false
 	}
+	g.busy.Add(1)
+	return true
 }
 
-// observe is called by raft in the middle of its work: it only leaves a sign.
-func (g *group) observe(o *raft.Observation) bool {
-	switch o.Data.(type) {
-	case raft.LeaderObservation, raft.RaftState:
-		g.signal()
-	}
-	return false
-}
-
-func (g *group) signal() {
-	select {
-	case g.changed <- struct{}{}:
-	default:
+// spawn runs a goroutine that stop waits for.
+func (g *group) spawn(f func()) {
+	if g.enter() {
+		go func() {
+			defer g.busy.Done()
+			f()
+		}()
 	}
 }
 
-// fail marks the group failed, once, and takes it out of the cluster: its
-// connections are cut and raft is shut down. It does not block.
-func (g *group) fail(err error) {
-	g.failOnce.Do(func() {
-		g.failure.Store(&err)
-		close(g.failed)
-		g.logger.Error("replica failed", slog.Any("error", err))
+// do has the loop call f with the core, unless the group stops first.
+func (g *group) do(f func(*consensus.Core)) {
+	l := g.host.loop
+	l.post(g.ctx, func() { l.step(g, f) })
+}
+
+// request is what was asked of a core, and its token there. A group that stops leaves its
+// requests unanswered.
+type request struct {
+	done    chan struct{}
+	results []error // one for each record of an entry
+	err     error
+}
+
+// answer ends the request behind a token, if there is one.
+func answer(token any, results []error, err error) {
+	if r, ok := token.(*request); ok {
+		r.results, r.err = results, err
+		close(r.done)
+	}
+}
+
+func (g *group) ask(f func(*consensus.Core, *request)) *request {
+	r := &request{done: make(chan struct{})}
+	g.do(func(c *consensus.Core) { f(c, r) })
+	return r
+}
+
+// submit proposes an entry in a term; without one it is a linearizable read.
+func (g *group) submit(term uint64, entry []byte) *request {
+	return g.ask(func(c *consensus.Core, r *request) {
+		if entry == nil {
+			c.Read(term, r)
+		} else {
+			c.Propose(term, entry, r)
+		}
 	})
 }
 
-func (g *group) awaitFailure() {
+func (g *group) await(ctx context.Context, r *request) error {
 	select {
-	case <-g.failed:
-		g.trans.cut()
-		g.cancel()
-		g.shutdown()
+	case <-r.done:
+		return r.err
 	case <-g.ctx.Done():
+		return context.Cause(g.ctx)
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 
-// stop ends the group and waits for its goroutines. After a failure it waits for
-// a bounded time only. Raft does not wait for notify once it is shut down, so the
-// owner's drain may have ended.
-func (g *group) stop() error {
-	g.cancel()
-	if g.trans == nil {
-		return nil
+func (g *group) show(s consensus.Status, now time.Time) {
+	g.viewMu.Lock()
+	defer g.viewMu.Unlock()
+	if s.Contacts != g.latest.Contacts {
+		g.latest.contact = now
 	}
+	if s.Role != g.latest.Role {
+		close(g.latest.stale)
+		g.latest.stale = make(chan struct{})
+	}
+	g.latest.Status = s
+}
+
+// view knows no leader once the group has stopped.
+func (g *group) view() view {
+	g.viewMu.Lock()
+	defer g.viewMu.Unlock()
+	v := g.latest
+	if g.ctx.Err() != nil {
+		v.Role = consensus.Role{Term: v.Term}
+	}
+	return v
+}
+
+// awaitRole waits for a role; not ok if the context or the group ends first.
+func (g *group) awaitRole(ctx context.Context, wanted func(consensus.Role) bool) (role consensus.Role, ok bool) {
+	for ctx.Err() == nil && g.ctx.Err() == nil {
+		v := g.view()
+		if wanted(v.Role) {
+			return v.Role, true
+		}
+		select {
+		case <-v.stale:
+		case <-ctx.Done():
+		case <-g.ctx.Done():
+		}
+	}
+	return role, false
+}
+
+// watchLeader tells of the leader and the term, and of every change of them.
+func (g *group) watchLeader(tell func(consensus.Role)) {
+	for last, ok := g.view().Role, true; ok; {
+		tell(last)
+		last, ok = g.awaitRole(g.ctx, func(r consensus.Role) bool { return r.Leader != last.Leader || r.Term != last.Term })
+	}
+	if g.failure.Load() != nil {
+		tell(g.view().Role)
+	}
+}
+
+// caughtUp reports whether the replica has caught up with its leader, and if not what is
+// in the way.
+func (g *group) caughtUp() (ok bool, reason string) {
+	v, applied := g.view(), g.applied.Load()
+	switch on := g.receiving.Load(); {
+	case v.Leader.Node == "":
+		return false, "no leader is known"
+	case on != nil && !v.Leads:
+		return false, fmt.Sprintf("receiving a snapshot: %d of %d bytes", on.got.Load(), on.size)
+	case !g.members.Load().Has(g.self):
+		return false, "not in the group's configuration"
+	case v.Goal == 0:
+		return false, "the leader has committed nothing in its term yet"
+	case applied < v.Goal:
+		return false, fmt.Sprintf("catching up: applied %d of %d", applied, v.Goal)
+	}
+	return true, ""
+}
+
+// sayGoodbye spares the followers the wait for a leader whose node stays connected.
+func (g *group) sayGoodbye() {
+	var messages []envelope
+	for _, to := range g.members.Load().Without(g.self).All() {
+		messages = append(messages, envelope{g.key.shard, g.key.epoch, consensus.Message{From: g.self, To: to}})
+	}
+	g.host.links.send(messages)
+}
+
+// fail marks the group failed, once, and takes it out of the cluster. It does not block.
+func (g *group) fail(err error) {
+	if g.failure.CompareAndSwap(nil, &err) {
+		g.logger.Error("replica failed", slog.Any("error", err))
+	}
+	g.cancel(errFailed)
+}
+
+// stop ends the group and waits, for a bounded time, until nothing touches its data.
+func (g *group) stop() error {
+	g.viewMu.Lock() // see enter
+	g.cancel(errStopped)
+	g.viewMu.Unlock()
 	limit := stopLimit
-	if g.failure.Load() != nil || g.log.node.failure.Load() != nil {
+	if g.failure.Load() != nil {
 		limit = closeLimit
 	}
-	var err error
-	if g.raft != nil {
-		f := g.shutdown()
-		g.trans.cut()
-		err = within(limit, f.Error)
-	}
-	g.trans.cut()
-	err = errors.Join(err, g.trans.Close())
-	g.goroutine.Wait()
-	return wrap(fmt.Sprintf("stop replica of shard %d", g.key.shard), err)
+	return wrap(fmt.Sprintf("stop replica of shard %d", g.key.shard), within(limit, func() error {
+		g.busy.Wait()
+		g.ended.Store(true)
+		return nil
+	}))
 }
 
 // within runs f and gives up waiting for it after a time.
 func within(limit time.Duration, f func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- f() }()
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
 	select {
 	case err := <-done:
 		return err
-	case <-timer.C:
+	case <-time.After(limit):
 		return fmt.Errorf("did not end within %v", limit)
 	}
 }
 
-// believes is the leader that this replica believes in and the term in which it
-// does; no node if it knows none. Raft clears the leader before it raises the
-// term, so that a leader read between two reads of the same term is of that term.
-func (g *group) believes() (leader Server, term uint64) {
-	if !g.started() {
-		return Server{}, 0
-	}
-	for {
-		term := g.raft.CurrentTerm()
-		_, id := g.raft.LeaderWithID()
-		if g.raft.CurrentTerm() != term {
-			continue
-		}
-		leader, err := parseServer(string(id))
-		if err != nil {
-			return Server{}, term
-		}
-		return leader, term
-	}
-}
-
-// setMembers notes a committed configuration, unless a later one is known.
-func (g *group) setMembers(index uint64, c raft.Configuration) {
-	for {
-		old := g.members.Load()
-		if index < old.index || g.members.CompareAndSwap(old, &members{index: index, configuration: c}) {
-			return
-		}
-	}
-}
-
-// runPartings ends the connections to servers that have left the group: generations
-// of replicas are never used again, so these would add up for ever. Between two looks
-// lies the time of a call, and a server must be absent at both: so nobody is in the
-// middle of a call to it, not even of the one that tells it of its removal.
-func (g *group) runPartings() {
-	var absent map[string]bool
-	for pause(g.ctx, g.timing.RPC) {
-		absent = g.part(absent)
-	}
-}
-
-// part parts from the servers that are absent, and were so before. It returns all that
-// are absent.
-func (g *group) part(before map[string]bool) (absent map[string]bool) {
-	present, absent := map[string]bool{}, map[string]bool{}
-	for _, s := range g.raft.GetConfiguration().Configuration().Servers { // the latest, never blocks
-		present[string(s.ID)] = true
-	}
-	if len(present) == 0 {
-		return absent
-	}
-	g.trans.partFrom(func(server string) bool {
-		absent[server] = !present[server]
-		return absent[server] && before[server]
-	})
-	return absent
-}
-
-// suffrage is the replica's own standing in the committed configuration.
-func (g *group) suffrage() (member, voter bool) {
-	for _, s := range g.members.Load().configuration.Servers {
-		if s.ID == g.self.id() {
-			return true, s.Suffrage == raft.Voter
-		}
-	}
-	return false, false
-}
-
-// await waits for a raft future, which may never be answered. The goroutine that
-// waits for it then stays behind until raft is shut down, or for good.
-func await(ctx context.Context, f raft.Future) error {
-	done := make(chan error, 1)
-	go func() { done <- f.Error() }()
+// pause waits; false if the context ended first.
+func pause(ctx context.Context, d time.Duration) bool {
 	select {
-	case err := <-done:
-		return err
+	case <-time.After(d):
+		return true
 	case <-ctx.Done():
-		return ctx.Err()
+		return false
 	}
 }

@@ -1,11 +1,13 @@
 package replica
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"strings"
 	"time"
 
 	"writ/internal/format"
@@ -14,8 +16,9 @@ import (
 // Every connection opens with one frame from the dialer, answered by one from the
 // acceptor. This is a wire format:
 //
-//	hello:  magic u32, format u16, length u16, then cluster, from, to (each
-//	        uvarint length + bytes), shard u32, epoch u64
+//	hello:  magic u32, format u16, length u16, then the cluster, node and
+//	        incarnation of the dialer, those of the acceptor (each uvarint
+//	        length + bytes), purpose u8
 //	answer: magic u32, format u16, length u16, then a text: empty = welcome,
 //	        else why not
 //
@@ -28,12 +31,17 @@ const (
 	frameMax  = 2048
 )
 
+// What a connection is for.
+const (
+	forMessages byte = 1 // see links
+	forSnapshot byte = 2 // see offer
+)
+
 // hello says who wants to speak to whom.
 type hello struct {
 	cluster  string
-	from, to string // server ids
-	shard    uint32
-	epoch    uint64
+	from, to Server // without generations
+	purpose  byte
 	format   uint32 // stands in the frame's head
 }
 
@@ -44,28 +52,33 @@ func (r *refusal) Error() string { return "connection refused by the peer: " + r
 
 func (h hello) marshal() []byte {
 	var b []byte
-	for _, s := range []string{h.cluster, h.from, h.to} {
+	for _, s := range []string{h.cluster, h.from.Node, h.from.Incarnation, h.to.Node, h.to.Incarnation} {
 		b = binary.AppendUvarint(b, uint64(len(s)))
 		b = append(b, s...)
 	}
-	b = binary.BigEndian.AppendUint32(b, h.shard)
-	return binary.BigEndian.AppendUint64(b, h.epoch)
+	return append(b, h.purpose)
 }
 
-var errHello = errors.New("handshake cannot be read")
+var (
+	errHello     = errors.New("handshake cannot be read")
+	errOlderPeer = errors.New("nodes of two versions that cannot replicate with each other are running: stop those of the older version and start the newer one on their data folders")
+)
 
 func parseHello(b []byte) (h hello, err error) {
-	for _, s := range []*string{&h.cluster, &h.from, &h.to} {
+	for _, s := range []*string{&h.cluster, &h.from.Node, &h.from.Incarnation, &h.to.Node, &h.to.Incarnation} {
 		n, size := binary.Uvarint(b)
 		if size <= 0 || n > uint64(len(b)-size) {
 			return hello{}, errHello
 		}
 		*s, b = string(b[size:size+int(n)]), b[size+int(n):]
+		if node, _, older := strings.Cut(h.from.Node, "#"); older { // protocol 1 names a replica here
+			return hello{from: Server{Node: node}}, errOlderPeer
+		}
 	}
-	if len(b) != 12 {
+	if len(b) != 1 || b[0] != forMessages && b[0] != forSnapshot {
 		return hello{}, errHello
 	}
-	h.shard, h.epoch = binary.BigEndian.Uint32(b), binary.BigEndian.Uint64(b[4:])
+	h.purpose = b[0]
 	return h, nil
 }
 
@@ -115,14 +128,22 @@ func greet(conn net.Conn, h hello, deadline time.Time) error {
 	if err := writeFrame(conn, h.format, h.marshal()); err != nil {
 		return fmt.Errorf("write handshake: %w", err)
 	}
-	answer, err := readFrame(conn)
-	if err != nil {
-		return err
+	return cmp.Or(readAnswer(conn), conn.SetDeadline(time.Time{}))
+}
+
+func readAnswer(r io.Reader) error {
+	reason, err := readFrame(r)
+	if len(reason) > 0 {
+		return &refusal{string(reason)}
 	}
-	if len(answer) > 0 {
-		return &refusal{string(answer)}
+	return err
+}
+
+func writeAnswer(w io.Writer, refused error) error {
+	if refused != nil {
+		return writeFrame(w, format.Base, []byte(refused.Error()))
 	}
-	return conn.SetDeadline(time.Time{})
+	return writeFrame(w, format.Base, nil)
 }
 
 // receive is the acceptor's side: check names the reason to refuse, if any.
@@ -142,15 +163,5 @@ func receive(conn net.Conn, check func(hello) error, deadline time.Time) (hello,
 	if err == nil {
 		err = check(h)
 	}
-	answer := ""
-	if err != nil {
-		answer = err.Error()
-	}
-	if writeErr := writeFrame(conn, format.Base, []byte(answer)); writeErr != nil {
-		return h, errors.Join(err, fmt.Errorf("answer handshake: %w", writeErr))
-	}
-	if err != nil {
-		return h, err
-	}
-	return h, conn.SetDeadline(time.Time{})
+	return h, cmp.Or(err, writeAnswer(conn, err), conn.SetDeadline(time.Time{}))
 }

@@ -3,6 +3,7 @@ package replica
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"net"
 	"strings"
 	"testing"
@@ -13,10 +14,10 @@ import (
 
 func TestHandshake(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, func(config *Config) { config.Timing.Dial, config.Timing.RPC = patience, patience })
+	c := newCluster(t, 1, patientDials)
 	c.startAll(1)
 	c.lease(0, 0)
-	good := hello{cluster: "cluster-1", from: c.server("b", 1).String(), to: c.server("a", 1).String(), shard: 0, epoch: 1, format: format.Base}
+	good := hello{cluster: "cluster-1", from: c.server("b", 1), to: c.server("a", 1), purpose: forMessages, format: format.Base}
 	for _, test := range []struct {
 		name   string
 		change func(*hello)
@@ -24,13 +25,11 @@ func TestHandshake(t *testing.T) {
 	}{
 		{"welcome", func(*hello) {}, ""},
 		{"another cluster", func(h *hello) { h.cluster = "cluster-2" }, "belongs to cluster cluster-1"},
-		{"another node", func(h *hello) { h.to = c.server("c", 1).String() }, "is a#disk-a#1"},
-		{"another generation", func(h *hello) { h.to = c.server("a", 2).String() }, "is a#disk-a#1"},
-		{"another incarnation", func(h *hello) { h.to = "a#other#1" }, "is a#disk-a#1"},
-		{"a shard that is not here", func(h *hello) { h.shard = 9 }, "serves no replica of shard 9"},
-		{"another epoch", func(h *hello) { h.epoch = 2 }, "is at epoch 1"},
+		{"another node", func(h *hello) { h.to = c.server("c", 1) }, "is node a, incarnation disk-a"},
+		{"another incarnation", func(h *hello) { h.to.Incarnation = "other" }, "is node a, incarnation disk-a"},
+		{"an older version", func(h *hello) { h.from.Node = "b#disk-b#1" }, "stop those of the older version"},
 		{"a newer format", func(h *hello) { h.format = format.Max + 1 }, "start a newer version"},
-		{"a sender without a name", func(h *hello) { h.from = "b" }, "sender"},
+		{"a sender without a name", func(h *hello) { h.from.Incarnation = "" }, "sender"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			conn, err := net.Dial("tcp", c.addrs["a"])
@@ -73,7 +72,7 @@ func TestHandshakeRefusesOtherProtocols(t *testing.T) {
 }
 
 func FuzzParseHello(f *testing.F) {
-	f.Add(hello{cluster: "c", from: "a#i#1", to: "b#i#2", shard: 3, epoch: 4}.marshal())
+	f.Add(hello{cluster: "c", from: Server{Node: "a", Incarnation: "i"}, purpose: forSnapshot}.marshal())
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		h, err := parseHello(b)
@@ -84,4 +83,42 @@ func FuzzParseHello(f *testing.F) {
 			t.Errorf("%+v came back as %+v, %v", h, again, err)
 		}
 	})
+}
+
+func FuzzParseEnvelope(f *testing.F) {
+	f.Add(envelope{shard: 3, epoch: 1}.encode(nil))
+	f.Add([]byte{3, 1, 1, 1, 9, 0x08, 8, 0x20, 2}) // a heartbeat
+	f.Fuzz(func(t *testing.T, b []byte) {
+		e, err := parseEnvelope(b, hello{})
+		if err != nil {
+			return
+		}
+		if again, err := parseEnvelope(e.encode(nil), hello{}); err != nil || !bytes.Equal(again.encode(nil), e.encode(nil)) {
+			t.Errorf("%+v came back as %+v, %v", e, again, err)
+		}
+	})
+}
+
+func TestSnapshotsReachOnlyTheirReplica(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, patientDials)
+	c.startAll(1)
+	c.write(0, "e", 0, "x")
+	r := c.host("a").Replica(0)
+	for want, change := range map[string]func(*offer){
+		"is a#disk-a#1":                func(o *offer) { o.To.Generation++ },
+		"serves no replica of shard 9": func(o *offer) { o.Shard = 9 },
+		"is at epoch 1":                func(o *offer) { o.Epoch++ },
+		"announced was":                func(o *offer) { o.Head.Index++ },
+	} {
+		head, content, err := r.snapshot()
+		if err != nil {
+			t.Fatal(err)
+		}
+		o := offerFor(r.group, head)
+		change(&o)
+		if err := errors.Join(sendTo(t, r.group, o, content), content.Close()); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want a refusal with %q", err, want)
+		}
+	}
 }

@@ -5,12 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"sync"
-	"time"
 
 	"writ/internal/durable"
 	"writ/internal/format"
@@ -40,13 +38,15 @@ type Host struct {
 	ctx       context.Context //nolint:containedctx // the host's life
 	cancel    context.CancelFunc
 	goroutine sync.WaitGroup
+	loop      *loop
+	links     *links
+	warned    sync.Map // see warn
 
 	mu       sync.Mutex
 	closed   bool
 	replicas map[uint32]*Replica
 	meta     *Meta
-	kept     []groupKey            // on disk since before this start
-	greeting map[net.Conn]struct{} // accepted, not yet handed to a group
+	kept     []groupKey // on disk since before this start
 }
 
 // NewHost opens the node's log and begins to listen. If the log is damaged the
@@ -64,7 +64,6 @@ func NewHost(c Config) (*Host, error) {
 		copySlot:  make(chan struct{}, 1),
 		room:      &room{ask: c.Room},
 		replicas:  map[uint32]*Replica{},
-		greeting:  map[net.Conn]struct{}{},
 	}
 	if err := h.checkHeld(); err != nil {
 		return nil, fmt.Errorf("replica host: %w", err)
@@ -81,8 +80,12 @@ func NewHost(c Config) (*Host, error) {
 		h.logger.Error("the shared log is damaged: all replicas of this node are quarantined", slog.Any("error", err))
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
+	h.loop = &loop{host: h, inbox: make(chan func(), inboxEvents), writes: newQueue[groupWrite](), groups: map[uint32]*group{}}
+	h.links = &links{host: h, outgoing: map[route]*queue[envelope]{}, incoming: map[string]int{}}
+	h.goroutine.Go(h.loop.run)
 	h.goroutine.Go(h.accept)
 	if h.log != nil {
+		h.goroutine.Go(h.loop.runWriter)
 		h.goroutine.Go(h.watchLog)
 	}
 	return h, nil
@@ -122,21 +125,15 @@ func (h *Host) tempDir() string { return filepath.Join(h.config.Dir, tmpDir) }
 // nil; everything else that prevents opening is an error, and it may be tried
 // again.
 func (h *Host) Open(c ShardConfig) error {
-	self := Server{Node: h.config.Node, Incarnation: h.config.Incarnation, Generation: c.Generation}
-	if err := c.validate(self); err != nil {
+	if err := c.validate(h.server(c.Generation)); err != nil {
 		return fmt.Errorf("open shard %d: %w", c.Shard, err)
 	}
 	logger := h.logger.With(slog.Any("shard", c.Shard), slog.Uint64("generation", c.Generation))
 	key := groupKey{shard: c.Shard, epoch: c.Epoch, generation: c.Generation}
-	r := &Replica{
-		group: newGroup(self, key, h.config.Timing, logger), host: h, config: c,
-		stop: make(chan struct{}), state: Opening,
-	}
+	r := &Replica{config: c, state: Opening}
+	r.group = h.newGroup(key, r, logger)
+	r.copies = &copies{replica: r, dir: h.tempDir(), older: map[*fileCopy]struct{}{}}
 	r.closing = sync.OnceValue(r.closeNow)
-	r.onSuspend = func() { r.endLease(errSuspended) }
-	r.leads = func() bool { return r.Lease() != nil }
-	r.flushes.born = time.Now()
-	r.flushingFor = r.flushes.age
 	if err := h.add(r); err != nil {
 		return fmt.Errorf("open shard %d: %w", c.Shard, err)
 	}
@@ -256,6 +253,25 @@ func (h *Host) Replicas() []*Replica {
 	return all
 }
 
+// groups are the groups that run.
+func (h *Host) groups() (running []*group) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.meta != nil {
+		running = append(running, h.meta.group)
+	}
+	for _, r := range h.replicas {
+		if state, _ := r.standing(); state == Serving {
+			running = append(running, r.group)
+		}
+	}
+	return running
+}
+
+func (h *Host) server(generation uint64) Server {
+	return Server{Node: h.config.Node, Incarnation: h.config.Incarnation, Generation: generation}
+}
+
 // Kept is the newest generation of a shard's replica under an epoch that the log
 // has remembered since before this start and that has not been dropped since, 0
 // for none. It may be a voter that its group needs.
@@ -331,13 +347,16 @@ func (h *Host) shut(meta *Meta) error {
 		closing.Go(func() { note(r.close()) })
 	}
 	if meta != nil {
-		closing.Go(func() { note(meta.close()) })
+		closing.Go(func() { note(meta.stop()) })
 	}
 	closing.Wait()
 	h.cancel()
 	note(ignoreClosed(h.config.Listener.Close()))
-	h.dropGreetings()
-	h.goroutine.Wait()
+	limit := stopLimit
+	if h.log != nil && h.log.failure.Load() != nil {
+		limit = closeLimit
+	}
+	note(wrap("stop the loop", within(limit, func() error { h.goroutine.Wait(); return nil })))
 	if h.log != nil {
 		note(h.log.close())
 	}

@@ -3,6 +3,7 @@ package replica
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/persistence/consensus"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
@@ -22,12 +24,8 @@ import (
 // patience bounds every wait of a test; a healthy one takes a fraction of it.
 const patience = 30 * time.Second
 
-// testTiming has followers hear of commits soon, and no election without need: see
-// openAll for the first one.
 func testTiming() Timing {
 	t := DefaultTiming()
-	t.Commit, t.Stagger = 20*time.Millisecond, 100*time.Millisecond
-	t.Enqueue = patience           // raft's main loop takes nothing while it waits for a slow disk
 	t.SnapshotInterval = time.Hour // tests take snapshots themselves
 	return t
 }
@@ -165,8 +163,8 @@ func (c *cluster) openAll(shard uint32) {
 	}
 	// One of them stands at once: waiting for a timeout is most of what a test takes.
 	r := c.host(c.nodes[rand.N(len(c.nodes))]).Replica(shard)
-	if leader, _ := r.believes(); leader == (Server{}) && r.started() {
-		_ = r.trans.timeoutNow()
+	if r.view().Leader == (Server{}) {
+		r.do((*consensus.Core).Campaign)
 	}
 }
 
@@ -380,9 +378,8 @@ func (c *cluster) sever(name string) *Host {
 	delete(c.addrs, name)
 	c.mu.Unlock()
 	_ = h.config.Listener.Close()
-	for _, g := range h.groups() {
-		g.trans.cut()
-	}
+	h.cancel()
+	h.failAll(errors.New("killed"))
 	c.t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()

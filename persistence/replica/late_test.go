@@ -49,15 +49,18 @@ func (l *lateListener) Accept() (net.Conn, error) {
 
 type lateConn struct {
 	net.Conn
-	late *retransmission
-	held atomic.Bool
-	once sync.Once
+	late    *retransmission
+	held    atomic.Bool
+	once    sync.Once
+	offered bool
 }
 
-// Read implements net.Conn. A snapshot begins with a message that names its version.
+// Read implements net.Conn. It holds up the content, which follows the offer.
 func (c *lateConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if bytes.Contains(b[:n], []byte("SnapshotVersion")) && c.late.seen.CompareAndSwap(false, true) {
+	content := c.offered
+	c.offered = bytes.Contains(b[:n], []byte(`"CRC"`))
+	if content && c.late.seen.CompareAndSwap(false, true) {
 		c.held.Store(true)
 		close(c.late.held)
 		<-c.late.release
@@ -143,9 +146,7 @@ func TestLateSnapshotOfTheMetaGroupIsNotInstalled(t *testing.T) {
 	for i := range 100 {
 		put(t, metas, "n", fmt.Sprint(i))
 	}
-	if err := a.raft.Snapshot().Error(); err != nil {
-		t.Fatal(err)
-	}
+	trimNow(t, a.group)
 	b, err := c.host("b").OpenMeta(MetaConfig{Generation: 1})
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"writ/persistence/consensus"
 )
 
 // What is appended is never overwritten by what is filled ahead of it, and the file
@@ -98,12 +100,12 @@ func TestFailedFillingIsNoFailure(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := newGroupLog(node, groupKey{shard: 1}, nil, func(error) {})
+	l := newGroupLog(node, groupKey{shard: 1})
 	store(t, l, entries(1, 5, 1))
 	<-failed
 	store(t, l, entries(6, 10, 1))
 	broken.Store(true)
-	if err := aside(func() error { return l.StoreLogs(entries(11, 11, 1)) }); !errors.Is(err, errEnded) {
+	if err := tryWrite(l, consensus.Write{Entries: entries(11, 11, 1)}); !errors.Is(err, errEnded) {
 		t.Errorf("append: %v, want the goroutine to end", err)
 	}
 	_ = node.close()

@@ -3,11 +3,9 @@ package replica
 import (
 	"encoding/binary"
 	"errors"
-	"time"
-
-	"github.com/hashicorp/raft"
 
 	"writ/internal/format"
+	"writ/persistence/consensus"
 )
 
 // Keys of the shared log store: shard u32, epoch u64, generation u64, class u8,
@@ -22,7 +20,7 @@ const (
 	logKeyLen   = prefixLen + 1 + 8
 )
 
-// metaShard is the shard number of the meta group in keys and handshakes.
+// metaShard is the shard number of the meta group in keys and messages.
 const metaShard = ^uint32(0)
 
 // groupKey names one replica's part of the shared log store.
@@ -32,7 +30,7 @@ type groupKey struct {
 }
 
 func (g groupKey) prefix() []byte {
-	b := make([]byte, 0, prefixLen)
+	b := make([]byte, 0, logKeyLen)
 	b = binary.BigEndian.AppendUint32(b, g.shard)
 	b = binary.BigEndian.AppendUint64(b, g.epoch)
 	return binary.BigEndian.AppendUint64(b, g.generation)
@@ -62,68 +60,36 @@ func groupOf(key []byte) (groupKey, bool) {
 	}, true
 }
 
-// Values of log entries: format u8, type u8, term u64, time of append (Unix
-// nanoseconds, u64), length of extensions (uvarint), extensions, data.
+// Values of log entries: format u8, kind u8, term u64, eight bytes that mean nothing, a
+// zero byte, data.
 const (
 	entryFormat = 1
-	entryHead   = 1 + 1 + 8 + 8
+	entryHead   = 1 + 1 + 8 + 8 + 1
 )
 
 var errEntry = errors.New("log entry cannot be read")
 
-func entrySize(l *raft.Log) int {
-	return entryHead + uvarintLen(uint64(len(l.Extensions))) + len(l.Extensions) + len(l.Data)
+func entrySize(e consensus.Entry) int { return entryHead + len(e.Data) }
+
+func appendEntry(b []byte, e consensus.Entry) []byte {
+	head := [entryHead]byte{entryFormat, byte(e.Kind)}
+	binary.BigEndian.PutUint64(head[2:], e.Term)
+	return append(append(b, head[:]...), e.Data...)
 }
 
-func appendEntry(b []byte, l *raft.Log) []byte {
-	b = append(b, entryFormat, byte(l.Type))
-	b = binary.BigEndian.AppendUint64(b, l.Term)
-	var at int64
-	if !l.AppendedAt.IsZero() {
-		at = l.AppendedAt.UnixNano()
-	}
-	b = binary.BigEndian.AppendUint64(b, uint64(at))
-	b = binary.AppendUvarint(b, uint64(len(l.Extensions)))
-	b = append(b, l.Extensions...)
-	return append(b, l.Data...)
-}
-
-// parseEntry reads a value. The log keeps no reference to it.
-func parseEntry(value []byte, index uint64, l *raft.Log) error {
+// parseEntry reads a value, of which the entry's data is a part.
+func parseEntry(value []byte, index uint64) (e consensus.Entry, err error) {
 	if len(value) > 0 {
 		if err := format.Check("the log entry", uint32(value[0])); err != nil {
-			return err
+			return e, err
 		}
 	}
-	if len(value) < entryHead+1 || value[0] != entryFormat {
-		return errEntry
+	if len(value) < entryHead || value[0] != entryFormat || value[entryHead-1] != 0 {
+		return e, errEntry
 	}
-	n, size := binary.Uvarint(value[entryHead:])
-	rest := len(value) - entryHead - size
-	if size <= 0 || rest < 0 || n > uint64(rest) {
-		return errEntry
+	switch kind := consensus.Kind(value[1]); kind {
+	case consensus.KindCommand, consensus.KindEmpty, consensus.KindConfiguration:
+		return consensus.Entry{Index: index, Term: binary.BigEndian.Uint64(value[2:]), Kind: kind, Data: value[entryHead:]}, nil
 	}
-	body := append([]byte(nil), value[entryHead+size:]...)
-	*l = raft.Log{
-		Index: index,
-		Term:  binary.BigEndian.Uint64(value[2:]),
-		Type:  raft.LogType(value[1]),
-		Data:  body[n:],
-	}
-	if n > 0 {
-		l.Extensions = body[:n:n]
-	}
-	if at := int64(binary.BigEndian.Uint64(value[10:])); at != 0 {
-		l.AppendedAt = time.Unix(0, at)
-	}
-	return nil
-}
-
-func uvarintLen(v uint64) int {
-	n := 1
-	for v >= 0x80 {
-		v >>= 7
-		n++
-	}
-	return n
+	return e, errEntry
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"writ/internal/fault"
 	"writ/internal/mutant"
 )
 
@@ -24,9 +25,6 @@ const (
 	logMemTableBytes = 16 << 20
 	logCacheBytes    = 8 << 20
 	logFormat        = pebble.FormatValueSeparation // the newest stable format of pebble 2.1
-	// syncGather is the pause between two syncs while several groups have
-	// something to sync: each sync then serves more of them.
-	syncGather = 300 * time.Microsecond
 	// closeLimit bounds the wait for a log store that has failed.
 	closeLimit = 2 * time.Second
 	// slowDisk is how long a write or sync takes before it is warned of.
@@ -45,18 +43,22 @@ var errLogClosed = errors.New("the shared log is closed")
 // noticed only if a shard file has got further (see checkEnd).
 //
 // Its first failure is final: every goroutine that meets it, then or later, ends
-// (see die), because neither raft nor pebble can carry on after one.
+// (see die), because pebble cannot carry on after one.
 type nodeLog struct {
 	db      *pebble.DB
 	lock    *pebble.Lock
 	timer   io.Closer // of what times the disk
 	logger  *slog.Logger
 	born    time.Time // clock of appends
-	waiting atomic.Int64
 	failure atomic.Pointer[error]
 	failing sync.Once
 	failed  chan struct{} // closed by the first failure
 	close   func() error  // once
+
+	// One commit at a time, so that the watchdog sees each: appending is when it began,
+	// since born, and 0 if there is none.
+	committing sync.Mutex
+	appending  atomic.Int64
 }
 
 // errLocked says that another process, or another host in this one, has the log
@@ -98,7 +100,6 @@ func openNodeLog(dir string, fs vfs.FS, logger *slog.Logger) (*nodeLog, error) {
 		FormatMajorVersion:          logFormat,
 		Logger:                      pebbleLogger{l},
 		EventListener:               l.events(),
-		WALMinSyncInterval:          l.syncInterval,
 		CompactionConcurrencyRange:  func() (int, int) { return 1, 1 },
 	}
 	var db *pebble.DB
@@ -158,24 +159,28 @@ func hasLogFiles(dir string) bool {
 	return false
 }
 
-// syncInterval gathers syncs only while others wait: a lone client does not pay.
-func (l *nodeLog) syncInterval() time.Duration {
-	if l.waiting.Load() > 2 {
-		return syncGather
-	}
-	return 0
+// commit writes a batch durably, and releases it.
+func (l *nodeLog) commit(b *pebble.Batch) {
+	l.committing.Lock()
+	defer l.committing.Unlock()
+	l.appending.Store(int64(time.Since(l.born)))
+	defer l.appending.Store(0)
+	_ = fault.Point(fault.BeforeAppend)
+	l.must("commit", func() error {
+		if err := b.Commit(&pebble.WriteOptions{Sync: !mutant.Off(mutant.Sync)}); err != nil {
+			return err
+		}
+		return b.Close()
+	})
 }
 
-// commit writes a batch durably.
-func (l *nodeLog) commit(b *pebble.Batch) {
-	l.waiting.Add(1)
-	defer l.waiting.Add(-1)
-	l.must("commit", func() error {
-		if mutant.Off(mutant.Sync) {
-			return b.Commit(pebble.NoSync)
-		}
-		return b.Commit(pebble.Sync)
-	})
+// appendingFor is how long the commit in progress has taken so far.
+func (l *nodeLog) appendingFor() time.Duration {
+	began := l.appending.Load()
+	if began == 0 {
+		return 0
+	}
+	return time.Since(l.born) - time.Duration(began)
 }
 
 // must runs an operation on the store. If it fails in any way the store has
@@ -190,7 +195,7 @@ func (l *nodeLog) must(what string, operation func() error) {
 }
 
 // die marks the store failed and ends the calling goroutine. Its deferred calls
-// run; raft and pebble never see the error.
+// run; pebble never sees the error.
 func (l *nodeLog) die(err error) {
 	l.fail(err)
 	runtime.Goexit()
@@ -282,8 +287,8 @@ func (p pebbleLogger) Fatalf(format string, args ...any) {
 	p.log.die(fmt.Errorf(format, args...))
 }
 
-// guarded runs what reads the log or the state of raft, and turns a panic into a
-// *panicked: while these are opened that is damage.
+// guarded runs pebble or a core, and turns a panic into a
+// *panicked: while the log is opened that is damage.
 func guarded(f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {

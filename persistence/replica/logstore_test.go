@@ -2,20 +2,22 @@ package replica
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/google/go-cmp/cmp"
-	"github.com/hashicorp/raft"
+
+	"writ/persistence/consensus"
 )
 
 func openTestLog(t *testing.T, dir string) *nodeLog {
@@ -28,31 +30,43 @@ func openTestLog(t *testing.T, dir string) *nodeLog {
 	return l
 }
 
-// testGroup is a log whose floor the test moves.
-func testGroup(t *testing.T, node *nodeLog, shard uint32, floor *atomic.Uint64) *groupLog {
-	t.Helper()
-	return newGroupLog(node, groupKey{shard: shard, epoch: 1, generation: 7}, floor.Load,
-		func(err error) { t.Errorf("log failed: %v", err) })
+func testGroup(node *nodeLog, shard uint32) *groupLog {
+	return newGroupLog(node, groupKey{shard: shard, epoch: 1, generation: 7})
 }
 
-func entries(from, to, term uint64) (logs []*raft.Log) {
+func tryWrite(l *groupLog, w consensus.Write) error {
+	return aside(func() error { l.write(w); return nil })
+}
+
+func (l *groupLog) putNumber(name string, value uint64) {
+	l.put(name, binary.BigEndian.AppendUint64(nil, value))
+}
+
+// loseEnd takes the entries from an index on out of a log.
+func loseEnd(t *testing.T, l *groupLog, index uint64) {
+	t.Helper()
+	if err := l.node.db.DeleteRange(l.key.log(index), l.key.end(), pebble.Sync); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func entries(from, to, term uint64) (logs []consensus.Entry) {
 	for i := from; i <= to; i++ {
-		logs = append(logs, &raft.Log{Index: i, Term: term, Data: fmt.Appendf(nil, "entry %d of %d", i, term)})
+		logs = append(logs, consensus.Entry{Index: i, Term: term, Data: fmt.Appendf(nil, "entry %d of %d", i, term)})
 	}
 	return logs
 }
 
-func store(t *testing.T, l *groupLog, logs []*raft.Log) {
+func store(t *testing.T, l *groupLog, logs []consensus.Entry) {
 	t.Helper()
-	if err := l.StoreLogs(logs); err != nil {
+	if err := tryWrite(l, consensus.Write{Entries: logs}); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func wantBounds(t *testing.T, l *groupLog, first, last uint64) {
 	t.Helper()
-	gotFirst, _ := l.FirstIndex()
-	gotLast, _ := l.LastIndex()
+	gotFirst, gotLast := l.bounds()
 	if gotFirst != first || gotLast != last {
 		t.Errorf("log runs from %d to %d, want %d to %d", gotFirst, gotLast, first, last)
 	}
@@ -60,11 +74,11 @@ func wantBounds(t *testing.T, l *groupLog, first, last uint64) {
 
 func wantEntry(t *testing.T, l *groupLog, index, term uint64) {
 	t.Helper()
-	var got raft.Log
-	if err := l.GetLog(index, &got); err != nil {
+	got, err := l.read(index, index+1, 0)
+	if err != nil {
 		t.Fatalf("entry %d: %v", index, err)
 	}
-	want := raft.Log{Index: index, Term: term, Data: fmt.Appendf(nil, "entry %d of %d", index, term)}
+	want := entries(index, index, term)
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("entry %d (-want +got):\n%s", index, diff)
 	}
@@ -73,91 +87,74 @@ func wantEntry(t *testing.T, l *groupLog, index, term uint64) {
 func TestLogKeepsEntriesAcrossReopening(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	var floor atomic.Uint64
 	node := openTestLog(t, dir)
-	l := testGroup(t, node, 1, &floor)
+	l := testGroup(node, 1)
 	wantBounds(t, l, 0, 0)
 	store(t, l, entries(1, 200, 3))
-	at := time.Unix(1700000000, 12345)
-	odd := &raft.Log{Index: 201, Term: 4, Type: raft.LogConfiguration, Data: []byte{}, Extensions: []byte("ext"), AppendedAt: at}
-	store(t, l, []*raft.Log{odd})
-	other := testGroup(t, node, 2, &floor)
+	odd := []consensus.Entry{{Index: 201, Term: 4, Kind: consensus.KindConfiguration, Data: []byte{}}}
+	store(t, l, odd)
+	other := testGroup(node, 2)
 	store(t, other, entries(1, 3, 9))
 	if err := node.close(); err != nil {
 		t.Fatal(err)
 	}
 
 	node = openTestLog(t, dir)
-	l = testGroup(t, node, 1, &floor)
+	l = testGroup(node, 1)
 	wantBounds(t, l, 1, 201)
 	wantEntry(t, l, 1, 3)
 	wantEntry(t, l, 200, 3)
-	var got raft.Log
-	if err := l.GetLog(201, &got); err != nil {
-		t.Fatal(err)
+	if got, err := l.read(201, 202, 0); err != nil || !cmp.Equal(odd, got) {
+		t.Errorf("entry 201 is %v, %v", got, err)
 	}
-	if diff := cmp.Diff(odd, &got); diff != "" {
-		t.Error(diff)
+	if got, err := l.read(1, 202, 100); err != nil || len(got) != 4 {
+		t.Errorf("100 bytes are %d entries, %v", len(got), err)
 	}
-	for _, index := range []uint64{0, 202} {
-		if err := l.GetLog(index, &got); !errors.Is(err, raft.ErrLogNotFound) {
-			t.Errorf("entry %d: %v, want not found", index, err)
-		}
-	}
-	wantBounds(t, testGroup(t, node, 2, &floor), 1, 3)
-	wantBounds(t, testGroup(t, node, 3, &floor), 0, 0)
+	wantBounds(t, testGroup(node, 2), 1, 3)
+	wantBounds(t, testGroup(node, 3), 0, 0)
 }
 
 func TestCutAtTheBeginningStopsAtTheFloor(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	var floor atomic.Uint64
 	node := openTestLog(t, dir)
-	l := testGroup(t, node, 1, &floor)
+	l := testGroup(node, 1)
 	store(t, l, entries(1, 100, 1))
+	floor := uint64(0)
 	cut := func(to, first uint64) {
 		t.Helper()
-		if err := l.DeleteRange(1, to); err != nil {
+		if err := tryWrite(l, consensus.Write{Trim: l.firstNeeded(100-to, floor)}); err != nil {
 			t.Fatal(err)
 		}
 		wantBounds(t, l, first, 100)
 	}
 	cut(50, 1) // nothing is flushed
-	floor.Store(40)
+	floor = 40
 	cut(50, 40) // the entry at the floor stays
-	floor.Store(80)
+	floor = 80
 	l.pin(60, time.Now().Add(time.Hour))
 	cut(70, 60) // a snapshot on its way
 	l.pin(60, time.Now())
 	cut(70, 71)
-	var got raft.Log
-	if err := l.GetLog(70, &got); !errors.Is(err, raft.ErrLogNotFound) {
-		t.Errorf("a cut entry: %v, want not found", err)
-	}
 	wantEntry(t, l, 71, 1)
 	if err := node.close(); err != nil {
 		t.Fatal(err)
 	}
-	wantBounds(t, testGroup(t, openTestLog(t, dir), 1, &floor), 71, 100)
+	wantBounds(t, testGroup(openTestLog(t, dir), 1), 71, 100)
 }
 
 func TestCutAtTheEnd(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	var floor atomic.Uint64
 	node := openTestLog(t, dir)
-	l := testGroup(t, node, 1, &floor)
+	l := testGroup(node, 1)
 	store(t, l, entries(1, 100, 1))
-	if err := l.DeleteRange(61, 100); err != nil {
-		t.Fatal(err)
-	}
-	wantBounds(t, l, 1, 60)
 	store(t, l, entries(61, 62, 2))
 	wantEntry(t, l, 61, 2)
 	if err := node.close(); err != nil {
 		t.Fatal(err)
 	}
-	l = testGroup(t, openTestLog(t, dir), 1, &floor)
+	l = testGroup(openTestLog(t, dir), 1)
 	wantBounds(t, l, 1, 62)
 	wantEntry(t, l, 60, 1)
 	wantEntry(t, l, 62, 2)
@@ -166,40 +163,35 @@ func TestCutAtTheEnd(t *testing.T) {
 func TestEmptiedLogContinuesBehindASnapshot(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	var floor atomic.Uint64
 	node := openTestLog(t, dir)
-	l := testGroup(t, node, 1, &floor)
+	l := testGroup(node, 1)
 	store(t, l, entries(1, 100, 1))
-	if err := l.DeleteRange(1, 100); err != nil {
-		t.Fatal(err)
-	}
+	l.empty(500)
 	wantBounds(t, l, 0, 0)
 	store(t, l, entries(501, 502, 2))
 	wantBounds(t, l, 501, 502)
 	if err := node.close(); err != nil {
 		t.Fatal(err)
 	}
-	wantBounds(t, testGroup(t, openTestLog(t, dir), 1, &floor), 501, 502)
+	wantBounds(t, testGroup(openTestLog(t, dir), 1), 501, 502)
 }
 
 func TestLogTrimsByBytes(t *testing.T) {
 	t.Parallel()
-	var floor atomic.Uint64
-	floor.Store(1 << 30)
-	l := testGroup(t, openTestLog(t, t.TempDir()), 1, &floor)
+	l := testGroup(openTestLog(t, t.TempDir()), 1)
 	l.limit = 8 << 20
 	big := make([]byte, 32<<10)
 	for i := uint64(1); i <= 640; i++ {
-		store(t, l, []*raft.Log{{Index: i, Term: 1, Data: big}})
+		store(t, l, []consensus.Entry{{Index: i, Term: 1, Data: big}})
 	}
 	select {
 	case <-l.oversize:
 	default:
 		t.Fatal("20 MiB did not count as oversize")
 	}
-	before := l.bytes()
-	l.trim(4 << 20)
-	if after := l.bytes(); after >= before || after < 4<<20 || after > 6<<20 {
+	before := l.sizes.total
+	l.write(consensus.Write{Trim: l.firstNeeded(l.above(4<<20), 640)})
+	if after := l.sizes.total; after >= before || after < 4<<20 || after > 6<<20 {
 		t.Errorf("trimmed from %d to %d bytes, want about 4 MiB", before, after)
 	}
 	first, last := l.bounds()
@@ -208,16 +200,15 @@ func TestLogTrimsByBytes(t *testing.T) {
 	}
 }
 
-func TestAppendWithAGapFailsTheReplica(t *testing.T) {
+func TestAppendWithAGapFailsTheLog(t *testing.T) {
 	t.Parallel()
-	var failure error
-	l := newGroupLog(openTestLog(t, t.TempDir()), groupKey{shard: 1}, nil, func(err error) { failure = err })
+	l := newGroupLog(openTestLog(t, t.TempDir()), groupKey{shard: 1})
 	store(t, l, entries(1, 5, 1))
-	if err := aside(func() error { return l.StoreLogs(entries(7, 8, 1)) }); !errors.Is(err, errEnded) {
+	if err := tryWrite(l, consensus.Write{Entries: entries(7, 8, 1)}); !errors.Is(err, errEnded) {
 		t.Errorf("append: %v, want the goroutine to end", err)
 	}
-	if failure == nil {
-		t.Error("the replica did not fail")
+	if l.node.failure.Load() == nil {
+		t.Error("the log did not fail")
 	}
 	wantBounds(t, l, 1, 5)
 }
@@ -226,30 +217,22 @@ func TestStableValues(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	node := openTestLog(t, dir)
-	l := newGroupLog(node, groupKey{shard: 1}, nil, nil)
+	l := newGroupLog(node, groupKey{shard: 1})
 	if !l.pristine() {
 		t.Error("a new log is not pristine")
 	}
-	if v, err := l.Get([]byte("none")); v != nil || err != nil {
-		t.Errorf("missing value: %v, %v", v, err)
-	}
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
+	for _, vote := range []consensus.Vote{{Term: 5, For: Server{Node: "a", Incarnation: "i", Generation: 1}}, {Term: 6}} {
+		if err := errors.Join(tryWrite(l, consensus.Write{Vote: &vote}), l.node.close()); err != nil {
 			t.Fatal(err)
 		}
+		if l = newGroupLog(openTestLog(t, dir), l.key); l.vote() != vote {
+			t.Errorf("the vote is %v, want %v", l.vote(), vote)
+		}
 	}
-	must(l.SetUint64([]byte(stableTerm), 5))
-	must(l.SetUint64([]byte(stableVoteTerm), 5))
-	must(l.Set([]byte(stableVoteFor), []byte("a")))
-	must(l.SetUint64([]byte(stableVoteTerm), 6)) // a crash here must not leave the vote with "a"
-	must(node.close())
-	l = newGroupLog(openTestLog(t, dir), groupKey{shard: 1}, nil, nil)
-	if term, _ := l.GetUint64([]byte(stableVoteTerm)); term != 6 {
-		t.Errorf("vote term is %d", term)
-	}
-	if vote, _ := l.Get([]byte(stableVoteFor)); vote != nil {
-		t.Errorf("the vote of the older term is still there: %q", vote)
+	l.putNumber(stableVoteTerm, 6) // an older version wrote the candidate in a second step
+	l.put(stableVoteFor, nil)
+	if l.vote().For == (Server{}) {
+		t.Error("a vote without a candidate can be given again")
 	}
 	if l.pristine() {
 		t.Error("a log with a term is pristine")
@@ -258,14 +241,13 @@ func TestStableValues(t *testing.T) {
 
 func TestDropRemovesOneGroupAndLeavesItsMark(t *testing.T) {
 	t.Parallel()
-	var floor atomic.Uint64
 	node := openTestLog(t, t.TempDir())
-	a, b := testGroup(t, node, 1, &floor), testGroup(t, node, 2, &floor)
+	a, b := testGroup(node, 1), testGroup(node, 2)
 	store(t, a, entries(1, 10, 1))
 	store(t, b, entries(1, 10, 1))
 	a.putNumber(stableTerm, 3)
 	node.drop(a.key)
-	a = testGroup(t, node, 1, &floor)
+	a = testGroup(node, 1)
 	wantBounds(t, a, 0, 0)
 	if term := a.number(stableTerm); term != 0 {
 		t.Errorf("term %d survived", term)
@@ -273,7 +255,7 @@ func TestDropRemovesOneGroupAndLeavesItsMark(t *testing.T) {
 	if a.value(stableDropped) == nil {
 		t.Error("no mark was left")
 	}
-	wantBounds(t, testGroup(t, node, 2, &floor), 1, 10)
+	wantBounds(t, testGroup(node, 2), 1, 10)
 	if got := len(node.groups()); got != 2 {
 		t.Errorf("%d groups have keys, want 2", got)
 	}
@@ -292,14 +274,14 @@ func TestFailingDiskFailsTheNodeAndEndsGoroutines(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := newGroupLog(node, groupKey{shard: 1}, nil, func(error) {})
+	l := newGroupLog(node, groupKey{shard: 1})
 	store(t, l, entries(1, 5, 1))
 	broken.Store(true)
-	if err := aside(func() error { return l.StoreLogs(entries(6, 6, 1)) }); !errors.Is(err, errEnded) {
+	if err := tryWrite(l, consensus.Write{Entries: entries(6, 6, 1)}); !errors.Is(err, errEnded) {
 		t.Fatalf("append: %v, want the goroutine to end", err)
 	}
 	<-node.failed
-	if err := aside(func() error { return l.SetUint64([]byte(stableTerm), 1) }); !errors.Is(err, errEnded) {
+	if err := tryWrite(l, consensus.Write{Vote: &consensus.Vote{Term: 1}}); !errors.Is(err, errEnded) {
 		t.Errorf("stable write: %v, want the goroutine to end", err)
 	}
 	if err := node.close(); err == nil {
@@ -323,9 +305,9 @@ func TestDamagedLogIsAnError(t *testing.T) {
 		t.Run(damage.name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "log")
 			node := openTestLog(t, dir)
-			l := newGroupLog(node, groupKey{shard: 1}, nil, nil)
+			l := newGroupLog(node, groupKey{shard: 1})
 			for i := uint64(1); i <= 100; i++ {
-				store(t, l, []*raft.Log{{Index: i, Term: 1, Data: make([]byte, 4<<10)}})
+				store(t, l, []consensus.Entry{{Index: i, Term: 1, Data: make([]byte, 4<<10)}})
 			}
 			if err := node.close(); err != nil {
 				t.Fatal(err)
@@ -363,49 +345,28 @@ func damageMiddle(path string) error {
 	return os.WriteFile(path, content, 0o600)
 }
 
-// A leader that has been replaced still sends from the end of its log while that end
-// is cut off and written anew. What is not there then is no damage.
-func TestReadingWhatIsCutOff(t *testing.T) {
+func TestSlowDiskUnderTheLogIsWarnedOf(t *testing.T) {
 	t.Parallel()
-	var floor atomic.Uint64
-	node, err := openNodeLog("log", vfs.NewMem(), slog.New(slog.DiscardHandler))
+	var slow atomic.Bool
+	answers, said := make(chan struct{}), &told{}
+	fs := errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if slow.Load() && op.Kind == errorfs.OpFileSyncData {
+			<-answers
+		}
+		return nil
+	}))
+	log, err := openNodeLog(t.TempDir(), fs, slog.New(slog.NewTextHandler(said, nil)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = node.close() }()
-	l := testGroup(t, node, 1, &floor)
-	const first, last = 10, 10 + cacheEntries + 10 // the first ones are not cached
-	store(t, l, entries(1, last, 1))
-	done := make(chan struct{})
-	var readers sync.WaitGroup
-	for range 2 {
-		readers.Go(func() {
-			defer func() { // a failed replica ends the goroutine
-				select {
-				case <-done:
-				default:
-					t.Error("a reader has ended")
-				}
-			}()
-			for {
-				select {
-				case <-done:
-					return
-				default:
-				}
-				var got raft.Log
-				if err := l.GetLog(first, &got); err != nil && !errors.Is(err, raft.ErrLogNotFound) {
-					t.Error(err)
-				}
-			}
-		})
-	}
-	for range 1000 {
-		if err := l.DeleteRange(first, last); err != nil {
-			t.Fatal(err)
+	slow.Store(true)
+	written := make(chan error)
+	go func() { written <- log.db.Set([]byte("k"), nil, nil) }()
+	defer func() {
+		close(answers)
+		if err := errors.Join(<-written, log.close()); err != nil {
+			t.Error(err)
 		}
-		store(t, l, entries(first, last, 1))
-	}
-	close(done)
-	readers.Wait()
+	}()
+	eventually(t, "a warning", func() bool { return said.count("slow disk") > 0 })
 }

@@ -1,110 +1,110 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-
-	"github.com/hashicorp/raft"
+	"slices"
+	"time"
 
 	"writ/actors/entity"
+	"writ/persistence/consensus"
 )
 
 // errNotLeader is the answer of everything that only a leader can do. It carries
 // the believed leader and its term as details.
 func (g *group) errNotLeader() error {
-	leader, term := g.believes()
+	v := g.view()
 	e := entity.Errorf(entity.NotExecuted, "this node does not lead shard %d", g.key.shard)
-	return e.With("leader", leader.Node).With("term", fmt.Sprint(term))
+	return e.With("leader", v.Leader.Node).With("term", fmt.Sprint(v.Term))
 }
 
-// addLearner takes a server in without a vote. It is nil if the server is in.
-func (g *group) addLearner(ctx context.Context, s Server) error {
-	if err := s.validate(); err != nil {
-		return fmt.Errorf("add learner: %w", err)
+// Server is this replica's name in the group's configuration.
+func (g *group) Server() Server { return g.self }
+
+// Members are the servers of the last configuration that was applied here.
+func (g *group) Members() (voters, learners []Server) {
+	m := g.members.Load()
+	return slices.Clone(m.Voters), slices.Clone(m.Learners)
+}
+
+// AddLearner takes a replica into the group without a vote. Like Promote and Remove it
+// works on the leader only, changes nothing if it is so already, and fails if the
+// configuration changes at the same time.
+func (g *group) AddLearner(ctx context.Context, s Server) error {
+	return g.change(ctx, "add learner "+s.String(), func(m consensus.Members) (consensus.Members, error) {
+		for _, present := range m.All() {
+			if present == s {
+				return m, nil
+			} else if present.Node == s.Node {
+				return m, fmt.Errorf("node %s still has the replica %s", s.Node, present)
+			}
+		}
+		return m.WithLearner(s), s.Validate()
+	})
+}
+
+// Promote gives a learner its vote.
+func (g *group) Promote(ctx context.Context, s Server) error {
+	return g.change(ctx, "promote "+s.String(), func(m consensus.Members) (consensus.Members, error) {
+		if !m.Has(s) {
+			return m, errors.New("it is not a learner")
+		}
+		return m.WithVoter(s), nil
+	})
+}
+
+// Remove takes a replica out of the group. The replica is not told, and lives until it
+// is dropped. A leader that is to remove itself hands over, and the next one must be asked.
+func (g *group) Remove(ctx context.Context, s Server) error {
+	if s == g.self {
+		return cmp.Or(g.TransferLeadership(ctx, ""), g.errNotLeader())
 	}
-	return g.change(ctx, "add learner "+s.String(), func(m *members) (raft.IndexFuture, error) {
-		for _, present := range m.configuration.Servers {
-			switch {
-			case present.ID == s.id():
-				return nil, nil
-			case present.Address == s.address():
-				return nil, fmt.Errorf("node %s still has the replica %s", s.Node, present.ID)
-			}
-		}
-		return g.raft.AddNonvoter(s.id(), s.address(), m.index, g.timing.Enqueue), nil
-	})
+	return g.change(ctx, "remove "+s.String(), func(m consensus.Members) (consensus.Members, error) { return m.Without(s), nil })
 }
 
-// promote gives a learner its vote. It is nil if the server votes already.
-func (g *group) promote(ctx context.Context, s Server) error {
-	return g.change(ctx, "promote "+s.String(), func(m *members) (raft.IndexFuture, error) {
-		for _, present := range m.configuration.Servers {
-			if present.ID != s.id() {
-				continue
-			}
-			if present.Suffrage == raft.Voter {
-				return nil, nil
-			}
-			return g.raft.AddVoter(s.id(), s.address(), m.index, g.timing.Enqueue), nil
-		}
-		return nil, errors.New("it is not a learner")
-	})
-}
-
-// remove takes a server out. It is nil if the server is out already.
-func (g *group) remove(ctx context.Context, s Server) error {
-	return g.change(ctx, "remove "+s.String(), func(m *members) (raft.IndexFuture, error) {
-		for _, present := range m.configuration.Servers {
-			if present.ID == s.id() {
-				return g.raft.RemoveServer(s.id(), m.index, g.timing.Enqueue), nil
-			}
-		}
-		return nil, nil
-	})
-}
-
-// change makes one membership change, on the condition that the configuration it
-// was decided on is still the latest.
-func (g *group) change(ctx context.Context, what string, step func(*members) (raft.IndexFuture, error)) error {
-	if !g.started() || g.raft.State() != raft.Leader {
+// change makes one membership change. The read before it makes sure that the applied
+// configuration is the latest.
+func (g *group) change(ctx context.Context, what string, step func(consensus.Members) (consensus.Members, error)) error {
+	v := g.view()
+	if !v.Leads {
 		return g.errNotLeader()
 	}
-	m := g.members.Load()
-	if m.index == 0 {
-		return fmt.Errorf("%s: no configuration is committed yet", what)
+	err := g.await(ctx, g.submit(v.Term, nil))
+	now := g.members.Load()
+	next, refused := step(now.Members)
+	if err = cmp.Or(err, refused); err == nil && (len(next.Voters) != len(now.Voters) || len(next.Learners) != len(now.Learners)) {
+		err = g.await(ctx, g.ask(func(c *consensus.Core, r *request) { c.Change(now.Index, next, r) }))
 	}
-	f, err := step(m)
-	if err == nil && f != nil {
-		err = await(ctx, f)
-	}
-	if errors.Is(err, raft.ErrNotLeader) {
+	if errors.Is(err, consensus.ErrNotLeader) {
 		return g.errNotLeader()
 	}
 	return wrap(what, err)
 }
 
-// transfer hands leadership to a node, or to the voter that is furthest if to is
+// TransferLeadership hands leadership to a node, or to the most up-to-date voter if to is
 // empty.
-func (g *group) transfer(ctx context.Context, to string) error {
-	if !g.started() || g.raft.State() != raft.Leader {
+func (g *group) TransferLeadership(ctx context.Context, to string) error {
+	if !g.view().Leads {
 		return g.errNotLeader()
 	}
 	if to == g.self.Node {
 		return nil
 	}
-	g.handedIn.Store(g.raft.CurrentTerm())
-	f := raft.Future(nil)
-	if to == "" {
-		f = g.raft.LeadershipTransfer()
+	if err := g.await(ctx, g.ask(func(c *consensus.Core, r *request) {
+		err := c.HandOver(to)
+		g.show(c.Status(), time.Now())
+		answer(r, nil, err)
+	})); err != nil {
+		return fmt.Errorf("transfer leadership of shard %d: %w", g.key.shard, err)
 	}
-	for _, s := range g.members.Load().configuration.Servers {
-		if to != "" && s.Address == raft.ServerAddress(to) && s.Suffrage == raft.Voter {
-			f = g.raft.LeadershipTransferToServer(s.ID, s.Address)
-		}
+	// Until a leader is known: the caller may stop this node next, and its vote be needed.
+	ctx, cancel := context.WithTimeout(ctx, 2*g.timing.Heartbeat)
+	defer cancel()
+	g.awaitRole(ctx, func(r consensus.Role) bool { return !r.HandsOver && r.Leader.Node != "" })
+	if g.view().Leads {
+		return fmt.Errorf("transfer leadership of shard %d: nobody has taken over in time", g.key.shard)
 	}
-	if f == nil {
-		return fmt.Errorf("transfer leadership: node %s has no vote in shard %d", to, g.key.shard)
-	}
-	return wrap("transfer leadership", await(ctx, f))
+	return nil
 }

@@ -8,28 +8,31 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"writ/actors/entity"
+	"writ/persistence/consensus"
 )
 
 // shorten takes a snapshot on a replica and leaves only a few entries in its log.
 func shorten(t *testing.T, r *Replica) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	if err := r.store.WaitFlushed(ctx, r.store.Meta().GetIndex()); err != nil {
-		t.Fatal(err)
-	}
-	if err := r.raft.Snapshot().Error(); err != nil {
-		t.Fatal(err)
-	}
+	trimNow(t, r.group)
 	if first, last := r.log.bounds(); first < 2 {
 		t.Fatalf("the log still runs from %d to %d", first, last)
 	}
+}
+
+// trimNow trims a log and waits until that is written.
+func trimNow(t *testing.T, g *group) {
+	t.Helper()
+	eventually(t, "a trimmed log", func() bool {
+		g.trim(g.timing.TrailingLogs)
+		first, _ := g.log.bounds()
+		return first >= g.log.firstNeeded(g.timing.TrailingLogs, g.machine.floor())
+	})
 }
 
 func fewTrailingLogs(c *Config) { c.Timing.TrailingLogs = trailingMin }
@@ -119,8 +122,8 @@ func TestCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	c.startAll(1)
 	c.write(0, "e", 0, "x")
 	r := c.host("a").Replica(0)
-	s := newSnapshots(r, t.TempDir(), nil)
-	meta, first, err := s.Open(fileID)
+	s := r.copies
+	meta, first, err := s.open()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -130,7 +133,7 @@ func TestCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 		}
 	}
 	more("first")
-	again, second, err := s.Open(fileID)
+	again, second, err := s.open()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,17 +142,15 @@ func TestCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	}
 	shorten := func() (first uint64) {
 		flush(t, r)
-		if err := r.raft.Snapshot().Error(); err != nil {
-			t.Fatal(err)
-		}
+		trimNow(t, r.group)
 		first, _ = r.log.bounds()
 		return first
 	}
 	if got := shorten(); got > meta.Index {
 		t.Errorf("the log begins at %d, behind the copy at %d", got, meta.Index)
 	}
-	s.copies.latest.made = s.copies.latest.made.Add(-2 * copyLife)
-	later, third, err := s.Open(fileID)
+	s.latest.made = s.latest.made.Add(-2 * copyLife)
+	later, third, err := s.open()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,26 +173,26 @@ func TestCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	if got := shorten(); got <= meta.Index || got > later.Index {
 		t.Errorf("the log begins at %d, want the index of the last copy, %d", got, later.Index)
 	}
-	s.copies.latest.made = s.copies.latest.made.Add(-2 * copyLife)
-	s.copies.sweep()
+	s.latest.made = s.latest.made.Add(-2 * copyLife)
+	s.sweep()
 	if names := filesIn(t, s.dir); len(names) != 0 {
 		t.Errorf("copies left: %v", names)
 	}
 	// The reader of an older copy may be the last one, when the latest is gone.
-	_, slow, err := s.Open(fileID)
+	_, slow, err := s.open()
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.copies.latest.made = s.copies.latest.made.Add(-2 * copyLife)
-	_, quick, err := s.Open(fileID)
+	s.latest.made = s.latest.made.Add(-2 * copyLife)
+	_, quick, err := s.open()
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := quick.Close(); err != nil {
 		t.Error(err)
 	}
-	s.copies.latest.made = s.copies.latest.made.Add(-2 * copyLife)
-	s.copies.sweep()
+	s.latest.made = s.latest.made.Add(-2 * copyLife)
+	s.sweep()
 	if err := slow.Close(); err != nil {
 		t.Error(err)
 	}
@@ -232,17 +233,10 @@ func TestMessagesForAnOlderGenerationAreRefused(t *testing.T) {
 	c.write(0, "e", 1, "y") // the other two are enough
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	leader := c.host(node).Replica(0)
-	var no *refusal
-	eventually(t, "a refusal for the old generation", func() bool { // on a busy machine a handshake may be too late
-		_, err := leader.trans.streams.dial(ctx, c.server(victim, 1).String())
-		if err == nil {
-			t.Fatal("the old generation answers")
-		}
-		return errorsAs(err, &no)
-	})
-	t.Log(no.reason)
-	if last, _ := fresh.log.LastIndex(); last != 0 {
+	other := c.host(strings.Trim("abc", node+victim)).Replica(0)
+	heard := other.view().Contacts
+	eventually(t, "some more heartbeats", func() bool { return other.view().Contacts > heard+3 || other.view().Leads })
+	if _, last := fresh.log.bounds(); last != 0 || fresh.view().Term != 0 {
 		t.Errorf("the new replica took entries meant for the old one: up to %d", last)
 	}
 	c.onLeader("removal of the old replica", func(r *Replica) error { return r.Remove(ctx, c.server(victim, 1)) })
@@ -309,11 +303,8 @@ func TestCrashWhileASnapshotIsSwappedIn(t *testing.T) {
 	// The file has been swapped in, the log has not been emptied yet: it ends
 	// before the file.
 	h := c.start(follower)
-	l := newGroupLog(h.log, r.key, nil, func(err error) { t.Error(err) })
-	_, last := l.bounds()
-	if err := l.DeleteRange(4, last); err != nil {
-		t.Fatal(err)
-	}
+	l := newGroupLog(h.log, r.key)
+	loseEnd(t, l, 4)
 	if r := c.open(follower, shardConfig(0, 1, c.servers(1))); r.Status().State != Quarantined {
 		t.Fatalf("a log that ends before its file stands as %s", r.Status().State)
 	}
@@ -321,7 +312,7 @@ func TestCrashWhileASnapshotIsSwappedIn(t *testing.T) {
 		t.Fatal(err)
 	}
 	log := openTestLog(t, filepath.Join(c.dirs[follower], logDir))
-	newGroupLog(log, r.key, nil, nil).putNumber(stableInstalled, index)
+	newGroupLog(log, r.key).putNumber(stableInstalled, index)
 	if err := log.close(); err != nil {
 		t.Fatal(err)
 	}
@@ -350,10 +341,9 @@ func TestCrashBeforeASecondSnapshotIsSwappedIn(t *testing.T) {
 		t.Fatal(err)
 	}
 	log := openTestLog(t, filepath.Join(c.dirs[follower], logDir))
-	l := newGroupLog(log, r.key, nil, nil)
-	l.empty()
+	l := newGroupLog(log, r.key)
 	index, _ := r.store.FlushedIndex()
-	l.installing(index, 0)
+	l.empty(index)
 	if err := log.close(); err != nil {
 		t.Fatal(err)
 	}
@@ -363,8 +353,8 @@ func TestCrashBeforeASecondSnapshotIsSwappedIn(t *testing.T) {
 		if s := r.Status(); s.State != Serving {
 			t.Fatalf("after %d attempts the replica stands as %s (%s)", attempt, s.State, s.Reason)
 		}
-		f := &fsm{replica: r, store: r.store, received: &raft.SnapshotMeta{ID: filepath.Join(t.TempDir(), "gone"), Index: index + 10 + attempt}}
-		if err := f.Restore(nil); err == nil {
+		gone := &received{path: filepath.Join(t.TempDir(), "gone"), Snapshot: consensus.Snapshot{Index: index + 10 + attempt}}
+		if err := r.swapIn(gone); err == nil {
 			t.Fatal("a file that is not there was swapped in")
 		}
 		if err := c.stop(follower); err != nil {
@@ -381,7 +371,7 @@ func TestCrashBeforeASecondSnapshotIsSwappedIn(t *testing.T) {
 // would pass for one in the middle of a snapshot.
 func TestMarksOfASnapshot(t *testing.T) {
 	t.Parallel()
-	l := newGroupLog(openTestLog(t, t.TempDir()), groupKey{shard: 1, epoch: 1, generation: 1}, nil, nil)
+	l := newGroupLog(openTestLog(t, t.TempDir()), groupKey{shard: 1, epoch: 1, generation: 1})
 	want := func(what string, indexes ...uint64) {
 		t.Helper()
 		for index := range uint64(60) {

@@ -34,7 +34,7 @@ func (l *LostMemory) Error() string {
 // errDamaged marks damage that pebble does not mark.
 var errDamaged = errors.New("damaged")
 
-// panicked is a panic that was caught in pebble or raft, which panic on data that makes
+// panicked is a panic that was caught in pebble or a core, which panic on data that makes
 // no sense.
 type panicked struct{ cause any }
 
@@ -93,13 +93,18 @@ func (h *Host) openLog() error {
 		return lossOf(err)
 	}
 	err = aside(func() error {
-		if err := h.checkOwner(log, dir); err != nil {
+		claim, err := h.checkOwner(log, dir)
+		if err != nil {
 			return err
 		}
 		if err := h.finishDrops(log); err != nil {
 			return err
 		}
-		return h.checkEnd(log)
+		if err := h.checkEnd(log); err != nil {
+			return err
+		}
+		claim()
+		return nil
 	})
 	if failure := log.failure.Load(); failure != nil {
 		err = fmt.Errorf("%w (%w)", *failure, errEnded)
@@ -108,30 +113,6 @@ func (h *Host) openLog() error {
 		return errors.Join(err, log.close())
 	}
 	h.log = log
-	return nil
-}
-
-// ownerKey is where the log says whose it is, beside all groups. Programs that do
-// not know it take it for a group that nobody asks for.
-func ownerKey() groupKey { return groupKey{shard: metaShard} }
-
-// stableOwner is the name of the value there.
-const stableOwner = "writ/owner"
-
-// checkOwner refuses the log of another node, incarnation or cluster: their votes
-// and acknowledgements are not this node's, and the numbers of replicas are alike
-// everywhere. A log that does not say whose it is was begun by an older program, or
-// is new.
-func (h *Host) checkOwner(log *nodeLog, dir string) error {
-	self := fmt.Sprintf("node %s, incarnation %s, of cluster %s", h.config.Node, h.config.Incarnation, h.config.ClusterID)
-	l := &groupLog{node: log, key: ownerKey()}
-	switch owner := string(l.value(stableOwner)); owner {
-	case self:
-	case "":
-		l.put(stableOwner, []byte(self))
-	default:
-		return fmt.Errorf("the log in %s belongs to %s, and this is %s: bring this node's own log back", dir, owner, self)
-	}
 	return nil
 }
 
@@ -157,7 +138,7 @@ func (h *Host) checkEnd(log *nodeLog) error {
 		if err != nil || head.GetShard() != key.shard || head.GetEpoch() != key.epoch || head.GetReplicaGeneration() != key.generation {
 			continue
 		}
-		behind := newGroupLog(log, key, nil, nil).behind(head.GetIndex(), head.GetTerm())
+		behind := newGroupLog(log, key).behind(head.GetIndex(), head.GetTerm())
 		if behind == "" {
 			continue
 		}
@@ -201,17 +182,4 @@ func (h *Host) AwaitLoss(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// readable reports trouble of the system, or a newer format, in reading the files
-// below dir. Raft's snapshot store passes over what it cannot read, and takes an
-// older snapshot.
-func readable(dir string) error {
-	return filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {
-		if err != nil || entry.IsDir() {
-			return err
-		}
-		_, err = os.ReadFile(path)
-		return err
-	})
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
-	"github.com/hashicorp/raft"
 
 	"writ/internal/format"
+	"writ/persistence/consensus"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -72,9 +72,7 @@ func grown(t *testing.T) *cluster {
 			}
 		}
 	}
-	if err := metas["a"].raft.Snapshot().Error(); err != nil {
-		t.Fatal(err)
-	}
+	trimNow(t, metas["a"].group)
 	if first, _ := metas["a"].log.bounds(); first < 2 {
 		t.Fatal("the meta group's log is not trimmed")
 	}
@@ -236,10 +234,7 @@ func TestHoleInALogIsDamage(t *testing.T) {
 	t.Run("meta group, later", func(t *testing.T) {
 		c, m, _ := holed(t)
 		pierce(t, m.log, 5)
-		m.log.mu.Lock()
-		m.log.cache.clear()
-		m.log.mu.Unlock()
-		if err := aside(func() error { return m.log.GetLog(5, new(raft.Log)) }); !errors.Is(err, errEnded) {
+		if _, err := m.log.read(5, 6, 0); err == nil {
 			t.Errorf("reading the entry: %v", err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -267,11 +262,10 @@ func TestHoleInALogIsDamage(t *testing.T) {
 	})
 }
 
-// Raft panics on an entry of the meta group that makes no sense to it.
-func TestEntryThatMakesRaftPanicIsDamage(t *testing.T) {
+func TestSenselessConfigurationEntryIsDamage(t *testing.T) {
 	t.Parallel()
 	c, m, _ := holed(t)
-	senseless := &raft.Log{Index: 5, Term: 1, Type: raft.LogConfiguration, Data: []byte("no configuration")}
+	senseless := consensus.Entry{Index: 5, Term: 1, Kind: consensus.KindConfiguration, Data: []byte("no configuration")}
 	if err := m.log.node.db.Set(m.log.key.log(5), appendEntry(nil, senseless), pebble.Sync); err != nil {
 		t.Fatal(err)
 	}
@@ -279,7 +273,7 @@ func TestEntryThatMakesRaftPanicIsDamage(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := c.start("a").OpenMeta(MetaConfig{Generation: 1})
-	if loss := new(LostMemory); !errors.As(err, &loss) || !strings.Contains(loss.Reason, "panic") {
+	if loss := new(LostMemory); !errors.As(err, &loss) || !strings.Contains(loss.Reason, "configuration of index 5") {
 		t.Errorf("%v, want a loss of memory", err)
 	}
 }
@@ -379,14 +373,43 @@ func TestForeignMetaReplicaIsRefusedByName(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.raft.Snapshot().Error(); err != nil {
-		t.Fatal(err)
-	}
+	trimNow(t, m.group)
 	if err := c.stop("a"); err != nil {
 		t.Fatal(err)
 	}
 	_, err := c.start("a").OpenMeta(MetaConfig{Generation: 1})
 	if loss := new(LostMemory); err == nil || errors.As(err, &loss) || !strings.Contains(err.Error(), "cluster cluster-2") {
 		t.Errorf("%v, want a refusal that names cluster-2", err)
+	}
+}
+
+// A folder that is sound in itself but older than what its node has acknowledged is found
+// out by the leader that remembers.
+func TestOlderCopyOfAFolderIsALossOfMemory(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 2, nil)
+	c.start("a")
+	c.open("a", shardConfig(0, 1, []Server{c.server("a", 1)}))
+	c.onLeader("a learner", func(r *Replica) error { return r.AddLearner(t.Context(), c.server("b", 2)) })
+	copies := t.TempDir()
+	for round := range uint64(2) {
+		c.start("b")
+		c.open("b", shardConfig(0, 2, nil))
+		for version := 2 * round; version < 2*round+2; version++ {
+			c.write(0, "e", version, fmt.Sprint(version))
+			c.wantEverywhere(0, "e", fmt.Sprint(version))
+		}
+		if err := errors.Join(c.stop("b"), os.CopyFS(filepath.Join(copies, fmt.Sprint(round)), os.DirFS(c.dirs["b"]))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.dirs["b"] = filepath.Join(copies, "0")
+	h := c.start("b")
+	defer c.close()
+	_ = h.Open(shardConfig(0, 2, nil)) // the loss may come first
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	if err := h.AwaitLoss(ctx); err == nil || !strings.Contains(err.Error(), consensus.ErrForgotten.Error()) {
+		t.Errorf("%v, want a loss of memory", err)
 	}
 }

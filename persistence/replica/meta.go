@@ -5,27 +5,22 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
-	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	"writ/internal/durable"
 	"writ/internal/format"
+	"writ/persistence/consensus"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // metaEpoch is the epoch of the meta group.
 const metaEpoch = 1
-
-// metaSnapshots is the number of snapshots of the meta group that are kept.
-const metaSnapshots = 2
 
 // MetaConfig says which replica of the meta group a host should open.
 type MetaConfig struct {
@@ -38,30 +33,31 @@ type MetaConfig struct {
 // changed by compare-and-set. It is safe for concurrent use.
 type Meta struct {
 	*group
-	fsm     *metaFSM
-	stop    chan struct{}
-	owned   sync.WaitGroup
-	led     atomic.Bool  // by raft's notices
-	closing func() error // once
+	dir     string // of the snapshots
+	state   atomic.Pointer[metaState]
+	changed chan struct{}
+	saving  sync.Mutex    // one snapshot is written at a time
+	saved   atomic.Uint64 // the index of the newest; it only grows
 }
 
 // OpenMeta opens the node's replica of the meta group, or creates it if it has
 // never existed. Damage to it or to the log is a *LostMemory: an incarnation has one
 // such replica in its life, and without it a node cannot do its part.
 func (h *Host) OpenMeta(c MetaConfig) (*Meta, error) {
-	self := Server{Node: h.config.Node, Incarnation: h.config.Incarnation, Generation: c.Generation}
-	if err := errors.Join(self.validate(), validateBootstrap(c.Bootstrap, self)); err != nil {
+	self := h.server(c.Generation)
+	if err := errors.Join(self.Validate(), validateBootstrap(c.Bootstrap, self)); err != nil {
 		return nil, fmt.Errorf("open the meta group: %w", err)
 	}
 	if h.lost != nil {
 		return nil, h.lost
 	}
 	key := groupKey{shard: metaShard, epoch: metaEpoch, generation: c.Generation}
-	m := &Meta{group: newGroup(self, key, h.config.Timing, h.logger.With(slog.String("shard", "meta"))), stop: make(chan struct{})}
-	m.closing = sync.OnceValue(m.closeNow)
-	m.leads = m.IsLeader
-	m.fsm = newMetaFSM(m)
-	err := aside(func() error { return m.open(h, c) })
+	m := &Meta{changed: make(chan struct{}, 1), dir: filepath.Join(h.config.Dir, metaDir, fmt.Sprint(c.Generation), "snapshots")}
+	m.group = h.newGroup(key, m, h.logger.With(slog.String("shard", "meta")))
+	if slices.ContainsFunc(h.groups(), func(g *group) bool { return g.key.shard == metaShard }) {
+		return nil, errors.New("open the meta group: it is open already")
+	}
+	err := aside(func() error { return m.open(c.Bootstrap) })
 	if err == nil {
 		err = h.setMeta(m)
 	}
@@ -71,7 +67,7 @@ func (h *Host) OpenMeta(c MetaConfig) (*Meta, error) {
 				err = fmt.Errorf("%w (%w)", *failure, errEnded)
 			}
 		}
-		return nil, errors.Join(lossOf(fmt.Errorf("open the meta group: %w", err)), m.close())
+		return nil, errors.Join(lossOf(fmt.Errorf("open the meta group: %w", err)), m.stop())
 	}
 	return m, nil
 }
@@ -79,59 +75,44 @@ func (h *Host) OpenMeta(c MetaConfig) (*Meta, error) {
 func (h *Host) setMeta(m *Meta) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	switch {
-	case h.closed:
+	if h.closed {
 		return ErrClosed
-	case h.meta != nil:
-		return errors.New("it is open already")
 	}
 	h.meta = m
 	return nil
 }
 
-func (m *Meta) open(h *Host, c MetaConfig) error {
-	m.log = newGroupLog(h.log, m.key, nil, m.fail)
-	dir := filepath.Join(h.config.Dir, metaDir, fmt.Sprintf("%d", c.Generation))
-	snapshots, err := m.openSnapshots(dir)
+func (m *Meta) open(bootstrap []Server) error {
+	m.log = newGroupLog(m.host.log, m.key)
+	if err := m.openFolder(filepath.Dir(m.dir)); err != nil {
+		return err
+	}
+	s, err := m.newestSnapshot()
 	if err != nil {
 		return err
 	}
-	if err := m.compare(snapshots, h.config.ClusterID); err != nil {
+	m.state.Store(s)
+	m.saved.Store(s.Index)
+	if err := m.start(s.Snapshot, bootstrap); err != nil {
 		return err
 	}
-	if len(c.Bootstrap) > 0 && m.log.pristine() {
-		m.log.bootstrap(votersOf(c.Bootstrap))
-	}
-	m.connect(hello{cluster: h.config.ClusterID, shard: metaShard, epoch: metaEpoch}, h)
-	m.owned.Go(m.watch)
-	return m.start(m.fsm, &notedSnapshots{snapshots, m}, true)
+	m.spawn(func() { m.watchLeader(func(consensus.Role) { signal(m.changed) }) })
+	return nil
 }
 
-// openSnapshots opens the folder of snapshots. Like a shard's file it must be
-// there exactly if the log remembers the replica.
-func (m *Meta) openSnapshots(dir string) (raft.SnapshotStore, error) {
+// openFolder looks for the replica's folder. Like a shard's file it must be there exactly
+// if the log remembers the replica.
+func (m *Meta) openFolder(dir string) error {
 	_, statErr := os.Stat(dir)
-	exists := !errors.Is(statErr, os.ErrNotExist)
-	born := m.log.value(stableBorn)
-	switch {
-	case exists && born == nil:
-		return nil, oddly("the log of the meta group is missing, and with it what this replica has voted")
+	switch exists := !errors.Is(statErr, os.ErrNotExist); {
+	case exists && m.log.value(stableBorn) == nil:
+		return oddly("the log of the meta group is missing, and with it what this replica has voted")
 	case !exists && !m.log.pristine():
-		return nil, missing(dir)
+		return missing(dir)
 	case !exists:
 		m.log.put(stableBorn, []byte{1})
-		if err := durable.MkdirAll(dir, 0o750); err != nil {
-			return nil, err
-		}
 	}
-	if err := readable(dir); err != nil {
-		return nil, fmt.Errorf("the meta group's snapshots: %w", err)
-	}
-	snapshots, err := raft.NewFileSnapshotStoreWithLogger(dir, metaSnapshots, newRaftLogger(m.logger))
-	if err != nil {
-		return nil, err
-	}
-	return snapshots, durable.SyncDir(dir) // it has made a folder, and does not see to this
+	return durable.MkdirAll(m.dir, 0o750)
 }
 
 // missing is what to say of a replica's folder that is not there though the log
@@ -149,155 +130,29 @@ func missing(dir string) error {
 	return fmt.Errorf("the log remembers this node's replica of the meta group, but its folder %s is missing or empty: the disk may not be mounted; bring the folder back as it was last, %s", above, orClear)
 }
 
-// newest is the newest snapshot that can be read, which is the one that raft will
-// restore; zero if there is none. One that is damaged does no harm as long as the
-// log reaches back to the one before: compare finds out.
-func newest(snapshots raft.SnapshotStore, clusterID string) (raft.SnapshotMeta, error) {
-	list, err := snapshots.List()
-	if err != nil {
-		return raft.SnapshotMeta{}, fmt.Errorf("list snapshots: %w", err)
-	}
-	var broken error
-	for _, found := range list {
-		meta, source, err := snapshots.Open(found.ID)
-		if err != nil {
-			broken = err
-			continue
-		}
-		state, err := readState(source)
-		switch err = errors.Join(err, source.Close()); {
-		case err != nil:
-			return raft.SnapshotMeta{}, fmt.Errorf("snapshot %s: %w", found.ID, err) // whole, so it is not damage
-		case state.GetClusterId() != "" && state.GetClusterId() != clusterID:
-			return raft.SnapshotMeta{}, fmt.Errorf("snapshot %s belongs to cluster %s, and this node to %s: bring this node's own folder back", found.ID, state.GetClusterId(), clusterID)
-		}
-		return *meta, nil
-	}
-	if broken != nil {
-		return raft.SnapshotMeta{}, oddly("no snapshot of the meta group can be read: %v", broken)
-	}
-	return raft.SnapshotMeta{}, nil
-}
-
-// compare checks that log and snapshot fit together.
-func (m *Meta) compare(snapshots raft.SnapshotStore, clusterID string) error {
-	newest, err := newest(snapshots, clusterID)
-	if err != nil {
-		return err
-	}
-	m.setMembers(newest.ConfigurationIndex, newest.Configuration)
-	first, last := m.log.bounds()
-	current := m.log.number(stableTerm)
-	switch {
-	case newest.Term > current:
-		return oddly("the snapshot is of term %d, but the remembered term is %d: votes are lost", newest.Term, current)
-	case first > newest.Index+1:
-		return oddly("the log begins at %d, the snapshot ends at %d: what lies between is lost", first, newest.Index)
-	case first > 0 && last < newest.Index && !m.log.installed(newest.Index):
-		return oddly("the log ends at %d, the snapshot at %d: the end of the log is lost", last, newest.Index)
-	case first > 0 && last < newest.Index: // a crash while a snapshot was installed
-		return m.log.DeleteRange(first, last)
-	}
-	return nil
-}
-
-// watch takes raft's leadership notices until the replica stops.
-func (m *Meta) watch() {
-	select {
-	case <-m.ready:
-	case <-m.stop:
-		return
-	}
-	for {
-		select {
-		case leads := <-m.notify:
-			m.led.Store(leads)
-			if leads {
-				m.owned.Go(m.checkHandOver)
-			}
-			m.fsm.poke()
-		case <-m.changed:
-			m.fsm.poke()
-		case <-m.stop:
-			return
-		}
-	}
-}
-
-// checkHandOver fails a new leader that raft keeps in the hand-over of an earlier term
-// (hashicorp/raft#696), so that another one is elected. A shard finds that out by its
-// TermStart; here raft is asked for a change whose condition never holds.
-func (m *Meta) checkHandOver() {
-	for began := time.Now(); pause(m.ctx, retryTermStart); {
-		switch err := await(m.ctx, m.raft.RemoveServer("", math.MaxUint64, m.timing.Enqueue)); {
-		case errors.Is(err, raft.ErrEnqueueTimeout):
-		case !errors.Is(err, raft.ErrLeadershipTransferInProgress):
-			return
-		case time.Since(began) > 2*m.timing.RPC:
-			m.fail(errHandOver)
-			return
-		}
-	}
-}
-
-// AwaitStuck returns the reason when the replica has failed in a way that a new host
-// on the same data mends. It returns nil for other failures, and when the context ends.
-func (m *Meta) AwaitStuck(ctx context.Context) error {
-	select {
-	case <-ctx.Done():
-	case <-m.failed:
-		if err := *m.failure.Load(); errors.Is(err, errHandOver) {
-			return fmt.Errorf("meta group: %w", err)
-		}
-	}
-	return nil
-}
-
 // ActiveFormat is the active format of a state.
 func ActiveFormat(s *nodev1.MetaState) uint32 { return max(s.GetActiveFormat(), format.Base) }
 
 // State is the content as applied here. It must not be changed.
-func (m *Meta) State() *nodev1.MetaState { return m.fsm.state.Load() }
+func (m *Meta) State() *nodev1.MetaState { return m.state.Load().content }
 
 // Changed has a value after the state or the leader has changed: the latest wins.
 // It serves one reader.
-func (m *Meta) Changed() <-chan struct{} { return m.fsm.changed }
+func (m *Meta) Changed() <-chan struct{} { return m.changed }
 
 // Leader is the node believed to lead, "" for none.
-func (m *Meta) Leader() string {
-	leader, _ := m.believes()
-	return leader.Node
-}
+func (m *Meta) Leader() string { return m.view().Leader.Node }
 
 // IsLeader reports whether this node leads the group. Update finds out for sure.
-func (m *Meta) IsLeader() bool { return m.led.Load() && m.raft.State() == raft.Leader }
-
-// Server is this replica's name in the group's configuration.
-func (m *Meta) Server() Server { return m.self }
-
-// Members are the servers of the committed configuration.
-func (m *Meta) Members() (voters, learners []Server) {
-	return membersOf(m.group.members.Load().configuration)
-}
-
-// AddLearner takes a server in without a vote; nil if it is in. It works on the
-// leader only.
-func (m *Meta) AddLearner(ctx context.Context, s Server) error { return m.addLearner(ctx, s) }
+func (m *Meta) IsLeader() bool { return m.view().Leads }
 
 // AddVoter gives a server its vote, and takes it in before if it is not in yet.
 func (m *Meta) AddVoter(ctx context.Context, s Server) error {
-	if err := m.addLearner(ctx, s); err != nil {
+	if err := m.AddLearner(ctx, s); err != nil {
 		return err
 	}
-	return m.promote(ctx, s)
+	return m.Promote(ctx, s)
 }
-
-// Remove takes a server out.
-func (m *Meta) Remove(ctx context.Context, s Server) error { return m.remove(ctx, s) }
-
-// TransferLeadership hands leadership to a node, or to the most up-to-date voter
-// if to is empty.
-func (m *Meta) TransferLeadership(ctx context.Context, to string) error { return m.transfer(ctx, to) }
 
 // Ready reports whether the replica takes part, and if not why.
 func (m *Meta) Ready() (ok bool, reason string) {
@@ -307,7 +162,7 @@ func (m *Meta) Ready() (ok bool, reason string) {
 	if why := m.hangs(); why != "" {
 		return false, string(Suspended) + ": " + why
 	}
-	return m.caughtUp(m.fsm.applied.Load(), m.fsm.term.Load())
+	return m.caughtUp()
 }
 
 // Update changes the state: fn is given a copy to change, which is committed if
@@ -327,7 +182,8 @@ func (m *Meta) Update(ctx context.Context, fn func(*nodev1.MetaState) error) err
 }
 
 func (m *Meta) tryUpdate(ctx context.Context, fn func(*nodev1.MetaState) error) (done bool, err error) {
-	if m.raft.State() != raft.Leader {
+	v := m.view()
+	if !v.Leads {
 		return false, m.errNotLeader()
 	}
 	base := m.State()
@@ -345,27 +201,13 @@ func (m *Meta) tryUpdate(ctx context.Context, fn func(*nodev1.MetaState) error) 
 	if err != nil {
 		return false, fmt.Errorf("encode the meta state: %w", err)
 	}
-	f := m.raft.Apply(command, m.timing.Enqueue)
-	if err := await(ctx, f); err != nil {
-		if errors.Is(err, raft.ErrNotLeader) {
+	r := m.submit(v.Term, command)
+	if err := m.await(ctx, r); err != nil {
+		if errors.Is(err, consensus.ErrNotLeader) {
 			return false, m.errNotLeader()
 		}
 		e, _ := answerTo(err)
 		return false, e
 	}
-	won, ok := f.Response().(bool)
-	if !ok {
-		return false, entity.Errorf(entity.OutcomeUnknown, "unexpected answer %v", f.Response())
-	}
-	return won, nil
-}
-
-// close stops the replica. Further calls return the same.
-func (m *Meta) close() error { return m.closing() }
-
-func (m *Meta) closeNow() error {
-	err := m.group.stop()
-	close(m.stop)
-	m.owned.Wait()
-	return err
+	return len(r.results) == 0, nil // else errOutdated
 }

@@ -74,8 +74,8 @@ func compareAndSet(t *testing.T) (void string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 4*patience)
 	defer cancel()
 	leader := metaLeader(t, metas)
-	_, term := leader.believes()
-	deposed := func() bool { _, now := leader.believes(); return now != term || !leader.IsLeader() }
+	term := leader.view().Term
+	deposed := func() bool { return leader.view().Term != term || !leader.IsLeader() }
 	check := func(ok bool, format string, args ...any) {
 		t.Helper()
 		if !ok && !deposed() {
@@ -168,9 +168,7 @@ func TestMetaMembersGrowAndShrink(t *testing.T) {
 	for i := range 80 {
 		put(t, metas, "n", fmt.Sprint(i))
 	}
-	if err := first.raft.Snapshot().Error(); err != nil {
-		t.Fatal(err)
-	}
+	trimNow(t, first.group)
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	for _, name := range []string{"b", "c"} {
@@ -219,17 +217,8 @@ func TestMetaLogThatEndsBeforeItsSnapshot(t *testing.T) {
 	for i := range 80 {
 		put(t, map[string]*Meta{"a": m}, "n", fmt.Sprint(i))
 	}
-	f := m.raft.Snapshot()
-	if err := f.Error(); err != nil {
-		t.Fatal(err)
-	}
-	snapshot, source, err := f.Open()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := source.Close(); err != nil {
-		t.Fatal(err)
-	}
+	trimNow(t, m.group)
+	snapshot := m.state.Load()
 	if m.log.installed(snapshot.Index) {
 		t.Error("a snapshot of its own passes for a received one")
 	}
@@ -241,7 +230,7 @@ func TestMetaLogThatEndsBeforeItsSnapshot(t *testing.T) {
 	defer cancel()
 	eventually(t, "a learner", func() bool { return m.AddLearner(ctx, c.server("b", 2)) == nil })
 	eventually(t, "the state on b", func() bool { return learner.State().GetNodes()["n"].GetZone() == "79" })
-	if !learner.log.installed(snapshot.Index) {
+	if !learner.log.installed(learner.floor()) {
 		t.Error("a received snapshot has left no mark")
 	}
 	eventually(t, "its removal", func() bool { return m.Remove(ctx, c.server("b", 2)) == nil })
@@ -252,17 +241,12 @@ func TestMetaLogThatEndsBeforeItsSnapshot(t *testing.T) {
 	change := func(what func(*groupLog)) {
 		t.Helper()
 		log := openTestLog(t, filepath.Join(c.dirs["a"], logDir))
-		what(newGroupLog(log, m.key, nil, nil))
+		what(newGroupLog(log, m.key))
 		if err := log.close(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	change(func(l *groupLog) {
-		_, last := l.bounds()
-		if err := l.DeleteRange(snapshot.Index, last); err != nil {
-			t.Error(err)
-		}
-	})
+	change(func(l *groupLog) { loseEnd(t, l, snapshot.Index) })
 	var lost *LostMemory
 	if _, err := c.start("a").OpenMeta(MetaConfig{Generation: 1}); !errors.As(err, &lost) || !strings.Contains(err.Error(), "the end of the log is lost") {
 		t.Errorf("a log without its end: %v", err)

@@ -5,10 +5,9 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"writ/actors/entity"
 )
@@ -174,37 +173,57 @@ func TestReturningFollowerDoesNotDisturb(t *testing.T) {
 	})
 }
 
-// A voter that has been started anew is asked for its vote all the same: what is
-// left of the connections to its last life costs no election.
-func TestVotesArePastStaleConnections(t *testing.T) {
+// A connection on which nothing arrives any more is replaced, though writing to it works.
+func TestDeadConnectionIsReplaced(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, nil)
+	var route atomic.Int64 // connections of an earlier one are dead
+	c := newCluster(t, 2, func(config *Config) {
+		config.Timing.RPC = 2 * config.Timing.Heartbeat
+		config.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+			conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", addr)
+			own := route.Load()
+			return mortalConn{conn, func() bool { return route.Load() != own }}, err
+		}
+	})
 	c.startAll(1)
 	c.write(0, "e", 0, "x")
-	from, to := c.host("a").Replica(0), c.server("b", 1)
-	self := from.self
-	ask := func() (err error) {
-		for range connsPerPeer {
-			began := time.Now()
-			// Too old to be granted, and to disturb anybody.
-			err = from.trans.RequestPreVote(to.id(), to.address(), &raft.RequestPreVoteRequest{
-				RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(self.id()), Addr: from.trans.EncodePeer(self.id(), self.address())},
-			}, &raft.RequestPreVoteResponse{})
-			if err == nil || time.Since(began) <= probeLimit { // else the time was up before all was tried
-				return err
-			}
+	route.Add(1)
+	c.write(0, "e", 1, "y")
+}
+
+type mortalConn struct {
+	net.Conn
+	dead func() bool
+}
+
+func (c mortalConn) Write(b []byte) (int, error) {
+	if c.dead() {
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
+}
+
+func (c mortalConn) Read(b []byte) (int, error) {
+	for {
+		if n, err := c.Conn.Read(b); err != nil || !c.dead() {
+			return n, err
 		}
-		return err
 	}
-	if err := ask(); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.stop("b"); err != nil {
-		t.Fatal(err)
-	}
-	c.start("b")
-	c.open("b", shardConfig(0, 1, c.servers(1)))
-	if err := ask(); err != nil {
-		t.Errorf("asked after its restart: %v", err)
-	}
+}
+
+// Nodes come and go: nothing is kept for those that have gone.
+func TestLinksToADepartedNodeEnd(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 2, nil)
+	c.startAll(1)
+	c.write(0, "e", 0, "x")
+	c.onLeader("removal", func(r *Replica) error { return r.Remove(t.Context(), c.server("b", 1)) })
+	c.sever("b")
+	l := c.host("a").links
+	eventually(t, "the end of the links", func() bool {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		return len(l.outgoing) == 0 && l.incoming["b"] == 0
+	})
+	c.write(0, "e", 1, "y")
 }

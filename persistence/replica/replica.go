@@ -1,17 +1,14 @@
 package replica
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"writ/persistence"
 	"writ/sharding"
@@ -63,7 +60,7 @@ func validateBootstrap(servers []Server, self Server) error {
 	found := len(servers) == 0
 	nodes := map[string]bool{}
 	for _, s := range servers {
-		if err := s.validate(); err != nil {
+		if err := s.Validate(); err != nil {
 			return fmt.Errorf("bootstrap: %w", err)
 		}
 		if nodes[s.Node] {
@@ -81,22 +78,13 @@ func validateBootstrap(servers []Server, self Server) error {
 // Replica is one node's copy of a shard. It is safe for concurrent use.
 type Replica struct {
 	*group
-	host    *Host
 	config  ShardConfig
 	life    sync.Mutex         // open and close exclude each other
-	store   *persistence.Store // of open and of raft's goroutines
-	snaps   *snapshots         // likewise; nil until raft needs it
+	store   *persistence.Store // of open and of the group's goroutines
 	opened  atomic.Pointer[persistence.Store]
-	stop    chan struct{} // closed by close
-	closing func() error  // once
-	closed  atomic.Bool   // closing has ended
-	ended   atomic.Bool   // and so has raft, which may be later
-	owned   sync.WaitGroup
-	lease   atomic.Pointer[Lease]
-	// Of the log as applied by the state machine.
-	appliedIndex atomic.Uint64
-	lastTerm     atomic.Uint64
-	flushes      flushWatch
+	copies  *copies
+	closing func() error // once
+	closed  atomic.Bool  // closing has returned, perhaps before the group has ended
 
 	mu     sync.Mutex
 	state  State
@@ -137,26 +125,20 @@ func (r *Replica) Status() Status {
 	if why := r.hangs(); why != "" {
 		s.State, s.Reason = Suspended, why
 	}
-	var leader Server
-	leader, s.Term = r.believes()
-	s.Leader = leader.Node
-	s.AppliedIndex = r.appliedIndex.Load()
-	s.CommitIndex = r.raft.CommitIndex()
-	s.Contact = r.raft.LastContact()
+	s.AppliedIndex = r.applied.Load()
+	v := r.view()
+	s.Leader, s.Term, s.CommitIndex, s.Contact = v.Leader.Node, v.Term, v.Commit, v.contact
 	if r.Lease() != nil {
 		s.Contact = time.Now()
 	}
 	_, s.LastLogIndex = r.log.bounds()
 	s.Format = r.store.Format()
-	s.Voters, s.Learners = membersOf(r.members.Load().configuration)
+	s.Voters, s.Learners = r.Members()
 	return s
 }
 
 // Shard is the number of the shard.
 func (r *Replica) Shard() uint32 { return r.config.Shard }
-
-// Server is this replica's name in the group's configuration.
-func (r *Replica) Server() Server { return r.self }
 
 // Store is the shard's data, nil while the replica is opening or quarantined. On a
 // follower it may be behind.
@@ -170,24 +152,6 @@ func (r *Replica) Lease() *Lease {
 	return nil
 }
 
-// TransferLeadership hands leadership to a node, or to the most up-to-date voter if
-// to is empty.
-func (r *Replica) TransferLeadership(ctx context.Context, to string) error {
-	return r.transfer(ctx, to)
-}
-
-// AddLearner takes a replica into the group without a vote. Like Promote and
-// Remove it works on the leader only, changes nothing if it is so already, and
-// fails if the configuration changes at the same time.
-func (r *Replica) AddLearner(ctx context.Context, s Server) error { return r.addLearner(ctx, s) }
-
-// Promote gives a learner its vote.
-func (r *Replica) Promote(ctx context.Context, s Server) error { return r.promote(ctx, s) }
-
-// Remove takes a replica out of the group. The replica itself lives until it is
-// dropped.
-func (r *Replica) Remove(ctx context.Context, s Server) error { return r.remove(ctx, s) }
-
 // Ready reports whether the replica does its part: it knows a leader, has a vote in
 // the committed configuration and has applied what its leader had committed when it
 // was first heard after the start. If not, it says why. A learner is not ready, even when it
@@ -200,14 +164,14 @@ func (r *Replica) Ready() (ok bool, reason string) {
 	if why := r.hangs(); why != "" {
 		return false, string(Suspended) + ": " + why
 	}
-	ok, reason = r.caughtUp(r.appliedIndex.Load(), r.lastTerm.Load())
+	ok, reason = r.caughtUp()
 	if ok {
-		r.snaps.short.over()
-	} else if why := r.snaps.short.why(); why != "" {
+		r.short.over()
+	} else if why := r.short.why(); why != "" {
 		reason += "; " + why
 	}
-	switch member, voter := r.suffrage(); {
-	case !member || voter:
+	switch {
+	case !slices.Contains(r.members.Load().Learners, r.self):
 		return ok, reason
 	case ok:
 		return false, "learner: it has caught up and has no vote yet"
@@ -248,14 +212,7 @@ func (r *Replica) storeConfig() persistence.Config {
 // fail takes the replica out of its group. It does not block.
 func (r *Replica) fail(err error) {
 	r.stand(Failed, err.Error())
-	r.endLease(errFailed)
 	r.group.fail(err)
-}
-
-func (r *Replica) endLease(why error) {
-	if l := r.lease.Load(); l != nil {
-		l.end(why)
-	}
 }
 
 // stand changes the state, unless it is final: one that has failed may still be found
@@ -274,71 +231,18 @@ func (r *Replica) standing() (State, string) {
 	return r.state, r.reason
 }
 
-// appliedTerm is called by the state machine after every entry.
-func (r *Replica) appliedTerm(index, term uint64) {
-	r.appliedIndex.Store(index)
-	r.lastTerm.Store(term)
-	if l := r.lease.Load(); l != nil {
-		l.observe(term)
-	}
-}
-
-// publish makes a lease the current one.
-func (r *Replica) publish(l *Lease) {
-	r.lease.Store(l)
-	l.observe(r.lastTerm.Load()) // may have passed it before it was stored
-	r.logger.Info("leading", slog.Uint64("epoch", l.epoch), slog.Uint64("term", l.term))
-	r.host.config.OnLease(r.config.Shard, l)
-}
-
-// watchLeader reports every change of the believed leader until the replica stops.
-func (r *Replica) watchLeader() {
-	last := Server{Node: "?"}
-	var lastTerm uint64
-	for {
-		select {
-		case <-r.changed:
-		case <-r.stop:
-			return
-		}
-		leader, term := r.believes()
-		if leader == last && term == lastTerm {
-			continue
-		}
-		last, lastTerm = leader, term
-		r.host.config.OnLeader(r.config.Shard, leader.Node, r.config.Epoch, term)
-	}
-}
-
 // close stops the replica and flushes its store. Further calls return the same.
 func (r *Replica) close() error { return r.closing() }
 
 func (r *Replica) closeNow() error {
 	defer r.closed.Store(true)
-	close(r.stop)
+	r.cancel(errStopped)
 	r.life.Lock()
 	defer r.life.Unlock()
-	r.owned.Wait() // the lease has answered everything
-	err := r.group.stop()
-	switch {
-	case err == nil:
-		r.ended.Store(true)
-	case r.raft != nil: // a write hangs: raft ends after it, if ever
-		go func() {
-			_ = r.shutdown().Error() // waits; there is no other error
-			r.ended.Store(true)
-		}()
-	}
-	if r.snaps != nil {
-		r.snaps.close()
-	}
+	err := r.stop() // the lease has answered everything
+	r.copies.close()
 	if r.store != nil {
 		err = errors.Join(err, r.store.Close())
 	}
 	return err
 }
-
-var _ interface {
-	raft.BatchingFSM
-	raft.ConfigurationStore
-} = (*fsm)(nil)

@@ -9,8 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"writ/actors/entity"
 	"writ/internal/format"
 )
@@ -109,8 +107,8 @@ func TestOldTermIsRefusedByTheStateMachine(t *testing.T) {
 	c.startAll(1)
 	_, l := c.lease(0, 0)
 	// A lease that does not know that its term is over, on the node that leads.
-	stale := newLease(0, 1, l.Term()-1, 0, func() uint32 { return format.Base }, func(entry []byte) raft.ApplyFuture {
-		return c.host("a").Replica(0).raft.Apply(entry, patience)
+	stale := newLease(t.Context(), 0, 1, l.Term()-1, 0, func() uint32 { return format.Base }, func(_ uint64, entry []byte) *request {
+		return c.host("a").Replica(0).submit(l.Term(), entry)
 	})
 	err := propose(stale, commitOf("e", 0, "x"))
 	if entity.ReasonOf(err) != entity.NotExecuted || !strings.Contains(err.Error(), "term") {
@@ -242,4 +240,19 @@ func TestClosingWhileOpening(t *testing.T) {
 	if err := h.Open(shardConfig(9, 1, nil)); !errors.Is(err, ErrClosed) {
 		t.Errorf("opening on a closed host: %v", err)
 	}
+}
+
+func TestBarriersWriteNothing(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, nil)
+	c.startAll(1)
+	attempt(t, 3, func() (void string) {
+		node, l := c.lease(0, 0)
+		r := c.host(node).Replica(0)
+		before := r.Status().LastLogIndex
+		if err := errors.Join(barrier(l), barrier(l)); err != nil || r.Status().LastLogIndex != before {
+			return fmt.Sprintf("the log went from %d to %d: %v", before, r.Status().LastLogIndex, err)
+		}
+		return ""
+	})
 }

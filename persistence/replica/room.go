@@ -7,9 +7,6 @@ import (
 	"sync/atomic"
 )
 
-// roomPiece is how much room is asked for at a time for a file of unknown size, bytes.
-const roomPiece = 16 << 20
-
 // room is what was promised to files on their way, copied or received, and is not
 // written yet: the disk does not know of it, and when a node returns, all its shards
 // may need files at once. It is safe for concurrent use.
@@ -22,23 +19,15 @@ type room struct {
 
 // promise sets room for a file aside, or says why there is none.
 func (r *room) promise(bytes int64) (*promise, error) {
-	if err := r.take(bytes); err != nil {
-		return nil, err
-	}
-	return &promise{room: r, left: bytes}, nil
-}
-
-// take asks for all that is promised: this much more.
-func (r *room) take(bytes int64) error {
 	r.mu.Lock()
 	r.promised += bytes
 	all := r.promised
 	r.mu.Unlock()
 	if err := r.ask(all); err != nil {
 		r.give(bytes)
-		return fmt.Errorf("no room for a shard file: %w", err)
+		return nil, fmt.Errorf("no room for a shard file: %w", err)
 	}
-	return nil
+	return &promise{room: r, left: bytes}, nil
 }
 
 func (r *room) give(bytes int64) {
@@ -53,19 +42,10 @@ type promise struct {
 	left int64
 }
 
-// use takes what is about to be written off the promise, and asks for more if the
-// file is larger than it was said to be.
-func (p *promise) use(bytes int64) error {
-	if bytes > p.left {
-		more := max(bytes-p.left, roomPiece)
-		if err := p.room.take(more); err != nil {
-			return err
-		}
-		p.left += more
-	}
+// use takes what is about to be written off the promise.
+func (p *promise) use(bytes int64) {
 	p.left -= bytes
 	p.room.give(bytes)
-	return nil
 }
 
 // end gives back what was not used.
@@ -74,7 +54,7 @@ func (p *promise) end() {
 	p.left = 0
 }
 
-// shortage is why there is no room for a replica's file. The log says so once, raft
+// shortage is why there is no room for a replica's file. The log says so once, the leader
 // tries again and again.
 type shortage struct{ reason atomic.Pointer[string] }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 )
 
 // What is promised and not written yet counts, and nothing else.
@@ -33,18 +34,11 @@ func TestRoomIsPromisedOnce(t *testing.T) {
 		t.Errorf("the same room was promised twice: %v", err)
 	}
 	second := promise(40)
-	if err := first.use(60); err != nil {
-		t.Error(err)
-	}
-	free -= 60
-	if err := first.use(1); err == nil {
-		t.Error("a file that is larger than it was said to be took what another has")
-	}
+	first.use(50)
 	second.end()
 	second.end()
-	free = roomPiece
-	if err := first.use(1); err != nil {
-		t.Errorf("there is room for more of it: %v", err)
+	if r.promised != 10 {
+		t.Errorf("%d bytes are promised, want 10", r.promised)
 	}
 	first.end()
 	if r.promised != 0 {
@@ -130,5 +124,22 @@ func TestFilesTravelWhenThereIsRoom(t *testing.T) {
 			t.Errorf("%s: asked for %d bytes, %d stay promised", name, asked[node].Load(), h.room.promised)
 		}
 		h.room.mu.Unlock()
+	}
+}
+
+func TestNoRoomForACopyCostsNoFlush(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, func(config *Config) {
+		config.Store.FlushInterval = time.Hour
+		config.Room = func(int64) error { return errors.New("full") }
+	})
+	c.startAll(1)
+	c.write(0, "e", 0, "x")
+	r := c.host("a").Replica(0)
+	if _, _, err := r.copies.open(); err == nil {
+		t.Fatal("a copy without room")
+	}
+	if flushed, _ := r.store.FlushedIndex(); flushed >= r.store.Meta().GetIndex() {
+		t.Errorf("the file was flushed up to %d for a copy that has no room", flushed)
 	}
 }

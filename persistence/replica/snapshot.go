@@ -1,212 +1,185 @@
 package replica
 
 import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
-	"strings"
-	"sync"
-
-	"github.com/hashicorp/raft"
+	"sync/atomic"
+	"time"
 
 	"writ/internal/fault"
-	"writ/internal/format"
-	"writ/persistence"
-	recordv1 "writ/proto/writ/record/v1"
+	"writ/persistence/consensus"
 )
 
-const fileID = "file"
+// A snapshot travels on a connection of its own. After the handshake the sender writes an
+// offer; the receiver answers whether it has room; the content follows; and the receiver
+// answers again when it has installed it or does not need it. This is a wire format.
 
-// snapshots is raft's snapshot store. The one snapshot that it lists is the shard
-// file as it was last flushed; a file received from the leader is a second one
-// until it has been swapped in.
-type snapshots struct {
-	replica *Replica
-	dir     string // of temporary files
-	fsm     *fsm
-	copies  *copies
-	short   shortage // of room for what comes from the leader
+// verifyBytes is how much of a file its receiver must check and install per Timing.RPC.
+const verifyBytes = 4 << 20
 
-	mu       sync.Mutex
-	closed   bool
-	received map[string]*raft.SnapshotMeta // by path
+// snapshotHead describes the content of a snapshot.
+type snapshotHead struct {
+	consensus.Snapshot
+	Size int64
+	CRC  []byte // of the meta state; a shard file has its sums inside
 }
 
-func newSnapshots(r *Replica, dir string, f *fsm) *snapshots {
-	return &snapshots{
-		replica: r, dir: dir, fsm: f,
-		copies:   &copies{replica: r, dir: dir, older: map[*fileCopy]struct{}{}},
-		received: map[string]*raft.SnapshotMeta{},
-	}
+// offer announces a snapshot, as a packet of JSON.
+type offer struct {
+	Shard             uint32
+	Epoch, LeaderTerm uint64
+	From, To          Server
+	Head              snapshotHead
 }
 
-// Create begins a snapshot: of the own file, which needs no writing, or a file
-// that comes from the leader, which is written.
-func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, configurationIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
-	return &sink{snapshots: s, meta: raft.SnapshotMeta{
-		Version: version, ID: fileID, Index: index, Term: term, Configuration: c, ConfigurationIndex: configurationIndex,
-	}}, nil
+// received is a verified file that waits for the applier.
+type received struct {
+	consensus.Snapshot
+	path    string
+	request *request
 }
 
-// List is the shard file, once something is in it.
-func (s *snapshots) List() ([]*raft.SnapshotMeta, error) {
-	index, term := s.replica.store.FlushedIndex()
-	if index == 0 {
-		return nil, nil
+// beginSending sends a follower a snapshot, unless one is on its way. The loop calls it.
+func (g *group) beginSending(to Server, term uint64) {
+	if g.sending[to] {
+		return
 	}
-	meta := s.replica.store.Meta()
-	configuration, err := configurationOf(meta)
-	if err != nil {
-		return nil, err
-	}
-	return []*raft.SnapshotMeta{{
-		Version: 1, ID: fileID, Index: index, Term: term,
-		Configuration: configuration, ConfigurationIndex: meta.GetConfigurationIndex(),
-	}}, nil
-}
-
-// Open gives the shard file to send, or hands a received file to the state
-// machine, which asks for it right before it restores.
-func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	if id == fileID {
-		return s.copies.open()
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	meta, ok := s.received[id]
-	if !ok {
-		return nil, nil, fmt.Errorf("no snapshot %s", id)
-	}
-	delete(s.received, id)
-	s.fsm.received = meta
-	return meta, io.NopCloser(strings.NewReader("")), nil
-}
-
-// close deletes the copies of the file, and received ones that raft did not get to
-// restoring.
-func (s *snapshots) close() {
-	s.copies.close()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.closed = true
-	for path := range s.received {
-		if err := removeIfThere(path); err != nil {
-			s.replica.logger.Warn("remove a received shard file", slog.Any("error", err))
+	g.sending[to] = true
+	g.spawn(func() {
+		if err := g.sendSnapshot(to, term); err != nil && g.ctx.Err() == nil {
+			g.host.warn("a snapshot was not sent: it is tried again", to.Node, fmt.Errorf("shard %d: %w", g.key.shard, err))
+			pause(g.ctx, g.timing.Heartbeat)
 		}
-	}
-	clear(s.received)
-}
-
-// sink takes a snapshot. If nothing is written to it, it stands for the own file.
-type sink struct {
-	snapshots *snapshots
-	meta      raft.SnapshotMeta
-	file      *os.File
-	promised  *promise // with file
-}
-
-// ID is the path of the received file, or the id of the own one.
-func (k *sink) ID() string {
-	if k.file != nil {
-		return k.file.Name()
-	}
-	return fileID
-}
-
-// Write takes a piece of a file from the leader.
-func (k *sink) Write(b []byte) (n int, err error) {
-	if k.file == nil {
-		if err := k.begin(); err != nil {
-			return 0, fmt.Errorf("receive a shard file: %w", err)
-		}
-	}
-	if err := k.promised.use(int64(len(b))); err != nil {
-		k.snapshots.short.note(k.snapshots.replica.logger, err)
-		return 0, fmt.Errorf("receive a shard file: %w", err)
-	}
-	if err := fault.Point(fault.Receive); err != nil {
-		return 0, fmt.Errorf("receive a shard file: %w", err)
-	}
-	return k.file.Write(b)
-}
-
-// begin sets room aside, for the size that the leader has announced unless that is
-// forgotten already, and begins the file.
-func (k *sink) begin() (err error) {
-	size, r := int64(0), k.snapshots.replica
-	if on := r.catchUp.receiving.Load(); on != nil {
-		size = on.size
-	}
-	promised, err := r.host.room.promise(size)
-	k.snapshots.short.note(r.logger, err)
-	if err != nil {
-		return err
-	}
-	if k.file, err = os.CreateTemp(k.snapshots.dir, receivedPattern); err != nil {
-		promised.end()
-		return err
-	}
-	k.promised = promised
-	return nil
-}
-
-// Close makes a received file durable and checks it: whole, of this cluster and
-// shard, and at the index that was announced.
-func (k *sink) Close() error {
-	if k.file == nil {
-		return nil
-	}
-	k.promised.end()
-	path := k.file.Name()
-	err := errors.Join(k.file.Sync(), k.file.Close())
-	if err == nil {
-		var meta *recordv1.ShardMeta
-		if meta, err = persistence.Verify(path, k.snapshots.replica.storeConfig()); err == nil && (meta.GetIndex() != k.meta.Index || meta.GetTerm() != k.meta.Term) {
-			err = fmt.Errorf("the file stands at index %d term %d, announced were %d and %d", meta.GetIndex(), meta.GetTerm(), k.meta.Index, k.meta.Term)
-		}
-		if err == nil {
-			_, err = configurationOf(meta)
-		}
-	}
-	if newer, ok := errors.AsType[*format.NewerError](err); ok {
-		k.snapshots.replica.fail(newer) // the next attempt would end like this one
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("received shard file: %w", err), os.Remove(path))
-	}
-	k.meta.ID = path
-	k.snapshots.mu.Lock()
-	defer k.snapshots.mu.Unlock()
-	if k.snapshots.closed {
-		return errors.Join(ErrClosed, os.Remove(path))
-	}
-	k.snapshots.received[path] = &k.meta
-	return nil
-}
-
-// Cancel forgets a received file.
-func (k *sink) Cancel() error {
-	if k.file == nil {
-		return nil
-	}
-	k.promised.end()
-	return errors.Join(k.file.Close(), os.Remove(k.file.Name()))
-}
-
-// configurationOf reads the raft configuration in a shard's meta. Raft's own
-// decoder panics on bad bytes: they are damage.
-func configurationOf(meta *recordv1.ShardMeta) (c raft.Configuration, err error) {
-	if len(meta.GetConfiguration()) == 0 {
-		return c, nil
-	}
-	err = guarded(func() error {
-		c = raft.DecodeConfiguration(meta.GetConfiguration())
-		return nil
+		g.do(func(c *consensus.Core) {
+			delete(g.sending, to)
+			c.SnapshotSent(to)
+		})
 	})
+}
+
+func (g *group) sendSnapshot(to Server, term uint64) error {
+	head, content, err := g.machine.snapshot()
 	if err != nil {
-		return c, oddly("the group's configuration in the shard file, of index %d, cannot be read: %v", meta.GetConfigurationIndex(), err)
+		return err
 	}
-	return c, nil
+	defer content.Close()
+	ctx, cancel := context.WithCancel(g.ctx)
+	defer cancel()
+	go func() { // the next leader sends its own
+		g.awaitRole(ctx, func(r consensus.Role) bool { return r.Term != term })
+		cancel()
+	}()
+	conn, err := g.host.dial(ctx, to, forSnapshot)
+	if err != nil {
+		return err
+	}
+	return conn.sendFile(offer{g.key.shard, g.key.epoch, term, g.self, to, head}, content)
+}
+
+func (c patientConn) sendFile(o offer, content io.Reader) error {
+	encoded, err := json.Marshal(o)
+	if err != nil {
+		return err
+	}
+	if _, err := c.Write(appendPacket(nil, func(b []byte) []byte { return append(b, encoded...) })); err != nil {
+		return err
+	}
+	if err := readAnswer(c); err != nil {
+		return err
+	}
+	if _, err := io.Copy(c, content); err != nil {
+		return err
+	}
+	c.patience *= time.Duration(2 + o.Head.Size/verifyBytes)
+	return readAnswer(c)
+}
+
+// receiveSnapshot serves a connection that brings one. The error is the last answer.
+func (h *Host) receiveSnapshot(conn patientConn) error {
+	var packet bytes.Buffer
+	var o offer
+	if err := cmp.Or(readPacket(conn, &packet), json.Unmarshal(packet.Bytes(), &o)); err != nil {
+		return err
+	}
+	for _, g := range h.groups() {
+		switch {
+		case g.key.shard != o.Shard:
+		case g.key.epoch != o.Epoch:
+			return fmt.Errorf("shard %d is at epoch %d here, not %d", o.Shard, g.key.epoch, o.Epoch)
+		case g.self != o.To:
+			return fmt.Errorf("the replica of shard %d here is %s, not %s", o.Shard, g.self, o.To)
+		case g.suspended.Load():
+			return errSuspended
+		case g.enter():
+			defer g.busy.Done()
+			defer context.AfterFunc(g.ctx, func() { _ = conn.Close() })()
+			return g.receive(conn, o)
+		}
+	}
+	return fmt.Errorf("node %s serves no replica of shard %d", h.config.Node, o.Shard)
+}
+
+// receive stores a snapshot, checks it and offers it to the core. The replica goes on
+// voting while it comes in.
+func (g *group) receive(conn patientConn, o offer) (err error) {
+	on := &reception{size: o.Head.Size}
+	if g.key.shard != metaShard { // that one is small, and a node with a full disk needs it too
+		on.promised, err = g.host.room.promise(on.size)
+		if g.short.note(g.logger, err); err != nil {
+			return err
+		}
+		defer on.promised.end()
+	}
+	if on.file, err = os.CreateTemp(g.host.tempDir(), receivedPattern); err != nil {
+		return err
+	}
+	path := on.file.Name()
+	g.receiving.Store(on)
+	defer func() {
+		g.receiving.CompareAndSwap(on, nil)
+		err = errors.Join(err, removeIfThere(path))
+	}()
+	if err = writeAnswer(conn, nil); err == nil {
+		_, err = io.CopyN(on, conn, on.size)
+	}
+	if err = errors.Join(err, on.file.Sync(), on.file.Close()); err == nil {
+		err = g.machine.verify(path, o.Head)
+	}
+	if isNewer(err) {
+		g.machine.fail(err) // the next attempt would end like this one
+	}
+	if err != nil {
+		return err
+	}
+	return g.await(g.ctx, g.ask(func(c *consensus.Core, r *request) {
+		if !c.Offer(o.From, o.LeaderTerm, o.Head.Snapshot, &received{o.Head.Snapshot, path, r}) {
+			answer(r, nil, nil)
+		}
+	}))
+}
+
+// reception is a snapshot that is coming in.
+type reception struct {
+	file     *os.File
+	promised *promise // nil in the meta group
+	size     int64
+	got      atomic.Int64
+}
+
+// Write implements io.Writer.
+func (r *reception) Write(b []byte) (int, error) {
+	r.got.Add(int64(len(b)))
+	if r.promised != nil {
+		r.promised.use(int64(len(b)))
+		if err := fault.Point(fault.Receive); err != nil {
+			return 0, err
+		}
+	}
+	return r.file.Write(b)
 }

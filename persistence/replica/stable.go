@@ -1,15 +1,16 @@
 package replica
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/hashicorp/raft"
+
+	"writ/persistence/consensus"
+	"writ/sharding"
 )
 
-// Names of stable values. The first three are raft's own.
+// Names of stable values. A vote counts if its term is the current one.
 const (
 	stableTerm     = "CurrentTerm"
 	stableVoteTerm = "LastVoteTerm"
@@ -27,44 +28,32 @@ const (
 	stableDropped = "writ/dropped"
 )
 
-// Set writes a stable value durably.
-func (l *groupLog) Set(name, value []byte) error {
-	l.put(string(name), value)
-	return nil
-}
-
-// SetUint64 writes a stable number durably. Raft writes the term of a vote before
-// the candidate; both change together here, since a crash between would leave the
-// vote with the candidate of an older term.
-func (l *groupLog) SetUint64(name []byte, value uint64) error {
-	if string(name) != stableVoteTerm {
-		l.putNumber(string(name), value)
-		return nil
+func (l *groupLog) setVote(b *pebble.Batch, v consensus.Vote) {
+	l.setNumber(b, stableTerm, v.Term)
+	if v.For != (Server{}) {
+		l.setNumber(b, stableVoteTerm, v.Term)
+		l.set(b, stableVoteFor, []byte(v.For.String()))
 	}
-	b := l.node.db.NewBatch()
-	l.set(b, stableVoteTerm, binary.BigEndian.AppendUint64(nil, value))
-	l.node.must("forget vote", func() error { return b.Delete(l.key.stable([]byte(stableVoteFor)), nil) })
-	l.commit(b)
-	return nil
 }
 
-// Get reads a stable value, nil if there is none.
-func (l *groupLog) Get(name []byte) ([]byte, error) { return l.value(string(name)), nil }
-
-// GetUint64 reads a stable number, 0 if there is none.
-func (l *groupLog) GetUint64(name []byte) (uint64, error) { return l.number(string(name)), nil }
+// vote reads term and vote. One whose candidate cannot be read was given all the same,
+// and nobody else gets it.
+func (l *groupLog) vote() consensus.Vote {
+	voted := l.number(stableVoteTerm)
+	v := consensus.Vote{Term: max(l.number(stableTerm), voted)}
+	if voted == v.Term && voted > 0 {
+		var err error
+		if v.For, err = sharding.ParseServer(string(l.value(stableVoteFor))); err != nil {
+			v.For = Server{Node: "unknown"}
+		}
+	}
+	return v
+}
 
 func (l *groupLog) put(name string, value []byte) {
 	b := l.node.db.NewBatch()
 	l.set(b, name, value)
-	l.commit(b)
-}
-
-// putNumber saves the sync if the number is there already.
-func (l *groupLog) putNumber(name string, value uint64) {
-	if encoded := binary.BigEndian.AppendUint64(nil, value); !bytes.Equal(l.value(name), encoded) {
-		l.put(name, encoded)
-	}
+	l.node.commit(b)
 }
 
 func (l *groupLog) value(name string) (value []byte) {
@@ -97,9 +86,9 @@ func (l *groupLog) installing(index, replaced uint64) {
 		replaced = 0 // its log reaches as far as it does
 	}
 	b := l.node.db.NewBatch()
-	l.set(b, stableInstalled, binary.BigEndian.AppendUint64(nil, index))
-	l.set(b, stableReplaced, binary.BigEndian.AppendUint64(nil, replaced))
-	l.commit(b)
+	l.setNumber(b, stableInstalled, index)
+	l.setNumber(b, stableReplaced, replaced)
+	l.node.commit(b)
 }
 
 // installed reports whether a file at an index is a snapshot that was swapped in: it
@@ -114,16 +103,8 @@ func (l *groupLog) pristine() bool {
 	return l.number(stableTerm) == 0 && last == 0
 }
 
-// bootstrap makes the first entry of a group out of its first configuration. All
-// its voters may do it: the entry is the same on each. Raft's own function for
-// this takes two steps and gets stuck if it is interrupted between them.
-func (l *groupLog) bootstrap(c raft.Configuration) {
-	entry := &raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(c)}
-	b := l.node.db.NewBatch()
-	l.set(b, stableTerm, binary.BigEndian.AppendUint64(nil, 1))
-	l.node.must("bootstrap", func() error { return b.Set(l.key.log(1), appendEntry(nil, entry), nil) })
-	l.commit(b)
-	l.appended([]*raft.Log{entry}, entrySize(entry))
+func (l *groupLog) setNumber(b *pebble.Batch, name string, value uint64) {
+	l.set(b, name, binary.BigEndian.AppendUint64(nil, value))
 }
 
 func (l *groupLog) set(b *pebble.Batch, name string, value []byte) {

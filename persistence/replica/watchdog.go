@@ -35,12 +35,9 @@ func (h *Host) watchGroups(slept time.Duration) {
 			return
 		}
 	}
-	groups, flushes, log := h.groups(), 0, time.Duration(0)
-	for _, g := range groups {
-		log = max(log, g.log.appendingFor())
-	}
+	groups, flushes, log := h.groups(), 0, h.log.appendingFor()
 	for _, r := range h.Replicas() { // failed ones too: their flushes hold slots
-		if writing, _ := r.flushingFor(); writing > h.config.Timing.FlushStall {
+		if writing, _ := r.flushes.age(); writing > h.config.Timing.FlushStall {
 			flushes++
 		}
 	}
@@ -65,19 +62,18 @@ func (h *Host) failAll(err error) {
 // whose disk is frozen would go on sending heartbeats, and nobody would take over.
 // It resumes when the write has ended.
 //
-// A write to the log suspends the replica that makes it, and every leader of the
-// node: they share the log. A flush suspends only a leader: a follower has what it
+// A write to the log suspends every replica of the node: none of them could
+// acknowledge anything. A flush suspends only a leader: a follower has what it
 // acknowledges in its log, and a majority may hang on it. With stuck, flushes hang
 // in all slots of the node: a flush that waits for one hangs as well.
 func (g *group) watch(log time.Duration, stuck bool) {
 	why, leave, suspended := "", false, g.suspended.Load()
 	if log > g.timing.Stall {
-		own := g.log.appendingFor() > g.timing.Stall
-		why, leave = fmt.Sprintf("a write to the log has been hanging for %v", log.Round(time.Second)), suspended || own || g.leads()
+		why, leave = fmt.Sprintf("a write to the log has been hanging for %v", log.Round(time.Second)), true
 		g.ledFlush = g.ledFlush && suspended
 	} else if d := g.flushHangsFor(stuck); d > g.timing.FlushStall {
 		why = fmt.Sprintf("a flush of the shard file has been hanging for %v", d.Round(time.Second))
-		g.ledFlush = g.ledFlush && suspended || g.leads()
+		g.ledFlush = g.ledFlush && suspended || g.view().Leads
 		leave = g.ledFlush
 	} else {
 		g.ledFlush = false
@@ -93,19 +89,18 @@ func (g *group) watch(log time.Duration, stuck bool) {
 	case leave && !suspended:
 		g.suspended.Store(true)
 		g.logger.Error("the replica leaves its group until its disk answers")
-		g.trans.suspend()
-		if g.onSuspend != nil {
-			g.onSuspend()
+		g.sayGoodbye()
+		if l := g.lease.Load(); l != nil {
+			l.end(errSuspended)
 		}
 	case !leave && suspended:
 		g.suspended.Store(false)
 		g.logger.Warn("the replica returns to its group")
-		g.trans.resume()
 	}
 }
 
 func (g *group) flushHangsFor(stuck bool) time.Duration {
-	writing, waiting := g.flushingFor()
+	writing, waiting := g.flushes.age()
 	if stuck {
 		return max(writing, waiting)
 	}

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	nodev1 "writ/proto/writ/node/v1"
@@ -12,15 +11,7 @@ import (
 
 // Server is one replica for all time: a node, an incarnation of its disk, and a
 // generation that placement gave out once.
-type Server struct {
-	Node        string `json:"node"`
-	Incarnation string `json:"incarnation"`
-	Generation  uint64 `json:"generation"`
-}
-
-func (s Server) String() string {
-	return fmt.Sprintf("%s#%s#%d", s.Node, s.Incarnation, s.Generation)
-}
+type Server = sharding.Server
 
 // MetaGeneration is the generation of every node's replica of the meta group: an
 // incarnation has one such replica in its life.

@@ -123,7 +123,7 @@ func (c *serveCommand) serve(ctx context.Context, config node.Config) (anew bool
 	stopCtx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
 	stopErr := n.Stop(stopCtx)
-	anew = (errors.Is(err, node.ErrMemoryLost) || errors.Is(err, node.ErrStuck)) && stopErr == nil
+	anew = errors.Is(err, node.ErrMemoryLost) && stopErr == nil
 	if errors.Is(stopErr, node.ErrUnfinished) {
 		// Nothing is lost, so it is no failure: whoever has sent the signal goes on.
 		config.Logger.Warn("the process ends before everything is closed", slog.Any("reason", stopErr))

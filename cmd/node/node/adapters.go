@@ -232,7 +232,7 @@ func (r *replicas) Reopen(c cluster.ReplicaConfig) (opened bool, err error) {
 func shardConfig(c cluster.ReplicaConfig) replica.ShardConfig {
 	return replica.ShardConfig{
 		Shard: c.Shard, Range: c.Range, Epoch: c.Epoch, Generation: c.Generation,
-		GenerationWidth: c.GenerationWidth, Bootstrap: replicaServers(c.Bootstrap),
+		GenerationWidth: c.GenerationWidth, Bootstrap: c.Bootstrap,
 	}
 }
 
@@ -274,7 +274,7 @@ func (r *replicas) Statuses() []*nodev1.ShardStatus { return r.parts.statuses() 
 // Group implements cluster.Replicas.
 func (r *replicas) Group(shard uint32) cluster.Group {
 	if opened := r.parts.host.Replica(shard); opened != nil {
-		return group{opened}
+		return opened
 	}
 	return nil
 }
@@ -327,78 +327,4 @@ func replicaView(r *replica.Replica) *nodev1.ShardStatus {
 		view.HashIndex, view.Hash = store.StateHash()
 	}
 	return view
-}
-
-// group is a replica as package cluster sees it.
-type group struct{ replica *replica.Replica }
-
-// Members implements cluster.Group.
-func (g group) Members() (voters, learners []cluster.Server) {
-	st := g.replica.Status()
-	return clusterServers(st.Voters), clusterServers(st.Learners)
-}
-
-// AddLearner implements cluster.Group.
-func (g group) AddLearner(ctx context.Context, s cluster.Server) error {
-	return g.replica.AddLearner(ctx, replica.Server(s))
-}
-
-// Promote implements cluster.Group.
-func (g group) Promote(ctx context.Context, s cluster.Server) error {
-	return g.replica.Promote(ctx, replica.Server(s))
-}
-
-// Remove implements cluster.Group.
-func (g group) Remove(ctx context.Context, s cluster.Server) error {
-	return g.replica.Remove(ctx, replica.Server(s))
-}
-
-// TransferLeadership implements cluster.Group.
-func (g group) TransferLeadership(ctx context.Context, to string) error {
-	return g.replica.TransferLeadership(ctx, to)
-}
-
-// metaMembers is the meta group's configuration as package cluster sees it.
-type metaMembers struct{ meta *replica.Meta }
-
-// Members implements cluster.MetaMembers.
-func (m metaMembers) Members() (voters, learners []cluster.Server) {
-	v, l := m.meta.Members()
-	return clusterServers(v), clusterServers(l)
-}
-
-// AddLearner implements cluster.MetaMembers.
-func (m metaMembers) AddLearner(ctx context.Context, s cluster.Server) error {
-	return m.meta.AddLearner(ctx, replica.Server(s))
-}
-
-// AddVoter implements cluster.MetaMembers.
-func (m metaMembers) AddVoter(ctx context.Context, s cluster.Server) error {
-	return m.meta.AddVoter(ctx, replica.Server(s))
-}
-
-// Remove implements cluster.MetaMembers.
-func (m metaMembers) Remove(ctx context.Context, s cluster.Server) error {
-	return m.meta.Remove(ctx, replica.Server(s))
-}
-
-// TransferLeadership implements cluster.MetaMembers.
-func (m metaMembers) TransferLeadership(ctx context.Context, to string) error {
-	return m.meta.TransferLeadership(ctx, to)
-}
-
-func clusterServers(list []replica.Server) []cluster.Server {
-	out := make([]cluster.Server, 0, len(list))
-	for _, s := range list {
-		out = append(out, cluster.Server(s))
-	}
-	return out
-}
-
-func replicaServers(list []cluster.Server) []replica.Server {
-	out := make([]replica.Server, 0, len(list))
-	for _, s := range list {
-		out = append(out, replica.Server(s))
-	}
-	return out
 }

@@ -15,17 +15,6 @@ import (
 // data aside and is taken in anew by its cluster.
 var ErrMemoryLost = errors.New("the node must start anew")
 
-// ErrStuck is wrapped by what Failed yields when the node's data is sound, and the node
-// only has to be stopped and started again, in this process or another.
-var ErrStuck = errors.New("the node must be started again")
-
-func stuck(err error) error {
-	if err == nil {
-		return nil
-	}
-	return fmt.Errorf("%w: %w", ErrStuck, err)
-}
-
 // noteLoss notes a loss of memory for the next start. Other errors it returns as
 // they are.
 func (n *Node) noteLoss(err error) error {

@@ -56,7 +56,6 @@ func (n *Node) form(ctx context.Context) error {
 	}
 	n.inner.Store(p)
 	n.wg.Go(func() { n.check(n.noteLoss(p.host.AwaitLoss(ctx))) })
-	n.wg.Go(func() { n.check(stuck(p.meta.AwaitStuck(ctx))) })
 	n.wg.Go(func() { n.watchMeta(ctx, p) })
 	n.wg.Go(func() { n.exchangeCrashes(ctx) })
 	p.agent.Run(ctx)
@@ -132,7 +131,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *parts, err error) {
 	if err = n.identity.NoteData(); err != nil {
 		return nil, errors.Join(err, p.close(context.Background()))
 	}
-	if p.meta, err = p.host.OpenMeta(replica.MetaConfig{Generation: cluster.MetaGeneration, Bootstrap: replicaServers(formed.Bootstrap)}); err != nil {
+	if p.meta, err = p.host.OpenMeta(replica.MetaConfig{Generation: cluster.MetaGeneration, Bootstrap: formed.Bootstrap}); err != nil {
 		return nil, errors.Join(err, p.close(context.Background()))
 	}
 	n.openAgent(p, replicas, formed.ClusterID)
@@ -140,7 +139,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *parts, err error) {
 }
 
 func (n *Node) openAgent(p *parts, replicas *replicas, clusterID string) {
-	members, reporter := metaMembers{p.meta}, reporter{n}
+	members, reporter := p.meta, reporter{n}
 	p.control = cluster.NewController(cluster.ControllerConfig{
 		Node: n.cfg.ID, ClusterID: clusterID, InitialNodes: n.cfg.InitialNodes, Shards: cmp.Or(n.cfg.Shards, defaultShards),
 		Contract: n.cfg.defaultContract(), GenerationWidth: n.cfg.generationWidth(),

@@ -7,9 +7,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/cockroachdb/pebble/v2"
-	"github.com/hashicorp/raft"
 )
 
 // slowLink carries so many bytes a second over each connection that a node opens.
@@ -65,27 +62,4 @@ func TestLargeEntriesReachAReplicaOnASlowLink(t *testing.T) {
 		return strings.Contains(reason, "caught up and has no vote")
 	})
 	c.wantEqualHashes(0, "slow")
-}
-
-// Raft asks for the last entries again and again, in a quiet group too. However large they
-// are, they are not read from the store each time.
-func TestLastEntriesStayInMemory(t *testing.T) {
-	t.Parallel()
-	node := openTestLog(t, t.TempDir())
-	l := newGroupLog(node, groupKey{shard: 1}, nil, func(err error) { t.Errorf("failed: %v", err) })
-	for i := range uint64(3) {
-		store(t, l, []*raft.Log{{Index: i + 1, Term: 1, Data: make([]byte, 2*cacheBytes)}})
-	}
-	if err := node.db.DeleteRange(l.key.log(2), l.key.end(), pebble.Sync); err != nil {
-		t.Fatal(err)
-	}
-	for _, index := range []uint64{2, 3} {
-		var entry raft.Log
-		if err := l.GetLog(index, &entry); err != nil || len(entry.Data) != 2*cacheBytes {
-			t.Errorf("entry %d: %d bytes, %v", index, len(entry.Data), err)
-		}
-	}
-	if l.cache.bytes > 2*2*cacheBytes {
-		t.Errorf("%d bytes stay in memory", l.cache.bytes)
-	}
 }

@@ -1,0 +1,98 @@
+package replica
+
+import (
+	"fmt"
+	"io"
+	"log/slog"
+
+	"writ/persistence/consensus"
+)
+
+// machine is the state machine of a group: a shard's store (shardstate.go), or the meta
+// state (metastate.go).
+type machine interface {
+	// apply takes a committed entry of any kind. An error fails the replica.
+	apply(e consensus.Entry) (results []error, err error)
+	// persist makes what is applied durable, and floor is the index up to which it is.
+	persist() error
+	floor() uint64
+	// snapshot gives the state, as of floor or later, for sending.
+	snapshot() (snapshotHead, io.ReadCloser, error)
+	// verify checks a received file, and install durably takes over its content.
+	verify(path string, announced snapshotHead) error
+	install(path string, s consensus.Snapshot) error
+	// fail takes the replica out of its group. It does not block.
+	fail(err error)
+}
+
+// applyTask is entries to apply, and behind them perhaps a snapshot to install.
+type applyTask struct {
+	entries []consensus.Committed
+	install *received
+}
+
+// runApplier is the one goroutine that changes the state machine.
+func (g *group) runApplier() {
+	for tasks := range g.committed.batches(g.ctx) {
+		for _, task := range tasks {
+			err := g.applyAll(task.entries)
+			if err == nil && task.install != nil {
+				err = g.swapIn(task.install)
+			}
+			if g.ctx.Err() != nil {
+				return
+			}
+			if err != nil {
+				g.machine.fail(err)
+				return
+			}
+		}
+	}
+}
+
+func (g *group) applyAll(entries []consensus.Committed) error {
+	for _, e := range entries {
+		if e.Kind == consensus.KindConfiguration && e.Index > g.members.Load().Index {
+			c, err := consensus.DecodeConfiguration(e.Index, e.Data)
+			if err != nil {
+				return err
+			}
+			g.members.Store(&c)
+		}
+		g.supersede(e.Term)
+		results, err := g.machine.apply(e.Entry)
+		if err != nil {
+			return err
+		}
+		g.applied.Store(e.Index)
+		answer(e.Token, results, nil)
+	}
+	index := g.applied.Load()
+	g.do(func(c *consensus.Core) { c.Applied(index) })
+	return nil
+}
+
+// swapIn installs a snapshot; the core lets nothing else be written meanwhile. After a
+// crash behind the first step the replica is as it was, and behind the second the mark
+// tells its next start to make the third.
+func (g *group) swapIn(r *received) error {
+	g.supersede(r.Term)
+	g.log.installing(r.Index, g.machine.floor())
+	if err := g.machine.install(r.path, r.Snapshot); err != nil {
+		return fmt.Errorf("swap the received file in: %w", err)
+	}
+	g.log.empty(r.Index)
+	g.members.Store(&r.Configuration)
+	g.applied.Store(r.Index)
+	g.logger.Info("snapshot installed", slog.Uint64("index", r.Index), slog.Uint64("term", r.Term))
+	g.do((*consensus.Core).Written)
+	answer(r.request, nil, nil)
+	return nil
+}
+
+// supersede ends a lease before the state machine shows it anything of a later term.
+func (g *group) supersede(term uint64) {
+	if l := g.lease.Load(); l != nil && term > l.term {
+		l.end(errSuperseded)
+	}
+}

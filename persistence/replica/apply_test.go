@@ -1,0 +1,72 @@
+package replica
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"writ/persistence/consensus"
+)
+
+// The core counts on a snapshot that it has taken. If that cannot be swapped in the replica
+// fails, and is well again once it is opened anew.
+func TestFailedSwapFailsTheReplica(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, nil)
+	c.startAll(1)
+	c.write(0, "e", 0, "x")
+	r := c.host("a").Replica(0)
+	leader, term := c.server("b", 1), r.view().Term+1
+	s := consensus.Snapshot{Index: 100, Term: term, Configuration: *r.members.Load()}
+	r.do(func(core *consensus.Core) {
+		core.Offer(leader, term, s, &received{Snapshot: s, path: filepath.Join(t.TempDir(), "gone")})
+	})
+	<-r.ctx.Done()
+	if s := r.Status(); s.State != Failed || !strings.Contains(s.Reason, "swap the received file in") {
+		t.Errorf("the replica stands as %s: %s", s.State, s.Reason)
+	}
+	if s := c.reopen("a").Status(); s.State != Serving {
+		t.Errorf("opened anew it stands as %s: %s", s.State, s.Reason)
+	}
+	c.wantEverywhere(0, "e", "x")
+}
+
+// A file with a configuration that cannot be decoded is
+// damaged, wherever it is met, and ends no process.
+func TestConfigurationThatCannotBeReadIsDamage(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, nil)
+	c.startAll(1)
+	c.write(0, "e", 0, "x")
+	r := c.host("a").Replica(0)
+	r.store.SetConfiguration(1<<20, []byte{0xc1}) // no value begins with this byte
+	c.write(0, "e", 1, "y")
+	flush(t, r)
+
+	want := func(what string, err error) {
+		t.Helper()
+		if reason, odd := quarantined(err); !odd || !strings.Contains(reason, "the group's configuration in the shard file") {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
+	s := r.copies
+	_, _, err := s.open()
+	want("sent", err)
+
+	path, _, err := r.store.CopyFile(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	want("received", r.verify(path, snapshotHead{}))
+	if names := filesIn(t, s.dir); len(names) != 0 {
+		t.Errorf("files are left: %v", names)
+	}
+
+	if err := c.stop("a"); err != nil {
+		t.Fatal(err)
+	}
+	c.start("a")
+	if s := c.open("a", shardConfig(0, 1, nil)).Status(); s.State != Quarantined || !strings.Contains(s.Reason, "configuration") {
+		t.Errorf("opened it stands as %s: %s", s.State, s.Reason)
+	}
+}

@@ -1,0 +1,212 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"writ/internal/fault"
+	"writ/persistence/consensus"
+)
+
+// inboxEvents bounds what waits for the loop, and what one turn takes.
+const inboxEvents = 1024
+
+// loop steps the cores of all groups of a node. Only its goroutine touches a core. It
+// hands work on through queues, so it waits for no write, peer or state machine; but it
+// does read entries that are no longer in memory.
+type loop struct {
+	host   *Host
+	inbox  chan func()
+	writes *queue[groupWrite]
+
+	// Of the loop's goroutine.
+	groups  map[uint32]*group
+	touched []*group // in this turn: those with group.touched set
+}
+
+// groupWrite is a write on its way to the shared log.
+type groupWrite struct {
+	group *group
+	consensus.Write
+}
+
+// post has the loop call f, unless the context ends first.
+func (l *loop) post(ctx context.Context, f func()) {
+	select {
+	case l.inbox <- f:
+	case <-ctx.Done():
+	}
+}
+
+// run takes turns until the host closes. Ticks that a starved process misses are not made
+// up for: it would blame its leaders for its own absence.
+func (l *loop) run() {
+	ticker := time.NewTicker(l.host.config.Timing.Heartbeat / consensus.SilenceTicks)
+	defer ticker.Stop()
+	for {
+		select {
+		case f := <-l.inbox:
+			f()
+		case <-ticker.C:
+			l.stepAll((*consensus.Core).Tick)
+		case <-l.host.ctx.Done():
+			return
+		}
+		for range len(l.inbox) {
+			(<-l.inbox)()
+		}
+		l.finishTurn()
+	}
+}
+
+func (l *loop) stepAll(f func(*consensus.Core)) {
+	for shard, g := range l.groups {
+		if l.step(g, f); g.ctx.Err() != nil {
+			delete(l.groups, shard)
+		}
+	}
+}
+
+// step tells a group's core something. A core that panics fails its replica alone.
+func (l *loop) step(g *group, f func(*consensus.Core)) {
+	if g.ctx.Err() != nil {
+		return
+	}
+	if !g.touched {
+		g.touched, l.touched = true, append(l.touched, g)
+	}
+	err := guarded(func() error {
+		f(g.core)
+		return nil
+	})
+	if errors.Is(err, consensus.ErrForgotten) { // nobody knows what else the shared log has lost
+		l.host.log.fail(fmt.Errorf("%w: shard %d: %w", errDamaged, g.key.shard, errors.Unwrap(err)))
+	}
+	if err != nil {
+		g.machine.fail(err)
+	}
+}
+
+// receive takes messages from another node. The core refuses one for another generation.
+func (l *loop) receive(messages []envelope) {
+	for _, m := range messages {
+		if g := l.groups[m.shard]; g != nil && g.key.epoch == m.epoch && !g.suspended.Load() {
+			l.step(g, func(c *consensus.Core) { c.Receive(m.Message) })
+		}
+	}
+}
+
+// finishTurn hands on what the cores ask for.
+func (l *loop) finishTurn() {
+	var messages []envelope
+	var writes []groupWrite
+	now := time.Now()
+	for _, g := range l.touched {
+		if g.touched = false; g.ctx.Err() != nil {
+			continue
+		}
+		out, status := g.core.Output(), g.core.Status()
+		g.show(status, now)
+		for _, m := range out.Send {
+			if !g.suspended.Load() {
+				messages = append(messages, envelope{g.key.shard, g.key.epoch, m})
+			}
+		}
+		for _, w := range out.Writes {
+			writes = append(writes, groupWrite{g, w})
+		}
+		if install, _ := out.Install.(*received); install != nil || len(out.Apply) > 0 {
+			g.committed.put(applyTask{out.Apply, install})
+		}
+		for _, to := range out.Behind {
+			g.beginSending(to, status.Term)
+		}
+		for _, a := range out.Answers {
+			answer(a.Token, nil, a.Err)
+		}
+	}
+	clear(l.touched)
+	l.touched = l.touched[:0]
+	l.host.links.send(messages)
+	l.writes.put(writes...)
+}
+
+// runWriter writes for all groups. What arrives during one sync goes into the next. It
+// ends with the host, or with the log.
+func (l *loop) runWriter() {
+	for writes := range l.writes.batches(l.host.ctx) {
+		l.write(writes)
+		if slices.ContainsFunc(writes, func(w groupWrite) bool {
+			return w.group.key.shard != metaShard && len(w.Entries) > 0 && w.Entries[0].Kind == consensus.KindCommand
+		}) {
+			_ = fault.Point(fault.AfterAppend)
+		}
+		l.post(l.host.ctx, func() {
+			for _, w := range writes {
+				l.step(w.group, (*consensus.Core).Written)
+			}
+		})
+	}
+}
+
+// write makes one synced batch. The writes of a stopped group are lost, as in a crash: its
+// log may belong to a successor by now, and its core hears of nothing any more.
+func (l *loop) write(writes []groupWrite) {
+	b := l.host.log.db.NewBatch()
+	for _, w := range writes {
+		if w.group.enter() {
+			defer w.group.busy.Done()
+			w.group.log.stage(b, w.Write)
+		}
+	}
+	l.host.log.commit(b)
+}
+
+// queue carries work to one goroutine and never blocks the sender. Its users bound it.
+type queue[T any] struct {
+	wake  chan struct{}
+	mu    sync.Mutex
+	items []T
+}
+
+func newQueue[T any]() *queue[T] { return &queue[T]{wake: make(chan struct{}, 1)} }
+
+func (q *queue[T]) put(items ...T) {
+	if len(items) > 0 {
+		q.mu.Lock()
+		q.items = append(q.items, items...)
+		q.mu.Unlock()
+		signal(q.wake)
+	}
+}
+
+// batches yields all that waits, again and again until the context ends.
+func (q *queue[T]) batches(ctx context.Context) func(yield func([]T) bool) {
+	return func(yield func([]T) bool) {
+		for ctx.Err() == nil {
+			q.mu.Lock()
+			items := q.items
+			q.items = nil
+			q.mu.Unlock()
+			if len(items) > 0 && !yield(items) {
+				return
+			}
+			select {
+			case <-q.wake:
+			case <-ctx.Done():
+			}
+		}
+	}
+}
+
+// signal leaves a sign in a channel of capacity 1.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

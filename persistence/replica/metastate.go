@@ -1,0 +1,223 @@
+package replica
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc64"
+	"io"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/internal/durable"
+	"writ/internal/format"
+	"writ/persistence/consensus"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// The meta group's state machine is the state of the last command whose base version was
+// the state's. It lives in memory.
+var _ machine = (*Meta)(nil)
+
+// metaState is the state as of one entry. Nobody changes it.
+type metaState struct {
+	consensus.Snapshot
+	content *nodev1.MetaState
+}
+
+// errOutdated is the result of a command whose base version is not the state's.
+var errOutdated = errors.New("the state has changed meanwhile")
+
+func (m *Meta) apply(e consensus.Entry) (results []error, err error) {
+	next := &metaState{consensus.Snapshot{Index: e.Index, Term: e.Term, Configuration: *m.members.Load()}, m.State()}
+	if e.Kind == consensus.KindCommand {
+		command := &nodev1.MetaCommand{}
+		err = proto.Unmarshal(e.Data, command)
+		if command.GetBaseVersion() == next.content.GetVersion() {
+			next.content = cmp.Or(command.GetNext(), &nodev1.MetaState{})
+		} else {
+			results = []error{errOutdated}
+		}
+		// The format stands first: of a newer command nothing else can be judged.
+		if err = cmp.Or(format.Check("the command", command.GetFormat()), err, formatOf(next.content)); err != nil {
+			return nil, fmt.Errorf("entry %d of the meta group: %w", e.Index, err)
+		}
+	}
+	m.set(next)
+	return results, nil
+}
+
+func (m *Meta) set(s *metaState) {
+	m.state.Store(s)
+	m.applied.Store(s.Index) // whoever is woken may ask whether the replica is ready
+	signal(m.changed)
+}
+
+// formatOf refuses a state in whose cluster this program has no place.
+func formatOf(s *nodev1.MetaState) error {
+	return format.Check("what this cluster writes", s.GetActiveFormat())
+}
+
+func (m *Meta) persist() error { return m.save(m.state.Load()) }
+func (m *Meta) floor() uint64  { return m.saved.Load() }
+
+func (m *Meta) snapshot() (snapshotHead, io.ReadCloser, error) {
+	s := m.state.Load()
+	encoded, err := proto.Marshal(s.content)
+	return snapshotHead{Snapshot: s.Snapshot, Size: int64(len(encoded)), CRC: checksum(encoded)}, io.NopCloser(bytes.NewReader(encoded)), err
+}
+
+func (m *Meta) verify(path string, announced snapshotHead) error {
+	_, err := m.readState(path, announced.CRC)
+	return err
+}
+
+func (m *Meta) install(path string, at consensus.Snapshot) error {
+	content, err := m.readState(path, nil)
+	if err != nil {
+		return err
+	}
+	s := &metaState{at, content}
+	if err := m.save(s); err != nil {
+		return err
+	}
+	m.members.Store(&at.Configuration)
+	m.set(s)
+	return nil
+}
+
+// A snapshot of the meta group is a folder named TERM-INDEX-MILLISECONDS with two files.
+// This is a disk format.
+const (
+	metaSnapshots = 2 // that are kept
+	stateFile     = "state.bin"
+	headFile      = "meta.json"
+	unfinished    = ".tmp"
+)
+
+// metaHead is the content of headFile.
+type metaHead struct {
+	Index, Term        uint64
+	Configuration      consensus.StoredMembers
+	ConfigurationIndex uint64
+	CRC                []byte // of stateFile
+}
+
+func checksum(b []byte) []byte {
+	return binary.BigEndian.AppendUint64(nil, crc64.Checksum(b, crc64.MakeTable(crc64.ECMA)))
+}
+
+// save writes a snapshot, unless there is one as new, and removes old ones.
+func (m *Meta) save(s *metaState) error {
+	m.saving.Lock()
+	defer m.saving.Unlock()
+	if s.Index <= m.floor() {
+		return nil
+	}
+	encoded, err := proto.Marshal(s.content)
+	if err != nil {
+		return err
+	}
+	head, err := json.Marshal(metaHead{s.Index, s.Term, s.Configuration.Stored(), s.Configuration.Index, checksum(encoded)})
+	if err != nil {
+		return err
+	}
+	dir := filepath.Join(m.dir, fmt.Sprintf("%d-%d-%d", s.Term, s.Index, time.Now().UnixMilli()))
+	temp := dir + unfinished
+	if err := cmp.Or(
+		durable.MkdirAll(temp, 0o750), writeSynced(filepath.Join(temp, stateFile), encoded), writeSynced(filepath.Join(temp, headFile), head), durable.SyncDir(temp),
+	); err != nil {
+		return errors.Join(err, os.RemoveAll(temp))
+	}
+	if err := cmp.Or(os.Rename(temp, dir), durable.SyncDir(m.dir)); err != nil {
+		return err
+	}
+	m.saved.Store(s.Index)
+	all, err := m.listSnapshots()
+	for _, old := range all[min(len(all), slices.Index(all, dir)+metaSnapshots):] {
+		err = errors.Join(err, os.RemoveAll(old))
+	}
+	return err
+}
+
+func writeSynced(path string, content []byte) error {
+	f, err := os.Create(path)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(content)
+	return errors.Join(err, f.Sync(), f.Close())
+}
+
+// listSnapshots gives the folders of all snapshots, the newest first.
+func (m *Meta) listSnapshots() (dirs []string, err error) {
+	entries, err := os.ReadDir(m.dir)
+	indexes := map[string]uint64{}
+	for _, e := range entries {
+		var term, index uint64
+		if _, err := fmt.Sscanf(e.Name(), "%d-%d-", &term, &index); err == nil && !strings.HasSuffix(e.Name(), unfinished) {
+			indexes[filepath.Join(m.dir, e.Name())] = index
+		}
+	}
+	return slices.SortedFunc(maps.Keys(indexes), func(a, b string) int { return cmp.Compare(indexes[b], indexes[a]) }), err
+}
+
+// newestSnapshot is the newest that is whole, or the empty state. A damaged one does no
+// harm if the log reaches back to the one before, which the start finds out. One that
+// cannot be read for another reason is not passed over: it may be sound.
+func (m *Meta) newestSnapshot() (*metaState, error) {
+	dirs, err := m.listSnapshots()
+	for _, dir := range dirs {
+		s, err := m.readSnapshot(dir)
+		if !damaged(err) {
+			return s, wrap("snapshot "+dir, err)
+		}
+		m.logger.Warn("a snapshot of the meta group is damaged", slog.String("folder", dir), slog.Any("error", err))
+	}
+	return &metaState{content: &nodev1.MetaState{}}, err
+}
+
+func (m *Meta) readSnapshot(dir string) (*metaState, error) {
+	encoded, err := os.ReadFile(filepath.Join(dir, headFile))
+	if err != nil {
+		return nil, err
+	}
+	var head metaHead
+	unreadable := json.Unmarshal(encoded, &head)
+	members, err := head.Configuration.Members()
+	if unreadable != nil || err != nil || head.CRC == nil || !strings.HasPrefix(filepath.Base(dir), fmt.Sprintf("%d-%d-", head.Term, head.Index)) {
+		return nil, oddly("%s makes no sense", headFile)
+	}
+	content, err := m.readState(filepath.Join(dir, stateFile), head.CRC)
+	configuration := consensus.Configuration{Index: head.ConfigurationIndex, Members: members}
+	return &metaState{consensus.Snapshot{Index: head.Index, Term: head.Term, Configuration: configuration}, content}, err
+}
+
+// readState reads a file with a state, and checks its sum unless that is nil.
+func (m *Meta) readState(path string, sum []byte) (*nodev1.MetaState, error) {
+	encoded, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	if sum != nil && !bytes.Equal(sum, checksum(encoded)) {
+		return nil, oddly("the checksum of the state is wrong")
+	}
+	s := &nodev1.MetaState{}
+	if err := proto.Unmarshal(encoded, s); err != nil {
+		return nil, err
+	}
+	if own := m.host.config.ClusterID; cmp.Or(s.GetClusterId(), own) != own {
+		return nil, fmt.Errorf("it belongs to cluster %s, and this node to %s: bring this node's own folder back", s.GetClusterId(), own)
+	}
+	return s, formatOf(s)
+}

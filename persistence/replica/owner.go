@@ -1,0 +1,49 @@
+package replica
+
+import (
+	"fmt"
+	"strings"
+)
+
+// ownerKey is where the log says whose it is, beside all groups.
+func ownerKey() groupKey { return groupKey{shard: metaShard} }
+
+const (
+	// stableOwner is the name of the value there.
+	stableOwner = "writ/owner"
+	// takenOver ends that value. A program with the first replication protocol finds an
+	// owner that is not its own, refuses the folder and prints this. It is a disk format.
+	takenOver = " under a newer version of the program (replication protocol 2: start that version, or restore the copies of all data folders from before the upgrade)"
+	// takeOverBytes is the room that a log needs for the first elections.
+	takeOverBytes = logMemTableBytes
+)
+
+// checkOwner refuses the log of another node, incarnation or cluster: their votes
+// and acknowledgements are not this node's, and the numbers of replicas are alike
+// everywhere. It returns what makes the log this program's, to be called when it has
+// passed all checks.
+//
+// A log of the first replication protocol is taken over by that one write. Entries,
+// votes, configurations and snapshots are stored as they were and mean what they meant,
+// so for Raft the upgrade is a restart of all nodes, in whatever state each of them was.
+func (h *Host) checkOwner(log *nodeLog, dir string) (claim func(), err error) {
+	self := fmt.Sprintf("node %s, incarnation %s, of cluster %s", h.config.Node, h.config.Incarnation, h.config.ClusterID)
+	l := &groupLog{node: log, key: ownerKey()}
+	write := func() { l.put(stableOwner, []byte(self+takenOver)) }
+	switch owner := string(l.value(stableOwner)); owner {
+	case self + takenOver:
+		return func() {}, nil
+	case "":
+		return write, nil
+	case self:
+		if err := h.config.Room(takeOverBytes); err != nil {
+			return nil, fmt.Errorf("data folder %s is of an older version of the program, and there is no room to take it over: %s; make room, or start the older version again", h.config.Dir, err.Error())
+		}
+		return func() {
+			write()
+			h.logger.Info("the data folder of an older version is taken over: that version cannot open it any more")
+		}, nil
+	default:
+		return nil, fmt.Errorf("the log in %s belongs to %s, and this is %s: bring this node's own log back", dir, strings.TrimSuffix(owner, takenOver), self)
+	}
+}

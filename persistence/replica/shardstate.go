@@ -1,0 +1,61 @@
+package replica
+
+import (
+	"fmt"
+	"io"
+	"reflect"
+
+	"writ/persistence"
+	"writ/persistence/consensus"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// A shard's state machine is its store, and its snapshot the shard file itself.
+var _ machine = (*Replica)(nil)
+
+func (r *Replica) apply(e consensus.Entry) (results []error, err error) {
+	switch e.Kind {
+	case consensus.KindCommand:
+		results, err = r.store.Apply(e.Index, e.Term, e.Data)
+	case consensus.KindConfiguration:
+		r.store.SetConfiguration(e.Index, e.Data)
+	case consensus.KindEmpty:
+	}
+	if unflushed := r.store.UnflushedBytes(); err == nil && unflushed > r.host.config.UnflushedMax {
+		err = fmt.Errorf("%d bytes are applied but not in the shard file: the disk does not keep up", unflushed)
+	}
+	return results, err
+}
+
+func (r *Replica) persist() error { return r.store.WaitFlushed(r.ctx, r.store.Meta().GetIndex()) }
+
+func (r *Replica) floor() uint64 {
+	index, _ := r.store.FlushedIndex()
+	return index
+}
+
+func (r *Replica) snapshot() (snapshotHead, io.ReadCloser, error) { return r.copies.open() }
+
+// verify looks whether a file is whole, of this cluster and shard, and the announced one.
+func (r *Replica) verify(path string, announced snapshotHead) error {
+	meta, err := persistence.Verify(path, r.storeConfig())
+	if err != nil {
+		return err
+	}
+	s, err := snapshotOf(meta)
+	if err == nil && !reflect.DeepEqual(s, announced.Snapshot) {
+		err = fmt.Errorf("the file stands at %v, announced was %v", s, announced.Snapshot)
+	}
+	return err
+}
+
+func (r *Replica) install(path string, _ consensus.Snapshot) error { return r.store.Replace(path) }
+
+// snapshotOf says what a shard file stands for.
+func snapshotOf(meta *recordv1.ShardMeta) (consensus.Snapshot, error) {
+	c, err := consensus.DecodeConfiguration(meta.GetConfigurationIndex(), meta.GetConfiguration())
+	if err != nil {
+		err = oddly("the group's configuration in the shard file: %v", err)
+	}
+	return consensus.Snapshot{Index: meta.GetIndex(), Term: meta.GetTerm(), Configuration: c}, err
+}

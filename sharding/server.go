@@ -1,0 +1,48 @@
+package sharding
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// Server names one replica of a group for all time: a node, the incarnation of
+// its disk, and the generation that placement gave to this replica.
+type Server struct {
+	Node        string `json:"node"`
+	Incarnation string `json:"incarnation"`
+	Generation  uint64 `json:"generation"`
+}
+
+// String is node#incarnation#generation. Votes and configurations are stored so.
+func (s Server) String() string {
+	return s.Node + "#" + s.Incarnation + "#" + strconv.FormatUint(s.Generation, 10)
+}
+
+// Validate refuses a server that [ParseServer] could not read back.
+func (s Server) Validate() error {
+	switch {
+	case s.Node == "" || strings.Contains(s.Node, "#"):
+		return fmt.Errorf("node name %q is empty or contains '#'", s.Node)
+	case s.Incarnation == "" || strings.Contains(s.Incarnation, "#"):
+		return fmt.Errorf("incarnation %q of node %s is empty or contains '#'", s.Incarnation, s.Node)
+	case s.Generation == 0:
+		return errors.New("replica generations start at 1")
+	}
+	return nil
+}
+
+// ParseServer reads what [Server.String] writes.
+func ParseServer(id string) (Server, error) {
+	parts := strings.Split(id, "#")
+	if len(parts) != 3 {
+		return Server{}, fmt.Errorf("server id %q is not node#incarnation#generation", id)
+	}
+	generation, err := strconv.ParseUint(parts[2], 10, 64)
+	if err != nil {
+		return Server{}, fmt.Errorf("server id %q: %w", id, err)
+	}
+	s := Server{Node: parts[0], Incarnation: parts[1], Generation: generation}
+	return s, s.Validate()
+}
