@@ -20,7 +20,7 @@ const inFlight = 2
 var errBusy = entity.Errorf(entity.NotExecuted, "not proposed: the log is busy")
 
 // lease is the right to lead as a runtime sees it: the contract of
-// persistence/replica over a modelled log.
+// persistence/replica over the real core.
 type lease struct {
 	peer  *peer
 	term  uint64
@@ -176,14 +176,15 @@ func (l *lease) launch(batch []proposed) *flight {
 	for _, p := range batch {
 		if p.rec != nil {
 			records = append(records, p.rec)
-		} else { // a barrier is a record without effect
-			records = append(records, &recordv1.Record{Epoch: 1, Term: l.term, Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{}}})
 		}
 	}
 	f := &flight{batch: batch, landed: make(chan struct{})}
-	data := encode(l.LogTime(), records...)
+	var data []byte // barriers alone are a read
+	if len(records) > 0 {
+		data = encode(l.LogTime(), records...)
+	}
 	l.peer.do(func() {
-		l.peer.propose(data, func(results []error, err error) {
+		l.peer.propose(l.term, data, func(results []error, err error) {
 			f.results, f.err = results, err
 			close(f.landed)
 		})
@@ -206,9 +207,10 @@ func (l *lease) settle() {
 		if f.err != nil && !errors.Is(f.err, errBusy) {
 			l.end(entity.Errorf(entity.NotExecuted, "the leadership is lost"))
 		}
-		for i, p := range f.batch {
-			if f.err == nil {
-				p.done(f.results[i])
+		for _, p := range f.batch {
+			if f.err == nil && p.rec != nil {
+				p.done(f.results[0])
+				f.results = f.results[1:]
 			} else {
 				p.done(f.err)
 			}

@@ -10,6 +10,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/persistence"
+	"writ/persistence/consensus"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -59,23 +60,23 @@ func newLedger() *ledger {
 	}
 }
 
-func (l *ledger) applied(p *peer, e entry, results []error) {
+func (l *ledger) applied(p *peer, e consensus.Entry, results []error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := l.look(p, e, results)
-	known, ok := l.facts[e.index]
+	known, ok := l.facts[e.Index]
 	if ok {
 		if known != now {
-			p.fail("at index %d replicas differ: term and bytes equal %v, results equal %v, content equal %v", e.index,
+			p.fail("at index %d replicas differ: term and bytes equal %v, results equal %v, content equal %v", e.Index,
 				known.entry == now.entry, known.results == now.results, known.hash == now.hash)
 		}
 		return
 	}
-	l.facts[e.index] = now
-	p.world.note("shard %d applies %d of term %d: %016x", p.shard, e.index, e.term, now.entry)
+	l.facts[e.Index] = now
+	p.world.note("shard %d applies %d of term %d: %016x", p.shard, e.Index, e.Term, now.entry)
 	content := &recordv1.Entry{}
-	if err := proto.Unmarshal(e.data, content); err != nil {
-		p.fail("entry %d: %v", e.index, err)
+	if err := proto.Unmarshal(e.Data, content); err != nil {
+		p.fail("entry %d: %v", e.Index, err)
 		return
 	}
 	for i, r := range content.GetRecords() {
@@ -83,7 +84,7 @@ func (l *ledger) applied(p *peer, e entry, results []error) {
 			p.world.count("records refused: " + persistence.Refused(results[i]))
 			continue
 		}
-		l.commit(p, e.index, r.GetCommit())
+		l.commit(p, e.Index, r.GetCommit())
 		if r.GetExpire() != nil {
 			l.expired(p)
 		}
@@ -111,10 +112,10 @@ func (l *ledger) expired(p *peer) {
 	}
 }
 
-func (l *ledger) look(p *peer, e entry, results []error) fact {
+func (l *ledger) look(p *peer, e consensus.Entry, results []error) fact {
 	meta := p.store.Meta()
 	if meta.GetLogTime() < p.node.logTime[p.shard] {
-		p.fail("log time falls from %d to %d at index %d", p.node.logTime[p.shard], meta.GetLogTime(), e.index)
+		p.fail("log time falls from %d to %d at index %d", p.node.logTime[p.shard], meta.GetLogTime(), e.Index)
 	}
 	p.node.logTime[p.shard] = meta.GetLogTime()
 	var named []byte
@@ -122,7 +123,7 @@ func (l *ledger) look(p *peer, e entry, results []error) fact {
 		named = append(named, persistence.Refused(r)+";"...)
 	}
 	_, hash := p.store.StateHash()
-	return fact{entry: sum(fmt.Append(nil, e.term), e.data), results: sum(named), hash: string(hash)}
+	return fact{entry: sum(fmt.Append(nil, e.Term), e.Data), results: sum(named), hash: string(hash)}
 }
 
 // restored: a file that was swapped in holds what was applied up to its index.

@@ -10,10 +10,12 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"writ/actors"
 	"writ/persistence"
+	"writ/persistence/consensus"
 	"writ/sharding"
 )
 
@@ -23,7 +25,7 @@ type node struct {
 	number int
 	disks  [shards]*disk
 	starts int
-	broken bool // must not serve: the world has failed
+	broken atomic.Bool // must not serve: the world has failed
 	// logTime is the last log time of each store: of its peer's goroutine.
 	logTime [shards]int64
 
@@ -41,7 +43,9 @@ type node struct {
 func newNode(w *world, number int) *node {
 	n := &node{world: w, number: number}
 	for s := range shards {
-		n.disks[s] = newDisk()
+		n.disks[s] = &disk{generation: 1}
+		n.disks[s].change(func(log *logState) { log.write(consensus.Bootstrap(firstPlacement().committed.Voters)) })
+		n.disks[s].sync(1)
 	}
 	return n
 }
@@ -53,7 +57,7 @@ func (n *node) path(shard int) string {
 // start opens the files and starts the process.
 func (n *node) start() {
 	w := n.world
-	if n.broken {
+	if n.broken.Load() {
 		return
 	}
 	n.starts++
@@ -73,7 +77,7 @@ func (n *node) start() {
 		store, err := n.open(s, r, closed)
 		if err != nil {
 			w.fail("n%d, shard %d does not open: %v", n.number, s, err)
-			n.broken = true
+			n.broken.Store(true)
 			n.end(rt, stores, nil)
 			return
 		}
@@ -83,7 +87,7 @@ func (n *node) start() {
 	}
 	for s, p := range peers {
 		if !p.open() {
-			n.broken = true
+			n.broken.Store(true)
 			n.end(rt, stores, nil)
 			return
 		}
@@ -113,7 +117,7 @@ func (n *node) open(s int, r sharding.Range, closed chan struct{}) (*persistence
 		interval = w.settings.flush
 	}
 	cfg := persistence.Config{
-		Path: n.path(s), ClusterID: "sim", Shard: uint32(s), Range: r, Epoch: 1, Generation: uint64(n.number + 1),
+		Path: n.path(s), ClusterID: "sim", Shard: uint32(s), Range: r, Epoch: 1, Generation: n.disks[s].generation,
 		GenerationWidth: cmp.Or(w.settings.slice, time.Hour), FlushInterval: interval,
 		OnFailure: func(err error) { w.fail("n%d, shard %d: the store has failed: %v", n.number, s, err) },
 		Flushing: func() func() {
@@ -250,7 +254,7 @@ func (n *node) peer(shard uint32) *peer {
 // harm does what the dice say.
 func (w *world) harm(dice *rand.Rand) {
 	a, b, s := w.roll(dice, nodes), w.roll(dice, nodes), uint32(w.roll(dice, shards))
-	switch w.roll(dice, 10) {
+	switch w.roll(dice, 21) / 2 {
 	case 0, 1:
 		w.nodes[a].crash()
 	case 2: // the lights go out
@@ -273,6 +277,8 @@ func (w *world) harm(dice *rand.Rand) {
 		for other := range nodes {
 			w.cutOff(a, other, true)
 		}
+	case 10:
+		w.move(a, s)
 	default:
 		w.join()
 		for _, n := range w.nodes {
@@ -287,17 +293,29 @@ func (w *world) harm(dice *rand.Rand) {
 func (w *world) appoint(n int, shard uint32) {
 	p := w.nodes[n].peer(shard)
 	for leads := false; !leads; {
-		p.do(func() { p.stand(true) })
+		w.elect(n, shard)
 		pause(100 * time.Millisecond)
 		answer := make(chan bool, 1)
-		p.do(func() { answer <- p.role == leader && p.lease != nil && p.lease.term == p.term })
+		p.do(func() { answer <- p.lease != nil && p.lease.term == p.leads })
 		leads = <-answer
 	}
 }
 
-// elect has a replica stand for election.
+// elect makes a replica lead if it can: a leader hands over to it, and the others take
+// their leader for lost.
 func (w *world) elect(n int, shard uint32) {
-	if p := w.nodes[n].peer(shard); p != nil {
-		p.do(func() { p.stand(true) })
+	for _, other := range w.nodes {
+		if p := other.peer(shard); p != nil {
+			p.do(func() {
+				if leader := p.core.Status().Leader.Node; p.leads != 0 {
+					_ = p.core.HandOver(server(n, 0).Node)
+				} else if leader != "" && !w.settings.calm {
+					p.core.Lost(leader)
+				}
+				if other.number == n {
+					p.core.Campaign()
+				}
+			})
+		}
 	}
 }

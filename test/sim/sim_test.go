@@ -155,6 +155,7 @@ func live(t *testing.T, seed uint64, dir string) (tally map[string]int, trace ui
 		w := newWorld(t, seed, dir, faultySettings())
 		w.load()
 		w.heal()
+		w.finishMoves()
 		if w.whole() {
 			w.judge()
 		}
@@ -209,6 +210,7 @@ func (w *world) nemesis(stop <-chan struct{}) {
 			return
 		case <-time.After(20*time.Millisecond + w.span(dice, 300*time.Millisecond)):
 		}
+		w.replace()
 		if time.Since(w.began) > horizon {
 			w.heal()
 		} else {

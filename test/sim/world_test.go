@@ -49,6 +49,8 @@ type world struct {
 	calm   bool                  // no more faults
 	tally  map[string]int
 	trace  uint64
+
+	placements [shards]placement
 }
 
 // settings are what a world may have otherwise than TestSeeds.
@@ -93,7 +95,7 @@ func newWorld(t *testing.T, seed uint64, dir string, s settings) *world {
 		t.Fatal(err)
 	}
 	for s := range shards {
-		w.ledgers[s] = newLedger()
+		w.ledgers[s], w.placements[s] = newLedger(), firstPlacement()
 	}
 	for n := range nodes {
 		w.nodes = append(w.nodes, newNode(w, n))
@@ -207,7 +209,7 @@ func (w *world) hinted(shard uint32) int {
 // whole reports whether all nodes can serve.
 func (w *world) whole() bool {
 	for _, n := range w.nodes {
-		if n.broken {
+		if n.broken.Load() {
 			return false
 		}
 	}
