@@ -62,6 +62,11 @@ linters:
             - go.etcd.io/bbolt
             - google.golang.org/protobuf
           deny: [{pkg: net, desc: a store never talks to the network}, {pkg: math/rand, desc: replicas must agree}]
+        consensus:
+          list-mode: strict
+          files: ["**/persistence/consensus/*.go", "!$test"]
+          allow: [$gostd, writ/internal/mutant$, writ/sharding$, github.com/hashicorp/go-msgpack, go.etcd.io/raft, google.golang.org/protobuf]
+          deny: [{pkg: net, desc: the core is pure}, {pkg: os, desc: the core is pure}, {pkg: sync, desc: the core is pure}, {pkg: time, desc: the core is pure}]
         membership:
           list-mode: lax
           files: ["**/sharding/membership/*.go", "!$test"]
@@ -152,10 +157,10 @@ linters:
             - {pkg: writ/sharding, desc: chaos tests stay outside the process}
             - {pkg: writ/persistence, desc: chaos tests stay outside the process}
         # --- one heavy dependency, one importer --------------------------------------------
-        raft-in-replica:
+        raft-in-consensus:
           list-mode: lax
-          files: [$all, "!**/persistence/replica/*.go"]
-          deny: [{pkg: github.com/hashicorp/raft, desc: only persistence/replica}]
+          files: [$all, "!**/persistence/consensus/*.go"]
+          deny: [{pkg: go.etcd.io/raft, desc: only persistence/consensus}]
         pebble-in-replica:
           list-mode: lax
           files: [$all, "!**/persistence/replica/*.go"]

@@ -177,7 +177,7 @@ long: ## Poison rows, hot entities, timers and alerts with their full numbers, a
 
 .PHONY: sim
 sim: ## Simulated clusters under virtual time, SEEDS=300, or SEED= for one of them
-	SIM_SEEDS=$(or $(SEEDS),300) SIM_SEED=$(SEED) go test -vet=off -count=1 -timeout=30m -run '^TestSeeds' ./test/sim
+	SIM_SEEDS=$(or $(SEEDS),300) SIM_SEED=$(SEED) go test -vet=off -count=1 -timeout=30m -run '^TestSeeds' ./test/sim ./persistence/consensus
 
 .PHONY: faults
 faults: ## Kill processes at every named boundary, lose messages and verdicts there

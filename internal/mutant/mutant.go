@@ -10,7 +10,8 @@ type Safeguard string
 
 // The safeguards.
 const (
-	// Apply compares a record's (epoch, term) with its entry's.
+	// Apply compares a record's (epoch, term) with its entry's, and a leader a proposal's
+	// term with its own.
 	Term Safeguard = "term check"
 	// Apply compares a record's base version with the entity's.
 	Version Safeguard = "version check"
@@ -26,7 +27,7 @@ const (
 	OutputGate Safeguard = "output gate"
 	// A lease begins when its TermStart has been applied.
 	TermStart Safeguard = "TermStart"
-	// A read waits for a barrier in the log.
+	// A read waits for a barrier.
 	ReadBarrier Safeguard = "read barrier"
 	// Content and Raft index reach the file in one transaction.
 	IndexWithContent Safeguard = "index in the same transaction"

@@ -1,0 +1,192 @@
+package chaos
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+// firstRelease is the commit of version 0.1, which has replication protocol 1.
+const firstRelease = "6e52adc"
+
+// buildFirst builds its program from the repository's history; WRIT_FIRST_NODE names one
+// that exists.
+var buildFirst = sync.OnceValues(func() (string, error) {
+	if path := os.Getenv("WRIT_FIRST_NODE"); path != "" {
+		return filepath.Abs(path)
+	}
+	path, err := filepath.Abs("../../dist/test/node-" + firstRelease)
+	if _, missing := os.Stat(path); err != nil || missing == nil {
+		return path, err
+	}
+	cmd := exec.Command("sh", "-ec", `d=$(mktemp -d); trap 'rm -rf "$d"' EXIT
+		git -C ../.. archive "$0" | tar -x -C "$d"; CGO_ENABLED=0 go build -C "$d" -o "$1" ./cmd/node`, firstRelease, path)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build %s: %w: %s", firstRelease, err, out)
+	}
+	return path, nil
+})
+
+// migration is a cluster of the first release under load, which goes on through all that
+// is done to it.
+type migration struct {
+	*rig
+	first string
+	// finish ends the load and applies all checkers.
+	finish func()
+}
+
+func startMigration(t *testing.T, config ProcessConfig) migration {
+	t.Helper()
+	t.Parallel()
+	var err error
+	config.Binary, err = buildFirst()
+	must(t, err)
+	r := start(t, config)
+	w, hedge := r.load(WorkloadConfig{Seed: seed(t), Clients: 4, Accounts: 20, Registers: 4, Think: 20 * time.Millisecond})
+	loading, stop := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() { w.Run(loading) })
+	t.Cleanup(wg.Wait)
+	more := func() {
+		goal := w.History().Tally().Executed + 100
+		must(t, eventually(within(t, 2*time.Minute), "commands", func(context.Context) error {
+			if n := w.History().Tally().Executed; n < goal {
+				return fmt.Errorf("%d of %d", n, goal)
+			}
+			return nil
+		}))
+	}
+	more()
+	return migration{r, config.Binary, func() {
+		more()
+		stop()
+		wg.Wait()
+		r.verify(w, hedge)
+	}}
+}
+
+func (m migration) run(binary string, nodes ...string) {
+	for _, node := range nodes {
+		m.process.SetBinary(node, binary)
+		must(m.t, m.cluster.Start(node))
+	}
+}
+
+func (m migration) upgrade(nodes ...string) { m.run(m.cli.Binary, nodes...) }
+
+func (m migration) says(node, words string) {
+	m.t.Helper()
+	must(m.t, eventually(within(m.t, 2*time.Minute), words, func(context.Context) error {
+		if !strings.Contains(m.process.Since(node), words) {
+			return fmt.Errorf("%s has not said so", node)
+		}
+		return nil
+	}))
+}
+
+func (m migration) refuses(node, words string) {
+	m.t.Helper()
+	if code, err := m.process.Exit(within(m.t, time.Minute), node); err != nil || code == 0 {
+		m.t.Fatalf("%s: exit code %d, %v", node, code, err)
+	}
+	m.says(node, words)
+}
+
+// Folders that the first release has left, in whatever state, are taken over with every
+// command that was answered.
+func TestProcessMigration(t *testing.T) {
+	beside(t)
+	if exec.Command("git", "cat-file", "-e", firstRelease).Run() != nil && os.Getenv("WRIT_FIRST_NODE") == "" {
+		t.Skip("SKIP: needs the repository's history, or WRIT_FIRST_NODE")
+	}
+	all := []string{"n1", "n2", "n3"}
+	t.Run("one node, without room at first", func(t *testing.T) {
+		m := startMigration(t, ProcessConfig{Nodes: all[:1]})
+		m.kill("n1")
+		m.process.SetEnv("n1", "WRIT_FREE_MIN_MB=1000000000")
+		m.upgrade("n1")
+		m.refuses("n1", "no room to take it over")
+		m.process.SetEnv("n1")
+		m.run(m.first, "n1")
+		must(t, AwaitReady(within(t, time.Minute), m.cluster, "n1"))
+		m.kill("n1")
+		m.upgrade("n1")
+		m.finish()
+		m.kill("n1")
+		m.run(m.first, "n1")
+		m.refuses("n1", "under a newer version of the program")
+	})
+	t.Run("killed, and one is lost for good", func(t *testing.T) {
+		m := startMigration(t, ProcessConfig{})
+		m.kill(all...)
+		m.upgrade("n1", "n3")
+		m.deposits(within(t, time.Minute), "two-", 32)
+		must(t, m.process.Wipe("n2"))
+		m.upgrade("n2")
+		m.finish()
+	})
+	t.Run("stopped one by one, against the manual", func(t *testing.T) {
+		onlyLong(t)
+		m := startMigration(t, ProcessConfig{})
+		for i, node := range all {
+			_, _, err := m.cluster.Stop(within(t, time.Minute), node)
+			must(t, err)
+			if m.upgrade(node); i == 0 {
+				m.says(node, "stop those of the older version")
+			}
+			m.deposits(within(t, time.Minute), node+"-", 32)
+		}
+		m.finish()
+	})
+	t.Run("trimmed, and one is far behind", func(t *testing.T) {
+		onlyLong(t)
+		m := startMigration(t, ProcessConfig{Args: []string{"--shards", "1", "--log-level", "debug"}})
+		m.kill("n3")
+		for _, node := range all[:2] {
+			m.says(node, "compacting logs")
+		}
+		m.kill(all[:2]...)
+		m.upgrade(all...)
+		m.says("n3", "snapshot installed")
+		m.finish()
+	})
+	t.Run("killed while replicas move", func(t *testing.T) {
+		onlyLong(t)
+		m := startMigration(t, ProcessConfig{})
+		must(t, m.process.Add("n4"))
+		m.run(m.first, "n4")
+		m.says("n4", "replica opened")
+		<-time.After(rand.N(time.Second))
+		m.kill(m.cluster.Nodes()...)
+		m.upgrade(m.cluster.Nodes()...)
+		var err error
+		defer func(ofLoad *Links) { _ = ofLoad.Close() }(m.links)
+		m.links, err = Dial(m.cluster)
+		must(t, err)
+		m.finish()
+	})
+	for name, pattern := range map[string]string{"a damaged log": "log/MANIFEST-*", "a damaged shard file": "shards/shard-0003-*"} {
+		t.Run(name, func(t *testing.T) {
+			onlyLong(t)
+			m := startMigration(t, ProcessConfig{})
+			m.kill(all...)
+			paths, err := filepath.Glob(filepath.Join(m.process.Dir("n2"), pattern))
+			if len(paths) == 0 {
+				t.Fatalf("no %s: %v", pattern, err)
+			}
+			for _, path := range paths {
+				must(t, os.Truncate(path, 0))
+			}
+			m.upgrade(all...)
+			m.finish()
+		})
+	}
+}
