@@ -24,6 +24,7 @@ type watcher struct {
 	node *Node
 
 	last   atomic.Pointer[writv1.Guarantee] // never changed once stored
+	ticked atomic.Bool
 	standM sync.Mutex
 	stand  map[string]standing
 	// oldest are the acceptance times of the oldest rows, by shards led here.
@@ -60,19 +61,25 @@ func (w *watcher) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
+			w.ticked.Store(true)
 		}
 	}
 }
 
 // view is this node's view. It must not be changed.
-func (w *watcher) view() *writv1.Guarantee { return w.last.Load() }
+func (w *watcher) view() *writv1.Guarantee {
+	if !w.ticked.Load() { // a node may be ready before the second look
+		w.look(time.Now())
+	}
+	return w.last.Load()
+}
 
 // look judges all preconditions and keeps the result.
 func (w *watcher) look(now time.Time) {
-	o := w.node.observe()
-	g := &writv1.Guarantee{Nodes: []string{w.node.cfg.ID}, Contract: contractView(o)}
 	w.standM.Lock()
 	defer w.standM.Unlock()
+	o := w.node.observe()
+	g := &writv1.Guarantee{Nodes: []string{w.node.cfg.ID}, Contract: contractView(o)}
 	for _, pre := range preconditions() {
 		reason := pre.unmet(o)
 		st, known := w.stand[pre.name]

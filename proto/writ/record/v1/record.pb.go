@@ -852,7 +852,7 @@ func (x *TermStart) GetHash() []byte {
 	return nil
 }
 
-// Checkpoint has no effect on content. It is the read barrier; with an audit id
+// Checkpoint has no effect on content. With an audit id
 // every replica remembers its state hash at this index.
 type Checkpoint struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2288,7 +2288,7 @@ type ShardMeta struct {
 	// Last Raft index whose effects are in this file, and its term.
 	Index uint64 `protobuf:"varint,8,opt,name=index,proto3" json:"index,omitempty"`
 	Term  uint64 `protobuf:"varint,9,opt,name=term,proto3" json:"term,omitempty"`
-	// Committed Raft configuration and its index, in hashicorp/raft's encoding.
+	// Committed Raft configuration and its index, in MessagePack.
 	ConfigurationIndex uint64    `protobuf:"varint,10,opt,name=configuration_index,json=configurationIndex,proto3" json:"configuration_index,omitempty"`
 	Configuration      []byte    `protobuf:"bytes,11,opt,name=configuration,proto3" json:"configuration,omitempty"`
 	LogTime            int64     `protobuf:"varint,12,opt,name=log_time,json=logTime,proto3" json:"log_time,omitempty"`
