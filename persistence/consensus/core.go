@@ -18,7 +18,7 @@ import (
 // Bounds of what is on its way. One entry may be larger than any of them.
 const (
 	messageBytes   = 1 << 20
-	flightBytes    = 4 << 20 // to one follower, and to the state machine
+	flightBytes    = 2 << 20 // to one follower, and to the state machine
 	flightMessages = 256
 	probeBytes     = 64 << 10 // to a follower of which it is not known where its log ends
 )

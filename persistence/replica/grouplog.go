@@ -92,6 +92,9 @@ func (l *groupLog) scan(from, to uint64, visit func(consensus.Entry) (more bool)
 
 // load reads the whole log at a start, and checks it against the state machine.
 func (l *groupLog) load(at consensus.Snapshot) (*consensus.Stored, error) {
+	if least := l.number(stableEmptied); at.Index < least {
+		return nil, oddly("the file ends at %d, but one that reached %d was installed: it is lost", at.Index, least)
+	}
 	stored := &consensus.Stored{Vote: l.vote(), Snapshot: at, Installed: l.installed(at.Index)}
 	var odd error
 	if first, last := l.bounds(); first > 0 {
@@ -176,6 +179,7 @@ func (l *groupLog) empty(index uint64) {
 	b := l.node.db.NewBatch()
 	l.setNumber(b, stableInstalled, index)
 	l.setNumber(b, stableReplaced, 0)
+	l.setNumber(b, stableEmptied, index)
 	l.node.must("empty log", func() error { return b.DeleteRange(l.key.log(0), l.key.end(), nil) })
 	l.node.commit(b)
 	l.mu.Lock()

@@ -167,6 +167,9 @@ func TestEmptiedLogContinuesBehindASnapshot(t *testing.T) {
 	l := testGroup(node, 1)
 	store(t, l, entries(1, 100, 1))
 	l.empty(500)
+	if _, err := l.load(consensus.Snapshot{}); !damaged(err) {
+		t.Errorf("without its snapshot the replica passes for a new one: %v", err)
+	}
 	wantBounds(t, l, 0, 0)
 	store(t, l, entries(501, 502, 2))
 	wantBounds(t, l, 501, 502)

@@ -158,6 +158,10 @@ func (l *loop) runWriter() {
 func (l *loop) write(writes []groupWrite) {
 	b := l.host.log.db.NewBatch()
 	for _, w := range writes {
+		if b.Len() > logMemTableBytes/4 { // else the watchdog could take much work for a disk that hangs
+			l.host.log.commit(b)
+			b = l.host.log.db.NewBatch()
+		}
 		if w.group.enter() {
 			defer w.group.busy.Done()
 			w.group.log.stage(b, w.Write)

@@ -184,6 +184,9 @@ func (m *Meta) newestSnapshot() (*metaState, error) {
 		}
 		m.logger.Warn("a snapshot of the meta group is damaged", slog.String("folder", dir), slog.Any("error", err))
 	}
+	if first, _ := m.log.bounds(); len(dirs) > 0 && first != 1 {
+		return nil, oddly("no snapshot of the meta group can be read")
+	}
 	return &metaState{content: &nodev1.MetaState{}}, err
 }
 

@@ -24,6 +24,9 @@ const (
 	// stableReplaced is the index of the snapshot file whose place the installed one
 	// takes, 0 for none: until the swap is done that one, too, may be ahead of its log.
 	stableReplaced = "writ/replaced"
+	// stableEmptied is the index of the last snapshot for which the log was emptied:
+	// nothing else tells its loss from a replica that has never had anything.
+	stableEmptied = "writ/emptied"
 	// stableDropped stays for ever when a replica has been deleted.
 	stableDropped = "writ/dropped"
 )

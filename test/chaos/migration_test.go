@@ -148,7 +148,7 @@ func TestProcessMigration(t *testing.T) {
 	})
 	t.Run("trimmed, and one is far behind", func(t *testing.T) {
 		onlyLong(t)
-		m := startMigration(t, ProcessConfig{Args: []string{"--shards", "1", "--log-level", "debug"}})
+		m := startMigration(t, ProcessConfig{Args: []string{"--shards", "1", "--verbose"}})
 		m.kill("n3")
 		for _, node := range all[:2] {
 			m.says(node, "compacting logs")

@@ -1,0 +1,113 @@
+package consensus
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// calmWorld has a leader, and its two followers in the order in which they would stand.
+func calmWorld(seed uint64) (w *world, leader *node, followers []*node) {
+	w = newWorld(seed, map[string]int{})
+	w.calm = true
+	w.run(40 * tick)
+	leader = w.leader(50)
+	return w, leader, slices.DeleteFunc(slices.Clone(w.nodes[:3]), func(n *node) bool { return n == leader })
+}
+
+func (w *world) isolate(n *node) {
+	for _, other := range w.nodes {
+		w.cut[[2]string{n.self.Node, other.self.Node}], w.cut[[2]string{other.self.Node, n.self.Node}] = true, true
+	}
+}
+
+// Whoever notices first, and whoever is behind: no timeout is waited for.
+func TestTakeoverAfterADeathTakesNoTick(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(100) {
+		w, old, followers := calmWorld(seed)
+		if seed%3 < 2 {
+			w.isolate(followers[seed%3])
+		}
+		old.propose()
+		w.run(tick / 2)
+		clear(w.cut)
+		term, began := old.core.Status().Term, w.now
+		old.crash()
+		w.run(tick / 10)
+		for _, n := range followers { // a connection ends behind its last message
+			n.core.Lost(old.self.Node)
+			n.drive()
+		}
+		if next := w.leader(50); w.now-began > tick || next.core.Status().Term != term+1 {
+			t.Errorf("seed %d: %d elections in %d hundredths of a tick", seed, next.core.Status().Term-term, w.now-began)
+		}
+	}
+}
+
+func TestOneFalseAlarmOrAbsenceUnseatsNobody(t *testing.T) {
+	t.Parallel()
+	w, leader, followers := calmWorld(1)
+	role, away := leader.core.Status().Role, followers[0]
+	away.core.Lost(leader.self.Node)
+	away.drive()
+	w.run(5 * tick)
+	w.isolate(away)
+	leader.propose()
+	w.run(500 * tick)
+	if goal := away.core.Status().Goal; goal != 0 {
+		t.Errorf("after a long silence it still counts as caught up with %d", goal)
+	}
+	clear(w.cut)
+	w.run(2 * tick) // however long it was away
+	if s, want := away.core.Status(), leader.core.Status(); want.Role != role || s.Goal != want.Commit || s.Applied != s.Goal {
+		t.Errorf("the follower is at %+v, the leader at %+v", s, want)
+	}
+}
+
+func TestChangesThatCouldSplitAGroupAreRefused(t *testing.T) {
+	t.Parallel()
+	w, n, followers := calmWorld(1)
+	refused := func(what string, base uint64, next Members) {
+		t.Helper()
+		before := n.core.Configuration().Index
+		if n.core.Change(base, next, n.call("")); n.core.Configuration().Index != before {
+			t.Fatalf("taken: %s", what)
+		}
+		n.drive()
+	}
+	first := n.core.Configuration()
+	more := first.WithVoter(w.nodes[3].self)
+	refused("two voters at once", first.Index, more.Without(followers[0].self))
+	refused("the leader's own removal", first.Index, first.Without(n.self))
+	refused("another base", first.Index+1, more)
+	must(n.core.HandOver(followers[0].self.Node))
+	refused("during a hand-over", first.Index, more)
+	for n = followers[0]; !n.core.Status().Leads; {
+		w.run(1)
+	}
+	refused("before a commit in the own term", first.Index, more)
+	w.run(tick)
+	if n.core.Change(first.Index, more, n.call("")); n.core.Configuration().Index == first.Index {
+		t.Fatal("a sound change is refused")
+	}
+	refused("before the last one is committed", n.core.Configuration().Index, more.WithVoter(w.nodes[4].self))
+}
+
+// Entries in flight are not read back from the disk, however large they are.
+func TestLastEntriesStayInMemory(t *testing.T) {
+	t.Parallel()
+	w, n, _ := calmWorld(1)
+	n.core.log.read = func(from, _ uint64, _ int) ([]Entry, error) { return nil, fmt.Errorf("entry %d is read", from) }
+	for i := range 3 {
+		data := strings.Repeat(strconv.Itoa(i), cacheBytes+1)
+		n.core.Propose(n.core.Status().Term, []byte(data), n.call(data))
+		n.drive()
+		w.run(tick)
+	}
+	if len(n.waiting) != 0 || len(n.core.log.cache) != cacheLeast {
+		t.Errorf("%d entries wait, %d are in memory", len(n.waiting), len(n.core.log.cache))
+	}
+}
