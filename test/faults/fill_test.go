@@ -5,6 +5,7 @@ package faults_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -27,10 +28,10 @@ const (
 func TestPointsWhileAFileTravels(t *testing.T) {
 	t.Parallel()
 	h := &hoarding{town: newTown(t)}
-	leader := h.grow()
+	h.deposit(1)
 	t.Run(fmt.Sprintf("%s/%s", fault.Snapshot, fault.Crash), func(t *testing.T) {
 		h.t = t
-		h.copying(leader)
+		h.copying()
 	})
 	for _, c := range casesOf(faults.Filled, faults.Child) {
 		actions := actions()
@@ -56,23 +57,6 @@ type hoarding struct {
 	*town
 	away     string
 	deposits []string
-}
-
-// grow kills a follower of the account's shard and makes the log long.
-func (h *hoarding) grow() (leader string) {
-	h.t.Helper()
-	h.deposit(1)
-	leader = h.leader(hoard)
-	for _, n := range h.nodes.Nodes() {
-		if n != leader {
-			h.away = n
-		}
-	}
-	if err := h.nodes.Kill(h.away); err != nil {
-		h.t.Fatal(err)
-	}
-	h.lengthen(leader)
-	return leader
 }
 
 // lengthen makes the log so much longer that all who have it cut it.
@@ -113,22 +97,33 @@ func (h *hoarding) index(node string) uint64 {
 	return 0
 }
 
-// copying has the leader die while it copies its file: it does so for whoever is away
-// as soon as its log begins behind what that one lacks.
-func (h *hoarding) copying(leader string) {
-	h.arm(leader, fault.Snapshot, fault.Crash)
-	for !h.awaitAction(leader, hoard, fault.Snapshot, fault.Crash, 0) {
-		h.arm(leader, fault.Snapshot, fault.None)
-		leader = h.awaitYield(leader, hoard, h.away)
+// copying has the leader die while it copies its file for a follower that has lost its disk.
+func (h *hoarding) copying() {
+	ctx, cancel := context.WithTimeout(h.t.Context(), 2*patience)
+	defer cancel()
+	for {
+		h.lengthen(h.leader(hoard))
+		leader := h.leader(hoard)
+		h.away = slices.DeleteFunc(h.nodes.Nodes(), func(n string) bool { return n == leader })[0]
 		h.arm(leader, fault.Snapshot, fault.Crash)
-	}
-	h.awaitExit(leader)
-	for _, n := range []string{leader, h.away} {
-		if err := h.nodes.Start(n); err != nil {
-			h.t.Fatal(err)
+		for behind := h.wipe(h.away, fault.Snapshot, fault.None); h.applied(ctx, h.away) < behind; {
+			if h.acted(leader, fault.Snapshot, fault.Crash) > 0 {
+				h.awaitExit(leader)
+				if err := h.nodes.Start(leader); err != nil {
+					h.t.Fatal(err)
+				}
+				h.whole()
+				return
+			}
+			select {
+			case <-time.After(50 * time.Millisecond):
+			case <-ctx.Done():
+				h.t.Fatalf("%s makes no copy:\n%s", leader, h.nodes.Logs(leader, 20))
+			}
 		}
+		h.arm(leader, fault.Snapshot, fault.None) // it had not cut its log yet, or leads no more
+		h.whole()
 	}
-	h.whole()
 }
 
 // filling has the node that was away lose its disk, and harms it while it is filled.
