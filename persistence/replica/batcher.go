@@ -42,6 +42,7 @@ type batch struct {
 	bytes   int      // of the records; 0: there are none
 	request *request // nil exactly if err was set before it could be made
 	err     error
+	round   *round
 }
 
 // batcher packs a lease's records into log entries and brings the answers back.
@@ -50,6 +51,7 @@ type batch struct {
 // of its own: whoever proposes looks at Lease.Load.
 type batcher struct {
 	lease  *Lease
+	rounds *rounds
 	submit func(term uint64, entry []byte) *request
 
 	wake     chan struct{} // the queue is not empty
@@ -66,9 +68,9 @@ type batcher struct {
 	overdue  time.Time     // when a patient record will call for an entry; zero: none waits
 }
 
-func newBatcher(l *Lease, submit func(term uint64, entry []byte) *request) *batcher {
+func newBatcher(l *Lease, shared *rounds, submit func(term uint64, entry []byte) *request) *batcher {
 	b := &batcher{
-		lease: l, submit: submit,
+		lease: l, rounds: shared, submit: submit,
 		wake:     make(chan struct{}, 1),
 		slots:    make(chan struct{}, batchesInFlight),
 		proposed: make(chan *batch, batchesInFlight),
@@ -159,11 +161,11 @@ func (b *batcher) propose() {
 			case <-b.lease.ctx.Done():
 				return
 			}
-			next := b.take()
-			if len(next.items) == 0 {
+			if b.empty() {
 				<-b.slots
 				break
 			}
+			next := b.rounds.join(b.take)
 			switch {
 			case b.lease.ctx.Err() != nil:
 				next.err = b.ended()
@@ -179,6 +181,12 @@ func (b *batcher) propose() {
 			b.proposed <- next
 		}
 	}
+}
+
+func (b *batcher) empty() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return len(b.queue) == 0
 }
 
 // take removes the next entry's items from the queue.
@@ -238,6 +246,7 @@ func (b *batcher) settle() {
 			next.err = entity.Errorf(entity.OutcomeUnknown, "the verdict is lost: %v", err)
 		}
 		<-b.slots
+		b.rounds.answered(next)
 		b.deliver(next, results)
 	}
 	for b.deliverQueued() {

@@ -42,7 +42,7 @@ func newBench(t *testing.T) *bench {
 	t.Helper()
 	b := &bench{proposed: make(chan *future, 16)}
 	b.active.Store(format.Base)
-	b.lease = newLease(t.Context(), 3, 2, 7, 1000, b.active.Load, func(_ uint64, encoded []byte) *request {
+	b.lease = newLease(t.Context(), new(rounds), 3, 2, 7, 1000, b.active.Load, func(_ uint64, encoded []byte) *request {
 		f := newFuture()
 		if err := proto.Unmarshal(encoded, f.entry); err != nil {
 			t.Error(err)
@@ -269,7 +269,7 @@ func TestBatchesAreBounded(t *testing.T) {
 }
 
 func BenchmarkBatcher(b *testing.B) {
-	l := newLease(b.Context(), 1, 1, 1, 0, func() uint32 { return format.Base }, func(_ uint64, encoded []byte) *request {
+	l := newLease(b.Context(), new(rounds), 1, 1, 1, 0, func() uint32 { return format.Base }, func(_ uint64, encoded []byte) *request {
 		f := newFuture()
 		_ = proto.Unmarshal(encoded, f.entry)
 		f.succeed()

@@ -38,10 +38,10 @@ type Lease struct {
 }
 
 // newLease begins a lease and the goroutines that carry its proposals.
-func newLease(ctx context.Context, shard uint32, epoch, term uint64, logTime int64, active func() uint32, submit func(term uint64, entry []byte) *request) *Lease {
+func newLease(ctx context.Context, shared *rounds, shard uint32, epoch, term uint64, logTime int64, active func() uint32, submit func(term uint64, entry []byte) *request) *Lease {
 	l := &Lease{shard: shard, epoch: epoch, term: term, logTime: logTime, format: active, began: time.Now()}
 	l.ctx, l.end = context.WithCancelCause(ctx)
-	l.batcher = newBatcher(l, submit)
+	l.batcher = newBatcher(l, shared, submit)
 	return l
 }
 
@@ -126,7 +126,7 @@ func (r *Replica) runLeases() {
 
 // lead is the life of one lease.
 func (r *Replica) lead(term uint64) {
-	l := newLease(r.ctx, r.key.shard, r.key.epoch, term, r.store.Meta().GetLogTime(), r.host.ActiveFormat, r.submit)
+	l := newLease(r.ctx, &r.host.loop.rounds, r.key.shard, r.key.epoch, term, r.store.Meta().GetLogTime(), r.host.ActiveFormat, r.submit)
 	defer l.batcher.close()
 	defer l.end(errLost)
 	deposed := func(now consensus.Role) bool { return !now.Leads || now.Term != term }

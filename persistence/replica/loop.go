@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -22,6 +23,7 @@ type loop struct {
 	host   *Host
 	inbox  chan func()
 	writes *queue[groupWrite]
+	rounds rounds
 
 	// Of the loop's goroutine.
 	groups  map[uint32]*group
@@ -55,6 +57,9 @@ func (l *loop) run() {
 			l.stepAll((*consensus.Core).Tick)
 		case <-l.host.ctx.Done():
 			return
+		}
+		if l.rounds.busy() {
+			runtime.Gosched() // the other shards of the round are about to propose
 		}
 		for range len(l.inbox) {
 			(<-l.inbox)()

@@ -107,7 +107,7 @@ func TestOldTermIsRefusedByTheStateMachine(t *testing.T) {
 	c.startAll(1)
 	_, l := c.lease(0, 0)
 	// A lease that does not know that its term is over, on the node that leads.
-	stale := newLease(t.Context(), 0, 1, l.Term()-1, 0, func() uint32 { return format.Base }, func(_ uint64, entry []byte) *request {
+	stale := newLease(t.Context(), new(rounds), 0, 1, l.Term()-1, 0, func() uint32 { return format.Base }, func(_ uint64, entry []byte) *request {
 		return c.host("a").Replica(0).submit(l.Term(), entry)
 	})
 	err := propose(stale, commitOf("e", 0, "x"))
