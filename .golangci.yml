@@ -119,6 +119,13 @@ linters:
             - {pkg: writ/actors$, desc: declare an interface here}
             - {pkg: writ/actors/client, desc: upward import}
             - {pkg: writ/actors/account, desc: upward import}
+        beside-the-node:
+          list-mode: lax
+          files: ["**/persistence/audit/*.go", "**/persistence/disk/*.go", "**/actors/crashes/*.go", "**/actors/guarantee/*.go", "**/actors/operator/*.go", "!$test"]
+          deny:
+            - {pkg: writ/sharding/membership, desc: declare an interface here}
+            - {pkg: writ/sharding/cluster, desc: declare an interface here}
+            - {pkg: writ/actors/gateway, desc: cmd/node brings the network}
         client:
           list-mode: strict
           files: ["**/actors/client/*.go", "!$test"]

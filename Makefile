@@ -115,7 +115,7 @@ test-full: build ## What "make test" and "make race" leave out
 
 .PHONY: portable
 portable: ## What nodes do on macOS in place of Linux's own calls, run on Linux
-	go test -tags portable -vet=off -count=1 -timeout=10m -run 'Allocate|Lock|Map|Disk|Counts|Dev' ./internal/system ./cmd/node/node ./cmd/node/cli
+	go test -tags portable -vet=off -count=1 -timeout=10m -run 'Allocate|Lock|Map|Disk|Counts|Dev' ./internal/system ./persistence/disk ./actors/crashes ./cmd/node/node ./cmd/node/cli
 
 .PHONY: race
 race: ## The concurrent packages under the race detector

@@ -76,19 +76,19 @@ func (a *activation) source(ref entity.Ref) (*source, error) {
 	}, nil
 }
 
-// place is where a row stands in its lane.
-type place int
+// rowOrder is where a row stands in its lane.
+type rowOrder int
 
 const (
-	known place = iota // applied before, or on the way to it
+	known rowOrder = iota // applied before, or on the way to it
 	next
 	beyond // rows before it are missing
 )
 
-// place compares by epoch and lane sequence. After its shard was restored from a
+// orderOf compares by epoch and lane sequence. After its shard was restored from a
 // backup a source numbers on from there in a higher epoch: numbers that were
 // applied before then name other rows.
-func (s *source) place(row *recordv1.Row) place {
+func (s *source) orderOf(row *recordv1.Row) rowOrder {
 	switch n := row.GetLaneSequence(); {
 	case row.GetEpoch() > s.epoch && n <= s.current+1:
 		return next
@@ -117,7 +117,7 @@ func (a *activation) deliver(c *call, d *delivery) {
 		return
 	}
 	for _, row := range d.rows {
-		switch s.place(row) {
+		switch s.orderOf(row) {
 		case known:
 			a.appliedBefore(row)
 		case beyond:

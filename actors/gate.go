@@ -63,7 +63,7 @@ type entry struct {
 	held     []*call // work that came while the activation was ending
 	bounced  []*call // work that it gave back: older than what is held
 	usedAt   time.Time
-	place    *list.Element
+	inUsed   *list.Element
 	starting bool  // counts against the bound of takeover
 	busy     bool  // ends, or would not end when it was last asked, and has had no call since
 	heavy    int64 // its bytes in busyBytes
@@ -307,7 +307,7 @@ func (g *gate) activate(c actor.Context, ref entity.Ref, starting bool) (*entry,
 	}
 	e.pid = pid
 	e.usedAt = g.now
-	e.place = g.used.PushBack(e)
+	e.inUsed = g.used.PushBack(e)
 	g.entries[ref] = e
 	g.children[pid.Id] = e
 	g.rt.cfg.Metrics.Add(Activations, "", 1)
@@ -335,7 +335,7 @@ func (g *gate) buried(c actor.Context, who *actor.PID) {
 	delete(g.entries, e.ref)
 	g.markBusy(e, false)
 	g.shard.crowded.forget(e)
-	g.used.Remove(e.place)
+	g.used.Remove(e.inUsed)
 	calls := append(e.bounced, e.held...)
 	for _, call := range calls {
 		g.take(c, call)

@@ -18,7 +18,7 @@ import (
 // touch notes that an entity has work.
 func (g *gate) touch(e *entry) {
 	e.usedAt = g.now
-	g.used.MoveToBack(e.place)
+	g.used.MoveToBack(e.inUsed)
 }
 
 // sweep asks activations to end that are idle: all that have been unused for long,

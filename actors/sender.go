@@ -63,9 +63,9 @@ type job struct {
 	attempt int             // 1, and one more for each failure and refusal since the lane's last success
 	rows    []*recordv1.Row // nil: they are read when their batch is packed
 
-	target *target
-	bytes  int64
-	spans  []trace.Span
+	recipient *recipient
+	bytes     int64
+	spans     []trace.Span
 
 	last   uint64 // that was sent; 0: none
 	answer *nodev1.DeliverResponse
@@ -106,16 +106,16 @@ type unanswered struct {
 // deliveries, and a quarter of an entity's.
 type route struct {
 	unanswered
-	timeout time.Duration          // of a batch
-	targets map[entity.Ref]*target // those with jobs, queued or in flight
-	ready   []*target              // those with queued jobs and room; they take turns
-	open    int                    // batches in flight
-	next    time.Time              // the earliest for the next one
-	timer   *time.Timer            // not nil from when a batch is planned until it is packed
+	timeout    time.Duration             // of a batch
+	recipients map[entity.Ref]*recipient // those with jobs, queued or in flight
+	ready      []*recipient              // those with queued jobs and room; they take turns
+	open       int                       // batches in flight
+	next       time.Time                 // the earliest for the next one
+	timer      *time.Timer               // not nil from when a batch is planned until it is packed
 }
 
-// target is what is sent to one entity.
-type target struct {
+// recipient is what is sent to one entity.
+type recipient struct {
 	unanswered
 	jobs  []*job
 	ready bool // it stands in route.ready, or a job of it is being packed
@@ -136,22 +136,22 @@ func (s *sender) queue(j *job) {
 	defer s.mu.Unlock()
 	r := s.routes[key]
 	if r == nil {
-		r = &route{targets: map[entity.Ref]*target{}, timeout: s.rt.cfg.SendTimeout}
+		r = &route{recipients: map[entity.Ref]*recipient{}, timeout: s.rt.cfg.SendTimeout}
 		if key.outside {
 			r.timeout *= outsideTimeouts
 		}
 		s.routes[key] = r
 	}
-	if j.target = r.targets[j.to]; j.target == nil {
-		j.target = &target{}
-		r.targets[j.to] = j.target
+	if j.recipient = r.recipients[j.to]; j.recipient == nil {
+		j.recipient = &recipient{}
+		r.recipients[j.to] = j.recipient
 	}
-	j.target.jobs = append(j.target.jobs, j)
-	s.offer(r, j.target)
+	j.recipient.jobs = append(j.recipient.jobs, j)
+	s.offer(r, j.recipient)
 }
 
-// offer has a target take its turn if it may. The caller holds mu.
-func (s *sender) offer(r *route, t *target) {
+// offer has a recipient take its turn if it may. The caller holds mu.
+func (s *sender) offer(r *route, t *recipient) {
 	if limits := &s.rt.cfg.Limits; !t.ready && len(t.jobs) > 0 && 4*t.lanes < limits.EntityCalls && 4*t.bytes < limits.EntityBytes {
 		t.ready = true
 		r.ready = append(r.ready, t)
@@ -286,7 +286,7 @@ func (s *sender) deliver(r *route, jobs []*job) error {
 	// Lanes to one entity stand together, and so share its record. Their order does not
 	// depend on which relay ran first, so that a simulation repeats.
 	slices.SortFunc(jobs, func(a, b *job) int {
-		if a.target != b.target {
+		if a.recipient != b.recipient {
 			return compareRefs(&a.to, &b.to)
 		}
 		return compareRefs(&a.relay.ref, &b.relay.ref)
@@ -320,11 +320,11 @@ func (s *sender) finish(r *route, j *job, answer *nodev1.DeliverResponse, err er
 		j.answer = answer
 	}
 	endSends(j.spans, j.rows, answer, err)
-	t := j.target
+	t := j.recipient
 	s.mu.Lock()
 	r.lanes, r.bytes, t.lanes, t.bytes = r.lanes-1, r.bytes-j.bytes, t.lanes-1, t.bytes-j.bytes
 	if t.lanes == 0 && len(t.jobs) == 0 {
-		delete(r.targets, j.to)
+		delete(r.recipients, j.to)
 	}
 	s.offer(r, t)
 	s.mu.Unlock()

@@ -61,12 +61,12 @@ func (a *activation) sendOut(c *call, d *delivery) {
 		a.unreadable(c, "applied mark", err)
 		return
 	}
-	first := slices.IndexFunc(d.rows, func(row *recordv1.Row) bool { return s.place(row) != known })
+	first := slices.IndexFunc(d.rows, func(row *recordv1.Row) bool { return s.orderOf(row) != known })
 	if first < 0 {
 		a.settled(func(err error) { a.confirm(c, d, &nodev1.DeliverResponse{}, ownless(err)) })
 		return
 	}
-	if s.place(d.rows[first]) == beyond {
+	if s.orderOf(d.rows[first]) == beyond {
 		a.gap(c, d)
 		return
 	}

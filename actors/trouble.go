@@ -11,10 +11,10 @@ import (
 // tries in vain are in it.
 type troubles struct {
 	mu sync.Mutex
-	by map[pair]troubleOf
+	by map[laneName]troubleOf
 }
 
-type pair struct{ source, destination entity.Ref }
+type laneName struct{ source, destination entity.Ref }
 
 // troubleOf has the relay that said so: one that ends late takes back only its own.
 type troubleOf struct {
@@ -26,15 +26,15 @@ func (t *troubles) note(r *relay, l *lane, text string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.by == nil {
-		t.by = map[pair]troubleOf{}
+		t.by = map[laneName]troubleOf{}
 	}
-	t.by[pair{r.ref, l.to}] = troubleOf{r, text}
+	t.by[laneName{r.ref, l.to}] = troubleOf{r, text}
 }
 
 func (t *troubles) forget(r *relay, l *lane) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if at := (pair{r.ref, l.to}); t.by[at].relay == r {
+	if at := (laneName{r.ref, l.to}); t.by[at].relay == r {
 		delete(t.by, at)
 	}
 }
@@ -48,5 +48,5 @@ func (r *Runtime) LaneTrouble(number uint32, source, destination entity.Ref) str
 	}
 	s.troubles.mu.Lock()
 	defer s.troubles.mu.Unlock()
-	return s.troubles.by[pair{source, destination}].text
+	return s.troubles.by[laneName{source, destination}].text
 }

@@ -26,16 +26,16 @@ func Decode(object []byte, into any) error {
 	if json.Unmarshal(object, &given) != nil || given == nil {
 		return errors.New("write a JSON object, {…}")
 	}
-	target := reflect.ValueOf(into).Elem()
+	settings := reflect.ValueOf(into).Elem()
 	var names []string
 	var missing error
-	for _, field := range reflect.VisibleFields(target.Type()) {
+	for _, field := range reflect.VisibleFields(settings.Type()) {
 		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 		if name == "" {
 			continue
 		}
 		names = append(names, name)
-		value := target.FieldByIndex(field.Index)
+		value := settings.FieldByIndex(field.Index)
 		if raw, ok := given[name]; ok {
 			if err := decodeValue(raw, value); err != nil {
 				return fmt.Errorf("%q: %w", name, err)

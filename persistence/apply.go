@@ -198,10 +198,10 @@ func (s *Store) putKey(c *commit) {
 func (s *Store) put(b bucket, key string, value []byte, old found) uint64 {
 	hash := pairHash(s.apply.digest, b, key, value)
 	s.meta.Hashes[b-1] += hash - s.oldHash(b, key, old)
-	if old.place == inActive {
+	if old.origin == inActive {
 		s.active.change(b, key, old.item, value, hash)
 	} else {
-		s.active.set(b, key, &item{value: value, hash: hash, fresh: old.place == absent})
+		s.active.set(b, key, &item{value: value, hash: hash, fresh: old.origin == absent})
 	}
 	return hash
 }
@@ -213,7 +213,7 @@ func (s *Store) delete(b bucket, key string, old found) {
 	}
 	s.meta.Hashes[b-1] -= s.oldHash(b, key, old)
 	switch {
-	case old.place != inActive:
+	case old.origin != inActive:
 		s.active.set(b, key, &item{})
 	case old.item.fresh:
 		s.active.forget(b, key)

@@ -156,7 +156,7 @@ func (a *auditor) lanes() error {
 	more := rows.first()
 	err := a.every(lanesBucket, "", func(key string, value []byte) error {
 		lane, err := parseLane(value)
-		source, _, rest, e := cutPair(key)
+		source, _, rest, e := cutLane(key)
 		if err != nil || e != nil || rest != "" {
 			a.find("lane %q cannot be read", key)
 			return nil
@@ -231,7 +231,7 @@ func (a *auditor) addSource(source entity.Ref, numbered uint64) {
 func (a *auditor) marks() error {
 	return a.every(appliedBucket, "", func(key string, value []byte) error {
 		v, err := parseApplied(value)
-		if _, _, rest, e := cutPair(key); err != nil || e != nil || rest != "" {
+		if _, _, rest, e := cutLane(key); err != nil || e != nil || rest != "" {
 			a.find("applied mark %q cannot be read", key)
 			return nil
 		}

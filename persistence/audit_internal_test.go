@@ -58,7 +58,7 @@ func soundStore(tb testing.TB) *Store {
 func TestAuditFinds(t *testing.T) {
 	t.Parallel()
 	a, b, x, y := entity.Ref{Tenant: "t", Kind: "k", ID: "a"}, entity.Ref{Tenant: "t", Kind: "k", ID: "b"}, entity.Ref{Tenant: "t", Kind: "k", ID: "x"}, entity.Ref{Tenant: "t", Kind: "k", ID: "y"}
-	rowOf := func(from entity.Ref, n uint64) string { return string(appendNumber([]byte(pairKey(from, x)), n)) }
+	rowOf := func(from entity.Ref, n uint64) string { return string(appendNumber([]byte(laneKey(from, x)), n)) }
 	set := func(b bucket, key string, value []byte) func(*Store) {
 		return func(s *Store) { s.active.set(b, key, &item{value: value, hash: 1}) }
 	}
@@ -83,15 +83,15 @@ func TestAuditFinds(t *testing.T) {
 			key := appendPart(appendPart(appendRef(nil, a), ""), "a")
 			s.active.set(idemBucket, idemKeyOf(1, key), &item{})
 		}, "generation 1 holds 1 keys"},
-		{"a lane confirmed too far", set(lanesBucket, pairKey(a, x), laneValue{numbered: 3, confirmed: 1, status: 1}.encode()), "rows confirmed: counted 1"},
-		{"a lane skipped", set(lanesBucket, pairKey(a, x), laneValue{numbered: 3, skipped: 1, status: 1}.encode()), "rows skipped: counted 1"},
-		{"a lane numbered too far", set(lanesBucket, pairKey(a, x), laneValue{numbered: 4, status: 1}.encode()), "rows numbered: counted 7"},
-		{"a parked lane that says it is active", set(lanesBucket, pairKey(a, x), laneValue{numbered: 3}.encode()), "is ACTIVE, listed as standing: true"},
-		{"a lane that cannot be read", set(lanesBucket, pairKey(a, x), []byte{0xff}), "cannot be read"},
-		{"a parked lane not listed", set(parkedBucket, pairKey(a, x), nil), "is PARKED, listed as standing: false"},
-		{"a lane listed that is not there", set(parkedBucket, pairKey(x, a), []byte{}), "is listed as standing, but does not exist"},
-		{"an event applied too often", set(appliedBucket, pairKey(a, y), appliedValue{epoch: 1, sequence: 2}.encode()), "events applied: counted 3, the counters say 2"},
-		{"a mark that cannot be read", set(appliedBucket, pairKey(a, y), []byte{0xff}), "cannot be read"},
+		{"a lane confirmed too far", set(lanesBucket, laneKey(a, x), laneValue{numbered: 3, confirmed: 1, status: 1}.encode()), "rows confirmed: counted 1"},
+		{"a lane skipped", set(lanesBucket, laneKey(a, x), laneValue{numbered: 3, skipped: 1, status: 1}.encode()), "rows skipped: counted 1"},
+		{"a lane numbered too far", set(lanesBucket, laneKey(a, x), laneValue{numbered: 4, status: 1}.encode()), "rows numbered: counted 7"},
+		{"a parked lane that says it is active", set(lanesBucket, laneKey(a, x), laneValue{numbered: 3}.encode()), "is ACTIVE, listed as standing: true"},
+		{"a lane that cannot be read", set(lanesBucket, laneKey(a, x), []byte{0xff}), "cannot be read"},
+		{"a parked lane not listed", set(parkedBucket, laneKey(a, x), nil), "is PARKED, listed as standing: false"},
+		{"a lane listed that is not there", set(parkedBucket, laneKey(x, a), []byte{}), "is listed as standing, but does not exist"},
+		{"an event applied too often", set(appliedBucket, laneKey(a, y), appliedValue{epoch: 1, sequence: 2}.encode()), "events applied: counted 3, the counters say 2"},
+		{"a mark that cannot be read", set(appliedBucket, laneKey(a, y), []byte{0xff}), "cannot be read"},
 		{"a timer from nowhere", set(timersBucket, "t", []byte{}), "bucket timers"},
 		{"keys expired from nowhere", func(s *Store) { s.meta.Counters.KeysExpired++ }, "effects beside keys live and expired: counted 2, the counters say 3"},
 		{"rows pending", func(s *Store) { s.meta.Counters.RowsPending-- }, "rows in the outbox: counted 6, the counters say 5"},

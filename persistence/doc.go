@@ -48,7 +48,7 @@
 //
 // # Limits
 //
-// Opening reads the whole file. A long read ([Store.Audit], [Store.ScanLanes])
+// Opening reads the whole file. A long read ([Store.Audit], [Store.OldestRow])
 // keeps pages of the file from being used again. A key of the file is at most
 // 32 KiB, which bounds names and idempotency keys; Apply refuses longer ones.
 package persistence

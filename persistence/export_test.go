@@ -3,6 +3,7 @@ package persistence
 import (
 	"context"
 	"fmt"
+	"math"
 	"os"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/entity"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -167,4 +169,26 @@ func readHead(tx *bolt.Tx) (*recordv1.ShardMeta, error) {
 	head := &recordv1.ShardMeta{}
 	value := tx.Bucket([]byte(bucketNames[metaBucket])).Get([]byte(headKey))
 	return head, proto.Unmarshal(value, head)
+}
+
+// ScanLanes yields every lane with the number of its rows, until yield returns false.
+func (s *Store) ScanLanes(yield func(source, destination entity.Ref, lane *recordv1.Lane, pending uint64) bool) error {
+	lanes, err := s.LanesOf(EveryLane, LaneName{}, math.MaxInt)
+	for _, l := range lanes {
+		if !yield(l.Source, l.Destination, l.Lane, l.Lane.GetNumbered()-l.Lane.GetConfirmed()) {
+			break
+		}
+	}
+	return err
+}
+
+// ScanApplied does the same with marks.
+func (s *Store) ScanApplied(yield func(destination, source entity.Ref, applied *recordv1.Applied) bool) error {
+	marks, err := s.MarksAfter(LaneName{}, math.MaxInt)
+	for _, m := range marks {
+		if !yield(m.Destination, m.Source, m.Mark) {
+			break
+		}
+	}
+	return err
 }

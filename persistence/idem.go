@@ -124,13 +124,13 @@ func (f *filter) add(key []byte) {
 	f.layers[len(f.layers)-1].Add(key)
 }
 
-// places are the bits that a key occupies in any filter.
-func places(key []byte) []uint64 { return bloom.Locations(key, filterHashes) }
+// filterBits are the bits that a key occupies in any filter.
+func filterBits(key []byte) []uint64 { return bloom.Locations(key, filterHashes) }
 
 // mayHold is false if the key was never added.
-func (f *filter) mayHold(places []uint64) bool {
+func (f *filter) mayHold(bits []uint64) bool {
 	for _, layer := range f.layers {
-		if layer.TestLocations(places) {
+		if layer.TestLocations(bits) {
 			return true
 		}
 	}
@@ -140,7 +140,7 @@ func (f *filter) mayHold(places []uint64) bool {
 // findKey looks an idempotency key up in all live generations. The key is its
 // tuple without the generation.
 func (v *view) findKey(gs generations, tuple []byte) found {
-	bits := places(tuple)
+	bits := filterBits(tuple)
 	for _, g := range gs {
 		if !g.seen.mayHold(bits) {
 			continue

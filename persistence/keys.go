@@ -101,9 +101,9 @@ func stateKey(ref entity.Ref) string {
 	return string(appendPart(appendRef(make([]byte, 0, keyRoom), ref), ""))
 }
 
-// pairKey is the key of a lane (source, destination) or of an applied mark
+// laneKey is the key of a lane (source, destination) or of an applied mark
 // (destination, source).
-func pairKey(first, second entity.Ref) string {
+func laneKey(first, second entity.Ref) string {
 	return string(appendRef(appendRef(make([]byte, 0, keyRoom), first), second))
 }
 
@@ -117,8 +117,8 @@ func cutRef(key string) (ref entity.Ref, rest string, err error) {
 	return ref, key, nil
 }
 
-// cutPair takes two entities off the front of a key.
-func cutPair(key string) (first, second entity.Ref, rest string, err error) {
+// cutLane takes two entities off the front of a key.
+func cutLane(key string) (first, second entity.Ref, rest string, err error) {
 	if first, rest, err = cutRef(key); err != nil {
 		return entity.Ref{}, entity.Ref{}, "", err
 	}
@@ -153,4 +153,14 @@ func after(prefix string) string {
 		}
 	}
 	return ""
+}
+
+// ProtoRef is the name of an entity as records have it.
+func ProtoRef(r entity.Ref) *recordv1.Ref {
+	return &recordv1.Ref{Tenant: r.Tenant, Kind: r.Kind, Id: r.ID}
+}
+
+// RefOf is the reverse of ProtoRef.
+func RefOf(r *recordv1.Ref) entity.Ref {
+	return entity.Ref{Tenant: r.GetTenant(), Kind: r.GetKind(), ID: r.GetId()}
 }

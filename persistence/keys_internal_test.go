@@ -20,14 +20,14 @@ func words(v any) string { return strings.ReplaceAll(fmt.Sprintf("%+q", v), "<ni
 func TestKeysComeApartAgain(t *testing.T) {
 	t.Parallel()
 	law := func(a, b entity.Ref, rest string) bool {
-		first, second, left, err := cutPair(pairKey(a, b) + rest)
+		first, second, left, err := cutLane(laneKey(a, b) + rest)
 		return err == nil && first == a && second == b && left == rest
 	}
 	if err := quick.Check(law, nil); err != nil {
 		t.Error(err)
 	}
 	for _, key := range []string{"", "\x05abc", "\x01a", "\x01a\x01b", "\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff", "\x01a\x01b\x01c", "\xff"} {
-		if _, _, _, err := cutPair(key); err == nil {
+		if _, _, _, err := cutLane(key); err == nil {
 			t.Errorf("%q came apart", key)
 		}
 	}
@@ -96,17 +96,17 @@ func TestFilterKnowsEveryKey(t *testing.T) {
 		f.add(fmt.Append(nil, "key", i))
 	}
 	for i := range keys {
-		if !f.mayHold(places(fmt.Append(nil, "key", i))) {
+		if !f.mayHold(filterBits(fmt.Append(nil, "key", i))) {
 			t.Fatalf("key %d is not known", i)
 		}
-		if f.mayHold(places(fmt.Append(nil, "other", i))) {
+		if f.mayHold(filterBits(fmt.Append(nil, "other", i))) {
 			alarms++
 		}
 	}
 	if alarms > keys/10 {
 		t.Errorf("%d false alarms in %d", alarms, keys)
 	}
-	if new(filter).mayHold(places([]byte("x"))) {
+	if new(filter).mayHold(filterBits([]byte("x"))) {
 		t.Error("an empty filter holds a key")
 	}
 }

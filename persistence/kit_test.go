@@ -102,10 +102,10 @@ func refOf(r entity.Ref) *recordv1.Ref {
 func lanesOf(s *persistence.Store, source entity.Ref) (map[entity.Ref]*recordv1.Lane, error) {
 	const page = 100
 	lanes := map[entity.Ref]*recordv1.Lane{}
-	for at := (persistence.Pair{Source: source}); ; {
+	for at := (persistence.LaneName{Source: source}); ; {
 		list, err := s.LanesFrom(at, false, page)
 		for _, l := range list {
-			at, lanes[l.Destination] = l.Pair, l.Lane
+			at, lanes[l.Destination] = l.LaneName, l.Lane
 		}
 		if err != nil || len(list) < page {
 			return lanes, err

@@ -283,7 +283,7 @@ func TestWaitingLanes(t *testing.T) {
 		t.Errorf("%d lanes, %v", len(got), err)
 	}
 	paged := map[entity.Ref]*recordv1.Lane{}
-	for at := (persistence.Pair{Source: a}); len(paged) <= len(got); {
+	for at := (persistence.LaneName{Source: a}); len(paged) <= len(got); {
 		list, err := s.LanesFrom(at, true, 5)
 		if err != nil || len(list) > 5 {
 			t.Fatalf("%d lanes, %v", len(list), err)
@@ -292,7 +292,7 @@ func TestWaitingLanes(t *testing.T) {
 			break
 		}
 		for _, l := range list {
-			at, paged[l.Destination] = l.Pair, l.Lane
+			at, paged[l.Destination] = l.LaneName, l.Lane
 		}
 	}
 	if diff := cmp.Diff(got, paged, protocmp.Transform()); diff != "" {

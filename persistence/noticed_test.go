@@ -38,9 +38,12 @@ func TestReadThatMeetsDamageGivesTheStoreUp(t *testing.T) {
 	cfg := config(t)
 	filled(t, cfg)
 	for name, read := range map[string]func(*persistence.Store) error{
-		"an entity":     func(s *persistence.Store) error { _, err := s.Entity(ref("from1")); return err },
-		"a key":         func(s *persistence.Store) error { _, err := s.Key(ref("from1"), "test.Do", []byte("key1")); return err },
-		"some lanes":    func(s *persistence.Store) error { _, err := s.LanesAfter(persistence.Pair{}, 9); return err },
+		"an entity": func(s *persistence.Store) error { _, err := s.Entity(ref("from1")); return err },
+		"a key":     func(s *persistence.Store) error { _, err := s.Key(ref("from1"), "test.Do", []byte("key1")); return err },
+		"some lanes": func(s *persistence.Store) error {
+			_, err := s.LanesOf(persistence.EveryLane, persistence.LaneName{}, 9)
+			return err
+		},
 		"all lanes":     func(s *persistence.Store) error { return s.ScanLanes(yes) },
 		"a recount":     func(s *persistence.Store) error { _, err := s.Audit(t.Context()); return err },
 		"the file":      func(s *persistence.Store) error { _, _, err := s.CopyFile(t.TempDir()); return err },

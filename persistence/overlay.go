@@ -75,11 +75,11 @@ func (l *level) snapshot() *level {
 	return c
 }
 
-// place says where a lookup ended.
-type place uint8
+// origin says where a lookup ended.
+type origin uint8
 
 const (
-	absent place = iota
+	absent origin = iota
 	inActive
 	inFrozen
 	inFile
@@ -87,9 +87,9 @@ const (
 
 // found is the result of a lookup.
 type found struct {
-	value []byte // nil: nowhere, or deleted
-	place place
-	item  *item // in a level
+	value  []byte // nil: nowhere, or deleted
+	origin origin
+	item   *item // in a level
 }
 
 func (f found) exists() bool { return f.value != nil }

@@ -51,9 +51,9 @@ type pages struct {
 	seen []uint64 // a bit for every page that has been reached
 }
 
-// pair is called for every pair of the file in order, bucket by bucket. The path
+// pairVisitor is called for every pair of the file in order, bucket by bucket. The path
 // holds the names of the buckets it stands in.
-type pair func(path []string, key, value []byte) error
+type pairVisitor func(path []string, key, value []byte) error
 
 // openPages finds the file's last transaction and checks that the file is as
 // long as that says.
@@ -118,7 +118,7 @@ func readMeta(file io.ReaderAt, at int64) (boltMeta, error) {
 
 // walk reads the whole file. The bucket named first comes first; all others
 // follow in order of their names.
-func (p *pages) walk(first string, visit pair) error {
+func (p *pages) walk(first string, visit pairVisitor) error {
 	type child struct {
 		name   string
 		header []byte
@@ -144,7 +144,7 @@ func (p *pages) walk(first string, visit pair) error {
 	return nil
 }
 
-func (p *pages) walkBucket(path []string, header []byte, visit pair) error {
+func (p *pages) walkBucket(path []string, header []byte, visit pairVisitor) error {
 	if len(path) > bucketDepthMax {
 		return errors.New("buckets are nested too deeply")
 	}

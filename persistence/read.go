@@ -57,7 +57,7 @@ func (s *Store) Entity(ref entity.Ref) (*recordv1.EntityRecord, error) {
 // nothing of it.
 func (s *Store) Applied(destination, source entity.Ref) (*recordv1.Applied, error) {
 	a := &recordv1.Applied{}
-	if ok, err := s.value(appliedBucket, pairKey(destination, source), a); !ok {
+	if ok, err := s.value(appliedBucket, laneKey(destination, source), a); !ok {
 		return nil, err
 	}
 	return a, nil
@@ -107,67 +107,12 @@ func (s *Store) inSteps(b bucket, prefix, from string, visit func(*view, *cursor
 	return nil
 }
 
-// LanesFrom are lanes of one source in the order of their destinations, after a
-// position: at most limit of them; if waiting is set, only lanes in which rows wait,
-// at a cost that does not depend on the others. With no destination the position
-// stands before all lanes of its source. A source may have opened any number: whoever
-// reads them all reads them by pages.
-func (s *Store) LanesFrom(at Pair, waiting bool, limit int) ([]LaneState, error) {
-	b, from := lanesBucket, ""
-	if waiting {
-		b = outboxBucket
-	}
-	if at.Destination != (entity.Ref{}) {
-		if from = after(pairKey(at.Source, at.Destination)); from == "" {
-			return nil, nil // there is no key behind it
-		}
-	}
-	var list []LaneState
-	err := s.inSteps(b, string(appendRef(nil, at.Source)), from, func(v *view, c *cursor) (string, error) {
-		if len(list) >= limit {
-			return "", nil
-		}
-		source, destination, _, err := cutPair(c.key)
-		if err != nil {
-			return "", err
-		}
-		key := pairKey(source, destination)
-		lane := &recordv1.Lane{}
-		list = append(list, LaneState{Pair{source, destination}, lane})
-		return after(key), proto.Unmarshal(v.get(lanesBucket, key).value, lane)
-	})
-	if err != nil {
-		return nil, err
-	}
-	return list, nil
-}
-
-// WaitingLanes are the lanes of a source in which rows wait, by destination; empty
-// if there are none. Its cost depends on those lanes, not on all ever opened.
-func (s *Store) WaitingLanes(source entity.Ref) (map[entity.Ref]*recordv1.Lane, error) {
-	lanes := map[entity.Ref]*recordv1.Lane{}
-	err := s.inSteps(outboxBucket, string(appendRef(nil, source)), "", func(v *view, c *cursor) (string, error) {
-		_, destination, _, err := cutPair(c.key)
-		if err != nil {
-			return "", err
-		}
-		key := pairKey(source, destination)
-		lane := &recordv1.Lane{}
-		lanes[destination] = lane
-		return after(key), proto.Unmarshal(v.get(lanesBucket, key).value, lane)
-	})
-	if err != nil {
-		return nil, err
-	}
-	return lanes, nil
-}
-
 // Rows are a lane's unconfirmed rows in order, from a lane sequence on: at most
 // maxRows, and as many as fit into maxBytes of encoded rows, but at least one. A
 // limit of 0 or less is none.
 func (s *Store) Rows(source, destination entity.Ref, from uint64, maxRows, maxBytes int) ([]*recordv1.Row, error) {
 	var rows []*recordv1.Row
-	lane := pairKey(source, destination)
+	lane := laneKey(source, destination)
 	err := s.read(func(v *view) error {
 		size := 0
 		c := v.cursor(outboxBucket, lane)
@@ -204,11 +149,11 @@ func (s *Store) PendingSources(behind entity.Ref, limit int) ([]entity.Ref, erro
 		if len(sources) >= limit {
 			return "", nil
 		}
-		source, destination, _, err := cutPair(c.key)
+		source, destination, _, err := cutLane(c.key)
 		if err != nil {
 			return "", err
 		}
-		lane := pairKey(source, destination)
+		lane := laneKey(source, destination)
 		active, err := v.activeLane(lane)
 		if !active {
 			return after(lane), err

@@ -2,11 +2,9 @@ package persistence
 
 import (
 	"context"
-	"errors"
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -96,55 +94,4 @@ func (c *scan) each(b bucket, prefix string, visit func(key string, value []byte
 		}
 	}
 	return nil
-}
-
-// errStop ends a scan whose caller has had enough.
-var errStop = errors.New("stopped")
-
-// scanBucket visits one bucket in one consistent view.
-func (s *Store) scanBucket(b bucket, visit func(key string, value []byte) error) error {
-	err := s.scanned(context.Background(), func(c *scan) error { return c.each(b, "", visit) })
-	if errors.Is(err, errStop) {
-		return nil
-	}
-	return err
-}
-
-// ScanLanes yields every lane that was ever opened, with the number of its
-// unconfirmed rows, in the order of (source, destination), until yield returns
-// false. It is one consistent view; Apply goes on meanwhile.
-func (s *Store) ScanLanes(yield func(source, destination entity.Ref, lane *recordv1.Lane, pending uint64) bool) error {
-	return s.scanBucket(lanesBucket, func(key string, value []byte) error {
-		source, destination, _, err := cutPair(key)
-		if err != nil {
-			return err
-		}
-		lane := &recordv1.Lane{}
-		if err := proto.Unmarshal(value, lane); err != nil {
-			return err
-		}
-		if !yield(source, destination, lane, lane.Numbered-lane.Confirmed) {
-			return errStop
-		}
-		return nil
-	})
-}
-
-// ScanApplied yields every applied mark in the order of (destination, source),
-// until yield returns false. It is one consistent view; Apply goes on meanwhile.
-func (s *Store) ScanApplied(yield func(destination, source entity.Ref, applied *recordv1.Applied) bool) error {
-	return s.scanBucket(appliedBucket, func(key string, value []byte) error {
-		destination, source, _, err := cutPair(key)
-		if err != nil {
-			return err
-		}
-		applied := &recordv1.Applied{}
-		if err := proto.Unmarshal(value, applied); err != nil {
-			return err
-		}
-		if !yield(destination, source, applied) {
-			return errStop
-		}
-		return nil
-	})
 }

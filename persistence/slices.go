@@ -1,7 +1,10 @@
 package persistence
 
 import (
+	"cmp"
 	"context"
+	"math"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -9,36 +12,24 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Pair is the name of a lane or of an applied mark. As a position, the zero Pair
+// LaneName is the name of a lane or of an applied mark. As a position, the zero value
 // stands before all.
-type Pair struct{ Source, Destination entity.Ref }
+type LaneName struct{ Source, Destination entity.Ref }
 
 // LaneState is a lane with its name.
 type LaneState struct {
-	Pair
+	LaneName
 	Lane *recordv1.Lane
 }
 
 // MarkState is an applied mark with the name of its lane.
 type MarkState struct {
-	Pair
+	LaneName
 	Mark *recordv1.Applied
 }
 
-// LanesAfter are lanes in the order of (source, destination), after a position:
-// at most limit of them. It is for walks that are spread over time; what a walk
-// sees of a lane is as new as its step.
-func (s *Store) LanesAfter(at Pair, limit int) ([]LaneState, error) {
-	var list []LaneState
-	err := s.pairsAfter(lanesBucket, at.Source, at.Destination, limit, func(source, destination entity.Ref, value []byte) error {
-		lane := &recordv1.Lane{}
-		list = append(list, LaneState{Pair{source, destination}, lane})
-		return proto.Unmarshal(value, lane)
-	})
-	return list, err
-}
-
-// Which says which lanes a walk is for.
+// Which says which lanes a walk is for. Its cost depends on how many those are, not on how
+// many were ever opened.
 type Which int
 
 const (
@@ -50,106 +41,93 @@ const (
 	OpenLanes
 )
 
-// LanesOf is LanesAfter for some of the lanes. Its cost depends on how many lanes
-// it is for, not on how many were ever opened.
-func (s *Store) LanesOf(which Which, at Pair, limit int) ([]LaneState, error) {
-	if which == EveryLane {
-		return s.LanesAfter(at, limit)
-	}
-	from := ""
-	if at != (Pair{}) {
-		from = after(pairKey(at.Source, at.Destination))
-	}
-	var list []LaneState
-	err := s.read(func(v *view) error {
-		standing, rows := v.cursor(parkedBucket, ""), v.cursor(outboxBucket, "")
-		for len(list) < limit {
-			key, found := "", false
-			if standing.seek(from) {
-				key, found = standing.key, true
-			}
-			if which == OpenLanes && rows.seek(from) {
-				if lane := rows.key[:len(rows.key)-numberSize]; !found || lane < key {
-					key, found = lane, true
-				}
-			}
-			if !found {
-				return nil
-			}
-			source, destination, _, err := cutPair(key)
-			if err != nil {
-				return err
-			}
-			lane := &recordv1.Lane{}
-			if err := proto.Unmarshal(v.get(lanesBucket, key).value, lane); err != nil {
-				return err
-			}
-			list = append(list, LaneState{Pair{source, destination}, lane})
-			if from = after(key); from == "" {
-				return nil
-			}
-		}
-		return nil
-	})
-	return list, err
+// LanesOf are at most limit lanes in the order of (source, destination), after a position.
+func (s *Store) LanesOf(which Which, at LaneName, limit int) ([]LaneState, error) {
+	in := [][]bucket{EveryLane: {lanesBucket}, StandingLanes: {parkedBucket}, OpenLanes: {parkedBucket, outboxBucket}}
+	return s.lanes("", at, limit, in[which]...)
 }
 
-// MarksAfter are applied marks in the order of (destination, source), after a
-// position: at most limit of them.
-func (s *Store) MarksAfter(at Pair, limit int) ([]MarkState, error) {
-	var list []MarkState
-	err := s.pairsAfter(appliedBucket, at.Destination, at.Source, limit, func(destination, source entity.Ref, value []byte) error {
+// LanesFrom is LanesOf for one source: every lane, or those in which rows wait. With no
+// destination the position stands before all lanes of its source.
+func (s *Store) LanesFrom(at LaneName, waiting bool, limit int) ([]LaneState, error) {
+	in := lanesBucket
+	if waiting {
+		in = outboxBucket
+	}
+	return s.lanes(string(appendRef(nil, at.Source)), at, limit, in)
+}
+
+// WaitingLanes are the lanes of a source in which rows wait, by destination.
+func (s *Store) WaitingLanes(source entity.Ref) (map[entity.Ref]*recordv1.Lane, error) {
+	list, err := s.LanesFrom(LaneName{Source: source}, true, math.MaxInt)
+	lanes := make(map[entity.Ref]*recordv1.Lane, len(list))
+	for _, l := range list {
+		lanes[l.Destination] = l.Lane
+	}
+	return lanes, err
+}
+
+// MarksAfter are at most limit applied marks in the order of (destination, source), after a
+// position.
+func (s *Store) MarksAfter(at LaneName, limit int) ([]MarkState, error) {
+	return s.marks("", at, limit)
+}
+
+// MarksOf are the first applied marks of one destination.
+func (s *Store) MarksOf(destination entity.Ref, limit int) ([]MarkState, error) {
+	return s.marks(string(appendRef(nil, destination)), LaneName{}, limit)
+}
+
+// lanes are the first of those that any of the buckets names.
+func (s *Store) lanes(prefix string, at LaneName, limit int, in ...bucket) (list []LaneState, err error) {
+	for _, b := range in {
+		if err := s.walk(b, prefix, at.Source, at.Destination, limit, func(v *view, source, destination entity.Ref, value []byte) error {
+			if b != lanesBucket {
+				value = v.get(lanesBucket, laneKey(source, destination)).value
+			}
+			lane := &recordv1.Lane{}
+			list = append(list, LaneState{LaneName{source, destination}, lane})
+			return proto.Unmarshal(value, lane)
+		}); err != nil {
+			return nil, err
+		}
+	}
+	if len(in) > 1 {
+		slices.SortStableFunc(list, func(a, b LaneState) int {
+			return cmp.Compare(laneKey(a.Source, a.Destination), laneKey(b.Source, b.Destination))
+		})
+		list = slices.CompactFunc(list, func(a, b LaneState) bool { return a.LaneName == b.LaneName })
+	}
+	return list[:min(len(list), max(limit, 0))], nil
+}
+
+func (s *Store) marks(prefix string, at LaneName, limit int) (list []MarkState, err error) {
+	err = s.walk(appliedBucket, prefix, at.Destination, at.Source, limit, func(_ *view, destination, source entity.Ref, value []byte) error {
 		mark := &recordv1.Applied{}
-		list = append(list, MarkState{Pair{source, destination}, mark})
+		list = append(list, MarkState{LaneName{source, destination}, mark})
 		return proto.Unmarshal(value, mark)
 	})
 	return list, err
 }
 
-// MarksOf are the applied marks of one destination in the order of their sources:
-// at most limit of them.
-func (s *Store) MarksOf(destination entity.Ref, limit int) ([]MarkState, error) {
-	var list []MarkState
-	err := s.read(func(v *view) error {
-		c := v.cursor(appliedBucket, string(appendRef(nil, destination)))
-		for ok := c.first(); ok && len(list) < limit; ok = c.next() {
-			_, source, _, err := cutPair(c.key)
-			if err != nil {
-				return err
-			}
-			mark := &recordv1.Applied{}
-			if err := proto.Unmarshal(c.value, mark); err != nil {
-				return err
-			}
-			list = append(list, MarkState{Pair{source, destination}, mark})
-		}
-		return nil
-	})
-	return list, err
-}
-
-// pairsAfter visits pairs of a bucket whose keys name two entities, after a
-// position, each as it is at its step.
-func (s *Store) pairsAfter(b bucket, first, second entity.Ref, limit int, visit func(first, second entity.Ref, value []byte) error) error {
+// walk visits the lanes that a bucket's keys begin with, after a position: each once, and as
+// it is at its step.
+func (s *Store) walk(b bucket, prefix string, first, second entity.Ref, limit int, visit func(v *view, first, second entity.Ref, value []byte) error) error {
 	from := ""
-	if first != (entity.Ref{}) {
-		if from = after(pairKey(first, second)); from == "" {
+	if second != (entity.Ref{}) {
+		if from = after(laneKey(first, second)); from == "" {
 			return nil // there is no key behind it
 		}
 	}
-	left := limit
-	return s.inSteps(b, "", from, func(_ *view, c *cursor) (next string, err error) {
-		if left <= 0 {
+	return s.inSteps(b, prefix, from, func(v *view, c *cursor) (next string, err error) {
+		if limit--; limit < 0 {
 			return "", nil
 		}
-		first, second, _, err := cutPair(c.key)
+		first, second, _, err := cutLane(c.key)
 		if err != nil {
 			return "", err
 		}
-		if left--; left > 0 {
-			next = after(c.key)
-		}
-		return next, visit(first, second, c.value)
+		return after(laneKey(first, second)), visit(v, first, second, c.value)
 	})
 }
 
@@ -211,7 +189,7 @@ func (s *Store) FileBytes() (total, live int64) {
 // Lane is one lane, nil if it was never opened.
 func (s *Store) Lane(source, destination entity.Ref) (*recordv1.Lane, error) {
 	lane := &recordv1.Lane{}
-	if ok, err := s.value(lanesBucket, pairKey(source, destination), lane); !ok {
+	if ok, err := s.value(lanesBucket, laneKey(source, destination), lane); !ok {
 		return nil, err
 	}
 	return lane, nil

@@ -15,7 +15,7 @@ import (
 func TestWalksInSteps(t *testing.T) {
 	t.Parallel()
 	s := newShard(t, create(t, config(t)))
-	var want []persistence.Pair
+	var want []persistence.LaneName
 	const pairs = 600 // more than are read at once
 	for i := range pairs {
 		a, b := ref(fmt.Sprintf("a%03d", i)), ref(fmt.Sprintf("b%03d", i))
@@ -23,15 +23,15 @@ func TestWalksInSteps(t *testing.T) {
 		s.emit(c, b)
 		s.mark(c, b)
 		s.must(r)
-		want = append(want, persistence.Pair{Source: a, Destination: b})
+		want = append(want, persistence.LaneName{Source: a, Destination: b})
 		if i == pairs/2 {
 			flush(t, s.Store)
 		}
 	}
 	for _, step := range []int{1, 7, 256, 257, 599, 600, 601} {
-		var lanes, marks []persistence.Pair
-		for at := (persistence.Pair{}); ; {
-			list, err := s.LanesAfter(at, step)
+		var lanes, marks []persistence.LaneName
+		for at := (persistence.LaneName{}); ; {
+			list, err := s.LanesOf(persistence.EveryLane, at, step)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -40,12 +40,12 @@ func TestWalksInSteps(t *testing.T) {
 			}
 			for _, l := range list {
 				if l.Lane.GetNumbered() != 1 {
-					t.Errorf("lane %v: %v", l.Pair, l.Lane)
+					t.Errorf("lane %v: %v", l.LaneName, l.Lane)
 				}
-				lanes, at = append(lanes, l.Pair), l.Pair
+				lanes, at = append(lanes, l.LaneName), l.LaneName
 			}
 		}
-		for at := (persistence.Pair{}); ; {
+		for at := (persistence.LaneName{}); ; {
 			list, err := s.MarksAfter(at, step)
 			if err != nil {
 				t.Fatal(err)
@@ -55,10 +55,10 @@ func TestWalksInSteps(t *testing.T) {
 			}
 			for _, m := range list {
 				if m.Mark.GetLaneSequence() != 1 {
-					t.Errorf("mark %v: %v", m.Pair, m.Mark)
+					t.Errorf("mark %v: %v", m.LaneName, m.Mark)
 				}
 				// What marks, a, is the destination.
-				marks, at = append(marks, persistence.Pair{Source: m.Destination, Destination: m.Source}), m.Pair
+				marks, at = append(marks, persistence.LaneName{Source: m.Destination, Destination: m.Source}), m.LaneName
 			}
 		}
 		if diff := cmp.Diff(want, lanes); diff != "" {
@@ -112,7 +112,7 @@ func TestLanesOf(t *testing.T) {
 	for which, want := range map[persistence.Which][]string{persistence.StandingLanes: standing, persistence.OpenLanes: holding} {
 		for _, step := range []int{1, 2, 7, 100} {
 			var got []string
-			for at := (persistence.Pair{}); ; {
+			for at := (persistence.LaneName{}); ; {
 				list, err := s.LanesOf(which, at, step)
 				if err != nil || len(list) > step {
 					t.Fatal(len(list), err)
@@ -122,9 +122,9 @@ func TestLanesOf(t *testing.T) {
 				}
 				for _, l := range list {
 					if l.Lane.GetNumbered() != 2 {
-						t.Errorf("lane %v: %v", l.Pair, l.Lane)
+						t.Errorf("lane %v: %v", l.LaneName, l.Lane)
 					}
-					got, at = append(got, l.Source.ID+" "+l.Destination.ID), l.Pair
+					got, at = append(got, l.Source.ID+" "+l.Destination.ID), l.LaneName
 				}
 			}
 			if diff := cmp.Diff(want, got); diff != "" {
@@ -132,7 +132,7 @@ func TestLanesOf(t *testing.T) {
 			}
 		}
 	}
-	if all, err := s.LanesOf(persistence.EveryLane, persistence.Pair{}, 100); err != nil || len(all) != 40 {
+	if all, err := s.LanesOf(persistence.EveryLane, persistence.LaneName{}, 100); err != nil || len(all) != 40 {
 		t.Errorf("%d lanes in all, %v", len(all), err)
 	}
 }

@@ -35,32 +35,32 @@ func (p *planner) spreadLoad() (Change, bool) {
 	if !p.mayRebalance() {
 		return Change{}, false
 	}
-	for _, pair := range p.unevenPairs() {
-		if place, r, ok := p.movable(pair.from, pair.to); ok {
-			return p.swapped(place, r, pair.to, fmt.Sprintf("load: from %s to %s", pair.from, pair.to.Name)), true
+	for _, imbalance := range p.imbalances() {
+		if place, r, ok := p.movable(imbalance.from, imbalance.to); ok {
+			return p.swapped(place, r, imbalance.to, fmt.Sprintf("load: from %s to %s", imbalance.from, imbalance.to.Name)), true
 		}
 	}
 	return Change{}, false
 }
 
-type pair struct {
+type imbalance struct {
 	from string
 	to   Node
 }
 
-func (p *planner) unevenPairs() []pair {
-	var pairs []pair
+func (p *planner) imbalances() []imbalance {
+	var found []imbalance
 	for _, from := range p.usable {
 		for _, to := range p.usable {
 			if p.load[from.Name]-p.load[to.Name] >= 2 {
-				pairs = append(pairs, pair{from.Name, to})
+				found = append(found, imbalance{from.Name, to})
 			}
 		}
 	}
-	slices.SortStableFunc(pairs, func(a, b pair) int {
+	slices.SortStableFunc(found, func(a, b imbalance) int {
 		return cmp.Compare(p.load[b.from]-p.load[b.to.Name], p.load[a.from]-p.load[a.to.Name])
 	})
-	return pairs
+	return found
 }
 
 // movable finds the shard whose replica should go from one node to another:
@@ -140,7 +140,7 @@ func (p *planner) spreadLeaders() (Change, bool) {
 
 // lastHop searches, breadth first, the nearest node that leads at least two
 // shards less than the source, and returns the shard of the last hop to it.
-func (p *planner) lastHop(source string) (place int, to string, ok bool) {
+func (p *planner) lastHop(source string) (shard int, to string, ok bool) {
 	seen := map[string]bool{source: true}
 	for queue := []string{source}; len(queue) > 0; queue = queue[1:] {
 		for i, candidate := range p.places {

@@ -59,15 +59,15 @@ type endpoint struct {
 
 // newEndpoint makes the connection to the node at a place among those that the
 // address stands for.
-func newEndpoint(address string, place int, cfg Config) (*endpoint, error) {
+func newEndpoint(address string, nth int, cfg Config) (*endpoint, error) {
 	creds := insecure.NewCredentials()
 	if cfg.TLS != nil {
 		creds = credentials.NewTLS(cfg.TLS)
 	}
 	conn, err := grpc.NewClient("passthrough:///"+address, // the dialer resolves names, at each dial
 		grpc.WithTransportCredentials(creds),
-		grpc.WithContextDialer(dial.Nth(place)), // no proxy of the environment takes part
-		grpc.WithDisableRetry(),                 // the client's own loop knows what is safe
+		grpc.WithContextDialer(dial.Nth(nth)), // no proxy of the environment takes part
+		grpc.WithDisableRetry(),               // the client's own loop knows what is safe
 		grpc.WithDisableServiceConfig(),
 		grpc.WithStatsHandler(sentRecorder{}),
 		grpc.WithMaxHeaderListSize(headerBytes),

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -11,11 +10,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
-	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Answered takes the answer for the lane at one place of a batch, or the trouble that
+// Answered takes the answer for the lane at one index of a batch, or the trouble that
 // this lane met. It is called by one goroutine at a time, and not after the batch's call
 // has returned; the error of that call stands for the lanes without an answer. Of a
 // batch that is tried at several nodes a lane may get several answers, each of them true.
@@ -28,13 +26,10 @@ func (r *Router) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchReque
 	if err != nil {
 		return err
 	}
-	_, err = toLeader(ctx, r, ref, 0, func(ctx context.Context, at target) (none struct{}, _ error) {
+	_, err = toLeader(ctx, r, ref, 0, func(ctx context.Context, at candidate) (none struct{}, _ error) {
 		own := &nodev1.DeliverBatchRequest{ClusterId: r.cfg.ClusterID(), Shard: at.shard, TermHint: at.term, Lanes: req.GetLanes()}
-		switch {
-		case at.node == r.cfg.Node:
+		if at.node == r.cfg.Node {
 			return none, r.cfg.Host.DeliverBatch(ctx, own, answered)
-		case r.cfg.Format != nil && r.cfg.Format() < format.Batches:
-			return none, r.cfg.Peers.deliverEach(ctx, at.node, own, answered)
 		}
 		return none, r.cfg.Peers.DeliverBatch(ctx, at.node, own, answered)
 	})
@@ -63,51 +58,6 @@ func (p *Peers) DeliverBatch(ctx context.Context, node string, req *nodev1.Deliv
 	return err
 }
 
-// Deliver hands rows of one lane to a node.
-func (p *Peers) Deliver(ctx context.Context, node string, req *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error) {
-	return invoke(ctx, p.pool, node, events, req, nodev1.NodeServiceClient.Deliver)
-}
-
-// deliverEach hands a batch to a node that may not know batches: a call for each lane.
-func (p *Peers) deliverEach(ctx context.Context, node string, req *nodev1.DeliverBatchRequest, answered Answered) error {
-	type result struct {
-		lane   int
-		answer *nodev1.DeliverResponse
-		err    error
-	}
-	results := make(chan result, len(req.GetLanes()))
-	for i, lane := range req.GetLanes() {
-		go func() {
-			own := &nodev1.DeliverRequest{ClusterId: req.GetClusterId(), Shard: req.GetShard(), TermHint: req.GetTermHint(), Rows: lane.GetRows()}
-			answer, err := p.Deliver(ctx, node, own)
-			results <- result{i, answer, err}
-		}()
-	}
-	// If all are refused the node may not lead, and the router must hear of that. So
-	// refusals are kept until another answer shows that they are the lanes' own.
-	var kept []result
-	leads := false
-	for range req.GetLanes() {
-		r := <-results
-		kept = append(kept, r)
-		if leads = leads || entity.ReasonOf(r.err) != entity.NotExecuted; leads {
-			for _, r := range kept {
-				answered(r.lane, r.answer, r.err)
-			}
-			kept = kept[:0]
-		}
-	}
-	if leads {
-		return nil
-	}
-	for _, r := range kept {
-		if r.err.Error() != kept[0].err.Error() { // operators read it as this lane's reason
-			answered(r.lane, nil, r.err)
-		}
-	}
-	return kept[0].err
-}
-
 // DeliverBatch takes rows of many lanes, and sends their answers as they come.
 func (s *NodeService) DeliverBatch(req *nodev1.DeliverBatchRequest, stream grpc.ServerStreamingServer[nodev1.DeliverBatchResponse]) error {
 	answers := make(chan *nodev1.LaneAnswer, len(req.GetLanes()))
@@ -126,13 +76,6 @@ func (s *NodeService) DeliverBatch(req *nodev1.DeliverBatchRequest, stream grpc.
 	return s.status(s.deliver(stream.Context(), req, func(lane int, answer *nodev1.DeliverResponse, err error) {
 		answers <- &nodev1.LaneAnswer{Lane: uint32(lane), Answer: answer, Trouble: status.Convert(s.status(err)).Proto()}
 	}))
-}
-
-// Deliver takes rows of one lane, as a batch of one.
-func (s *NodeService) Deliver(ctx context.Context, req *nodev1.DeliverRequest) (answer *nodev1.DeliverResponse, trouble error) {
-	batch := &nodev1.DeliverBatchRequest{ClusterId: req.GetClusterId(), Shard: req.GetShard(), TermHint: req.GetTermHint(), Lanes: []*nodev1.DeliverRequest{req}}
-	err := s.deliver(ctx, batch, func(_ int, a *nodev1.DeliverResponse, err error) { answer, trouble = a, err })
-	return answer, s.status(cmp.Or(trouble, err))
 }
 
 func (s *NodeService) deliver(ctx context.Context, req *nodev1.DeliverBatchRequest, answered Answered) error {

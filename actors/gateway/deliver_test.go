@@ -9,7 +9,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/gateway"
-	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -48,37 +47,30 @@ func (h unevenHost) DeliverBatch(_ context.Context, req *nodev1.DeliverBatchRequ
 	return nil
 }
 
-// In either format a batch finds the leader, and its lanes are answered one by one; nodes
-// that may not know batches get none.
+// A batch finds the leader, and its lanes are answered one by one.
 func TestEachLaneHasItsAnswer(t *testing.T) {
 	t.Parallel()
-	for active, size := range map[uint32]int{format.Base: 1, format.Batches: 3} {
-		leader := unevenHost{let: make(chan struct{}), sizes: make(chan int, 3)}
-		c := start(t, setup{hosts: map[string]gateway.Host{"n1": echoes(0), "n2": fails(pointsTo("n3")), "n3": leader}, leader: "n2", grace: time.Hour})
-		router, err := gateway.NewRouter(gateway.RouterConfig{
-			Node: "n1", ClusterID: func() string { return clusterID }, Host: echoes(0), Table: c.table, Peers: c.peers["n1"],
-			Format: func() uint32 { return active }, SupersededGrace: time.Hour,
-		})
-		must(t, err)
-		req := &nodev1.DeliverBatchRequest{Lanes: []*nodev1.DeliverRequest{batch(), batch(), batch()}}
-		for i, lane := range req.GetLanes() {
-			lane.Rows[0].LaneSequence = uint64(i + 1)
+	leader := unevenHost{let: make(chan struct{}), sizes: make(chan int, 3)}
+	c := start(t, setup{hosts: map[string]gateway.Host{"n1": echoes(0), "n2": fails(pointsTo("n3")), "n3": leader}, leader: "n2", grace: time.Hour})
+	router := c.routers["n1"]
+	req := &nodev1.DeliverBatchRequest{Lanes: []*nodev1.DeliverRequest{batch(), batch(), batch()}}
+	for i, lane := range req.GetLanes() {
+		lane.Rows[0].LaneSequence = uint64(i + 1)
+	}
+	answers := 0
+	must(t, router.DeliverBatch(ctx(t), req, func(lane int, answer *nodev1.DeliverResponse, err error) {
+		good := err == nil && answer.GetApplied() == uint64(lane+1)
+		if e, ok := errors.AsType[*entity.Error](err); lane == 1 {
+			good = ok && e.Message == "not now" && e.RetryAfter == time.Minute
 		}
-		answers := 0
-		must(t, router.DeliverBatch(ctx(t), req, func(lane int, answer *nodev1.DeliverResponse, err error) {
-			good := err == nil && answer.GetApplied() == uint64(lane+1)
-			if e, ok := errors.AsType[*entity.Error](err); lane == 1 {
-				good = ok && e.Message == "not now" && e.RetryAfter == time.Minute
-			}
-			if !good {
-				t.Errorf("format %d, lane %d: %v, %v", active, lane, answer, err)
-			}
-			if answers++; answers == 2 {
-				close(leader.let)
-			}
-		}))
-		if got := <-leader.sizes; answers != 3 || got != size {
-			t.Errorf("format %d: %d answers, %d lanes in a call, want 3 and %d", active, answers, got, size)
+		if !good {
+			t.Errorf("lane %d: %v, %v", lane, answer, err)
 		}
+		if answers++; answers == 2 {
+			close(leader.let)
+		}
+	}))
+	if got := <-leader.sizes; answers != 3 || got != 3 {
+		t.Errorf("%d answers, %d lanes in a call, want 3 of each", answers, got)
 	}
 }

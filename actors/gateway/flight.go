@@ -16,7 +16,7 @@ const DefaultSupersededGrace = 250 * time.Millisecond
 
 // flight is a call in progress at another node.
 type flight struct {
-	at     target
+	at     candidate
 	cancel context.CancelCauseFunc
 	timer  *time.Timer // guarded by Router.mu; set once the node is superseded
 }
@@ -34,7 +34,7 @@ func (e *supersededError) Unwrap() []error { return []error{e.unknown, errSupers
 // node has been superseded and does not answer: OUTCOME_UNKNOWN, which is then also
 // errSuperseded, or NOT_EXECUTED if nothing was sent.
 func unlessSuperseded[Resp any](r *Router, send sender[Resp]) sender[Resp] {
-	return func(ctx context.Context, at target) (Resp, error) {
+	return func(ctx context.Context, at candidate) (Resp, error) {
 		if at.node == r.cfg.Node {
 			return send(ctx, at)
 		}

@@ -172,10 +172,6 @@ func (fakeControl) Report(context.Context, *nodev1.ReportRequest) (*nodev1.Repor
 	return &nodev1.ReportResponse{}, nil
 }
 
-func (fakeControl) TransferLeadership(_ context.Context, req *nodev1.TransferLeadershipRequest) (*nodev1.TransferLeadershipResponse, error) {
-	return nil, entity.Errorf(entity.NotExecuted, "%s has not caught up", req.GetTo())
-}
-
 // setup says what a test's nodes are like.
 type setup struct {
 	hosts       map[string]gateway.Host // by node name

@@ -18,9 +18,8 @@ type Control interface {
 	Register(ctx context.Context, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error)
 	ReplicaStatus(ctx context.Context, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error)
 	Report(ctx context.Context, req *nodev1.ReportRequest) (*nodev1.ReportResponse, error)
-	TransferLeadership(ctx context.Context, req *nodev1.TransferLeadershipRequest) (*nodev1.TransferLeadershipResponse, error)
 	LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error)
-	ExchangeCrashes(ctx context.Context, req *nodev1.ExchangeCrashesRequest) (*nodev1.ExchangeCrashesResponse, error)
+	NoteCrashes(ctx context.Context, req *nodev1.NoteCrashesRequest) (*nodev1.NoteCrashesResponse, error)
 	Guarantee(ctx context.Context, req *nodev1.GuaranteeRequest) (*nodev1.GuaranteeResponse, error)
 }
 
@@ -87,55 +86,37 @@ func (s *NodeService) Register(ctx context.Context, req *nodev1.RegisterRequest)
 
 // ReplicaStatus tells how far this node's replica is.
 func (s *NodeService) ReplicaStatus(ctx context.Context, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
-	if err := s.checkCluster(req.GetClusterId()); err != nil {
-		return nil, s.status(err)
-	}
-	resp, err := s.cfg.Control.ReplicaStatus(ctx, req)
-	return resp, s.status(err)
+	return inCluster(ctx, s, req, s.cfg.Control.ReplicaStatus)
 }
 
 // Report describes all of this node's replicas.
 func (s *NodeService) Report(ctx context.Context, req *nodev1.ReportRequest) (*nodev1.ReportResponse, error) {
-	if err := s.checkCluster(req.GetClusterId()); err != nil {
-		return nil, s.status(err)
-	}
-	resp, err := s.cfg.Control.Report(ctx, req)
-	return resp, s.status(err)
-}
-
-// TransferLeadership hands a shard over.
-func (s *NodeService) TransferLeadership(ctx context.Context, req *nodev1.TransferLeadershipRequest) (*nodev1.TransferLeadershipResponse, error) {
-	if err := s.checkCluster(req.GetClusterId()); err != nil {
-		return nil, s.status(err)
-	}
-	resp, err := s.cfg.Control.TransferLeadership(ctx, req)
-	return resp, s.status(err)
+	return inCluster(ctx, s, req, s.cfg.Control.Report)
 }
 
 // LookupLanes tells one side of some lanes.
 func (s *NodeService) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
-	if err := s.checkCluster(req.GetClusterId()); err != nil {
-		return nil, s.status(err)
-	}
-	resp, err := s.cfg.Control.LookupLanes(ctx, req)
-	return resp, s.status(err)
+	return inCluster(ctx, s, req, s.cfg.Control.LookupLanes)
 }
 
-// ExchangeCrashes takes what has ended another node's processes.
-func (s *NodeService) ExchangeCrashes(ctx context.Context, req *nodev1.ExchangeCrashesRequest) (*nodev1.ExchangeCrashesResponse, error) {
-	if err := s.checkCluster(req.GetClusterId()); err != nil {
-		return nil, s.status(err)
-	}
-	resp, err := s.cfg.Control.ExchangeCrashes(ctx, req)
-	return resp, s.status(err)
+// NoteCrashes takes what has ended another node's processes.
+func (s *NodeService) NoteCrashes(ctx context.Context, req *nodev1.NoteCrashesRequest) (*nodev1.NoteCrashesResponse, error) {
+	return inCluster(ctx, s, req, s.cfg.Control.NoteCrashes)
 }
 
 // Guarantee tells this node's own view of the guarantee.
 func (s *NodeService) Guarantee(ctx context.Context, req *nodev1.GuaranteeRequest) (*nodev1.GuaranteeResponse, error) {
+	return inCluster(ctx, s, req, s.cfg.Control.Guarantee)
+}
+
+// inCluster answers a call that only nodes of this cluster may make.
+func inCluster[Req interface{ GetClusterId() string }, Resp any](ctx context.Context, s *NodeService, req Req,
+	answer func(context.Context, Req) (*Resp, error),
+) (*Resp, error) {
 	if err := s.checkCluster(req.GetClusterId()); err != nil {
 		return nil, s.status(err)
 	}
-	resp, err := s.cfg.Control.Guarantee(ctx, req)
+	resp, err := answer(ctx, req)
 	return resp, s.status(err)
 }
 

@@ -82,13 +82,9 @@ func TestControl(t *testing.T) {
 	if promise.GetNode() != "n1" || register.GetLeader() != "n1" || replica.GetReason() != "a1" {
 		t.Errorf("got %v, %v, %v", promise, register, replica)
 	}
-	_, err = peers.TransferLeadership(ctx(t), "n2", &nodev1.TransferLeadershipRequest{ClusterId: clusterID, To: "n3"})
-	if err == nil || err.Error() != "NOT_EXECUTED: n3 has not caught up" {
-		t.Errorf("got %v", err)
-	}
 	// Promise and Register may come before the cluster has an id; the others not.
 	_, err = peers.ReplicaStatus(ctx(t), "n2", &nodev1.ReplicaStatusRequest{})
-	_, err2 := peers.TransferLeadership(ctx(t), "n2", &nodev1.TransferLeadershipRequest{ClusterId: "c-2"})
+	_, err2 := peers.NoteCrashes(ctx(t), "n2", &nodev1.NoteCrashesRequest{ClusterId: "c-2"})
 	if entity.ReasonOf(err) != entity.NotExecuted || entity.ReasonOf(err2) != entity.NotExecuted {
 		t.Errorf("got %v, %v", err, err2)
 	}

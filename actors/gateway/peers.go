@@ -42,20 +42,14 @@ func (p *Peers) LookupLanes(ctx context.Context, node string, req *nodev1.Lookup
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.LookupLanes)
 }
 
-// ExchangeCrashes tells a node what has ended the caller's processes, and asks it
-// for the same.
-func (p *Peers) ExchangeCrashes(ctx context.Context, node string, req *nodev1.ExchangeCrashesRequest) (*nodev1.ExchangeCrashesResponse, error) {
-	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.ExchangeCrashes)
+// NoteCrashes asks the leader of the meta group to change the crash counts.
+func (p *Peers) NoteCrashes(ctx context.Context, node string, req *nodev1.NoteCrashesRequest) (*nodev1.NoteCrashesResponse, error) {
+	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.NoteCrashes)
 }
 
 // Guarantee asks a node for its view of the guarantee.
 func (p *Peers) Guarantee(ctx context.Context, node string, req *nodev1.GuaranteeRequest) (*nodev1.GuaranteeResponse, error) {
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Guarantee)
-}
-
-// TransferLeadership asks a shard's leader to hand over.
-func (p *Peers) TransferLeadership(ctx context.Context, node string, req *nodev1.TransferLeadershipRequest) (*nodev1.TransferLeadershipResponse, error) {
-	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.TransferLeadership)
 }
 
 func invoke[Req, Resp any](ctx context.Context, pool *Pool, node string, t traffic, req *Req,

@@ -115,9 +115,7 @@ func NewPool(cfg PoolConfig) (*Pool, error) {
 			grpc.MaxCallRecvMsgSize(cfg.Limits.Message),
 			grpc.MaxCallSendMsgSize(cfg.Limits.Message),
 		),
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{
-			Time: pingEvery, Timeout: pingTimeout, PermitWithoutStream: true,
-		}),
+		Pings(true),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff: backoff.Config{
 				BaseDelay: redialMin, Multiplier: redialFactor, Jitter: redialJitter, MaxDelay: redialMax,
@@ -179,8 +177,7 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 		l = nil
 	}
 	if l == nil {
-		// Dials nothing yet. The address is used as it is, without a resolver.
-		conn, err := grpc.NewClient("passthrough:///"+address, p.options...)
+		conn, err := p.Connect(address)
 		if err != nil {
 			delete(p.links, key)
 			return nil, old, fmt.Errorf("address %q: %w", address, err)
@@ -190,6 +187,19 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 	}
 	l.users++
 	return l, old, nil
+}
+
+// Connect prepares a connection that its caller closes; it dials at the first call, without
+// a resolver. An operator's call is passed on over one of its own: nobody repeats that call,
+// and a kept connection to a node that has just come back fails until it is dialled again.
+func (p *Pool) Connect(address string) (*grpc.ClientConn, error) {
+	return grpc.NewClient("passthrough:///"+address, p.options...)
+}
+
+// Pings ends calls to a machine that has vanished without a word. With idle, a connection
+// is watched between calls too.
+func Pings(idle bool) grpc.DialOption {
+	return grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingEvery, Timeout: pingTimeout, PermitWithoutStream: idle})
 }
 
 func (p *Pool) release(l *link) {

@@ -57,7 +57,7 @@ const triesMax = 12
 // some milliseconds before it may serve: an entry of the log has to open its term.
 const againFirst = 10 * time.Millisecond
 
-// RouterConfig holds what a [Router] needs. All fields but Format and the
+// RouterConfig holds what a [Router] needs. All fields but the
 // durations must be set.
 type RouterConfig struct {
 	// Node is this node's name.
@@ -67,8 +67,6 @@ type RouterConfig struct {
 	Host      Host
 	Table     Table
 	Peers     *Peers
-	// Format is the cluster's active format; nil: the newest.
-	Format func() uint32
 	// LeaderWait bounds the wait for a leader; 0: DefaultLeaderWait.
 	LeaderWait time.Duration
 	// SupersededGrace is how long a node that no longer leads is still waited
@@ -130,7 +128,7 @@ func (r *Router) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*node
 	if err != nil {
 		return nil, err
 	}
-	send := func(ctx context.Context, at target) (*nodev1.ForwardResponse, error) {
+	send := func(ctx context.Context, at candidate) (*nodev1.ForwardResponse, error) {
 		// A fresh envelope for each try: the host may still hold an earlier one.
 		own := &nodev1.ForwardRequest{
 			ClusterId: r.cfg.ClusterID(),
@@ -165,34 +163,34 @@ func mayBeLate(req *nodev1.ForwardRequest) bool {
 	return command == nil || command.GetIssuedAt() != nil
 }
 
-// target is where a try goes.
-type target struct {
+// candidate is where a try goes.
+type candidate struct {
 	shard uint32
 	node  string
 	term  uint64
 }
 
-// targets are the nodes to ask, in this order: the leader if one is known, else
+// candidates are the nodes to ask, in this order: the leader if one is known, else
 // all replicas, the local one first, since one of them may know more.
-func (r *Router) targets(shard uint32) []target {
+func (r *Router) candidates(shard uint32) []candidate {
 	if node, term := r.cfg.Table.Leader(shard); node != "" {
-		return []target{{shard, node, term}}
+		return []candidate{{shard, node, term}}
 	}
 	return r.replicas(shard, "")
 }
 
 // replicas are all nodes that may hold the shard: this one first, then the one
 // preferred, if any, then the others.
-func (r *Router) replicas(shard uint32, preferred string) []target {
+func (r *Router) replicas(shard uint32, preferred string) []candidate {
 	nodes := r.cfg.Table.Replicas(shard)
-	var order []target
+	var order []candidate
 	add := func(node string) {
 		for _, t := range order {
 			if t.node == node {
 				return
 			}
 		}
-		order = append(order, target{shard: shard, node: node})
+		order = append(order, candidate{shard: shard, node: node})
 	}
 	if slices.Contains(nodes, r.cfg.Node) {
 		add(r.cfg.Node)
@@ -206,7 +204,7 @@ func (r *Router) replicas(shard uint32, preferred string) []target {
 	return order
 }
 
-type sender[Resp any] func(ctx context.Context, at target) (Resp, error)
+type sender[Resp any] func(ctx context.Context, at candidate) (Resp, error)
 
 // toLeader tries, follows one redirect, and as long as nothing was executed
 // waits for the table to name another leader, or a little, and tries again.
@@ -222,7 +220,7 @@ func toLeader[Resp any](ctx context.Context, r *Router, ref entity.Ref, wait tim
 	again := againFirst
 	for try := 1; ; try++ {
 		wakeup := r.wakeup() // before the table is read, so that no change is missed
-		tried := r.targets(shard)
+		tried := r.candidates(shard)
 		resp, err := follow(ctx, shard, tried, send)
 		if entity.ReasonOf(err) != entity.NotExecuted {
 			return resp, err
@@ -244,15 +242,15 @@ func toLeader[Resp any](ctx context.Context, r *Router, ref entity.Ref, wait tim
 	}
 }
 
-// follow asks one target after the other until one does more than refuse. The
+// follow asks one candidate after the other until one does more than refuse. The
 // first that names another leader is followed, once.
-func follow[Resp any](ctx context.Context, shard uint32, targets []target, send sender[Resp]) (Resp, error) {
+func follow[Resp any](ctx context.Context, shard uint32, candidates []candidate, send sender[Resp]) (Resp, error) {
 	var resp Resp
-	if len(targets) == 0 {
+	if len(candidates) == 0 {
 		return resp, entity.Errorf(entity.NotExecuted, "no leader and no replica of shard %d is known", shard)
 	}
 	var err error
-	for _, at := range targets {
+	for _, at := range candidates {
 		resp, err = send(ctx, at)
 		if next, ok := redirect(at, err); ok {
 			return send(ctx, next)
@@ -265,17 +263,17 @@ func follow[Resp any](ctx context.Context, shard uint32, targets []target, send 
 }
 
 // redirect reads the leader out of a node's refusal.
-func redirect(at target, err error) (target, bool) {
+func redirect(at candidate, err error) (candidate, bool) {
 	e, ok := errors.AsType[*entity.Error](err)
 	if !ok || e.Reason != entity.NotExecuted {
-		return target{}, false
+		return candidate{}, false
 	}
 	leader := e.Details[leaderDetail]
 	if leader == "" || leader == at.node {
-		return target{}, false
+		return candidate{}, false
 	}
 	term, _ := strconv.ParseUint(e.Details[termDetail], 10, 64) // 0, no hint, if it does not parse
-	return target{shard: at.shard, node: leader, term: term}, true
+	return candidate{shard: at.shard, node: leader, term: term}, true
 }
 
 // next is what a refused call does.
@@ -290,7 +288,7 @@ const (
 // waitForOther waits until the table names a leader that was not tried, or until
 // those that were may be asked again. It gives up when the time is over or the
 // caller is gone.
-func (r *Router) waitForOther(ctx context.Context, shard uint32, tried []target, wakeup <-chan struct{}, over <-chan time.Time, again time.Duration) next {
+func (r *Router) waitForOther(ctx context.Context, shard uint32, tried []candidate, wakeup <-chan struct{}, over <-chan time.Time, again time.Duration) next {
 	pause := time.NewTimer(again)
 	defer pause.Stop()
 	for {
@@ -309,7 +307,7 @@ func (r *Router) waitForOther(ctx context.Context, shard uint32, tried []target,
 			return givesUp
 		}
 		wakeup = r.wakeup()
-		if node, term := r.cfg.Table.Leader(shard); node != "" && !slices.Contains(tried, target{shard, node, term}) {
+		if node, term := r.cfg.Table.Leader(shard); node != "" && !slices.Contains(tried, candidate{shard, node, term}) {
 			return asksOther
 		}
 	}

@@ -107,14 +107,14 @@ func checkFields(m Types, v *Value, message protoreflect.MessageDescriptor) erro
 			}
 			return fmt.Errorf("unknown field %q; its fields: %s", name, cmp.Or(fieldNames(message), "none"))
 		}
-		place := field.FullName()
+		slot := field.FullName()
 		if one := field.ContainingOneof(); one != nil {
-			place = one.FullName()
+			slot = one.FullName()
 		}
-		if given[place] != "" {
-			return fmt.Errorf("only one of %q and %q can be given", given[place], name)
+		if given[slot] != "" {
+			return fmt.Errorf("only one of %q and %q can be given", given[slot], name)
 		}
-		given[place] = name
+		given[slot] = name
 		if err := checkField(m, &v.Members[i], field); err != nil {
 			return fmt.Errorf("%q: %w", name, err)
 		}

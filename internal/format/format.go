@@ -18,7 +18,7 @@ import "fmt"
 const (
 	// Base is the first format. A cluster whose state names none has this one.
 	Base uint32 = 1
-	// Batches is the first format in which one delivery carries many lanes.
+	// Batches is the first format in which one record applies events of many lanes.
 	Batches uint32 = 2
 	// Edge is the first format with sinks and sources.
 	Edge uint32 = 2

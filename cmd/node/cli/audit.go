@@ -2,8 +2,8 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -21,7 +21,7 @@ import (
 // auditCommand recounts the cluster.
 type auditCommand struct {
 	target `embed:""`
-	Deep   bool          `help:"List every finding, lane by lane, instead of only the first ones, and what the background auditors have found."`
+	Deep   bool          `help:"List the findings lane by lane, up to 1,000 lanes a shard, instead of only the first ones, and what the background auditors have found."`
 	JSON   bool          `name:"json" help:"Print one JSON object."`
 	Wait   time.Duration `default:"10s" help:"How long to wait for events in flight before counting, and for shards that elect their leader."`
 }
@@ -119,17 +119,6 @@ func number(n uint64, one, many string) string {
 	return fmt.Sprintf("%d %s", n, many)
 }
 
-// countPaused counts the lanes that an operator has stopped; a shard's own audit
-// counts those that are parked.
-func (r *auditReport) countPaused(ctx context.Context, admin nodev1.AdminServiceClient) error {
-	return eachLane(ctx, admin, &nodev1.ListLanesRequest{ParkedOnly: true}, func(l foundLane) error {
-		if l.info.GetLane().GetStatus() == recordv1.Lane_PAUSED {
-			r.Paused++
-		}
-		return nil
-	})
-}
-
 // audit counts all shards, and begins again, for as long as wait, while one of them only
 // elects its leader: a node that has just come back moves leaderships.
 func audit(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration) (*auditReport, error) {
@@ -153,58 +142,36 @@ func audit(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Durat
 	}
 }
 
-// recount takes the figures of all shards. Effects and keys are taken of each shard at one log
-// index, so their sums can be compared exactly. A lane has its two ends in two
-// shards that no single index joins; the order of the passes makes the
-// comparison sound all the same while events travel:
-// confirmed (read first) ≤ applied (read second) ≤ numbered (read last).
+// recount orders a full round from the auditor of each shard's leader, and adds up the results.
 func recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration) (*auditReport, error) {
-	known, err := admin.Status(ctx, &nodev1.StatusRequest{})
-	if err != nil {
-		return nil, fmt.Errorf("status: %w", err)
-	}
-	if err := knowsShards(known); err != nil {
+	if err := awaitQuiet(ctx, admin, wait); err != nil {
 		return nil, err
 	}
-	shards := known.GetMeta().GetShards()
-	if err := awaitQuiet(ctx, admin, shards, wait); err != nil {
-		return nil, err
-	}
-	r := &auditReport{ReplicasEqual: true}
 	callsBefore, err := countCalls(ctx, admin)
 	if err != nil {
 		return nil, err
 	}
-	before, err := collectLanes(ctx, admin, shards, false)
-	if err != nil {
+	r := &auditReport{ReplicasEqual: true}
+	marks, skips := map[string]uint64{}, map[string]uint64{}
+	if err := eachShard(ctx, admin, func(shard uint32) error {
+		res, err := admin.AuditShard(ctx, &nodev1.AuditShardRequest{Shard: shard, Lanes: true})
+		if res.GetLanes() == nil {
+			return cmp.Or(err, errors.New("its leader is of version 0.1 and has compared no lanes: audit with the program that the nodes run"))
+		}
+		r.addShard(res)
+		for kind, marked := range res.GetLanes().GetMarked() {
+			marks[kind] += marked
+			skips[kind] += res.GetLanes().GetSkipped()[kind]
+		}
+		return nil
+	}); err != nil {
 		return nil, err
 	}
-	applied, err := collectLanes(ctx, admin, shards, true)
-	if err != nil {
-		return nil, err
-	}
-	after, err := collectLanes(ctx, admin, shards, false)
-	if err != nil {
-		return nil, err
-	}
-	r.compareLanes(before, applied, after)
 	calls, err := countCalls(ctx, admin)
 	if err != nil {
 		return nil, err
 	}
-	r.compareSinks(callsBefore, calls, applied, after)
-
-	id := rand.Text()
-	for _, s := range shards {
-		res, err := admin.AuditShard(ctx, &nodev1.AuditShardRequest{Shard: s.GetShard(), Audit: id})
-		if err != nil {
-			return nil, fmt.Errorf("audit of shard %d: %w", s.GetShard(), err)
-		}
-		r.addShard(res)
-	}
-	if err := r.countPaused(ctx, admin); err != nil {
-		return nil, err
-	}
+	r.compareSinks(callsBefore, calls, marks, skips)
 	r.conclude()
 	return r, nil
 }
@@ -230,6 +197,13 @@ func (r *auditReport) addShard(s *nodev1.AuditShardResponse) {
 	r.OutboxPending += s.GetRowsPending()
 	r.Parked += s.GetLanesParked()
 	r.Applied += s.GetApplied()
+	r.Paused += s.GetLanes().GetPaused()
+	r.Phantoms += s.GetLanes().GetPhantoms()
+	r.Lost += s.GetLanes().GetLost()
+	r.Findings = append(r.Findings, s.GetLanes().GetFindings()...)
+	if more := s.GetLanes().GetUnlisted(); more > 0 {
+		r.Findings = append(r.Findings, fmt.Sprintf("shard %d: the ends of %d more lanes disagree", s.GetShard(), more))
+	}
 	if s.GetEffects() != s.GetKeysLive()+s.GetKeysExpired() {
 		r.Findings = append(r.Findings, fmt.Sprintf("shard %d: effects %d, keys %d", s.GetShard(), s.GetEffects(), s.GetKeysLive()+s.GetKeysExpired()))
 	}
@@ -261,66 +235,21 @@ func (r *auditReport) compareReplicas(s *nodev1.AuditShardResponse) {
 	slices.Sort(r.Unreachable)
 }
 
-// laneKey names a lane; a struct, because names may contain anything.
-type laneKey struct {
-	tenant, fromKind, fromID, toKind, toID string
-}
-
-func laneKeyOf(source, destination *recordv1.Ref) laneKey {
-	return laneKey{source.GetTenant(), source.GetKind(), source.GetId(), destination.GetKind(), destination.GetId()}
-}
-
-func (k laneKey) String() string {
-	return fmt.Sprintf("%s: %s/%q → %s/%q", k.tenant, k.fromKind, k.fromID, k.toKind, k.toID)
-}
-
-func collectLanes(ctx context.Context, admin nodev1.AdminServiceClient, shards []*nodev1.ShardPlacement, asDestination bool) (map[laneKey]*nodev1.AuditLane, error) {
-	lanes := map[laneKey]*nodev1.AuditLane{}
-	for _, s := range shards {
-		stream, err := admin.AuditLanes(ctx, &nodev1.AuditLanesRequest{Shard: s.GetShard(), AsDestination: asDestination})
-		if err != nil {
-			return nil, fmt.Errorf("lanes of shard %d: %w", s.GetShard(), err)
-		}
-		for {
-			l, err := stream.Recv()
-			if errors.Is(err, io.EOF) {
-				break
-			}
-			if err != nil {
-				return nil, fmt.Errorf("lanes of shard %d: %w", s.GetShard(), err)
-			}
-			lanes[laneKeyOf(l.GetSource(), l.GetDestination())] = l
-		}
-	}
-	return lanes, nil
-}
-
-// compareLanes counts events applied without a source row (phantoms) and rows
-// confirmed without having been applied (lost).
-func (r *auditReport) compareLanes(before, applied, after map[laneKey]*nodev1.AuditLane) {
-	for key, dst := range applied {
-		if numbered := after[key].GetNumbered(); dst.GetApplied() > numbered {
-			r.Phantoms += dst.GetApplied() - numbered
-			r.Findings = append(r.Findings, fmt.Sprintf("phantom: lane %v applied up to %d, but only %d rows were numbered", key, dst.GetApplied(), numbered))
-		}
-	}
-	for key, src := range before {
-		if got := applied[key].GetApplied(); src.GetConfirmed() > got {
-			r.Lost += src.GetConfirmed() - got
-			r.Findings = append(r.Findings, fmt.Sprintf("lost: lane %v confirmed up to %d, but applied only up to %d", key, src.GetConfirmed(), got))
-		}
-	}
-}
-
 // awaitQuiet gives events on their way some time to arrive; rows that stay are
 // counted, not waited for.
-func awaitQuiet(ctx context.Context, admin nodev1.AdminServiceClient, shards []*nodev1.ShardPlacement, wait time.Duration) error {
+func awaitQuiet(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration) error {
 	deadline := time.NewTimer(wait)
 	defer deadline.Stop()
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		pending, err := pendingRows(ctx, admin, shards)
+		var pending uint64
+		err := eachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l foundLane) error {
+			if lane := l.info.GetLane(); lane.GetStatus() == recordv1.Lane_ACTIVE {
+				pending += lane.GetNumbered() - lane.GetConfirmed()
+			}
+			return nil
+		})
 		if err != nil || pending == 0 {
 			return err
 		}
@@ -332,28 +261,4 @@ func awaitQuiet(ctx context.Context, admin nodev1.AdminServiceClient, shards []*
 		case <-tick.C:
 		}
 	}
-}
-
-// pendingRows counts rows of lanes that are not parked.
-func pendingRows(ctx context.Context, admin nodev1.AdminServiceClient, shards []*nodev1.ShardPlacement) (uint64, error) {
-	var pending uint64
-	for _, s := range shards {
-		stream, err := admin.ListLanes(ctx, &nodev1.ListLanesRequest{Shard: s.GetShard()})
-		if err != nil {
-			return 0, fmt.Errorf("lanes of shard %d: %w", s.GetShard(), err)
-		}
-		for {
-			l, err := stream.Recv()
-			if errors.Is(err, io.EOF) {
-				break
-			}
-			if err != nil {
-				return 0, fmt.Errorf("lanes of shard %d: %w", s.GetShard(), err)
-			}
-			if l.GetLane().GetStatus() == recordv1.Lane_ACTIVE {
-				pending += l.GetLane().GetNumbered() - l.GetLane().GetConfirmed()
-			}
-		}
-	}
-	return pending, nil
 }

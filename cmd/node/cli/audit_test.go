@@ -47,6 +47,18 @@ func TestAuditTellsUnequalFromUnreachable(t *testing.T) {
 	}
 }
 
+// What a leader has found in lanes spoils the verdict.
+func TestAuditAddsUpLanes(t *testing.T) {
+	t.Parallel()
+	r := &auditReport{ReplicasEqual: true}
+	for range 2 {
+		r.addShard(&nodev1.AuditShardResponse{ReplicasEqual: true, Lanes: &nodev1.LaneComparison{Phantoms: 1, Lost: 2, Paused: 3, Findings: []string{"x"}, Unlisted: 1}})
+	}
+	if r.conclude(); r.OK || r.Phantoms != 2 || r.Lost != 4 || r.Paused != 6 || len(r.Findings) != 4 {
+		t.Errorf("got %+v", r)
+	}
+}
+
 // electing is a cluster of one shard, which has no leader when its lanes are asked for the first times.
 type electing struct {
 	nodev1.AdminServiceClient
@@ -64,12 +76,8 @@ func (e *electing) ListLanes(context.Context, *nodev1.ListLanesRequest, ...grpc.
 	return nothing[nodev1.LaneInfo]{}, nil
 }
 
-func (e *electing) AuditLanes(context.Context, *nodev1.AuditLanesRequest, ...grpc.CallOption) (grpc.ServerStreamingClient[nodev1.AuditLane], error) {
-	return nothing[nodev1.AuditLane]{}, nil
-}
-
 func (e *electing) AuditShard(context.Context, *nodev1.AuditShardRequest, ...grpc.CallOption) (*nodev1.AuditShardResponse, error) {
-	return &nodev1.AuditShardResponse{Effects: 2, KeysLive: 2, ReplicasEqual: true}, nil
+	return &nodev1.AuditShardResponse{Effects: 2, KeysLive: 2, ReplicasEqual: true, Lanes: &nodev1.LaneComparison{}}, nil
 }
 
 type nothing[T any] struct{ grpc.ServerStreamingClient[T] }

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
@@ -27,12 +26,7 @@ func (s sinkAudit) String() string {
 
 // compareSinks wants a call for each mark. The ledgers were read before the marks and after
 // them, so while events travel the number of marks lies between the two.
-func (r *auditReport) compareSinks(before, after map[string]*sinkv1.Counts, applied, sources map[laneKey]*nodev1.AuditLane) {
-	marks, skips := map[string]uint64{}, map[string]uint64{}
-	for key, lane := range applied {
-		marks[key.toKind] += lane.GetApplied()
-		skips[key.toKind] += sources[key].GetSkipped()
-	}
+func (r *auditReport) compareSinks(before, after map[string]*sinkv1.Counts, marks, skips map[string]uint64) {
 	for _, name := range slices.Sorted(maps.Keys(after)) {
 		first, last := before[name], after[name]
 		least, most := first.GetTaken()+first.GetDeclined(), last.GetTaken()+last.GetDeclined()

@@ -243,10 +243,6 @@ func (l *benchLoad) measure(ctx context.Context, admin nodev1.AdminServiceClient
 		return nil, err
 	}
 	defer closeClient()
-	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
-	if err != nil {
-		return nil, err
-	}
 	if readsOnly(l.config.Load) {
 		if err := l.fill(ctx, cl); err != nil {
 			return nil, err
@@ -258,7 +254,7 @@ func (l *benchLoad) measure(ctx context.Context, admin nodev1.AdminServiceClient
 		return nil, err
 	}
 	answered := time.Now()
-	if err := awaitQuiet(ctx, admin, status.GetMeta().GetShards(), 2*time.Minute); err != nil {
+	if err := awaitQuiet(ctx, admin, 2*time.Minute); err != nil {
 		return nil, err
 	}
 	drained := time.Now()

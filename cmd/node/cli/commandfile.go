@@ -79,7 +79,7 @@ func (f *commandFile) each(visit func(fileObject) error) error {
 
 // fileObject is one object of a command file.
 type fileObject struct {
-	place
+	position
 	text []byte
 	// err says why the text is no object.
 	err error
@@ -141,7 +141,7 @@ func (r *objectReader) next() (fileObject, error) {
 		b, err := r.byte()
 		switch {
 		case errors.Is(err, io.EOF) && r.list > 0:
-			o := fileObject{place: place{line: r.list}, err: errors.New("the list that begins here has no end: is the file complete?")}
+			o := fileObject{position: position{line: r.list}, err: errors.New("the list that begins here has no end: is the file complete?")}
 			r.list = 0
 			return o, nil
 		case err != nil:
@@ -181,7 +181,7 @@ func (r *objectReader) byte() (byte, error) {
 // behind which it cannot go on: that line lacks something, and not the next one.
 func (r *objectReader) object() (fileObject, error) {
 	r.nth++
-	o := fileObject{place: place{line: r.line}, text: append(make([]byte, 0, 256), '{')}
+	o := fileObject{position: position{line: r.line}, text: append(make([]byte, 0, 256), '{')}
 	if r.nth > 1 {
 		o.nth = r.nth
 	}
@@ -247,7 +247,7 @@ func (r *objectReader) goesOn(last, open byte) bool {
 // other reads the rest of a line in which no object begins. Comments and the fences
 // around code in a document are no commands, and nothing else could be meant by them.
 func (r *objectReader) other(first byte) (fileObject, error) {
-	o := fileObject{place: place{line: r.line}, text: []byte{first}}
+	o := fileObject{position: position{line: r.line}, text: []byte{first}}
 	behind := r.behind
 	for {
 		b, err := r.byte()

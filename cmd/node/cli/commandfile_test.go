@@ -32,13 +32,13 @@ func linesIn(t *testing.T, text string) (lines []*commandLine, faults remarks) {
 	if err := f.each(func(o fileObject) error {
 		l, err := types.parseLine(o)
 		if err != nil {
-			faults.add(o.place, err.Error())
+			faults.add(o.position, err.Error())
 		} else {
 			lines = append(lines, l)
 		}
 		return nil
 	}); err != nil {
-		faults.add(place{}, err.Error())
+		faults.add(position{}, err.Error())
 	}
 	return lines, faults
 }
@@ -86,14 +86,14 @@ func TestFormsOfFiles(t *testing.T) {
 		"UTF-16, packed by gzip": {packed.String(), "line 1, line 2"},
 	} {
 		lines, faults := linesIn(t, tt.text)
-		places := make([]string, 0, len(lines))
+		slots := make([]string, 0, len(lines))
 		for i, l := range lines {
-			places = append(places, l.String())
+			slots = append(slots, l.String())
 			if l.id != "a" || l.key != fmt.Sprint(i+1) {
 				t.Errorf("%s: command %d has id %q and key %q", name, i+1, l.id, l.key)
 			}
 		}
-		if got := strings.Join(places, ", "); got != tt.lines || faults.all > 0 {
+		if got := strings.Join(slots, ", "); got != tt.lines || faults.all > 0 {
 			t.Errorf("%s: commands in %s, want %s; faults: %v", name, got, tt.lines, faults.texts)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 
 // commandLine is one checked command of a file.
 type commandLine struct {
-	place
+	position
 	kind, id, key string
 	issuedAt      time.Time // zero: when it is sent
 	command       *anypb.Any
@@ -22,13 +22,13 @@ type commandLine struct {
 	texts []fieldText
 }
 
-// place is where an object stands in its file.
-type place struct {
+// position is where an object stands in its file.
+type position struct {
 	line int
 	nth  int // among several that begin in the line, else 0
 }
 
-func (p place) String() string {
+func (p position) String() string {
 	if p.nth > 0 {
 		return fmt.Sprintf("line %d, object %d", p.line, p.nth)
 	}
@@ -53,7 +53,7 @@ func (m *messageTypes) parseLine(o fileObject) (*commandLine, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &commandLine{place: o.place}
+	l := &commandLine{position: o.position}
 	var unknown error // type of the command: the rest of the line may still be right
 	fields := map[string]*string{"kind": &l.kind, "id": &l.id, "key": &l.key}
 	for i, name := range v.Names {

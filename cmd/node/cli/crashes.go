@@ -74,8 +74,7 @@ type crashesForgetCommand struct {
 	JSON   bool   `name:"json" help:"Print one JSON object per node."`
 }
 
-// Run implements the subcommand. Every node must forget: they tell each other what
-// they know when they start.
+// Run implements the subcommand. Every node must forget: each keeps its own counts.
 func (c *crashesForgetCommand) Run(ctx context.Context, std streams) error {
 	if (c.What == "") == !c.All {
 		return usage("say what to forget, as writ crashes list shows it, or --all")

@@ -34,11 +34,11 @@ type fileCheck struct {
 	faults   remarks
 	warnings remarks
 	// repeated are the faults that no look at a single line finds.
-	repeated map[place]string
+	repeated map[position]string
 }
 
 func newFileCheck(types *messageTypes, cl *client.Client, timeout time.Duration) *fileCheck {
-	return &fileCheck{types: types, client: cl, timeout: timeout, known: map[[2]string]error{}, accents: map[string]fieldText{}, repeated: map[place]string{}}
+	return &fileCheck{types: types, client: cl, timeout: timeout, known: map[[2]string]error{}, accents: map[string]fieldText{}, repeated: map[position]string{}}
 }
 
 // askError is a question to the cluster that has no answer: nothing is known of the
@@ -49,16 +49,16 @@ func (e *askError) Unwrap() error { return e.error }
 
 // file checks a whole file before anything of it is sent.
 func (c *fileCheck) file(ctx context.Context, f *commandFile, passed func()) error {
-	twice := map[string]place{}
+	twice := map[string]position{}
 	err := f.each(func(o fileObject) error {
 		l, err := c.line(ctx, o)
 		if ask, ok := errors.AsType[*askError](err); ok {
 			return ask
 		}
 		if errors.Is(err, errKeyTwice) && len(twice) < twiceMax {
-			twice[string(l.scope())] = place{}
+			twice[string(l.scope())] = position{}
 		} else if err != nil {
-			c.faults.add(o.place, err.Error())
+			c.faults.add(o.position, err.Error())
 		}
 		passed()
 		return ctx.Err()
@@ -74,10 +74,10 @@ func (c *fileCheck) file(ctx context.Context, f *commandFile, passed func()) err
 		scope := string(l.scope())
 		switch first, found := twice[scope]; {
 		case found && first.line == 0:
-			twice[scope] = l.place
+			twice[scope] = l.position
 		case found:
-			c.repeated[l.place] = fmt.Sprintf("it has the key of %v, for the same entity and command: give each command a key of its own", first)
-			c.faults.add(l.place, c.repeated[l.place])
+			c.repeated[l.position] = fmt.Sprintf("it has the key of %v, for the same entity and command: give each command a key of its own", first)
+			c.faults.add(l.position, c.repeated[l.position])
 		}
 		return ctx.Err()
 	})
@@ -148,16 +148,16 @@ func (c *fileCheck) registered(ctx context.Context, l *commandLine) error {
 func (c *fileCheck) warn(l *commandLine) {
 	for _, t := range append([]fieldText{{"id", l.id}, {"key", l.key}}, l.texts...) {
 		for _, odd := range t.odd() {
-			c.warnings.add(l.place, odd)
+			c.warnings.add(l.position, odd)
 		}
-		c.compareAccents(l.place, t)
+		c.compareAccents(l.position, t)
 	}
 }
 
 // accentsMax bounds the texts that are compared for their accents.
 const accentsMax = 100_000
 
-func (c *fileCheck) compareAccents(at place, t fieldText) {
+func (c *fileCheck) compareAccents(at position, t fieldText) {
 	if len(t.text) > 255 || strings.IndexFunc(t.text, func(r rune) bool { return r >= utf8.RuneSelf }) < 0 {
 		return
 	}

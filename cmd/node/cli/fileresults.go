@@ -36,7 +36,7 @@ func (v verdict) needsNewKey() bool {
 
 // String names a line that was not executed.
 func (w *sending) String() string {
-	text := fmt.Sprintf("%v, ", w.place)
+	text := fmt.Sprintf("%v, ", w.position)
 	if w.id != "" {
 		text += fmt.Sprintf("%s/%s, key %q: ", oneLine(w.kind), oneLine(w.id), w.key)
 	}
@@ -135,7 +135,7 @@ func (u *untimed) add(w *sending) {
 	if w.accepted.IsZero() || !w.issuedAt.IsZero() {
 		return
 	}
-	u.lines.add(w.place)
+	u.lines.add(w.position)
 	if u.first == nil {
 		u.first = map[string]time.Time{}
 	}

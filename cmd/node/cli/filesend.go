@@ -13,7 +13,7 @@ import (
 )
 
 // sender sends the lines of a file: those of one entity in their order, others side by
-// side. It holds as many lines as room has places, however long the file is.
+// side. It holds as many lines as room has slots, however long the file is.
 type sender struct {
 	client  *client.Client
 	clients int
@@ -33,7 +33,7 @@ type sender struct {
 	last map[[2]string]*sending // of each entity, while it is under way
 	// failed are the lines that hold the later ones of their entity, by its hash: the
 	// names of all that may fail would not fit into memory.
-	failed map[uint64]place
+	failed map[uint64]position
 	seed   maphash.Seed
 	// naming are the lines whose commands say something, in their order, and named the
 	// same by what they say: an entity's name makes its next line wait for them.
@@ -59,14 +59,14 @@ const (
 // sending is a line on its way.
 type sending struct {
 	*commandLine
-	places int // in sender.room
+	slots int // in sender.room
 	// waits counts the lines that have to come before it; next are those that wait for it.
 	waits int
 	next  []*sending
 	// heirs wait until what this one sends to their entity has arrived. late is a line of
 	// which that was not seen.
 	heirs []*sending
-	late  place
+	late  position
 
 	done  chan struct{}
 	ended time.Time
@@ -83,15 +83,15 @@ func newSender(cl *client.Client, c *submitCommand) *sender {
 	return &sender{
 		client: cl, clients: c.Clients, timeout: c.Timeout, goOn: c.KeepGoing, answered: c.wait.over,
 		room: make(chan struct{}, roomMax), order: make(chan *sending, roomMax), ready: make(chan *sending, roomMax),
-		last: map[[2]string]*sending{}, failed: map[uint64]place{}, seed: maphash.MakeSeed(), named: map[string][]*sending{},
+		last: map[[2]string]*sending{}, failed: map[uint64]position{}, seed: maphash.MakeSeed(), named: map[string][]*sending{},
 		arrivals: newArrivals(&c.target),
 	}
 }
 
 // take lets a line follow those before it. It waits for room.
 func (s *sender) take(ctx context.Context, l *commandLine) error {
-	w := &sending{commandLine: l, places: min(1+len(l.command.GetValue())/roomBytes, roomMax), done: make(chan struct{})}
-	for range w.places {
+	w := &sending{commandLine: l, slots: min(1+len(l.command.GetValue())/roomBytes, roomMax), done: make(chan struct{})}
+	for range w.slots {
 		select {
 		case s.room <- struct{}{}:
 		case <-ctx.Done():
@@ -174,7 +174,7 @@ func (s *sender) arrive(ctx context.Context, from, w *sending) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !there {
-		w.late = from.place
+		w.late = from.position
 	}
 	s.release(w)
 }
@@ -188,7 +188,7 @@ func (s *sender) release(w *sending) {
 
 // refuse lets a line that is not sent be reported in its turn.
 func (s *sender) refuse(l *commandLine, err error) {
-	w := &sending{commandLine: l, places: 1, done: make(chan struct{}), verdict: verdictOf(&refusedError{err})}
+	w := &sending{commandLine: l, slots: 1, done: make(chan struct{}), verdict: verdictOf(&refusedError{err})}
 	close(w.done)
 	s.room <- struct{}{}
 	s.order <- w
@@ -216,7 +216,7 @@ func (s *sender) outcomes(ctx context.Context) iter.Seq[*sending] {
 			if !yield(w) {
 				break
 			}
-			for range w.places {
+			for range w.slots {
 				<-s.room
 			}
 		}
@@ -291,7 +291,7 @@ func (v verdict) holds(goOn bool) bool {
 }
 
 // holder is the line that holds another one back, if there is one.
-func (s *sender) holder(w *sending) (place, bool) {
+func (s *sender) holder(w *sending) (position, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at, held := s.failed[maphash.Comparable(s.seed, w.entity())]
@@ -304,7 +304,7 @@ func (s *sender) finish(ctx context.Context, w *sending) {
 	defer s.mu.Unlock()
 	about := maphash.Comparable(s.seed, w.entity())
 	if _, held := s.failed[about]; !held && w.verdict.holds(s.goOn) {
-		s.failed[about] = w.place
+		s.failed[about] = w.position
 	}
 	if s.last[s.queue(w)] == w {
 		delete(s.last, s.queue(w))

@@ -16,7 +16,7 @@ type remarks struct {
 }
 
 type remarkedLines struct {
-	first []place
+	first []position
 	all   int
 }
 
@@ -27,7 +27,7 @@ const (
 	remarkedShown = 5
 )
 
-func (r *remarks) add(at place, text string) {
+func (r *remarks) add(at position, text string) {
 	r.all++
 	lines := r.lines[text]
 	if lines == nil {
@@ -43,7 +43,7 @@ func (r *remarks) add(at place, text string) {
 	lines.add(at)
 }
 
-func (l *remarkedLines) add(at place) {
+func (l *remarkedLines) add(at position) {
 	l.all++
 	if len(l.first) < remarkedShown {
 		l.first = append(l.first, at)
@@ -55,15 +55,15 @@ func (l *remarkedLines) String() string {
 	if l.all == 1 {
 		return l.first[0].String()
 	}
-	places := make([]string, 0, len(l.first))
+	slots := make([]string, 0, len(l.first))
 	for _, at := range l.first {
-		places = append(places, strings.TrimPrefix(at.String(), "line "))
+		slots = append(slots, strings.TrimPrefix(at.String(), "line "))
 	}
-	if more := l.all - len(places); more > 0 {
-		return fmt.Sprintf("lines %s and %d more", strings.Join(places, ", "), more)
+	if more := l.all - len(slots); more > 0 {
+		return fmt.Sprintf("lines %s and %d more", strings.Join(slots, ", "), more)
 	}
-	last := len(places) - 1
-	return fmt.Sprintf("lines %s and %s", strings.Join(places[:last], ", "), places[last])
+	last := len(slots) - 1
+	return fmt.Sprintf("lines %s and %s", strings.Join(slots[:last], ", "), slots[last])
 }
 
 func (r *remarks) print(out io.Writer, kind string) {

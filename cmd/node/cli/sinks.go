@@ -54,7 +54,7 @@ func parkedAsUnknown(lane *recordv1.Lane) bool {
 
 // countCalls adds up the ledgers of all shards, by sink.
 func countCalls(ctx context.Context, admin nodev1.AdminServiceClient) (map[string]*sinkv1.Counts, error) {
-	// Without sinks there may be older nodes, which do not know the call.
+	// Without sinks the walk over all marks is spared.
 	if status, err := admin.Status(ctx, &nodev1.StatusRequest{}); err != nil || len(status.GetMeta().GetSinks()) == 0 {
 		return nil, err
 	}

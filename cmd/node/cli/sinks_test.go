@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"writ/cmd/node/node"
-	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
@@ -139,8 +138,7 @@ func TestAuditOfSinks(t *testing.T) {
 			tt.after = tt.before
 		}
 		var r auditReport
-		lanes := map[laneKey]*nodev1.AuditLane{{toKind: "out"}: {Applied: 10, Skipped: tt.skipped}}
-		r.compareSinks(map[string]*counts{"out": tt.before}, map[string]*counts{"out": tt.after}, lanes, lanes)
+		r.compareSinks(map[string]*counts{"out": tt.before}, map[string]*counts{"out": tt.after}, map[string]uint64{"out": 10}, map[string]uint64{"out": tt.skipped})
 		if r.Sinks[0].Ratio != tt.ratio || r.sound() != (tt.ratio == 1) {
 			t.Errorf("%s: %v, %q", name, r.Sinks, r.Findings)
 		}

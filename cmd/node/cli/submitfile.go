@@ -258,10 +258,10 @@ func (r *fileRun) refuseAll() error {
 	return r.file.each(func(o fileObject) error {
 		l, err := r.check.types.parseLine(o)
 		if l == nil {
-			l = &commandLine{place: o.place}
+			l = &commandLine{position: o.position}
 		} else if known := r.check.known[[2]string{l.kind, l.commandType()}]; known != nil {
 			err = known
-		} else if again := r.check.repeated[o.place]; again != "" {
+		} else if again := r.check.repeated[o.position]; again != "" {
 			err = errors.New(again)
 		}
 		w := &sending{commandLine: l, verdict: heldBack("not sent, because other lines of the file are wrong")}
@@ -338,19 +338,19 @@ func (r *fileRun) feed(ctx context.Context, s *sender) error {
 			r.check.warnings.tell(r.std.err, "warning: ")
 		}
 		if ask, ok := errors.AsType[*askError](err); ok {
-			return fmt.Errorf("%v could not be checked, and nothing from there on was sent: %w", o.place, inWords(ask.error, ""))
+			return fmt.Errorf("%v could not be checked, and nothing from there on was sent: %w", o.position, inWords(ask.error, ""))
 		}
 		if err == nil {
 			return s.take(ctx, l)
 		}
 		if l == nil {
-			l = &commandLine{place: o.place}
+			l = &commandLine{position: o.position}
 		}
 		s.refuse(l, err)
 		if r.KeepGoing {
 			return nil
 		}
-		return fmt.Errorf("%v is wrong, and nothing behind it was sent", o.place)
+		return fmt.Errorf("%v is wrong, and nothing behind it was sent", o.position)
 	})
 }
 

@@ -21,10 +21,8 @@ import (
 	"writ/actors/client"
 	"writ/cmd/node/node"
 	"writ/internal/dial"
-	nodev1 "writ/proto/writ/node/v1"
-
-	// The example's messages are known without asking a node.
 	_ "writ/proto/writ/account/v1"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 // target is the cluster that a subcommand talks to.
@@ -194,8 +192,8 @@ func (t *target) connect(ctx context.Context, probe func(context.Context, *grpc.
 
 // spot is one of the nodes that an address stands for.
 type spot struct {
-	name  string
-	place int
+	name string
+	nth  int
 }
 
 // dialer connects to this node. Once it is chosen, the others stand in for it: it may
@@ -221,7 +219,7 @@ func (s spot) dialer(all []spot, chosen *atomic.Bool) func(context.Context, stri
 func (s spot) dial(ctx context.Context) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeFor)
 	defer cancel()
-	return dial.Nth(s.place)(ctx, s.name)
+	return dial.Nth(s.nth)(ctx, s.name)
 }
 
 // nodes are all nodes that may be asked: a name can stand for several.
@@ -229,8 +227,8 @@ func (t *target) nodes(ctx context.Context) (all []spot) {
 	ctx, cancel := context.WithTimeout(ctx, probeFor)
 	defer cancel()
 	for _, addr := range t.Addr {
-		for place := range dial.Count(ctx, addr) {
-			all = append(all, spot{addr, place})
+		for nth := range dial.Count(ctx, addr) {
+			all = append(all, spot{addr, nth})
 		}
 	}
 	return all

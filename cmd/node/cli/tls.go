@@ -36,11 +36,11 @@ func (f tlsFlags) config() (*tls.Config, error) {
 		return nil, usage("--cert-key needs --cert, the certificate that it belongs to")
 	}
 	if f.Cert != "" {
-		pair, err := tls.LoadX509KeyPair(f.Cert, cmp.Or(f.CertKey, f.Cert))
+		certificate, err := tls.LoadX509KeyPair(f.Cert, cmp.Or(f.CertKey, f.Cert))
 		if err != nil {
 			return nil, fmt.Errorf("--cert: %w", err)
 		}
-		c.Certificates = []tls.Certificate{pair}
+		c.Certificates = []tls.Certificate{certificate}
 	}
 	return c, nil
 }

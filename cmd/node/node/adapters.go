@@ -77,64 +77,6 @@ func (n *Node) errNotFormed() *entity.Error {
 	return entity.Errorf(entity.NotExecuted, "the cluster is not formed yet: \"writ health\" says which nodes it waits for")
 }
 
-// control answers other nodes.
-type control struct{ node *Node }
-
-// Promise implements gateway.Control.
-func (c control) Promise(ctx context.Context, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error) {
-	return c.node.formation.Promise(ctx, req)
-}
-
-// Register implements gateway.Control.
-func (c control) Register(ctx context.Context, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error) {
-	p := c.node.parts()
-	if p == nil {
-		return nil, c.node.errNotFormed()
-	}
-	return p.control.Register(ctx, req)
-}
-
-// ReplicaStatus implements gateway.Control.
-func (c control) ReplicaStatus(ctx context.Context, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
-	p := c.node.parts()
-	if p == nil {
-		return nil, c.node.errNotFormed()
-	}
-	return p.replicaStatus(ctx, req)
-}
-
-// Report implements gateway.Control.
-func (c control) Report(context.Context, *nodev1.ReportRequest) (*nodev1.ReportResponse, error) {
-	p := c.node.parts()
-	if p == nil {
-		return nil, c.node.errNotFormed()
-	}
-	return p.report(), nil
-}
-
-// TransferLeadership implements gateway.Control.
-func (c control) TransferLeadership(ctx context.Context, req *nodev1.TransferLeadershipRequest) (*nodev1.TransferLeadershipResponse, error) {
-	p := c.node.parts()
-	if p == nil {
-		return nil, c.node.errNotFormed()
-	}
-	return p.transferLeadership(ctx, req)
-}
-
-// LookupLanes implements gateway.Control.
-func (c control) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
-	p := c.node.parts()
-	if p == nil {
-		return nil, c.node.errNotFormed()
-	}
-	return p.lookupLanes(ctx, req)
-}
-
-// Guarantee implements gateway.Control.
-func (c control) Guarantee(context.Context, *nodev1.GuaranteeRequest) (*nodev1.GuaranteeResponse, error) {
-	return &nodev1.GuaranteeResponse{Guarantee: c.node.watcher.view()}, nil
-}
-
 // directory is gossip as package cluster sees it.
 type directory struct{ gossip *membership.Gossip }
 
@@ -158,10 +100,7 @@ func (r reporter) Shards(ctx context.Context, node string) ([]*nodev1.ShardStatu
 
 // Report implements cluster.NodeReporter.
 func (r reporter) Report(ctx context.Context, node string) (*nodev1.ReportResponse, error) {
-	if node == r.node.cfg.ID {
-		return control(r).Report(ctx, nil)
-	}
-	return r.node.peers.Report(ctx, node, &nodev1.ReportRequest{ClusterId: r.node.clusterID()})
+	return ask(ctx, r.node, node, &nodev1.ReportRequest{ClusterId: r.node.clusterID()}, control.Report, r.node.peers.Report)
 }
 
 // replicas opens and drops replicas together with their gates.
@@ -200,7 +139,7 @@ func (r *replicas) hand(shard uint32, lease *replica.Lease) {
 
 // Open implements cluster.Replicas.
 func (r *replicas) Open(c cluster.ReplicaConfig) error {
-	err := r.parts.host.Open(shardConfig(c))
+	err := r.parts.host.Open(replica.ShardConfig(c))
 	if errors.Is(err, replica.ErrDropped) {
 		return cluster.ErrOutOfDate
 	}
@@ -220,20 +159,13 @@ func (r *replicas) Reopen(c cluster.ReplicaConfig) (opened bool, err error) {
 	delete(r.leases, c.Shard)
 	r.mu.Unlock()
 	r.parts.runtime.Drop(c.Shard)
-	if err := r.parts.host.Reopen(shardConfig(c)); err != nil {
+	if err := r.parts.host.Reopen(replica.ShardConfig(c)); err != nil {
 		if r.parts.host.Replica(c.Shard) == nil {
 			r.dropped(c.Shard) // nobody corrects its last word
 		}
 		return false, err
 	}
 	return true, r.gate(c)
-}
-
-func shardConfig(c cluster.ReplicaConfig) replica.ShardConfig {
-	return replica.ShardConfig{
-		Shard: c.Shard, Range: c.Range, Epoch: c.Epoch, Generation: c.Generation,
-		GenerationWidth: c.GenerationWidth, Bootstrap: c.Bootstrap,
-	}
 }
 
 // gate opens the gate of a replica that has just been opened.
@@ -291,7 +223,7 @@ func (p *parts) unfit() (state, reason string) {
 	if p.stopping.Load() {
 		return stateStopping, "the node is stopping"
 	}
-	if reason := p.disk.reason(); reason != "" {
+	if reason := p.disk.Reason(); reason != "" {
 		return stateLowDisk, reason
 	}
 	return "", ""

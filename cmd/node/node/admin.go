@@ -3,20 +3,17 @@ package node
 import (
 	"context"
 	"crypto/rand"
-	"fmt"
 	"sync"
 	"time"
-
-	"google.golang.org/grpc"
 
 	"writ/actors/entity"
 	"writ/actors/gateway"
 	"writ/internal/format"
 	"writ/internal/system"
 	"writ/persistence"
+	"writ/persistence/disk"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
-	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding/cluster"
 	"writ/sharding/membership"
 )
@@ -32,8 +29,6 @@ const (
 	// probeSamplesMax and probePauseMax bound a disk probe.
 	probeSamplesMax = 2000
 	probePauseMax   = 10 * time.Millisecond
-	// hashWait is how long an audit waits for one replica to reach its checkpoint.
-	hashWait = 10 * time.Second
 )
 
 // process tells this process from others; in containers all may have the same pid.
@@ -134,148 +129,10 @@ func serverNodes(servers []replica.Server) []string {
 	return names
 }
 
-// AuditShard implements AdminService.
-func (a *admin) AuditShard(ctx context.Context, req *nodev1.AuditShardRequest) (*nodev1.AuditShardResponse, error) {
-	p, lease, err := a.leading(req.GetShard())
-	if err != nil {
-		return nil, gateway.ToStatus(err)
-	}
-	if lease == nil {
-		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.AuditShard)
-	}
-	// A name of its own for each try: whoever asks again, because the leader has
-	// changed, say, would find the checkpoint of the first try at replicas that have
-	// not applied the second yet, and equal replicas would seem to differ.
-	id := req.GetAudit() + "-" + rand.Text()
-	if err := lease.Checkpoint(ctx, id); err != nil {
-		return nil, gateway.ToStatus(err)
-	}
-	r := p.host.Replica(req.GetShard())
-	if r == nil || r.Store() == nil {
-		return nil, gateway.ToStatus(p.errGone(req.GetShard()))
-	}
-	found, err := r.Store().Audit(ctx)
-	if err != nil {
-		return nil, gateway.ToStatus(fmt.Errorf("audit of shard %d: %w", req.GetShard(), err))
-	}
-	res := &nodev1.AuditShardResponse{
-		Shard: req.GetShard(), Index: found.Index, Entities: found.Entities,
-		KeysLive: found.KeysLive, KeysExpired: found.KeysExpired, Effects: found.Effects,
-		RowsNumbered: found.Numbered, RowsPending: found.Pending, RowsSkipped: found.Skipped,
-		LanesParked: found.Parked, Applied: found.Applied, Findings: append(found.Differences, found.Findings...),
-	}
-	a.compareReplicas(ctx, p, r, id, res)
-	return res, nil
-}
-
-// compareReplicas asks every replica for its state hash at the audit's
-// checkpoint: one log index, so equal content means equal hashes.
-func (a *admin) compareReplicas(ctx context.Context, p *parts, r *replica.Replica, audit string, res *nodev1.AuditShardResponse) {
-	st := r.Status()
-	res.ReplicasEqual = true
-	var first *nodev1.ReplicaHash
-	for _, s := range append(st.Voters, st.Learners...) {
-		h := a.replicaHash(ctx, p, s.Node, res.GetShard(), audit)
-		res.Replicas = append(res.Replicas, h)
-		if first == nil {
-			first = h
-		}
-		if h.GetError() != "" || h.GetIndex() != first.GetIndex() || string(h.GetHash()) != string(first.GetHash()) {
-			res.ReplicasEqual = false
-		}
-	}
-}
-
-func (a *admin) replicaHash(ctx context.Context, p *parts, node string, shard uint32, audit string) *nodev1.ReplicaHash {
-	ctx, cancel := context.WithTimeout(ctx, hashWait)
-	defer cancel()
-	req := &nodev1.ReplicaStatusRequest{ClusterId: a.node.clusterID(), Shard: shard, Audit: audit}
-	var (
-		st  *nodev1.ReplicaStatusResponse
-		err error
-	)
-	if node == a.node.cfg.ID {
-		st, err = p.replicaStatus(ctx, req)
-	} else {
-		st, err = a.node.peers.ReplicaStatus(ctx, node, req)
-	}
-	if err != nil {
-		return &nodev1.ReplicaHash{Node: node, Error: err.Error()}
-	}
-	return &nodev1.ReplicaHash{Node: node, Index: st.GetCheckpointIndex(), Hash: st.GetHash()}
-}
-
-// AuditLanes implements AdminService.
-func (a *admin) AuditLanes(req *nodev1.AuditLanesRequest, stream grpc.ServerStreamingServer[nodev1.AuditLane]) error {
-	store, err := a.storeIfLeading(stream.Context(), req.GetShard())
-	if err != nil {
-		return gateway.ToStatus(err)
-	}
-	if store == nil {
-		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.AuditLanes)
-	}
-	var failed error
-	send := func(l *nodev1.AuditLane) bool {
-		failed = stream.Send(l)
-		return failed == nil
-	}
-	if req.GetAsDestination() {
-		err = store.ScanApplied(func(destination, source entity.Ref, applied *recordv1.Applied) bool {
-			return send(&nodev1.AuditLane{Source: protoRef(source), Destination: protoRef(destination), Applied: applied.GetLaneSequence()})
-		})
-	} else {
-		err = store.ScanLanes(func(source, destination entity.Ref, lane *recordv1.Lane, pending uint64) bool {
-			return send(&nodev1.AuditLane{
-				Source: protoRef(source), Destination: protoRef(destination),
-				Numbered: lane.GetNumbered(), Confirmed: lane.GetConfirmed(), Skipped: lane.GetSkipped(), Pending: pending,
-			})
-		})
-	}
-	if failed != nil {
-		return failed
-	}
-	return gateway.ToStatus(err)
-}
-
-// ListLanes implements AdminService.
-func (a *admin) ListLanes(req *nodev1.ListLanesRequest, stream grpc.ServerStreamingServer[nodev1.LaneInfo]) error {
-	store, err := a.storeIfLeading(stream.Context(), req.GetShard())
-	if err != nil {
-		return gateway.ToStatus(err)
-	}
-	if store == nil {
-		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.ListLanes)
-	}
-	which := persistence.OpenLanes
-	switch {
-	case req.GetParkedOnly():
-		which = persistence.StandingLanes
-	case req.GetDrained():
-		which = persistence.EveryLane
-	}
-	for at := (persistence.Pair{}); ; {
-		lanes, err := store.LanesOf(which, at, pageRows)
-		if err != nil || len(lanes) == 0 {
-			return gateway.ToStatus(err)
-		}
-		for _, l := range lanes {
-			at = l.Pair
-			info := laneInfo(at, l.Lane)
-			info.Trouble = a.troubleOf(req.GetShard(), at, l.Lane)
-			if !picks(req.GetFilter(), at, l.Lane.GetReason(), info.GetTrouble()) {
-				continue
-			}
-			if err := stream.Send(info); err != nil {
-				return err
-			}
-		}
-	}
-}
-
 // DiskProbe implements AdminService.
 func (a *admin) DiskProbe(ctx context.Context, req *nodev1.DiskProbeRequest) (*nodev1.DiskProbeResponse, error) {
 	pause := min(max(time.Duration(req.GetPause()), 0), probePauseMax)
-	p50, p99, err := probeDisk(ctx, a.node.cfg.Dir, int(min(max(req.GetSamples(), 1), probeSamplesMax)), pause)
+	p50, p99, err := disk.Probe(ctx, a.node.cfg.Dir, int(min(max(req.GetSamples(), 1), probeSamplesMax)), pause)
 	if err != nil {
 		return nil, gateway.ToStatus(err)
 	}
@@ -323,15 +180,6 @@ func (p *parts) errGone(shard uint32) error {
 	return entity.Errorf(entity.NotExecuted, "shard %d is not open on node %s any more", shard, p.node)
 }
 
-// limitOf is how many items a listing returns: as many as were asked for, or the
-// usual number if none was given, but never more than most.
-func limitOf(asked uint32, usual, most int) int {
-	if asked == 0 {
-		return usual
-	}
-	return min(int(asked), most)
-}
-
 // awaitBarrier waits for the shard's read barrier.
 func awaitBarrier(ctx context.Context, lease *replica.Lease) error {
 	done := make(chan error, 1)
@@ -344,53 +192,27 @@ func awaitBarrier(ctx context.Context, lease *replica.Lease) error {
 	}
 }
 
-func protoRef(r entity.Ref) *recordv1.Ref {
-	return &recordv1.Ref{Tenant: r.Tenant, Kind: r.Kind, Id: r.ID}
-}
-
 // SetNodeState implements AdminService. The registry is changed on the leader of
 // the meta group.
 func (a *admin) SetNodeState(ctx context.Context, req *nodev1.SetNodeStateRequest) (*nodev1.SetNodeStateResponse, error) {
-	p := a.node.parts()
-	if p == nil {
-		return nil, gateway.ToStatus(a.node.errNotFormed())
-	}
-	if !p.meta.IsLeader() {
-		return forwardToNode(ctx, a, p.meta.Leader(), req, nodev1.AdminServiceClient.SetNodeState)
-	}
-	if err := p.control.SetNodeState(ctx, req); err != nil {
-		return nil, gateway.ToStatus(err)
-	}
-	return &nodev1.SetNodeStateResponse{Version: p.meta.State().GetVersion()}, nil
+	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.SetNodeState, func(p *parts) (*nodev1.SetNodeStateResponse, error) {
+		err := p.control.SetNodeState(ctx, req)
+		return &nodev1.SetNodeStateResponse{Version: p.meta.State().GetVersion()}, err
+	})
 }
 
 // MoveShard implements AdminService.
 func (a *admin) MoveShard(ctx context.Context, req *nodev1.MoveShardRequest) (*nodev1.MoveShardResponse, error) {
-	p := a.node.parts()
-	if p == nil {
-		return nil, gateway.ToStatus(a.node.errNotFormed())
-	}
-	if !p.meta.IsLeader() {
-		return forwardToNode(ctx, a, p.meta.Leader(), req, nodev1.AdminServiceClient.MoveShard)
-	}
-	if err := p.control.MoveShard(ctx, req); err != nil {
-		return nil, gateway.ToStatus(err)
-	}
-	return &nodev1.MoveShardResponse{Version: p.meta.State().GetVersion()}, nil
+	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.MoveShard, func(p *parts) (*nodev1.MoveShardResponse, error) {
+		err := p.control.MoveShard(ctx, req)
+		return &nodev1.MoveShardResponse{Version: p.meta.State().GetVersion()}, err
+	})
 }
 
 // Upgrade implements AdminService.
 func (a *admin) Upgrade(ctx context.Context, req *nodev1.UpgradeRequest) (*nodev1.UpgradeResponse, error) {
-	p := a.node.parts()
-	if p == nil {
-		return nil, gateway.ToStatus(a.node.errNotFormed())
-	}
-	if !p.meta.IsLeader() {
-		return forwardToNode(ctx, a, p.meta.Leader(), req, nodev1.AdminServiceClient.Upgrade)
-	}
-	from, to, err := p.control.Upgrade(ctx)
-	if err != nil {
-		return nil, gateway.ToStatus(err)
-	}
-	return &nodev1.UpgradeResponse{From: from, To: to}, nil
+	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.Upgrade, func(p *parts) (*nodev1.UpgradeResponse, error) {
+		from, to, err := p.control.Upgrade(ctx)
+		return &nodev1.UpgradeResponse{From: from, To: to}, err
+	})
 }

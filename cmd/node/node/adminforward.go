@@ -5,13 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
@@ -35,7 +31,7 @@ func (a *admin) clientOf(ctx context.Context, node, what string) (context.Contex
 	if !ok {
 		return nil, nil, nil, entity.Errorf(entity.NotExecuted, "the address of node %s is not known here: see \"writ cluster status\"", node)
 	}
-	conn, err := dialNext(addr, a.node.cfg.Limits.Gateway.Message)
+	conn, err := a.node.pool.Connect(addr)
 	if err != nil {
 		return nil, nil, nil, entity.Errorf(entity.NotExecuted, "connect to node %s: %v", node, err)
 	}
@@ -46,32 +42,9 @@ func (a *admin) clientOf(ctx context.Context, node, what string) (context.Contex
 	return out, nodev1.NewAdminServiceClient(conn), func() { _ = conn.Close() }, nil
 }
 
-const (
-	// operatorPing and operatorPingTimeout find a machine that has vanished without a
-	// word, as those of other connections do. gRPC's clients send no pings faster.
-	operatorPing        = 10 * time.Second
-	operatorPingTimeout = 3 * time.Second
-	// nextDialTimeout bounds a dial of the next node: the operator's own connection
-	// lives, so nothing else would end the wait.
-	nextDialTimeout = 2 * time.Second
-)
-
 // OperatorPings ends calls to a machine that has vanished. Operators' calls have no
 // deadline: an audit takes as long as it takes.
-func OperatorPings() grpc.DialOption {
-	return grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: operatorPing, Timeout: operatorPingTimeout})
-}
-
-// dialNext prepares the connection on which an operator's call is passed on.
-func dialNext(addr string, messageMax int, more ...grpc.DialOption) (*grpc.ClientConn, error) {
-	return grpc.NewClient("passthrough:///"+addr, append([]grpc.DialOption{
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithNoProxy(),
-		OperatorPings(),
-		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: nextDialTimeout}),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(messageMax)),
-	}, more...)...)
-}
+func OperatorPings() grpc.DialOption { return gateway.Pings(false) }
 
 func forwardUnary[Req, Resp any](ctx context.Context, a *admin, shard uint32, req *Req,
 	call func(nodev1.AdminServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error),
@@ -84,6 +57,21 @@ func forwardToNode[Req, Resp any](ctx context.Context, a *admin, node string, re
 	call func(nodev1.AdminServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error),
 ) (*Resp, error) {
 	return forwardTo(ctx, a, node, "the cluster", req, call)
+}
+
+// atMetaLeader answers a call here if this node leads the meta group, and else passes it on.
+func atMetaLeader[Req, Resp any](ctx context.Context, a *admin, req *Req,
+	call func(nodev1.AdminServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error), here func(*parts) (*Resp, error),
+) (*Resp, error) {
+	p := a.node.parts()
+	if p == nil {
+		return nil, gateway.ToStatus(a.node.errNotFormed())
+	}
+	if !p.meta.IsLeader() {
+		return forwardToNode(ctx, a, p.meta.Leader(), req, call)
+	}
+	res, err := here(p)
+	return res, gateway.ToStatus(err)
 }
 
 func shardName(shard uint32) string { return fmt.Sprintf("shard %d", shard) }

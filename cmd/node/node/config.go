@@ -12,6 +12,7 @@ import (
 	"writ/actors/account"
 	"writ/actors/entity"
 	"writ/actors/gateway"
+	"writ/actors/guarantee"
 	"writ/connectors"
 	"writ/internal/fault"
 )
@@ -75,10 +76,6 @@ const (
 	defaultShards = 8
 	shardsMax     = 1024
 	defaultWindow = 24 * time.Hour
-	windowMin     = time.Second
-	// A key's end is a time in nanoseconds: one that overflows lies in the past, and
-	// the key would be forgotten at once.
-	windowMax = 10 * 365 * 24 * time.Hour
 	// What a node is away for during a hiccup: with less, everything would move.
 	graceMin             = time.Second
 	freeMinMax           = 1 << 60
@@ -150,8 +147,8 @@ func (c Config) Validate() error {
 	if c.Shards > shardsMax {
 		errs = append(errs, fmt.Errorf("shards is %d: the limit is %d", c.Shards, shardsMax))
 	}
-	if c.Window != 0 && (c.Window < windowMin || c.Window > windowMax) {
-		errs = append(errs, fmt.Errorf("window is %v: the least is %v, the most %v", c.Window, windowMin, windowMax))
+	if c.Window != 0 && (c.Window < guarantee.WindowMin || c.Window > guarantee.WindowMax) {
+		errs = append(errs, fmt.Errorf("window is %v: the least is %v, the most %v", c.Window, guarantee.WindowMin, guarantee.WindowMax))
 	}
 	if c.AuditInterval < 0 {
 		errs = append(errs, fmt.Errorf("audit interval is %v: it must be positive", c.AuditInterval))
@@ -162,7 +159,7 @@ func (c Config) Validate() error {
 	if c.FreeMin > freeMinMax {
 		errs = append(errs, fmt.Errorf("free min is %d MiB: the most is %d MiB", c.FreeMin>>20, freeMinMax>>20))
 	}
-	if c.RetryHorizon < 0 || c.RetryHorizon > windowMax || (c.Window != 0 && c.RetryHorizon > c.Window) {
+	if c.RetryHorizon < 0 || c.RetryHorizon > guarantee.WindowMax || (c.Window != 0 && c.RetryHorizon > c.Window) {
 		errs = append(errs, fmt.Errorf("retry horizon is %v, the window %v: a retry must find its key", c.RetryHorizon, c.Window))
 	}
 	if err := c.Limits.Validate(); err != nil && c.Limits != (Limits{}) {

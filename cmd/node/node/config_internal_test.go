@@ -9,6 +9,7 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
+	"writ/actors/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -93,7 +94,7 @@ func TestContractOutsideItsBounds(t *testing.T) {
 		} {
 			c := soundConfig().defaultContract()
 			spoil(c)
-			if err := checkAmended(c, registry); err == nil {
+			if err := guarantee.CheckAmended(c, registry); err == nil {
 				t.Errorf("%s of %v is taken", name, d)
 			}
 		}

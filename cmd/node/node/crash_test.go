@@ -379,7 +379,7 @@ func TestCrashesAreCountedTogether(t *testing.T) {
 		res, err := patiently(t, func(ctx context.Context) (*nodev1.ForgetCrashesResponse, error) {
 			return admin.ForgetCrashes(ctx, &nodev1.ForgetCrashesRequest{Node: name})
 		})
-		if err != nil || res.GetForgotten() != 1 || res.GetNode() != name {
+		if err != nil || i == 0 && res.GetForgotten() != 1 || res.GetNode() != name { // the others may have none of their own
 			t.Errorf("forget on %s: %v, %v", name, res, err)
 		}
 	}

@@ -3,12 +3,14 @@ package node
 import (
 	"context"
 	"time"
+
+	"writ/persistence/disk"
 )
 
 // watchFolder ends the node when its data folder is no longer the one that it
 // opened: until then it would acknowledge what no later start can find.
 func (n *Node) watchFolder(ctx context.Context) error {
-	tick := time.NewTicker(diskCheck)
+	tick := time.NewTicker(disk.CheckEvery)
 	defer tick.Stop()
 	for {
 		select {

@@ -13,7 +13,6 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
 	"writ/cmd/node/node"
@@ -196,17 +195,8 @@ func TestBrokenPreconditionsShow(t *testing.T) {
 // storage or code would, and waits until it is counted and listed.
 func (c *testCluster) phantom() {
 	c.t.Helper()
-	source, destination := entity.Ref{Tenant: "default", Kind: "actor", ID: "ghost"}, entity.Ref{Tenant: "default", Kind: "actor", ID: "haunted"}
-	state, err := anypb.New(&testingv1.Sum{})
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	rec := &recordv1.Record{Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
-		Entity:    &recordv1.Ref{Tenant: destination.Tenant, Kind: destination.Kind, Id: destination.ID},
-		Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "writ.testing.v1.Sum", Schema: 1, Data: state.GetValue()}}},
-		Applied:   []*recordv1.AppliedMark{{Source: &recordv1.Ref{Tenant: source.Tenant, Kind: source.Kind, Id: source.ID}, Epoch: 1, LaneSequence: 1}},
-	}}}
-	shard := c.propose(destination, rec)
+	destination := entity.Ref{Tenant: "default", Kind: "actor", ID: "haunted"}
+	shard := c.propose(destination, haunt(1))
 	eventually(c.t, func(ctx context.Context) (string, error) {
 		_, leader := c.leader(destination.Kind, destination.ID)
 		c.nodes[leader].Recount(ctx)
@@ -261,6 +251,9 @@ func TestLostEventIsFound(t *testing.T) {
 	g := c.awaitPrecondition("n1", "lanes_agree", false)
 	if !strings.Contains(g.String(), "lost: lane") {
 		t.Errorf("no reason: %v", g)
+	}
+	if got := c.orderAudit("a"); got.GetLost() != 1 || got.GetPhantoms() != 0 || len(got.GetFindings()) != 1 {
+		t.Errorf("an ordered audit finds %v", got)
 	}
 }
 

@@ -36,15 +36,11 @@ func TestFindingsLeaveWithTheShard(t *testing.T) {
 	free := c.names[slices.IndexFunc(c.names, func(name string) bool { return !slices.Contains(holders, name) })]
 
 	n := c.nodes[from]
-	eventually(t, func(ctx context.Context) (any, error) { // that one round: it would mend what is found below
-		if text := c.metrics(ctx, from); text == "" || strings.Contains(text, "\nwrit_audit_recounts_total 0\n") {
-			return nil, errors.New("not recounted yet")
-		}
-		return nil, nil
-	})
-	n.Recount(t.Context()) // and it is over
-	n.FindReplicasDiffer(shard)
-	c.awaitPrecondition(from, "replicas_equal", false)
+	if err := n.Propose(t.Context(), shard, haunt(1)); err != nil {
+		t.Fatal(err)
+	}
+	n.Recount(t.Context())
+	c.awaitPrecondition(from, "lanes_agree", false)
 
 	eventually(t, func(ctx context.Context) (any, error) {
 		return c.admin().MoveShard(ctx, &nodev1.MoveShardRequest{Shard: shard, To: next})
@@ -58,15 +54,9 @@ func TestFindingsLeaveWithTheShard(t *testing.T) {
 		}
 		return nil, nil
 	})
-	n.Recount(t.Context())
-	if known := n.Audited(); slices.Contains(known, shard) {
-		t.Errorf("the auditor of %s remembers shards %v", from, known)
-	}
-	c.awaitPrecondition(from, "replicas_equal", true)
 
 	// The next round may be far away: until then it is not shown.
-	n.FindReplicasDiffer(shard)
-	if text := c.metrics(t.Context(), from); !strings.Contains(text, `writ_audit_findings{finding="replicas"} 0`) {
+	if text := c.metrics(t.Context(), from); !strings.Contains(text, `writ_audit_findings{finding="phantom"} 0`) {
 		t.Errorf("the finding is shown in\n%s", text)
 	}
 }

@@ -1,7 +1,12 @@
 package node
 
 import (
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
+
+	"writ/actors/guarantee"
+	"writ/persistence/audit"
 )
 
 // guaranteeCollector tells at each scrape what this node knows of the guarantee,
@@ -53,20 +58,20 @@ func (c guaranteeCollector) Collect(out chan<- prometheus.Metric) {
 	}
 	gauge(d.build, 1, Version)
 	gauge(d.oldestPending, n.meter.oldestPending().Seconds())
-	if _, free, total, err := n.disk.fullest(); err == nil {
+	if _, free, total, err := n.disk.Fullest(); err == nil {
 		gauge(d.diskFree, float64(free))
 		gauge(d.diskTotal, float64(total))
 	}
 	for _, pre := range n.watcher.view().GetPreconditions() {
 		gauge(d.precondition, truth(pre.GetMet()), pre.GetName())
 	}
-	found := map[kindOfFinding]int{}
-	for _, v := range n.auditor.views() {
-		for kind, texts := range v.findings {
+	found := map[audit.Class]int{}
+	for _, v := range n.auditor.Views() {
+		for kind, texts := range v.Findings {
 			found[kind] += len(texts)
 		}
 	}
-	for _, kind := range kindsOfFinding() {
+	for _, kind := range audit.Classes() {
 		gauge(d.findings, float64(found[kind]), string(kind))
 	}
 	p := n.parts()
@@ -82,8 +87,8 @@ func (c guaranteeCollector) Collect(out chan<- prometheus.Metric) {
 	}
 	gauge(d.leaderless, float64(leaderless))
 	if contract := p.meta.State().GetContract(); contract != nil {
-		gauge(d.horizon, retryHorizon(contract).Seconds())
-		for kind, window := range windows(contract, n.registry) {
+		gauge(d.horizon, time.Duration(contract.GetRetryHorizon()).Seconds())
+		for kind, window := range guarantee.Windows(contract, n.registry) {
 			gauge(d.ttl, window.Seconds(), kind)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"writ/persistence/audit"
 	"writ/persistence/replica"
 )
 
@@ -30,9 +31,9 @@ type shardMetric struct {
 type shardScrape struct {
 	replica *replica.Replica
 	status  replica.Status
-	audit   *auditView // nil: not recounted yet
-	oldest  time.Time  // acceptance time of the oldest row; zero: none
-	now     time.Time  // by the wall clock, as the former
+	audit   *audit.View // nil: not recounted yet
+	oldest  time.Time   // acceptance time of the oldest row; zero: none
+	now     time.Time   // by the wall clock, as the former
 	// of the store; nil while there is none
 	counters interface {
 		GetDecided() uint64
@@ -92,7 +93,7 @@ func shardMetrics() []shardMetric {
 			if s.audit == nil {
 				return 0, false
 			}
-			return float64(s.audit.finished.UnixMilli()) / 1000, true
+			return float64(s.audit.Finished.UnixMilli()) / 1000, true
 		}),
 	}
 }
@@ -108,7 +109,7 @@ func truth(b bool) float64 {
 func ratio(s *shardScrape) float64 {
 	effects, keys := s.counters.GetDecided(), s.counters.GetKeysLive()+s.counters.GetKeysExpired()
 	if s.audit != nil {
-		effects, keys = s.audit.effects, s.audit.keys
+		effects, keys = s.audit.Effects, s.audit.Keys
 	}
 	switch {
 	case keys > 0:
@@ -132,10 +133,10 @@ func (c shardCollector) Collect(out chan<- prometheus.Metric) {
 	if p == nil {
 		return
 	}
-	audits := map[uint32]*auditView{}
-	for _, v := range c.node.auditor.views() {
-		if !v.finished.IsZero() {
-			audits[v.shard] = &v
+	audits := map[uint32]*audit.View{}
+	for _, v := range c.node.auditor.Views() {
+		if !v.Finished.IsZero() {
+			audits[v.Shard] = &v
 		}
 	}
 	oldest := *c.node.watcher.oldest.Load()

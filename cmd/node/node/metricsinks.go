@@ -94,7 +94,7 @@ func (m *sinkMetrics) parkedLanes() (unknown, refused map[string]float64) {
 		if r.Lease() == nil || store == nil {
 			continue
 		}
-		lanes, _ := store.LanesOf(persistence.StandingLanes, persistence.Pair{}, parkedCounted) // a store tells of its own trouble
+		lanes, _ := store.LanesOf(persistence.StandingLanes, persistence.LaneName{}, parkedCounted) // a store tells of its own trouble
 		for _, l := range lanes {
 			switch {
 			case l.Lane.GetStatus() != recordv1.Lane_PARKED:

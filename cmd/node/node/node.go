@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"writ/actors/crashes"
 	"writ/actors/entity"
 	"writ/actors/gateway"
 	"writ/actors/sink"
@@ -19,6 +20,8 @@ import (
 	"writ/internal/definitions"
 	"writ/internal/format"
 	"writ/internal/system"
+	"writ/persistence/audit"
+	"writ/persistence/disk"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding/cluster"
@@ -32,7 +35,7 @@ type Node struct {
 	registry *entity.Registry
 	metrics  *metrics
 	meter    *meter
-	auditor  *auditor
+	auditor  *audit.Auditor
 	watcher  *watcher
 	sinks    *sink.Set
 	sources  *source.Sources
@@ -49,8 +52,8 @@ type Node struct {
 	entities  *gateway.EntityService
 	web       web
 	listeners listeners
-	disk      *diskGuard
-	hands     *hands
+	disk      *disk.Guard
+	hands     *crashes.Hands
 	tracing   *tracing // nil: off
 	// credentials are the callers' tokens.
 	credentials *gateway.Credentials
@@ -101,8 +104,8 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.keepServing(ctx) })
 	n.wg.Go(func() { n.watcher.run(ctx) })
 	n.wg.Go(func() { n.sources.Run(ctx) })
-	n.wg.Go(func() { n.auditor.run(ctx) })
-	n.wg.Go(func() { n.disk.run(ctx) })
+	n.wg.Go(func() { n.auditor.Run(ctx, cfg.AuditInterval) })
+	n.wg.Go(func() { n.disk.Run(ctx) })
 	n.wg.Go(func() { n.check(n.watchFolder(ctx)) })
 	return n, nil
 }
@@ -116,13 +119,13 @@ func (n *Node) open() (err error) {
 		return err
 	}
 	n.tidyQuarantine()
-	if n.hands, err = openHands(n.cfg.Dir, n.cfg.Clock, n.log); err != nil {
+	if n.hands, err = crashes.Open(n.cfg.Dir, n.cfg.ID, n.cfg.Clock(), crashMeta{n}, n.log); err != nil {
 		return err
 	}
 	if n.tracing, err = openTracing(n.cfg); err != nil {
 		return err
 	}
-	n.disk = newDiskGuard(n.cfg.Dir, n.cfg.FreeMin, n.log, n.leaveLeading)
+	n.disk = disk.NewGuard(n.cfg.Dir, n.cfg.FreeMin, n.log, n.leaveLeading)
 	if err := n.checkNewCluster(); err != nil {
 		return err
 	}
@@ -219,7 +222,7 @@ func (n *Node) openGateway() (err error) {
 	n.peers = gateway.NewPeers(n.pool)
 	local := localHost{n}
 	if n.router, err = gateway.NewRouter(gateway.RouterConfig{
-		Node: n.cfg.ID, ClusterID: n.clusterID, Host: local, Table: n.table, Peers: n.peers, Format: n.activeFormat,
+		Node: n.cfg.ID, ClusterID: n.clusterID, Host: local, Table: n.table, Peers: n.peers,
 	}); err != nil {
 		return err
 	}
@@ -245,11 +248,11 @@ func (n *Node) openGateway() (err error) {
 	n.metrics, n.meter = newMetrics(registry), newMeter(registry)
 	n.openSinks(registry)
 	n.openSources(registry)
-	n.auditor, n.watcher = newAuditor(n, registry), newWatcher(n)
+	n.auditor, n.watcher = audit.New(n.cfg.ID, audited{reporter{n}}, n.log, registry), newWatcher(n)
 	writv1.RegisterGuaranteeServiceServer(n.server.Registrar(), &guaranteeService{node: n, credentials: n.credentials})
 	registry.MustRegister(shardCollector{n}, guaranteeCollector{n}, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "writ_crashes_in_hand", Help: "Commands, queries and events that handlers were working on when a process of this node ended, in the last 24 h before its last start, and that were not done since.",
-	}, func() float64 { return float64(n.hands.known()) }), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	}, func() float64 { return float64(n.hands.Known()) }), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "writ_quarantined_folders", Help: "Folders of damaged data that were set aside in this node's data folder.",
 	}, func() float64 {
 		folders, _ := n.identity.Quarantine() // none can be counted on a disk that cannot be read

@@ -11,7 +11,9 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
+	"writ/actors/guarantee"
 	"writ/internal/format"
+	"writ/persistence/disk"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
@@ -23,7 +25,7 @@ type parts struct {
 	registry *entity.Registry
 	meter    *meter
 	node     string
-	disk     *diskGuard
+	disk     *disk.Guard
 	limits   Limits
 	// stopping is the node's: it hands its leaderships over and takes none.
 	stopping *atomic.Bool
@@ -57,7 +59,7 @@ func (n *Node) form(ctx context.Context) error {
 	n.inner.Store(p)
 	n.wg.Go(func() { n.check(n.noteLoss(p.host.AwaitLoss(ctx))) })
 	n.wg.Go(func() { n.watchMeta(ctx, p) })
-	n.wg.Go(func() { n.exchangeCrashes(ctx) })
+	n.wg.Go(func() { n.hands.Run(ctx) })
 	p.agent.Run(ctx)
 	return nil
 }
@@ -114,7 +116,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *parts, err error) {
 		OnLease: func(shard uint32, lease *replica.Lease) {
 			n.gossip.Announce(membership.LeaderHint{Shard: shard, Epoch: lease.Epoch(), Term: lease.Term(), Node: n.cfg.ID})
 			replicas.lead(shard, lease)
-			n.auditor.lead()
+			n.auditor.Lead()
 			n.routesChanged()
 		},
 		OnLeader: func(shard uint32, node string, epoch, term uint64) {
@@ -122,7 +124,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *parts, err error) {
 			n.routesChanged()
 		},
 		UnflushedMax: n.cfg.Limits.unflushedMost(),
-		Room:         n.disk.room,
+		Room:         n.disk.Room,
 		Store:        replica.StoreConfig{Flushing: n.meter.flushing},
 		Logger:       n.log,
 	}); err != nil {
@@ -205,7 +207,7 @@ func (p *parts) window(kind string) time.Duration {
 	if def == nil {
 		return 0
 	}
-	return windowOf(p.meta.State().GetContract(), def)
+	return guarantee.WindowOf(p.meta.State().GetContract(), def)
 }
 
 // admit refuses calls while the disk is low, for a shard whose file cannot keep up, and
@@ -222,7 +224,7 @@ func (p *parts) admit(shard uint32) error {
 		}
 		p.current.Store(true)
 	}
-	if err := p.disk.admit(); err != nil {
+	if err := p.disk.Admit(); err != nil {
 		return err
 	}
 	r := p.host.Replica(shard)

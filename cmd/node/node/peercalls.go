@@ -1,15 +1,74 @@
 package node
 
 import (
+	"cmp"
 	"context"
 
 	"writ/actors/entity"
+	"writ/persistence/audit"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// replicaStatus describes this node's replica of a shard. With an audit's name
+// ask calls a node, which may be this one; "" is a leader that is not known.
+func ask[Req, Resp any](ctx context.Context, n *Node, node string, req *Req,
+	here func(control, context.Context, *Req) (*Resp, error), there func(context.Context, string, *Req) (*Resp, error),
+) (*Resp, error) {
+	switch node {
+	case "":
+		return nil, entity.Errorf(entity.NotExecuted, "there is no leader just now: see \"writ cluster status\"")
+	case n.cfg.ID:
+		return here(control{n}, ctx, req)
+	}
+	return there(ctx, node, req)
+}
+
+// control answers other nodes.
+type control struct{ node *Node }
+
+// Promise implements gateway.Control.
+func (c control) Promise(ctx context.Context, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error) {
+	return c.node.formation.Promise(ctx, req)
+}
+
+// Register implements gateway.Control.
+func (c control) Register(ctx context.Context, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error) {
+	p := c.node.parts()
+	if p == nil {
+		return nil, c.node.errNotFormed()
+	}
+	return p.control.Register(ctx, req)
+}
+
+// Report implements gateway.Control.
+func (c control) Report(context.Context, *nodev1.ReportRequest) (*nodev1.ReportResponse, error) {
+	p := c.node.parts()
+	if p == nil {
+		return nil, c.node.errNotFormed()
+	}
+	return p.report(), nil
+}
+
+// Guarantee implements gateway.Control.
+func (c control) Guarantee(context.Context, *nodev1.GuaranteeRequest) (*nodev1.GuaranteeResponse, error) {
+	return &nodev1.GuaranteeResponse{Guarantee: c.node.watcher.view()}, nil
+}
+
+// LookupLanes implements gateway.Control.
+func (c control) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
+	store, err := (&admin{node: c.node}).storeIfLeading(ctx, req.GetShard())
+	if store == nil {
+		return nil, cmp.Or[error](err, entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d", c.node.cfg.ID, req.GetShard()))
+	}
+	return audit.Ends(store, req)
+}
+
+// ReplicaStatus describes this node's replica of a shard. With an audit's name
 // it waits until the replica has applied the audit's checkpoint.
-func (p *parts) replicaStatus(ctx context.Context, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
+func (c control) ReplicaStatus(ctx context.Context, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
+	p := c.node.parts()
+	if p == nil {
+		return nil, c.node.errNotFormed()
+	}
 	r := p.host.Replica(req.GetShard())
 	if r == nil {
 		return nil, entity.Errorf(entity.NotExecuted, "node %s holds no replica of shard %d", p.node, req.GetShard())
@@ -29,16 +88,4 @@ func (p *parts) replicaStatus(ctx context.Context, req *nodev1.ReplicaStatusRequ
 	var err error
 	res.CheckpointIndex, res.Hash, err = store.WaitCheckpoint(ctx, req.GetAudit())
 	return res, err
-}
-
-// transferLeadership hands a shard that this node leads to another one.
-func (p *parts) transferLeadership(ctx context.Context, req *nodev1.TransferLeadershipRequest) (*nodev1.TransferLeadershipResponse, error) {
-	r := p.host.Replica(req.GetShard())
-	if r == nil || r.Lease() == nil {
-		return nil, entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d", p.node, req.GetShard())
-	}
-	if err := r.TransferLeadership(ctx, req.GetTo()); err != nil {
-		return nil, err
-	}
-	return &nodev1.TransferLeadershipResponse{}, nil
 }

@@ -2,20 +2,16 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"maps"
-	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/actors/entity"
 	"writ/actors/gateway"
+	"writ/actors/operator"
 	"writ/actors/sink"
 	"writ/connectors/all"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
-	sinkv1 "writ/proto/writ/sink/v1"
-	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
 )
 
@@ -50,7 +46,7 @@ func (a *admin) SettleCall(ctx context.Context, req *nodev1.SettleCallRequest) (
 	if a.node.table.Shards() == 0 {
 		return nil, gateway.ToStatus(a.node.errNotFormed())
 	}
-	shard := sharding.Locate(a.node.table.Shards(), refOf(req.GetEntity()))
+	shard := sharding.Locate(a.node.table.Shards(), persistence.RefOf(req.GetEntity()))
 	p, lease, err := a.leading(shard)
 	if err != nil {
 		return nil, gateway.ToStatus(err)
@@ -61,8 +57,7 @@ func (a *admin) SettleCall(ctx context.Context, req *nodev1.SettleCallRequest) (
 	return &nodev1.SettleCallResponse{}, gateway.ToStatus(p.runtime.SettleCall(ctx, shard, req))
 }
 
-// CountCalls implements AdminService. It finds ledgers by their marks: one without any has
-// counted nothing.
+// CountCalls implements AdminService.
 func (a *admin) CountCalls(ctx context.Context, req *nodev1.CountCallsRequest) (*nodev1.CountCallsResponse, error) {
 	store, err := a.storeIfLeading(ctx, req.GetShard())
 	if err != nil {
@@ -71,62 +66,6 @@ func (a *admin) CountCalls(ctx context.Context, req *nodev1.CountCallsRequest) (
 	if store == nil {
 		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.CountCalls)
 	}
-	res := &nodev1.CountCallsResponse{BySink: map[string]*sinkv1.Counts{}}
-	for at := (persistence.Pair{}); ctx.Err() == nil; {
-		marks, err := store.MarksAfter(at, pageRows)
-		if err != nil || len(marks) == 0 {
-			return res, gateway.ToStatus(err)
-		}
-		for _, m := range marks {
-			if to := m.Destination; to != at.Destination && a.node.sinks.MayBe(to.Kind) {
-				ledger, err := ledgerIn(store, to)
-				if err != nil {
-					return nil, gateway.ToStatus(err)
-				}
-				res.BySink[to.Kind] = sink.AddCounts(res.GetBySink()[to.Kind], ledger.GetCounts())
-			}
-			at = m.Pair
-		}
-	}
-	return nil, gateway.ToStatus(ctx.Err())
-}
-
-func ledgerIn(store *persistence.Store, ref entity.Ref) (*sinkv1.Ledger, error) {
-	rec, err := store.Entity(ref)
-	if err != nil {
-		return nil, err
-	}
-	return sink.LedgerOf(rec)
-}
-
-func sinksReady(o observation) string {
-	var reasons []string
-	for _, s := range o.sinks {
-		for _, problem := range s.GetProblems() {
-			reasons = append(reasons, fmt.Sprintf("sink %s: %s", s.GetName(), problem))
-		}
-	}
-	return list(reasons)
-}
-
-// sinkEvidence says what each sink can promise.
-func sinkEvidence(o observation) (lines []string) {
-	for _, s := range o.sinks {
-		lines = append(lines, fmt.Sprintf("%s%s (%s): %s", sinkLine, s.GetName(), s.GetType(), s.GetPromise()))
-	}
-	return lines
-}
-
-const sinkLine = "sink "
-
-// sinkEvidenceIn finds those lines in a node's view. They are the same on all nodes.
-func sinkEvidenceIn(view *writv1.Guarantee) (lines []string) {
-	for _, c := range view.GetClauses() {
-		for _, line := range c.GetEvidence() {
-			if strings.HasPrefix(line, sinkLine) {
-				lines = append(lines, line)
-			}
-		}
-	}
-	return lines
+	res, err := operator.CountCalls(ctx, store, a.node.sinks)
+	return res, gateway.ToStatus(err)
 }

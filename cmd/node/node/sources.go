@@ -7,6 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/gateway"
+	"writ/actors/guarantee"
 	"writ/actors/source"
 	sourcev1 "writ/proto/writ/source/v1"
 	"writ/sharding"
@@ -15,7 +16,7 @@ import (
 func (n *Node) openSources(metrics *prometheus.Registry) {
 	limits := n.cfg.Limits.Entities
 	n.sources = source.New(source.Config{
-		Registry: n.registry, Service: n.entities, Forwarder: n.router, Window: windowOf, Secrets: n.secrets, Logger: n.log,
+		Registry: n.registry, Service: n.entities, Forwarder: n.router, Window: guarantee.WindowOf, Secrets: n.secrets, Logger: n.log,
 		Limits: source.Limits{Message: min(limits.Command, limits.Event), ID: limits.Name, Rows: limits.Rows},
 		Meta:   n.currentMeta,
 		Leads: func(ref entity.Ref) bool {

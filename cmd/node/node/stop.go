@@ -153,7 +153,7 @@ func (n *Node) close(ctx context.Context) error {
 		n.tracing.close(ctx)
 	}
 	if n.hands != nil {
-		n.hands.close() // before another process may have the folder
+		n.hands.Close() // before another process may have the folder
 	}
 	if n.identity != nil {
 		errs = append(errs, n.identity.Close())

@@ -126,7 +126,7 @@ func (n *Node) unready() Readiness {
 	if n.draining.Load() {
 		r.Reasons["node"] = "stopping"
 	}
-	if reason := n.disk.reason(); reason != "" {
+	if reason := n.disk.Reason(); reason != "" {
 		r.Reasons["disk"] = reason
 	}
 	if reason := n.rival(); reason != "" {

@@ -154,7 +154,7 @@ func (x NodeEntry_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeEntry_State.Descriptor instead.
 func (NodeEntry_State) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19, 0}
 }
 
 type ChangeLaneRequest_Verb int32
@@ -1417,105 +1417,6 @@ func (x *ReportResponse) GetMetaVersion() uint64 {
 	return 0
 }
 
-// TransferLeadershipRequest asks the leader of a shard to hand over.
-type TransferLeadershipRequest struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Shard     uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
-	// Empty: any caught-up voter.
-	To            string `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *TransferLeadershipRequest) Reset() {
-	*x = TransferLeadershipRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[16]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *TransferLeadershipRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*TransferLeadershipRequest) ProtoMessage() {}
-
-func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[16]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
-func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{16}
-}
-
-func (x *TransferLeadershipRequest) GetClusterId() string {
-	if x != nil {
-		return x.ClusterId
-	}
-	return ""
-}
-
-func (x *TransferLeadershipRequest) GetShard() uint32 {
-	if x != nil {
-		return x.Shard
-	}
-	return 0
-}
-
-func (x *TransferLeadershipRequest) GetTo() string {
-	if x != nil {
-		return x.To
-	}
-	return ""
-}
-
-// TransferLeadershipResponse is empty: the transfer has happened.
-type TransferLeadershipResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *TransferLeadershipResponse) Reset() {
-	*x = TransferLeadershipResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[17]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *TransferLeadershipResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*TransferLeadershipResponse) ProtoMessage() {}
-
-func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[17]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
-func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{17}
-}
-
 // MetaState is the content of the meta group.
 type MetaState struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -1538,15 +1439,17 @@ type MetaState struct {
 	// Destinations that take no events until an operator lets them go on.
 	Paused []*PausedDestination `protobuf:"bytes,10,rep,name=paused,proto3" json:"paused,omitempty"`
 	// By name; empty before format 2.
-	Sinks         map[string]*Definition `protobuf:"bytes,11,rep,name=sinks,proto3" json:"sinks,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Sources       map[string]*Definition `protobuf:"bytes,12,rep,name=sources,proto3" json:"sources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Sinks   map[string]*Definition `protobuf:"bytes,11,rep,name=sinks,proto3" json:"sinks,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Sources map[string]*Definition `protobuf:"bytes,12,rep,name=sources,proto3" json:"sources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// One for each thing and node, the newest first.
+	Crashes       []*CrashCount `protobuf:"bytes,13,rep,name=crashes,proto3" json:"crashes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MetaState) Reset() {
 	*x = MetaState{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	mi := &file_writ_node_v1_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1558,7 +1461,7 @@ func (x *MetaState) String() string {
 func (*MetaState) ProtoMessage() {}
 
 func (x *MetaState) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	mi := &file_writ_node_v1_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1571,7 +1474,7 @@ func (x *MetaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetaState.ProtoReflect.Descriptor instead.
 func (*MetaState) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{18}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *MetaState) GetClusterId() string {
@@ -1658,6 +1561,83 @@ func (x *MetaState) GetSources() map[string]*Definition {
 	return nil
 }
 
+func (x *MetaState) GetCrashes() []*CrashCount {
+	if x != nil {
+		return x.Crashes
+	}
+	return nil
+}
+
+// CrashCount is how often processes of a node have ended with one thing in hand.
+type CrashCount struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	What  string                 `protobuf:"bytes,1,opt,name=what,proto3" json:"what,omitempty"`
+	Node  string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	Times uint32                 `protobuf:"varint,3,opt,name=times,proto3" json:"times,omitempty"`
+	// Unix nanoseconds.
+	Last          int64 `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CrashCount) Reset() {
+	*x = CrashCount{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CrashCount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CrashCount) ProtoMessage() {}
+
+func (x *CrashCount) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CrashCount.ProtoReflect.Descriptor instead.
+func (*CrashCount) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *CrashCount) GetWhat() string {
+	if x != nil {
+		return x.What
+	}
+	return ""
+}
+
+func (x *CrashCount) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *CrashCount) GetTimes() uint32 {
+	if x != nil {
+		return x.Times
+	}
+	return 0
+}
+
+func (x *CrashCount) GetLast() int64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
 // PausedDestination is an entity, or all of a kind.
 type PausedDestination struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1671,7 +1651,7 @@ type PausedDestination struct {
 
 func (x *PausedDestination) Reset() {
 	*x = PausedDestination{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[19]
+	mi := &file_writ_node_v1_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1683,7 +1663,7 @@ func (x *PausedDestination) String() string {
 func (*PausedDestination) ProtoMessage() {}
 
 func (x *PausedDestination) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[19]
+	mi := &file_writ_node_v1_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1696,7 +1676,7 @@ func (x *PausedDestination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausedDestination.ProtoReflect.Descriptor instead.
 func (*PausedDestination) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PausedDestination) GetTenant() string {
@@ -1741,7 +1721,7 @@ type NodeEntry struct {
 
 func (x *NodeEntry) Reset() {
 	*x = NodeEntry{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[20]
+	mi := &file_writ_node_v1_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1753,7 +1733,7 @@ func (x *NodeEntry) String() string {
 func (*NodeEntry) ProtoMessage() {}
 
 func (x *NodeEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[20]
+	mi := &file_writ_node_v1_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1766,7 +1746,7 @@ func (x *NodeEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeEntry.ProtoReflect.Descriptor instead.
 func (*NodeEntry) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *NodeEntry) GetName() string {
@@ -1822,7 +1802,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[21]
+	mi := &file_writ_node_v1_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1834,7 +1814,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[21]
+	mi := &file_writ_node_v1_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1847,7 +1827,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -1911,7 +1891,7 @@ type ReplicaPlacement struct {
 
 func (x *ReplicaPlacement) Reset() {
 	*x = ReplicaPlacement{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[22]
+	mi := &file_writ_node_v1_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1923,7 +1903,7 @@ func (x *ReplicaPlacement) String() string {
 func (*ReplicaPlacement) ProtoMessage() {}
 
 func (x *ReplicaPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[22]
+	mi := &file_writ_node_v1_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1936,7 +1916,7 @@ func (x *ReplicaPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaPlacement.ProtoReflect.Descriptor instead.
 func (*ReplicaPlacement) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReplicaPlacement) GetNode() string {
@@ -1976,7 +1956,7 @@ type Contract struct {
 
 func (x *Contract) Reset() {
 	*x = Contract{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[23]
+	mi := &file_writ_node_v1_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1988,7 +1968,7 @@ func (x *Contract) String() string {
 func (*Contract) ProtoMessage() {}
 
 func (x *Contract) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[23]
+	mi := &file_writ_node_v1_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2001,7 +1981,7 @@ func (x *Contract) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contract.ProtoReflect.Descriptor instead.
 func (*Contract) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Contract) GetWindow() int64 {
@@ -2039,7 +2019,7 @@ type MetaCommand struct {
 
 func (x *MetaCommand) Reset() {
 	*x = MetaCommand{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[24]
+	mi := &file_writ_node_v1_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2051,7 +2031,7 @@ func (x *MetaCommand) String() string {
 func (*MetaCommand) ProtoMessage() {}
 
 func (x *MetaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[24]
+	mi := &file_writ_node_v1_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2064,7 +2044,7 @@ func (x *MetaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetaCommand.ProtoReflect.Descriptor instead.
 func (*MetaCommand) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *MetaCommand) GetBaseVersion() uint64 {
@@ -2096,7 +2076,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	mi := &file_writ_node_v1_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2108,7 +2088,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	mi := &file_writ_node_v1_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2121,7 +2101,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{24}
 }
 
 // StatusResponse is one node's view.
@@ -2153,7 +2133,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	mi := &file_writ_node_v1_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2165,7 +2145,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	mi := &file_writ_node_v1_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2178,7 +2158,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StatusResponse) GetNode() string {
@@ -2310,7 +2290,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	mi := &file_writ_node_v1_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2322,7 +2302,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	mi := &file_writ_node_v1_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2335,7 +2315,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ShardStatus) GetShard() uint32 {
@@ -2474,7 +2454,7 @@ type MemberStatus struct {
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[28]
+	mi := &file_writ_node_v1_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2486,7 +2466,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[28]
+	mi := &file_writ_node_v1_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2499,7 +2479,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MemberStatus) GetName() string {
@@ -2562,14 +2542,16 @@ type AuditShardRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	// Names the audit; the same on all shards.
-	Audit         string `protobuf:"bytes,2,opt,name=audit,proto3" json:"audit,omitempty"`
+	Audit string `protobuf:"bytes,2,opt,name=audit,proto3" json:"audit,omitempty"`
+	// Also compare every end of a lane in this shard with its other end.
+	Lanes         bool `protobuf:"varint,3,opt,name=lanes,proto3" json:"lanes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AuditShardRequest) Reset() {
 	*x = AuditShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[29]
+	mi := &file_writ_node_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2581,7 +2563,7 @@ func (x *AuditShardRequest) String() string {
 func (*AuditShardRequest) ProtoMessage() {}
 
 func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[29]
+	mi := &file_writ_node_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2594,7 +2576,7 @@ func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardRequest.ProtoReflect.Descriptor instead.
 func (*AuditShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *AuditShardRequest) GetShard() uint32 {
@@ -2609,6 +2591,13 @@ func (x *AuditShardRequest) GetAudit() string {
 		return x.Audit
 	}
 	return ""
+}
+
+func (x *AuditShardRequest) GetLanes() bool {
+	if x != nil {
+		return x.Lanes
+	}
+	return false
 }
 
 // AuditShardResponse is counted from the stores, not from counters.
@@ -2630,14 +2619,16 @@ type AuditShardResponse struct {
 	Replicas      []*ReplicaHash `protobuf:"bytes,12,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	ReplicasEqual bool           `protobuf:"varint,13,opt,name=replicas_equal,json=replicasEqual,proto3" json:"replicas_equal,omitempty"`
 	// Contradictions inside the shard, in words: counter ≠ content and the like.
-	Findings      []string `protobuf:"bytes,14,rep,name=findings,proto3" json:"findings,omitempty"`
+	Findings []string `protobuf:"bytes,14,rep,name=findings,proto3" json:"findings,omitempty"`
+	// Set if it was asked for.
+	Lanes         *LaneComparison `protobuf:"bytes,15,opt,name=lanes,proto3" json:"lanes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AuditShardResponse) Reset() {
 	*x = AuditShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2649,7 +2640,7 @@ func (x *AuditShardResponse) String() string {
 func (*AuditShardResponse) ProtoMessage() {}
 
 func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2662,7 +2653,7 @@ func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardResponse.ProtoReflect.Descriptor instead.
 func (*AuditShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *AuditShardResponse) GetShard() uint32 {
@@ -2759,6 +2750,109 @@ func (x *AuditShardResponse) GetReplicasEqual() bool {
 func (x *AuditShardResponse) GetFindings() []string {
 	if x != nil {
 		return x.Findings
+	}
+	return nil
+}
+
+func (x *AuditShardResponse) GetLanes() *LaneComparison {
+	if x != nil {
+		return x.Lanes
+	}
+	return nil
+}
+
+// LaneComparison is the result of a walk over all ends of lanes in one shard.
+type LaneComparison struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Events applied without a source row, and rows confirmed without having been applied.
+	Phantoms uint64 `protobuf:"varint,1,opt,name=phantoms,proto3" json:"phantoms,omitempty"`
+	Lost     uint64 `protobuf:"varint,2,opt,name=lost,proto3" json:"lost,omitempty"`
+	// The first 1000 such lanes in words, and the number of the others.
+	Findings []string `protobuf:"bytes,3,rep,name=findings,proto3" json:"findings,omitempty"`
+	Unlisted uint64   `protobuf:"varint,4,opt,name=unlisted,proto3" json:"unlisted,omitempty"`
+	Paused   uint64   `protobuf:"varint,5,opt,name=paused,proto3" json:"paused,omitempty"`
+	// By the destination's kind: events marked here, and rows skipped at their sources.
+	Marked        map[string]uint64 `protobuf:"bytes,6,rep,name=marked,proto3" json:"marked,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Skipped       map[string]uint64 `protobuf:"bytes,7,rep,name=skipped,proto3" json:"skipped,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LaneComparison) Reset() {
+	*x = LaneComparison{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LaneComparison) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LaneComparison) ProtoMessage() {}
+
+func (x *LaneComparison) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LaneComparison.ProtoReflect.Descriptor instead.
+func (*LaneComparison) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *LaneComparison) GetPhantoms() uint64 {
+	if x != nil {
+		return x.Phantoms
+	}
+	return 0
+}
+
+func (x *LaneComparison) GetLost() uint64 {
+	if x != nil {
+		return x.Lost
+	}
+	return 0
+}
+
+func (x *LaneComparison) GetFindings() []string {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
+}
+
+func (x *LaneComparison) GetUnlisted() uint64 {
+	if x != nil {
+		return x.Unlisted
+	}
+	return 0
+}
+
+func (x *LaneComparison) GetPaused() uint64 {
+	if x != nil {
+		return x.Paused
+	}
+	return 0
+}
+
+func (x *LaneComparison) GetMarked() map[string]uint64 {
+	if x != nil {
+		return x.Marked
+	}
+	return nil
+}
+
+func (x *LaneComparison) GetSkipped() map[string]uint64 {
+	if x != nil {
+		return x.Skipped
 	}
 	return nil
 }
@@ -4800,34 +4894,31 @@ func (x *LookupLanesResponse) GetLanes() []*AuditLane {
 	return nil
 }
 
-// ExchangeCrashesRequest tells another node what was in hand when processes of
-// the caller ended, and how often.
-type ExchangeCrashesRequest struct {
+// NoteCrashesRequest may be repeated: it sets counts, and adds to none.
+type NoteCrashesRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Node      string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	Crashes   map[string]uint32      `protobuf:"bytes,3,rep,name=crashes,proto3" json:"crashes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// What the caller has done although it was in hand when processes ended: whatever
-	// the node asked knows of it is to be forgotten.
-	Done          []string `protobuf:"bytes,4,rep,name=done,proto3" json:"done,omitempty"`
+	Counts    []*CrashCount          `protobuf:"bytes,2,rep,name=counts,proto3" json:"counts,omitempty"`
+	// What has been done since, or forgiven: its counts of all nodes are dropped.
+	Cleared       []string `protobuf:"bytes,3,rep,name=cleared,proto3" json:"cleared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ExchangeCrashesRequest) Reset() {
-	*x = ExchangeCrashesRequest{}
+func (x *NoteCrashesRequest) Reset() {
+	*x = NoteCrashesRequest{}
 	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ExchangeCrashesRequest) String() string {
+func (x *NoteCrashesRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ExchangeCrashesRequest) ProtoMessage() {}
+func (*NoteCrashesRequest) ProtoMessage() {}
 
-func (x *ExchangeCrashesRequest) ProtoReflect() protoreflect.Message {
+func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -4839,61 +4930,54 @@ func (x *ExchangeCrashesRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ExchangeCrashesRequest.ProtoReflect.Descriptor instead.
-func (*ExchangeCrashesRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use NoteCrashesRequest.ProtoReflect.Descriptor instead.
+func (*NoteCrashesRequest) Descriptor() ([]byte, []int) {
 	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
-func (x *ExchangeCrashesRequest) GetClusterId() string {
+func (x *NoteCrashesRequest) GetClusterId() string {
 	if x != nil {
 		return x.ClusterId
 	}
 	return ""
 }
 
-func (x *ExchangeCrashesRequest) GetNode() string {
+func (x *NoteCrashesRequest) GetCounts() []*CrashCount {
 	if x != nil {
-		return x.Node
-	}
-	return ""
-}
-
-func (x *ExchangeCrashesRequest) GetCrashes() map[string]uint32 {
-	if x != nil {
-		return x.Crashes
+		return x.Counts
 	}
 	return nil
 }
 
-func (x *ExchangeCrashesRequest) GetDone() []string {
+func (x *NoteCrashesRequest) GetCleared() []string {
 	if x != nil {
-		return x.Done
+		return x.Cleared
 	}
 	return nil
 }
 
-// ExchangeCrashesResponse tells the same of the one that is asked.
-type ExchangeCrashesResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Crashes       map[string]uint32      `protobuf:"bytes,1,rep,name=crashes,proto3" json:"crashes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+type NoteCrashesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Version of a meta state that holds the change.
+	Version       uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ExchangeCrashesResponse) Reset() {
-	*x = ExchangeCrashesResponse{}
+func (x *NoteCrashesResponse) Reset() {
+	*x = NoteCrashesResponse{}
 	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ExchangeCrashesResponse) String() string {
+func (x *NoteCrashesResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ExchangeCrashesResponse) ProtoMessage() {}
+func (*NoteCrashesResponse) ProtoMessage() {}
 
-func (x *ExchangeCrashesResponse) ProtoReflect() protoreflect.Message {
+func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -4905,16 +4989,16 @@ func (x *ExchangeCrashesResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ExchangeCrashesResponse.ProtoReflect.Descriptor instead.
-func (*ExchangeCrashesResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use NoteCrashesResponse.ProtoReflect.Descriptor instead.
+func (*NoteCrashesResponse) Descriptor() ([]byte, []int) {
 	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
-func (x *ExchangeCrashesResponse) GetCrashes() map[string]uint32 {
+func (x *NoteCrashesResponse) GetVersion() uint64 {
 	if x != nil {
-		return x.Crashes
+		return x.Version
 	}
-	return nil
+	return 0
 }
 
 type GuaranteeRequest struct {
@@ -5545,13 +5629,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06shards\x18\x01 \x03(\v2\x19.writ.node.v1.ShardStatusR\x06shards\x12\x1f\n" +
 	"\vmeta_leader\x18\x02 \x01(\tR\n" +
 	"metaLeader\x12!\n" +
-	"\fmeta_version\x18\x03 \x01(\x04R\vmetaVersion\"`\n" +
-	"\x19TransferLeadershipRequest\x12\x1d\n" +
-	"\n" +
-	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x0e\n" +
-	"\x02to\x18\x03 \x01(\tR\x02to\"\x1c\n" +
-	"\x1aTransferLeadershipResponse\"\xb9\x06\n" +
+	"\fmeta_version\x18\x03 \x01(\x04R\vmetaVersion\"\xed\x06\n" +
 	"\tMetaState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -5566,7 +5644,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06paused\x18\n" +
 	" \x03(\v2\x1f.writ.node.v1.PausedDestinationR\x06paused\x128\n" +
 	"\x05sinks\x18\v \x03(\v2\".writ.node.v1.MetaState.SinksEntryR\x05sinks\x12>\n" +
-	"\asources\x18\f \x03(\v2$.writ.node.v1.MetaState.SourcesEntryR\asources\x1aQ\n" +
+	"\asources\x18\f \x03(\v2$.writ.node.v1.MetaState.SourcesEntryR\asources\x122\n" +
+	"\acrashes\x18\r \x03(\v2\x18.writ.node.v1.CrashCountR\acrashes\x1aQ\n" +
 	"\n" +
 	"NodesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12-\n" +
@@ -5577,7 +5656,13 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.DefinitionR\x05value:\x028\x01\x1aT\n" +
 	"\fSourcesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.DefinitionR\x05value:\x028\x01\"g\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.DefinitionR\x05value:\x028\x01\"^\n" +
+	"\n" +
+	"CrashCount\x12\x12\n" +
+	"\x04what\x18\x01 \x01(\tR\x04what\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
+	"\x05times\x18\x03 \x01(\rR\x05times\x12\x12\n" +
+	"\x04last\x18\x04 \x01(\x03R\x04last\"g\n" +
 	"\x11PausedDestination\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x0e\n" +
@@ -5673,10 +5758,11 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x04raft\x18\x05 \x01(\tR\x04raft\x12\x16\n" +
 	"\x06gossip\x18\x06 \x01(\tR\x06gossip\x12\x12\n" +
 	"\x04zone\x18\a \x01(\tR\x04zone\x12\x14\n" +
-	"\x05alive\x18\b \x01(\bR\x05alive\"?\n" +
+	"\x05alive\x18\b \x01(\bR\x05alive\"U\n" +
 	"\x11AuditShardRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
-	"\x05audit\x18\x02 \x01(\tR\x05audit\"\xd8\x03\n" +
+	"\x05audit\x18\x02 \x01(\tR\x05audit\x12\x14\n" +
+	"\x05lanes\x18\x03 \x01(\bR\x05lanes\"\x8c\x04\n" +
 	"\x12AuditShardResponse\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x1a\n" +
@@ -5692,7 +5778,22 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\aapplied\x18\v \x01(\x04R\aapplied\x125\n" +
 	"\breplicas\x18\f \x03(\v2\x19.writ.node.v1.ReplicaHashR\breplicas\x12%\n" +
 	"\x0ereplicas_equal\x18\r \x01(\bR\rreplicasEqual\x12\x1a\n" +
-	"\bfindings\x18\x0e \x03(\tR\bfindings\"a\n" +
+	"\bfindings\x18\x0e \x03(\tR\bfindings\x122\n" +
+	"\x05lanes\x18\x0f \x01(\v2\x1c.writ.node.v1.LaneComparisonR\x05lanes\"\x8e\x03\n" +
+	"\x0eLaneComparison\x12\x1a\n" +
+	"\bphantoms\x18\x01 \x01(\x04R\bphantoms\x12\x12\n" +
+	"\x04lost\x18\x02 \x01(\x04R\x04lost\x12\x1a\n" +
+	"\bfindings\x18\x03 \x03(\tR\bfindings\x12\x1a\n" +
+	"\bunlisted\x18\x04 \x01(\x04R\bunlisted\x12\x16\n" +
+	"\x06paused\x18\x05 \x01(\x04R\x06paused\x12@\n" +
+	"\x06marked\x18\x06 \x03(\v2(.writ.node.v1.LaneComparison.MarkedEntryR\x06marked\x12C\n" +
+	"\askipped\x18\a \x03(\v2).writ.node.v1.LaneComparison.SkippedEntryR\askipped\x1a9\n" +
+	"\vMarkedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a:\n" +
+	"\fSkippedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"a\n" +
 	"\vReplicaHash\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
@@ -5841,21 +5942,14 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x0eas_destination\x18\x03 \x01(\bR\rasDestination\x12,\n" +
 	"\x05lanes\x18\x04 \x03(\v2\x16.writ.node.v1.LaneNameR\x05lanes\"D\n" +
 	"\x13LookupLanesResponse\x12-\n" +
-	"\x05lanes\x18\x01 \x03(\v2\x17.writ.node.v1.AuditLaneR\x05lanes\"\xe8\x01\n" +
-	"\x16ExchangeCrashesRequest\x12\x1d\n" +
+	"\x05lanes\x18\x01 \x03(\v2\x17.writ.node.v1.AuditLaneR\x05lanes\"\x7f\n" +
+	"\x12NoteCrashesRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\tR\x04node\x12K\n" +
-	"\acrashes\x18\x03 \x03(\v21.writ.node.v1.ExchangeCrashesRequest.CrashesEntryR\acrashes\x12\x12\n" +
-	"\x04done\x18\x04 \x03(\tR\x04done\x1a:\n" +
-	"\fCrashesEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xa3\x01\n" +
-	"\x17ExchangeCrashesResponse\x12L\n" +
-	"\acrashes\x18\x01 \x03(\v22.writ.node.v1.ExchangeCrashesResponse.CrashesEntryR\acrashes\x1a:\n" +
-	"\fCrashesEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"1\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x120\n" +
+	"\x06counts\x18\x02 \x03(\v2\x18.writ.node.v1.CrashCountR\x06counts\x12\x18\n" +
+	"\acleared\x18\x03 \x03(\tR\acleared\"/\n" +
+	"\x13NoteCrashesResponse\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\"1\n" +
 	"\x10GuaranteeRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\"E\n" +
@@ -5896,19 +5990,17 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\rInspectedLane\x125\n" +
 	"\vdestination\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12(\n" +
 	"\x04lane\x18\x02 \x01(\v2\x14.writ.record.v1.LaneR\x04lane\x12'\n" +
-	"\x04rows\x18\x03 \x03(\v2\x13.writ.record.v1.RowR\x04rows2\x93\a\n" +
+	"\x04rows\x18\x03 \x03(\v2\x13.writ.record.v1.RowR\x04rows2\xd6\x05\n" +
 	"\vNodeService\x12F\n" +
 	"\aForward\x12\x1c.writ.node.v1.ForwardRequest\x1a\x1d.writ.node.v1.ForwardResponse\x12W\n" +
 	"\fDeliverBatch\x12!.writ.node.v1.DeliverBatchRequest\x1a\".writ.node.v1.DeliverBatchResponse0\x01\x12F\n" +
-	"\aDeliver\x12\x1c.writ.node.v1.DeliverRequest\x1a\x1d.writ.node.v1.DeliverResponse\x12F\n" +
 	"\aPromise\x12\x1c.writ.node.v1.PromiseRequest\x1a\x1d.writ.node.v1.PromiseResponse\x12I\n" +
 	"\bRegister\x12\x1d.writ.node.v1.RegisterRequest\x1a\x1e.writ.node.v1.RegisterResponse\x12X\n" +
 	"\rReplicaStatus\x12\".writ.node.v1.ReplicaStatusRequest\x1a#.writ.node.v1.ReplicaStatusResponse\x12C\n" +
 	"\x06Report\x12\x1b.writ.node.v1.ReportRequest\x1a\x1c.writ.node.v1.ReportResponse\x12R\n" +
-	"\vLookupLanes\x12 .writ.node.v1.LookupLanesRequest\x1a!.writ.node.v1.LookupLanesResponse\x12^\n" +
-	"\x0fExchangeCrashes\x12$.writ.node.v1.ExchangeCrashesRequest\x1a%.writ.node.v1.ExchangeCrashesResponse\x12L\n" +
-	"\tGuarantee\x12\x1e.writ.node.v1.GuaranteeRequest\x1a\x1f.writ.node.v1.GuaranteeResponse\x12g\n" +
-	"\x12TransferLeadership\x12'.writ.node.v1.TransferLeadershipRequest\x1a(.writ.node.v1.TransferLeadershipResponse2\x8f\x0e\n" +
+	"\vLookupLanes\x12 .writ.node.v1.LookupLanesRequest\x1a!.writ.node.v1.LookupLanesResponse\x12R\n" +
+	"\vNoteCrashes\x12 .writ.node.v1.NoteCrashesRequest\x1a!.writ.node.v1.NoteCrashesResponse\x12L\n" +
+	"\tGuarantee\x12\x1e.writ.node.v1.GuaranteeRequest\x1a\x1f.writ.node.v1.GuaranteeResponse2\x8f\x0e\n" +
 	"\fAdminService\x12C\n" +
 	"\x06Status\x12\x1b.writ.node.v1.StatusRequest\x1a\x1c.writ.node.v1.StatusResponse\x12O\n" +
 	"\n" +
@@ -5955,115 +6047,115 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
 var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
 var file_writ_node_v1_node_proto_goTypes = []any{
-	(Refusal_Kind)(0),                  // 0: writ.node.v1.Refusal.Kind
-	(NodeEntry_State)(0),               // 1: writ.node.v1.NodeEntry.State
-	(ChangeLaneRequest_Verb)(0),        // 2: writ.node.v1.ChangeLaneRequest.Verb
-	(*ForwardRequest)(nil),             // 3: writ.node.v1.ForwardRequest
-	(*ForwardResponse)(nil),            // 4: writ.node.v1.ForwardResponse
-	(*DeliverRequest)(nil),             // 5: writ.node.v1.DeliverRequest
-	(*DeliverResponse)(nil),            // 6: writ.node.v1.DeliverResponse
-	(*DeliverBatchRequest)(nil),        // 7: writ.node.v1.DeliverBatchRequest
-	(*DeliverBatchResponse)(nil),       // 8: writ.node.v1.DeliverBatchResponse
-	(*LaneAnswer)(nil),                 // 9: writ.node.v1.LaneAnswer
-	(*Refusal)(nil),                    // 10: writ.node.v1.Refusal
-	(*PromiseRequest)(nil),             // 11: writ.node.v1.PromiseRequest
-	(*PromiseResponse)(nil),            // 12: writ.node.v1.PromiseResponse
-	(*RegisterRequest)(nil),            // 13: writ.node.v1.RegisterRequest
-	(*RegisterResponse)(nil),           // 14: writ.node.v1.RegisterResponse
-	(*ReplicaStatusRequest)(nil),       // 15: writ.node.v1.ReplicaStatusRequest
-	(*ReplicaStatusResponse)(nil),      // 16: writ.node.v1.ReplicaStatusResponse
-	(*ReportRequest)(nil),              // 17: writ.node.v1.ReportRequest
-	(*ReportResponse)(nil),             // 18: writ.node.v1.ReportResponse
-	(*TransferLeadershipRequest)(nil),  // 19: writ.node.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 20: writ.node.v1.TransferLeadershipResponse
-	(*MetaState)(nil),                  // 21: writ.node.v1.MetaState
-	(*PausedDestination)(nil),          // 22: writ.node.v1.PausedDestination
-	(*NodeEntry)(nil),                  // 23: writ.node.v1.NodeEntry
-	(*ShardPlacement)(nil),             // 24: writ.node.v1.ShardPlacement
-	(*ReplicaPlacement)(nil),           // 25: writ.node.v1.ReplicaPlacement
-	(*Contract)(nil),                   // 26: writ.node.v1.Contract
-	(*MetaCommand)(nil),                // 27: writ.node.v1.MetaCommand
-	(*StatusRequest)(nil),              // 28: writ.node.v1.StatusRequest
-	(*StatusResponse)(nil),             // 29: writ.node.v1.StatusResponse
-	(*ShardStatus)(nil),                // 30: writ.node.v1.ShardStatus
-	(*MemberStatus)(nil),               // 31: writ.node.v1.MemberStatus
-	(*AuditShardRequest)(nil),          // 32: writ.node.v1.AuditShardRequest
-	(*AuditShardResponse)(nil),         // 33: writ.node.v1.AuditShardResponse
-	(*ReplicaHash)(nil),                // 34: writ.node.v1.ReplicaHash
-	(*AuditLanesRequest)(nil),          // 35: writ.node.v1.AuditLanesRequest
-	(*AuditLane)(nil),                  // 36: writ.node.v1.AuditLane
-	(*DiskProbeRequest)(nil),           // 37: writ.node.v1.DiskProbeRequest
-	(*DiskProbeResponse)(nil),          // 38: writ.node.v1.DiskProbeResponse
-	(*ListLanesRequest)(nil),           // 39: writ.node.v1.ListLanesRequest
-	(*LaneFilter)(nil),                 // 40: writ.node.v1.LaneFilter
-	(*LaneInfo)(nil),                   // 41: writ.node.v1.LaneInfo
-	(*ShowLaneRequest)(nil),            // 42: writ.node.v1.ShowLaneRequest
-	(*ShowLaneResponse)(nil),           // 43: writ.node.v1.ShowLaneResponse
-	(*ChangeLaneRequest)(nil),          // 44: writ.node.v1.ChangeLaneRequest
-	(*ChangeLaneResponse)(nil),         // 45: writ.node.v1.ChangeLaneResponse
-	(*ListOutboxRequest)(nil),          // 46: writ.node.v1.ListOutboxRequest
-	(*OutboxRow)(nil),                  // 47: writ.node.v1.OutboxRow
-	(*ListTimersRequest)(nil),          // 48: writ.node.v1.ListTimersRequest
-	(*TimerInfo)(nil),                  // 49: writ.node.v1.TimerInfo
-	(*ListCrashesRequest)(nil),         // 50: writ.node.v1.ListCrashesRequest
-	(*Crash)(nil),                      // 51: writ.node.v1.Crash
-	(*ListCrashesResponse)(nil),        // 52: writ.node.v1.ListCrashesResponse
-	(*ForgetCrashesRequest)(nil),       // 53: writ.node.v1.ForgetCrashesRequest
-	(*ForgetCrashesResponse)(nil),      // 54: writ.node.v1.ForgetCrashesResponse
-	(*SetNodeStateRequest)(nil),        // 55: writ.node.v1.SetNodeStateRequest
-	(*SetNodeStateResponse)(nil),       // 56: writ.node.v1.SetNodeStateResponse
-	(*MoveShardRequest)(nil),           // 57: writ.node.v1.MoveShardRequest
-	(*MoveShardResponse)(nil),          // 58: writ.node.v1.MoveShardResponse
-	(*UpgradeRequest)(nil),             // 59: writ.node.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),            // 60: writ.node.v1.UpgradeResponse
-	(*SetContractRequest)(nil),         // 61: writ.node.v1.SetContractRequest
-	(*SetContractResponse)(nil),        // 62: writ.node.v1.SetContractResponse
-	(*PauseDestinationRequest)(nil),    // 63: writ.node.v1.PauseDestinationRequest
-	(*PauseDestinationResponse)(nil),   // 64: writ.node.v1.PauseDestinationResponse
-	(*LaneName)(nil),                   // 65: writ.node.v1.LaneName
-	(*LookupLanesRequest)(nil),         // 66: writ.node.v1.LookupLanesRequest
-	(*LookupLanesResponse)(nil),        // 67: writ.node.v1.LookupLanesResponse
-	(*ExchangeCrashesRequest)(nil),     // 68: writ.node.v1.ExchangeCrashesRequest
-	(*ExchangeCrashesResponse)(nil),    // 69: writ.node.v1.ExchangeCrashesResponse
-	(*GuaranteeRequest)(nil),           // 70: writ.node.v1.GuaranteeRequest
-	(*GuaranteeResponse)(nil),          // 71: writ.node.v1.GuaranteeResponse
-	(*AuditFindingsRequest)(nil),       // 72: writ.node.v1.AuditFindingsRequest
-	(*AuditFindingsResponse)(nil),      // 73: writ.node.v1.AuditFindingsResponse
-	(*InspectRequest)(nil),             // 74: writ.node.v1.InspectRequest
-	(*InspectResponse)(nil),            // 75: writ.node.v1.InspectResponse
-	(*InspectedLane)(nil),              // 76: writ.node.v1.InspectedLane
-	nil,                                // 77: writ.node.v1.MetaState.NodesEntry
-	nil,                                // 78: writ.node.v1.MetaState.SinksEntry
-	nil,                                // 79: writ.node.v1.MetaState.SourcesEntry
-	nil,                                // 80: writ.node.v1.Contract.WindowByKindEntry
-	nil,                                // 81: writ.node.v1.SetContractRequest.WindowByKindEntry
-	nil,                                // 82: writ.node.v1.ExchangeCrashesRequest.CrashesEntry
-	nil,                                // 83: writ.node.v1.ExchangeCrashesResponse.CrashesEntry
-	(*v1.SubmitRequest)(nil),           // 84: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),             // 85: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),          // 86: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),          // 87: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),            // 88: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),         // 89: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                    // 90: writ.record.v1.Row
-	(*status.Status)(nil),              // 91: google.rpc.Status
-	(*v11.Ref)(nil),                    // 92: writ.record.v1.Ref
-	(*v11.Lane)(nil),                   // 93: writ.record.v1.Lane
-	(v11.Lane_Status)(0),               // 94: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                  // 95: writ.record.v1.Timer
-	(*v1.Guarantee)(nil),               // 96: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),           // 97: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),              // 98: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                 // 99: writ.sink.v1.Ledger
-	(*Definition)(nil),                 // 100: writ.node.v1.Definition
-	(*ListDefinitionsRequest)(nil),     // 101: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),   // 102: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),          // 103: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),          // 104: writ.node.v1.CountCallsRequest
-	(*ListDefinitionsResponse)(nil),    // 105: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil),  // 106: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),         // 107: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),         // 108: writ.node.v1.CountCallsResponse
+	(Refusal_Kind)(0),                 // 0: writ.node.v1.Refusal.Kind
+	(NodeEntry_State)(0),              // 1: writ.node.v1.NodeEntry.State
+	(ChangeLaneRequest_Verb)(0),       // 2: writ.node.v1.ChangeLaneRequest.Verb
+	(*ForwardRequest)(nil),            // 3: writ.node.v1.ForwardRequest
+	(*ForwardResponse)(nil),           // 4: writ.node.v1.ForwardResponse
+	(*DeliverRequest)(nil),            // 5: writ.node.v1.DeliverRequest
+	(*DeliverResponse)(nil),           // 6: writ.node.v1.DeliverResponse
+	(*DeliverBatchRequest)(nil),       // 7: writ.node.v1.DeliverBatchRequest
+	(*DeliverBatchResponse)(nil),      // 8: writ.node.v1.DeliverBatchResponse
+	(*LaneAnswer)(nil),                // 9: writ.node.v1.LaneAnswer
+	(*Refusal)(nil),                   // 10: writ.node.v1.Refusal
+	(*PromiseRequest)(nil),            // 11: writ.node.v1.PromiseRequest
+	(*PromiseResponse)(nil),           // 12: writ.node.v1.PromiseResponse
+	(*RegisterRequest)(nil),           // 13: writ.node.v1.RegisterRequest
+	(*RegisterResponse)(nil),          // 14: writ.node.v1.RegisterResponse
+	(*ReplicaStatusRequest)(nil),      // 15: writ.node.v1.ReplicaStatusRequest
+	(*ReplicaStatusResponse)(nil),     // 16: writ.node.v1.ReplicaStatusResponse
+	(*ReportRequest)(nil),             // 17: writ.node.v1.ReportRequest
+	(*ReportResponse)(nil),            // 18: writ.node.v1.ReportResponse
+	(*MetaState)(nil),                 // 19: writ.node.v1.MetaState
+	(*CrashCount)(nil),                // 20: writ.node.v1.CrashCount
+	(*PausedDestination)(nil),         // 21: writ.node.v1.PausedDestination
+	(*NodeEntry)(nil),                 // 22: writ.node.v1.NodeEntry
+	(*ShardPlacement)(nil),            // 23: writ.node.v1.ShardPlacement
+	(*ReplicaPlacement)(nil),          // 24: writ.node.v1.ReplicaPlacement
+	(*Contract)(nil),                  // 25: writ.node.v1.Contract
+	(*MetaCommand)(nil),               // 26: writ.node.v1.MetaCommand
+	(*StatusRequest)(nil),             // 27: writ.node.v1.StatusRequest
+	(*StatusResponse)(nil),            // 28: writ.node.v1.StatusResponse
+	(*ShardStatus)(nil),               // 29: writ.node.v1.ShardStatus
+	(*MemberStatus)(nil),              // 30: writ.node.v1.MemberStatus
+	(*AuditShardRequest)(nil),         // 31: writ.node.v1.AuditShardRequest
+	(*AuditShardResponse)(nil),        // 32: writ.node.v1.AuditShardResponse
+	(*LaneComparison)(nil),            // 33: writ.node.v1.LaneComparison
+	(*ReplicaHash)(nil),               // 34: writ.node.v1.ReplicaHash
+	(*AuditLanesRequest)(nil),         // 35: writ.node.v1.AuditLanesRequest
+	(*AuditLane)(nil),                 // 36: writ.node.v1.AuditLane
+	(*DiskProbeRequest)(nil),          // 37: writ.node.v1.DiskProbeRequest
+	(*DiskProbeResponse)(nil),         // 38: writ.node.v1.DiskProbeResponse
+	(*ListLanesRequest)(nil),          // 39: writ.node.v1.ListLanesRequest
+	(*LaneFilter)(nil),                // 40: writ.node.v1.LaneFilter
+	(*LaneInfo)(nil),                  // 41: writ.node.v1.LaneInfo
+	(*ShowLaneRequest)(nil),           // 42: writ.node.v1.ShowLaneRequest
+	(*ShowLaneResponse)(nil),          // 43: writ.node.v1.ShowLaneResponse
+	(*ChangeLaneRequest)(nil),         // 44: writ.node.v1.ChangeLaneRequest
+	(*ChangeLaneResponse)(nil),        // 45: writ.node.v1.ChangeLaneResponse
+	(*ListOutboxRequest)(nil),         // 46: writ.node.v1.ListOutboxRequest
+	(*OutboxRow)(nil),                 // 47: writ.node.v1.OutboxRow
+	(*ListTimersRequest)(nil),         // 48: writ.node.v1.ListTimersRequest
+	(*TimerInfo)(nil),                 // 49: writ.node.v1.TimerInfo
+	(*ListCrashesRequest)(nil),        // 50: writ.node.v1.ListCrashesRequest
+	(*Crash)(nil),                     // 51: writ.node.v1.Crash
+	(*ListCrashesResponse)(nil),       // 52: writ.node.v1.ListCrashesResponse
+	(*ForgetCrashesRequest)(nil),      // 53: writ.node.v1.ForgetCrashesRequest
+	(*ForgetCrashesResponse)(nil),     // 54: writ.node.v1.ForgetCrashesResponse
+	(*SetNodeStateRequest)(nil),       // 55: writ.node.v1.SetNodeStateRequest
+	(*SetNodeStateResponse)(nil),      // 56: writ.node.v1.SetNodeStateResponse
+	(*MoveShardRequest)(nil),          // 57: writ.node.v1.MoveShardRequest
+	(*MoveShardResponse)(nil),         // 58: writ.node.v1.MoveShardResponse
+	(*UpgradeRequest)(nil),            // 59: writ.node.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),           // 60: writ.node.v1.UpgradeResponse
+	(*SetContractRequest)(nil),        // 61: writ.node.v1.SetContractRequest
+	(*SetContractResponse)(nil),       // 62: writ.node.v1.SetContractResponse
+	(*PauseDestinationRequest)(nil),   // 63: writ.node.v1.PauseDestinationRequest
+	(*PauseDestinationResponse)(nil),  // 64: writ.node.v1.PauseDestinationResponse
+	(*LaneName)(nil),                  // 65: writ.node.v1.LaneName
+	(*LookupLanesRequest)(nil),        // 66: writ.node.v1.LookupLanesRequest
+	(*LookupLanesResponse)(nil),       // 67: writ.node.v1.LookupLanesResponse
+	(*NoteCrashesRequest)(nil),        // 68: writ.node.v1.NoteCrashesRequest
+	(*NoteCrashesResponse)(nil),       // 69: writ.node.v1.NoteCrashesResponse
+	(*GuaranteeRequest)(nil),          // 70: writ.node.v1.GuaranteeRequest
+	(*GuaranteeResponse)(nil),         // 71: writ.node.v1.GuaranteeResponse
+	(*AuditFindingsRequest)(nil),      // 72: writ.node.v1.AuditFindingsRequest
+	(*AuditFindingsResponse)(nil),     // 73: writ.node.v1.AuditFindingsResponse
+	(*InspectRequest)(nil),            // 74: writ.node.v1.InspectRequest
+	(*InspectResponse)(nil),           // 75: writ.node.v1.InspectResponse
+	(*InspectedLane)(nil),             // 76: writ.node.v1.InspectedLane
+	nil,                               // 77: writ.node.v1.MetaState.NodesEntry
+	nil,                               // 78: writ.node.v1.MetaState.SinksEntry
+	nil,                               // 79: writ.node.v1.MetaState.SourcesEntry
+	nil,                               // 80: writ.node.v1.Contract.WindowByKindEntry
+	nil,                               // 81: writ.node.v1.LaneComparison.MarkedEntry
+	nil,                               // 82: writ.node.v1.LaneComparison.SkippedEntry
+	nil,                               // 83: writ.node.v1.SetContractRequest.WindowByKindEntry
+	(*v1.SubmitRequest)(nil),          // 84: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),            // 85: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),         // 86: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),         // 87: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),           // 88: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),        // 89: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                   // 90: writ.record.v1.Row
+	(*status.Status)(nil),             // 91: google.rpc.Status
+	(*v11.Ref)(nil),                   // 92: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 93: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 94: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 95: writ.record.v1.Timer
+	(*v1.Guarantee)(nil),              // 96: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 97: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 98: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 99: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 100: writ.node.v1.Definition
+	(*ListDefinitionsRequest)(nil),    // 101: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 102: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 103: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 104: writ.node.v1.CountCallsRequest
+	(*ListDefinitionsResponse)(nil),   // 105: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 106: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 107: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 108: writ.node.v1.CountCallsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
 	84,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
@@ -6080,135 +6172,134 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	6,   // 11: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
 	91,  // 12: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
 	0,   // 13: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
-	30,  // 14: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
+	29,  // 14: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
 	77,  // 15: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
-	24,  // 16: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
-	26,  // 17: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
-	22,  // 18: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
+	23,  // 16: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
+	25,  // 17: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
+	21,  // 18: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
 	78,  // 19: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
 	79,  // 20: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
-	1,   // 21: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
-	25,  // 22: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	80,  // 23: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
-	21,  // 24: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
-	21,  // 25: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	30,  // 26: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	31,  // 27: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	34,  // 28: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	92,  // 29: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	92,  // 30: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	40,  // 31: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	92,  // 32: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	92,  // 33: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	93,  // 34: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	65,  // 35: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	41,  // 36: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	90,  // 37: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	65,  // 38: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	2,   // 39: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	41,  // 40: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	40,  // 41: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	90,  // 42: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	94,  // 43: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	92,  // 44: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	95,  // 45: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	51,  // 46: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	1,   // 47: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	81,  // 48: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	26,  // 49: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	22,  // 50: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	22,  // 51: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	92,  // 52: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	92,  // 53: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	65,  // 54: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	36,  // 55: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	82,  // 56: writ.node.v1.ExchangeCrashesRequest.crashes:type_name -> writ.node.v1.ExchangeCrashesRequest.CrashesEntry
-	83,  // 57: writ.node.v1.ExchangeCrashesResponse.crashes:type_name -> writ.node.v1.ExchangeCrashesResponse.CrashesEntry
-	96,  // 58: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	92,  // 59: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	92,  // 60: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	97,  // 61: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	98,  // 62: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	76,  // 63: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	36,  // 64: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	99,  // 65: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	92,  // 66: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	93,  // 67: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	90,  // 68: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	23,  // 69: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	100, // 70: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	100, // 71: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	3,   // 72: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	7,   // 73: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	5,   // 74: writ.node.v1.NodeService.Deliver:input_type -> writ.node.v1.DeliverRequest
-	11,  // 75: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	13,  // 76: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	15,  // 77: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	17,  // 78: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	66,  // 79: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	68,  // 80: writ.node.v1.NodeService.ExchangeCrashes:input_type -> writ.node.v1.ExchangeCrashesRequest
-	70,  // 81: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	19,  // 82: writ.node.v1.NodeService.TransferLeadership:input_type -> writ.node.v1.TransferLeadershipRequest
-	28,  // 83: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	32,  // 84: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	35,  // 85: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	37,  // 86: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	39,  // 87: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	55,  // 88: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	57,  // 89: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	59,  // 90: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	61,  // 91: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	72,  // 92: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	42,  // 93: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	44,  // 94: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	63,  // 95: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	48,  // 96: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	50,  // 97: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	53,  // 98: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	46,  // 99: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	74,  // 100: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	101, // 101: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	102, // 102: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	103, // 103: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	104, // 104: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	4,   // 105: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	8,   // 106: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	6,   // 107: writ.node.v1.NodeService.Deliver:output_type -> writ.node.v1.DeliverResponse
+	20,  // 21: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
+	1,   // 22: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
+	24,  // 23: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
+	80,  // 24: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	19,  // 25: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
+	19,  // 26: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
+	29,  // 27: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	30,  // 28: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	34,  // 29: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	33,  // 30: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	81,  // 31: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	82,  // 32: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	92,  // 33: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	92,  // 34: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	40,  // 35: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	92,  // 36: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	92,  // 37: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	93,  // 38: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	65,  // 39: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	41,  // 40: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	90,  // 41: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	65,  // 42: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	2,   // 43: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	41,  // 44: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	40,  // 45: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	90,  // 46: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	94,  // 47: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	92,  // 48: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	95,  // 49: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	51,  // 50: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	1,   // 51: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	83,  // 52: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	25,  // 53: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	21,  // 54: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	21,  // 55: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	92,  // 56: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	92,  // 57: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	65,  // 58: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	36,  // 59: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	20,  // 60: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	96,  // 61: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	92,  // 62: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	92,  // 63: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	97,  // 64: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	98,  // 65: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	76,  // 66: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	36,  // 67: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	99,  // 68: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	92,  // 69: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	93,  // 70: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	90,  // 71: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	22,  // 72: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	100, // 73: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	100, // 74: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	3,   // 75: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	7,   // 76: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	11,  // 77: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	13,  // 78: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	15,  // 79: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	17,  // 80: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	66,  // 81: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	68,  // 82: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	70,  // 83: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	27,  // 84: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	31,  // 85: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	35,  // 86: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	37,  // 87: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	39,  // 88: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	55,  // 89: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	57,  // 90: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	59,  // 91: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	61,  // 92: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	72,  // 93: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	42,  // 94: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	44,  // 95: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	63,  // 96: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	48,  // 97: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	50,  // 98: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	53,  // 99: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	46,  // 100: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	74,  // 101: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	101, // 102: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	102, // 103: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	103, // 104: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	104, // 105: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	4,   // 106: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	8,   // 107: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
 	12,  // 108: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
 	14,  // 109: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
 	16,  // 110: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
 	18,  // 111: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
 	67,  // 112: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	69,  // 113: writ.node.v1.NodeService.ExchangeCrashes:output_type -> writ.node.v1.ExchangeCrashesResponse
+	69,  // 113: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
 	71,  // 114: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	20,  // 115: writ.node.v1.NodeService.TransferLeadership:output_type -> writ.node.v1.TransferLeadershipResponse
-	29,  // 116: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	33,  // 117: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	36,  // 118: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	38,  // 119: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	41,  // 120: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	56,  // 121: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	58,  // 122: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	60,  // 123: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	62,  // 124: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	73,  // 125: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	43,  // 126: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	45,  // 127: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	64,  // 128: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	49,  // 129: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	52,  // 130: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	54,  // 131: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	47,  // 132: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	75,  // 133: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	105, // 134: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	106, // 135: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	107, // 136: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	108, // 137: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	105, // [105:138] is the sub-list for method output_type
-	72,  // [72:105] is the sub-list for method input_type
-	72,  // [72:72] is the sub-list for extension type_name
-	72,  // [72:72] is the sub-list for extension extendee
-	0,   // [0:72] is the sub-list for field type_name
+	28,  // 115: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	32,  // 116: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	36,  // 117: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	38,  // 118: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	41,  // 119: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	56,  // 120: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	58,  // 121: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	60,  // 122: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	62,  // 123: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	73,  // 124: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	43,  // 125: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	45,  // 126: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	64,  // 127: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	49,  // 128: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	52,  // 129: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	54,  // 130: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	47,  // 131: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	75,  // 132: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	105, // 133: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	106, // 134: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	107, // 135: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	108, // 136: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	106, // [106:137] is the sub-list for method output_type
+	75,  // [75:106] is the sub-list for method input_type
+	75,  // [75:75] is the sub-list for extension type_name
+	75,  // [75:75] is the sub-list for extension extendee
+	0,   // [0:75] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }

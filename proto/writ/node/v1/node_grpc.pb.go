@@ -22,17 +22,15 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	NodeService_Forward_FullMethodName            = "/writ.node.v1.NodeService/Forward"
-	NodeService_DeliverBatch_FullMethodName       = "/writ.node.v1.NodeService/DeliverBatch"
-	NodeService_Deliver_FullMethodName            = "/writ.node.v1.NodeService/Deliver"
-	NodeService_Promise_FullMethodName            = "/writ.node.v1.NodeService/Promise"
-	NodeService_Register_FullMethodName           = "/writ.node.v1.NodeService/Register"
-	NodeService_ReplicaStatus_FullMethodName      = "/writ.node.v1.NodeService/ReplicaStatus"
-	NodeService_Report_FullMethodName             = "/writ.node.v1.NodeService/Report"
-	NodeService_LookupLanes_FullMethodName        = "/writ.node.v1.NodeService/LookupLanes"
-	NodeService_ExchangeCrashes_FullMethodName    = "/writ.node.v1.NodeService/ExchangeCrashes"
-	NodeService_Guarantee_FullMethodName          = "/writ.node.v1.NodeService/Guarantee"
-	NodeService_TransferLeadership_FullMethodName = "/writ.node.v1.NodeService/TransferLeadership"
+	NodeService_Forward_FullMethodName       = "/writ.node.v1.NodeService/Forward"
+	NodeService_DeliverBatch_FullMethodName  = "/writ.node.v1.NodeService/DeliverBatch"
+	NodeService_Promise_FullMethodName       = "/writ.node.v1.NodeService/Promise"
+	NodeService_Register_FullMethodName      = "/writ.node.v1.NodeService/Register"
+	NodeService_ReplicaStatus_FullMethodName = "/writ.node.v1.NodeService/ReplicaStatus"
+	NodeService_Report_FullMethodName        = "/writ.node.v1.NodeService/Report"
+	NodeService_LookupLanes_FullMethodName   = "/writ.node.v1.NodeService/LookupLanes"
+	NodeService_NoteCrashes_FullMethodName   = "/writ.node.v1.NodeService/NoteCrashes"
+	NodeService_Guarantee_FullMethodName     = "/writ.node.v1.NodeService/Guarantee"
 )
 
 // NodeServiceClient is the client API for NodeService service.
@@ -45,12 +43,10 @@ type NodeServiceClient interface {
 	// Forward hands a client's call to the shard's leader. Errors are gRPC
 	// statuses out of the same outcome table as the client's.
 	Forward(ctx context.Context, in *ForwardRequest, opts ...grpc.CallOption) (*ForwardResponse, error)
-	// DeliverBatch hands rows of many lanes to the leader of their destinations' shard,
-	// from format 2 on. Each lane is answered as soon as it can be; the call's status
+	// DeliverBatch hands rows of many lanes to the leader of their destinations' shard.
+	// Each lane is answered as soon as it can be; the call's status
 	// stands for those that were not.
 	DeliverBatch(ctx context.Context, in *DeliverBatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[DeliverBatchResponse], error)
-	// Deliver does the same for one lane, in format 1.
-	Deliver(ctx context.Context, in *DeliverRequest, opts ...grpc.CallOption) (*DeliverResponse, error)
 	// Promise binds a node to one cluster (formation, phase one).
 	Promise(ctx context.Context, in *PromiseRequest, opts ...grpc.CallOption) (*PromiseResponse, error)
 	// Register asks the meta group to take a node in or to update its entry.
@@ -62,15 +58,10 @@ type NodeServiceClient interface {
 	// LookupLanes tells one side of some lanes, as the shard's leader knows them after
 	// a read barrier. The auditor uses it to compare both ends of a lane.
 	LookupLanes(ctx context.Context, in *LookupLanesRequest, opts ...grpc.CallOption) (*LookupLanesResponse, error)
-	// ExchangeCrashes tells both nodes what handlers of the other were working on when
-	// processes ended, so that the crashes of all nodes together count towards stopping
-	// a command that ends processes; and what has been done since, so that it counts no
-	// more.
-	ExchangeCrashes(ctx context.Context, in *ExchangeCrashesRequest, opts ...grpc.CallOption) (*ExchangeCrashesResponse, error)
+	// NoteCrashes has the leader of the meta group change the crash counts.
+	NoteCrashes(ctx context.Context, in *NoteCrashesRequest, opts ...grpc.CallOption) (*NoteCrashesResponse, error)
 	// Guarantee tells to what extent the guarantee holds, as the node asked sees it.
 	Guarantee(ctx context.Context, in *GuaranteeRequest, opts ...grpc.CallOption) (*GuaranteeResponse, error)
-	// TransferLeadership asks the leader of a shard to hand over.
-	TransferLeadership(ctx context.Context, in *TransferLeadershipRequest, opts ...grpc.CallOption) (*TransferLeadershipResponse, error)
 }
 
 type nodeServiceClient struct {
@@ -109,16 +100,6 @@ func (c *nodeServiceClient) DeliverBatch(ctx context.Context, in *DeliverBatchRe
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type NodeService_DeliverBatchClient = grpc.ServerStreamingClient[DeliverBatchResponse]
-
-func (c *nodeServiceClient) Deliver(ctx context.Context, in *DeliverRequest, opts ...grpc.CallOption) (*DeliverResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(DeliverResponse)
-	err := c.cc.Invoke(ctx, NodeService_Deliver_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
 
 func (c *nodeServiceClient) Promise(ctx context.Context, in *PromiseRequest, opts ...grpc.CallOption) (*PromiseResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -170,10 +151,10 @@ func (c *nodeServiceClient) LookupLanes(ctx context.Context, in *LookupLanesRequ
 	return out, nil
 }
 
-func (c *nodeServiceClient) ExchangeCrashes(ctx context.Context, in *ExchangeCrashesRequest, opts ...grpc.CallOption) (*ExchangeCrashesResponse, error) {
+func (c *nodeServiceClient) NoteCrashes(ctx context.Context, in *NoteCrashesRequest, opts ...grpc.CallOption) (*NoteCrashesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ExchangeCrashesResponse)
-	err := c.cc.Invoke(ctx, NodeService_ExchangeCrashes_FullMethodName, in, out, cOpts...)
+	out := new(NoteCrashesResponse)
+	err := c.cc.Invoke(ctx, NodeService_NoteCrashes_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -190,16 +171,6 @@ func (c *nodeServiceClient) Guarantee(ctx context.Context, in *GuaranteeRequest,
 	return out, nil
 }
 
-func (c *nodeServiceClient) TransferLeadership(ctx context.Context, in *TransferLeadershipRequest, opts ...grpc.CallOption) (*TransferLeadershipResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(TransferLeadershipResponse)
-	err := c.cc.Invoke(ctx, NodeService_TransferLeadership_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 // NodeServiceServer is the server API for NodeService service.
 // All implementations must embed UnimplementedNodeServiceServer
 // for forward compatibility.
@@ -210,12 +181,10 @@ type NodeServiceServer interface {
 	// Forward hands a client's call to the shard's leader. Errors are gRPC
 	// statuses out of the same outcome table as the client's.
 	Forward(context.Context, *ForwardRequest) (*ForwardResponse, error)
-	// DeliverBatch hands rows of many lanes to the leader of their destinations' shard,
-	// from format 2 on. Each lane is answered as soon as it can be; the call's status
+	// DeliverBatch hands rows of many lanes to the leader of their destinations' shard.
+	// Each lane is answered as soon as it can be; the call's status
 	// stands for those that were not.
 	DeliverBatch(*DeliverBatchRequest, grpc.ServerStreamingServer[DeliverBatchResponse]) error
-	// Deliver does the same for one lane, in format 1.
-	Deliver(context.Context, *DeliverRequest) (*DeliverResponse, error)
 	// Promise binds a node to one cluster (formation, phase one).
 	Promise(context.Context, *PromiseRequest) (*PromiseResponse, error)
 	// Register asks the meta group to take a node in or to update its entry.
@@ -227,15 +196,10 @@ type NodeServiceServer interface {
 	// LookupLanes tells one side of some lanes, as the shard's leader knows them after
 	// a read barrier. The auditor uses it to compare both ends of a lane.
 	LookupLanes(context.Context, *LookupLanesRequest) (*LookupLanesResponse, error)
-	// ExchangeCrashes tells both nodes what handlers of the other were working on when
-	// processes ended, so that the crashes of all nodes together count towards stopping
-	// a command that ends processes; and what has been done since, so that it counts no
-	// more.
-	ExchangeCrashes(context.Context, *ExchangeCrashesRequest) (*ExchangeCrashesResponse, error)
+	// NoteCrashes has the leader of the meta group change the crash counts.
+	NoteCrashes(context.Context, *NoteCrashesRequest) (*NoteCrashesResponse, error)
 	// Guarantee tells to what extent the guarantee holds, as the node asked sees it.
 	Guarantee(context.Context, *GuaranteeRequest) (*GuaranteeResponse, error)
-	// TransferLeadership asks the leader of a shard to hand over.
-	TransferLeadership(context.Context, *TransferLeadershipRequest) (*TransferLeadershipResponse, error)
 	mustEmbedUnimplementedNodeServiceServer()
 }
 
@@ -252,9 +216,6 @@ func (UnimplementedNodeServiceServer) Forward(context.Context, *ForwardRequest) 
 func (UnimplementedNodeServiceServer) DeliverBatch(*DeliverBatchRequest, grpc.ServerStreamingServer[DeliverBatchResponse]) error {
 	return status.Error(codes.Unimplemented, "method DeliverBatch not implemented")
 }
-func (UnimplementedNodeServiceServer) Deliver(context.Context, *DeliverRequest) (*DeliverResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Deliver not implemented")
-}
 func (UnimplementedNodeServiceServer) Promise(context.Context, *PromiseRequest) (*PromiseResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Promise not implemented")
 }
@@ -270,14 +231,11 @@ func (UnimplementedNodeServiceServer) Report(context.Context, *ReportRequest) (*
 func (UnimplementedNodeServiceServer) LookupLanes(context.Context, *LookupLanesRequest) (*LookupLanesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method LookupLanes not implemented")
 }
-func (UnimplementedNodeServiceServer) ExchangeCrashes(context.Context, *ExchangeCrashesRequest) (*ExchangeCrashesResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ExchangeCrashes not implemented")
+func (UnimplementedNodeServiceServer) NoteCrashes(context.Context, *NoteCrashesRequest) (*NoteCrashesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method NoteCrashes not implemented")
 }
 func (UnimplementedNodeServiceServer) Guarantee(context.Context, *GuaranteeRequest) (*GuaranteeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Guarantee not implemented")
-}
-func (UnimplementedNodeServiceServer) TransferLeadership(context.Context, *TransferLeadershipRequest) (*TransferLeadershipResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method TransferLeadership not implemented")
 }
 func (UnimplementedNodeServiceServer) mustEmbedUnimplementedNodeServiceServer() {}
 func (UnimplementedNodeServiceServer) testEmbeddedByValue()                     {}
@@ -328,24 +286,6 @@ func _NodeService_DeliverBatch_Handler(srv interface{}, stream grpc.ServerStream
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type NodeService_DeliverBatchServer = grpc.ServerStreamingServer[DeliverBatchResponse]
-
-func _NodeService_Deliver_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(DeliverRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(NodeServiceServer).Deliver(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: NodeService_Deliver_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(NodeServiceServer).Deliver(ctx, req.(*DeliverRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
 
 func _NodeService_Promise_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(PromiseRequest)
@@ -437,20 +377,20 @@ func _NodeService_LookupLanes_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
-func _NodeService_ExchangeCrashes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ExchangeCrashesRequest)
+func _NodeService_NoteCrashes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(NoteCrashesRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(NodeServiceServer).ExchangeCrashes(ctx, in)
+		return srv.(NodeServiceServer).NoteCrashes(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: NodeService_ExchangeCrashes_FullMethodName,
+		FullMethod: NodeService_NoteCrashes_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(NodeServiceServer).ExchangeCrashes(ctx, req.(*ExchangeCrashesRequest))
+		return srv.(NodeServiceServer).NoteCrashes(ctx, req.(*NoteCrashesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -473,24 +413,6 @@ func _NodeService_Guarantee_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
-func _NodeService_TransferLeadership_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(TransferLeadershipRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(NodeServiceServer).TransferLeadership(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: NodeService_TransferLeadership_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(NodeServiceServer).TransferLeadership(ctx, req.(*TransferLeadershipRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 // NodeService_ServiceDesc is the grpc.ServiceDesc for NodeService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -501,10 +423,6 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Forward",
 			Handler:    _NodeService_Forward_Handler,
-		},
-		{
-			MethodName: "Deliver",
-			Handler:    _NodeService_Deliver_Handler,
 		},
 		{
 			MethodName: "Promise",
@@ -527,16 +445,12 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _NodeService_LookupLanes_Handler,
 		},
 		{
-			MethodName: "ExchangeCrashes",
-			Handler:    _NodeService_ExchangeCrashes_Handler,
+			MethodName: "NoteCrashes",
+			Handler:    _NodeService_NoteCrashes_Handler,
 		},
 		{
 			MethodName: "Guarantee",
 			Handler:    _NodeService_Guarantee_Handler,
-		},
-		{
-			MethodName: "TransferLeadership",
-			Handler:    _NodeService_TransferLeadership_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
@@ -586,7 +500,7 @@ type AdminServiceClient interface {
 	// forwarded there by any other node.
 	AuditShard(ctx context.Context, in *AuditShardRequest, opts ...grpc.CallOption) (*AuditShardResponse, error)
 	// AuditLanes streams one side of every lane of one shard: as source, or as
-	// destination.
+	// destination. The command line of version 0.1 compares them itself.
 	AuditLanes(ctx context.Context, in *AuditLanesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[AuditLane], error)
 	// DiskProbe measures one fdatasync of 4 KiB in the node's data folder.
 	DiskProbe(ctx context.Context, in *DiskProbeRequest, opts ...grpc.CallOption) (*DiskProbeResponse, error)
@@ -617,7 +531,7 @@ type AdminServiceClient interface {
 	// ListCrashes lists what handlers of one node were working on when a process ended.
 	ListCrashes(ctx context.Context, in *ListCrashesRequest, opts ...grpc.CallOption) (*ListCrashesResponse, error)
 	// ForgetCrashes has one node run again what it refuses because of them. It
-	// answers when that is in its file.
+	// answers when that is in its file and in the meta group.
 	ForgetCrashes(ctx context.Context, in *ForgetCrashesRequest, opts ...grpc.CallOption) (*ForgetCrashesResponse, error)
 	// ListOutbox lists rows of a shard that are not confirmed, without payloads.
 	ListOutbox(ctx context.Context, in *ListOutboxRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[OutboxRow], error)
@@ -911,7 +825,7 @@ type AdminServiceServer interface {
 	// forwarded there by any other node.
 	AuditShard(context.Context, *AuditShardRequest) (*AuditShardResponse, error)
 	// AuditLanes streams one side of every lane of one shard: as source, or as
-	// destination.
+	// destination. The command line of version 0.1 compares them itself.
 	AuditLanes(*AuditLanesRequest, grpc.ServerStreamingServer[AuditLane]) error
 	// DiskProbe measures one fdatasync of 4 KiB in the node's data folder.
 	DiskProbe(context.Context, *DiskProbeRequest) (*DiskProbeResponse, error)
@@ -942,7 +856,7 @@ type AdminServiceServer interface {
 	// ListCrashes lists what handlers of one node were working on when a process ended.
 	ListCrashes(context.Context, *ListCrashesRequest) (*ListCrashesResponse, error)
 	// ForgetCrashes has one node run again what it refuses because of them. It
-	// answers when that is in its file.
+	// answers when that is in its file and in the meta group.
 	ForgetCrashes(context.Context, *ForgetCrashesRequest) (*ForgetCrashesResponse, error)
 	// ListOutbox lists rows of a shard that are not confirmed, without payloads.
 	ListOutbox(*ListOutboxRequest, grpc.ServerStreamingServer[OutboxRow]) error

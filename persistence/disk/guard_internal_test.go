@@ -1,4 +1,4 @@
-package node
+package disk
 
 import (
 	"errors"
@@ -22,9 +22,9 @@ func TestDiskGuardStopsAdmissionBeforeTheDiskIsFull(t *testing.T) {
 		t.Fatal(err)
 	}
 	handedOver := 0
-	g := newDiskGuard(dir, 1<<20, slog.New(slog.DiscardHandler), func() { handedOver++ })
+	g := NewGuard(dir, 1<<20, slog.New(slog.DiscardHandler), func() { handedOver++ })
 	g.look()
-	if err := g.admit(); err != nil || g.reason() != "" {
+	if err := g.Admit(); err != nil || g.Reason() != "" {
 		t.Errorf("with %d bytes free: %v", free, err)
 	}
 	if st, err := os.Stat(g.ballast()); err != nil || st.Size() != 1<<20/ballastShare {
@@ -34,8 +34,8 @@ func TestDiskGuardStopsAdmissionBeforeTheDiskIsFull(t *testing.T) {
 	g.freeMin = free * 2 // as if the disk had filled up
 	g.look()
 	g.look()
-	if entity.ReasonOf(g.admit()) != entity.Overloaded || handedOver != 1 {
-		t.Errorf("on a low disk: %v, handed over %d times; want OVERLOADED, once", g.admit(), handedOver)
+	if entity.ReasonOf(g.Admit()) != entity.Overloaded || handedOver != 1 {
+		t.Errorf("on a low disk: %v, handed over %d times; want OVERLOADED, once", g.Admit(), handedOver)
 	}
 	if _, err := os.Stat(g.ballast()); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("ballast is still there: %v", err)
@@ -43,7 +43,7 @@ func TestDiskGuardStopsAdmissionBeforeTheDiskIsFull(t *testing.T) {
 
 	g.freeMin = 1 << 20 // room was made
 	g.look()
-	if err := g.admit(); err != nil {
+	if err := g.Admit(); err != nil {
 		t.Errorf("after room was made: %v", err)
 	}
 }
@@ -55,19 +55,19 @@ func TestDiskGuardKeepsRoomFromFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := newDiskGuard(dir, free/2, slog.New(slog.DiscardHandler), func() {})
-	if err := g.room(1); err != nil {
+	g := NewGuard(dir, free/2, slog.New(slog.DiscardHandler), func() {})
+	if err := g.Room(1); err != nil {
 		t.Errorf("a small file: %v", err)
 	}
-	if err := g.room(int64(free)); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%d MiB must stay free (--free-min-mb): make room", free/2>>20)) {
+	if err := g.Room(int64(free)); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%d MiB must stay free (--free-min-mb): make room", free/2>>20)) {
 		t.Errorf("a file that would take what must stay free: %v", err)
 	}
-	g.freeMin = freeMinMax
-	if err := g.room(0); err == nil {
+	g.freeMin = 1 << 60
+	if err := g.Room(0); err == nil {
 		t.Error("a disk that is low already has room")
 	}
 	g.dir = filepath.Join(dir, "nowhere")
-	if err := g.room(0); err == nil {
+	if err := g.Room(0); err == nil {
 		t.Error("a disk that is not known has room")
 	}
 }
@@ -84,9 +84,9 @@ func TestDiskOfTheLogIsWatched(t *testing.T) {
 	if err := os.Symlink(small, filepath.Join(dir, "log")); err != nil {
 		t.Fatal(err)
 	}
-	g := newDiskGuard(dir, much/4*3, slog.New(slog.DiscardHandler), func() {})
+	g := NewGuard(dir, much/4*3, slog.New(slog.DiscardHandler), func() {})
 	g.look()
-	if err := g.admit(); entity.ReasonOf(err) != entity.Overloaded || !strings.Contains(err.Error(), "log/") {
+	if err := g.Admit(); entity.ReasonOf(err) != entity.Overloaded || !strings.Contains(err.Error(), "log/") {
 		t.Errorf("got %v, want a refusal that names the log", err)
 	}
 }

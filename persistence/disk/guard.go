@@ -1,4 +1,5 @@
-package node
+// Package disk watches the room on a node's data disk, and measures its syncs.
+package disk
 
 import (
 	"context"
@@ -23,12 +24,13 @@ const (
 	// ballastShare of the free space wanted lies in a file that is removed then,
 	// so that what is in flight can still be written.
 	ballastShare = 4
-	diskCheck    = 500 * time.Millisecond
+	// CheckEvery is how often a disk is looked at.
+	CheckEvery = 500 * time.Millisecond
 )
 
-// diskGuard watches the free space of the data folder, parts of which may be disks of
+// Guard watches the free space of the data folder, parts of which may be disks of
 // their own. It is safe for concurrent use.
-type diskGuard struct {
+type Guard struct {
 	dir     string
 	freeMin uint64
 	log     *slog.Logger
@@ -38,18 +40,19 @@ type diskGuard struct {
 	onLow func()
 }
 
-func newDiskGuard(dir string, freeMin uint64, log *slog.Logger, onLow func()) *diskGuard {
+// NewGuard makes a guard that wants freeMin bytes free; 0 stands for the default.
+func NewGuard(dir string, freeMin uint64, log *slog.Logger, onLow func()) *Guard {
 	if freeMin == 0 {
 		freeMin = freeMinDefault
 	}
-	return &diskGuard{dir: dir, freeMin: freeMin, log: log, onLow: onLow}
+	return &Guard{dir: dir, freeMin: freeMin, log: log, onLow: onLow}
 }
 
-func (g *diskGuard) ballast() string { return filepath.Join(g.dir, "ballast") }
+func (g *Guard) ballast() string { return filepath.Join(g.dir, "ballast") }
 
-// run watches until the context ends.
-func (g *diskGuard) run(ctx context.Context) {
-	tick := time.NewTicker(diskCheck)
+// Run watches until the context ends.
+func (g *Guard) Run(ctx context.Context) {
+	tick := time.NewTicker(CheckEvery)
 	defer tick.Stop()
 	for {
 		g.look()
@@ -61,8 +64,8 @@ func (g *diskGuard) run(ctx context.Context) {
 	}
 }
 
-// fullest finds the disk with the least room among those that commands fill.
-func (g *diskGuard) fullest() (folder string, free, total uint64, err error) {
+// Fullest finds the disk with the least room among those that commands fill.
+func (g *Guard) Fullest() (folder string, free, total uint64, err error) {
 	folder = "the data folder"
 	free, total, err = system.Space(g.dir)
 	for _, part := range []string{"log", "shards"} { // not there before the cluster forms
@@ -75,8 +78,8 @@ func (g *diskGuard) fullest() (folder string, free, total uint64, err error) {
 
 // look compares the free space with the watermark. A disk that was low must gain
 // some more than that before it counts as good again.
-func (g *diskGuard) look() {
-	folder, free, _, err := g.fullest()
+func (g *Guard) look() {
+	folder, free, _, err := g.Fullest()
 	if err != nil {
 		g.log.Warn("free space is not known", slog.Any("error", err))
 		return
@@ -101,7 +104,7 @@ func (g *diskGuard) look() {
 }
 
 // load puts the ballast in place, in real blocks.
-func (g *diskGuard) load() {
+func (g *Guard) load() {
 	f, err := os.OpenFile(g.ballast(), os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 	if err != nil {
 		return // it is there
@@ -113,16 +116,16 @@ func (g *diskGuard) load() {
 	}
 }
 
-// reason says why the disk keeps the node from serving, "" if it does not.
-func (g *diskGuard) reason() string {
+// Reason says why the disk keeps the node from serving, "" if it does not.
+func (g *Guard) Reason() string {
 	if !g.low.Load() {
 		return ""
 	}
 	return fmt.Sprintf("less than %d MiB are free on the data disk: make room for %s", g.freeMin>>20, g.folder.Load())
 }
 
-// room refuses shard files on their way that would take what must stay free.
-func (g *diskGuard) room(bytes int64) error {
+// Room refuses shard files on their way that would take what must stay free.
+func (g *Guard) Room(bytes int64) error {
 	free, _, err := system.Space(g.dir)
 	if err != nil {
 		return err
@@ -135,9 +138,9 @@ func (g *diskGuard) room(bytes int64) error {
 	return nil
 }
 
-// admit refuses commands while the disk is low.
-func (g *diskGuard) admit() error {
-	if reason := g.reason(); reason != "" {
+// Admit refuses commands while the disk is low.
+func (g *Guard) Admit() error {
+	if reason := g.Reason(); reason != "" {
 		return entity.Errorf(entity.Overloaded, "%s", reason).With("limit", "disk").Retry(time.Second)
 	}
 	return nil

@@ -1,4 +1,4 @@
-package node
+package crashes
 
 import (
 	"encoding/json"
@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,39 +16,37 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"writ/internal/system"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
-// hands remembers, beyond the end of the process, what the handlers have in hand.
+// Hands remembers, beyond the end of the process, what the handlers have in hand.
 // It is a small file mapped into memory: a write costs no system call, and the
 // kernel keeps it when the process dies, however it dies. Nothing is synced, so it
-// knows nothing after the machine has died: then it was not a handler.
-//
-// What was in hand when a process ended is not proven guilty: other handlers ran
-// beside it. So it is counted, and only what is found again and again is stopped;
-// its count is cleared once its handler has ended and the process has not, whatever
-// the handler answered. The counts stand in a second file, as JSON. Its methods may be
+// knows nothing after the machine has died: then it was not a handler. Its methods may be
 // called from any goroutine.
-type hands struct {
-	path  string
-	clock func() time.Time
-	log   *slog.Logger
-	data  []byte
-	// news has room for one: counts were cleared, and are to be saved and told of.
-	news chan struct{}
+type Hands struct {
+	node    string
+	path    string
+	started time.Time
+	meta    Meta
+	log     *slog.Logger
+	data    []byte
+	news    chan struct{} // has room for one: counts were cleared
 
-	// saving is held while the file is written, for which no handler is to wait. It is
-	// taken before mu.
-	saving sync.Mutex
-	closed bool // the folder may be another process's
-
+	// Locks are taken in this order. Handlers wait for the last one alone.
+	sharing sync.Mutex // held while the meta group is told
+	saving  sync.Mutex // held while the file is written
 	mu      sync.Mutex
+
+	closed  bool // under saving: the folder may be another process's
 	free    []int
-	crashes map[string]*crashCount
-	// elsewhere is what other nodes have said of their own processes, by node. None
-	// has said nothing.
-	elsewhere map[string]map[string]uint32
-	unsaved   bool
-	done      []string // whose counts were cleared here, and the others not told yet
+	crashes map[string]*crashCount // this node's own; they rise in Open alone
+	unsaved bool
+	// cleared are things without a count that the meta group, as applied here, may still have.
+	cleared map[string]bool
+	// shared are the counts in the state seen that crashes does not have, by thing.
+	shared map[string]int
+	seen   *nodev1.MetaState
 }
 
 // crashCount is how often the process has ended with something in hand.
@@ -56,10 +55,10 @@ type crashCount struct {
 	// Counted are the crashes that were counted elsewhere, through the log.
 	Counted int       `json:"counted"`
 	Last    time.Time `json:"last"`
-	// DoneElsewhere: another node has done it since the last of them. So it is not what
-	// is done that ends processes, but it may be this node's program, or its machine:
-	// they count here, and for no other node.
-	DoneElsewhere bool `json:"done_elsewhere,omitempty"`
+	// Told: the meta group is not to be told of it before the next crash. If it has no such
+	// count, another node has done the thing since. The cause may be this node's program or
+	// machine then, so it counts here and nowhere else. Files of version 0.1 mark just those.
+	Told bool `json:"done_elsewhere,omitempty"`
 }
 
 const (
@@ -69,17 +68,16 @@ const (
 	// A slot is a flag, the length of a text, and the text.
 	handSize = 1024
 	handHead = 8
-	// crashesKept is how long a crash is remembered. It is forgotten when the node
-	// starts, and by other nodes when they or this one start.
+	// crashesKept is how long a crash is remembered. A node forgets older ones when it starts.
 	crashesKept = 24 * time.Hour
 )
 
-// openHands opens the files in a node's folder, counts what was in hand when the
+// Open opens the files in a node's folder, counts what was in hand when the
 // last process ended, and says so in the log.
-func openHands(dir string, clock func() time.Time, log *slog.Logger) (*hands, error) {
-	h := &hands{
-		path: filepath.Join(dir, crashesFile), clock: clock, log: log, news: make(chan struct{}, 1),
-		crashes: map[string]*crashCount{}, elsewhere: map[string]map[string]uint32{},
+func Open(dir, node string, now time.Time, meta Meta, log *slog.Logger) (*Hands, error) {
+	h := &Hands{
+		node: node, path: filepath.Join(dir, crashesFile), started: now, meta: meta, log: log, news: make(chan struct{}, 1),
+		crashes: map[string]*crashCount{}, cleared: map[string]bool{}, shared: map[string]int{},
 	}
 	f, err := os.OpenFile(filepath.Join(dir, handsFile), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -110,14 +108,14 @@ func openHands(dir string, clock func() time.Time, log *slog.Logger) (*hands, er
 	return h, nil
 }
 
-func (h *hands) flag(slot int) *atomic.Uint32 {
+func (h *Hands) flag(slot int) *atomic.Uint32 {
 	return (*atomic.Uint32)(unsafe.Pointer(&h.data[slot*handSize])) // aligned: a slot is 1024 bytes
 }
 
-func (h *hands) text(slot int) string {
+func (h *Hands) text(slot int) string {
 	b := h.data[slot*handSize : (slot+1)*handSize]
 	size := int(b[4]) | int(b[5])<<8
-	return string(b[handHead:min(handHead+size, handSize)])
+	return strings.ToValidUTF8(string(b[handHead:min(handHead+size, handSize)]), "?")
 }
 
 // short is a text that fits into a slot.
@@ -126,12 +124,12 @@ func short(what string) string {
 	if len(what) <= most {
 		return what
 	}
-	return fmt.Sprintf("%s…%016x", cut(what, most-24), xxhash.Sum64String(what))
+	return fmt.Sprintf("%s…%016x", strings.ToValidUTF8(what[:most-24], ""), xxhash.Sum64String(what))
 }
 
 // Take implements actors.Hands. If more handlers run than there are slots, some
 // are not noted.
-func (h *hands) Take(what string) (leave func()) {
+func (h *Hands) Take(what string) (leave func()) {
 	what = short(what)
 	h.mu.Lock()
 	if len(h.free) == 0 {
@@ -139,7 +137,7 @@ func (h *hands) Take(what string) (leave func()) {
 		return func() {
 			h.mu.Lock()
 			defer h.mu.Unlock()
-			h.end(what)
+			h.drop(what)
 		}
 	}
 	slot := h.free[len(h.free)-1]
@@ -154,69 +152,12 @@ func (h *hands) Take(what string) (leave func()) {
 		defer h.mu.Unlock()
 		h.flag(slot).Store(0)
 		h.free = append(h.free, slot)
-		h.end(what)
+		h.drop(what)
 	}
-}
-
-// end clears the count of what was done now, with the process still there. It does
-// not write: the handler's caller waits. The caller holds mu.
-func (h *hands) end(what string) {
-	if len(h.crashes)+len(h.elsewhere) == 0 || !h.drop(what) {
-		return
-	}
-	h.done = append(h.done, what)
-	h.changed()
-}
-
-// drop forgets what is known of one thing, also of elsewhere, and reports whether
-// anything was. The caller holds mu.
-func (h *hands) drop(what string) (known bool) {
-	if h.crashes[what] != nil {
-		known = true
-		delete(h.crashes, what)
-	}
-	return h.dropElsewhere(what) || known
-}
-
-// dropElsewhere forgets what other nodes have told of one thing, and reports whether
-// they had. The caller holds mu.
-func (h *hands) dropElsewhere(what string) (known bool) {
-	for node, crashes := range h.elsewhere {
-		if _, said := crashes[what]; !said {
-			continue
-		}
-		known = true
-		delete(crashes, what)
-		if len(crashes) == 0 {
-			delete(h.elsewhere, node)
-		}
-	}
-	return known
-}
-
-// changed has the counts saved soon. The caller holds mu.
-func (h *hands) changed() {
-	h.unsaved = true
-	select {
-	case h.news <- struct{}{}:
-	default:
-	}
-}
-
-// Crashes implements actors.Hands.
-func (h *hands) Crashes(what string) int {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	what = short(what)
-	times := h.others(what)
-	if c := h.crashes[what]; c != nil {
-		times += c.Crashes
-	}
-	return times
 }
 
 // Count implements actors.Hands.
-func (h *hands) Count(what string) bool {
+func (h *Hands) Count(what string) bool {
 	h.mu.Lock()
 	c := h.crashes[short(what)]
 	counts := c != nil && c.Counted < c.Crashes
@@ -231,25 +172,25 @@ func (h *hands) Count(what string) bool {
 }
 
 // found counts one thing that was in hand.
-func (h *hands) found(what string) {
+func (h *Hands) found(what string) {
 	c := h.crashes[what]
 	if c == nil {
 		c = &crashCount{}
 		h.crashes[what] = c
 	}
 	c.Crashes++
-	c.Last, c.DoneElsewhere = h.clock(), false
+	c.Last, c.Told = h.started, false
 	h.log.Warn("the process ended while a handler had this in hand", slog.String("what", what), slog.Int("times", c.Crashes))
 }
 
-// known is the number of things that were in hand when a process ended.
-func (h *hands) known() int {
+// Known is the number of things that were in hand when a process ended.
+func (h *Hands) Known() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return len(h.crashes)
 }
 
-func (h *hands) load() {
+func (h *Hands) load() {
 	text, err := os.ReadFile(h.path)
 	if err == nil {
 		err = json.Unmarshal(text, &h.crashes)
@@ -261,21 +202,21 @@ func (h *hands) load() {
 		h.crashes = map[string]*crashCount{}
 	}
 	for what, c := range h.crashes {
-		if c == nil || h.clock().Sub(c.Last) > crashesKept {
+		if c == nil || h.started.Sub(c.Last) > crashesKept {
 			delete(h.crashes, what)
 		}
 	}
 }
 
 // keep writes the counts. A failure costs no more than a count.
-func (h *hands) keep() {
+func (h *Hands) keep() {
 	if err := h.save(); err != nil {
 		h.log.Warn("the crash counts cannot be written", slog.Any("error", err))
 	}
 }
 
 // keepChanges writes the counts if some were cleared since they were written.
-func (h *hands) keepChanges() {
+func (h *Hands) keepChanges() {
 	h.mu.Lock()
 	unsaved := h.unsaved
 	h.mu.Unlock()
@@ -284,16 +225,16 @@ func (h *hands) keepChanges() {
 	}
 }
 
-// close writes what is not written yet, and is the end of writing. Handlers that
+// Close writes what is not written yet, and is the end of writing. Handlers that
 // outlive their node still use the rest.
-func (h *hands) close() {
+func (h *Hands) Close() {
 	h.keepChanges()
 	h.saving.Lock()
 	defer h.saving.Unlock()
 	h.closed = true
 }
 
-func (h *hands) save() (err error) {
+func (h *Hands) save() (err error) {
 	h.saving.Lock()
 	defer h.saving.Unlock()
 	if h.closed {

@@ -1,10 +1,7 @@
-package node
+package operator
 
 import (
-	"google.golang.org/grpc"
-
 	"writ/actors/entity"
-	"writ/actors/gateway"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -17,7 +14,7 @@ const (
 	pageTimers  = 256
 )
 
-// timerAt is a timer with its name and its place in a walk.
+// timerAt is a timer with its name and its position in a walk.
 type timerAt struct {
 	position string
 	ref      entity.Ref
@@ -26,28 +23,20 @@ type timerAt struct {
 	bytes    uint64
 }
 
-// ListTimers implements AdminService.
-func (a *admin) ListTimers(req *nodev1.ListTimersRequest, stream grpc.ServerStreamingServer[nodev1.TimerInfo]) error {
-	store, err := a.storeIfLeading(stream.Context(), req.GetShard())
-	if err != nil {
-		return gateway.ToStatus(err)
-	}
-	if store == nil {
-		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.ListTimers)
-	}
+// ListTimers sends the timers that are asked for; now is in Unix nanoseconds.
+func ListTimers(store *persistence.Store, req *nodev1.ListTimersRequest, now int64, send func(*nodev1.TimerInfo) error) error {
 	left := limitOf(req.GetLimit(), timersShown, rowsMax)
-	now := a.node.cfg.Clock().UnixNano()
 	for position := ""; ; {
 		page, err := timerPage(store, req, position, now)
 		if err != nil {
-			return gateway.ToStatus(err)
+			return err
 		}
 		for _, t := range page {
 			position = t.position
 			if !picksTimer(req, t, now) {
 				continue
 			}
-			if err := stream.Send(timerInfo(t, now)); err != nil {
+			if err := send(timerInfo(t, now)); err != nil {
 				return err
 			}
 			if left--; left == 0 {
@@ -101,6 +90,6 @@ func picksTimer(req *nodev1.ListTimersRequest, t timerAt, now int64) bool {
 
 func timerInfo(t timerAt, now int64) *nodev1.TimerInfo {
 	return &nodev1.TimerInfo{
-		Entity: protoRef(t.ref), Name: t.name, Timer: t.timer, Bytes: t.bytes, Late: max(0, now-t.timer.GetDue()),
+		Entity: persistence.ProtoRef(t.ref), Name: t.name, Timer: t.timer, Bytes: t.bytes, Late: max(0, now-t.timer.GetDue()),
 	}
 }

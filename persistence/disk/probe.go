@@ -1,4 +1,4 @@
-package node
+package disk
 
 import (
 	"context"
@@ -15,10 +15,10 @@ import (
 // probeBlock is the size of one probing write, bytes.
 const probeBlock = 4096
 
-// probeDisk measures writing and fdatasync-ing 4 KiB in dir: what one durable
+// Probe measures writing and fdatasync-ing 4 KiB in dir: what one durable
 // acknowledgement costs at least. It pauses before each sample, and returns the
 // median and the 99th percentile. It ends with its caller: a stop waits for it.
-func probeDisk(ctx context.Context, dir string, samples int, pause time.Duration) (p50, p99 time.Duration, err error) {
+func Probe(ctx context.Context, dir string, samples int, pause time.Duration) (p50, p99 time.Duration, err error) {
 	f, err := os.CreateTemp(dir, "probe-*")
 	if err != nil {
 		return 0, 0, fmt.Errorf("disk probe in %s: %w", filepath.Base(dir), err)

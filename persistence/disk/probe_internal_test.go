@@ -1,4 +1,4 @@
-package node
+package disk
 
 import (
 	"context"
@@ -15,10 +15,10 @@ func TestDiskProbeEndsWithItsCaller(t *testing.T) {
 	dir := t.TempDir()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, _, err := probeDisk(ctx, dir, 2, time.Hour); !errors.Is(err, context.Canceled) {
+	if _, _, err := Probe(ctx, dir, 2, time.Hour); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want that it was cancelled", err)
 	}
-	if p50, p99, err := probeDisk(t.Context(), dir, 2, 0); err != nil || p50 <= 0 || p99 < p50 {
+	if p50, p99, err := Probe(t.Context(), dir, 2, 0); err != nil || p50 <= 0 || p99 < p50 {
 		t.Errorf("a probe measures %v and %v, %v", p50, p99, err)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {

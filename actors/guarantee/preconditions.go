@@ -1,4 +1,4 @@
-package node
+package guarantee
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"writ/actors/sink"
+	"writ/persistence/audit"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -39,31 +40,31 @@ func promises() []struct {
 	}
 }
 
-// observation is all that preconditions are judged by: what one node sees at one
+// Observation is all that preconditions are judged by: what one node sees at one
 // moment.
-type observation struct {
-	meta      string // why the meta group does not answer, "" if it does
-	contract  *nodev1.Contract
-	drift     error
-	windows   map[string]time.Duration // by kind
-	shards    []observedShard
-	disk      string // why the disk is no good
-	audits    []auditView
-	sinks     []sink.Status
-	replicate int // replicas that each shard should have
+type Observation struct {
+	Meta      string // why the meta group does not answer, "" if it does
+	Contract  *nodev1.Contract
+	Drift     error
+	Windows   map[string]time.Duration // by kind
+	Shards    []ObservedShard
+	Disk      string // why the disk is no good
+	Audits    []audit.View
+	Sinks     []sink.Status
+	Replicate int // replicas that each shard should have
 }
 
-// observedShard is one shard as this node sees it.
-type observedShard struct {
-	shard  uint32
-	leader string
-	// leads: the lease is here. Then live and voters are known.
-	leads        bool
-	live, voters int
-	// dead are the nodes of the placement that gossip does not have alive.
-	dead []string
-	// trouble of the local replica, "" if there is none or no replica.
-	trouble string
+// ObservedShard is one shard as this node sees it.
+type ObservedShard struct {
+	Shard  uint32
+	Leader string
+	// Leads: the lease is here. Then live and voters are known.
+	Leads        bool
+	Live, Voters int
+	// Dead are the nodes of the placement that gossip does not have alive.
+	Dead []string
+	// Trouble of the local replica, "" if there is none or no replica.
+	Trouble string
 }
 
 // precondition is one thing that a clause rests on.
@@ -75,23 +76,23 @@ type precondition struct {
 	// or of the shards that it leads. What is known to all need not be told by each.
 	own bool
 	// unmet says why it is not met, "" if it is.
-	unmet func(observation) string
+	unmet func(Observation) string
 }
 
 // preconditions are all of them. Their names are labels and stand in alerts.
 func preconditions() []precondition {
 	return []precondition{
-		{"effects_match_keys", clauseScope, "the auditor's recount finds as many effects as keys, and no contradiction in the stores", true, found(foundRecount)},
+		{"effects_match_keys", clauseScope, "the auditor's recount finds as many effects as keys, and no contradiction in the stores", true, found(audit.Recount)},
 		{"window_agreed", clauseWindow, "this node's settings equal the contract's", true, windowAgreed},
 		{"window_covers_retries", clauseWindow, "no kind's window is shorter than the time for which clients may retry", false, windowCovers},
-		{"replicas_equal", clauseReplay, "all replicas of a shard have the same content at one index, so that any of them would replay the same", true, found(foundReplicas)},
+		{"replicas_equal", clauseReplay, "all replicas of a shard have the same content at one index, so that any of them would replay the same", true, found(audit.Replicas)},
 		{"leaders_known", clauseDegradation, "every shard has a leader", false, leadersKnown},
-		{"meta_group", clauseDegradation, "the meta group answers", false, func(o observation) string { return o.meta }},
+		{"meta_group", clauseDegradation, "the meta group answers", false, func(o Observation) string { return o.Meta }},
 		{"replicas_complete", clauseDegradation, "every shard has all its voters, and they are alive", true, replicasComplete},
 		{"storage_sound", clauseDegradation, "no replica is in quarantine or has failed", true, storageSound},
-		{"disk_space", clauseDegradation, "the data disk has room", true, func(o observation) string { return o.disk }},
+		{"disk_space", clauseDegradation, "the data disk has room", true, func(o Observation) string { return o.Disk }},
 		{"sinks_ready", clauseDegradation, "the node has the connector and the secrets of every sink", true, sinksReady},
-		{"lanes_agree", clauseBoundary, "both ends of every lane agree: nothing is applied that was not sent, nothing confirmed that was not applied", true, found(foundPhantom, foundLost)},
+		{"lanes_agree", clauseBoundary, "both ends of every lane agree: nothing is applied that was not sent, nothing confirmed that was not applied", true, found(audit.Phantom, audit.Lost)},
 	}
 }
 
@@ -106,13 +107,13 @@ func list(reasons []string) string {
 }
 
 // found is unmet while the auditor knows of such findings.
-func found(kinds ...kindOfFinding) func(observation) string {
-	return func(o observation) string {
+func found(kinds ...audit.Class) func(Observation) string {
+	return func(o Observation) string {
 		var reasons []string
-		for _, v := range o.audits {
+		for _, v := range o.Audits {
 			for _, kind := range kinds {
-				for _, f := range v.findings[kind] {
-					reasons = append(reasons, fmt.Sprintf("shard %d: %s", v.shard, f))
+				for _, f := range v.Findings[kind] {
+					reasons = append(reasons, fmt.Sprintf("shard %d: %s", v.Shard, f))
 				}
 			}
 		}
@@ -121,23 +122,23 @@ func found(kinds ...kindOfFinding) func(observation) string {
 	}
 }
 
-func windowAgreed(o observation) string {
+func windowAgreed(o Observation) string {
 	switch {
-	case o.contract == nil:
+	case o.Contract == nil:
 		return "the contract is not known yet"
-	case o.drift != nil:
-		return o.drift.Error()
+	case o.Drift != nil:
+		return o.Drift.Error()
 	}
 	return ""
 }
 
-func windowCovers(o observation) string {
-	if o.contract == nil {
+func windowCovers(o Observation) string {
+	if o.Contract == nil {
 		return "the contract is not known yet"
 	}
 	var reasons []string
-	horizon := retryHorizon(o.contract)
-	for kind, window := range o.windows {
+	horizon := time.Duration(o.Contract.GetRetryHorizon())
+	for kind, window := range o.Windows {
 		if window < horizon {
 			reasons = append(reasons, fmt.Sprintf("keys of kind %s are remembered for %v, clients may retry for %v", kind, window, horizon))
 		}
@@ -146,38 +147,48 @@ func windowCovers(o observation) string {
 	return list(reasons)
 }
 
-func leadersKnown(o observation) string {
-	if len(o.shards) == 0 {
+func leadersKnown(o Observation) string {
+	if len(o.Shards) == 0 {
 		return "no shards are placed yet"
 	}
 	var reasons []string
-	for _, s := range o.shards {
-		if s.leader == "" {
-			reasons = append(reasons, fmt.Sprintf("shard %d has no leader", s.shard))
+	for _, s := range o.Shards {
+		if s.Leader == "" {
+			reasons = append(reasons, fmt.Sprintf("shard %d has no leader", s.Shard))
 		}
 	}
 	return list(reasons)
 }
 
-func replicasComplete(o observation) string {
+func replicasComplete(o Observation) string {
 	var reasons []string
-	for _, s := range o.shards {
+	for _, s := range o.Shards {
 		switch {
-		case s.leads && s.live < o.replicate:
-			reasons = append(reasons, fmt.Sprintf("shard %d: %d of %d voters are alive, %d are wanted", s.shard, s.live, s.voters, o.replicate))
-		case s.leads:
-		case len(s.dead) > 0: // the leader knows better, if there is one
-			reasons = append(reasons, fmt.Sprintf("shard %d: not alive: %s", s.shard, strings.Join(s.dead, ", ")))
+		case s.Leads && s.Live < o.Replicate:
+			reasons = append(reasons, fmt.Sprintf("shard %d: %d of %d voters are alive, %d are wanted", s.Shard, s.Live, s.Voters, o.Replicate))
+		case s.Leads:
+		case len(s.Dead) > 0: // the leader knows better, if there is one
+			reasons = append(reasons, fmt.Sprintf("shard %d: not alive: %s", s.Shard, strings.Join(s.Dead, ", ")))
 		}
 	}
 	return list(reasons)
 }
 
-func storageSound(o observation) string {
+func storageSound(o Observation) string {
 	var reasons []string
-	for _, s := range o.shards {
-		if s.trouble != "" {
-			reasons = append(reasons, fmt.Sprintf("shard %d: %s", s.shard, s.trouble))
+	for _, s := range o.Shards {
+		if s.Trouble != "" {
+			reasons = append(reasons, fmt.Sprintf("shard %d: %s", s.Shard, s.Trouble))
+		}
+	}
+	return list(reasons)
+}
+
+func sinksReady(o Observation) string {
+	var reasons []string
+	for _, s := range o.Sinks {
+		for _, problem := range s.GetProblems() {
+			reasons = append(reasons, fmt.Sprintf("sink %s: %s", s.GetName(), problem))
 		}
 	}
 	return list(reasons)

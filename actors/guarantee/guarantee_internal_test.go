@@ -1,4 +1,4 @@
-package node
+package guarantee
 
 import (
 	"errors"
@@ -15,20 +15,21 @@ import (
 	"writ/actors/account"
 	"writ/actors/entity"
 	"writ/actors/sink"
+	"writ/persistence/audit"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
 
 // sound is what a node sees when all is well.
-func sound() observation {
-	return observation{
-		contract: &nodev1.Contract{Window: int64(time.Hour), RetryHorizon: int64(time.Minute)},
-		windows:  map[string]time.Duration{"account": time.Hour},
-		shards: []observedShard{
-			{shard: 0, leader: "n1", leads: true, live: 3, voters: 3},
-			{shard: 1, leader: "n2"},
+func sound() Observation {
+	return Observation{
+		Contract: &nodev1.Contract{Window: int64(time.Hour), RetryHorizon: int64(time.Minute)},
+		Windows:  map[string]time.Duration{"account": time.Hour},
+		Shards: []ObservedShard{
+			{Shard: 0, Leader: "n1", Leads: true, Live: 3, Voters: 3},
+			{Shard: 1, Leader: "n2"},
 		},
-		replicate: 3,
+		Replicate: 3,
 	}
 }
 
@@ -37,24 +38,24 @@ func sound() observation {
 // others do not move.
 func TestEveryPreconditionCanBreak(t *testing.T) {
 	t.Parallel()
-	finding := func(kind kindOfFinding) func(*observation) {
-		return func(o *observation) {
-			o.audits = []auditView{{shard: 3, findings: map[kindOfFinding][]string{kind: {"something is wrong"}}}}
+	finding := func(kind audit.Class) func(*Observation) {
+		return func(o *Observation) {
+			o.Audits = []audit.View{{Shard: 3, Findings: map[audit.Class][]string{kind: {"something is wrong"}}}}
 		}
 	}
-	broken := map[string][]func(*observation){
-		"effects_match_keys":    {finding(foundRecount)},
-		"replicas_equal":        {finding(foundReplicas)},
-		"lanes_agree":           {finding(foundPhantom), finding(foundLost)},
-		"window_agreed":         {func(o *observation) { o.drift = errors.New("another window") }},
-		"window_covers_retries": {func(o *observation) { o.windows["account"] = time.Second }},
-		"leaders_known":         {func(o *observation) { o.shards[1].leader = "" }, func(o *observation) { o.shards = nil }},
-		"meta_group":            {func(o *observation) { o.meta = "no leader" }},
-		"replicas_complete":     {func(o *observation) { o.shards[0].live = 2 }, func(o *observation) { o.shards[1].dead = []string{"n3"} }},
-		"storage_sound":         {func(o *observation) { o.shards[1].trouble = "quarantined: truncated" }},
-		"disk_space":            {func(o *observation) { o.disk = "full" }},
-		"sinks_ready": {func(o *observation) {
-			o.sinks = []sink.Status{{DefinitionInfo: &nodev1.DefinitionInfo{Problems: []string{"no secret"}}}}
+	broken := map[string][]func(*Observation){
+		"effects_match_keys":    {finding(audit.Recount)},
+		"replicas_equal":        {finding(audit.Replicas)},
+		"lanes_agree":           {finding(audit.Phantom), finding(audit.Lost)},
+		"window_agreed":         {func(o *Observation) { o.Drift = errors.New("another window") }},
+		"window_covers_retries": {func(o *Observation) { o.Windows["account"] = time.Second }},
+		"leaders_known":         {func(o *Observation) { o.Shards[1].Leader = "" }, func(o *Observation) { o.Shards = nil }},
+		"meta_group":            {func(o *Observation) { o.Meta = "no leader" }},
+		"replicas_complete":     {func(o *Observation) { o.Shards[0].Live = 2 }, func(o *Observation) { o.Shards[1].Dead = []string{"n3"} }},
+		"storage_sound":         {func(o *Observation) { o.Shards[1].Trouble = "quarantined: truncated" }},
+		"disk_space":            {func(o *Observation) { o.Disk = "full" }},
+		"sinks_ready": {func(o *Observation) {
+			o.Sinks = []sink.Status{{DefinitionInfo: &nodev1.DefinitionInfo{Problems: []string{"no secret"}}}}
 		}},
 	}
 	for _, pre := range preconditions() {
@@ -82,7 +83,7 @@ func TestEveryPreconditionCanBreak(t *testing.T) {
 // runs, break each precondition.
 func TestEveryPreconditionAlerts(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile("../../../deploy/prometheus/rules_test.yml")
+	text, err := os.ReadFile("../../deploy/prometheus/rules_test.yml")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,9 +97,9 @@ func TestEveryPreconditionAlerts(t *testing.T) {
 func TestReasonsAreBounded(t *testing.T) {
 	t.Parallel()
 	o := sound()
-	o.shards = nil
+	o.Shards = nil
 	for i := range uint32(100) {
-		o.shards = append(o.shards, observedShard{shard: i})
+		o.Shards = append(o.Shards, ObservedShard{Shard: i})
 	}
 	if reason := leadersKnown(o); !strings.HasSuffix(reason, "and 95 more") {
 		t.Errorf("reason %q", reason)
@@ -128,7 +129,7 @@ func TestMergedViews(t *testing.T) {
 		"two broken":   {[]*writv1.Guarantee{view("a", 50, "full"), view("b", 30, "full"), view("c", 60, "")}, false, 30, 2},
 		"first broken": {[]*writv1.Guarantee{view("a", 5, "full"), view("b", 30, "")}, false, 5, 1},
 	} {
-		g := merge(tt.views, nil, nil, time.Unix(99, 0))
+		g := Merge(tt.views, nil, nil, time.Unix(99, 0))
 		c := g.GetClauses()[3]
 		if g.GetHeld() != tt.held || c.GetHeld() != tt.held || c.GetSince().GetSeconds() != tt.since || len(g.GetPreconditions()[0].GetReasons()) != tt.reasons {
 			t.Errorf("%s: %v", name, g)
@@ -153,7 +154,7 @@ func TestSilentNodesAreNotVouchedFor(t *testing.T) {
 	known := []string{"window_covers_retries", "leaders_known", "meta_group"}
 	down := map[string]bool{}
 	merged := func() *writv1.Guarantee {
-		return merge(views(), []string{"n3", "n4"}, func(node string) bool { return down[node] }, time.Unix(now, 0))
+		return Merge(views(), []string{"n3", "n4"}, func(node string) bool { return down[node] }, time.Unix(now, 0))
 	}
 	g := merged()
 	if g.GetHeld() {
@@ -197,15 +198,15 @@ func TestSilentNodesAreNotVouchedFor(t *testing.T) {
 func TestContractIsChecked(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		given Config
-		drift string
+		window, horizon time.Duration
+		drift           string
 	}{
-		"nothing given":   {Config{}, ""},
-		"the same":        {Config{Window: time.Hour, RetryHorizon: time.Minute}, ""},
-		"another window":  {Config{Window: 2 * time.Hour}, "--window 2h0m0s"},
-		"another horizon": {Config{RetryHorizon: time.Second}, "--retry-horizon 1s"},
+		"nothing given":   {0, 0, ""},
+		"the same":        {time.Hour, time.Minute, ""},
+		"another window":  {2 * time.Hour, 0, "--window 2h0m0s"},
+		"another horizon": {0, time.Second, "--retry-horizon 1s"},
 	} {
-		err := tt.given.drift(sound().contract)
+		err := Drift(sound().Contract, tt.window, tt.horizon)
 		if (err == nil) != (tt.drift == "") || (err != nil && !strings.Contains(err.Error(), tt.drift)) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -220,7 +221,7 @@ func TestContractIsChecked(t *testing.T) {
 		want   string // "": good
 	}{
 		"good":                    {func(*nodev1.Contract) {}, ""},
-		"the longest window":      {func(c *nodev1.Contract) { c.Window = int64(windowMax) }, ""},
+		"the longest window":      {func(c *nodev1.Contract) { c.Window = int64(WindowMax) }, ""},
 		"a longer window":         {func(c *nodev1.Contract) { c.Window = math.MaxInt64 }, "the most is 87600h"},
 		"negative window":         {func(c *nodev1.Contract) { c.Window = -1 }, "the least is 1s"},
 		"negative horizon":        {func(c *nodev1.Contract) { c.RetryHorizon = -5 }, "must not be negative"},
@@ -230,13 +231,9 @@ func TestContractIsChecked(t *testing.T) {
 	} {
 		c := proto.CloneOf(good)
 		tt.change(c)
-		err := checkAmended(c, registry)
+		err := CheckAmended(c, registry)
 		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v", name, err)
 		}
-	}
-	// A cluster that began before there was a retry horizon has the default.
-	if d := retryHorizon(&nodev1.Contract{Window: int64(10 * time.Second)}); d != 10*time.Second {
-		t.Errorf("retry horizon %v of a short window", d)
 	}
 }

@@ -1,4 +1,4 @@
-package node
+package gateway
 
 import (
 	"context"
@@ -58,8 +58,8 @@ func TestPassedOnCallsEndWithTheMachine(t *testing.T) {
 		before bool
 		most   time.Duration
 	}{
-		"before":      {true, nextDialTimeout},
-		"in progress": {false, operatorPing + operatorPingTimeout},
+		"before":      {true, dialTimeout},
+		"in progress": {false, pingEvery + pingTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -71,7 +71,11 @@ func TestPassedOnCallsEndWithTheMachine(t *testing.T) {
 				nodev1.RegisterAdminServiceServer(server, n)
 				go func() { _ = server.Serve(listener) }()
 				defer server.Stop()
-				conn, err := dialNext("n2:7400", 1<<20, grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+				pool, err := NewPool(PoolConfig{Addresses: struct{ Addresses }{}, Limits: DefaultLimits()})
+				if err != nil {
+					t.Fatal(err)
+				}
+				pool.options = append(pool.options, grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 					if dead.Load() {
 						<-ctx.Done()
 						return nil, ctx.Err()
@@ -79,6 +83,7 @@ func TestPassedOnCallsEndWithTheMachine(t *testing.T) {
 					conn, err := listener.DialContext(ctx)
 					return deadConn{conn, &dead}, err
 				}))
+				conn, err := pool.Connect("n2:7400")
 				if err != nil {
 					t.Fatal(err)
 				}

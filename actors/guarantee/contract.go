@@ -1,0 +1,127 @@
+package guarantee
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"writ/actors/entity"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// The bounds of a window.
+const (
+	WindowMin = time.Second
+	// A key's end is a time in nanoseconds: one that overflows lies in the past, and
+	// the key would be forgotten at once.
+	WindowMax = 10 * 365 * 24 * time.Hour
+)
+
+// WindowOf is how long keys of a kind are remembered: the contract's word for the
+// kind, else the kind's own, else the contract's for all.
+func WindowOf(c *nodev1.Contract, def *entity.Definition) time.Duration {
+	if d := c.GetWindowByKind()[def.Name()]; d > 0 {
+		return time.Duration(d)
+	}
+	if d := def.Window(); d > 0 {
+		return d
+	}
+	return time.Duration(c.GetWindow())
+}
+
+// Windows are the windows of all kinds.
+func Windows(c *nodev1.Contract, registry *entity.Registry) map[string]time.Duration {
+	all := map[string]time.Duration{}
+	for _, kind := range registry.Kinds() {
+		all[kind] = WindowOf(c, registry.Kind(kind))
+	}
+	return all
+}
+
+// CheckContract names every promise of a contract that contradicts another one.
+func CheckContract(c *nodev1.Contract, registry *entity.Registry) error {
+	var errs []error
+	horizon := time.Duration(c.GetRetryHorizon())
+	if window := time.Duration(c.GetWindow()); window < WindowMin {
+		errs = append(errs, fmt.Errorf("window is %v: the least is %v", window, WindowMin))
+	} else if window < horizon {
+		errs = append(errs, fmt.Errorf("window is %v, but clients may retry a key for %v: a late retry would be executed again; raise --window or lower --retry-horizon", window, horizon))
+	}
+	for _, kind := range slices.Sorted(maps.Keys(c.GetWindowByKind())) {
+		_, err := registry.Find(kind)
+		if unknown, ok := errors.AsType[*entity.Error](err); ok {
+			errs = append(errs, fmt.Errorf("the contract has a window for a kind that this node lacks: %s", unknown.Message))
+		}
+	}
+	all := Windows(c, registry)
+	for _, kind := range slices.Sorted(maps.Keys(all)) {
+		if d := all[kind]; d != time.Duration(c.GetWindow()) && (d < WindowMin || d < horizon) {
+			errs = append(errs, fmt.Errorf("window of kind %s is %v, but clients may retry a key for %v, and the least is %v", kind, d, horizon, WindowMin))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// CheckAmended checks a contract that is made or changed now. What is checked here
+// alone could stand in the contract of a running cluster, which must not stop its
+// nodes.
+func CheckAmended(c *nodev1.Contract, registry *entity.Registry) error {
+	errs := []error{CheckContract(c, registry)}
+	if d := time.Duration(c.GetRetryHorizon()); d < 0 {
+		errs = append(errs, fmt.Errorf("retry horizon is %v: it must not be negative", d))
+	} else if d == 0 {
+		errs = append(errs, errors.New("retry horizon is 0: clients do retry; give the longest time for which they may, 1m for example"))
+	}
+	for _, kind := range slices.Sorted(maps.Keys(c.GetWindowByKind())) {
+		if d := time.Duration(c.GetWindowByKind()[kind]); d <= 0 {
+			errs = append(errs, fmt.Errorf("window of kind %s is %v: give at least %v, or 0 to remove the contract's window for that kind", kind, d, WindowMin))
+		}
+	}
+	if d := time.Duration(c.GetWindow()); d > WindowMax {
+		errs = append(errs, fmt.Errorf("window is %v: the most is %v", d, WindowMax))
+	}
+	all := Windows(c, registry)
+	for _, kind := range slices.Sorted(maps.Keys(all)) {
+		if d := all[kind]; d != time.Duration(c.GetWindow()) && d > WindowMax {
+			errs = append(errs, fmt.Errorf("window of kind %s is %v: the most is %v", kind, d, WindowMax))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// Drift says how this node's settings differ from the contract; nil if they agree.
+// A setting that was not given follows the contract.
+func Drift(contract *nodev1.Contract, window, horizon time.Duration) error {
+	var errs []error
+	if window != 0 && window != time.Duration(contract.GetWindow()) {
+		errs = append(errs, fmt.Errorf("this node was given --window %v, the cluster's contract says %v, which holds: leave it out, or change the contract with \"writ contract set --window\"",
+			window, time.Duration(contract.GetWindow())))
+	}
+	if horizon != 0 && horizon != time.Duration(contract.GetRetryHorizon()) {
+		errs = append(errs, fmt.Errorf("this node was given --retry-horizon %v, the cluster's contract says %v, which holds: leave it out, or change the contract with \"writ contract set --retry-horizon\"",
+			horizon, time.Duration(contract.GetRetryHorizon())))
+	}
+	return errors.Join(errs...)
+}
+
+// Amend changes what the request names.
+func Amend(c *nodev1.Contract, req *nodev1.SetContractRequest) {
+	if req.Window != nil {
+		c.Window = req.GetWindow()
+	}
+	if req.RetryHorizon != nil {
+		c.RetryHorizon = req.GetRetryHorizon()
+	}
+	for kind, window := range req.GetWindowByKind() {
+		if window == 0 {
+			delete(c.GetWindowByKind(), kind)
+			continue
+		}
+		if c.WindowByKind == nil {
+			c.WindowByKind = map[string]int64{}
+		}
+		c.WindowByKind[kind] = window
+	}
+}

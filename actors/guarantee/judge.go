@@ -1,0 +1,216 @@
+package guarantee
+
+import (
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// Judge makes one node's views of the guarantee. It is for one goroutine at a time.
+type Judge struct {
+	node  string
+	log   *slog.Logger
+	stand map[string]standing
+}
+
+// NewJudge makes a judge that logs when a precondition changes.
+func NewJudge(node string, log *slog.Logger) *Judge {
+	return &Judge{node: node, log: log, stand: map[string]standing{}}
+}
+
+// standing is since when a precondition has been as it is.
+type standing struct {
+	reason string
+	since  time.Time
+}
+
+// View judges all preconditions.
+func (j *Judge) View(o Observation, now time.Time) *writv1.Guarantee {
+	g := &writv1.Guarantee{Nodes: []string{j.node}, Contract: contractView(o)}
+	for _, pre := range preconditions() {
+		reason := pre.unmet(o)
+		st, known := j.stand[pre.name]
+		if !known || (st.reason == "") != (reason == "") {
+			st.since = now
+			j.tell(pre.name, reason, known)
+		}
+		st.reason = reason
+		j.stand[pre.name] = st
+		view := &writv1.Precondition{Name: pre.name, About: pre.about, Met: reason == "", Since: timestamppb.New(st.since)}
+		if reason != "" {
+			view.Reasons = []string{j.node + ": " + reason}
+		}
+		g.Preconditions = append(g.Preconditions, view)
+	}
+	conclude(g, map[clause][]string{
+		clauseScope: scopeEvidence(j.node, o), clauseReplay: replayEvidence(j.node, o),
+		clauseBoundary: append(boundaryEvidence(j.node, o), sinkEvidence(o)...),
+	})
+	return g
+}
+
+func (j *Judge) tell(name, reason string, known bool) {
+	switch {
+	case reason != "" && known:
+		j.log.Warn("a precondition of the guarantee is not met", slog.String("precondition", name), slog.String("reason", reason))
+	case reason == "" && known:
+		j.log.Info("a precondition of the guarantee is met again", slog.String("precondition", name))
+	}
+}
+
+// WantedReplicas is how many voters each shard should have: fewer than the
+// replication only where there are not enough nodes.
+func WantedReplicas(state *nodev1.MetaState) int {
+	nodes := 0
+	for _, entry := range state.GetNodes() {
+		if entry.GetState() != nodev1.NodeEntry_REMOVED {
+			nodes++
+		}
+	}
+	return min(nodes, int(state.GetReplication()))
+}
+
+// contractView is the contract for clients.
+func contractView(o Observation) *writv1.Contract {
+	if o.Contract == nil {
+		return nil
+	}
+	view := &writv1.Contract{
+		Window:       durationpb.New(time.Duration(o.Contract.GetWindow())),
+		RetryHorizon: durationpb.New(time.Duration(o.Contract.GetRetryHorizon())),
+		Replication:  uint32(o.Replicate),
+		WindowByKind: map[string]*durationpb.Duration{},
+	}
+	for kind, window := range o.Windows {
+		view.WindowByKind[kind] = durationpb.New(window)
+	}
+	return view
+}
+
+func scopeEvidence(node string, o Observation) []string {
+	var effects, keys uint64
+	counted := 0
+	var oldest time.Time
+	for _, v := range o.Audits {
+		if v.Finished.IsZero() {
+			continue
+		}
+		counted++
+		effects, keys = effects+v.Effects, keys+v.Keys
+		if oldest.IsZero() || v.Finished.Before(oldest) {
+			oldest = v.Finished
+		}
+	}
+	if counted == 0 {
+		return []string{node + ": no shard led here has been recounted yet"}
+	}
+	return []string{fmt.Sprintf("%s: effects %d, keys %d, shards led here %d, recounted since %s", node, effects, keys, counted, oldest.UTC().Format(time.RFC3339))}
+}
+
+func replayEvidence(node string, o Observation) []string {
+	counted := 0
+	for _, v := range o.Audits {
+		if !v.Finished.IsZero() {
+			counted++
+		}
+	}
+	return []string{fmt.Sprintf("%s: shards led here whose replicas were compared at one index: %d", node, counted)}
+}
+
+func boundaryEvidence(node string, o Observation) []string {
+	var checked uint64
+	for _, v := range o.Audits {
+		checked += v.LanesChecked
+	}
+	return []string{fmt.Sprintf("%s: ends of lanes that were compared with the other end: %d", node, checked)}
+}
+
+// conclude makes the clauses from the preconditions.
+func conclude(g *writv1.Guarantee, evidence map[clause][]string) {
+	by := map[string]*writv1.Precondition{}
+	for _, pre := range g.GetPreconditions() {
+		by[pre.GetName()] = pre
+	}
+	evidence[clauseWindow] = windowEvidence(g.GetContract())
+	g.Held = len(by) > 0
+	for _, promise := range promises() {
+		c := &writv1.Clause{Name: string(promise.clause), Promise: promise.text, Held: true, Evidence: evidence[promise.clause]}
+		var since time.Time
+		for _, pre := range preconditions() {
+			view := by[pre.name]
+			if pre.clause != promise.clause || view == nil {
+				continue
+			}
+			at := view.GetSince().AsTime()
+			switch {
+			case view.GetMet():
+				if c.Held && at.After(since) {
+					since = at
+				}
+				c.Evidence = append(c.Evidence, pre.about)
+			case c.Held || at.Before(since): // the first violation counts from the earliest
+				since = at
+				c.Held = false
+			}
+			if !view.GetMet() {
+				if view.GetUnknown() {
+					c.Unknown = append(c.Unknown, pre.name)
+				} else {
+					c.Violated = append(c.Violated, pre.name)
+				}
+				for _, reason := range view.GetReasons() {
+					if !slices.Contains(c.Evidence, reason) { // a silent node is one for each of them
+						c.Evidence = append(c.Evidence, reason)
+					}
+				}
+			}
+		}
+		c.Since = timestamppb.New(since)
+		g.Clauses = append(g.Clauses, c)
+		g.Held = g.Held && c.Held
+	}
+}
+
+func windowEvidence(c *writv1.Contract) []string {
+	if c == nil {
+		return nil
+	}
+	out := []string{fmt.Sprintf("window %v, retry horizon %v", c.GetWindow().AsDuration(), c.GetRetryHorizon().AsDuration())}
+	for _, kind := range slices.Sorted(maps.Keys(c.GetWindowByKind())) {
+		if d := c.GetWindowByKind()[kind].AsDuration(); d != c.GetWindow().AsDuration() {
+			out = append(out, fmt.Sprintf("window of kind %s: %v", kind, d))
+		}
+	}
+	return out
+}
+
+// sinkEvidence says what each sink can promise.
+func sinkEvidence(o Observation) (lines []string) {
+	for _, s := range o.Sinks {
+		lines = append(lines, fmt.Sprintf("%s%s (%s): %s", sinkLine, s.GetName(), s.GetType(), s.GetPromise()))
+	}
+	return lines
+}
+
+const sinkLine = "sink "
+
+// sinkEvidenceIn finds those lines in a node's view. They are the same on all nodes.
+func sinkEvidenceIn(view *writv1.Guarantee) (lines []string) {
+	for _, c := range view.GetClauses() {
+		for _, line := range c.GetEvidence() {
+			if strings.HasPrefix(line, sinkLine) {
+				lines = append(lines, line)
+			}
+		}
+	}
+	return lines
+}
