@@ -355,3 +355,31 @@ func TestRelayComesAndGoes(t *testing.T) {
 		}
 	})
 }
+
+// A delivery that still waits for room when its lane is paused does not leave: it would take
+// along even rows that are younger than the pause.
+func TestPauseHoldsAQueuedDelivery(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		w := &skipped{newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("x", hooks{})}, change: func(c *actors.Config) {
+			c.Limits = actors.DefaultLimits()
+			c.Limits.EntityCalls = 4 // one delivery at a time
+		}}), ref("a", "1"), ref("x", "1")}
+		free := make(chan struct{})
+		w.courier.set(func(_ *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+			<-free
+			return deliver()
+		})
+		w.world.must(ref("a", "2"), "ahead", &text{Value: "x/1"})
+		<-time.After(time.Second)
+		w.world.must(w.a, "before", &text{Value: "x/1 x/1"})
+		w.pause()
+		w.world.must(w.a, "after", &text{Value: "x/1"})
+		close(free)
+		<-time.After(time.Second)
+		if mark := w.mark(); mark != nil {
+			t.Errorf("applied while paused: %v", mark)
+		}
+		w.must(w.change(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Resume{Resume: true}}))
+		w.drained(w.a, w.x, 3)
+	})
+}

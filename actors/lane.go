@@ -42,10 +42,7 @@ type lane struct {
 	state laneState // committed
 	acked uint64    // the destination has applied up to here
 
-	sending bool // a delivery is queued or in flight
-	// outdated: an operator has changed the lane since that delivery began. Its answer
-	// tells how far the destination is, and counts nothing against a row.
-	outdated bool
+	sending *job // the delivery that is queued or in flight; nil: none
 
 	writing     bool           // a record is in flight
 	writeFailed bool           // the relay proposes none of its own until the pause is over
@@ -107,7 +104,7 @@ func (l *lane) awaited() bool { return l.decision != nil || len(l.changes) > 0 }
 
 // atRest reports whether nothing is to be done in the lane, and nothing under way.
 func (l *lane) atRest() bool {
-	return !l.state.open() && l.acked == l.state.confirmed && !l.sending && !l.writing && !l.awaited()
+	return !l.state.open() && l.acked == l.state.confirmed && l.sending == nil && !l.writing && !l.awaited()
 }
 
 func (l *lane) endPause() {
@@ -120,7 +117,7 @@ func (l *lane) endPause() {
 // send queues the next delivery of a lane if there may be one. fresh are rows of the
 // lane that have just been committed, if any are at hand.
 func (r *relay) send(l *lane, fresh []*recordv1.Row) {
-	if !l.state.open() || l.acked == l.state.numbered || l.sending || l.pause != nil || l.awaited() {
+	if !l.state.open() || l.acked == l.state.numbered || l.sending != nil || l.pause != nil || l.awaited() {
 		return
 	}
 	j := &job{relay: r, lane: l, to: l.to, from: l.acked + 1, attempt: 1 + int(l.state.attempts)}
@@ -130,7 +127,7 @@ func (r *relay) send(l *lane, fresh []*recordv1.Row) {
 	if len(fresh) == 1 && fresh[0].GetLaneSequence() == j.from && j.from == l.state.numbered && len(fresh[0].GetEvent().GetData()) <= laneBytesFew {
 		j.rows = fresh // the common case needs no look into the store
 	}
-	l.sending, l.outdated = true, false
+	l.sending = j
 	if mutant.Off(mutant.SendBeforeMark) {
 		l.acked = j.from
 	}
@@ -140,7 +137,7 @@ func (r *relay) send(l *lane, fresh []*recordv1.Row) {
 // sent acts on what became of a delivery.
 func (r *relay) sent(j *job) {
 	l := j.lane
-	l.sending = false
+	l.sending = nil
 	l.state.numbered = max(l.state.numbered, j.last) // the store may have rows before the relay hears of them
 	var skipped uint64
 	if n := j.answer.GetSkipped(); n > l.state.confirmed && n <= j.last {
@@ -155,7 +152,7 @@ func (r *relay) sent(j *job) {
 		l.acked = max(l.acked, through)
 	}
 	switch applied := j.answer.GetApplied(); {
-	case l.outdated && !mutant.Off(mutant.OutdatedAnswer):
+	case j.outdated.Load() && !mutant.Off(mutant.OutdatedAnswer):
 	case errors.Is(j.err, errRowGone):
 		// A later leader may have confirmed it.
 		if r.reload(l); l.state.confirmed < j.from {

@@ -120,7 +120,10 @@ func (r *relay) changed(l *lane, err error) {
 	if entity.ReasonOf(err) != entity.NotExecuted {
 		r.reload(l)
 		r.release(l)
-		l.decision, l.outdated = nil, true
+		l.decision = nil
+		if l.sending != nil {
+			l.sending.outdated.Store(true)
+		}
 	}
 	r.rt.send(r.owner, change)
 }

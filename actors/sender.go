@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -62,6 +63,10 @@ type job struct {
 	from    uint64
 	attempt int             // 1, and one more for each failure and refusal since the lane's last success
 	rows    []*recordv1.Row // nil: they are read when their batch is packed
+	// outdated is set by the relay when an operator has changed the lane. The job is no longer
+	// packed. If it has left, its answer tells how far the destination is, and counts nothing
+	// against a row.
+	outdated atomic.Bool
 
 	recipient *recipient
 	bytes     int64
@@ -248,6 +253,9 @@ func (j *job) read(bytes int) error {
 			return errRowGone
 		}
 		j.rows = rows
+	}
+	if j.outdated.Load() { // after the reading, so that no row younger than a pause leaves
+		return context.Canceled
 	}
 	for i, row := range j.rows {
 		if row.GetEpoch() != j.rows[0].GetEpoch() {
