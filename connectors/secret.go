@@ -3,6 +3,7 @@ package connectors
 import (
 	"errors"
 	"fmt"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -80,8 +81,15 @@ func (t Text) Read(secrets Secrets) (string, error) {
 // Redact takes the values of secrets out of what a receiver said: some quote the request.
 func Redact(text string, values ...string) string {
 	for _, value := range values {
-		if value != "" {
-			text = strings.ReplaceAll(text, value, "[secret]")
+		if value = strings.TrimSpace(value); value == "" { // as a header is trimmed on its way
+			continue
+		}
+		// Base64 has "/", "+" and "=", which URLs and the JSON of PHP, .NET and Gson escape.
+		for _, form := range slices.Compact([]string{
+			value, url.QueryEscape(value),
+			strings.ReplaceAll(value, "/", `\/`), strings.ReplaceAll(value, "+", `\u002B`), strings.ReplaceAll(value, "=", `\u003d`),
+		}) {
+			text = strings.ReplaceAll(text, form, "[secret]")
 		}
 	}
 	return text

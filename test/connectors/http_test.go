@@ -129,6 +129,15 @@ func TestHTTPS(t *testing.T) {
 	says(t, send(t, open(t, "webhook", `{"url": "`+stranger.URL+`"}`, nil), "trouble", lane("a", 1)...).Reason, "certificate")
 }
 
+func TestQuotedSecretsAreHidden(t *testing.T) {
+	t.Parallel()
+	addr := serve(t, func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, `a/b+c=,a\/b+c=,a/b\u002Bc=,a/b+c\u003d,a%2Fb%2Bc%3D,token-in-the-query`, http.StatusUnauthorized)
+	})
+	c := open(t, "webhook", `{"url": "secret:url", "bearer": "secret:key"}`, secrets("url", "http://"+addr+"?v=1&t=token-in-the-query", "key", "a/b+c= "))
+	equal(t, "reason", send(t, c, "trouble", lane("a", 1)...).Reason, "401 Unauthorized: [secret]"+strings.Repeat(",[secret]", 5))
+}
+
 func TestWebhook(t *testing.T) {
 	t.Parallel()
 	const old = "the key before this one"

@@ -109,7 +109,11 @@ func (p *Endpoint) Request(ctx context.Context, secrets connectors.Secrets, body
 			return r, fmt.Errorf("the secret %s: %w", p.URL.Secret, err)
 		}
 		r.Secrets = append(r.Secrets, address)
-		for _, part := range []string{u.EscapedPath(), u.RawQuery} {
+		parts := []string{u.EscapedPath(), u.RawQuery}
+		for _, values := range u.Query() {
+			parts = append(parts, values...)
+		}
+		for _, part := range parts {
 			if len(part) >= tokenMin {
 				r.Secrets = append(r.Secrets, part)
 			}
