@@ -124,6 +124,20 @@ func invalid(status int, format string, args ...any) error {
 	return &statusError{status, entity.Errorf(entity.Invalid, format, args...)}
 }
 
+// unansweredError is the refusal of a question about a key. In the answer to that, "executed"
+// speaks of the key's command: after a "no" its sender would feel free to use a new key.
+type unansweredError struct{ error }
+
+func (e unansweredError) Unwrap() error { return e.error }
+
+func refusalOf(r *http.Request, err error) error {
+	_, path := splitPath(r)
+	if rt, _, _ := findRoute(path); rt.keyed && !rt.body {
+		return unansweredError{err}
+	}
+	return err
+}
+
 func refuse(w http.ResponseWriter, err error) {
 	// By way of the gateway's table, which bounds texts and knows when a retry helps.
 	e, ok := errors.AsType[*entity.Error](gateway.FromStatus(context.Background(), gateway.ToStatus(err), true))
@@ -133,6 +147,9 @@ func refuse(w http.ResponseWriter, err error) {
 	status, executed := statusOf(e.Reason)
 	if exact, ok := errors.AsType[*statusError](err); ok {
 		status = exact.status
+	}
+	if _, ok := errors.AsType[unansweredError](err); ok {
+		executed = "unknown"
 	}
 	if e.RetryAfter > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(e.RetryAfter.Seconds()))))

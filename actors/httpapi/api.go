@@ -3,6 +3,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/http"
@@ -61,12 +62,12 @@ type Port struct {
 // /v1/account//Deposit, whose id is missing, it would make a read of the account "Deposit".
 func (a *API) Server(p Port) *http.Server {
 	handle := func(w http.ResponseWriter, r *http.Request) {
-		first, rest, _ := strings.Cut(strings.TrimPrefix(r.URL.EscapedPath(), "/"), "/")
+		first, rest := splitPath(r)
 		switch {
 		case first == "v1" && p.Commands:
 			a.serve(w, r, func(r *http.Request) error { return a.client(w, r, rest) })
 		case first == "v1":
-			refuse(w, invalid(http.StatusNotFound, "this port does not serve the HTTP API: start the node with --http-api on, or use the address given there"))
+			refuse(w, refusalOf(r, invalid(http.StatusNotFound, "this port does not serve the HTTP API: start the node with --http-api on, or use the address given there")))
 		case first == "in" && p.Webhooks != nil:
 			a.serve(w, r, func(r *http.Request) error { return a.webhook(w, r, p.Webhooks, rest) })
 		case p.Other != nil:
@@ -79,6 +80,13 @@ func (a *API) Server(p Port) *http.Server {
 		Handler: http.HandlerFunc(handle), ConnState: a.count,
 		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: idleTimeout, MaxHeaderBytes: headerBytes,
 	}
+}
+
+// splitPath cuts the path as it was sent. EscapedPath alone makes a "/" of %2F if the path
+// also has a character that Go would have escaped, such as "|".
+func splitPath(r *http.Request) (first, rest string) {
+	first, rest, _ = strings.Cut(strings.TrimPrefix(cmp.Or(r.URL.RawPath, r.URL.EscapedPath()), "/"), "/")
+	return first, rest
 }
 
 func (a *API) count(_ net.Conn, state http.ConnState) {
@@ -99,14 +107,14 @@ func (a *API) serve(w http.ResponseWriter, r *http.Request, call func(*http.Requ
 	_ = control.SetWriteDeadline(time.Now().Add(2 * callTimeout))
 	if err := a.enter(); err != nil {
 		w.Header().Set("Connection", "close")
-		refuse(w, err)
+		refuse(w, refusalOf(r, err))
 		return
 	}
 	defer a.calls.Done()
 	ctx, cancel := context.WithTimeout(r.Context(), callTimeout)
 	defer cancel()
 	if err := call(r.WithContext(ctx)); err != nil {
-		refuse(w, err)
+		refuse(w, refusalOf(r, err))
 	}
 	_ = control.Flush() // before Drain returns and the port is closed
 }

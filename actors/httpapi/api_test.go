@@ -21,6 +21,9 @@ import (
 type leader map[string]error
 
 func (l leader) Forward(_ context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+	if req.GetSubmit() == nil {
+		return nil, entity.Errorf(entity.NotExecuted, "no leader")
+	}
 	if req.GetSubmit().GetNoWait() {
 		return nil, entity.Errorf(entity.InFlight, "not yet")
 	}
@@ -36,7 +39,7 @@ func TestUnknownIsSaidToBeUnknown(t *testing.T) {
 	service, err := gateway.NewEntityService(gateway.EntityConfig{
 		Registry: registry, Credentials: gateway.OpenCredentials(), Limits: gateway.DefaultLimits(), Logger: slog.New(slog.DiscardHandler),
 		Forwarder: leader{
-			"old": entity.Errorf(entity.Expired, "forgotten"), "lost": entity.Errorf(entity.OutcomeUnknown, "lost"),
+			"o|l/d": entity.Errorf(entity.Expired, "forgotten"), "lost": entity.Errorf(entity.OutcomeUnknown, "lost"),
 			"late": context.DeadlineExceeded, "bug": errors.New("internals"),
 		},
 	})
@@ -44,7 +47,10 @@ func TestUnknownIsSaidToBeUnknown(t *testing.T) {
 		t.Fatal(err)
 	}
 	server := httpapi.New(httpapi.Config{Service: service, Registry: registry, Limits: gateway.DefaultLimits()}).Server(httpapi.Port{Commands: true})
-	for path, status := range map[string]int{"a/Deposit?no_wait=true": 409, "old/Deposit": 410, "lost/Deposit": 504, "late/Deposit": 504, "bug/Deposit": 504} {
+	for path, status := range map[string]int{
+		"a/Deposit?no_wait=true": 409, "o|l%2Fd/Deposit": 410, "lost/Deposit": 504, "late/Deposit": 504, "bug/Deposit": 504,
+		"a/Deposit/cancel": 503, "a/Deposit/outcome": 405,
+	} {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "http://localhost/v1/account/"+path, strings.NewReader("{}"))
 		r.Header.Set("Idempotency-Key", "1")
 		server.Handler.ServeHTTP(w, r)
