@@ -153,8 +153,10 @@ func (s *Sources) Consequences(name, old, next string) []string {
 	case was.intake != now.intake:
 		return []string{"another tenant has its own positions and keys: what was taken already may be executed there, too"}
 	}
-	for t, r := range was.routes {
-		if n := now.routes[t]; was.verifier != nil && r != nil && (n == nil || n.Kind != r.Kind || n.Command != r.Command || n.ID != r.ID) {
+	// A type that gets its first route may have gone by that of all others so far.
+	for _, t := range slices.AppendSeq(slices.Collect(maps.Keys(was.routes)), maps.Keys(now.routes)) {
+		r, _ := was.routeOf(t)
+		if n, _ := now.routeOf(t); was.verifier != nil && r != nil && (n == nil || n.Kind != r.Kind || n.Command != r.Command || n.ID != r.ID) {
 			return []string{"a webhook that is retried across this change is executed again if it now leads to another entity or command"}
 		}
 	}

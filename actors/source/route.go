@@ -112,6 +112,13 @@ func (r *route) command(body *commandjson.Value) (*anypb.Any, error) {
 	return r.build(given)
 }
 
+func (d *definition) routeOf(recordType string) (r *route, known bool) {
+	if r, known = d.routes[recordType]; !known {
+		r, known = d.routes[anyType]
+	}
+	return r, known
+}
+
 // translate makes the command of a record, nil if the record is ignored. It refuses all that
 // would make the intake refuse the whole batch: one such record would stop the source.
 func (d *definition) translate(record connectors.Record, limits Limits) (*sourcev1.Command, error) {
@@ -127,10 +134,7 @@ func (d *definition) translate(record connectors.Record, limits Limits) (*source
 			record.Type = t.Text
 		}
 	}
-	r, known := d.routes[record.Type]
-	if !known {
-		r, known = d.routes[anyType]
-	}
+	r, known := d.routeOf(record.Type)
 	switch {
 	case !known:
 		return nil, fmt.Errorf("there is no route for its type, %.100q", record.Type)

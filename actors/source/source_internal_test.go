@@ -138,3 +138,18 @@ func TestRejectedCommandLeavesNothing(t *testing.T) {
 		t.Errorf("the intake is told %v", e)
 	}
 }
+
+func TestNewRouteWarnsOfSecondExecution(t *testing.T) {
+	t.Parallel()
+	registry, err := NewRegistry(account.Kinds()...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	const deposit = `{"kind": "account", "command": "Deposit", "id": `
+	const start = `{"webhook": {"secret": "secret:s", "retry_horizon": "1h"}, "routes": {"*": ` + deposit + `"/a"}`
+	for id, want := range map[string]int{`"/a"`: 0, `"/b"`: 1} {
+		if got := New(Config{Registry: registry}).Consequences("in", start+"}}", start+`, "paid": `+deposit+id+"}}}"); len(got) != want {
+			t.Errorf("id %s: %q; want %d consequences", id, got, want)
+		}
+	}
+}
