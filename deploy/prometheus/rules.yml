@@ -121,7 +121,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: Most calls of sink {{ $labels.sink }} fail
-          description: Its events wait, and an entity whose outbox is full refuses commands. Run "writ sinks check {{ $labels.sink }}".
+          description: Its events wait, and an entity whose outbox is full refuses commands. Run "writ sinks show {{ $labels.sink }}".
       - alert: WritSinkNotReady
         expr: min by (sink) (writ_sink_ready) == 0
         for: 1m

@@ -223,7 +223,7 @@ tests:
           - exp_labels: {severity: page, sink: bad}
             exp_annotations:
               summary: Most calls of sink bad fail
-              description: Its events wait, and an entity whose outbox is full refuses commands. Run "writ sinks check bad".
+              description: Its events wait, and an entity whose outbox is full refuses commands. Run "writ sinks show bad".
       - eval_time: 61m
         alertname: WritSinkNotReady
         exp_alerts:
