@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"os/signal"
 	"slices"
 	"strconv"
 	"strings"
@@ -122,7 +123,12 @@ func Point(name Name) error {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		select {}
 	case Stop:
-		return syscall.Kill(os.Getpid(), syscall.SIGSTOP)
+		// Another thread may take the signal, and this one would run on past the point.
+		woken := make(chan os.Signal, 1)
+		signal.Notify(woken, syscall.SIGCONT)
+		defer signal.Stop(woken)
+		_ = syscall.Kill(os.Getpid(), syscall.SIGSTOP)
+		<-woken
 	case Error, Drop:
 		return fmt.Errorf("%w at %s", ErrInjected, name)
 	case Delay:
