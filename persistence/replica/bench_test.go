@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"writ/internal/system"
+	recordv1 "writ/proto/writ/record/v1"
 )
 
 // The benchmarks write to the folder of temporary files: set TMPDIR to a real
@@ -129,6 +130,71 @@ func BenchmarkIdle(b *testing.B) {
 }
 
 const benchValue = "a value of some two hundred bytes ......................................................................................................................................................................"
+
+// BenchmarkGrowthRestart is what takeover and start cost against the keys that three nodes
+// remember, each in eight files. WRIT_LONG=1 adds ten million, which take minutes and some
+// gigabytes of disk.
+func BenchmarkGrowthRestart(b *testing.B) {
+	const shards = 8
+	sizes := []uint64{100_000}
+	if os.Getenv("WRIT_LONG") != "" {
+		sizes = append(sizes, 10_000_000)
+	}
+	for _, keys := range sizes {
+		b.Run(fmt.Sprint("keys=", keys), func(b *testing.B) {
+			c := newCluster(b, 3, benchTiming)
+			c.startAll(shards)
+			for shard := range uint32(shards) {
+				c.remember(shard, keys/shards)
+			}
+			var takeover, start time.Duration
+			for b.Loop() {
+				node, _ := c.lease(0, 0)
+				began, dead := time.Now(), c.sever(node)
+				for shard := range uint32(shards) {
+					c.lease(shard, 0)
+				}
+				takeover += time.Since(began)
+				_ = dead.Close(b.Context()) // it has failed, and says so
+				began = time.Now()
+				c.start(node)
+				for shard := range uint32(shards) {
+					c.open(node, shardConfig(shard, 1, nil))
+				}
+				for shard := range uint32(shards) {
+					eventually(b, "the replica to catch up", func() bool {
+						ok, _ := c.host(node).Replica(shard).caughtUp()
+						return ok
+					})
+				}
+				start += time.Since(began)
+			}
+			b.ReportMetric(takeover.Seconds()/float64(b.N), "takeover-s")
+			b.ReportMetric(start.Seconds()/float64(b.N), "start-s")
+		})
+	}
+}
+
+// remember commits commands until a shard has so many keys, whoever leads meanwhile.
+func (c *cluster) remember(shard uint32, keys uint64) {
+	for {
+		node, l := c.lease(shard, 0)
+		have := c.host(node).Replica(shard).store.Meta().GetCounters().GetKeysLive()
+		if have >= keys {
+			return
+		}
+		for version := have; version < min(keys, have+4*batchRecords); version++ {
+			rec := commitOf("e", version, "")
+			rec.GetCommit().Outcome = &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Version: version + 1}
+			rec.GetCommit().Key = &recordv1.Key{
+				CommandType: "test.Do", Key: fmt.Appendf(nil, "%036d", version),
+				FingerprintAlgorithm: 1, AcceptedAt: 1, ExpiresAt: int64(24 * time.Hour),
+			}
+			l.Propose(rec, func(error) {})
+		}
+		_ = barrier(l) // the count tells how far it got
+	}
+}
 
 func benchTiming(c *Config) { c.Timing = DefaultTiming() }
 
