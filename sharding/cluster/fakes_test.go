@@ -109,7 +109,7 @@ func (n *fakeNode) wipe() {
 }
 
 func (n *fakeNode) server(generation uint64) Server {
-	return Server{n.name, n.id.Incarnation(), generation}
+	return Server{Node: n.name, Incarnation: n.id.Incarnation(), Generation: generation}
 }
 
 // found begins the meta group with these nodes.

@@ -60,7 +60,7 @@ func TestIdentityStaysWithItsFolder(t *testing.T) {
 	if err := id.promise("c", "hash"); err != nil {
 		t.Fatal(err)
 	}
-	if err := id.found([]Server{{"n1", incarnation, 1}, {"n2", "x", 1}}); err != nil {
+	if err := id.found([]Server{{Node: "n1", Incarnation: incarnation, Generation: 1}, {Node: "n2", Incarnation: "x", Generation: 1}}); err != nil {
 		t.Fatal(err)
 	}
 	closeIdentity(t, id)

@@ -15,7 +15,9 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-func server(node string, generation uint64) Server { return Server{node, "i" + node, generation} }
+func server(node string, generation uint64) Server {
+	return Server{Node: node, Incarnation: "i" + node, Generation: generation}
+}
 
 func TestNextGroupStep(t *testing.T) {
 	t.Parallel()
@@ -89,7 +91,7 @@ func TestNextMemberStep(t *testing.T) {
 	}
 	six := first(6)
 	m := func(node string) Server { return server(node, MetaGeneration) }
-	old := Server{"b", "before", MetaGeneration}
+	old := Server{Node: "b", Incarnation: "before", Generation: MetaGeneration}
 	for name, x := range map[string]struct {
 		voters, learners string // names
 		nodes            map[string]*nodev1.NodeEntry
@@ -407,7 +409,7 @@ func TestNothingIsDroppedByAnOldState(t *testing.T) {
 // know yet.
 func TestNobodyIsTakenOutByAnOldState(t *testing.T) {
 	t.Parallel()
-	me, newer := Server{"me", "i", 1}, Server{"n2", "i", 5}
+	me, newer := Server{Node: "me", Incarnation: "i", Generation: 1}, Server{Node: "n2", Incarnation: "i", Generation: 5}
 	host := &fakeHost{
 		state: &nodev1.MetaState{ClusterId: "c", Shards: []*nodev1.ShardPlacement{
 			{Formed: true, Replicas: []*nodev1.ReplicaPlacement{{Node: "me", Incarnation: "i", Generation: 1}}},

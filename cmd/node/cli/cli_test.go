@@ -264,7 +264,7 @@ func TestCommandLines(t *testing.T) {
 	}{
 		"version":                         {0, []string{"writ " + node.Version}},
 		"submit --nope":                   {2, []string{"unknown flag --nope", `"writ submit --help"`}},
-		"contract set --window 48":        {2, []string{"missing unit"}},
+		"contract set --window 48":        {2, []string{"with their unit"}},
 		"contract set --kind account=48":  {2, []string{"--kind account=48: give a duration with its unit, e.g. account=48h"}},
 		"contract set --kind acount=48h":  {1, []string{`kind "acount" ` + registered}},
 		one + "--addr localhost":          {2, []string{`address "localhost": give host:port, e.g. localhost:7400`}},
