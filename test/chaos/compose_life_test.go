@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"writ/internal/format"
 )
 
 // beside runs a load of containers while something is done to them, and all checkers
@@ -109,12 +111,12 @@ func TestComposeUpgrade(t *testing.T) {
 			res, err := r.cli.Run(within(t, 20*time.Second), "cluster", "upgrade", "--addr", r.addr())
 			must(t, err)
 			last := i == len(c.Nodes())-1
-			if text := string(res.Stdout) + string(res.Stderr); (res.Code == 0) != last || (last && !strings.Contains(text, "is 2 now, it was 1")) {
+			if text := string(res.Stdout) + string(res.Stderr); (res.Code == 0) != last || (last && !strings.Contains(text, fmt.Sprintf("is %d now, it was %d", format.Max+1, format.Max))) {
 				t.Errorf("upgrade with %d nodes of the next version: exit %d: %s", i+1, res.Code, text)
 			}
 		}
 		r.deposits(ctx, "new-", 64) // an entry of the new format in each shard
-		r.wantFormats(ctx, 2)
+		r.wantFormats(ctx, format.Max+1)
 	})
 	if !slices.Equal(c.Nodes(), r.running()) {
 		t.Errorf("running are %v", r.running())

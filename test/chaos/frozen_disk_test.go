@@ -71,10 +71,13 @@ func TestProcessFrozenDisk(t *testing.T) {
 			f.read(ctx, 20)
 			f.ask(ctx, 20)
 			r.wantAlive(ctx, node)
-			ready, text := r.readiness(ctx, node)
-			if ready || !strings.Contains(text, "suspended: a ") || !strings.Contains(text, "hanging") {
-				t.Errorf("%s: ready %v: %s", node, ready, text)
-			}
+			// An election or the balancer may have been quicker than the watchdog.
+			must(t, eventually(within(t, 45*time.Second), "the watchdog", func(context.Context) error {
+				if ready, text := r.readiness(ctx, node); ready || !strings.Contains(text, "suspended: a ") || !strings.Contains(text, "hanging") {
+					return fmt.Errorf("%s: ready %v: %s", node, ready, text)
+				}
+				return nil
+			}))
 			status, err := r.links.Status(ctx, node)
 			must(t, err)
 			suspended := 0
