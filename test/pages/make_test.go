@@ -62,3 +62,14 @@ func TestCIRunsWhatTheReaderRuns(t *testing.T) {
 		t.Errorf("make ci runs %q, .ci/run runs make test and %q", all, rest)
 	}
 }
+
+// A node that is killed before the sender has begun shows the reader nothing.
+func TestReadmeKillsWhileItSends(t *testing.T) {
+	text, err := os.ReadFile("../../README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !regexp.MustCompile(`(?m)^dist/writ submit .* &\nsleep \d+\ndocker kill `).Match(text) {
+		t.Error("README must start the built program, and give it a moment, before it kills a node")
+	}
+}
