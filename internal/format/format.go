@@ -24,9 +24,17 @@ const (
 	Edge uint32 = 2
 	// Fingerprints is the first format in which a key may have two fingerprints.
 	Fingerprints uint32 = 2
+	// Catalog is the first format with indexes, and with change numbers at entities.
+	Catalog uint32 = 3
+	// Tables is the first format with tables beside a state, and with details of rejections.
+	Tables uint32 = 3
+	// Backups is the first format with cuts and restored shards.
+	Backups uint32 = 3
+	// Orders is the first format in which the cluster keeps who ordered what.
+	Orders uint32 = 3
 
 	// current is the format of this version.
-	current uint32 = 2
+	current uint32 = 3
 	// Max is the newest format that this program reads.
 	Max = current + next
 	// Note is the first format with recordv1.Note.
