@@ -1,5 +1,5 @@
 # Scrapes the three nodes of docker-compose.yml from their host. For other nodes, or from
-# a container, change the targets. Keep the name of the job: WritNodeDown goes by it.
+# a container, change the targets.
 global:
   scrape_interval: 5s
   evaluation_interval: 5s

@@ -69,7 +69,8 @@ groups:
           summary: "Shards without a leader, whose commands are refused: {{ $value }}"
           description: Run "writ cluster shards". A majority of the shard's nodes is needed.
       - alert: WritNodeDown
-        expr: up{job="writ"} == 0
+        # Under another name a job is known by what its nodes have told.
+        expr: up{job="writ"} == 0 or (up == 0 and on (job) last_over_time(writ_disk_total_bytes[1d]))
         for: 10s
         labels: {severity: ticket}
         annotations:

@@ -264,3 +264,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, source: in, outcome: unsigned}
             exp_annotations: {summary: Webhooks for source in are refused as unsigned}
+  - name: a node is down, whatever its job is called
+    interval: 5s
+    input_series:
+      - {series: 'up{job="shop", instance="n1"}', values: 1 0x20}
+      - {series: 'writ_disk_total_bytes{job="shop", instance="n1"}', values: 1 stale}
+      - {series: 'up{job="printer", instance="p"}', values: 1 0x20}
+    alert_rule_test:
+      - eval_time: 90s
+        alertname: WritNodeDown
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: shop, instance: n1}
+            exp_annotations: {summary: Node n1 does not answer}

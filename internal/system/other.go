@@ -4,6 +4,7 @@ package system
 
 import (
 	"errors"
+	"math"
 	"os"
 	"runtime"
 	"time"
@@ -25,3 +26,6 @@ func Map(*os.File, int) ([]byte, error) { return nil, errNoNodes }
 
 // ProcessorTime is not known.
 func ProcessorTime() time.Duration { return 0 }
+
+// OpenFilesMax is not known.
+func OpenFilesMax() int { return math.MaxInt32 }

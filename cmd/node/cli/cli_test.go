@@ -180,13 +180,7 @@ func (r result) says(t *testing.T, status int, texts ...string) {
 func TestMessagesThatTheProgramLacks(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	binary := os.Getenv("WRIT_NODE")
-	if binary == "" {
-		binary = filepath.Join(dir, "node")
-		if text, err := exec.CommandContext(t.Context(), "go", "build", "-o", binary, "writ/cmd/node").CombinedOutput(); err != nil {
-			t.Fatalf("build: %v\n%s", err, text)
-		}
-	}
+	binary := program(t)
 	addr := startNode(t, withTokens(t, `{"op":{"tenant":"default","admin":true}}`)).Addresses().GRPC
 	call := func(args ...string) result {
 		t.Helper()

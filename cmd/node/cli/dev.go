@@ -28,6 +28,7 @@ type devCommand struct {
 	Dir          string `default:"data/dev" type:"path" help:"Data folder; each node has a folder in it."`
 	Nodes        int    `default:"3" help:"Number of nodes: 1, 3 or 5."`
 	BasePort     int    `default:"7400" help:"Ports of the first node: this one for gRPC, the next three for HTTP, gossip and Raft; each further node's are 10 higher."`
+	Public       bool   `help:"Take gRPC and HTTP calls on all addresses, not on loopback only: in a container, so that published ports work."`
 	ReadyFile    string `type:"path" help:"JSON file with the nodes' addresses, written when all shards serve."`
 	browserFlags `embed:""`
 	clusterFlags `embed:""`
@@ -222,6 +223,9 @@ func (c *devCommand) start(ctx context.Context, kinds definers, logs io.Writer, 
 	var nodes []*node.Node
 	for _, config := range configs {
 		config.InitialNodes, config.Join = names, join
+		if c.Public {
+			config.GRPC, config.HTTP = strings.TrimPrefix(config.GRPC, "127.0.0.1"), strings.TrimPrefix(config.HTTP, "127.0.0.1")
+		}
 		n, err := node.Start(ctx, config)
 		if err != nil {
 			if strings.Contains(err.Error(), "in use") && !strings.Contains(err.Error(), "data folder") {
@@ -375,12 +379,16 @@ func (c *devCommand) announce(out io.Writer, ready readyFile, kinds definers) er
 			fmt.Fprintf(&guide, "  %s: %s\n", def.Name(), or(strings.Join(def.Commands(), ", "), "none"))
 		}
 	}
+	reach := "The nodes listen on loopback only: to be reached from outside a container, add --public."
+	if c.Public {
+		reach = "The nodes take calls from everybody who reaches this machine."
+	}
 	fmt.Fprintf(&guide, `
   curl http://%s/readyz
 
-The nodes listen on loopback only: to be reached from outside a container, use "serve".
+%s
 Ctrl-C ends the cluster; the data stays in %s.
-`, first.HTTP, c.Dir)
+`, first.HTTP, reach, c.Dir)
 	_, err := io.WriteString(out, guide.String())
 	return err
 }

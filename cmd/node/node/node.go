@@ -11,6 +11,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"golang.org/x/net/netutil"
+
 	"writ/actors/crashes"
 	"writ/actors/entity"
 	"writ/actors/gateway"
@@ -85,6 +87,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+	cfg.Limits.fitOpenFiles(cfg.Logger)
 	registry, err := source.NewRegistry(cfg.Kinds...)
 	if err != nil {
 		return nil, fmt.Errorf("kinds: %w", err)
@@ -97,7 +100,8 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.cancel = cancel
 	n.wg.Go(func() { n.check(n.server.Serve(n.listeners.grpc)) })
 	for _, port := range n.web.ports {
-		n.wg.Go(func() { n.check(serveHTTP(port.server, port.listener)) })
+		bounded := netutil.LimitListener(port.listener, openFilesShare()/len(n.web.ports))
+		n.wg.Go(func() { n.check(serveHTTP(port.server, bounded)) })
 	}
 	n.wg.Go(func() { n.watchGossip(ctx) })
 	n.wg.Go(func() { n.check(n.form(ctx)) })

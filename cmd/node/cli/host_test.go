@@ -1,0 +1,66 @@
+package cli
+
+import (
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// program is the built program.
+func program(t *testing.T) string {
+	t.Helper()
+	binary := os.Getenv("WRIT_NODE")
+	if binary == "" {
+		binary = filepath.Join(t.TempDir(), "node")
+		if text, err := exec.CommandContext(t.Context(), "go", "build", "-o", binary, "writ/cmd/node").CombinedOutput(); err != nil {
+			t.Fatalf("build: %v\n%s", err, text)
+		}
+	}
+	return binary
+}
+
+// As in a container: calls come to another address than 127.0.0.1, and open files are few.
+func TestDevOnANarrowHost(t *testing.T) {
+	t.Parallel()
+	if runtime.GOOS != "linux" {
+		t.Skip("SKIP: it needs /proc, and a second loopback address")
+	}
+	const files = 256
+	port, _ := strconv.Atoi(freePorts(t))
+	at := func(offset int) string { return "127.0.0.2:" + strconv.Itoa(port+offset) }
+	var log locked
+	dev := exec.CommandContext(t.Context(), "sh", "-c", `ulimit -n $0 && exec "$@"`, strconv.Itoa(files),
+		program(t), "dev", "--public", "--verbose", "--nodes", "1", "--dir", t.TempDir(), "--base-port", strconv.Itoa(port))
+	dev.Stderr = &log
+	if err := dev.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = dev.Wait() })
+	call(t, "health", "--http", at(1), "--wait", "60s").says(t, 0)
+	for range files {
+		conn, err := net.Dial("tcp", at(1))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = conn.Close() })
+	}
+	call(t, "read", "--addr", at(0), "--kind", "account", "--id", "a").says(t, 0)
+	for range files {
+		conn, err := net.Dial("tcp", at(0))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = conn.Close() })
+		_, _ = conn.Write([]byte("PRI * HTTP/2.0\r\n"))
+		_, _ = conn.Read(make([]byte, 1)) // it is greeted or turned away
+	}
+	open, err := os.ReadDir("/proc/" + strconv.Itoa(dev.Process.Pid) + "/fd")
+	if err != nil || len(open) > files*3/4 || !strings.Contains(log.String(), "ulimit -n") || strings.Contains(log.String(), "too many open files") {
+		t.Errorf("%d files are open (%v), and it logs:\n%s", len(open), err, log.String())
+	}
+}
