@@ -203,11 +203,11 @@ linters:
           deny: [{pkg: go.opentelemetry.io, desc: "only cmd/node/node; others use internal/trace"}]
         grpc-at-the-edge:
           list-mode: lax
-          files: [$all, "!**/actors/gateway/*.go", "!**/actors/client/*.go", "!**/internal/mux/*.go", "!**/cmd/node/cli/*.go", "!**/cmd/node/node/*.go", "!**/proto/**", "!**/test/chaos/*.go", "!**/test/chaos/**/*.go", "!**/test/check/*.go"]
+          files: [$all, "!**/actors/gateway/*.go", "!**/actors/client/*.go", "!**/actors/entitytest/*.go", "!**/cmd/node/nodetest/*.go", "!**/internal/mux/*.go", "!**/cmd/node/cli/*.go", "!**/cmd/node/node/*.go", "!**/proto/**", "!**/test/chaos/*.go", "!**/test/chaos/**/*.go", "!**/test/check/*.go"]
           deny: [{pkg: google.golang.org/grpc, desc: "only actors/gateway, actors/client and cmd/node"}]
         nobody:
           list-mode: lax
-          files: [$all, "!**/cmd/node/*.go", "!**/cmd/node/cli/*.go", "!**/cmd/node/node/*_test.go", "!**/test/chaos/alarm/*.go", "!**/examples/piggybank/*.go", "!**/examples/checkout/*.go"]
+          files: [$all, "!**/cmd/node/*.go", "!**/cmd/node/cli/*.go", "!**/cmd/node/node/*_test.go", "!**/test/chaos/alarm/*.go", "!**/examples/piggybank/*.go", "!**/examples/checkout/*.go", "!**/examples/shop/*.go", "!**/cmd/node/nodetest/*.go"]
           deny:
             - {pkg: writ/cmd, desc: cmd is the top layer}
             - {pkg: github.com/stretchr/testify, desc: use the standard library and go-cmp}
@@ -241,6 +241,10 @@ linters:
     generated: strict
     rules:
       - {path: '_test\.go', linters: [gochecknoglobals, unparam]}
+      # The test kit sleeps in virtual time.
+      - {path: '^actors/entitytest/', linters: [forbidigo], text: 'synctest'}
+      # Commands, events and queries are declared as variables.
+      - {path: '^examples/shop/', linters: [gochecknoglobals]}
       # Examples print: their output is what is compared.
       - {path: 'example_test\.go', linters: [forbidigo], text: 'slog'}
       # Clock and randomness are banned only where the bytes must be the same on every replica.

@@ -75,6 +75,9 @@ type Config struct {
 	Patience time.Duration
 	// Passivation is how long an entity stays in memory unused. Default 5 min.
 	Passivation time.Duration
+	// Tick is the pace of the gates' housekeeping. Default 1 s, less for a short
+	// Passivation. In virtual time a longer one lets days pass quickly.
+	Tick time.Duration
 	// Admit is asked before every client call for a shard; its error, an
 	// *entity.Error, is the answer. Nil admits all.
 	Admit func(shard uint32) error
@@ -203,5 +206,8 @@ func (c *Config) bounded(d time.Duration) time.Duration {
 
 // tick is the pace of the gates' housekeeping.
 func (c Config) tick() time.Duration {
+	if c.Tick > 0 {
+		return c.Tick
+	}
 	return max(10*time.Millisecond, min(c.Passivation/8, time.Second))
 }

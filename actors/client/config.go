@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"crypto/rand"
 	"crypto/tls"
 	"errors"
@@ -43,6 +44,8 @@ type Config struct {
 	// Unary gives every command a gRPC call of its own, for proxies that balance, limit
 	// or log by call. Otherwise commands share one stream to each node, which is faster.
 	Unary bool
+	// Dial, if set, makes the connection to one of Addresses, as through a tunnel.
+	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
 func (c Config) withDefaults() Config {

@@ -64,10 +64,14 @@ func newEndpoint(address string, nth int, cfg Config) (*endpoint, error) {
 	if cfg.TLS != nil {
 		creds = credentials.NewTLS(cfg.TLS)
 	}
+	connect := cfg.Dial
+	if connect == nil {
+		connect = dial.Nth(nth)
+	}
 	conn, err := grpc.NewClient("passthrough:///"+address, // the dialer resolves names, at each dial
 		grpc.WithTransportCredentials(creds),
-		grpc.WithContextDialer(dial.Nth(nth)), // no proxy of the environment takes part
-		grpc.WithDisableRetry(),               // the client's own loop knows what is safe
+		grpc.WithContextDialer(connect), // no proxy of the environment takes part
+		grpc.WithDisableRetry(),         // the client's own loop knows what is safe
 		grpc.WithDisableServiceConfig(),
 		grpc.WithStatsHandler(sentRecorder{}),
 		grpc.WithMaxHeaderListSize(headerBytes),
