@@ -17,11 +17,11 @@ func Kinds() []entity.Definer { return []entity.Definer{Account(), Statement()} 
 
 // Account defines the kind that holds money.
 func Account() *entity.Kind[*accountv1.Balance] {
-	k := entity.NewKind[*accountv1.Balance](AccountKind)
-	entity.Handle(k, deposit)
-	entity.Handle(k, withdraw)
-	entity.Handle(k, transfer)
-	entity.On(k, creditOffered)
+	k := Accounts.Kind()
+	Deposit.Handle(k, deposit)
+	Withdraw.Handle(k, withdraw)
+	Transfer.Handle(k, transfer)
+	CreditOffered.On(k, creditOffered)
 	entity.On(k, creditTaken)
 	entity.On(k, creditRefused)
 	return k
@@ -49,7 +49,7 @@ func transfer(c *entity.Context, b *accountv1.Balance, cmd *accountv1.Transfer) 
 	}
 	b.PendingTransfers++
 	b.InFlightMinor += cmd.GetAmountMinor()
-	c.Emit(entity.To(AccountKind, cmd.GetTo()), &accountv1.CreditOffered{
+	CreditOffered.Emit(c, cmd.GetTo(), &accountv1.CreditOffered{
 		AmountMinor: cmd.GetAmountMinor(),
 		Currency:    cmd.GetCurrency(),
 	})
@@ -103,7 +103,7 @@ func settle(c *entity.Context, b *accountv1.Balance, m money) error {
 
 // post tells the statement that this account's balance has changed.
 func post(c *entity.Context, amount int64, currency, reference string) {
-	c.Emit(entity.To(StatementKind, StatementID), &accountv1.Posted{
+	Posted.Emit(c, StatementID, &accountv1.Posted{
 		AmountMinor: amount,
 		Currency:    currency,
 		Day:         c.Time().UTC().Format("2006-01-02"),

@@ -11,9 +11,9 @@ import (
 // Statement defines the kind that adds up all accounts of a tenant: a projection
 // fed by their events. It takes no commands.
 func Statement() *entity.Kind[*accountv1.Statement] {
-	k := entity.NewKind[*accountv1.Statement](StatementKind)
-	entity.On(k, posted)
-	entity.Read(k, day)
+	k := Statements.Kind()
+	Posted.On(k, posted)
+	Day.Read(k, day)
 	return k
 }
 
@@ -36,7 +36,7 @@ func posted(_ *entity.Context, s *accountv1.Statement, p *accountv1.Posted) erro
 }
 
 // day answers with the totals of one day, empty if nothing was posted.
-func day(s *accountv1.Statement, q *accountv1.DayQuery) (*accountv1.DayTotals, error) {
+func day(_ *entity.Context, s *accountv1.Statement, q *accountv1.DayQuery) (*accountv1.DayTotals, error) {
 	if totals := s.GetByDay()[q.GetDay()]; totals != nil {
 		return totals, nil
 	}

@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"writ/actors/entity"
 )
 
 // Reasons of an [Error]. docs/guarantee.md says what each promises.
@@ -24,6 +27,7 @@ const (
 	ReasonHandlerPanic    = "HANDLER_PANIC"
 	ReasonNotExecuted     = "NOT_EXECUTED"
 	ReasonOverloaded      = "OVERLOADED"
+	ReasonNotYet          = "NOT_YET"
 	ReasonInFlight        = "IN_FLIGHT"
 	ReasonOutcomeUnknown  = "OUTCOME_UNKNOWN"
 	ReasonExpired         = "EXPIRED"
@@ -73,6 +77,18 @@ func (e *Error) Error() string {
 	return text
 }
 
+// Fields are the fields that a handler has found invalid, each with its problem. Of many or
+// long ones only some are here; Message says how many there are.
+func (e *Error) Fields() map[string]string {
+	fields := map[string]string{}
+	for name, problem := range e.Details {
+		if field, ok := strings.CutPrefix(name, entity.FieldDetail); ok {
+			fields[field] = problem
+		}
+	}
+	return fields
+}
+
 // Unwrap gives the context's error, so that errors.Is finds it.
 func (e *Error) Unwrap() error { return e.Err }
 
@@ -89,6 +105,16 @@ type RejectedError struct {
 	// Version of the entity after the decision.
 	Version  uint64
 	Attempts int
+
+	details *entity.Details // a pointer, since programs compare rejections with ==
+}
+
+// Details are what the handler has given to RejectWith, nil if nothing.
+func (e *RejectedError) Details() entity.Details {
+	if e.details == nil {
+		return nil
+	}
+	return *e.details
 }
 
 func (e *RejectedError) Error() string { return "rejected: " + e.Reason + ": " + e.Message }
@@ -123,6 +149,9 @@ func read(st *status.Status) answer {
 
 func rejected(st *status.Status, info *errdetails.ErrorInfo) *RejectedError {
 	r := &RejectedError{Code: st.Code(), Reason: info.GetReason(), Message: st.Message()}
+	if own := entity.OwnDetails(info.GetMetadata()); own != nil {
+		r.details = &own
+	}
 	// What does not parse stays zero: the decision itself is known.
 	r.Version, _ = strconv.ParseUint(info.GetMetadata()["version"], 10, 64)
 	r.AcceptedAt, _ = time.Parse(time.RFC3339Nano, info.GetMetadata()["accepted_at"])
@@ -147,7 +176,7 @@ type verdict struct {
 func judge(a answer, sent bool) verdict {
 	if a.info {
 		switch a.err.Reason {
-		case ReasonNotExecuted, ReasonOverloaded:
+		case ReasonNotExecuted, ReasonOverloaded, ReasonNotYet:
 			return verdict{again: true}
 		case ReasonOutcomeUnknown:
 			return verdict{again: true, unknown: true}
@@ -182,6 +211,9 @@ func judge(a answer, sent bool) verdict {
 func IsUnknown(err error) bool {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Unknown
+	}
+	if _, ok := errors.AsType[*TypeError](err); ok {
+		return true
 	}
 	return err != nil && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled))
 }

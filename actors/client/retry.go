@@ -102,7 +102,7 @@ func (k *call) run(ctx context.Context) error {
 			return k.failed(*a.err, nil)
 		}
 		if ctx.Err() == nil {
-			k.client.nodes.routes.Store(nil) // they may lead to a node that is cut off
+			k.doubtRoutes(a.err)
 			k.tell(a.err)
 		}
 		if !k.pause(ctx, v, a.err.RetryAfter) {
@@ -111,6 +111,14 @@ func (k *call) run(ctx context.Context) error {
 			}
 			return k.failed(*a.err, context.Cause(ctx))
 		}
+	}
+}
+
+// doubtRoutes forgets the routes, which may lead to a node that is cut off, unless a handler
+// has answered.
+func (k *call) doubtRoutes(last *Error) {
+	if last.Reason != ReasonNotYet {
+		k.client.nodes.routes.Store(nil)
 	}
 }
 
@@ -221,7 +229,9 @@ func (k *call) failed(e Error, cause error) error {
 		e.Message = fmt.Sprintf("%s; last answer: %s", cause, last)
 		return &e
 	}
-	e.Reason = ReasonNotExecuted
+	if e.Reason != ReasonNotYet {
+		e.Reason = ReasonNotExecuted
+	}
 	if e.Unknown {
 		e.Reason = ReasonOutcomeUnknown
 	}

@@ -2,6 +2,7 @@ package entity
 
 import (
 	"fmt"
+	"log/slog"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -17,6 +18,10 @@ type Context struct {
 	emitted []Emission
 	timers  []TimerChange
 	deleted bool
+	tables  Entries
+	entries changedEntries
+	failure error
+	logged  []slog.Record
 }
 
 // Emission is an event that a handler wants sent.
@@ -56,7 +61,7 @@ func (c *Context) Emit(to Address, event proto.Message) {
 	c.emitted = append(c.emitted, Emission{To: Ref{Tenant: c.self.Tenant, Kind: to.Kind, ID: to.ID}, Event: event})
 }
 
-// Delete deletes the entity: when the handler returns nil its state is gone, its
+// Delete deletes the entity: when the handler returns nil state and tables are gone, its
 // timers are cancelled, and the next message finds the kind's initial state. Version
 // and event numbers continue, keys stay for their window and what was applied stays
 // applied, so nothing old is ever taken for new.

@@ -1,6 +1,10 @@
 package entity
 
-import "google.golang.org/protobuf/proto"
+import (
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+)
 
 // Internal is for the runtime: it marks a kind that is a part of Writ. Lists of kinds
 // leave it out, and it takes no commands from clients.
@@ -26,10 +30,12 @@ func (r *Registry) Carry(event proto.Message, fn func(def *Definition, c *Contex
 // After an error, state and context are as they were, so that the event can still be taken.
 func (c *Context) Try(h *Handler, state, command proto.Message) error {
 	before, saved := *c, proto.Clone(state)
+	c.entries = slices.Clone(c.entries)
 	c.source = Ref{} // as in any command
 	_, err := h.call(c, state, command)
 	c.source = before.source
 	if err != nil {
+		before.failure = c.failure
 		*c = before
 		proto.Reset(state)
 		proto.Merge(state, saved)

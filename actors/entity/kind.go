@@ -29,6 +29,7 @@ func NewKind[S proto.Message](name string, options ...KindOption) *Kind[S] {
 		commands: map[protoreflect.FullName]*Handler{},
 		events:   map[protoreflect.FullName]*Handler{},
 		queries:  map[protoreflect.FullName]*Handler{},
+		upgrades: map[protoreflect.FullName]*Handler{},
 		schema:   1,
 	}}
 	for _, o := range options {
@@ -69,14 +70,7 @@ func AtLeastOnce() HandleOption { return func(h *Handler) { h.AtLeastOnce = true
 // Handle defines the handler of command C, whose reply is R. Like On and Read it
 // is called before [NewRegistry], which names what is wrong, and panics afterwards.
 func Handle[S, C, R proto.Message](k *Kind[S], fn func(*Context, S, C) (R, error), options ...HandleOption) {
-	var zero C
-	h := &Handler{Type: messageType(zero), call: func(c *Context, s, m proto.Message) (proto.Message, error) {
-		reply, err := fn(c, s.(S), m.(C))
-		if err != nil {
-			return nil, err
-		}
-		return reply, nil
-	}}
+	h := replying(fn)
 	for _, o := range options {
 		if o == nil {
 			k.def.wrong("an option of command %s is nil", h.name())
@@ -98,15 +92,20 @@ func On[S, E proto.Message](k *Kind[S], fn func(*Context, S, E) error) {
 
 // Read defines the answer R to query Q. It must not change the state.
 func Read[S, Q, R proto.Message](k *Kind[S], fn func(S, Q) (R, error)) {
-	var zero Q
 	var reply R
-	k.def.add("query", k.def.queries, &Handler{Type: messageType(zero), call: func(_ *Context, s, m proto.Message) (proto.Message, error) {
-		reply, err := fn(s.(S), m.(Q))
+	k.def.add("query", k.def.queries, replying(func(_ *Context, s S, q Q) (R, error) { return fn(s, q) }), fn == nil, reply)
+}
+
+// replying is the handler of a command or query.
+func replying[S, M, R proto.Message](fn func(*Context, S, M) (R, error)) *Handler {
+	var zero M
+	return &Handler{Type: messageType(zero), call: func(c *Context, s, m proto.Message) (proto.Message, error) {
+		reply, err := fn(c, s.(S), m.(M))
 		if err != nil {
 			return nil, err
 		}
 		return reply, nil
-	}}, fn == nil, reply)
+	}}
 }
 
 // Handler is one command, event or query of a kind.
@@ -126,7 +125,7 @@ func (h *Handler) name() protoreflect.FullName {
 }
 
 // Call runs the handler. The state is changed in place: hand it a copy. The
-// error is a *[Rejection], or any other error for a handler that failed.
+// error is one that the context has made, or any other for a handler that failed.
 func (h *Handler) Call(c *Context, state, message proto.Message) (proto.Message, error) {
 	return h.call(c, state, message)
 }
@@ -142,6 +141,9 @@ type Definition struct {
 	schema   uint32
 	window   time.Duration
 	problems []error
+
+	upgrades  map[protoreflect.FullName]*Handler // by the former state
+	schedules []Schedule
 
 	internal bool
 	// carrier handles the one event that every kind takes: see [Registry.Carry].
@@ -231,7 +233,7 @@ func linked(t protoreflect.MessageType) bool {
 	return err == nil && found == t
 }
 
-func (d *Definition) check() error {
+func (d *Definition) check() []error {
 	var errs []error
 	if !validKindName(d.name) {
 		errs = append(errs, errors.New("the name must be 1 to 64 letters, digits, '-', '_' or '.'"))
@@ -258,7 +260,7 @@ func (d *Definition) check() error {
 			}
 		}
 	}
-	return errors.Join(append(errs, d.problems...)...)
+	return slices.Concat(errs, d.checkUpgrades(), d.checkSchedules(), d.problems)
 }
 
 func validKindName(name string) bool {
@@ -311,7 +313,7 @@ func NewRegistry(kinds ...Definer) (*Registry, error) {
 			continue
 		}
 		d.registered.Store(true)
-		if err := d.check(); err != nil {
+		for _, err := range d.check() {
 			errs = append(errs, fmt.Errorf("kind %q: %w", d.name, err))
 		}
 		if _, twice := r.kinds[d.name]; twice {

@@ -39,6 +39,25 @@ type Rejection struct {
 	Reason string
 	// Message is for people.
 	Message string
+
+	details *Details // a pointer, since programs compare rejections with ==
+}
+
+// Details are those of [Context.RejectWith], nil if there are none.
+func (r *Rejection) Details() Details {
+	if r.details == nil {
+		return nil
+	}
+	return *r.details
+}
+
+// With returns a copy of r that has these details.
+func (r *Rejection) With(details Details) *Rejection {
+	with := &Rejection{Code: r.Code, Reason: r.Reason, Message: r.Message}
+	if len(details) > 0 {
+		with.details = &details
+	}
+	return with
 }
 
 func (r *Rejection) Error() string { return r.Reason + ": " + r.Message }
@@ -62,6 +81,7 @@ const (
 	// Definitely not executed by this call; retry later with the same key.
 	NotExecuted Reason = "NOT_EXECUTED"
 	Overloaded  Reason = "OVERLOADED"
+	NotYet      Reason = "NOT_YET"
 
 	// Not decided yet.
 	InFlight Reason = "IN_FLIGHT"

@@ -1,0 +1,30 @@
+package account
+
+import (
+	"writ/actors/entity"
+	accountv1 "writ/proto/writ/account/v1"
+)
+
+// The kinds with their states, for client.Get.
+const (
+	Accounts   entity.Name[*accountv1.Balance]   = AccountKind
+	Statements entity.Name[*accountv1.Statement] = StatementKind
+)
+
+// Commands for client.Call, and the query for client.Ask.
+//
+//nolint:gochecknoglobals // declarations, never changed
+var (
+	Deposit  = entity.NewCommand[*accountv1.Deposit, *accountv1.Balance](Accounts)
+	Withdraw = entity.NewCommand[*accountv1.Withdraw, *accountv1.Balance](Accounts)
+	Transfer = entity.NewCommand[*accountv1.Transfer, *accountv1.Balance](Accounts)
+	Day      = entity.NewQuery[*accountv1.DayQuery, *accountv1.DayTotals](Statements)
+)
+
+// Events that other kinds may emit too. An offer is answered to whatever kind has made it.
+//
+//nolint:gochecknoglobals // declarations, never changed
+var (
+	CreditOffered = entity.NewEvent[*accountv1.CreditOffered](Accounts)
+	Posted        = entity.NewEvent[*accountv1.Posted](Statements)
+)

@@ -1,0 +1,102 @@
+package entity
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/proto"
+)
+
+// Singleton gives the entity id a schedule: a repeated timer that exists without anybody
+// having sent a command, in each of the tenants, or else in "default". An entity may have
+// several, under different names.
+//
+// The timer has a Command and Every. It is due After past each multiple of Every since 1970
+// UTC, or since At if that is set: Every 24 hours and After 3 hours is 03:00 UTC. So
+// restarts do not shift it. At only places these times; it does not delay the first.
+//
+// The program of the node that leads decides. A changed schedule replaces the stored one, one
+// that is gone never fires again, and one that was parked starts anew with the next leader.
+// Handlers cannot change it, and it outlives [Context.Delete].
+func Singleton[S proto.Message](k *Kind[S], id, name string, t Timer, tenants ...string) {
+	if k.def.registered.Load() {
+		panic(fmt.Sprintf("entity: schedule %q is defined after kind %q was registered: define all of a kind before NewRegistry", name, k.def.name))
+	}
+	if !validKindName(name) {
+		k.def.wrong("schedule %q: the name must be 1 to 64 letters, digits, '-', '_' or '.'", name)
+	}
+	if len(tenants) == 0 {
+		tenants = []string{"default"}
+	}
+	for _, tenant := range tenants {
+		s := Schedule{Entity: Ref{Tenant: tenant, Kind: k.def.name, ID: id}, Name: SchedulePrefix + name, Timer: t}
+		if k.def.Schedule(s.Entity, s.Name) != nil {
+			k.def.wrong("schedule %q of %s is defined twice", name, s.Entity)
+		}
+		k.def.schedules = append(k.def.schedules, s)
+	}
+}
+
+// SchedulePrefix begins the names of the timers that [Singleton] sets, and of no others.
+const SchedulePrefix = "writ.schedule/"
+
+// Schedule is for the runtime: a timer that [Singleton] has declared.
+type Schedule struct {
+	Entity Ref
+	// Name is the timer's, with [SchedulePrefix].
+	Name  string
+	Timer Timer
+}
+
+// Next is the first of the schedule's times that is not before from.
+func (s *Schedule) Next(from time.Time) time.Time {
+	anchor, every := s.Timer.At, s.Timer.Every
+	if anchor.IsZero() {
+		anchor = time.Unix(0, 0)
+	}
+	anchor = anchor.Add(s.Timer.After)
+	next := from.Truncate(every).Add(anchor.Sub(anchor.Truncate(every)))
+	if next.Before(from) {
+		return next.Add(every)
+	}
+	return next
+}
+
+// Schedules is for the runtime: those of all singletons of the kind.
+func (d *Definition) Schedules() []Schedule { return d.schedules }
+
+// Schedule is for the runtime: it finds one by its timer's name, nil if there is none.
+func (d *Definition) Schedule(of Ref, name string) *Schedule {
+	if i := slices.IndexFunc(d.schedules, func(s Schedule) bool { return s.Entity == of && s.Name == name }); i >= 0 {
+		return &d.schedules[i]
+	}
+	return nil
+}
+
+func (d *Definition) checkSchedules() (errs []error) {
+	for _, s := range d.schedules {
+		if err := s.check(d); err != nil {
+			errs = append(errs, fmt.Errorf("schedule %q of %s: %w", s.Name[len(SchedulePrefix):], s.Entity, err))
+		}
+	}
+	return errs
+}
+
+func (s *Schedule) check(d *Definition) error {
+	named := func(name string) bool { return name != "" && len(name) <= 255 && utf8.ValidString(name) }
+	switch t := s.Timer; {
+	case !named(s.Entity.Tenant) || !named(s.Entity.ID):
+		return errors.New("tenant and id must be texts of 1 to 255 bytes")
+	case t.Every < time.Millisecond:
+		return errors.New("its Every must be at least a millisecond")
+	case t.Command == nil || t.Event != nil || !t.Command.ProtoReflect().IsValid():
+		return errors.New("it must have a Command and no Event")
+	case d.commands[proto.MessageName(t.Command)] == nil:
+		return fmt.Errorf("the kind does not handle command %s", proto.MessageName(t.Command))
+	}
+	_, err := proto.Marshal(s.Timer.Command)
+	return err
+}

@@ -1,0 +1,92 @@
+package entity
+
+import (
+	"fmt"
+	"iter"
+
+	"google.golang.org/protobuf/proto"
+)
+
+// Table names entries that each entity keeps beside its state, ordered by the bytes of
+// their keys:
+//
+//	const lines entity.Table[*shopv1.Line] = "lines"
+//
+// A state is written whole with every message; of a table only what is touched is read or
+// written. Changes commit with the state or are dropped with it, and [Context.Delete]
+// empties all tables. Keep counts and sums in the state.
+//
+// The name has the form of a kind's. A key is any bytes, at most 1024. A table keeps its
+// message, whose fields may change. No method returns an error: if one fails, the handler
+// ends there and nothing is stored.
+type Table[V proto.Message] string
+
+// Get returns a copy of the value under a key, or nil and false.
+func (t Table[V]) Get(c *Context, key string) (value V, ok bool) {
+	at := t.prefix(c) + key
+	e := c.first(at, at+"\x00")
+	if e == nil {
+		return value, false
+	}
+	return t.decode(c, e), true
+}
+
+// Put stores the value as it is now.
+func (t Table[V]) Put(c *Context, key string, value V) {
+	if len(key) > tableKeyMost {
+		c.fail(OverLimit("key in table "+string(t), "of a table's key", len(key), tableKeyMost))
+	}
+	if any(value) == nil || !value.ProtoReflect().IsValid() {
+		c.fail(fmt.Errorf("table %s: the value is nil: to remove an entry, call Delete", t))
+	}
+	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(value)
+	if err != nil {
+		c.fail(fmt.Errorf("table %s: %w", t, err))
+	}
+	c.entries.set(&Entry{Key: t.prefix(c) + key, Type: string(proto.MessageName(value)), Data: data})
+}
+
+const tableKeyMost = 1024
+
+// Delete removes the entry under a key, if there is one.
+func (t Table[V]) Delete(c *Context, key string) {
+	if len(key) <= tableKeyMost {
+		c.entries.set(&Entry{Key: t.prefix(c) + key})
+	}
+}
+
+// Range yields the entries with from ≤ key < to in order; an empty to means the end. Each is
+// read when its turn comes, so the loop may stop early, and may put and delete.
+func (t Table[V]) Range(c *Context, from, to string) iter.Seq2[string, V] {
+	return func(yield func(string, V) bool) {
+		prefix := t.prefix(c)
+		end := prefix + to
+		if to == "" {
+			end = string(t) + "\x01"
+		}
+		for e := c.first(prefix+from, end); e != nil; e = c.first(e.Key+"\x00", end) {
+			if !yield(e.Key[len(prefix):], t.decode(c, e)) {
+				return
+			}
+		}
+	}
+}
+
+func (t Table[V]) prefix(c *Context) string {
+	if !validKindName(string(t)) {
+		c.fail(fmt.Errorf("table %q: the name must be 1 to 64 letters, digits, '-', '_' or '.'", t))
+	}
+	return string(t) + "\x00"
+}
+
+func (t Table[V]) decode(c *Context, e *Entry) (value V) {
+	of := messageType(value)
+	if of == nil || string(of.Descriptor().FullName()) != e.Type {
+		c.fail(fmt.Errorf("table %s holds a %s, not a %T: a table keeps its message", t, e.Type, value))
+	}
+	value = of.New().Interface().(V)
+	if err := proto.Unmarshal(e.Data, value); err != nil {
+		c.fail(fmt.Errorf("table %s: %w", t, err))
+	}
+	return value
+}

@@ -1,0 +1,78 @@
+package entity
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// Upgrade lets a kind read states that were stored as the message Old. New is the kind's
+// state, or the Old of another upgrade. Handlers, reads and lists see only the result, which
+// is stored with the entity's next change. Until then fn runs at every read, on any
+// replica, so it must depend on nothing but its argument. Keep it while an old state may exist.
+//
+// A node whose program does not have the new message refuses an entity that was stored with it.
+func Upgrade[S, Old, New proto.Message](k *Kind[S], fn func(Old) New) {
+	var old Old
+	var next New
+	h := &Handler{Type: messageType(old), call: func(_ *Context, state, _ proto.Message) (proto.Message, error) {
+		return fn(state.(Old)), nil
+	}}
+	k.def.add("former state", k.def.upgrades, h, fn == nil, next)
+}
+
+// checkUpgrades makes sure that every chain of upgrades ends at the kind's state.
+func (d *Definition) checkUpgrades() (errs []error) {
+	for _, name := range slices.Sorted(maps.Keys(d.upgrades)) {
+		h := d.upgrades[name]
+		if h.Type == d.state {
+			errs = append(errs, fmt.Errorf("%s is its state and cannot be upgraded", name))
+			continue
+		}
+		for range d.upgrades {
+			if h != nil && h.Reply != nil && h.Reply != d.state {
+				h = d.upgrades[h.Reply.Descriptor().FullName()]
+			}
+		}
+		if h == nil || h.Reply != d.state {
+			errs = append(errs, fmt.Errorf("the upgrades of %s do not lead to its state", name))
+		}
+	}
+	return errs
+}
+
+// OtherStateError is for the runtime: a stored state is neither the kind's nor a former one.
+type OtherStateError struct{ Stored, Defined string }
+
+func (e *OtherStateError) Error() string {
+	return fmt.Sprintf("its stored state is a %s, and the kind is defined here with a %s: a kind keeps its state message, or names the former one in entity.Upgrade", e.Stored, e.Defined)
+}
+
+// DecodeState is for the runtime: the state that stored bytes of the named message stand
+// for, upgraded if need be.
+func (d *Definition) DecodeState(message string, data []byte) (state proto.Message, err error) {
+	of, h := d.state, d.upgrades[protoreflect.FullName(message)]
+	if h != nil {
+		of = h.Type
+	} else if defined := string(of.Descriptor().FullName()); message != defined {
+		return nil, &OtherStateError{Stored: message, Defined: defined}
+	}
+	state = of.New().Interface()
+	if err := proto.Unmarshal(data, state); err != nil {
+		return nil, fmt.Errorf("decode state: %w", err)
+	}
+	defer func() {
+		if p := recover(); p != nil {
+			state, err = nil, fmt.Errorf("the upgrade of %s panicked: %v", h.name(), p)
+		}
+	}()
+	for ; h != nil; h = d.upgrades[proto.MessageName(state)] {
+		if state, _ = h.call(nil, state, nil); !state.ProtoReflect().IsValid() {
+			return nil, fmt.Errorf("the upgrade of %s returned nil", h.name())
+		}
+	}
+	return state, nil
+}
