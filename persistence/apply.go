@@ -7,6 +7,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"writ/actors/entity"
+	"writ/internal/format"
 	"writ/internal/mutant"
 )
 
@@ -68,13 +69,16 @@ func (s *Store) applyEntry(index, term uint64) []error {
 			s.meta.LogTime = a.entry.logTime
 		}
 	}
+	// The file follows the log: it becomes newer than a reader only through an
+	// entry that this reader has refused.
+	s.meta.Format = max(s.meta.Format, a.entry.format)
+	for len(s.meta.Hashes) < len(bucketsOf(s.meta.Format)) {
+		s.meta.Hashes = append(s.meta.Hashes, 0)
+	}
 	results := make([]error, len(a.entry.records))
 	for i := range a.entry.records {
 		results[i] = s.applyRecord(&a.entry.records[i], term)
 	}
-	// The file follows the log: it becomes newer than a reader only through an
-	// entry that this reader has refused.
-	s.meta.Format = max(s.meta.Format, a.entry.format)
 	s.meta.Index, s.meta.Term = index, term
 	s.active.records += len(results)
 	s.state.change++
@@ -112,6 +116,8 @@ func (s *Store) applyRecord(r *record, term uint64) error {
 		s.commit(&r.commit)
 	case bodyLane:
 		return s.updateLane(&r.lane)
+	case bodyReindex:
+		return s.reindex(&r.reindex)
 	case bodyExpire:
 		return s.expire(r.through)
 	case bodyCheckpoint:
@@ -133,7 +139,7 @@ func (s *Store) commit(c *commit) {
 	for i := range c.mutations {
 		m := &c.mutations[i]
 		if m.bucket == stateBucket && len(m.subkey) == 0 {
-			v.state, statePut = m.value, m.present
+			v.state, v.indexed, statePut = m.value, m.indexed, m.present
 			continue
 		}
 		s.mutate(m)
@@ -148,7 +154,11 @@ func (s *Store) commit(c *commit) {
 		v.state = nil
 	}
 	v.deleted = c.tombstone || (v.deleted && !statePut)
-	s.put(stateBucket, p.key, v.encode(), p.old)
+	if (statePut || c.tombstone) && s.meta.Format >= format.Catalog {
+		v.changed = n.Changes + 1 + c.further
+		s.recent.add(v.changed, p.key)
+	}
+	s.putEntity(v)
 	for i := range c.rows {
 		row := &c.rows[i]
 		// The number has never been used in this lane, so nothing lies below it.
@@ -168,7 +178,13 @@ func (s *Store) commit(c *commit) {
 
 // mutate changes a value beside the entity's own state.
 func (s *Store) mutate(m *mutation) {
-	key := string(appendPart(append(s.apply.key[:0], s.apply.plan.name...), m.subkey))
+	name := append(s.apply.key[:0], s.apply.plan.name...)
+	if m.bucket == tablesBucket {
+		s.apply.key = append(name, m.subkey...) // a length would spoil the order of ranges
+	} else {
+		s.apply.key = appendPart(name, m.subkey)
+	}
+	key := string(s.apply.key)
 	old := s.apply.view.get(m.bucket, key)
 	if m.bucket == timersBucket {
 		s.indexTimer(key, old.value, m.value)

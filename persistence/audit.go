@@ -53,6 +53,7 @@ type auditor struct {
 	hashes   [bucketCount + 1]uint64
 	digest   *xxhash.Digest
 	versions uint64
+	indexed  uint64 // the hash that the bucket indexes should have
 	epochs   uint64 // highest epoch of an applied mark
 	source   entity.Ref
 	sourceN  uint64 // rows numbered by source
@@ -86,7 +87,7 @@ func (s *Store) Audit(ctx context.Context) (*Audit, error) {
 }
 
 func (a *auditor) count() error {
-	for _, part := range []func() error{a.entities, a.keys, a.lanes, a.marks, a.parked, a.timers} {
+	for _, part := range []func() error{a.entities, a.keys, a.lanes, a.marks, a.parked, a.timers, a.tables, a.indexes} {
 		if err := part(); err != nil {
 			return err
 		}
@@ -125,6 +126,7 @@ func (a *auditor) entities() error {
 		if err != nil {
 			a.find("state: %q: %v", key, err)
 		}
+		a.expectIndexed(key, v.indexed)
 		a.Entities++
 		a.Effects += v.decided
 		a.versions += v.version
@@ -250,6 +252,10 @@ func (a *auditor) parked() error {
 	})
 }
 
+func (a *auditor) tables() error {
+	return a.every(tablesBucket, "", func(string, []byte) error { return nil })
+}
+
 // conclude compares the recount with the head.
 func (a *auditor) conclude() {
 	n := a.meta.Counters
@@ -277,8 +283,8 @@ func (a *auditor) conclude() {
 		a.find("events applied: counted %d, the counters say %d", a.Applied, n.Applied)
 	}
 	for _, b := range buckets {
-		if a.hashes[b] != a.meta.Hashes[b-1] {
-			a.find("bucket %s: the hash of its content is %016x, the head says %016x", bucketNames[b], a.hashes[b], a.meta.Hashes[b-1])
+		if a.hashes[b] != hashOf(a.meta, b) {
+			a.find("bucket %s: the hash of its content is %016x, the head says %016x", bucketNames[b], a.hashes[b], hashOf(a.meta, b))
 		}
 	}
 	if a.unnamed > 0 {

@@ -17,6 +17,7 @@ import (
 type content struct {
 	head        *recordv1.ShardMeta
 	generations generations
+	census      census
 }
 
 // reading collects it. The bucket meta is read first.
@@ -84,6 +85,9 @@ func (r *reading) pair(path []string, key, value []byte) error {
 	if b == 0 {
 		return errors.New("no such bucket in this format")
 	}
+	if b == stateBucket {
+		r.census.read(key, value)
+	}
 	if b != idemBucket {
 		r.hashes[b] += pairHash(&r.digest, b, string(key), value)
 		return nil
@@ -143,11 +147,11 @@ func (r *reading) finish() error {
 	if r.odd != nil {
 		return r.odd
 	}
-	if r.head.Counters == nil || len(r.head.Hashes) != bucketCount || r.head.GenerationWidth <= 0 {
+	if r.head.Counters == nil || len(r.head.Hashes) < len(bucketsOf(format.Base)) || len(r.head.Hashes) > len(bucketsOf(r.head.Format)) || r.head.GenerationWidth <= 0 {
 		return errors.New("head is incomplete")
 	}
 	for _, b := range buckets {
-		if r.hashes[b] != r.head.Hashes[b-1] {
+		if r.hashes[b] != hashOf(r.head, b) {
 			return fmt.Errorf("content of bucket %s does not match its hash", bucketNames[b])
 		}
 	}

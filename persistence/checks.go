@@ -3,6 +3,7 @@ package persistence
 import (
 	"github.com/cespare/xxhash/v2"
 
+	"writ/internal/format"
 	"writ/internal/mutant"
 )
 
@@ -237,13 +238,12 @@ func (s *Store) planMark(source name) (int, error) {
 	return len(p.marks) - 1, nil
 }
 
-// checkMutations: in format 1 a record changes its own entity's state and
-// timers.
+// checkMutations: a record changes its own entity's state, timers and tables.
 func (s *Store) checkMutations(c *commit) error {
 	for i := range c.mutations {
 		m := &c.mutations[i]
 		switch {
-		case m.bucket != stateBucket && m.bucket != timersBucket:
+		case m.bucket != stateBucket && m.bucket != timersBucket && (m.bucket != tablesBucket || s.meta.Format < format.Tables):
 			return refuse("mutation", "mutation %d is for bucket %d", i, m.bucket)
 		case m.entity != nil && !m.entity.equal(c.entity):
 			return refuse("mutation", "mutation %d is for %v", i, m.entity.ref())
@@ -251,6 +251,10 @@ func (s *Store) checkMutations(c *commit) error {
 			return refuse("mutation", "mutation %d neither deletes nor sets a value, or both", i)
 		case len(s.apply.plan.name)+len(m.subkey)+3*numberSize > maxKeySize:
 			return refuse("size", "the sub-key of mutation %d is too long", i)
+		case len(m.indexed) > 0:
+			if err := s.checkIndexed(m.indexed); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

@@ -19,6 +19,7 @@ const (
 	bodyLane       body = 5
 	bodyExpire     body = 6
 	bodyCheckpoint body = 7
+	bodyReindex    body = 10
 	bodyNote       body = 15
 )
 
@@ -39,6 +40,7 @@ type record struct {
 	start       termStart
 	commit      commit
 	lane        laneUpdate
+	reindex     reindex
 	through     uint64 // of an Expire
 	audit       []byte // of a Checkpoint
 }
@@ -69,6 +71,7 @@ type mutation struct {
 	delete  bool
 	value   []byte
 	present bool // value is set
+	indexed []byte
 }
 
 type idemKey struct {
@@ -168,7 +171,7 @@ func (r *record) decode(b []byte) error {
 			r.epoch = s.uint()
 		case 2:
 			r.term = s.uint()
-		case 3, 4, 5, 6, 7, 15:
+		case 3, 4, 5, 6, 7, 10, 15:
 			if r.body != 0 {
 				return errTwice
 			}
@@ -194,6 +197,8 @@ func (r *record) decodeBody(b []byte) error {
 		return r.commit.decode(b)
 	case bodyLane:
 		return r.lane.decode(b)
+	case bodyReindex:
+		return r.reindex.decode(b)
 	case bodyExpire, bodyCheckpoint, bodyNote: // one field each
 	}
 	s := scanner{rest: b}
@@ -284,6 +289,8 @@ func (m *mutation) decode(b []byte) error {
 			m.delete = s.flag()
 		case 5:
 			m.value, m.present = s.bytes(), true
+		case 6:
+			m.indexed = s.bytes()
 		default:
 			s.unknown()
 		}

@@ -22,8 +22,8 @@
 // below the index are skipped. Apply never waits for a flush: the caller bounds
 // [Store.UnflushedBytes] at admission.
 //
-// The file has the buckets meta, state, idem, outbox, applied, lanes, timers and
-// parked; keys.go has the keys. Idempotency keys stand in a bucket per
+// The file has the buckets meta, state, idem, outbox, applied, lanes, timers, parked,
+// tables and indexes; keys.go has the keys. Idempotency keys stand in a bucket per
 // generation, a slice of log time, so that forgetting them drops whole buckets.
 // A snapshot is a copy of the file.
 //
@@ -32,6 +32,7 @@
 //   - Content and index change in one transaction, or by one rename.
 //   - Every hash is the sum over what is in its bucket, and every counter is what
 //     a recount finds; [Store.Audit] counts.
+//   - The bucket indexes holds exactly the values that the entities' records name.
 //   - A lane's rows are exactly those numbered and not confirmed.
 //   - No number and no live idempotency key is ever used twice, deletion of the
 //     entity included.

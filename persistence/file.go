@@ -11,6 +11,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"writ/internal/durable"
+	"writ/internal/format"
 	"writ/internal/system"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -116,7 +117,7 @@ func createFile(path string, head *recordv1.ShardMeta) error {
 		return err
 	}
 	err = db.Update(func(tx *bolt.Tx) error {
-		for _, name := range bucketNames {
+		for _, name := range bucketNames[:1+len(bucketsOf(format.Base))] {
 			if _, err := tx.CreateBucket([]byte(name)); err != nil {
 				return err
 			}

@@ -184,7 +184,13 @@ func (b *batch) write(db *bolt.DB) error {
 }
 
 func (b *batch) writeBucket(tx *bolt.Tx, bucket bucket) (err error) {
-	to := tx.Bucket([]byte(bucketNames[bucket]))
+	if b.level.trees[bucket].Len() == 0 {
+		return nil
+	}
+	to, err := tx.CreateBucketIfNotExists([]byte(bucketNames[bucket]))
+	if err != nil {
+		return err
+	}
 	if bucket == outboxBucket {
 		to.FillPercent = ascendingFill
 	}

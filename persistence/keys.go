@@ -7,6 +7,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"writ/actors/entity"
+	"writ/internal/format"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -20,6 +21,8 @@ import (
 //	lanes, parked   tenant kind id of the source, of the destination
 //	outbox          the lane's key, then the lane sequence
 //	applied         tenant kind id of the destination, of the source
+//	tables          tenant kind id, then the subkey without a length
+//	indexes         tenant kind index, revision, value, id (index.go)
 //
 // Generations and sequences are 8 bytes, big endian: in order of their value.
 // The encoding of an entity is also what its shard hash is computed over.
@@ -33,12 +36,14 @@ const (
 	lanesBucket   = recordv1.Bucket_LANES
 	timersBucket  = recordv1.Bucket_TIMERS
 	parkedBucket  = recordv1.Bucket_PARKED
+	tablesBucket  = recordv1.Bucket_TABLES
+	indexesBucket = recordv1.Bucket_INDEXES
 )
 
 // buckets are the buckets with content, in the order of the hashes in the meta.
 //
 //nolint:gochecknoglobals // a constant
-var buckets = [...]bucket{stateBucket, idemBucket, outboxBucket, appliedBucket, lanesBucket, timersBucket, parkedBucket}
+var buckets = [...]bucket{stateBucket, idemBucket, outboxBucket, appliedBucket, lanesBucket, timersBucket, parkedBucket, tablesBucket, indexesBucket}
 
 const (
 	bucketCount = len(buckets)
@@ -55,7 +60,24 @@ const (
 // meta holds the head and the heads of the key generations.
 //
 //nolint:gochecknoglobals // a constant
-var bucketNames = [bucketCount + 1]string{"meta", "state", "idem", "outbox", "applied", "lanes", "timers", "parked"}
+var bucketNames = [bucketCount + 1]string{"meta", "state", "idem", "outbox", "applied", "lanes", "timers", "parked", "tables", "indexes"}
+
+// bucketsOf are the buckets of a format. The head has a hash for these alone, so that it is
+// what an older program makes. Those of format 3 appear in the file with their first pair.
+func bucketsOf(f uint32) []bucket {
+	if f < format.Catalog {
+		return buckets[:parkedBucket]
+	}
+	return buckets[:]
+}
+
+// hashOf is the hash that a head has of a bucket: that of nothing, if it has none.
+func hashOf(head *recordv1.ShardMeta, b bucket) uint64 {
+	if int(b) > len(head.Hashes) {
+		return 0
+	}
+	return head.Hashes[b-1]
+}
 
 var errKey = errors.New("key is not a tuple")
 

@@ -154,6 +154,9 @@ func (v *view) get(b bucket, key string) found {
 
 func (v *view) fromFile(b bucket, key string) []byte {
 	in := v.bucket(b)
+	if in == nil && b >= tablesBucket {
+		return nil // nothing was ever written there
+	}
 	v.key = append(v.key[:0], key...)
 	if b != idemBucket {
 		return in.Get(v.key)

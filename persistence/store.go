@@ -39,6 +39,8 @@ type Store struct {
 	frozen      *level // being written; nil if no flush is on its way
 	meta        *recordv1.ShardMeta
 	generations generations
+	census      census
+	recent      recent
 	state       state
 	audits      audits
 	news        chan struct{} // closed, and made anew, when waiters should look again
@@ -90,7 +92,7 @@ func newHead(cfg Config) *recordv1.ShardMeta {
 		Epoch:             cfg.Epoch,
 		ReplicaGeneration: cfg.Generation,
 		Counters:          &recordv1.Counters{},
-		Hashes:            make([]uint64, bucketCount),
+		Hashes:            make([]uint64, len(bucketsOf(format.Base))),
 		GenerationWidth:   int64(cfg.GenerationWidth),
 	}
 }
@@ -126,6 +128,8 @@ func Open(cfg Config) (*Store, error) {
 // caller holds mu, or is alone.
 func (s *Store) adopt(db *bolt.DB, c *content) {
 	s.db, s.meta, s.generations = db, c.head, c.generations
+	s.census = c.census
+	s.recent.reset(c.head.Counters.Changes)
 	if s.active == nil || !mutant.Off(mutant.DropAtRestore) {
 		s.active, s.frozen = newLevel(), nil
 	}
@@ -144,6 +148,7 @@ func (s *Store) Close() error {
 		return nil
 	}
 	s.state.closed = true
+	s.recent.wakeAll()
 	err, db := s.state.failure, s.db
 	s.tell()
 	s.mu.Unlock()

@@ -16,6 +16,8 @@ type entityValue struct {
 	version, sequence, decided uint64
 	state                      []byte // encoded Payload; nil if unset
 	deleted                    bool
+	changed                    uint64
+	indexed                    []byte // encoded Indexed
 }
 
 func parseEntity(b []byte) (v entityValue, err error) {
@@ -32,6 +34,10 @@ func parseEntity(b []byte) (v entityValue, err error) {
 			v.state = s.bytes()
 		case 5:
 			v.deleted = s.flag()
+		case 6:
+			v.changed = s.uint()
+		case 7:
+			v.indexed = s.bytes()
 		default:
 			s.unknown()
 		}
@@ -40,14 +46,19 @@ func parseEntity(b []byte) (v entityValue, err error) {
 }
 
 func (v entityValue) encode() []byte {
-	b := make([]byte, 0, len(v.state)+32)
+	b := make([]byte, 0, len(v.state)+len(v.indexed)+32)
 	b = appendUint(b, 1, v.version)
 	b = appendUint(b, 2, v.sequence)
 	b = appendUint(b, 3, v.decided)
 	if v.state != nil {
 		b = appendBytes(b, 4, v.state)
 	}
-	return appendUint(b, 5, protowire.EncodeBool(v.deleted))
+	b = appendUint(b, 5, protowire.EncodeBool(v.deleted))
+	b = appendUint(b, 6, v.changed)
+	if len(v.indexed) > 0 {
+		b = appendBytes(b, 7, v.indexed)
+	}
+	return b
 }
 
 // laneValue is a Lane.

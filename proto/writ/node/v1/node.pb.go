@@ -5523,7 +5523,7 @@ var File_writ_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x17google/rpc/status.proto\x1a\x1ewrit/node/v1/definitions.proto\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\xee\x02\n" +
+	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x17google/rpc/status.proto\x1a\x1awrit/node/v1/catalog.proto\x1a\x1ewrit/node/v1/definitions.proto\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\xee\x02\n" +
 	"\x0eForwardRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -5990,7 +5990,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\rInspectedLane\x125\n" +
 	"\vdestination\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12(\n" +
 	"\x04lane\x18\x02 \x01(\v2\x14.writ.record.v1.LaneR\x04lane\x12'\n" +
-	"\x04rows\x18\x03 \x03(\v2\x13.writ.record.v1.RowR\x04rows2\xd6\x05\n" +
+	"\x04rows\x18\x03 \x03(\v2\x13.writ.record.v1.RowR\x04rows2\x9b\x06\n" +
 	"\vNodeService\x12F\n" +
 	"\aForward\x12\x1c.writ.node.v1.ForwardRequest\x1a\x1d.writ.node.v1.ForwardResponse\x12W\n" +
 	"\fDeliverBatch\x12!.writ.node.v1.DeliverBatchRequest\x1a\".writ.node.v1.DeliverBatchResponse0\x01\x12F\n" +
@@ -6000,7 +6000,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06Report\x12\x1b.writ.node.v1.ReportRequest\x1a\x1c.writ.node.v1.ReportResponse\x12R\n" +
 	"\vLookupLanes\x12 .writ.node.v1.LookupLanesRequest\x1a!.writ.node.v1.LookupLanesResponse\x12R\n" +
 	"\vNoteCrashes\x12 .writ.node.v1.NoteCrashesRequest\x1a!.writ.node.v1.NoteCrashesResponse\x12L\n" +
-	"\tGuarantee\x12\x1e.writ.node.v1.GuaranteeRequest\x1a\x1f.writ.node.v1.GuaranteeResponse2\x8f\x0e\n" +
+	"\tGuarantee\x12\x1e.writ.node.v1.GuaranteeRequest\x1a\x1f.writ.node.v1.GuaranteeResponse\x12C\n" +
+	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\x8f\x0e\n" +
 	"\fAdminService\x12C\n" +
 	"\x06Status\x12\x1b.writ.node.v1.StatusRequest\x1a\x1c.writ.node.v1.StatusResponse\x12O\n" +
 	"\n" +
@@ -6148,14 +6149,16 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*v11.KeyRecord)(nil),             // 98: writ.record.v1.KeyRecord
 	(*v12.Ledger)(nil),                // 99: writ.sink.v1.Ledger
 	(*Definition)(nil),                // 100: writ.node.v1.Definition
-	(*ListDefinitionsRequest)(nil),    // 101: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 102: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 103: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 104: writ.node.v1.CountCallsRequest
-	(*ListDefinitionsResponse)(nil),   // 105: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 106: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 107: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 108: writ.node.v1.CountCallsResponse
+	(*SearchRequest)(nil),             // 101: writ.node.v1.SearchRequest
+	(*ListDefinitionsRequest)(nil),    // 102: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 103: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 104: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 105: writ.node.v1.CountCallsRequest
+	(*SearchResponse)(nil),            // 106: writ.node.v1.SearchResponse
+	(*ListDefinitionsResponse)(nil),   // 107: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 108: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 109: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 110: writ.node.v1.CountCallsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
 	84,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
@@ -6242,61 +6245,63 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	66,  // 81: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
 	68,  // 82: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
 	70,  // 83: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	27,  // 84: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	31,  // 85: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	35,  // 86: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	37,  // 87: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	39,  // 88: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	55,  // 89: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	57,  // 90: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	59,  // 91: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	61,  // 92: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	72,  // 93: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	42,  // 94: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	44,  // 95: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	63,  // 96: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	48,  // 97: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	50,  // 98: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	53,  // 99: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	46,  // 100: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	74,  // 101: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	101, // 102: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	102, // 103: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	103, // 104: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	104, // 105: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	4,   // 106: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	8,   // 107: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	12,  // 108: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	14,  // 109: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	16,  // 110: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	18,  // 111: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	67,  // 112: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	69,  // 113: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	71,  // 114: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	28,  // 115: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	32,  // 116: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	36,  // 117: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	38,  // 118: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	41,  // 119: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	56,  // 120: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	58,  // 121: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	60,  // 122: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	62,  // 123: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	73,  // 124: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	43,  // 125: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	45,  // 126: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	64,  // 127: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	49,  // 128: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	52,  // 129: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	54,  // 130: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	47,  // 131: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	75,  // 132: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	105, // 133: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	106, // 134: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	107, // 135: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	108, // 136: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	106, // [106:137] is the sub-list for method output_type
-	75,  // [75:106] is the sub-list for method input_type
+	101, // 84: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	27,  // 85: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	31,  // 86: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	35,  // 87: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	37,  // 88: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	39,  // 89: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	55,  // 90: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	57,  // 91: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	59,  // 92: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	61,  // 93: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	72,  // 94: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	42,  // 95: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	44,  // 96: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	63,  // 97: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	48,  // 98: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	50,  // 99: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	53,  // 100: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	46,  // 101: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	74,  // 102: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	102, // 103: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	103, // 104: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	104, // 105: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	105, // 106: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	4,   // 107: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	8,   // 108: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	12,  // 109: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	14,  // 110: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	16,  // 111: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	18,  // 112: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	67,  // 113: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	69,  // 114: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	71,  // 115: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	106, // 116: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	28,  // 117: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	32,  // 118: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	36,  // 119: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	38,  // 120: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	41,  // 121: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	56,  // 122: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	58,  // 123: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	60,  // 124: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	62,  // 125: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	73,  // 126: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	43,  // 127: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	45,  // 128: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	64,  // 129: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	49,  // 130: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	52,  // 131: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	54,  // 132: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	47,  // 133: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	75,  // 134: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	107, // 135: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	108, // 136: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	109, // 137: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	110, // 138: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	107, // [107:139] is the sub-list for method output_type
+	75,  // [75:107] is the sub-list for method input_type
 	75,  // [75:75] is the sub-list for extension type_name
 	75,  // [75:75] is the sub-list for extension extendee
 	0,   // [0:75] is the sub-list for field type_name
@@ -6307,6 +6312,7 @@ func file_writ_node_v1_node_proto_init() {
 	if File_writ_node_v1_node_proto != nil {
 		return
 	}
+	file_writ_node_v1_catalog_proto_init()
 	file_writ_node_v1_definitions_proto_init()
 	file_writ_node_v1_node_proto_msgTypes[0].OneofWrappers = []any{
 		(*ForwardRequest_Submit)(nil),

@@ -31,6 +31,7 @@ const (
 	NodeService_LookupLanes_FullMethodName   = "/writ.node.v1.NodeService/LookupLanes"
 	NodeService_NoteCrashes_FullMethodName   = "/writ.node.v1.NodeService/NoteCrashes"
 	NodeService_Guarantee_FullMethodName     = "/writ.node.v1.NodeService/Guarantee"
+	NodeService_Search_FullMethodName        = "/writ.node.v1.NodeService/Search"
 )
 
 // NodeServiceClient is the client API for NodeService service.
@@ -62,6 +63,8 @@ type NodeServiceClient interface {
 	NoteCrashes(ctx context.Context, in *NoteCrashesRequest, opts ...grpc.CallOption) (*NoteCrashesResponse, error)
 	// Guarantee tells to what extent the guarantee holds, as the node asked sees it.
 	Guarantee(ctx context.Context, in *GuaranteeRequest, opts ...grpc.CallOption) (*GuaranteeResponse, error)
+	// Search asks a replica for its part of a list, a history or a stream of changes.
+	Search(ctx context.Context, in *SearchRequest, opts ...grpc.CallOption) (*SearchResponse, error)
 }
 
 type nodeServiceClient struct {
@@ -171,6 +174,16 @@ func (c *nodeServiceClient) Guarantee(ctx context.Context, in *GuaranteeRequest,
 	return out, nil
 }
 
+func (c *nodeServiceClient) Search(ctx context.Context, in *SearchRequest, opts ...grpc.CallOption) (*SearchResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SearchResponse)
+	err := c.cc.Invoke(ctx, NodeService_Search_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // NodeServiceServer is the server API for NodeService service.
 // All implementations must embed UnimplementedNodeServiceServer
 // for forward compatibility.
@@ -200,6 +213,8 @@ type NodeServiceServer interface {
 	NoteCrashes(context.Context, *NoteCrashesRequest) (*NoteCrashesResponse, error)
 	// Guarantee tells to what extent the guarantee holds, as the node asked sees it.
 	Guarantee(context.Context, *GuaranteeRequest) (*GuaranteeResponse, error)
+	// Search asks a replica for its part of a list, a history or a stream of changes.
+	Search(context.Context, *SearchRequest) (*SearchResponse, error)
 	mustEmbedUnimplementedNodeServiceServer()
 }
 
@@ -236,6 +251,9 @@ func (UnimplementedNodeServiceServer) NoteCrashes(context.Context, *NoteCrashesR
 }
 func (UnimplementedNodeServiceServer) Guarantee(context.Context, *GuaranteeRequest) (*GuaranteeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Guarantee not implemented")
+}
+func (UnimplementedNodeServiceServer) Search(context.Context, *SearchRequest) (*SearchResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Search not implemented")
 }
 func (UnimplementedNodeServiceServer) mustEmbedUnimplementedNodeServiceServer() {}
 func (UnimplementedNodeServiceServer) testEmbeddedByValue()                     {}
@@ -413,6 +431,24 @@ func _NodeService_Guarantee_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
+func _NodeService_Search_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SearchRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).Search(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_Search_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).Search(ctx, req.(*SearchRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // NodeService_ServiceDesc is the grpc.ServiceDesc for NodeService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -451,6 +487,10 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Guarantee",
 			Handler:    _NodeService_Guarantee_Handler,
+		},
+		{
+			MethodName: "Search",
+			Handler:    _NodeService_Search_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

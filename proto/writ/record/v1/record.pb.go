@@ -37,6 +37,9 @@ const (
 	Bucket_LANES              Bucket = 5
 	Bucket_TIMERS             Bucket = 6
 	Bucket_PARKED             Bucket = 7
+	// From format 3 on.
+	Bucket_TABLES  Bucket = 8
+	Bucket_INDEXES Bucket = 9
 )
 
 // Enum value maps for Bucket.
@@ -50,6 +53,8 @@ var (
 		5: "LANES",
 		6: "TIMERS",
 		7: "PARKED",
+		8: "TABLES",
+		9: "INDEXES",
 	}
 	Bucket_value = map[string]int32{
 		"BUCKET_UNSPECIFIED": 0,
@@ -60,6 +65,8 @@ var (
 		"LANES":              5,
 		"TIMERS":             6,
 		"PARKED":             7,
+		"TABLES":             8,
+		"INDEXES":            9,
 	}
 )
 
@@ -139,7 +146,7 @@ func (x Outcome_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome_Decision.Descriptor instead.
 func (Outcome_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{12, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15, 0}
 }
 
 type Lane_Status int32
@@ -188,7 +195,7 @@ func (x Lane_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Lane_Status.Descriptor instead.
 func (Lane_Status) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26, 0}
 }
 
 // CatchUp says what becomes of the times that a timer has missed.
@@ -239,7 +246,7 @@ func (x Timer_CatchUp) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Timer_CatchUp.Descriptor instead.
 func (Timer_CatchUp) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27, 0}
 }
 
 // Ref names an entity. The tenant is part of the identity everywhere.
@@ -637,6 +644,7 @@ type Record struct {
 	//	*Record_Lane
 	//	*Record_Expire
 	//	*Record_Checkpoint
+	//	*Record_Reindex
 	//	*Record_Note
 	Body          isRecord_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
@@ -739,6 +747,15 @@ func (x *Record) GetCheckpoint() *Checkpoint {
 	return nil
 }
 
+func (x *Record) GetReindex() *Reindex {
+	if x != nil {
+		if x, ok := x.Body.(*Record_Reindex); ok {
+			return x.Reindex
+		}
+	}
+	return nil
+}
+
 func (x *Record) GetNote() *Note {
 	if x != nil {
 		if x, ok := x.Body.(*Record_Note); ok {
@@ -772,6 +789,10 @@ type Record_Checkpoint struct {
 	Checkpoint *Checkpoint `protobuf:"bytes,7,opt,name=checkpoint,proto3,oneof"`
 }
 
+type Record_Reindex struct {
+	Reindex *Reindex `protobuf:"bytes,10,opt,name=reindex,proto3,oneof"`
+}
+
 type Record_Note struct {
 	// Far from the others: no release writes it.
 	Note *Note `protobuf:"bytes,15,opt,name=note,proto3,oneof"`
@@ -786,6 +807,8 @@ func (*Record_Lane) isRecord_Body() {}
 func (*Record_Expire) isRecord_Body() {}
 
 func (*Record_Checkpoint) isRecord_Body() {}
+
+func (*Record_Reindex) isRecord_Body() {}
 
 func (*Record_Note) isRecord_Body() {}
 
@@ -945,16 +968,19 @@ func (x *Note) GetText() string {
 	return ""
 }
 
-// Mutation changes one value. In format 1 only STATE and TIMERS of the record's
+// Mutation changes one value. Only STATE, TIMERS and TABLES of the record's
 // own entity can be changed; sub-key "" of STATE is the entity's state.
 type Mutation struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Bucket Bucket                 `protobuf:"varint,1,opt,name=bucket,proto3,enum=writ.record.v1.Bucket" json:"bucket,omitempty"`
 	// Unset: the record's entity.
-	Entity        *Ref     `protobuf:"bytes,2,opt,name=entity,proto3" json:"entity,omitempty"`
-	Subkey        []byte   `protobuf:"bytes,3,opt,name=subkey,proto3" json:"subkey,omitempty"`
-	Delete        bool     `protobuf:"varint,4,opt,name=delete,proto3" json:"delete,omitempty"`
-	Value         *Payload `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
+	Entity *Ref     `protobuf:"bytes,2,opt,name=entity,proto3" json:"entity,omitempty"`
+	Subkey []byte   `protobuf:"bytes,3,opt,name=subkey,proto3" json:"subkey,omitempty"`
+	Delete bool     `protobuf:"varint,4,opt,name=delete,proto3" json:"delete,omitempty"`
+	Value  *Payload `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
+	// With the entity's state, from format 3 on: an encoded Indexed. A state that comes
+	// without leaves all indexes.
+	Indexed       []byte `protobuf:"bytes,6,opt,name=indexed,proto3" json:"indexed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1024,6 +1050,192 @@ func (x *Mutation) GetValue() *Payload {
 	return nil
 }
 
+func (x *Mutation) GetIndexed() []byte {
+	if x != nil {
+		return x.Indexed
+	}
+	return nil
+}
+
+// Indexed is what the index functions of a kind have made of one state, by name.
+type Indexed struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Values        []*IndexValue          `protobuf:"bytes,1,rep,name=values,proto3" json:"values,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Indexed) Reset() {
+	*x = Indexed{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Indexed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Indexed) ProtoMessage() {}
+
+func (x *Indexed) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Indexed.ProtoReflect.Descriptor instead.
+func (*Indexed) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *Indexed) GetValues() []*IndexValue {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+// IndexValue is an entity's value in one index.
+type IndexValue struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Revision uint32                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	// Empty: the index leaves the entity out.
+	Value string `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	// The function gave no value.
+	Failed        bool `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IndexValue) Reset() {
+	*x = IndexValue{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IndexValue) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IndexValue) ProtoMessage() {}
+
+func (x *IndexValue) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IndexValue.ProtoReflect.Descriptor instead.
+func (*IndexValue) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *IndexValue) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *IndexValue) GetRevision() uint32 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *IndexValue) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+func (x *IndexValue) GetFailed() bool {
+	if x != nil {
+		return x.Failed
+	}
+	return false
+}
+
+// Reindex replaces an entity's index values, if it is still at the version. It raises no
+// version, so it never conflicts with a command in flight.
+type Reindex struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Entity  *Ref                   `protobuf:"bytes,1,opt,name=entity,proto3" json:"entity,omitempty"`
+	Version uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	// An encoded Indexed.
+	Indexed       []byte `protobuf:"bytes,3,opt,name=indexed,proto3" json:"indexed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Reindex) Reset() {
+	*x = Reindex{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Reindex) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Reindex) ProtoMessage() {}
+
+func (x *Reindex) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Reindex.ProtoReflect.Descriptor instead.
+func (*Reindex) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *Reindex) GetEntity() *Ref {
+	if x != nil {
+		return x.Entity
+	}
+	return nil
+}
+
+func (x *Reindex) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *Reindex) GetIndexed() []byte {
+	if x != nil {
+		return x.Indexed
+	}
+	return nil
+}
+
 // Commit is one decision of one entity: everything in it takes effect, or
 // nothing does. It raises the entity's version by one, rejections too.
 type Commit struct {
@@ -1048,7 +1260,7 @@ type Commit struct {
 
 func (x *Commit) Reset() {
 	*x = Commit{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[10]
+	mi := &file_writ_record_v1_record_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1060,7 +1272,7 @@ func (x *Commit) String() string {
 func (*Commit) ProtoMessage() {}
 
 func (x *Commit) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[10]
+	mi := &file_writ_record_v1_record_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1073,7 +1285,7 @@ func (x *Commit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Commit.ProtoReflect.Descriptor instead.
 func (*Commit) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{10}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Commit) GetEntity() *Ref {
@@ -1157,7 +1369,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[11]
+	mi := &file_writ_record_v1_record_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1169,7 +1381,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[11]
+	mi := &file_writ_record_v1_record_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1182,7 +1394,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{11}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Key) GetCommandType() string {
@@ -1243,14 +1455,16 @@ type Outcome struct {
 	Rows    uint32     `protobuf:"varint,7,opt,name=rows,proto3" json:"rows,omitempty"`
 	Emitted []*Emitted `protobuf:"bytes,8,rep,name=emitted,proto3" json:"emitted,omitempty"`
 	// W3C traceparent of the decision, if it was traced.
-	Trace         string `protobuf:"bytes,9,opt,name=trace,proto3" json:"trace,omitempty"`
+	Trace string `protobuf:"bytes,9,opt,name=trace,proto3" json:"trace,omitempty"`
+	// Of a rejection, from format 3 on: name, value, name, value …
+	Details       []string `protobuf:"bytes,10,rep,name=details,proto3" json:"details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[12]
+	mi := &file_writ_record_v1_record_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1262,7 +1476,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[12]
+	mi := &file_writ_record_v1_record_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1275,7 +1489,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{12}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Outcome) GetDecision() Outcome_Decision {
@@ -1341,6 +1555,13 @@ func (x *Outcome) GetTrace() string {
 	return ""
 }
 
+func (x *Outcome) GetDetails() []string {
+	if x != nil {
+		return x.Details
+	}
+	return nil
+}
+
 // Emitted names consecutive rows of a lane of the entity.
 type Emitted struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1355,7 +1576,7 @@ type Emitted struct {
 
 func (x *Emitted) Reset() {
 	*x = Emitted{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[13]
+	mi := &file_writ_record_v1_record_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1367,7 +1588,7 @@ func (x *Emitted) String() string {
 func (*Emitted) ProtoMessage() {}
 
 func (x *Emitted) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[13]
+	mi := &file_writ_record_v1_record_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1380,7 +1601,7 @@ func (x *Emitted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Emitted.ProtoReflect.Descriptor instead.
 func (*Emitted) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Emitted) GetKind() string {
@@ -1425,7 +1646,7 @@ type AppliedMark struct {
 
 func (x *AppliedMark) Reset() {
 	*x = AppliedMark{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[14]
+	mi := &file_writ_record_v1_record_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1437,7 +1658,7 @@ func (x *AppliedMark) String() string {
 func (*AppliedMark) ProtoMessage() {}
 
 func (x *AppliedMark) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[14]
+	mi := &file_writ_record_v1_record_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1450,7 +1671,7 @@ func (x *AppliedMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedMark.ProtoReflect.Descriptor instead.
 func (*AppliedMark) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{14}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AppliedMark) GetSource() *Ref {
@@ -1502,7 +1723,7 @@ type LaneUpdate struct {
 
 func (x *LaneUpdate) Reset() {
 	*x = LaneUpdate{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	mi := &file_writ_record_v1_record_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1514,7 +1735,7 @@ func (x *LaneUpdate) String() string {
 func (*LaneUpdate) ProtoMessage() {}
 
 func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	mi := &file_writ_record_v1_record_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1527,7 +1748,7 @@ func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneUpdate.ProtoReflect.Descriptor instead.
 func (*LaneUpdate) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LaneUpdate) GetSource() *Ref {
@@ -1662,7 +1883,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[16]
+	mi := &file_writ_record_v1_record_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1674,7 +1895,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[16]
+	mi := &file_writ_record_v1_record_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1687,7 +1908,7 @@ func (x *Attempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempt.ProtoReflect.Descriptor instead.
 func (*Attempt) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Attempt) GetLaneSequence() uint64 {
@@ -1722,7 +1943,7 @@ type Park struct {
 
 func (x *Park) Reset() {
 	*x = Park{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[17]
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1734,7 +1955,7 @@ func (x *Park) String() string {
 func (*Park) ProtoMessage() {}
 
 func (x *Park) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[17]
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1747,7 +1968,7 @@ func (x *Park) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Park.ProtoReflect.Descriptor instead.
 func (*Park) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Park) GetLaneSequence() uint64 {
@@ -1774,7 +1995,7 @@ type Pause struct {
 
 func (x *Pause) Reset() {
 	*x = Pause{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[18]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1786,7 +2007,7 @@ func (x *Pause) String() string {
 func (*Pause) ProtoMessage() {}
 
 func (x *Pause) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[18]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1799,7 +2020,7 @@ func (x *Pause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pause.ProtoReflect.Descriptor instead.
 func (*Pause) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Pause) GetReason() string {
@@ -1820,7 +2041,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[19]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1832,7 +2053,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[19]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1845,7 +2066,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Expire) GetThroughGeneration() uint64 {
@@ -1862,16 +2083,20 @@ type EntityRecord struct {
 	// Last source sequence given to an event.
 	SourceSequence uint64 `protobuf:"varint,2,opt,name=source_sequence,json=sourceSequence,proto3" json:"source_sequence,omitempty"`
 	// Commands decided under a key, rejections included.
-	Decided       uint64   `protobuf:"varint,3,opt,name=decided,proto3" json:"decided,omitempty"`
-	State         *Payload `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
-	Deleted       bool     `protobuf:"varint,5,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	Decided uint64   `protobuf:"varint,3,opt,name=decided,proto3" json:"decided,omitempty"`
+	State   *Payload `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
+	Deleted bool     `protobuf:"varint,5,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	// From format 3 on: the shard's change number (Counters.changes) when the state was last
+	// written or deleted, and an encoded Indexed.
+	Changed       uint64 `protobuf:"varint,6,opt,name=changed,proto3" json:"changed,omitempty"`
+	Indexed       []byte `protobuf:"bytes,7,opt,name=indexed,proto3" json:"indexed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EntityRecord) Reset() {
 	*x = EntityRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1883,7 +2108,7 @@ func (x *EntityRecord) String() string {
 func (*EntityRecord) ProtoMessage() {}
 
 func (x *EntityRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1896,7 +2121,7 @@ func (x *EntityRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EntityRecord.ProtoReflect.Descriptor instead.
 func (*EntityRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *EntityRecord) GetVersion() uint64 {
@@ -1934,6 +2159,20 @@ func (x *EntityRecord) GetDeleted() bool {
 	return false
 }
 
+func (x *EntityRecord) GetChanged() uint64 {
+	if x != nil {
+		return x.Changed
+	}
+	return 0
+}
+
+func (x *EntityRecord) GetIndexed() []byte {
+	if x != nil {
+		return x.Indexed
+	}
+	return nil
+}
+
 // KeyRecord is the value of the bucket idem.
 type KeyRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1945,7 +2184,7 @@ type KeyRecord struct {
 
 func (x *KeyRecord) Reset() {
 	*x = KeyRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1957,7 +2196,7 @@ func (x *KeyRecord) String() string {
 func (*KeyRecord) ProtoMessage() {}
 
 func (x *KeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1970,7 +2209,7 @@ func (x *KeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRecord.ProtoReflect.Descriptor instead.
 func (*KeyRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *KeyRecord) GetKey() *Key {
@@ -2000,7 +2239,7 @@ type Applied struct {
 
 func (x *Applied) Reset() {
 	*x = Applied{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2012,7 +2251,7 @@ func (x *Applied) String() string {
 func (*Applied) ProtoMessage() {}
 
 func (x *Applied) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2025,7 +2264,7 @@ func (x *Applied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Applied.ProtoReflect.Descriptor instead.
 func (*Applied) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Applied) GetEpoch() uint64 {
@@ -2068,7 +2307,7 @@ type Lane struct {
 
 func (x *Lane) Reset() {
 	*x = Lane{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2080,7 +2319,7 @@ func (x *Lane) String() string {
 func (*Lane) ProtoMessage() {}
 
 func (x *Lane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2093,7 +2332,7 @@ func (x *Lane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lane.ProtoReflect.Descriptor instead.
 func (*Lane) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Lane) GetNumbered() uint64 {
@@ -2168,7 +2407,7 @@ type Timer struct {
 
 func (x *Timer) Reset() {
 	*x = Timer{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2180,7 +2419,7 @@ func (x *Timer) String() string {
 func (*Timer) ProtoMessage() {}
 
 func (x *Timer) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2193,7 +2432,7 @@ func (x *Timer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timer.ProtoReflect.Descriptor instead.
 func (*Timer) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Timer) GetSet() uint64 {
@@ -2309,7 +2548,7 @@ type ShardMeta struct {
 
 func (x *ShardMeta) Reset() {
 	*x = ShardMeta{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2321,7 +2560,7 @@ func (x *ShardMeta) String() string {
 func (*ShardMeta) ProtoMessage() {}
 
 func (x *ShardMeta) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2334,7 +2573,7 @@ func (x *ShardMeta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMeta.ProtoReflect.Descriptor instead.
 func (*ShardMeta) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ShardMeta) GetFormat() uint32 {
@@ -2486,7 +2725,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2498,7 +2737,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2511,7 +2750,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Counters) GetChanges() uint64 {
@@ -2599,7 +2838,7 @@ type Generation struct {
 
 func (x *Generation) Reset() {
 	*x = Generation{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2611,7 +2850,7 @@ func (x *Generation) String() string {
 func (*Generation) ProtoMessage() {}
 
 func (x *Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2624,7 +2863,7 @@ func (x *Generation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Generation.ProtoReflect.Descriptor instead.
 func (*Generation) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Generation) GetKeys() uint64 {
@@ -2689,7 +2928,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x05Entry\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x19\n" +
 	"\blog_time\x18\x02 \x01(\x03R\alogTime\x120\n" +
-	"\arecords\x18\x03 \x03(\v2\x16.writ.record.v1.RecordR\arecords\"\xf6\x02\n" +
+	"\arecords\x18\x03 \x03(\v2\x16.writ.record.v1.RecordR\arecords\"\xab\x03\n" +
 	"\x06Record\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12:\n" +
@@ -2700,7 +2939,9 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x06expire\x18\x06 \x01(\v2\x16.writ.record.v1.ExpireH\x00R\x06expire\x12<\n" +
 	"\n" +
 	"checkpoint\x18\a \x01(\v2\x1a.writ.record.v1.CheckpointH\x00R\n" +
-	"checkpoint\x12*\n" +
+	"checkpoint\x123\n" +
+	"\areindex\x18\n" +
+	" \x01(\v2\x17.writ.record.v1.ReindexH\x00R\areindex\x12*\n" +
 	"\x04note\x18\x0f \x01(\v2\x14.writ.record.v1.NoteH\x00R\x04noteB\x06\n" +
 	"\x04body\"R\n" +
 	"\tTermStart\x12\x12\n" +
@@ -2712,13 +2953,26 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"Checkpoint\x12\x14\n" +
 	"\x05audit\x18\x01 \x01(\tR\x05audit\"\x1a\n" +
 	"\x04Note\x12\x12\n" +
-	"\x04text\x18\x01 \x01(\tR\x04text\"\xc6\x01\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\"\xe0\x01\n" +
 	"\bMutation\x12.\n" +
 	"\x06bucket\x18\x01 \x01(\x0e2\x16.writ.record.v1.BucketR\x06bucket\x12+\n" +
 	"\x06entity\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x16\n" +
 	"\x06subkey\x18\x03 \x01(\fR\x06subkey\x12\x16\n" +
 	"\x06delete\x18\x04 \x01(\bR\x06delete\x12-\n" +
-	"\x05value\x18\x05 \x01(\v2\x17.writ.record.v1.PayloadR\x05value\"\x93\x03\n" +
+	"\x05value\x18\x05 \x01(\v2\x17.writ.record.v1.PayloadR\x05value\x12\x18\n" +
+	"\aindexed\x18\x06 \x01(\fR\aindexed\"=\n" +
+	"\aIndexed\x122\n" +
+	"\x06values\x18\x01 \x03(\v2\x1a.writ.record.v1.IndexValueR\x06values\"j\n" +
+	"\n" +
+	"IndexValue\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\rR\brevision\x12\x14\n" +
+	"\x05value\x18\x03 \x01(\tR\x05value\x12\x16\n" +
+	"\x06failed\x18\x04 \x01(\bR\x06failed\"j\n" +
+	"\aReindex\x12+\n" +
+	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x18\n" +
+	"\aindexed\x18\x03 \x01(\fR\aindexed\"\x93\x03\n" +
 	"\x06Commit\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12!\n" +
 	"\fbase_version\x18\x02 \x01(\x04R\vbaseVersion\x126\n" +
@@ -2737,7 +2991,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\vaccepted_at\x18\x05 \x01(\x03R\n" +
 	"acceptedAt\x12\x1d\n" +
 	"\n" +
-	"expires_at\x18\x06 \x01(\x03R\texpiresAt\"\x84\x03\n" +
+	"expires_at\x18\x06 \x01(\x03R\texpiresAt\"\x9e\x03\n" +
 	"\aOutcome\x12<\n" +
 	"\bdecision\x18\x01 \x01(\x0e2 .writ.record.v1.Outcome.DecisionR\bdecision\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\rR\x04code\x12\x16\n" +
@@ -2747,7 +3001,9 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aversion\x18\x06 \x01(\x04R\aversion\x12\x12\n" +
 	"\x04rows\x18\a \x01(\rR\x04rows\x121\n" +
 	"\aemitted\x18\b \x03(\v2\x17.writ.record.v1.EmittedR\aemitted\x12\x14\n" +
-	"\x05trace\x18\t \x01(\tR\x05trace\"O\n" +
+	"\x05trace\x18\t \x01(\tR\x05trace\x12\x18\n" +
+	"\adetails\x18\n" +
+	" \x03(\tR\adetails\"O\n" +
 	"\bDecision\x12\x18\n" +
 	"\x14DECISION_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bEXECUTED\x10\x01\x12\f\n" +
@@ -2784,13 +3040,15 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x05Pause\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\"7\n" +
 	"\x06Expire\x12-\n" +
-	"\x12through_generation\x18\x01 \x01(\x04R\x11throughGeneration\"\xb4\x01\n" +
+	"\x12through_generation\x18\x01 \x01(\x04R\x11throughGeneration\"\xe8\x01\n" +
 	"\fEntityRecord\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12'\n" +
 	"\x0fsource_sequence\x18\x02 \x01(\x04R\x0esourceSequence\x12\x18\n" +
 	"\adecided\x18\x03 \x01(\x04R\adecided\x12-\n" +
 	"\x05state\x18\x04 \x01(\v2\x17.writ.record.v1.PayloadR\x05state\x12\x18\n" +
-	"\adeleted\x18\x05 \x01(\bR\adeleted\"e\n" +
+	"\adeleted\x18\x05 \x01(\bR\adeleted\x12\x18\n" +
+	"\achanged\x18\x06 \x01(\x04R\achanged\x12\x18\n" +
+	"\aindexed\x18\a \x01(\fR\aindexed\"e\n" +
 	"\tKeyRecord\x12%\n" +
 	"\x03key\x18\x01 \x01(\v2\x13.writ.record.v1.KeyR\x03key\x121\n" +
 	"\aoutcome\x18\x02 \x01(\v2\x17.writ.record.v1.OutcomeR\aoutcome\"^\n" +
@@ -2869,7 +3127,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x04keys\x18\x01 \x01(\x04R\x04keys\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\x04R\x04hash\x12#\n" +
 	"\raccepted_last\x18\x03 \x01(\x03R\facceptedLast\x12\x10\n" +
-	"\x03sum\x18\x12 \x01(\x06R\x03sum*q\n" +
+	"\x03sum\x18\x12 \x01(\x06R\x03sum*\x8a\x01\n" +
 	"\x06Bucket\x12\x16\n" +
 	"\x12BUCKET_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05STATE\x10\x01\x12\b\n" +
@@ -2881,7 +3139,10 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"\x06TIMERS\x10\x06\x12\n" +
 	"\n" +
-	"\x06PARKED\x10\aB$Z\"writ/proto/writ/record/v1;recordv1b\x06proto3"
+	"\x06PARKED\x10\a\x12\n" +
+	"\n" +
+	"\x06TABLES\x10\b\x12\v\n" +
+	"\aINDEXES\x10\tB$Z\"writ/proto/writ/record/v1;recordv1b\x06proto3"
 
 var (
 	file_writ_record_v1_record_proto_rawDescOnce sync.Once
@@ -2896,7 +3157,7 @@ func file_writ_record_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_writ_record_v1_record_proto_goTypes = []any{
 	(Bucket)(0),           // 0: writ.record.v1.Bucket
 	(Outcome_Decision)(0), // 1: writ.record.v1.Outcome.Decision
@@ -2912,24 +3173,27 @@ var file_writ_record_v1_record_proto_goTypes = []any{
 	(*Checkpoint)(nil),    // 11: writ.record.v1.Checkpoint
 	(*Note)(nil),          // 12: writ.record.v1.Note
 	(*Mutation)(nil),      // 13: writ.record.v1.Mutation
-	(*Commit)(nil),        // 14: writ.record.v1.Commit
-	(*Key)(nil),           // 15: writ.record.v1.Key
-	(*Outcome)(nil),       // 16: writ.record.v1.Outcome
-	(*Emitted)(nil),       // 17: writ.record.v1.Emitted
-	(*AppliedMark)(nil),   // 18: writ.record.v1.AppliedMark
-	(*LaneUpdate)(nil),    // 19: writ.record.v1.LaneUpdate
-	(*Attempt)(nil),       // 20: writ.record.v1.Attempt
-	(*Park)(nil),          // 21: writ.record.v1.Park
-	(*Pause)(nil),         // 22: writ.record.v1.Pause
-	(*Expire)(nil),        // 23: writ.record.v1.Expire
-	(*EntityRecord)(nil),  // 24: writ.record.v1.EntityRecord
-	(*KeyRecord)(nil),     // 25: writ.record.v1.KeyRecord
-	(*Applied)(nil),       // 26: writ.record.v1.Applied
-	(*Lane)(nil),          // 27: writ.record.v1.Lane
-	(*Timer)(nil),         // 28: writ.record.v1.Timer
-	(*ShardMeta)(nil),     // 29: writ.record.v1.ShardMeta
-	(*Counters)(nil),      // 30: writ.record.v1.Counters
-	(*Generation)(nil),    // 31: writ.record.v1.Generation
+	(*Indexed)(nil),       // 14: writ.record.v1.Indexed
+	(*IndexValue)(nil),    // 15: writ.record.v1.IndexValue
+	(*Reindex)(nil),       // 16: writ.record.v1.Reindex
+	(*Commit)(nil),        // 17: writ.record.v1.Commit
+	(*Key)(nil),           // 18: writ.record.v1.Key
+	(*Outcome)(nil),       // 19: writ.record.v1.Outcome
+	(*Emitted)(nil),       // 20: writ.record.v1.Emitted
+	(*AppliedMark)(nil),   // 21: writ.record.v1.AppliedMark
+	(*LaneUpdate)(nil),    // 22: writ.record.v1.LaneUpdate
+	(*Attempt)(nil),       // 23: writ.record.v1.Attempt
+	(*Park)(nil),          // 24: writ.record.v1.Park
+	(*Pause)(nil),         // 25: writ.record.v1.Pause
+	(*Expire)(nil),        // 26: writ.record.v1.Expire
+	(*EntityRecord)(nil),  // 27: writ.record.v1.EntityRecord
+	(*KeyRecord)(nil),     // 28: writ.record.v1.KeyRecord
+	(*Applied)(nil),       // 29: writ.record.v1.Applied
+	(*Lane)(nil),          // 30: writ.record.v1.Lane
+	(*Timer)(nil),         // 31: writ.record.v1.Timer
+	(*ShardMeta)(nil),     // 32: writ.record.v1.ShardMeta
+	(*Counters)(nil),      // 33: writ.record.v1.Counters
+	(*Generation)(nil),    // 34: writ.record.v1.Generation
 }
 var file_writ_record_v1_record_proto_depIdxs = []int32{
 	4,  // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
@@ -2939,42 +3203,45 @@ var file_writ_record_v1_record_proto_depIdxs = []int32{
 	6,  // 4: writ.record.v1.Row.parent:type_name -> writ.record.v1.EventId
 	9,  // 5: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
 	10, // 6: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
-	14, // 7: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
-	19, // 8: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
-	23, // 9: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
+	17, // 7: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
+	22, // 8: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
+	26, // 9: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
 	11, // 10: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
-	12, // 11: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
-	0,  // 12: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
-	4,  // 13: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
-	5,  // 14: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
-	4,  // 15: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
-	13, // 16: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
-	15, // 17: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
-	16, // 18: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
-	7,  // 19: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
-	18, // 20: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
-	1,  // 21: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
-	5,  // 22: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
-	17, // 23: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
-	4,  // 24: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
-	4,  // 25: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
-	4,  // 26: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
-	20, // 27: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
-	21, // 28: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
-	22, // 29: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
-	5,  // 30: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
-	15, // 31: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
-	16, // 32: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
-	2,  // 33: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
-	5,  // 34: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
-	4,  // 35: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
-	3,  // 36: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
-	30, // 37: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
-	38, // [38:38] is the sub-list for method output_type
-	38, // [38:38] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	16, // 11: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
+	12, // 12: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
+	0,  // 13: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
+	4,  // 14: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
+	5,  // 15: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
+	15, // 16: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
+	4,  // 17: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
+	4,  // 18: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
+	13, // 19: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
+	18, // 20: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
+	19, // 21: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
+	7,  // 22: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
+	21, // 23: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
+	1,  // 24: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
+	5,  // 25: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
+	20, // 26: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
+	4,  // 27: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
+	4,  // 28: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
+	4,  // 29: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
+	23, // 30: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
+	24, // 31: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
+	25, // 32: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
+	5,  // 33: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
+	18, // 34: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
+	19, // 35: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
+	2,  // 36: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
+	5,  // 37: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
+	4,  // 38: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
+	3,  // 39: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
+	33, // 40: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
+	41, // [41:41] is the sub-list for method output_type
+	41, // [41:41] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_writ_record_v1_record_proto_init() }
@@ -2988,9 +3255,10 @@ func file_writ_record_v1_record_proto_init() {
 		(*Record_Lane)(nil),
 		(*Record_Expire)(nil),
 		(*Record_Checkpoint)(nil),
+		(*Record_Reindex)(nil),
 		(*Record_Note)(nil),
 	}
-	file_writ_record_v1_record_proto_msgTypes[15].OneofWrappers = []any{
+	file_writ_record_v1_record_proto_msgTypes[18].OneofWrappers = []any{
 		(*LaneUpdate_Confirm)(nil),
 		(*LaneUpdate_Attempt)(nil),
 		(*LaneUpdate_Park)(nil),
@@ -3004,7 +3272,7 @@ func file_writ_record_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_record_v1_record_proto_rawDesc), len(file_writ_record_v1_record_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   28,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
