@@ -86,7 +86,9 @@ func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 	var err error
 	switch body := req.GetCall().(type) {
 	case *nodev1.ForwardRequest_Submit:
-		err = r.openSubmit(c, req, body.Submit)
+		if err = r.openSubmit(c, req, body.Submit); err == nil && r.cfg.Capped != nil {
+			err = r.cfg.Capped()
+		}
 	case *nodev1.ForwardRequest_Read:
 		if body.Read.GetConsistency() == writv1.Consistency_STALE {
 			return r.forwardStale(req, body.Read)

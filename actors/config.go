@@ -81,6 +81,10 @@ type Config struct {
 	// Admit is asked before every client call for a shard; its error, an
 	// *entity.Error, is the answer. Nil admits all.
 	Admit func(shard uint32) error
+	// Capped is asked before every command, like Admit. While Shed says true, unused
+	// entities leave memory at once. Both may be nil.
+	Capped func() error
+	Shed   func() bool
 	// Freshness is told by STALE reads. Nil: zero values.
 	Freshness Freshness
 	// Hands may be nil: then nothing is known of what has ended the process.

@@ -25,8 +25,10 @@ func (g *gate) touch(e *entry) {
 // and of the others the longest unused ones if there are more than the limits allow.
 // Those that are busy do not count towards the limits: no others would live beside
 // them while a destination is away.
-func (g *gate) sweep() {
-	oldest, limits := g.now.Add(-g.rt.cfg.Passivation), g.rt.cfg.Limits
+func (g *gate) sweep() { g.sweepTo(g.now.Add(-g.rt.cfg.Passivation)) }
+
+func (g *gate) sweepTo(oldest time.Time) {
+	limits := g.rt.cfg.Limits
 	tooMany, tooLarge := len(g.entries)-g.busy-limits.Activations, g.shard.states.Load()-g.busyBytes-limits.ActivationBytes
 	for range g.used.Len() {
 		e := g.used.Front().Value.(*entry)
@@ -97,7 +99,11 @@ func (g *gate) housekeep(c actor.Context, now time.Time) {
 	if !g.leads() {
 		return
 	}
-	g.sweep()
+	if shed := g.rt.cfg.Shed; shed != nil && shed() {
+		g.sweepTo(now)
+	} else {
+		g.sweep()
+	}
 	g.shard.crowded.tidy(g.rt.cfg.Limits.EntityCalls)
 	g.takeover.retry(g, c)
 	g.timers.relieve(g, now)

@@ -44,6 +44,7 @@ type EntityService struct {
 	tracer      trace.Tracer
 	log         *slog.Logger
 	stopping    <-chan struct{} // of its server
+	observe     Observer        // the same
 }
 
 // NewEntityService makes the service; it must be registered with a [Server].

@@ -52,6 +52,8 @@ type ServerConfig struct {
 	TLS    credentials.TransportCredentials
 	Limits Limits
 	Logger *slog.Logger
+	// Observe may be nil.
+	Observe Observer
 }
 
 // Server is a node's gRPC port: client API, node service, health and reflection.
@@ -73,9 +75,9 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 		return nil, err
 	}
 	stopping := make(chan struct{})
-	cfg.Entity.stopping = stopping
+	cfg.Entity.stopping, cfg.Entity.observe = stopping, cfg.Observe
 	s := &Server{
-		grpc:         grpc.NewServer(options(cfg)...),
+		grpc:         grpc.NewServer(append(cfg.Observe.options(), options(cfg)...)...),
 		health:       health.NewServer(),
 		connections:  cfg.Limits.Connections,
 		closeStreams: sync.OnceFunc(func() { close(stopping) }),

@@ -36,6 +36,7 @@ type streamCalls[Req streamRequest] interface {
 	answer(ctx context.Context, req Req) (proto.Message, error)
 	refusal(err error, tag uint64) proto.Message
 	notice(n *writv1.StreamNotice) proto.Message
+	answered(answer proto.Message, began time.Time)
 	// routes may be nil.
 	routes() *writv1.Routes
 }
@@ -88,7 +89,9 @@ func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Re
 		case err != nil:
 			return err
 		case in.err != nil:
-			s.send(calls.refusal(entity.Errorf(entity.Invalid, "the request does not decode: %s", plain(in.err)), in.tag))
+			refusal := calls.refusal(entity.Errorf(entity.Invalid, "the request does not decode: %s", plain(in.err)), in.tag)
+			calls.answered(refusal, time.Now())
+			s.send(refusal)
 		case req.GetControl().GetHello() && first && limits.ConnectionStreams >= sharedFrom:
 			// It stands for the unary calls of its connection, and has their bound.
 			s.share(limits.ConnectionStreams, stopping, ended)
@@ -157,7 +160,9 @@ func (s *streamServer[Req]) abandon(tag uint64) {
 
 func (s *streamServer[Req]) work() {
 	for job := range s.jobs {
+		began := time.Now()
 		answer := s.answer(job.ctx, job.req)
+		s.calls.answered(answer, began)
 		s.mu.Lock()
 		delete(s.cancels, job.req.GetTag())
 		s.mu.Unlock()
