@@ -32,6 +32,9 @@ func (s *Sources) Run(ctx context.Context) {
 	type version struct{ name, text string }
 	var running map[version]context.CancelFunc
 	for pause(ctx, tendEvery) {
+		if len(running)+len(s.cfg.Meta().GetSources()) == 0 {
+			pause(ctx, 3*tendEvery) // a cluster without sources need not wake so often
+		}
 		wanted := map[version]context.CancelFunc{}
 		for name, stored := range s.cfg.Meta().GetSources() {
 			if d, _ := s.definition(name, stored); d.system == "webhook" || stored.GetPaused() || !s.cfg.Leads(d.intake) {

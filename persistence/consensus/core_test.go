@@ -67,6 +67,32 @@ func TestOneFalseAlarmOrAbsenceUnseatsNobody(t *testing.T) {
 	}
 }
 
+func TestAGroupRestsUntilAnAnswerIsMissing(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(20) {
+		w, leader, followers := calmWorld(seed)
+		beats := func() int {
+			before := followers[0].core.Status().Contacts
+			w.run(100 * tick)
+			return int(followers[0].core.Status().Contacts - before)
+		}
+		role := leader.core.Status().Role
+		if n := beats(); n > 100/restTicks || leader.core.Status().Role != role {
+			t.Errorf("seed %d: %d heartbeats at rest, and the role is %+v", seed, n, leader.core.Status().Role)
+		}
+		w.isolate(followers[1])
+		if n := beats(); n < 90 {
+			t.Errorf("seed %d: %d heartbeats while a member is missing", seed, n)
+		}
+		clear(w.cut)
+		beats()
+		w.isolate(leader)
+		if w.run((restTicks + 2*quorumTicks + 1) * tick); leader.core.Status().Leads {
+			t.Errorf("seed %d: it leads on without a majority", seed)
+		}
+	}
+}
+
 func TestChangesThatCouldSplitAGroupAreRefused(t *testing.T) {
 	t.Parallel()
 	w, n, followers := calmWorld(1)

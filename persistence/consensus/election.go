@@ -12,7 +12,8 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 )
 
-// Times, in ticks. A leader sends heartbeats at every tick. Safety rests on none of them.
+// Times, in ticks. A leader sends heartbeats at every tick, unless its group rests. Safety
+// depends on none of them.
 const (
 	// SilenceTicks is how long a follower stays loyal to a leader that it does not hear.
 	SilenceTicks = 10
@@ -22,6 +23,8 @@ const (
 	// retryTicks is the pause between two rounds of pre-votes, which disturb nobody, and
 	// the head start of each voter over the next when the leader is lost.
 	retryTicks = 2
+	// restTicks is the time between the heartbeats of a group at rest. One may be lost.
+	restTicks = 4
 	// spreadTicks is the most that chance adds, so that two seldom stand at once.
 	spreadTicks = 3
 )
@@ -35,6 +38,10 @@ type election struct {
 	contact int            // when a leader was last heard
 	standAt int            // when this replica stands, unless it hears one
 	heard   map[uint64]int // when each server was last heard
+	beat    int            // when this replica, as leader, last sent heartbeats
+	// seen is the commit index at the last tick, and still the ticks since it has moved.
+	seen  uint64
+	still int
 	// ignored is the last request for a pre-vote in this term. Its sender may only have
 	// been quicker to notice that the leader is gone.
 	ignored *Message
@@ -44,13 +51,19 @@ type election struct {
 
 func (e *election) standIn(ticks int) { e.standAt = e.now + ticks + e.dice.IntN(spreadTicks+1) }
 
-// Tick says that time has passed.
-func (c *Core) Tick() {
+// Tick says that time has passed. The driver numbers the ticks, alike for all its groups:
+// so the heartbeats of those that rest leave together.
+func (c *Core) Tick(number uint64) {
 	c.now++
+	if c.still++; c.seen != c.status.Commit {
+		c.seen, c.still = c.status.Commit, 0
+	}
 	if c.status.Leads {
-		c.contact = c.now
-		c.raft.Tick()
-		c.advance()
+		if c.contact = c.now; number%restTicks == 0 || !c.rests() {
+			c.beat = c.now
+			c.raft.Tick()
+			c.advance()
+		}
 		return
 	}
 	if c.now-c.contact > 2*SilenceTicks {
@@ -65,6 +78,19 @@ func (c *Core) Tick() {
 	if c.now >= c.standAt {
 		c.Campaign()
 	}
+}
+
+// rests reports whether a leader has had nothing to tell for a while, and every member has
+// answered its last heartbeat. One missing answer brings back the full pace, on which the
+// library counts when it looks for its majority.
+func (c *Core) rests() bool {
+	rests := c.still > SilenceTicks && c.status.Commit == c.log.last && len(c.reads) == 0 && !c.status.HandsOver
+	if rests {
+		c.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
+			rests = rests && p.Match == c.log.last && (c.heard[id] >= c.beat || c.servers[id] == c.self)
+		})
+	}
+	return rests
 }
 
 // Campaign has a voter ask the others whether they would elect it, and stand if so.
@@ -153,7 +179,7 @@ func (c *Core) HandOver(node string) error {
 	}
 	var best, furthest uint64
 	c.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
-		if c.now-c.heard[id] > retryTicks {
+		if c.beat-c.heard[id] > retryTicks {
 			p.Match = 0
 		}
 		if s := c.servers[id]; s != c.self && !p.IsLearner && (node == "" || node == s.Node) && (best == raft.None || p.Match > furthest) {

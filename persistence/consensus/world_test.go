@@ -153,7 +153,7 @@ func (n *node) start() {
 	}})
 	var beat func()
 	beat = func() {
-		n.core.Tick()
+		n.core.Tick(uint64(n.core.now))
 		n.later(n.now+tick+n.delay(), beat)
 	}
 	n.later(n.now+n.dice.IntN(tick), beat)

@@ -49,12 +49,14 @@ func (l *loop) post(ctx context.Context, f func()) {
 func (l *loop) run() {
 	ticker := time.NewTicker(l.host.config.Timing.Heartbeat / consensus.SilenceTicks)
 	defer ticker.Stop()
+	var ticks uint64
 	for {
 		select {
 		case f := <-l.inbox:
 			f()
 		case <-ticker.C:
-			l.stepAll((*consensus.Core).Tick)
+			ticks++
+			l.stepAll(func(c *consensus.Core) { c.Tick(ticks) })
 		case <-l.host.ctx.Done():
 			return
 		}

@@ -149,7 +149,7 @@ func TestCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	if got := shorten(); got > meta.Index {
 		t.Errorf("the log begins at %d, behind the copy at %d", got, meta.Index)
 	}
-	s.latest.made = s.latest.made.Add(-2 * copyLife)
+	s.age()
 	later, third, err := s.open()
 	if err != nil {
 		t.Fatal(err)
@@ -173,7 +173,7 @@ func TestCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	if got := shorten(); got <= meta.Index || got > later.Index {
 		t.Errorf("the log begins at %d, want the index of the last copy, %d", got, later.Index)
 	}
-	s.latest.made = s.latest.made.Add(-2 * copyLife)
+	s.age()
 	s.sweep()
 	if names := filesIn(t, s.dir); len(names) != 0 {
 		t.Errorf("copies left: %v", names)
@@ -183,7 +183,7 @@ func TestCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.latest.made = s.latest.made.Add(-2 * copyLife)
+	s.age()
 	_, quick, err := s.open()
 	if err != nil {
 		t.Fatal(err)
@@ -191,7 +191,7 @@ func TestCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	if err := quick.Close(); err != nil {
 		t.Error(err)
 	}
-	s.latest.made = s.latest.made.Add(-2 * copyLife)
+	s.age()
 	s.sweep()
 	if err := slow.Close(); err != nil {
 		t.Error(err)
@@ -391,4 +391,13 @@ func TestMarksOfASnapshot(t *testing.T) {
 	want("in the place of a flushed file", 40)
 	l.installing(50, 0)
 	want("in the place of nothing", 50)
+}
+
+// age makes the latest copy too old, unless a slow machine has let it be swept already.
+func (c *copies) age() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.latest != nil {
+		c.latest.made = c.latest.made.Add(-2 * copyLife)
+	}
 }

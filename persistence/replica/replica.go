@@ -105,7 +105,6 @@ type Status struct {
 	Generation   uint64
 	// Voters and Learners of the committed configuration.
 	Voters, Learners []Server
-	FileBytes        int64
 	// Format is the newest format of the entries that were applied.
 	Format uint32
 	// Contact is when the leader was last heard from; on the leader: now.
@@ -116,9 +115,6 @@ type Status struct {
 func (r *Replica) Status() Status {
 	s := Status{Epoch: r.config.Epoch, Generation: r.config.Generation}
 	s.State, s.Reason = r.standing()
-	if info, err := os.Stat(r.path()); err == nil {
-		s.FileBytes = info.Size()
-	}
 	if s.State != Serving {
 		return s
 	}
@@ -135,6 +131,15 @@ func (r *Replica) Status() Status {
 	s.Format = r.store.Format()
 	s.Voters, s.Learners = r.Members()
 	return s
+}
+
+// FileBytes is the size of the shard file, 0 if there is none.
+func (r *Replica) FileBytes() int64 {
+	info, err := os.Stat(r.path())
+	if err != nil {
+		return 0
+	}
+	return info.Size()
 }
 
 // Shard is the number of the shard.

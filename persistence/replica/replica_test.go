@@ -42,7 +42,7 @@ func TestThreeReplicasApplyTheSame(t *testing.T) {
 		eventually(t, name+" to be ready", func() bool { ok, _ := r.Ready(); return ok })
 		eventually(t, "the status of "+name, func() bool {
 			s := r.Status()
-			return s.State == Serving && len(s.Voters) == 3 && len(s.Learners) == 0 && s.Leader != "" && s.FileBytes != 0
+			return s.State == Serving && len(s.Voters) == 3 && len(s.Learners) == 0 && s.Leader != "" && r.FileBytes() != 0
 		})
 	}
 }

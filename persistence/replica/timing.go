@@ -11,7 +11,7 @@ import (
 type Timing struct {
 	// Heartbeat is how long a follower waits without hearing from its leader before
 	// it stands for election; the wait is drawn from 1 to 1.4 times
-	// this value. Leaders send ten heartbeats in this time.
+	// this value. Leaders send ten heartbeats in this time, and two or three at rest.
 	Heartbeat time.Duration
 	// RPC is how long a peer may be silent, or take for a piece of what it is sent,
 	// before its connection is given up.

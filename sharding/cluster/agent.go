@@ -28,6 +28,9 @@ type Agent struct {
 
 const (
 	agentInterval = time.Second
+	// After calmSteps without work, trouble or a poke, steps are calmIntervals apart: each
+	// asks all nodes about all shards.
+	calmSteps, calmIntervals = 10, 3
 	// A step that may have more to do comes again this soon.
 	agentHaste = 20 * time.Millisecond
 )
@@ -88,14 +91,19 @@ func (a *Agent) State() string {
 func (a *Agent) Refused() string { return a.config.Registrar.State() }
 
 func (a *Agent) loop(ctx context.Context, poke <-chan struct{}, step stepFunc) {
-	for {
+	for calm := 0; ; calm++ {
 		more, err := step(ctx)
 		if err != nil && ctx.Err() == nil {
 			a.config.Logger.Debug("cluster step", slog.Any("error", err))
 		}
 		next := a.config.Interval
-		if more {
-			next = agentHaste
+		switch {
+		case more:
+			next, calm = agentHaste, 0
+		case err != nil:
+			calm = 0
+		case calm >= calmSteps:
+			next *= calmIntervals
 		}
 		timer := time.NewTimer(next)
 		select {
@@ -103,6 +111,7 @@ func (a *Agent) loop(ctx context.Context, poke <-chan struct{}, step stepFunc) {
 			timer.Stop()
 			return
 		case <-poke:
+			calm = 0
 			timer.Stop()
 		case <-timer.C:
 		}

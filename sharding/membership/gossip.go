@@ -129,6 +129,7 @@ func (g *Gossip) settings(t *transport, logger *log.Logger) *memberlist.Config {
 	m.DeadNodeReclaimTime = time.Millisecond
 	m.TCPTimeout = 5 * time.Second
 	m.UDPBufferSize = 1400
+	m.EnableCompression = false // it takes 64 KiB of memory for each ping
 	g.config.tune(m)
 	return m
 }

@@ -217,7 +217,7 @@ func TestProcessFailoverTime(t *testing.T) {
 	machine := watchMachine(t)
 	var sum cost
 	judged, compared := 0, 0
-	for range pick(1, 5) {
+	for range pick(1, 10) {
 		for _, node := range nodes {
 			done, felt, unfelt := false, 0, false
 			for n := 0; n < tries && (!done || !unfelt); n++ {

@@ -28,6 +28,7 @@ const beat = 25 * time.Millisecond
 // and network. All of its state belongs to one goroutine, which takes what comes through
 // the inbox. A crash ends the peer; its disk remains.
 type peer struct {
+	ticks  uint64
 	disk   *disk
 	world  *world
 	node   *node
@@ -254,7 +255,8 @@ func (p *peer) tick() {
 		next *= 3 // such worlds last for minutes
 	}
 	p.after(next, p.tick)
-	p.core.Tick()
+	p.ticks++
+	p.core.Tick(p.ticks)
 	if p.dice.IntN(6) == 0 {
 		p.trim()
 	}

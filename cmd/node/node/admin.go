@@ -114,6 +114,7 @@ func (a *admin) shardStatus(p *parts, shard uint32) *nodev1.ShardStatus {
 	out := &nodev1.ShardStatus{Shard: shard}
 	if r := p.host.Replica(shard); r != nil {
 		out = replicaView(r)
+		out.FileBytes = r.FileBytes()
 	}
 	if leader, term := a.node.table.Leader(shard); term >= out.GetTerm() {
 		out.Leader, out.Term = leader, term

@@ -8,6 +8,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -60,17 +61,18 @@ type Node struct {
 	// credentials are the callers' tokens.
 	credentials *gateway.Credentials
 
-	inner    atomic.Pointer[parts] // nil until the cluster is formed
-	placed   atomic.Pointer[placement]
-	draining atomic.Bool
-	agreed   atomic.Bool // the contract is one that this node can keep
-	failed   chan error
-	cancel   context.CancelFunc
-	wg       sync.WaitGroup
-	stopOnce sync.Once
-	stopped  chan struct{} // closed when stopErr is valid
-	stopErr  error
-	step     atomic.Value // string: what the stop is doing
+	inner     atomic.Pointer[parts] // nil until the cluster is formed
+	placed    atomic.Pointer[placement]
+	healthDue *time.Timer // of keepServing
+	draining  atomic.Bool
+	agreed    atomic.Bool // the contract is one that this node can keep
+	failed    chan error
+	cancel    context.CancelFunc
+	wg        sync.WaitGroup
+	stopOnce  sync.Once
+	stopped   chan struct{} // closed when stopErr is valid
+	stopErr   error
+	step      atomic.Value // string: what the stop is doing
 }
 
 // listeners are bound before anything else: a port in use is known at once.
@@ -93,6 +95,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 		return nil, fmt.Errorf("kinds: %w", err)
 	}
 	n := &Node{cfg: cfg, log: cfg.Logger, registry: registry, secrets: definitions.Secrets(cfg.Secrets), failed: make(chan error, 1)}
+	n.healthDue = time.NewTimer(0)
 	if err := n.open(); err != nil {
 		return nil, errors.Join(err, n.close(context.Background()))
 	}

@@ -65,6 +65,7 @@ func (n *Node) stopping() string {
 
 func (n *Node) stop(ctx context.Context) error {
 	n.draining.Store(true)
+	n.healthDue.Reset(0)
 	n.log.Info("stopping")
 	n.step.Store(stepHandOver)
 	if p := n.parts(); p != nil {

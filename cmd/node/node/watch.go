@@ -30,14 +30,19 @@ func (n *Node) watchGossip(ctx context.Context) {
 // routesChanged wakes whoever waits for a leader.
 func (n *Node) routesChanged() {
 	n.router.Wake()
+	n.healthDue.Reset(0)
 	if p := n.parts(); p != nil {
 		p.runtime.RoutesChanged()
 		p.agent.Poke()
 	}
 }
 
-// servingCheck is the pace at which the gRPC health follows readiness.
-const servingCheck = 100 * time.Millisecond
+// The paces at which the gRPC health follows readiness. What ends readiness mostly changes
+// the routes, and is then told at once.
+const (
+	unreadyCheck = 100 * time.Millisecond
+	readyCheck   = time.Second
+)
 
 // The names under which gRPC health tells liveness, startup and readiness apart;
 // shardName tells a shard. "" is what a probe asks that names none, and the usual
@@ -51,20 +56,21 @@ const (
 
 // keepServing keeps the gRPC health service in step with what HTTP says.
 func (n *Node) keepServing(ctx context.Context) {
-	tick := time.NewTicker(servingCheck)
-	defer tick.Stop()
 	for {
-		n.sayHealth()
+		n.healthDue.Reset(readyCheck)
+		if !n.sayHealth() {
+			n.healthDue.Reset(unreadyCheck)
+		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-n.healthDue.C:
 		}
 	}
 }
 
 // sayHealth names no reasons: the protocol has no room for them, /readyz does.
-func (n *Node) sayHealth() {
+func (n *Node) sayHealth() (ready bool) {
 	r := n.Readiness()
 	n.server.SetServing("", true)
 	n.server.SetServing(healthAlive, true)
@@ -74,6 +80,7 @@ func (n *Node) sayHealth() {
 	for shard := range n.table.Shards() {
 		n.server.SetServing(fmt.Sprintf("shard/%d", shard), r.Shards[shard] == "")
 	}
+	return r.Ready
 }
 
 // AwaitReady waits until this node is ready and every shard has a leader.
@@ -206,10 +213,6 @@ func (n *Node) rival() string {
 // node has no part in it.
 func (n *Node) shardReason(p *parts, place *nodev1.ShardPlacement) string {
 	if r := p.host.Replica(place.GetShard()); r != nil {
-		st := r.Status()
-		if st.Reason != "" {
-			return string(st.State) + ": " + st.Reason
-		}
 		_, reason := r.Ready()
 		return reason
 	}
