@@ -15,16 +15,10 @@ import (
 // pages, and the hashes say nothing of, for example, the log time: one flipped bit
 // in it would have live keys forgotten, on all replicas if that one leads.
 //
-// The checksum is the field sum, and it stands in front of the message. A program
-// that does not know the field keeps it and writes it behind all others, where it
-// says nothing: that program has changed what it was the sum of. Such an entry
-// begins with its field 1, like one that never had a sum, and is not checked. The
-// two beginnings differ in four bits of the first byte, so damage to a few bits
-// does not make the one the other.
+// The checksum is the field sum, and it stands in front of the message.
 const (
-	sumTag     = "\x91\x01" // field 18, fixed64
-	sumSize    = len(sumTag) + 8
-	firstField = 0x08 // field 1, varint: a format, or a number of keys; never 0
+	sumTag  = "\x91\x01" // field 18, fixed64
+	sumSize = len(sumTag) + 8
 )
 
 // putSummed writes an entry of the bucket meta.
@@ -41,14 +35,12 @@ func putSummed(tx *bolt.Tx, key []byte, entry proto.Message) error {
 // readSummed reads an entry of the bucket meta. The error continues a sentence
 // that begins with the entry's name.
 func readSummed(key string, value []byte, entry proto.Message) error {
-	switch {
-	case bytes.HasPrefix(value, []byte(sumTag)) && len(value) >= sumSize:
-		sum := binary.LittleEndian.Uint64(value[len(sumTag):])
-		if value = value[sumSize:]; entrySum(key, value) != sum {
-			return errors.New("does not match its checksum")
-		}
-	case len(value) == 0 || value[0] != firstField:
-		return errors.New("begins neither with a checksum nor with its first field")
+	if !bytes.HasPrefix(value, []byte(sumTag)) || len(value) < sumSize {
+		return errors.New("does not begin with a checksum")
+	}
+	sum := binary.LittleEndian.Uint64(value[len(sumTag):])
+	if value = value[sumSize:]; entrySum(key, value) != sum {
+		return errors.New("does not match its checksum")
 	}
 	if err := proto.Unmarshal(value, entry); err != nil {
 		return fmt.Errorf("cannot be decoded: %w", err)

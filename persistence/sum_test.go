@@ -6,7 +6,6 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 
 	bolt "go.etcd.io/bbolt"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -133,65 +132,6 @@ func TestADamagedHeadIsNamed(t *testing.T) {
 			if _, err := persistence.Verify(cfg.Path, cfg); err == nil || !strings.Contains(err.Error(), part) {
 				t.Errorf("%v does not name the part", err)
 			}
-		})
-	}
-}
-
-// Programs without checksums have written the file, or over it: it opens, and has
-// checksums again from the next flush on.
-func TestFilesOfProgramsWithoutChecksums(t *testing.T) {
-	t.Parallel()
-	// older is such a program: the checksum is a field that it does not know.
-	older := func(t *testing.T, value []byte, keep bool) []byte {
-		t.Helper()
-		head := &recordv1.ShardMeta{}
-		if err := proto.Unmarshal(value, head); err != nil {
-			t.Fatal(err)
-		}
-		if keep {
-			head.ProtoReflect().SetUnknown(sumField(head.Sum))
-		}
-		head.Sum = 0
-		head.LogTime += int64(time.Second)
-		value, err := proto.MarshalOptions{Deterministic: true}.Marshal(head)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return value
-	}
-	for name, keep := range map[string]bool{"wrote it": false, "wrote over it": true} {
-		t.Run(name, func(t *testing.T) {
-			cfg := golden(t)
-			before := open(t, cfg)
-			want := before.Meta()
-			if err := before.Close(); err != nil {
-				t.Fatal(err)
-			}
-			want.LogTime += int64(time.Second)
-			rewriteMeta(t, cfg.Path, func(key string, value []byte) []byte {
-				if key == "head" {
-					return older(t, value, keep)
-				}
-				return value[len(sumField(0)):] // it builds these anew
-			})
-			s := open(t, cfg)
-			if got := s.Meta(); !proto.Equal(want, got) {
-				t.Errorf("opened with %v, want %v", got, want)
-			}
-			s.SetConfiguration(want.Index+1, []byte("others"))
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
-			if _, err := persistence.Verify(cfg.Path, cfg); err != nil {
-				t.Error(err)
-			}
-			rewriteMeta(t, cfg.Path, func(key string, value []byte) []byte {
-				if key == "head" {
-					value[len(value)-1] ^= 1
-				}
-				return value
-			})
-			wantDamage(t, cfg)
 		})
 	}
 }

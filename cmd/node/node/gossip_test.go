@@ -32,8 +32,9 @@ func TestNodeWithoutGossipIsNotReady(t *testing.T) {
 			if r.Ready {
 				t.Fatalf("it is ready, want %q", want)
 			}
-			if len(r.Reasons)+len(r.Shards) != 1 || !strings.Contains(r.Reasons["gossip"], want) || !c.nodes["n1"].Readiness().Ready {
-				return nil, fmt.Errorf("%+v, want only %q; %+v", r, want, c.nodes["n1"].Readiness())
+			// A replica that has missed an entry is a reason too: it cannot ask for it.
+			if !strings.Contains(r.Reasons["gossip"], want) || !c.nodes["n1"].Readiness().Ready {
+				return nil, fmt.Errorf("%+v, want %q; %+v", r, want, c.nodes["n1"].Readiness())
 			}
 			return nil, nil
 		})
