@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
+	"writ/actors/tend"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -147,7 +148,7 @@ func recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Dur
 	if err := awaitQuiet(ctx, admin, wait); err != nil {
 		return nil, err
 	}
-	callsBefore, err := countCalls(ctx, admin)
+	callsBefore, err := tend.CountCalls(ctx, admin)
 	if err != nil {
 		return nil, err
 	}
@@ -167,7 +168,7 @@ func recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Dur
 	}); err != nil {
 		return nil, err
 	}
-	calls, err := countCalls(ctx, admin)
+	calls, err := tend.CountCalls(ctx, admin)
 	if err != nil {
 		return nil, err
 	}
@@ -244,8 +245,8 @@ func awaitQuiet(ctx context.Context, admin nodev1.AdminServiceClient, wait time.
 	defer tick.Stop()
 	for {
 		var pending uint64
-		err := eachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l foundLane) error {
-			if lane := l.info.GetLane(); lane.GetStatus() == recordv1.Lane_ACTIVE {
+		err := tend.EachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l tend.Lane) error {
+			if lane := l.Info.GetLane(); lane.GetStatus() == recordv1.Lane_ACTIVE {
 				pending += lane.GetNumbered() - lane.GetConfirmed()
 			}
 			return nil

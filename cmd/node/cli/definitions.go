@@ -6,12 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"slices"
 	"strings"
-	"sync"
 
+	"writ/actors/tend"
 	"writ/internal/definitions"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -128,7 +127,7 @@ func (c *definitionVerb[C]) change(ctx context.Context, std streams, req *nodev1
 	if behind := res.GetBehind(); len(behind) > 0 {
 		fmt.Fprintf(std.err, "warning: %s may go by the old definitions until the meta group reaches them\n", strings.Join(behind, ", "))
 	} else if len(req.GetSet()) > 0 {
-		list, _ := c.ask(ctx, admin, "", false) // the change is made, whatever comes of this
+		list, _ := tend.Definitions(ctx, admin, c.of.class(), "", false) // the change is made, whatever comes of this
 		printProblems(std.err, list)
 	}
 	return err
@@ -145,7 +144,7 @@ func (c *definitionVerb[C]) printChanges(ctx context.Context, admin nodev1.Admin
 			fmt.Fprintf(out, "  %s\n", text)
 		}
 		if !res.GetDone() && len(change.GetConsequences()) > 0 && c.of.class() == nodev1.Definition_SINK {
-			b, err := backlogOf(ctx, admin, change.GetName())
+			b, err := tend.BacklogOf(ctx, admin, change.GetName())
 			if err != nil {
 				return err
 			}
@@ -153,54 +152,6 @@ func (c *definitionVerb[C]) printChanges(ctx context.Context, admin nodev1.Admin
 		}
 	}
 	return nil
-}
-
-// ask lists definitions with the problems that each node has with them.
-func (c *definitionVerb[C]) ask(ctx context.Context, admin nodev1.AdminServiceClient, name string, check bool) ([]*nodev1.DefinitionInfo, error) {
-	own, err := admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: c.of.class(), Name: name})
-	if err != nil || len(own.GetDefinitions()) == 0 {
-		return nil, err
-	}
-	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
-	if err != nil {
-		return nil, err
-	}
-	entries := status.GetMeta().GetNodes()
-	maps.DeleteFunc(entries, func(_ string, e *nodev1.NodeEntry) bool { return e.GetState() == nodev1.NodeEntry_REMOVED })
-	nodes := slices.Sorted(maps.Keys(entries))
-	views := make([]*nodev1.ListDefinitionsResponse, len(nodes))
-	var wg sync.WaitGroup
-	for i, node := range nodes {
-		wg.Go(func() { // a missing view is a problem of its own
-			views[i], _ = admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: c.of.class(), Name: name, Node: node, Check: check})
-		})
-	}
-	wg.Wait()
-	for _, info := range own.GetDefinitions() {
-		having := map[string][]string{} // nodes by problem
-		for i, node := range nodes {
-			for _, problem := range problemsIn(views[i], info) {
-				having[problem] = append(having[problem], node)
-			}
-		}
-		info.Problems = nil
-		for _, problem := range slices.Sorted(maps.Keys(having)) {
-			info.Problems = append(info.Problems, "on "+strings.Join(having[problem], ", ")+": "+problem)
-		}
-	}
-	return own.GetDefinitions(), nil
-}
-
-func problemsIn(view *nodev1.ListDefinitionsResponse, of *nodev1.DefinitionInfo) []string {
-	if view == nil {
-		return []string{`no answer: see "writ cluster status"`}
-	}
-	for _, info := range view.GetDefinitions() {
-		if info.GetName() == of.GetName() && info.GetDefinition().GetRevision() == of.GetDefinition().GetRevision() {
-			return info.GetProblems()
-		}
-	}
-	return []string{"another revision of the definition is in use"}
 }
 
 func printProblems(out io.Writer, list []*nodev1.DefinitionInfo) {
@@ -211,17 +162,19 @@ func printProblems(out io.Writer, list []*nodev1.DefinitionInfo) {
 	}
 }
 
-func hasProblems(info *nodev1.DefinitionInfo) bool { return len(info.GetProblems()) > 0 }
-
-func definitionState(info *nodev1.DefinitionInfo) string {
-	switch {
-	case info.GetDefinition().GetPaused():
-		return "paused"
-	case hasProblems(info):
-		return "not ready"
+// lanes are those that bear on the state of the definitions.
+func (c *definitionVerb[C]) lanes(ctx context.Context, admin nodev1.AdminServiceClient) tend.Survey {
+	if c.of.class() != nodev1.Definition_SINK {
+		return tend.Survey{}
 	}
-	return "ready"
+	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
+	if err != nil {
+		return tend.Survey{Missed: []string{err.Error()}}
+	}
+	return tend.SurveyLanes(ctx, admin, status, nil)
 }
+
+func hasProblems(info *nodev1.DefinitionInfo) bool { return len(info.GetProblems()) > 0 }
 
 // Run implements the subcommand.
 func (c *definitionsList[C]) Run(ctx context.Context, std streams) error {
@@ -239,7 +192,7 @@ func (c *definitionVerb[C]) list(ctx context.Context, std streams, name string, 
 		return err
 	}
 	defer closeConn()
-	list, err := c.ask(ctx, admin, name, check)
+	list, err := tend.Definitions(ctx, admin, c.of.class(), name, check)
 	switch {
 	case err != nil:
 	case c.JSON:
@@ -247,10 +200,10 @@ func (c *definitionVerb[C]) list(ctx context.Context, std streams, name string, 
 	case len(list) == 0:
 		fmt.Fprintf(std.err, "no %s is defined: see \"writ %[1]ss set --help\"\n", definitions.Noun(c.of.class()))
 	default:
-		table := newTable(std.out)
+		table, lanes := newTable(std.out), c.lanes(ctx, admin)
 		fmt.Fprintln(table, "NAME\tTYPE\tSTATE\tTARGET")
 		for _, info := range list {
-			err = errors.Join(err, row(table, info.GetName(), info.GetType(), definitionState(info), info.GetTarget()))
+			err = errors.Join(err, row(table, info.GetName(), info.GetType(), tend.DefinitionState(info, lanes), info.GetTarget()))
 		}
 		err = errors.Join(err, table.Flush())
 		printProblems(std.out, list)
@@ -271,7 +224,7 @@ func (c *definitionsShow[C]) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	defer closeConn()
-	list, err := c.ask(ctx, admin, c.Name, false)
+	list, err := tend.Definitions(ctx, admin, c.of.class(), c.Name, false)
 	if err != nil {
 		return err
 	}
@@ -285,7 +238,7 @@ func (c *definitionsShow[C]) Run(ctx context.Context, std streams) error {
 	if err := file.Encode(map[string]json.RawMessage{c.Name: json.RawMessage(info.GetDefinition().GetJson())}); err != nil {
 		return err
 	}
-	fmt.Fprintf(std.out, "state: %s\npromise: %s\n", definitionState(info), oneLine(info.GetPromise()))
+	fmt.Fprintf(std.out, "state: %s\npromise: %s\n", tend.DefinitionState(info, c.lanes(ctx, admin)), oneLine(info.GetPromise()))
 	printProblems(std.out, list)
 	if c.of.class() == nodev1.Definition_SINK {
 		return printSink(ctx, admin, std.out, c.Name)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -13,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/gateway"
+	"writ/actors/tend"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -79,81 +79,6 @@ func parseEntity(tenant, kind, text string) (*recordv1.Ref, error) {
 	return ref, err
 }
 
-// checkKinds refuses kinds that the node does not define; "" is none. It is for
-// filters that pick nothing: what belongs to a kind that a program lacks may well
-// exist, and wait.
-func checkKinds(ctx context.Context, admin nodev1.AdminServiceClient, kinds ...string) error {
-	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
-	if err != nil {
-		return err
-	}
-	for _, kind := range kinds {
-		if known := status.GetKinds(); kind != "" && len(known) > 0 && !slices.Contains(known, kind) && status.GetMeta().GetSinks()[kind] == nil {
-			return fmt.Errorf("nothing passes the filter, and kind %q is not registered; registered: %s", kind, strings.Join(known, ", "))
-		}
-	}
-	return nil
-}
-
-// foundLane is a lane that passed a filter.
-type foundLane struct {
-	shard uint32
-	info  *nodev1.LaneInfo
-}
-
-// eachLane calls visit for every lane that passes the filter of which, shard by
-// shard.
-func eachLane(ctx context.Context, admin nodev1.AdminServiceClient, which *nodev1.ListLanesRequest, visit func(foundLane) error) error {
-	found := false
-	err := eachShard(ctx, admin, func(shard uint32) error {
-		which.Shard = shard
-		stream, err := admin.ListLanes(ctx, which)
-		return drain(stream, err, func(l *nodev1.LaneInfo) error {
-			found = true
-			return visit(foundLane{shard, l})
-		})
-	})
-	if err != nil || found {
-		return err
-	}
-	return checkKinds(ctx, admin, which.GetFilter().GetSourceKind(), which.GetFilter().GetDestinationKind())
-}
-
-func eachShard(ctx context.Context, admin nodev1.AdminServiceClient, visit func(shard uint32) error) error {
-	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
-	if err != nil {
-		return err
-	}
-	if err := knowsShards(status); err != nil {
-		return err
-	}
-	for _, s := range status.GetMeta().GetShards() {
-		if err := visit(s.GetShard()); err != nil {
-			return fmt.Errorf("shard %d: %w", s.GetShard(), err)
-		}
-	}
-	return nil
-}
-
-// drain visits what a stream yields. err is that of its opening.
-func drain[M any](stream interface{ Recv() (*M, error) }, err error, visit func(*M) error) error {
-	if err != nil {
-		return err
-	}
-	for {
-		m, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		if err := visit(m); err != nil {
-			return err
-		}
-	}
-}
-
 // lanesListCommand lists lanes with rows.
 type lanesListCommand struct {
 	target     `embed:""`
@@ -174,8 +99,8 @@ func (c *lanesListCommand) Run(ctx context.Context, std streams) error {
 	}
 	defer closeConn()
 	table := newLaneTable(std.out, c.JSON)
-	if err := eachLane(ctx, admin, &nodev1.ListLanesRequest{ParkedOnly: c.Parked, Filter: filter}, func(l foundLane) (err error) {
-		if table.note, err = skippedFirst(ctx, admin, l); err != nil {
+	if err := tend.EachLane(ctx, admin, &nodev1.ListLanesRequest{ParkedOnly: c.Parked, Filter: filter}, func(l tend.Lane) (err error) {
+		if table.note, err = tend.SkippedFirst(ctx, admin, l); err != nil {
 			return err
 		}
 		return table.add(l)
@@ -183,38 +108,6 @@ func (c *lanesListCommand) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	return table.flush()
-}
-
-// skippedFirst is a note on a lane that stands at a row which has lost its event:
-// its reason is that of the event, and no longer holds.
-func skippedFirst(ctx context.Context, admin nodev1.AdminServiceClient, l foundLane) (string, error) {
-	lane := l.info.GetLane()
-	if lane.GetStatus() == recordv1.Lane_ACTIVE || lane.GetSkipped() == 0 {
-		return "", nil
-	}
-	name := &nodev1.LaneName{Source: l.info.GetSource(), Destination: l.info.GetDestination()}
-	res, err := admin.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: name, Limit: 1})
-	if err != nil {
-		return "", err
-	}
-	for _, row := range res.GetRows() {
-		if row.GetEvent() == nil {
-			return skippedNote(lane, row.GetLaneSequence()), nil
-		}
-	}
-	return "", nil
-}
-
-func skippedNote(lane *recordv1.Lane, row uint64) string {
-	return fmt.Sprintf("row %d skipped, %s to go on", row, goesOn(lane))
-}
-
-// goesOn is the verb that lets a standing lane go on.
-func goesOn(lane *recordv1.Lane) string {
-	if lane.GetStatus() == recordv1.Lane_PAUSED {
-		return "resume"
-	}
-	return "replay"
 }
 
 // laneTable prints lanes as a table or as lines of JSON.
@@ -242,23 +135,18 @@ func newLaneTable(out io.Writer, json bool) *laneTable {
 	return t
 }
 
-// waitingIn is the number of a lane's rows that are not confirmed.
-func waitingIn(l foundLane) uint64 {
-	return l.info.GetLane().GetNumbered() - l.info.GetLane().GetConfirmed()
-}
-
-func (t *laneTable) add(l foundLane) error {
-	lane := l.info.GetLane()
+func (t *laneTable) add(l tend.Lane) error {
+	lane := l.Info.GetLane()
 	t.lanes++
-	t.rows += waitingIn(l)
+	t.rows += l.Waiting()
 	if t.json {
-		return printLine(t.out, l.info)
+		return printLine(t.out, l.Info)
 	}
 	if t.shown > 0 && t.lanes > t.shown {
 		return nil
 	}
-	return row(t.table, l.shard, l.info.GetSource().GetTenant(), nameOf(l.info.GetSource()), nameOf(l.info.GetDestination()),
-		waitingIn(l), lane.GetStatus(), lane.GetAttempts(), or(t.note, or(l.info.GetTrouble(), lane.GetReason())))
+	return row(t.table, l.Shard, l.Info.GetSource().GetTenant(), nameOf(l.Info.GetSource()), nameOf(l.Info.GetDestination()),
+		l.Waiting(), lane.GetStatus(), lane.GetAttempts(), or(t.note, l.Reason()))
 }
 
 func (t *laneTable) flush() error {
@@ -350,4 +238,12 @@ func printLine(out io.Writer, m proto.Message) error {
 		_, err = fmt.Fprintln(out, string(text))
 	}
 	return err
+}
+
+func eachShard(ctx context.Context, admin nodev1.AdminServiceClient, visit func(shard uint32) error) error {
+	return tend.EachShard(ctx, admin, visit)
+}
+
+func drain[M any](stream interface{ Recv() (*M, error) }, err error, visit func(*M) error) error {
+	return tend.Drain(stream, err, visit)
 }

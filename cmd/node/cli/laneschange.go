@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"writ/actors/tend"
 	nodev1 "writ/proto/writ/node/v1"
-	recordv1 "writ/proto/writ/record/v1"
 )
 
 // laneVerb is what the verbs that change lanes have in common. Without --yes they
@@ -42,26 +42,13 @@ type lanesResumeCommand struct {
 
 // Run implements the subcommand.
 func (c *lanesReplayCommand) Run(ctx context.Context, std streams) error {
-	return c.change(ctx, std, "replay", recordv1.Lane_PARKED, func(context.Context, foundLane) []*nodev1.ChangeLaneRequest {
-		return []*nodev1.ChangeLaneRequest{{Verb: nodev1.ChangeLaneRequest_REPLAY}}
-	})
+	return c.change(ctx, std, "replay", "parked", tend.Change{Verb: nodev1.ChangeLaneRequest_REPLAY})
 }
 
 // Run implements the subcommand. It skips the row that is the first when the
 // lanes are listed, and never another one.
 func (c *lanesSkipCommand) Run(ctx context.Context, std streams) error {
-	skip := func(_ context.Context, l foundLane) []*nodev1.ChangeLaneRequest {
-		list := []*nodev1.ChangeLaneRequest{{Verb: nodev1.ChangeLaneRequest_SKIP, Sequence: l.info.GetLane().GetConfirmed() + 1}}
-		if !c.Replay {
-			return list
-		}
-		verb := nodev1.ChangeLaneRequest_REPLAY
-		if l.info.GetLane().GetStatus() == recordv1.Lane_PAUSED {
-			verb = nodev1.ChangeLaneRequest_RESUME
-		}
-		return append(list, &nodev1.ChangeLaneRequest{Verb: verb})
-	}
-	return c.change(ctx, std, "skip the first row of", anyStanding, skip)
+	return c.change(ctx, std, "skip the first row of", "parked or paused", tend.Change{Verb: nodev1.ChangeLaneRequest_SKIP, GoOn: c.Replay})
 }
 
 // Run implements the subcommand.
@@ -69,9 +56,7 @@ func (c *lanesPauseCommand) Run(ctx context.Context, std streams) error {
 	if err := c.destination(ctx, std, &nodev1.PauseDestinationRequest{Destination: &nodev1.PausedDestination{Reason: c.Because}}); err != nil {
 		return err
 	}
-	return c.change(ctx, std, "pause", recordv1.Lane_ACTIVE, func(context.Context, foundLane) []*nodev1.ChangeLaneRequest {
-		return []*nodev1.ChangeLaneRequest{{Verb: nodev1.ChangeLaneRequest_PAUSE, Reason: c.Because}}
-	})
+	return c.change(ctx, std, "pause", "active", tend.Change{Verb: nodev1.ChangeLaneRequest_PAUSE, Because: c.Because})
 }
 
 // Run implements the subcommand.
@@ -79,9 +64,7 @@ func (c *lanesResumeCommand) Run(ctx context.Context, std streams) error {
 	if err := c.destination(ctx, std, &nodev1.PauseDestinationRequest{Destination: &nodev1.PausedDestination{}, Resume: true}); err != nil {
 		return err
 	}
-	return c.change(ctx, std, "resume", recordv1.Lane_PAUSED, func(context.Context, foundLane) []*nodev1.ChangeLaneRequest {
-		return []*nodev1.ChangeLaneRequest{{Verb: nodev1.ChangeLaneRequest_RESUME}}
-	})
+	return c.change(ctx, std, "resume", "paused", tend.Change{Verb: nodev1.ChangeLaneRequest_RESUME})
 }
 
 // destination pauses or resumes a destination as a whole, where the filter names one
@@ -115,14 +98,9 @@ func (c laneVerb) destination(ctx context.Context, std streams, req *nodev1.Paus
 	return nil
 }
 
-// anyStanding stands for parked and paused lanes.
-const anyStanding = recordv1.Lane_Status(-1)
-
 // change lists the lanes with a status that pass the filter and, with --yes,
-// carries out what steps says for each. One that fails does not keep the others.
-func (c laneVerb) change(ctx context.Context, std streams, what string, from recordv1.Lane_Status,
-	steps func(context.Context, foundLane) []*nodev1.ChangeLaneRequest,
-) error {
+// changes each. One that fails does not keep the others.
+func (c laneVerb) change(ctx context.Context, std streams, what, from string, change tend.Change) error {
 	if c.empty() && !c.All {
 		return usage("say which lanes: --entity, --kind, --destination, --reason, --tenant, or --all")
 	}
@@ -135,17 +113,12 @@ func (c laneVerb) change(ctx context.Context, std streams, what string, from rec
 		return err
 	}
 	defer closeConn()
-	var lanes []foundLane
-	if err := eachLane(ctx, admin, &nodev1.ListLanesRequest{ParkedOnly: from != recordv1.Lane_ACTIVE, Drained: true, Filter: filter}, func(l foundLane) error {
-		if got := l.info.GetLane(); got.GetStatus() == from || from == anyStanding && got.GetNumbered() > got.GetConfirmed() {
-			lanes = append(lanes, l)
-		}
-		return nil
-	}); err != nil {
+	var lanes []tend.Lane
+	if err := change.Lanes(ctx, admin, filter, func(l tend.Lane) { lanes = append(lanes, l) }); err != nil {
 		return err
 	}
 	if len(lanes) == 0 {
-		fmt.Fprintf(std.err, "no %s lane matches\n", statusName(from))
+		fmt.Fprintf(std.err, "no %s lane matches\n", from)
 		return nil
 	}
 	table := newLaneTable(std.out, c.JSON)
@@ -154,27 +127,25 @@ func (c laneVerb) change(ctx context.Context, std streams, what string, from rec
 	var before int // lanes whose first row had been skipped before
 	var beforeRows uint64
 	for _, l := range lanes {
-		list := steps(ctx, l)
 		table.note = ""
-		if !c.Yes || skipsOnly(list) {
+		if !c.Yes || change.SkipsOnly() {
 			// If it cannot be found out, a skip that is repeated does no harm.
-			if table.note, err = skippedFirst(ctx, admin, l); err != nil && !c.Yes {
+			if table.note, err = tend.SkippedFirst(ctx, admin, l); err != nil && !c.Yes {
 				return err
 			}
 		}
 		switch {
-		case table.note != "" && skipsOnly(list):
+		case table.note != "" && change.SkipsOnly():
 			before++
-			beforeRows += waitingIn(l)
+			beforeRows += l.Waiting()
 		case c.Yes:
-			if err := changeLane(ctx, admin, &l, list); err != nil {
+			if table.note, err = change.Apply(ctx, admin, &l); err != nil {
 				if failed++; failed <= lanesShown {
-					fmt.Fprintf(std.err, "%s/%s to %s/%s: %v\n", l.info.GetSource().GetKind(), l.info.GetSource().GetId(),
-						l.info.GetDestination().GetKind(), l.info.GetDestination().GetId(), err)
+					fmt.Fprintf(std.err, "%s/%s to %s/%s: %v\n", l.Info.GetSource().GetKind(), l.Info.GetSource().GetId(),
+						l.Info.GetDestination().GetKind(), l.Info.GetDestination().GetId(), err)
 				}
 				continue
 			}
-			table.note = skipNote(l, list)
 		}
 		if err := table.add(l); err != nil {
 			return err
@@ -195,41 +166,6 @@ func (c laneVerb) change(ctx context.Context, std streams, what string, from rec
 		fmt.Fprintf(std.err, "would %s %s with %s waiting; add --yes to do it\n", what, changed, number(table.rows-beforeRows, "row", "rows"))
 	default:
 		fmt.Fprintf(std.err, "%s: %s done\n", what, changed)
-	}
-	return nil
-}
-
-// statusName is the status of the lanes that a verb is for.
-func statusName(from recordv1.Lane_Status) string {
-	if from == anyStanding {
-		return "parked or paused"
-	}
-	return strings.ToLower(from.String())
-}
-
-// skipNote tells what a lane that looks as before does not: that its first row has
-// lost its event. It is "" after any other change.
-func skipNote(l foundLane, done []*nodev1.ChangeLaneRequest) string {
-	if !skipsOnly(done) {
-		return ""
-	}
-	return skippedNote(l.info.GetLane(), done[0].GetSequence())
-}
-
-// skipsOnly reports whether a row is skipped and its lane left to stand.
-func skipsOnly(steps []*nodev1.ChangeLaneRequest) bool {
-	return len(steps) == 1 && steps[0].GetVerb() == nodev1.ChangeLaneRequest_SKIP
-}
-
-// changeLane carries out steps on a lane and keeps what it is afterwards.
-func changeLane(ctx context.Context, admin nodev1.AdminServiceClient, l *foundLane, steps []*nodev1.ChangeLaneRequest) error {
-	for _, req := range steps {
-		req.Lane = &nodev1.LaneName{Source: l.info.GetSource(), Destination: l.info.GetDestination()}
-		res, err := admin.ChangeLane(ctx, req)
-		if err != nil {
-			return err
-		}
-		l.info = res.GetLane()
 	}
 	return nil
 }

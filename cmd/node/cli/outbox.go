@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"writ/actors/tend"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -48,7 +49,7 @@ func (c *outboxListCommand) Run(ctx context.Context, std streams) error {
 	if err != nil || found {
 		return err
 	}
-	if err := checkKinds(ctx, admin, filter.GetSourceKind(), filter.GetDestinationKind()); err != nil || c.JSON {
+	if err := tend.CheckKinds(ctx, admin, filter.GetSourceKind(), filter.GetDestinationKind()); err != nil || c.JSON {
 		return err
 	}
 	text := "no event waits"

@@ -94,6 +94,7 @@ func TestSinks(t *testing.T) {
 	write("token", "\ufeff"+secret+"\r\n")
 	await("sinks check", "exit 0")
 	await("sinks show texts", "2 events in 1 lane, 1 of them parked", "unknown: 1 call")
+	want("sinks list", "http  1 call unknown")
 	id := <-keys
 	wantMetric(`writ_sink_parked_lanes{cause="unknown",sink="texts"} 1`)
 	want("sinks settle texts", id, "account/alice", "500")

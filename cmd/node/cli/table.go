@@ -6,7 +6,9 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"writ/actors/tend"
 	"writ/internal/userjson"
+	recordv1 "writ/proto/writ/record/v1"
 )
 
 // newTable aligns what is written to it in columns. Flush it at the end.
@@ -24,13 +26,6 @@ func row(table io.Writer, cells ...any) error {
 
 func oneLine(text string) string { return userjson.OneLine(text) }
 
-// shellWord quotes an argument of a command that a person is told to type.
-func shellWord(text string) string {
-	plain := func(r rune) bool {
-		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("@%+=:,./_-", r)
-	}
-	if text != "" && strings.IndexFunc(text, func(r rune) bool { return !plain(r) }) < 0 {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
-}
+func shellWord(text string) string { return tend.ShellWord(text) }
+
+func nameOf(r *recordv1.Ref) string { return tend.NameOf(r) }

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/client"
+	"writ/actors/tend"
 	"writ/cmd/node/node"
 	"writ/internal/dial"
 	_ "writ/proto/writ/account/v1"
@@ -124,16 +125,6 @@ func (t *target) admin(ctx context.Context) (nodev1.AdminServiceClient, func(), 
 		return nil, nil, err
 	}
 	return nodev1.NewAdminServiceClient(conn), closeConn, nil
-}
-
-// knowsShards refuses the word of a node that belongs to no cluster yet, or not again
-// after a loss of memory: a list of no shards would look like one of which nothing is
-// to be told.
-func knowsShards(s *nodev1.StatusResponse) error {
-	if len(s.GetMeta().GetShards()) > 0 {
-		return nil
-	}
-	return noNews("node %s knows of no shards: name another one in --addr, or wait until it is ready (its /readyz says for what it waits)", s.GetNode())
 }
 
 // connect connects to the first node that passes a probe. It goes round until one
@@ -299,3 +290,5 @@ func printJSON(w io.Writer, v any) error {
 	_, err = fmt.Fprintln(w, string(text))
 	return err
 }
+
+func knowsShards(s *nodev1.StatusResponse) error { return inWords(tend.KnowsShards(s), "") }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"writ/actors/tend"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -73,7 +74,7 @@ func (c *timersListCommand) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	if !found {
-		if err := checkKinds(ctx, admin, req.GetKind()); err != nil {
+		if err := tend.CheckKinds(ctx, admin, req.GetKind()); err != nil {
 			return err
 		}
 	}

@@ -1,0 +1,109 @@
+package tend
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// Stop is one place on the way of a command or an event.
+type Stop struct {
+	// Role is "command", "event", "entity" or "receiver".
+	Role  string `json:"role"`
+	Name  string `json:"name"`
+	State State  `json:"state,omitempty"`
+	Text  string `json:"text,omitempty"`
+	// Via is what travels in the lane that leads here, From its source to this Entity.
+	Via    string        `json:"via,omitempty"`
+	From   *recordv1.Ref `json:"from,omitempty"`
+	Entity *recordv1.Ref `json:"entity,omitempty"`
+	// Maybe: the lane's events may come of something else. Confirmed ones do not tell.
+	Maybe bool    `json:"maybe,omitempty"`
+	Next  []*Stop `json:"next,omitempty"`
+
+	event string // type of a row that waits
+}
+
+// way makes a tree of lanes, which may run in circles: each lane hangs on the first
+// stop at its source.
+type way struct{ first map[string]*Stop }
+
+func (w *way) entity(ref *recordv1.Ref) *Stop {
+	return w.reach(&Stop{Role: "entity", Name: NameOf(ref), Entity: ref})
+}
+
+func (w *way) reach(stop *Stop) *Stop {
+	if w.first == nil {
+		w.first = map[string]*Stop{}
+	}
+	w.first[stop.Name] = cmp.Or(w.first[stop.Name], stop)
+	return w.first[stop.Name]
+}
+
+func (w *way) lane(from, to *recordv1.Ref) *Stop {
+	stop := w.entity(from).next(&Stop{Role: "entity", Name: NameOf(to), From: from, Entity: to})
+	w.reach(stop)
+	return stop
+}
+
+// next adds a stop, unless one of that name follows already.
+func (s *Stop) next(stop *Stop) *Stop {
+	for _, known := range s.Next {
+		if known.Name == stop.Name {
+			return known
+		}
+	}
+	s.Next = append(s.Next, stop)
+	return stop
+}
+
+func commandStop(key string, stored *recordv1.KeyRecord, text string, entity *Stop) *Stop {
+	stop := &Stop{Role: "command", Name: key, State: "not found", Text: text}
+	if stored != nil {
+		stop.State = State(strings.ToLower(stored.GetOutcome().GetDecision().String()))
+		entity.Via, stop.Next = stored.GetKey().GetCommandType(), []*Stop{entity}
+	}
+	return stop
+}
+
+// draw notes how far a lane is with its rows up to the last. l is nil if it was cut off.
+func (x *explainer) draw(ctx context.Context, from, to *recordv1.Ref, l *nodev1.InspectedLane, last uint64) *Stop {
+	stop, lane := x.way.lane(from, to), l.GetLane()
+	switch {
+	case l == nil:
+	case lane.GetConfirmed() >= last:
+		stop.State, stop.Via, stop.Text, stop.event = Confirmed, events(last), "", ""
+		if lane.GetSkipped() > 0 {
+			stop.Text = fmt.Sprintf("Of this lane an operator has skipped %s.", events(lane.GetSkipped()))
+		}
+	case len(l.GetRows()) == 0:
+		stop.State = stateOf(lane, "")
+	case stop.State == "":
+		x.drawRow(l, l.GetRows()[0], x.destination(ctx, l))
+	}
+	return stop
+}
+
+// drawRow notes the first row of a lane that is found waiting.
+func (x *explainer) drawRow(l *nodev1.InspectedLane, row *recordv1.Row, there *destinationView) {
+	stop := x.way.lane(row.GetSource(), l.GetDestination())
+	if stop.State != "" {
+		return
+	}
+	stop.event = row.GetEvent().GetType()
+	stop.State, stop.Via, stop.Text = stateOf(l.GetLane(), there.trouble), stop.event, x.why(l, row, there)
+	if call := pendingCall(there.seen.GetLedger(), row); call != nil {
+		x.drawCall(stop, call)
+	}
+}
+
+func (x *explainer) drawCall(at *Stop, call *sinkv1.Call) {
+	if text := x.call(call); text != at.Text {
+		at.next(&Stop{Role: "receiver", Name: call.GetEventId(), Via: count(call.GetAttempts(), "attempt"), State: State(strings.ToLower(call.GetState().String())), Text: text})
+	}
+}
