@@ -82,6 +82,12 @@ groups:
         annotations:
           summary: The data disk of {{ $labels.instance }} is nearly full
           description: It has less than 10 % or 1 GB left. A node stops taking commands before its disk is full.
+      - alert: WritCapNear
+        expr: writ_cap_used_bytes / (writ_cap_bytes > 0) > 0.8
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: Node {{ $labels.instance }} uses over 80 % of its {{ $labels.cap }} cap
       - alert: WritCommitSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(writ_commit_seconds_bucket[5m]))) > 0.5
         for: 5m

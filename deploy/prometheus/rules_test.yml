@@ -276,3 +276,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: shop, instance: n1}
             exp_annotations: {summary: Node n1 does not answer}
+  - name: a cap is near, and another one is not set
+    interval: 5s
+    input_series:
+      - {series: 'writ_cap_bytes{cap="disk", instance="n1"}', values: 100x20}
+      - {series: 'writ_cap_used_bytes{cap="disk", instance="n1"}', values: 90x20}
+      - {series: 'writ_cap_bytes{cap="memory", instance="n1"}', values: 0x20}
+      - {series: 'writ_cap_used_bytes{cap="memory", instance="n1"}', values: 0x20}
+    alert_rule_test:
+      - eval_time: 90s
+        alertname: WritCapNear
+        exp_alerts:
+          - exp_labels: {severity: page, cap: disk, instance: n1}
+            exp_annotations: {summary: Node n1 uses over 80 % of its disk cap}

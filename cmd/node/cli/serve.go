@@ -31,6 +31,8 @@ type serveCommand struct {
 	browserFlags `embed:""`
 	clusterFlags `embed:""`
 	FreeMinMB    uint64        `name:"free-min-mb" default:"256" env:"WRIT_FREE_MIN_MB" help:"Free space of the data disk, MiB, below which the node takes no commands and hands its leaderships over."`
+	MemoryMaxMB  uint32        `name:"memory-max-mb" env:"WRIT_MEMORY_MAX_MB" help:"Memory, MiB, that the node keeps under, mapped shard files aside: it refuses commands while it would need more. At least 256. Default: no cap."`
+	DiskMaxMB    uint32        `name:"disk-max-mb" env:"WRIT_DISK_MAX_MB" help:"Content of the node's shard files, MiB, at which it takes neither commands nor events. Default: no cap."`
 	DeadGrace    time.Duration `default:"5m" env:"WRIT_DEAD_GRACE" help:"How long a node may be away before its replicas are placed elsewhere."`
 	Limits       string        `env:"WRIT_LIMITS" type:"existingfile" help:"JSON file with limits that differ from the defaults; docs/limits.md lists them."`
 	AddressFile  string        `env:"WRIT_ADDRESS_FILE" type:"path" help:"File into which the node writes its HTTP address, for \"writ health\"."`
@@ -87,6 +89,8 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 		Kinds: kinds, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
 		Logger: log,
 	}
+	config.Caps = node.Caps{Memory: uint64(c.MemoryMaxMB) << 20, Disk: uint64(c.DiskMaxMB) << 20}
+	heap.Limit(config.Caps.Memory)
 	heap.SetFloor(uint64(c.HeapFloorMB) << 20)
 	var last time.Time
 	for {

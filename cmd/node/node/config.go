@@ -63,6 +63,7 @@ type Config struct {
 	// FreeMin is the free space of the data disk, bytes, below which the node
 	// takes no commands and hands its leaderships over; 256 MiB if 0.
 	FreeMin uint64
+	Caps    Caps
 	// TraceEndpoint is the URL of a collector that takes traces, OTLP over gRPC;
 	// "": nothing is traced.
 	TraceEndpoint string
@@ -165,7 +166,7 @@ func (c Config) Validate() error {
 	if err := c.Limits.Validate(); err != nil && c.Limits != (Limits{}) {
 		errs = append(errs, err)
 	}
-	errs = append(errs, c.checkWeb())
+	errs = append(errs, c.checkWeb(), c.Caps.check())
 	if err := c.checkTraces(); err != nil {
 		errs = append(errs, err)
 	}

@@ -38,6 +38,8 @@ type Node struct {
 	registry *entity.Registry
 	metrics  *metrics
 	meter    *meter
+	requests *requests
+	caps     nodeCaps
 	auditor  *audit.Auditor
 	watcher  *watcher
 	sinks    *sink.Set
@@ -104,6 +106,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.check(n.server.Serve(n.listeners.grpc)) })
 	for _, port := range n.web.ports {
 		bounded := netutil.LimitListener(port.listener, openFilesShare()/len(n.web.ports))
+		n.requests.http(port.server)
 		n.wg.Go(func() { n.check(serveHTTP(port.server, bounded)) })
 	}
 	n.wg.Go(func() { n.watchGossip(ctx) })
@@ -113,6 +116,8 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.sources.Run(ctx) })
 	n.wg.Go(func() { n.auditor.Run(ctx, cfg.AuditInterval) })
 	n.wg.Go(func() { n.disk.Run(ctx) })
+	n.wg.Go(func() { n.caps.memory.Run(ctx, n.log) })
+	n.wg.Go(func() { n.caps.disk.Run(ctx, n.log) })
 	n.wg.Go(func() { n.check(n.watchFolder(ctx)) })
 	return n, nil
 }
@@ -245,14 +250,17 @@ func (n *Node) openGateway() (err error) {
 	if err != nil {
 		return err
 	}
+	n.requests = newRequests()
 	if n.server, err = gateway.NewServer(gateway.ServerConfig{
-		Entity: n.entities, Node: nodes, Credentials: n.credentials, Secret: secret, Limits: limits, Logger: n.log,
+		Entity: n.entities, Node: nodes, Observe: n.requests.grpc, Credentials: n.credentials, Secret: secret, Limits: limits, Logger: n.log,
 	}); err != nil {
 		return err
 	}
 	nodev1.RegisterAdminServiceServer(n.server.Registrar(), &admin{node: n})
 	registry := prometheus.NewRegistry()
 	n.metrics, n.meter = newMetrics(registry), newMeter(registry)
+	registry.MustRegister(n.requests.total, n.requests.seconds)
+	n.openCaps(registry)
 	n.openSinks(registry)
 	n.openSources(registry)
 	n.auditor, n.watcher = audit.New(n.cfg.ID, audited{reporter{n}}, n.log, registry), newWatcher(n)

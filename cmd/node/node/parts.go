@@ -26,6 +26,7 @@ type parts struct {
 	meter    *meter
 	node     string
 	disk     *disk.Guard
+	caps     nodeCaps
 	limits   Limits
 	// stopping is the node's: it hands its leaderships over and takes none.
 	stopping *atomic.Bool
@@ -101,9 +102,9 @@ func atChanges(ctx context.Context, changed func() <-chan struct{}, do func() er
 }
 
 func (n *Node) openParts(formed cluster.Formed) (p *parts, err error) {
-	p = &parts{node: n.cfg.ID, disk: n.disk, limits: n.cfg.Limits, stopping: &n.draining, registry: n.registry, meter: n.meter}
+	p = &parts{node: n.cfg.ID, disk: n.disk, caps: n.caps, limits: n.cfg.Limits, stopping: &n.draining, registry: n.registry, meter: n.meter}
 	if p.runtime, err = actors.New(actors.Config{
-		HoldBack: p.holdBack, Format: n.activeFormat,
+		HoldBack: p.holdBack, Capped: p.capped, Shed: n.caps.memory.Reached, Format: n.activeFormat,
 		Node: n.cfg.ID, Registry: n.registry, Shards: n.table.Shards, Window: p.window, Clock: n.cfg.Clock, Courier: n.router, Admit: p.admit,
 		Limits: n.cfg.Limits.Entities, Freshness: p.freshness, Hands: n.hands, Sinks: n.sinks, Metrics: n.metrics, Tracer: n.tracing.port(), Logger: n.log,
 	}); err != nil {

@@ -19,6 +19,10 @@ func (p *parts) holdBack(req *nodev1.DeliverRequest) error {
 	if err := p.disk.Admit(); err != nil {
 		return err
 	}
+	// Not at the cap of memory: events that wait keep their sources in memory.
+	if err := p.refuseAt(p.caps.disk); err != nil {
+		return err
+	}
 	return operator.Held(p.meta.State(), req.GetRows()[0].GetDestination())
 }
 

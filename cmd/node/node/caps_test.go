@@ -1,0 +1,85 @@
+package node_test
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"writ/actors/entity"
+	"writ/cmd/node/node"
+	goheap "writ/internal/heap"
+	accountv1 "writ/proto/writ/account/v1"
+)
+
+// heavyKind gives state and reply the sizes that a deposit and a withdrawal name.
+func heavyKind() []entity.Definer {
+	k := entity.NewKind[*accountv1.Balance]("heavy")
+	entity.Handle(k, func(_ *entity.Context, s *accountv1.Balance, cmd *accountv1.Deposit) (*accountv1.Balance, error) {
+		s.Currency = strings.Repeat("x", int(cmd.GetAmountMinor()))
+		return &accountv1.Balance{}, nil
+	})
+	entity.Handle(k, func(_ *entity.Context, _ *accountv1.Balance, cmd *accountv1.Withdraw) (*accountv1.Balance, error) {
+		return &accountv1.Balance{Currency: strings.Repeat("x", int(cmd.GetAmountMinor()))}, nil
+	})
+	return []entity.Definer{k}
+}
+
+// fillUntilRefused sends large commands until the cap refuses one, and gives that call.
+func fillUntilRefused(t *testing.T, addr, command, limit string) (call webCall) {
+	t.Helper()
+	sent := 0
+	eventually(t, func(ctx context.Context) (string, error) {
+		sent++
+		call = webCall{fmt.Sprintf("POST /v1/heavy/h%d/%s", sent, command), "Idempotency-Key: k", `{"amount_minor": 1000000}`, 429, `"limit":"` + limit}
+		body, err := call.try(ctx, addr)
+		if err != nil {
+			return "", fmt.Errorf("%.300s", body)
+		}
+		return body, nil
+	})
+	if sent == 1 {
+		t.Fatal("an empty node is at its cap")
+	}
+	expectWeb(t, addr, []webCall{{"GET /v1/heavy/other", "", "", 200, ""}, {"GET /readyz", "", "", 200, ""}})
+	call.status, call.has = 200, `"replayed":false`
+	return call
+}
+
+func TestDiskCapEndsWhenKeysExpire(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, func(cfg *node.Config) {
+		cfg.Kinds, cfg.Web.API, cfg.Caps.Disk = heavyKind(), "on", 2<<20
+		cfg.Window, cfg.RetryHorizon = 3*time.Second, time.Second
+	})
+	addr := c.nodes["n1"].Addresses().HTTP
+	again := fillUntilRefused(t, addr, "Withdraw", "disk-max-mb")
+	eventually(t, func(ctx context.Context) (string, error) { return again.try(ctx, addr) })
+}
+
+// Not parallel: the heap is that of the whole process.
+func TestMemoryCapShedsEntities(t *testing.T) {
+	ballast := make([]byte, 200<<20) // never touched; it brings the least cap within reach
+	c := newCluster(t, 1, func(cfg *node.Config) {
+		cfg.Kinds, cfg.Web.API = heavyKind(), "on"
+		cfg.Caps.Memory = new(goheap.Need).Measure(true) + 128<<20
+	})
+	addr := c.nodes["n1"].Addresses().HTTP
+	deposit := webCall{"POST /v1/heavy/h/Deposit", "Idempotency-Key: k", `{"amount_minor": 1}`, 200, ""}
+	expectWeb(t, addr, []webCall{deposit})
+	more := make([]byte, 128<<20)
+	runtime.GC()
+	for _, metric := range []string{`writ_cap_reached{cap="memory"} 1`, "writ_passivations_total 1"} {
+		eventually(t, func(ctx context.Context) (string, error) {
+			return webCall{"GET /metrics", "", "", 200, metric}.try(ctx, addr)
+		})
+	}
+	deposit.headers, deposit.status, deposit.has = "Idempotency-Key: next", 429, `"limit":"memory-max-mb"`
+	expectWeb(t, addr, []webCall{deposit, {"GET /v1/heavy/h", "", "", 200, `"version":1`}})
+	runtime.KeepAlive(more)
+	runtime.KeepAlive(ballast)
+	deposit.status, deposit.has = 200, `"version":2`
+	eventually(t, func(ctx context.Context) (string, error) { return deposit.try(ctx, addr) })
+}
