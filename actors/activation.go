@@ -35,6 +35,7 @@ type activation struct {
 	sources   map[entity.Ref]*source  // lanes of events in flight
 	waits     []*versionWait          // reads that wait for a version
 	timers    map[string]pendingTimer // of commits in flight
+	entries   *pendingEntries         // of commits in flight; nil: none
 	shared    sharedRecord
 	out       outbox
 	// outCalls are a sink's calls under way, by emitter. It is nil until the ledger is read.
@@ -182,32 +183,20 @@ func decodeState(def *entity.Definition, rec *recordv1.EntityRecord) (snapshot, 
 	if def == nil {
 		return s, nil
 	}
-	s.state = def.NewState()
 	stored := rec.GetState()
 	if stored == nil || rec.GetDeleted() {
+		s.state = def.NewState()
 		return s, nil
 	}
-	if name := string(s.state.ProtoReflect().Descriptor().FullName()); stored.GetType() != name {
-		return s, &otherStateError{stored: stored.GetType(), defined: name}
-	}
-	if err := proto.Unmarshal(stored.GetData(), s.state); err != nil {
-		return s, fmt.Errorf("decode state: %w", err)
-	}
-	return s, nil
-}
-
-// otherStateError is what is wrong with an entity whose kind has changed its state
-// message: other than a failing disk, the caller may know of it.
-type otherStateError struct{ stored, defined string }
-
-func (e *otherStateError) Error() string {
-	return fmt.Sprintf("its stored state is a %s, and the kind is defined here with a %s: a kind keeps its state message, whose fields may change", e.stored, e.defined)
+	var err error
+	s.state, err = def.DecodeState(stored.GetType(), stored.GetData())
+	return s, err
 }
 
 // errUnread is the answer when an entity cannot be read. Other nodes may be able
 // to: on another disk, or with another version of the kind.
 func (r *Runtime) errUnread(err error) *entity.Error {
-	if other, ok := errors.AsType[*otherStateError](err); ok {
+	if other, ok := errors.AsType[*entity.OtherStateError](err); ok {
 		return entity.Errorf(entity.NotExecuted, "the entity could not be read on node %s: %v", r.cfg.Node, other)
 	}
 	return entity.Errorf(entity.NotExecuted, "the entity could not be read: retry with the same key; the log of node %s says why", r.cfg.Node)

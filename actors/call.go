@@ -94,7 +94,7 @@ func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 			return r.forwardStale(req, body.Read)
 		}
 		var q *query
-		q, err = r.openRead(c, req.GetTenant(), body.Read)
+		q, err = r.openRead(c, req.GetShard(), req.GetTenant(), body.Read)
 		// The copy is immutable, so the query runs here and not in the entity's turn.
 		finish = func(value any) (*nodev1.ForwardResponse, error) { return q.respond(value.(snapshot)) }
 	case *nodev1.ForwardRequest_Outcome:

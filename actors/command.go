@@ -318,6 +318,7 @@ func (a *activation) decide(c *call, s *submit) {
 		return
 	}
 	p := &proposal{commit: commit, after: snapshot{result.GetVersion(), d.state}, timers: d.changes}
+	a.logOnCommit(p, d)
 	if span != nil {
 		span.Set(decided(result), slog.Int("writ.rows", len(commit.GetRows())))
 		p.then = append(p.then, span.End)
@@ -389,8 +390,8 @@ func (a *activation) finish(c *call, s *submit, key *recordv1.Key, result *recor
 	c.answer(forwardSubmit(submitResponse(key, result, s.tag, false)), nil)
 }
 
-// undecided answers a command that left no record: its handler failed, or made
-// too much, both of the state before it. A failed handler costs the activation, and
+// undecided answers a command that left no record: its handler refused so, failed, or made
+// too much, all of the state before it. A failed handler costs the activation, and
 // its caller hears of it, but not what happened: that may be nobody's business and
 // stands in the log.
 func (a *activation) undecided(c *call, err error, span trace.Span) {
@@ -451,7 +452,7 @@ func submitResponse(key *recordv1.Key, result *recordv1.Outcome, tag uint64, rep
 
 func rejectionStatus(result *recordv1.Outcome) *spb.Status {
 	st := &spb.Status{Code: int32(result.GetCode()), Message: result.GetMessage()}
-	info, err := anypb.New(&errdetails.ErrorInfo{Reason: result.GetReason(), Domain: domain})
+	info, err := anypb.New(&errdetails.ErrorInfo{Reason: result.GetReason(), Domain: domain, Metadata: detailsOf(result.GetDetails())})
 	if err == nil { // fails only for text that is not UTF-8, which no record can hold
 		st.Details = append(st.Details, info)
 	}

@@ -116,7 +116,7 @@ func (a *activation) deliver(c *call, d *delivery) {
 		c.refuse(err)
 		return
 	}
-	for _, row := range d.rows {
+	for i, row := range d.rows {
 		switch s.orderOf(row) {
 		case known:
 			a.appliedBefore(row)
@@ -128,7 +128,7 @@ func (a *activation) deliver(c *call, d *delivery) {
 			refusal, err := a.apply(s, row, span)
 			if err != nil {
 				endSpan(span, err)
-				c.refuse(err)
+				a.putOff(c, d, i, err)
 				return
 			}
 			if refusal != nil {
@@ -139,6 +139,17 @@ func (a *activation) deliver(c *call, d *delivery) {
 		}
 	}
 	d.lane = s
+	a.settled(func(err error) { a.confirm(c, d, &nodev1.DeliverResponse{}, ownless(err)) })
+}
+
+// putOff answers a delivery that got no further than its i-th row. If the row's handler asks
+// to wait, those before it are confirmed first: they would stay in the outbox for as long, and
+// an operator would take one of them for the row that holds the lane up.
+func (a *activation) putOff(c *call, d *delivery, i int, err error) {
+	if i == 0 || entity.ReasonOf(err) != entity.NotYet {
+		c.refuse(err)
+		return
+	}
 	a.settled(func(err error) { a.confirm(c, d, &nodev1.DeliverResponse{}, ownless(err)) })
 }
 
@@ -195,18 +206,23 @@ func (a *activation) refuseRow(c *call, d *delivery, sequence uint64, refusal *n
 // is not the row's. What is proposed ends the span, if there is one.
 func (a *activation) apply(s *source, row *recordv1.Row, span trace.Span) (*nodev1.Refusal, error) {
 	commit, state, timers := a.emptyCommit(), a.current.state, (*timerChanges)(nil)
+	var d *decision
 	if row.GetEvent() != nil { // else an operator skipped it: only the mark moves
-		d, refusal := a.handleEvent(row)
+		hand := rowInHand(a.ref, row)
+		h, event, refusal := a.openEvent(row, hand)
 		if refusal != nil {
 			return refusal, nil
 		}
 		from := derived(row)
 		from.trace = traceAfter(span, from.trace)
 		var err error
-		if commit, err = a.compose(d, from); err != nil {
-			if entity.ReasonOf(err) == entity.NotExecuted {
-				return nil, err
-			}
+		if d, err = a.run(h, entity.NewContext(a.ref, fromRef(row.GetSource()), a.rt.cfg.Clock().UTC()), event, hand); err == nil {
+			commit, err = a.compose(d, from)
+		}
+		if mustWait(err) {
+			return nil, err
+		}
+		if err != nil {
 			return a.rowRefusal(err), nil
 		}
 		state, timers = d.state, d.changes
@@ -230,6 +246,7 @@ func (a *activation) apply(s *source, row *recordv1.Row, span trace.Span) (*node
 	s.epoch, s.current = row.GetEpoch(), row.GetLaneSequence()
 	s.inFlight++
 	p := &proposal{commit: commit, after: snapshot{commit.GetBaseVersion() + 1, state}, timers: timers}
+	a.logOnCommit(p, d)
 	if span != nil {
 		p.then = append(p.then, span.End)
 	}
@@ -249,35 +266,31 @@ func derived(row *recordv1.Row) origin {
 	}
 }
 
-func (a *activation) handleEvent(row *recordv1.Row) (*decision, *nodev1.Refusal) {
+// openEvent finds a row's handler and decodes its event.
+func (a *activation) openEvent(row *recordv1.Row, hand string) (*entity.Handler, proto.Message, *nodev1.Refusal) {
 	if int(row.GetHops()) > a.rt.cfg.Limits.Hops {
-		return nil, refusal(nodev1.Refusal_HOP_LIMIT, "the event stands at the end of a chain of more than %d (limit %s)", a.rt.cfg.Limits.Hops, limitName("Hops"))
+		return nil, nil, refusal(nodev1.Refusal_HOP_LIMIT, "the event stands at the end of a chain of more than %d (limit %s)", a.rt.cfg.Limits.Hops, limitName("Hops"))
 	}
 	if a.def == nil {
-		return nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "the kind %q is not defined on node %s", a.ref.Kind, a.rt.cfg.Node)
+		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "the kind %q is not defined on node %s", a.ref.Kind, a.rt.cfg.Node)
 	}
 	name := row.GetEvent().GetType()
 	h := a.def.Event(name)
 	if h == nil {
-		return nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "kind %q of node %s does not handle event %q", a.ref.Kind, a.rt.cfg.Node, name)
+		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "kind %q of node %s does not handle event %q", a.ref.Kind, a.rt.cfg.Node, name)
 	}
 	event := h.Type.New().Interface()
 	if err := proto.Unmarshal(row.GetEvent().GetData(), event); err != nil {
-		return nil, refusal(nodev1.Refusal_REJECTED, "the event's bytes are not a %s", name)
+		return nil, nil, refusal(nodev1.Refusal_REJECTED, "the event's bytes are not a %s", name)
 	}
 	if path, found := entity.UnknownField(event); found {
 		// Written by a newer node. To drop it would lose what was meant.
-		return nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s", name, a.rt.cfg.Node, cut(path, 256))
+		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s", name, a.rt.cfg.Node, cut(path, 256))
 	}
-	hand := rowInHand(a.ref, row)
 	if a.rt.cfg.Hands.Count(hand) { // the source counts it before it sends the row again
-		return nil, refusal(nodev1.Refusal_CRASHED, "%s", a.crashReason())
+		return nil, nil, refusal(nodev1.Refusal_CRASHED, "%s", a.crashReason())
 	}
-	d, err := a.run(h, entity.NewContext(a.ref, fromRef(row.GetSource()), a.rt.cfg.Clock().UTC()), event, hand)
-	if err != nil {
-		return nil, a.rowRefusal(err)
-	}
-	return d, nil
+	return h, event, nil
 }
 
 // rowRefusal turns what went wrong in or after an event's handler into the

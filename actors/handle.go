@@ -21,6 +21,9 @@ type decision struct {
 	reply   *recordv1.Payload // nil for an event
 	emitted []entity.Emission
 	timers  []entity.TimerChange
+	entries []*entity.Entry
+	logged  []slog.Record
+	trace   string // of compose
 	deleted bool
 	now     time.Time
 	fired   *firedTimer   // whose message it was
@@ -54,18 +57,26 @@ func (f *handlerError) Error() string { return f.text }
 
 // run calls a handler on a clone of the current state; hand names what is in hand
 // meanwhile. The error is a *entity.Rejection that may be stored, a *handlerError, or
-// TOO_LARGE.
+// an *entity.Error for the caller.
 func (a *activation) run(h *entity.Handler, ctx *entity.Context, message proto.Message, hand string) (*decision, error) {
 	d := &decision{state: proto.Clone(a.current.state), now: ctx.Time()}
 	a.handles = string(message.ProtoReflect().Descriptor().FullName())
 	leave, running := a.rt.cfg.Hands.Take(hand), a.rt.handlings.begin(a.shard, a.ref, a.handles)
+	ctx.SetTables(currentTables{a})
 	reply, err := a.call(h, ctx, d.state, message)
 	a.rt.handlings.end(running)
 	leave()
+	if failure := ctx.Failure(); failure != nil {
+		if entity.ReasonOf(failure) == "" {
+			failure = a.handlerFailed("%v", failure)
+		}
+		return nil, failure
+	}
 	if err != nil {
 		return nil, a.sortOut(err)
 	}
 	d.emitted, d.timers, d.deleted = ctx.Emitted(), ctx.Timers(), ctx.Deleted()
+	d.entries, d.logged = ctx.Entries(), ctx.Logged()
 	if d.deleted {
 		d.state = a.def.NewState()
 	}
@@ -93,6 +104,9 @@ func (a *activation) execute(h *entity.Handler, ctx *entity.Context, command pro
 	if rejected, ok := errors.AsType[*entity.Rejection](err); ok {
 		result.Decision, result.Code = recordv1.Outcome_REJECTED, uint32(rejected.Code)
 		result.Reason, result.Message = rejected.Reason, rejected.Message
+		if result.Details, err = a.storedDetails(rejected.Details()); err != nil {
+			return nil, nil, nil, err
+		}
 		return &decision{state: a.current.state, now: ctx.Time(), fired: fired}, a.emptyCommit(), result, nil
 	}
 	if err != nil {
@@ -111,7 +125,7 @@ func (a *activation) execute(h *entity.Handler, ctx *entity.Context, command pro
 // call runs user code.
 func (a *activation) call(h *entity.Handler, ctx *entity.Context, state, message proto.Message) (reply proto.Message, err error) {
 	defer func() {
-		if p := recover(); p != nil {
+		if p := recover(); p != nil && ctx.Failure() == nil {
 			a.rt.log.Error("a handler panicked", a.attr(), slog.String("message", string(message.ProtoReflect().Descriptor().FullName())),
 				slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
 			err = &handlerError{howPanicked, fmt.Sprintf("the handler panicked: %v", p)}
@@ -125,6 +139,9 @@ func (a *activation) call(h *entity.Handler, ctx *entity.Context, state, message
 func (a *activation) sortOut(err error) error {
 	if _, ok := errors.AsType[*handlerError](err); ok {
 		return err
+	}
+	if refused := a.rt.unstored(err); refused != nil {
+		return refused
 	}
 	var rejection *entity.Rejection
 	if !errors.As(err, &rejection) || rejection == nil {
@@ -187,6 +204,10 @@ func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error)
 	}
 	if commit.Tombstone = d.deleted; !d.deleted {
 		commit.Mutations = []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: state}}
+	}
+	d.trace = from.trace
+	if err := a.composeEntries(commit, d); err != nil {
+		return nil, err
 	}
 	if len(d.emitted) > limits.Rows {
 		return nil, entity.TooMany("emitted events", limitName("Rows"), len(d.emitted), limits.Rows)
@@ -259,6 +280,7 @@ func (a *activation) runAhead(p *proposal) {
 	a.current = p.after
 	a.number(p.commit.GetRows())
 	a.proposedTimers(p)
+	a.proposedEntries(p)
 	if p.commit.GetTombstone() {
 		a.weigh(0)
 	}

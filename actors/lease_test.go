@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/format"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -31,7 +32,7 @@ type log struct {
 func (l *log) apply(term uint64, logTime int64, records ...*recordv1.Record) []error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	data, err := proto.Marshal(&recordv1.Entry{Format: 1, LogTime: logTime, Records: records})
+	data, err := proto.Marshal(&recordv1.Entry{Format: format.Max, LogTime: logTime, Records: records})
 	if err != nil {
 		l.t.Error(err)
 		return make([]error, len(records))

@@ -20,6 +20,10 @@ type Limits struct {
 	Rows int
 	// Timers is the number of timers that one message may set, move or cancel.
 	Timers int
+	// Entries is the number of entries of tables that one message may put or delete,
+	// DroppedEntries the number that may go with a deleted entity. State bounds each.
+	Entries        int
+	DroppedEntries int
 	// Record bounds the whole commit record.
 	Record int
 	// Name bounds tenant and id, Key an idempotency key.
@@ -62,6 +66,8 @@ func DefaultLimits() Limits {
 		Reply:           4 << 20,
 		Rows:            1_000,
 		Timers:          1_000,
+		Entries:         10_000,
+		DroppedEntries:  250_000,
 		Record:          12 << 20,
 		Name:            255,
 		Key:             255,
@@ -93,6 +99,8 @@ func (l Limits) Validate() error {
 		{"Reply", int64(l.Reply)},
 		{"Rows", int64(l.Rows)},
 		{"Timers", int64(l.Timers)},
+		{"Entries", int64(l.Entries)},
+		{"DroppedEntries", int64(l.DroppedEntries)},
 		{"Record", int64(l.Record)},
 		{"Name", int64(l.Name)},
 		{"Key", int64(l.Key)},

@@ -42,6 +42,10 @@ type Store interface {
 	Lane(source, destination entity.Ref) (*recordv1.Lane, error)
 	Rows(source, destination entity.Ref, from uint64, maxRows, maxBytes int) ([]*recordv1.Row, error)
 	PendingSources(after entity.Ref, limit int) ([]entity.Ref, error)
+	FirstEntry(ref entity.Ref, from, to string) (*entity.Entry, error)
+	CountEntries(ref entity.Ref, most int) (int, error)
+	// PinEntity is a record with the tables of its version, which can be read until ctx ends.
+	PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.EntityRecord, entity.Entries, error)
 	Timer(ref entity.Ref, name string) (*recordv1.Timer, error)
 	TimerNames(ref entity.Ref, limit int) ([]string, error)
 	// DueTimers yields timers to be tried at or before a time, earliest first, after

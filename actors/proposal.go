@@ -123,7 +123,7 @@ func (a *activation) settle(p *proposal) {
 		a.conclude(p)
 	}
 	if a.queue.empty() { // idle entities are many: keep nothing that is empty
-		a.keys, a.sources, a.timers = nil, nil, nil
+		a.keys, a.sources, a.timers, a.entries = nil, nil, nil, nil
 	}
 }
 
@@ -142,6 +142,7 @@ func (a *activation) conclude(p *proposal) {
 		a.committedMarks(p.commit)
 		a.committedRows(p.commit)
 		a.committedTimers(p)
+		a.committedEntries(p)
 		a.serveWaits()
 	default:
 		err = a.failed(err)

@@ -2,6 +2,7 @@ package actors
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -22,13 +23,14 @@ type read struct{ minVersion uint64 }
 // query turns a snapshot into an answer.
 type query struct {
 	rt      *Runtime
+	shard   uint32
 	ref     entity.Ref
 	handler *entity.Handler // nil: the state itself
 	message proto.Message
 }
 
-func (r *Runtime) openRead(c *call, tenant string, body *writv1.ReadRequest) (*query, error) {
-	q, err := r.newQuery(tenant, body)
+func (r *Runtime) openRead(c *call, shard uint32, tenant string, body *writv1.ReadRequest) (*query, error) {
+	q, err := r.newQuery(shard, tenant, body)
 	if err != nil {
 		return nil, err
 	}
@@ -36,12 +38,12 @@ func (r *Runtime) openRead(c *call, tenant string, body *writv1.ReadRequest) (*q
 	return q, nil
 }
 
-func (r *Runtime) newQuery(tenant string, body *writv1.ReadRequest) (*query, error) {
+func (r *Runtime) newQuery(shard uint32, tenant string, body *writv1.ReadRequest) (*query, error) {
 	ref, def, err := r.checkRef(tenant, body.GetEntity())
 	if err != nil {
 		return nil, err
 	}
-	q := &query{rt: r, ref: ref}
+	q := &query{rt: r, shard: shard, ref: ref}
 	if body.GetQuery() == nil {
 		return q, nil
 	}
@@ -63,7 +65,10 @@ func (q *query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 	result := s.state
 	if q.handler != nil {
 		var err error
-		if result, err = q.run(proto.Clone(s.state)); err != nil {
+		if result, err = q.run(proto.Clone(s.state), unpinnedTables{}); errors.Is(err, errUnpinned) {
+			result, s.version, err = q.runPinned(s.version)
+		}
+		if err != nil {
 			q.rt.cfg.Metrics.Add(Refused, string(entity.ReasonOf(err)), 1)
 			return nil, err
 		}
@@ -84,8 +89,8 @@ func (q *query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 
 // run calls the query's handler, which is in hand meanwhile: a query can end the
 // process as well as a command, and its caller retries it at the next node. The
-// error is the caller's to see: INVALID.
-func (q *query) run(state proto.Message) (result proto.Message, err error) {
+// error is the caller's to see.
+func (q *query) run(state proto.Message, tables entity.Entries) (result proto.Message, err error) {
 	cfg, name := q.rt.cfg, string(q.message.ProtoReflect().Descriptor().FullName())
 	hand := callInHand(queryHand, q.ref, name, entity.Fingerprint(q.message))
 	if n := cfg.Hands.Crashes(hand); n >= cfg.MaxCrashes {
@@ -94,13 +99,27 @@ func (q *query) run(state proto.Message) (result proto.Message, err error) {
 	leave, running := cfg.Hands.Take(hand), q.rt.handlings.begin(nil, q.ref, name)
 	defer leave()
 	defer q.rt.handlings.end(running)
+	ctx := entity.NewContext(q.ref, entity.Ref{}, cfg.Clock().UTC())
+	ctx.SetTables(tables)
 	defer func() {
-		if p := recover(); p != nil {
+		p := recover()
+		if failure := ctx.Failure(); failure != nil {
+			if p, err = failure, failure; errors.Is(err, errUnpinned) || entity.ReasonOf(err) != "" {
+				return
+			}
+		}
+		if p != nil {
 			q.rt.log.Error("a query panicked", errAttr(fmt.Errorf("%s: %v", q.ref, p)))
 			err = entity.Errorf(entity.HandlerPanic, "the query panicked: see the log of node %s", q.rt.cfg.Node)
 		}
 	}()
-	result, err = q.handler.Call(nil, state, q.message)
+	result, err = q.handler.Call(ctx, state, proto.Clone(q.message)) // it may run again
+	if len(ctx.Entries())+len(ctx.Emitted())+len(ctx.Timers()) > 0 || ctx.Deleted() {
+		return nil, entity.Errorf(entity.HandlerPanic, "the query's handler wrote to a table, emitted, changed a timer or deleted: only commands and events may")
+	}
+	if refused := q.rt.unstored(err); refused != nil {
+		return nil, refused
+	}
 	if err != nil {
 		return nil, entity.Errorf(entity.Invalid, "the query was refused: %s", cut(err.Error(), q.rt.cfg.Limits.Text))
 	}
@@ -120,7 +139,7 @@ func (r *Runtime) forwardStale(req *nodev1.ForwardRequest, body *writv1.ReadRequ
 // replica is. It does not wait for min_version: it refuses. It runs in the
 // caller's goroutine.
 func (r *Runtime) ReadStale(number uint32, tenant string, body *writv1.ReadRequest) (*writv1.ReadResponse, error) {
-	q, err := r.newQuery(tenant, body)
+	q, err := r.newQuery(number, tenant, body)
 	if err != nil {
 		return nil, err
 	}

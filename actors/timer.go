@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -81,8 +83,8 @@ func (a *activation) composeTimers(commit *recordv1.Commit, d *decision, from or
 		changes.put(d.fired.name, a.rearmed(d.fired.timer, d.now, commit))
 	}
 	for _, change := range d.timers {
-		if change.Name == "" || !validName(change.Name, timerName) {
-			return a.handlerFailed("it named a timer %q", cut(change.Name, 64))
+		if !validName(change.Name, timerName) || isSchedule(change.Name) {
+			return a.handlerFailed("it named a timer %q: a name has 1 to %d bytes and does not begin with %s", cut(change.Name, 64), timerName, entity.SchedulePrefix)
 		}
 		timer, err := a.changed(changes, change, d.now, from)
 		if err != nil {
@@ -218,7 +220,7 @@ func (a *activation) rearmed(fired *recordv1.Timer, now time.Time, commit *recor
 }
 
 // cancelAll cancels every timer that the entity has, those of commits in flight
-// included.
+// included, except its schedules.
 func (a *activation) cancelAll(changes *timerChanges) error {
 	names, err := a.shard.store.TimerNames(a.ref, timersMost+1)
 	if err != nil {
@@ -227,14 +229,10 @@ func (a *activation) cancelAll(changes *timerChanges) error {
 	if len(names) > timersMost {
 		return entity.TooMany("timers", "timers of an entity that can be deleted", len(names), timersMost)
 	}
-	for _, name := range names {
-		changes.put(name, nil)
-	}
-	for name := range a.timers {
-		changes.put(name, nil)
-	}
-	for _, name := range changes.names {
-		changes.byName[name] = nil
+	for _, name := range slices.Concat(names, slices.Collect(maps.Keys(a.timers)), changes.names) {
+		if !isSchedule(name) {
+			changes.put(name, nil)
+		}
 	}
 	return nil
 }
@@ -289,6 +287,9 @@ func (a *activation) fire(c *call, f *firing) {
 	timer, err := a.timer(f.name)
 	if err != nil {
 		c.refuse(a.unreadTimer(err))
+		return
+	}
+	if isSchedule(f.name) && a.reschedule(c, f.name, timer) {
 		return
 	}
 	now := a.rt.cfg.Clock()
@@ -395,13 +396,7 @@ func (a *activation) fireCommand(c *call, fired *firedTimer, now time.Time, late
 	d, commit, result, err := a.execute(h, ctx, command, hand, fired, origin{acceptedAt: now.UnixNano(), trace: traceAfter(fired.span, timer.GetTrace()), hops: 1})
 	if err != nil {
 		endSpan(fired.span, err)
-		if _, failed := errors.AsType[*handlerError](err); failed {
-			a.breakOff()
-		} else if entity.ReasonOf(err) == entity.NotExecuted {
-			c.refuse(err)
-			return
-		}
-		a.failTimer(c, fired, now, err.Error(), false)
+		a.unfired(c, fired, now, err)
 		return
 	}
 	result.Trace = traceAfter(fired.span, "")
@@ -418,6 +413,24 @@ func (a *activation) fireCommand(c *call, fired *firedTimer, now time.Time, late
 		return
 	}
 	a.concludeTimer(c, d, commit, late, TimersFired)
+}
+
+// unfired deals with a timer whose command has no outcome.
+func (a *activation) unfired(c *call, fired *firedTimer, now time.Time, err error) {
+	if e, ok := errors.AsType[*entity.Error](err); ok && e.Reason == entity.NotYet {
+		timer := proto.CloneOf(fired.timer)
+		timer.Next, timer.Term, timer.Reason = nanos(now.Add(e.RetryAfter)), a.lease.Term(), e.Error()
+		a.replaceTimer(c, fired.name, timer, nil)
+		return
+	}
+	if mustWait(err) {
+		c.refuse(err)
+		return
+	}
+	if _, failed := errors.AsType[*handlerError](err); failed {
+		a.breakOff()
+	}
+	a.failTimer(c, fired, now, err.Error(), false)
 }
 
 // unknownTimer deals with a timer that this node does not know how to do: set by a
@@ -443,6 +456,7 @@ func (a *activation) concludeTimer(c *call, d *decision, commit *recordv1.Commit
 		}
 	}
 	p := &proposal{commit: commit, after: snapshot{commit.GetBaseVersion() + 1, d.state}, timers: d.changes}
+	a.logOnCommit(p, d)
 	if d.fired.span != nil {
 		p.then = append(p.then, d.fired.span.End)
 	}
@@ -492,8 +506,20 @@ func (a *activation) failTimer(c *call, fired *firedTimer, now time.Time, reason
 	if parked {
 		timer.Next = 0
 	}
+	a.replaceTimer(c, fired.name, timer, func() {
+		a.rt.cfg.Metrics.Add(TimersFailed, "", 1)
+		if parked {
+			a.rt.cfg.Metrics.Add(TimersParked, "", 1)
+			a.rt.log.Warn("a timer is parked", a.attr(), slog.String("timer", fired.name), slog.String("reason", timer.GetReason()))
+		}
+	})
+}
+
+// replaceTimer proposes a commit that changes one timer and nothing else; a nil timer is
+// removed. committed may be nil.
+func (a *activation) replaceTimer(c *call, name string, timer *recordv1.Timer, committed func()) {
 	changes := &timerChanges{}
-	changes.put(fired.name, timer)
+	changes.put(name, timer)
 	d := &decision{state: a.current.state}
 	commit := a.emptyCommit()
 	if err := a.addTimers(commit, d, changes); err != nil {
@@ -502,12 +528,8 @@ func (a *activation) failTimer(c *call, fired *firedTimer, now time.Time, reason
 	}
 	p := &proposal{commit: commit, after: snapshot{commit.GetBaseVersion() + 1, a.current.state}, timers: changes}
 	p.then = []func(error){func(err error) {
-		if err == nil {
-			a.rt.cfg.Metrics.Add(TimersFailed, "", 1)
-			if parked {
-				a.rt.cfg.Metrics.Add(TimersParked, "", 1)
-				a.rt.log.Warn("a timer is parked", a.attr(), slog.String("timer", fired.name), slog.String("reason", timer.GetReason()))
-			}
+		if err == nil && committed != nil {
+			committed()
 		}
 		c.answer(nil, err)
 	}}

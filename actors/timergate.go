@@ -45,6 +45,8 @@ type timers struct {
 	// take up the room and do not get on; true if a pass has passed over one.
 	fires map[entity.Ref]int
 	slow  map[entity.Ref]bool
+	// uncompared are schedules whose timers may not be what this program declares.
+	uncompared map[timerID]struct{}
 }
 
 // timerID names a timer.
@@ -85,7 +87,7 @@ type (
 
 // begin begins a term with a pass.
 func (t *timers) begin(g *gate) {
-	*t = timers{firing: map[timerID]bool{}, fires: map[entity.Ref]int{}, slow: map[entity.Ref]bool{}}
+	*t = timers{firing: map[timerID]bool{}, fires: map[entity.Ref]int{}, slow: map[entity.Ref]bool{}, uncompared: g.rt.schedules()}
 	t.pass(g)
 }
 
@@ -161,6 +163,7 @@ func (g *gate) timersRead(c actor.Context, p *timerRead) {
 		t.conclude(g)
 		return
 	}
+	g.compareSchedules(c)
 	for _, due := range p.due {
 		g.fire(c, due)
 	}
@@ -258,6 +261,9 @@ func (g *gate) timerDone(m *timerDone) {
 	}
 	met := t.firing[m.id]
 	delete(t.firing, m.id)
+	if m.err == nil {
+		delete(t.uncompared, m.id)
+	}
 	if t.fires[m.id.ref]--; t.fires[m.id.ref] == 0 {
 		met = met || t.slow[m.id.ref]
 		delete(t.fires, m.id.ref)

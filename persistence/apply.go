@@ -152,6 +152,7 @@ func (s *Store) commit(c *commit) {
 	}
 	if c.tombstone {
 		v.state = nil
+		s.dropTables()
 	}
 	v.deleted = c.tombstone || (v.deleted && !statePut)
 	if (statePut || c.tombstone) && s.meta.Format >= format.Catalog {

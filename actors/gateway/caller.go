@@ -45,5 +45,6 @@ func RejectionOf(answer *writv1.SubmitResponse) *entity.Rejection {
 	if st == nil {
 		return nil
 	}
-	return &entity.Rejection{Code: entity.Code(st.GetCode()), Reason: reasonIn(st), Message: st.GetMessage()}
+	info := infoIn(st)
+	return (&entity.Rejection{Code: entity.Code(st.GetCode()), Reason: info.GetReason(), Message: st.GetMessage()}).With(entity.OwnDetails(info.GetMetadata()))
 }

@@ -44,6 +44,7 @@ func outcomes() []outcome {
 		// Not executed; later, with the same key.
 		{entity.NotExecuted, codes.Unavailable, 50 * time.Millisecond},
 		{entity.Overloaded, codes.ResourceExhausted, 200 * time.Millisecond},
+		{entity.NotYet, codes.Unavailable, time.Second},
 		// Not decided yet: ask Outcome.
 		{entity.InFlight, codes.Aborted, 100 * time.Millisecond},
 		// Fate unknown: the same key, or a person.

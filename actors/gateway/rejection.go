@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"maps"
 	"strconv"
 	"time"
 
@@ -45,25 +46,26 @@ func rejection(answer *writv1.SubmitResponse) *spb.Status {
 		outcomeDetail: outcomeRejected,
 		versionDetail: strconv.FormatUint(answer.GetVersion(), 10),
 	}
+	maps.Copy(details, entity.OwnDetails(infoIn(stored).GetMetadata())) // bounded when they were stored
 	if at := answer.GetAcceptedAt(); at != nil {
 		details[acceptedAtDetail] = at.AsTime().Format(time.RFC3339Nano)
 	}
 	st := &spb.Status{Code: int32(code), Message: cutText(stored.GetMessage())}
 	addDetail(st, &errdetails.ErrorInfo{
-		Reason:   short(reasonIn(stored), reasonBytes),
+		Reason:   short(infoIn(stored).GetReason(), reasonBytes),
 		Domain:   Domain,
 		Metadata: details,
 	})
 	return st
 }
 
-func reasonIn(st *spb.Status) string {
+func infoIn(st *spb.Status) *errdetails.ErrorInfo {
 	for _, d := range status.FromProto(st).Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok && info.GetDomain() == Domain {
-			return info.GetReason()
+			return info
 		}
 	}
-	return "REJECTED"
+	return &errdetails.ErrorInfo{Reason: "REJECTED"}
 }
 
 // copyAnswer is the answer for one caller. The runtime may hand the same message

@@ -48,7 +48,7 @@ func outcomeOf(res *writv1.SubmitResponse) outcome {
 		o.AcceptedAt = at.AsTime()
 	}
 	if r := gateway.RejectionOf(res); r != nil {
-		o.Executed, o.Rejected, o.Reason, o.Detail = "no", true, r.Reason, r.Message
+		o.Executed, o.Rejected, o.Reason, o.Detail, o.Metadata = "no", true, r.Reason, r.Message, r.Details()
 	}
 	return o
 }
@@ -91,6 +91,8 @@ func statusOf(reason entity.Reason) (status int, executed string) {
 		return http.StatusForbidden, "no"
 	case entity.InFlight:
 		return http.StatusConflict, "unknown"
+	case entity.NotYet: // not 503, for which a proxy takes the node out of service
+		return http.StatusConflict, "no"
 	case entity.Cancelled:
 		return http.StatusGone, "no"
 	case entity.Expired:

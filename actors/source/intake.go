@@ -95,7 +95,7 @@ func pageOf(source string, problem uint64) string {
 	return fmt.Sprintf("%s/%d", source, (problem-1)/pageSize)
 }
 
-// execute runs a carried command at its entity. A rejection by rule is its outcome, and goes
+// execute runs a carried command at its entity. A rejection or an invalid field goes
 // back to the intake. What a new program could mend parks the lane instead, as for any event.
 func execute(def *entity.Definition, c *entity.Context, state, event proto.Message) error {
 	carried := event.(*sourcev1.Command)
@@ -112,6 +112,10 @@ func execute(def *entity.Definition, c *entity.Context, state, event proto.Messa
 		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node does not know the field %s of %s", path, name)
 	}
 	err = c.Try(h, state, command)
+	if len(entity.Fields(err)) > 0 {
+		c.Emit(entity.To(intakeKind, c.Source().ID), refused(carried, err))
+		return nil
+	}
 	if rejection, ok := errors.AsType[*entity.Rejection](err); ok {
 		c.Emit(entity.To(intakeKind, c.Source().ID), rejected(carried, rejection))
 		return nil
@@ -119,11 +123,19 @@ func execute(def *entity.Definition, c *entity.Context, state, event proto.Messa
 	return err
 }
 
-func rejected(c *sourcev1.Command, why *entity.Rejection) *sourcev1.Problem {
-	content, _ := protojson.MarshalOptions{UseProtoNames: true}.Marshal(c.GetCommand()) // it was made from JSON
-	p := problem(c.GetRecord(), content, fmt.Errorf("%s/%s: %w", c.GetKind(), c.GetId(), why))
+func rejected(c *sourcev1.Command, rejection *entity.Rejection) *sourcev1.Problem {
+	why := error(rejection)
+	if details := rejection.Details(); details != nil {
+		why = fmt.Errorf("%w %s", why, strings.TrimPrefix(fmt.Sprintf("%q", details), "map"))
+	}
+	p := refused(c, why)
 	p.Rejected = true
 	return p
+}
+
+func refused(c *sourcev1.Command, why error) *sourcev1.Problem {
+	content, _ := protojson.MarshalOptions{UseProtoNames: true}.Marshal(c.GetCommand()) // it was made from JSON
+	return problem(c.GetRecord(), content, fmt.Errorf("%s/%s: %w", c.GetKind(), c.GetId(), why))
 }
 
 func problem(record string, content []byte, why error) *sourcev1.Problem {

@@ -91,6 +91,10 @@ func (s *Sources) send(ctx context.Context, d *definition, key string, record co
 	if entity.ReasonOf(err) == entity.Cancelled { // its status, 410, would make the sender stop for good
 		err = entity.Errorf(entity.Invalid, "its key was cancelled")
 	}
+	if e, ok := errors.AsType[*entity.Error](err); ok && e.Details[entity.WaitsFor] != "" {
+		// 503, after which senders try again, and without the entity's words: they are a third party.
+		err = entity.Errorf(entity.NotExecuted, "the entity cannot take it yet").Retry(e.RetryAfter)
+	}
 	if rejection := gateway.RejectionOf(res); rejection != nil {
 		return res, rejected(c, rejection), nil
 	}

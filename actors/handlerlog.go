@@ -1,0 +1,35 @@
+package actors
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+)
+
+// logOnCommit has a handler's lines written if its proposal is committed. It is called before
+// the proposal is merged with others. d may be nil.
+func (a *activation) logOnCommit(p *proposal, d *decision) {
+	if d == nil || len(d.logged) == 0 {
+		return
+	}
+	attrs := []slog.Attr{a.attr(), slog.String("handler", a.handles), slog.Uint64("version", p.after.version)}
+	switch marks := p.commit.GetApplied(); {
+	case d.fired != nil:
+		attrs = append(attrs, slog.String("timer", d.fired.name))
+	case len(marks) > 0:
+		attrs = append(attrs, slog.String("from", fromRef(marks[0].GetSource()).String()))
+	case p.commit.GetKey() != nil:
+		attrs = append(attrs, slog.String("key", string(p.commit.GetKey().GetKey())))
+	}
+	if parts := strings.Split(d.trace, "-"); len(parts) >= 4 { // version, trace, span, flags
+		attrs = append(attrs, slog.String("trace", parts[1]))
+	}
+	lines, to := d.logged, a.rt.log.Handler().WithAttrs(attrs)
+	p.then = append(p.then, func(err error) {
+		for _, line := range lines {
+			if err == nil && to.Enabled(context.Background(), line.Level) {
+				_ = to.Handle(context.Background(), line) // as a Logger does
+			}
+		}
+	})
+}

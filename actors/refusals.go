@@ -1,0 +1,90 @@
+package actors
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"writ/actors/entity"
+	"writ/internal/format"
+)
+
+// unstored is the answer to a handler that has returned Invalid or NotYet; nil for any other error.
+func (r *Runtime) unstored(err error) *entity.Error {
+	if fields := entity.Fields(err); len(fields) > 0 {
+		return r.invalidFields(fields)
+	}
+	e, _ := errors.AsType[*entity.Error](err)
+	if e == nil || e.Reason != entity.NotYet {
+		return nil
+	}
+	reason := entity.NotYet
+	if r.cfg.Format() < format.Tables { // an older node on the way would call the outcome unknown
+		reason = entity.NotExecuted
+	}
+	return entity.Errorf(reason, "%s", cut(e.Message, r.cfg.Limits.Text)).With(entity.WaitsFor, cut(e.Details[entity.WaitsFor], 64)).Retry(e.RetryAfter)
+}
+
+// fieldsMost bounds the fields that an answer names: a status has 16 details.
+const fieldsMost = 15
+
+func (r *Runtime) invalidFields(fields []*entity.FieldError) *entity.Error {
+	e := entity.Errorf(entity.Invalid, "").With("field", cut(fields[0].Field, 256))
+	var texts []string
+	for _, f := range fields[:min(len(fields), fieldsMost)] {
+		texts = append(texts, cut(f.Error(), 512))
+		if name := entity.FieldDetail + f.Field; e.Details[name] == "" {
+			e.Details[name] = cut(f.Problem, 256)
+		}
+	}
+	if len(fields) > 1 {
+		e.Message = fmt.Sprintf("%d problems: ", len(fields))
+	}
+	e.Message = cut(e.Message+strings.Join(texts, "; "), r.cfg.Limits.Text)
+	return e
+}
+
+// mustWait reports an error that says nothing against the message: it comes again, and no
+// attempt is counted.
+func mustWait(err error) bool {
+	reason := entity.ReasonOf(err)
+	return reason == entity.NotExecuted || reason == entity.NotYet
+}
+
+// Bounds of a rejection's details, by which all of them fit into a status.
+const (
+	detailsMost      = 8
+	detailNameBytes  = 24
+	detailValueBytes = 480 // together
+)
+
+// storedDetails are a rejection's details as an outcome has them: name, value, name, value.
+func (a *activation) storedDetails(details entity.Details) (pairs []string, _ error) {
+	switch {
+	case len(details) == 0:
+		return nil, nil
+	case len(details) > detailsMost:
+		return nil, a.handlerFailed("it rejected with %d details, more than %d", len(details), detailsMost)
+	case len(entity.OwnDetails(details)) < len(details):
+		return nil, a.handlerFailed("it rejected with a detail named outcome, version or accepted_at, which are Writ's own")
+	case a.rt.cfg.Format() < format.Tables:
+		return nil, errOldFormat("details of a rejection")
+	}
+	for _, name := range slices.Sorted(maps.Keys(details)) {
+		if !validName(name, detailNameBytes) || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") != "" {
+			return nil, a.handlerFailed("it rejected with a detail named %.100q, which is not 1 to %d small letters, digits and underscores", name, detailNameBytes)
+		}
+		pairs = append(pairs, name, cut(details[name], detailValueBytes/len(details)))
+	}
+	return pairs, nil
+}
+
+func detailsOf(pairs []string) entity.Details {
+	details := make(entity.Details, len(pairs)/2)
+	for ; len(pairs) >= 2; pairs = pairs[2:] {
+		details[pairs[0]] = pairs[1]
+	}
+	return details
+}
