@@ -68,6 +68,7 @@ tools-servers:
 generate: tools-generate ## Generate Go code from proto/
 	bin/buf lint
 	bin/buf generate
+	go run ./cmd/protogen cmd/node/scaffold/_project/proto
 
 .PHONY: check-generate
 check-generate: tools-generate ## Fail if the generated code in git is not what proto/ says

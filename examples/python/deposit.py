@@ -1,6 +1,6 @@
 """Deposits 5 EUR for an order, once, however often it is run for that order.
 
-    deposit.py ORDER [ADDRESS]
+    deposit.py ORDER [ADDRESS [ISSUED_AT]]
 
 It needs grpcio, protobuf and the messages as Python code. From the repository's root:
 
@@ -8,20 +8,21 @@ It needs grpcio, protobuf and the messages as Python code. From the repository's
         writ/v1/entity.proto writ/account/v1/account.proto
 """
 
+import pathlib
 import sys
-import time
 
 import grpc
 
 from writ.account.v1 import account_pb2
 from writ.v1 import entity_pb2
 
-# After these the same request may be sent again: it was not executed, or nobody knows.
-AGAIN = (
-    grpc.StatusCode.UNAVAILABLE,
-    grpc.StatusCode.DEADLINE_EXCEEDED,
-    grpc.StatusCode.RESOURCE_EXHAUSTED,
-)
+# With it gRPC sends the same request again, key and time included, up to five times in all.
+# If that ends in UNAVAILABLE or DEADLINE_EXCEEDED, the outcome is unknown: call again.
+CONFIG = pathlib.Path(__file__).resolve().parents[2] / "deploy/grpc/service_config.json"
+OPTIONS = [
+    ("grpc.service_config", CONFIG.read_text()),
+    ("grpc.max_receive_message_length", 16 << 20),
+]
 
 
 def submit(channel, request):
@@ -30,13 +31,7 @@ def submit(channel, request):
         request_serializer=entity_pb2.SubmitRequest.SerializeToString,
         response_deserializer=entity_pb2.SubmitResponse.FromString,
     )
-    while True:
-        try:
-            return call(request, timeout=5)
-        except grpc.RpcError as e:
-            if e.code() not in AGAIN:
-                raise
-            time.sleep(0.2)
+    return call(request)
 
 
 request = entity_pb2.SubmitRequest(idempotency_key=sys.argv[1])
@@ -44,9 +39,12 @@ request.entity.kind = "account"
 request.entity.id = "alice"
 request.command.Pack(account_pb2.Deposit(amount_minor=500, currency="EUR"))
 # If retries may come after a day, store this time with the order and send it again.
-request.issued_at.GetCurrentTime()
+if len(sys.argv) > 3:
+    request.issued_at.FromJsonString(sys.argv[3])
+else:
+    request.issued_at.GetCurrentTime()
 
-with grpc.insecure_channel(sys.argv[2] if len(sys.argv) > 2 else "127.0.0.1:7400") as channel:
+with grpc.insecure_channel(sys.argv[2] if len(sys.argv) > 2 else "127.0.0.1:7400", OPTIONS) as channel:
     answer = submit(channel, request)
 balance = account_pb2.Balance()
 answer.reply.Unpack(balance)

@@ -38,6 +38,7 @@ type commands struct {
 	Contract contractCommand `cmd:"" help:"Show what the cluster promises and whether it holds, or change its values."`
 	Explain  explainCommand  `cmd:"" help:"Explain what became of a key, an event or an entity, and what it waits for."`
 
+	New     newCommand     `cmd:"" help:"Write a small project with kinds of its own, which runs as it is."`
 	Health  healthCommand  `cmd:"" help:"Exit 0 if a node is ready, else say why not."`
 	Version versionCommand `cmd:"" help:"Print the version."`
 

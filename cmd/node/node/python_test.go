@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"testing"
+	"time"
 )
 
 // TestPythonExample runs the client of examples/python as its first lines say.
@@ -23,11 +24,16 @@ func TestPythonExample(t *testing.T) {
 		t.Fatalf("protoc: %v: %s", err, out)
 	}
 	c := newCluster(t, 1, nil)
-	for _, want := range []string{"executed: 500 EUR\n", "replayed: 500 EUR\n"} {
-		deposit := exec.CommandContext(t.Context(), python, "../../../examples/python/deposit.py", "order-1", c.nodes["n1"].Addresses().GRPC)
+	addr, issued := c.nodes["n1"].Addresses().GRPC, time.Now().Format(time.RFC3339)
+	for _, step := range []struct{ key, addr, want string }{
+		{"order-1", addr, "executed: 500 EUR\n"},
+		{"order-1", addr, "replayed: 500 EUR\n"},
+		{"order-2", loseFirstAnswer(t, addr), "replayed: 1000 EUR\n"},
+	} {
+		deposit := exec.CommandContext(t.Context(), python, "../../../examples/python/deposit.py", step.key, step.addr, issued)
 		deposit.Env = append(os.Environ(), "PYTHONPATH="+code, "PYTHONDONTWRITEBYTECODE=1")
-		if out, err := deposit.CombinedOutput(); err != nil || string(out) != want {
-			t.Errorf("%v: %q, want %q", err, out, want)
+		if out, err := deposit.CombinedOutput(); err != nil || string(out) != step.want {
+			t.Errorf("%v: %q, want %q", err, out, step.want)
 		}
 	}
 }

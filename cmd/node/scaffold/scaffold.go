@@ -1,0 +1,92 @@
+// Package scaffold writes the project of "writ new": the files of _project, and a go.mod
+// that says where Writ comes from. It needs neither Go nor the network.
+package scaffold
+
+import (
+	"cmp"
+	"embed"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+//go:embed all:_project
+var template embed.FS
+
+var (
+	// What Go, Compose and the names of images all accept.
+	projectName = regexp.MustCompile(`^[a-z][a-z0-9]*([-_][a-z0-9]+)*$`)
+	modulePath  = regexp.MustCompile(`^[a-z0-9][a-z0-9-]*(\.[a-z0-9-]+)+(/[\w~-]+(\.[\w~-]+)*)*$`)
+)
+
+// Project is one that is checked and ready to be written.
+type Project struct {
+	Dir    string   `json:"dir"`
+	Module string   `json:"module"`
+	Files  []string `json:"files"`
+	// Tidy says that "go mod tidy" must fetch Writ before the project builds.
+	Tidy bool `json:"needs_tidy"`
+
+	texts map[string]string
+}
+
+// Plan checks what the user has asked for, and changes nothing. The project is named after
+// its folder. Writ is a clone's folder or PATH@VERSION; it and module may be empty.
+func Plan(dir, module, writ string) (*Project, error) {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return nil, err
+	}
+	name := filepath.Base(dir)
+	if !projectName.MatchString(name) || len(name) > 63 {
+		return nil, fmt.Errorf("name %q: it also names an image, so use up to 63 small letters and digits, with - or _ between them, and begin with a letter", name)
+	}
+	p := &Project{Dir: dir, Module: cmp.Or(module, "example.com/"+name)}
+	if !modulePath.MatchString(p.Module) {
+		return nil, fmt.Errorf("--module %q: write it as example.com/team/%s", module, name)
+	}
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != ".git" }) {
+		return nil, fmt.Errorf("%s is not empty: choose another name", dir)
+	}
+	from, err := findSource(writ)
+	if err != nil {
+		return nil, err
+	}
+	p.Tidy = from.sums == ""
+	p.texts = map[string]string{"go.mod": from.goMod(p.Module), "go.sum": from.sums}
+	fill := strings.NewReplacer("example.com/PROJECT", p.Module, "PROJECT", name, `"`+ownModule()+"/", `"`+from.module+"/")
+	err = fs.WalkDir(template, "_project", func(path string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		text, err := template.ReadFile(path)
+		p.texts[strings.TrimPrefix(path, "_project/")] = fill.Replace(string(text))
+		return err
+	})
+	p.Files = slices.Sorted(maps.Keys(p.texts))
+	return p, err
+}
+
+// Write writes the files.
+func (p *Project) Write() error {
+	for _, name := range p.Files {
+		path := filepath.Join(p.Dir, name)
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			return err
+		}
+		if err := os.WriteFile(path, []byte(p.texts[name]), 0o644); err != nil {
+			return fmt.Errorf("%w; the project is not complete: empty its folder before you try again", err)
+		}
+	}
+	return nil
+}
