@@ -1,0 +1,92 @@
+package entitytest
+
+import (
+	"cmp"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"writ/actors/entity"
+	"writ/persistence"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+const tenant = "default"
+
+// Event is an event that was committed.
+type Event[E proto.Message] struct {
+	From, To entity.Ref
+	Message  E
+}
+
+// Emitted are the events of type E so far, to entities and to sinks, in the order of their
+// commits, whether or not they have arrived. With E = proto.Message they are all.
+func Emitted[E proto.Message](w *World) (events []Event[E]) {
+	w.t.Helper()
+	w.scheduler.between(func() {})
+	for _, row := range w.journal.emitted() {
+		message, err := (&anypb.Any{TypeUrl: row.GetEvent().GetType(), Value: row.GetEvent().GetData()}).UnmarshalNew()
+		w.must(err)
+		if e, ok := message.(E); ok {
+			lane := laneOf(row)
+			events = append(events, Event[E]{lane.Source, lane.Destination, e})
+		}
+	}
+	return events
+}
+
+// Emit puts an event into the outbox of an entity of the tenant "default", as if its handler
+// had emitted it. The emitter's kind need not exist unless it is answered.
+func (w *World) Emit(from, to entity.Address, event proto.Message) {
+	w.t.Helper()
+	row := &recordv1.Row{Source: refOf(from), Destination: refOf(to), Epoch: epoch, Event: w.payload(event), Hops: 1}
+	w.plant(from, func(commit *recordv1.Commit, stored *recordv1.EntityRecord) error {
+		name := laneOf(row)
+		lane, err := w.store.Lane(name.Source, name.Destination)
+		row.Sequence, row.LaneSequence, row.AcceptedAt = stored.GetSourceSequence()+1, lane.GetNumbered()+1, time.Now().UnixNano()
+		commit.Rows = []*recordv1.Row{row}
+		return err
+	})
+}
+
+// Put stores the state of an entity of the tenant "default", without a handler. It may be a
+// former message of the kind, for entity.Upgrade.
+func (w *World) Put(at entity.Address, state proto.Message) {
+	w.t.Helper()
+	def, err := w.node.Load().registry.Find(at.Kind)
+	w.must(err)
+	value := w.payload(state)
+	_, err = def.DecodeState(value.GetType(), value.GetData())
+	w.must(err)
+	w.plant(at, func(commit *recordv1.Commit, _ *recordv1.EntityRecord) error {
+		commit.Mutations = []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: value}}
+		return nil
+	})
+}
+
+// plant commits behind the runtime's back, and so between two terms.
+func (w *World) plant(at entity.Address, fill func(*recordv1.Commit, *recordv1.EntityRecord) error) {
+	w.t.Helper()
+	w.do(func() error {
+		stored, err := w.store.Entity(persistence.RefOf(refOf(at)))
+		commit := &recordv1.Commit{Entity: refOf(at), BaseVersion: stored.GetVersion()}
+		if err := cmp.Or(err, fill(commit, stored)); err != nil {
+			return err
+		}
+		n := w.node.Load()
+		n.lease.end(nil)
+		return cmp.Or(w.apply(n.lease, &recordv1.Record{Body: &recordv1.Record_Commit{Commit: commit}}), w.lead(*n))
+	})
+}
+
+func (w *World) payload(m proto.Message) *recordv1.Payload {
+	w.t.Helper()
+	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	w.must(err)
+	return &recordv1.Payload{Type: string(proto.MessageName(m)), Schema: 1, Data: data}
+}
+
+func refOf(a entity.Address) *recordv1.Ref {
+	return &recordv1.Ref{Tenant: tenant, Kind: a.Kind, Id: a.ID}
+}

@@ -1,0 +1,173 @@
+package entitytest
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"writ/persistence"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// stepsShown bounds what a failed test prints of its run.
+const stepsShown = 60
+
+// journal is what has happened in a world.
+type journal struct {
+	t        *testing.T
+	epilogue string
+
+	mu       sync.Mutex
+	steps    []string
+	rows     []*recordv1.Row
+	events   map[persistence.LaneName][]string // their types, in the lane's order
+	logged   []string
+	expected map[string]bool // true: it has come
+	reported map[string]bool
+}
+
+func newJournal(t *testing.T) *journal {
+	t.Helper()
+	return &journal{t: t, events: map[persistence.LaneName][]string{}, expected: map[string]bool{}, reported: map[string]bool{}}
+}
+
+// ExpectFault lets the faults from now on pass whose text contains this one. The test fails
+// if none has come by its end.
+func (w *World) ExpectFault(text string) {
+	w.journal.mu.Lock()
+	defer w.journal.mu.Unlock()
+	w.journal.expected[text] = false
+}
+
+// Logged are the lines that handlers have written by c.Log, as "LEVEL message name=value …".
+// A crash just after a commit loses its lines, so look at them under [Run].
+func (w *World) Logged() []string {
+	w.scheduler.between(func() {})
+	w.journal.mu.Lock()
+	defer w.journal.mu.Unlock()
+	return slices.Clone(w.journal.logged)
+}
+
+func (j *journal) fault(text string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	known := j.reported[text]
+	for part := range j.expected {
+		if strings.Contains(text, part) {
+			j.expected[part], known = true, true
+		}
+	}
+	if !known {
+		j.reported[text] = true
+		j.t.Error(text)
+	}
+}
+
+func (j *journal) conclude() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for part, came := range j.expected {
+		if !came {
+			j.t.Errorf("a fault with %q was expected, but none came", part)
+		}
+	}
+}
+
+func (j *journal) note(step string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.steps = append(j.steps, time.Now().UTC().Format(time.StampMilli)+"  "+step)
+}
+
+func (j *journal) committed(rec *recordv1.Record) {
+	j.note(j.describe(rec))
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, row := range rec.GetCommit().GetRows() {
+		j.rows = append(j.rows, row)
+		j.events[laneOf(row)] = append(j.events[laneOf(row)], row.GetEvent().GetType())
+	}
+}
+
+func (j *journal) emitted() []*recordv1.Row {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.rows
+}
+
+func (j *journal) describe(rec *recordv1.Record) string {
+	if lane := rec.GetLane(); lane != nil {
+		return fmt.Sprintf("%v notes the answer of %v", persistence.RefOf(lane.GetSource()), persistence.RefOf(lane.GetDestination()))
+	}
+	commit := rec.GetCommit()
+	if commit == nil {
+		return "housekeeping"
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	ref, did := persistence.RefOf(commit.GetEntity()), []string(nil)
+	if key := commit.GetKey(); key != nil {
+		outcome := commit.GetOutcome()
+		did = append(did, strings.TrimSpace(fmt.Sprint(strings.ToLower(outcome.GetDecision().String()), " ", key.GetCommandType(), " ", outcome.GetReason())))
+	}
+	for _, mark := range commit.GetApplied() {
+		lane := persistence.LaneName{Source: persistence.RefOf(mark.GetSource()), Destination: ref}
+		did = append(did, fmt.Sprintf("applied %s from %v", j.events[lane][mark.GetLaneSequence()-1], lane.Source))
+	}
+	if did == nil {
+		did = []string{"changed"}
+	}
+	return fmt.Sprint(ref, " ", strings.Join(did, ", "))
+}
+
+// print tells how a test came to fail. Of the earlier steps it keeps the crashes.
+func (j *journal) print() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if !j.t.Failed() || len(j.steps) == 0 && j.epilogue == "" {
+		return
+	}
+	var shown []string
+	for i, step := range j.steps {
+		if i >= len(j.steps)-stepsShown || strings.Contains(step, "  CRASH ") {
+			shown = append(shown, step)
+		}
+	}
+	j.t.Logf("what happened, %d of %d steps:\n%s\n%s", len(shown), len(j.steps), strings.Join(shown, "\n"), j.epilogue)
+}
+
+// logHandler takes the node's log. Every warning of Writ's own is a fault, so that a check
+// which the runtime gains is one of the kit too.
+type logHandler struct {
+	journal *journal
+	attrs   []slog.Attr
+}
+
+func (logHandler) Enabled(context.Context, slog.Level) bool { return true }
+func (h logHandler) WithGroup(string) slog.Handler          { return h }
+
+func (h logHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return logHandler{h.journal, slices.Concat(h.attrs, attrs)}
+}
+
+func (h logHandler) Handle(_ context.Context, r slog.Record) error {
+	words, byHandler := []string{r.Message}, false
+	for _, attr := range slices.Concat(h.attrs, slices.Collect(r.Attrs)) {
+		words = append(words, attr.String())
+		byHandler = byHandler || attr.Key == "handler"
+	}
+	switch line := strings.Join(words, " "); {
+	case byHandler:
+		h.journal.mu.Lock()
+		defer h.journal.mu.Unlock()
+		h.journal.logged = append(h.journal.logged, r.Level.String()+" "+line)
+	case r.Level >= slog.LevelWarn:
+		h.journal.fault(line)
+	}
+	return nil
+}

@@ -1,0 +1,173 @@
+package entitytest
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/test/bufconn"
+
+	"writ/actors/client"
+	"writ/actors/entity"
+	"writ/actors/gateway"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// network carries calls and events to the node, each when the scheduler says.
+type network struct {
+	world    *World
+	server   *grpc.Server
+	listener atomic.Pointer[bufconn.Listener]
+
+	mu sync.Mutex
+	// decided are the commands that have an outcome under a key.
+	decided []*nodev1.ForwardRequest
+	// putOff are the lanes whose last delivery was answered "not yet".
+	putOff map[persistence.LaneName]notYet
+}
+
+type notYet struct {
+	changes uint64 // of the store at that time
+	why     error
+}
+
+// serve opens a gateway for the node's kinds. It outlives crashes, as that of another node does.
+func (n *network) serve() error {
+	limits := gateway.DefaultLimits()
+	entities, err := gateway.NewEntityService(gateway.EntityConfig{
+		Registry: n.world.node.Load().registry, Forwarder: n, Credentials: gateway.OpenCredentials(), Limits: limits,
+		Logger: slog.New(logHandler{journal: n.world.journal}),
+	})
+	if err != nil {
+		return err
+	}
+	// Not gateway.Server: its pings would make virtual days slow.
+	server := grpc.NewServer(grpc.MaxRecvMsgSize(limits.Message), grpc.MaxSendMsgSize(limits.Message))
+	writv1.RegisterEntityServiceServer(server, entities)
+	listener := bufconn.Listen(32 << 10)
+	n.listener.Store(listener)
+	n.close()
+	n.server = server
+	go func() { _ = server.Serve(listener) }() // ends at close
+	return nil
+}
+
+func (n *network) close() {
+	if n.server != nil {
+		n.server.Stop()
+	}
+}
+
+func (n *network) connect() (*client.Client, error) {
+	return client.New(client.Config{
+		Addresses: []string{"127.0.0.1:1"}, // only a name
+		Dial:      func(ctx context.Context, _ string) (net.Conn, error) { return n.listener.Load().DialContext(ctx) },
+		// A shared stream would be pinged. Pauses, which are random, stay below every hint of a handler.
+		Unary: true, BackoffMin: 5 * time.Millisecond, BackoffMax: 5 * time.Millisecond,
+	})
+}
+
+// Forward implements gateway.Forwarder. After a crash it sends the call again, as the client
+// would after a pause that no seed repeats.
+func (n *network) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+	submit, read := req.GetSubmit(), req.GetRead()
+	name := fmt.Sprint("call ", req.GetTenant(), submit.GetEntity(), submit.GetCommand(), read) // without the key, which may be random
+	for {
+		if _, err := n.world.scheduler.travel(ctx, name, ""); err != nil {
+			return nil, err
+		}
+		node := n.world.node.Load()
+		if read.GetConsistency() == writv1.Consistency_STALE {
+			res, err := node.runtime.ReadStale(0, req.GetTenant(), read)
+			return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Read{Read: res}}, err
+		}
+		alive := node.lease.life.Err() == nil // else the next node has failed to start
+		res, err := node.runtime.Forward(ctx, req)
+		if err != nil && alive && node.lease.life.Err() != nil {
+			continue
+		}
+		if err == nil && submit != nil && node.deduplicates(submit) {
+			n.mu.Lock()
+			n.decided = append(n.decided, req)
+			n.mu.Unlock()
+		}
+		return res, err
+	}
+}
+
+func (n *node) deduplicates(req *writv1.SubmitRequest) bool {
+	def := n.registry.Kind(req.GetEntity().GetKind())
+	if def == nil {
+		return false
+	}
+	h := def.Command(string(req.GetCommand().MessageName()))
+	return h != nil && !h.AtLeastOnce
+}
+
+// DeliverBatch implements actors.Courier: each lane travels by itself.
+func (n *network) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(int, *nodev1.DeliverResponse, error)) error {
+	// What an ended term has sent is lost: the next one sends it under the same name.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(n.world.node.Load().lease.life, cancel)()
+	var lanes sync.WaitGroup
+	var answering sync.Mutex
+	for i, lane := range req.GetLanes() {
+		lanes.Go(func() {
+			answer, err := n.carry(ctx, lane.GetRows())
+			answering.Lock()
+			defer answering.Unlock()
+			answered(i, answer, err)
+		})
+	}
+	lanes.Wait()
+	return nil
+}
+
+func (n *network) carry(ctx context.Context, rows []*recordv1.Row) (*nodev1.DeliverResponse, error) {
+	lane := laneOf(rows[0])
+	lot, err := n.world.scheduler.travel(ctx, fmt.Sprintf("event %v %020d", lane.Source, rows[0].GetSequence()), lane.Destination.Kind)
+	if err != nil {
+		return nil, err
+	}
+	// Rows that stay behind come again, so other lanes get in between.
+	answer, err := n.deliver(ctx, rows[:len(rows)-int(lot%uint64(len(rows)))])
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if delete(n.putOff, lane); entity.ReasonOf(err) == entity.NotYet {
+		n.putOff[lane] = notYet{n.world.changes(), err}
+	}
+	return answer, err
+}
+
+func (n *network) deliver(ctx context.Context, rows []*recordv1.Row) (answer *nodev1.DeliverResponse, err error) {
+	req := &nodev1.DeliverBatchRequest{Lanes: []*nodev1.DeliverRequest{{Rows: rows}}}
+	if failed := n.world.node.Load().runtime.DeliverBatch(ctx, req, func(_ int, a *nodev1.DeliverResponse, e error) { answer, err = a, e }); failed != nil {
+		return nil, failed
+	}
+	return answer, err
+}
+
+func (n *network) waits(lane persistence.LaneName) notYet {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.putOff[lane]
+}
+
+func (n *network) commands() []*nodev1.ForwardRequest {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.decided
+}
+
+func laneOf(row *recordv1.Row) persistence.LaneName {
+	return persistence.LaneName{Source: persistence.RefOf(row.GetSource()), Destination: persistence.RefOf(row.GetDestination())}
+}

@@ -1,0 +1,82 @@
+package entitytest
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"writ/actors"
+	"writ/actors/entity"
+	"writ/actors/sink"
+	"writ/actors/source"
+	"writ/connectors"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+const (
+	nodeName = "entitytest"
+	never    = 50 * 365 * 24 * time.Hour
+)
+
+// node is all that a crash ends. The store stays, as that of the next leader would.
+type node struct {
+	registry *entity.Registry
+	runtime  *actors.Runtime
+	sinks    *sink.Set
+	lease    *lease
+}
+
+func (w *World) start() error {
+	registry, err := source.NewRegistry(w.kinds()...)
+	if err != nil {
+		return fmt.Errorf("a node would not start: %w", err)
+	}
+	n := node{registry: registry, sinks: sink.NewSet(sink.Config{
+		Node: nodeName, Registry: registry, Connectors: map[string]connectors.Open{"receiver": w.outside.open},
+		State: w.outside.state.Load, Clock: time.Now, Count: func(string, connectors.Outcome, bool) {},
+	})}
+	n.runtime, err = actors.New(actors.Config{
+		Node: nodeName, Registry: registry, Sinks: n.sinks, Courier: w.network, Shards: func() uint32 { return 1 },
+		Logger:    slog.New(logHandler{journal: w.journal}),
+		Freshness: func(uint32) (uint64, time.Duration) { return w.index.Load(), 0 },
+		// What a node tries again, or leaves to an upgrade, shows at once.
+		MaxAttempts: 1, UpgradePatience: time.Nanosecond,
+		// Only the scheduler delays, and an idle day costs next to nothing.
+		Retry:       actors.Retry{First: 20 * time.Millisecond, Most: time.Minute, Steady: true},
+		SendTimeout: never, ConfirmInterval: time.Nanosecond, TimerSkew: -1, Tick: 10 * time.Minute,
+	})
+	if err != nil {
+		return err
+	}
+	if err := n.runtime.Open(0, w.store); err != nil {
+		return err
+	}
+	return w.lead(n)
+}
+
+// lead begins a term, in which the runtime reads everything anew.
+func (w *World) lead(n node) error {
+	n.lease = &lease{world: w, term: w.index.Load() + 1}
+	n.lease.life, n.lease.cancel = context.WithCancel(context.Background())
+	err := w.apply(n.lease, &recordv1.Record{Body: &recordv1.Record_TermStart{TermStart: &recordv1.TermStart{Node: nodeName}}})
+	w.node.Store(&n)
+	n.runtime.Lead(0, n.lease)
+	return err
+}
+
+// stop ends the node in the middle of a round.
+func (w *World) stop(round []*proposal) {
+	n := w.node.Load()
+	if n == nil {
+		return
+	}
+	n.lease.end(round)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	if err := n.runtime.Close(ctx); err != nil {
+		w.journal.fault("a handler or a sink's answer does not return")
+		return
+	}
+	n.sinks.Close()
+}

@@ -1,0 +1,154 @@
+package entitytest
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing/synctest"
+	"time"
+)
+
+// scheduler makes a run repeat. It acts only when all other goroutines wait, does one thing,
+// and chooses by names and by the seed, never by who came first.
+type scheduler struct {
+	random *rand.Rand // nil: not shuffled; only the scheduler's goroutine draws
+	wake   chan struct{}
+	chores chan func()
+
+	mu    sync.Mutex
+	trips []*trip
+	held  map[string]int // by kind
+}
+
+// trip is a call or a delivery on its way to the node.
+type trip struct {
+	name    string
+	kind    string // of a delivery's destination
+	lost    func() error
+	due     time.Time // zero: not drawn yet
+	arrived chan uint64
+}
+
+func newScheduler(seed uint64) *scheduler {
+	s := &scheduler{wake: make(chan struct{}, 1), chores: make(chan func()), held: map[string]int{}}
+	if seed >= firstShuffled {
+		s.random = rand.New(rand.NewPCG(seed, 0))
+	}
+	return s
+}
+
+// run works until ctx ends. commit reports whether it has had anything to do.
+func (s *scheduler) run(ctx context.Context, commit func() bool) {
+	var chore func()
+	for ctx.Err() == nil {
+		synctest.Wait()
+		if commit() {
+			continue
+		}
+		arrived, next := s.arrive()
+		switch {
+		case arrived:
+		case chore != nil:
+			chore()
+			chore = nil
+		default:
+			select {
+			case chore = <-s.chores:
+			case <-next:
+			case <-s.wake:
+			case <-ctx.Done():
+			}
+		}
+	}
+}
+
+func (s *scheduler) poke() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// between runs a chore when all is done that can be done at this instant.
+func (s *scheduler) between(chore func()) {
+	done := make(chan struct{})
+	s.chores <- func() {
+		defer close(done)
+		chore()
+	}
+	<-done
+}
+
+// travel waits for a trip's turn. The lot is random in a shuffled run, else 0.
+func (s *scheduler) travel(ctx context.Context, name, kind string) (lot uint64, err error) {
+	t := &trip{name: name, kind: kind, lost: ctx.Err, arrived: make(chan uint64, 1)}
+	s.mu.Lock()
+	s.trips = append(s.trips, t)
+	s.mu.Unlock()
+	s.poke()
+	select {
+	case lot = <-t.arrived:
+	case <-ctx.Done():
+	}
+	return lot, ctx.Err()
+}
+
+// arrive ends the first trip that is due, or tells when one will be.
+func (s *scheduler) arrive() (arrived bool, next <-chan time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.trips = slices.DeleteFunc(s.trips, func(t *trip) bool { return t.lost() != nil })
+	slices.SortFunc(s.trips, func(a, b *trip) int { return cmp.Compare(a.name, b.name) })
+	first := -1
+	for i, t := range s.trips {
+		if s.held[t.kind] > 0 {
+			continue
+		}
+		if t.due.IsZero() {
+			t.due = time.Now().Add(s.delay())
+		}
+		if first < 0 || t.due.Before(s.trips[first].due) {
+			first = i
+		}
+	}
+	if first < 0 {
+		return false, nil
+	}
+	t := s.trips[first]
+	if wait := time.Until(t.due); wait > 0 {
+		return false, time.After(wait)
+	}
+	s.trips = slices.Delete(s.trips, first, first+1)
+	if s.random != nil {
+		t.arrived <- s.random.Uint64()
+	}
+	close(t.arrived)
+	return true, nil
+}
+
+// delay is mostly short, and now and then so long that a chain of events overtakes a single one.
+func (s *scheduler) delay() time.Duration {
+	if s.random == nil {
+		return 0
+	}
+	most := 2 * time.Millisecond
+	if s.random.IntN(3) == 0 {
+		most = 60 * time.Millisecond
+	}
+	return time.Duration(s.random.Int64N(int64(most)))
+}
+
+func (s *scheduler) hold(kind string, by int) {
+	s.mu.Lock()
+	s.held[kind] += by
+	s.mu.Unlock()
+	s.poke()
+}
+
+func (s *scheduler) holds(kind string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.held[kind] > 0
+}

@@ -1,0 +1,255 @@
+package entitytest
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"writ/actors/client"
+	"writ/actors/entity"
+	"writ/actors/source"
+	"writ/persistence"
+	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
+)
+
+const (
+	// settleMost ends a Settle where timers keep events flowing.
+	settleMost = 10 * time.Minute
+	// waitMost ends a wait for something that never comes: virtual time would run for ever.
+	waitMost = time.Hour
+)
+
+// World is a cluster in virtual time. Call its methods from the test's goroutine; its client
+// may be used from any.
+type World struct {
+	t         *testing.T
+	seed      uint64
+	began     time.Time
+	store     *persistence.Store
+	scheduler *scheduler
+	network   *network
+	journal   *journal
+	outside   *outside
+	client    *client.Client
+	watchdog  *time.Timer
+	releases  []func()
+	node      atomic.Pointer[node]
+	index     atomic.Uint64 // of the last log entry
+
+	// These belong to the scheduler's goroutine.
+	kinds      func() []entity.Definer
+	boundaries uint64
+}
+
+func newWorld(t *testing.T, seed uint64, kinds func() []entity.Definer) *World {
+	t.Helper()
+	w := &World{t: t, seed: seed, kinds: kinds, began: time.Now(), scheduler: newScheduler(seed), journal: newJournal(t), outside: newOutside()}
+	w.network = &network{world: w, putOff: map[persistence.LaneName]notYet{}}
+	t.Cleanup(w.journal.print)
+
+	var err error
+	w.store, err = persistence.Create(persistence.Config{
+		Path: filepath.Join(t.TempDir(), "shard"), ClusterID: nodeName, Range: sharding.Split(1)[0],
+		Epoch: epoch, Generation: 1, GenerationWidth: time.Hour, FlushInterval: never,
+	})
+	w.must(err)
+	t.Cleanup(func() { w.must(w.store.Close()) })
+
+	life, end := context.WithCancel(context.Background())
+	go w.scheduler.run(life, w.commit)
+	t.Cleanup(func() {
+		w.network.close()
+		w.scheduler.between(func() { w.stop(nil); end() })
+	})
+	w.do(w.start)
+	w.do(w.network.serve)
+
+	w.client, err = w.network.connect()
+	w.must(err)
+	w.watchdog = time.AfterFunc(waitMost, func() {
+		t.Errorf("the test has waited for %v of the world's time, so its client is closed; to let time pass, call Advance", waitMost)
+		_ = w.client.Close()
+	})
+	t.Cleanup(func() {
+		w.watchdog.Stop()
+		_ = w.client.Close() // the code under test may have closed it
+	})
+	return w
+}
+
+func (w *World) must(err error) {
+	w.t.Helper()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// do runs a chore while the world stands still.
+func (w *World) do(chore func() error) {
+	w.t.Helper()
+	var err error
+	w.scheduler.between(func() { err = chore() })
+	w.must(err)
+}
+
+func (w *World) changes() uint64 { return w.store.Meta().GetCounters().GetChanges() }
+
+// Client is the client of production, connected to this world.
+func (w *World) Client() *client.Client { return w.client }
+
+// Seed names this run. Seed the test's own random choices with it.
+func (w *World) Seed() uint64 { return w.seed }
+
+// Settle delivers events until it is quiet: all are applied, but for those that are held,
+// parked, or answered "not yet" by the latest state.
+func (w *World) Settle() {
+	w.t.Helper()
+	w.watchdog.Reset(waitMost)
+	for began := time.Now(); ; time.Sleep(5 * time.Millisecond) {
+		var moving *persistence.LaneName
+		w.do(func() (err error) {
+			moving, err = w.moving()
+			return err
+		})
+		if moving == nil {
+			return
+		}
+		if time.Since(began) > settleMost {
+			w.t.Fatalf("it is not quiet after %v: events are still on their way from %v to %v", settleMost, moving.Source, moving.Destination)
+		}
+	}
+}
+
+func (w *World) openLanes() ([]persistence.LaneState, error) {
+	return w.store.LanesOf(persistence.OpenLanes, persistence.LaneName{}, math.MaxInt)
+}
+
+// moving finds a lane that will get on by itself, nil if there is none.
+func (w *World) moving() (*persistence.LaneName, error) {
+	lanes, err := w.openLanes()
+	for _, l := range lanes {
+		switch waits := w.network.waits(l.LaneName); {
+		case l.Lane.GetStatus() != recordv1.Lane_ACTIVE || w.scheduler.holds(l.Destination.Kind):
+		case waits.why == nil:
+			return &l.LaneName, nil
+		case waits.changes != w.changes():
+			w.node.Load().runtime.RoutesChanged() // ends the lane's pause, which may be minutes
+			return &l.LaneName, nil
+		}
+	}
+	return nil, err
+}
+
+// Advance settles, moves the clock and settles again. Timers fire at their times on the way,
+// and keys are forgotten after their window.
+func (w *World) Advance(d time.Duration) {
+	w.t.Helper()
+	if d < 0 {
+		w.t.Fatalf("Advance(%v): the clock moves only forward", d)
+	}
+	w.Settle()
+	w.watchdog.Stop()
+	time.Sleep(d)
+	w.Settle()
+}
+
+// Hold keeps events from reaching a kind or a sink, until release is called or the test ends.
+func (w *World) Hold(kind string) (release func()) {
+	w.t.Helper()
+	if n := w.node.Load(); !n.sinks.MayBe(kind) {
+		_, err := n.registry.Find(kind)
+		w.must(err)
+	}
+	hold := func(by int) { w.scheduler.between(func() { w.scheduler.hold(kind, by) }) }
+	hold(+1)
+	release = sync.OnceFunc(func() { hold(-1) })
+	w.releases = append(w.releases, release)
+	return release
+}
+
+// Crash ends the node and starts another at once, with nothing but what is committed.
+func (w *World) Crash() {
+	w.t.Helper()
+	w.Outage(0)
+}
+
+// Outage is a crash after which there is no node for a while: timers miss their times.
+func (w *World) Outage(d time.Duration) {
+	w.t.Helper()
+	w.watchdog.Stop()
+	defer w.watchdog.Reset(waitMost)
+	w.do(func() error {
+		w.journal.note("CRASH by the test")
+		w.stop(nil)
+		time.Sleep(d)
+		return w.start()
+	})
+}
+
+// Deploy replaces the program. The new kinds find the states, timers and waiting events that
+// the old ones have left.
+func (w *World) Deploy(kinds func() []entity.Definer) {
+	w.t.Helper()
+	_, err := source.NewRegistry(kinds()...)
+	w.must(err)
+	w.do(func() error {
+		w.journal.note("DEPLOY")
+		w.stop(nil)
+		w.kinds = kinds
+		return w.start()
+	})
+	w.do(w.network.serve)
+	w.Settle()
+}
+
+// Redeliver settles, and then sends every event that was applied and every command with a key
+// once more. The test fails if that changes anything.
+func (w *World) Redeliver() {
+	w.t.Helper()
+	w.Settle()
+	before, n := w.changes(), w.node.Load()
+	for _, row := range w.journal.emitted() {
+		name := laneOf(row)
+		lane, err := w.store.Lane(name.Source, name.Destination)
+		if err == nil && row.GetLaneSequence() <= lane.GetConfirmed() {
+			_, err = w.network.deliver(w.t.Context(), []*recordv1.Row{row})
+		}
+		w.must(err)
+	}
+	for _, req := range w.network.commands() {
+		if n.deduplicates(req.GetSubmit()) {
+			_, _ = n.runtime.Forward(w.t.Context(), req) // it may be EXPIRED by now: only an effect counts
+		}
+	}
+	if after := w.changes(); after != before {
+		w.t.Errorf("events and commands that came again have made %d changes", after-before)
+	}
+}
+
+// conclude finds what the test has not waited for.
+func (w *World) conclude() {
+	w.t.Helper()
+	for _, release := range w.releases {
+		release()
+	}
+	w.Redeliver()
+	lanes, err := w.openLanes()
+	w.must(err)
+	for _, l := range lanes {
+		if why := w.network.waits(l.LaneName).why; why != nil {
+			w.journal.fault(fmt.Sprintf("at the end an event from %v still waits for %v: %v", l.Source, l.Destination, why))
+		}
+	}
+	audit, err := w.store.Audit(w.t.Context())
+	w.must(err)
+	for _, finding := range audit.Findings {
+		w.t.Errorf("audit: %s", finding)
+	}
+	w.journal.conclude()
+}
