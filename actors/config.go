@@ -46,6 +46,8 @@ type Config struct {
 	// HoldBack is asked before a lane's rows are taken; its error is trouble for that
 	// lane. Nil takes all.
 	HoldBack func(lane *nodev1.DeliverRequest) error
+	// RestoredAt is when the cluster was restored, Unix nanoseconds. 0 or nil: it was not.
+	RestoredAt func() int64
 	// Format is the cluster's active format. Nil: the newest.
 	Format func() uint32
 	// ConfirmInterval lies between two confirmations of a lane that flows. Default 500 ms.

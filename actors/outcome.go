@@ -1,6 +1,7 @@
 package actors
 
 import (
+	"cmp"
 	"time"
 
 	"writ/actors/entity"
@@ -54,7 +55,7 @@ func (a *activation) outcome(c *call, o *outcome) {
 		return
 	}
 	if o.cancel {
-		if err := a.issued(o.issuedAt); err != nil {
+		if err := cmp.Or(a.lostInRestore(o.issuedAt), a.issued(o.issuedAt)); err != nil {
 			a.refuseForGood(c, err)
 			return
 		}
@@ -86,7 +87,7 @@ func (a *activation) neverSeen(c *call, o *outcome, err error) {
 	case a.answerStored(c, o):
 	case a.keys[o.id] != nil:
 		c.answer(outcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil)
-	case a.mayBeForgotten(o.issuedAt):
+	case a.mayBeForgotten(o.issuedAt), a.lostInRestore(o.issuedAt) != nil:
 		c.answer(outcomeState(writv1.OutcomeResponse_EXPIRED), nil)
 	default:
 		c.answer(outcomeState(writv1.OutcomeResponse_NEVER_SEEN), nil)

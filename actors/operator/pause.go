@@ -13,6 +13,9 @@ import (
 // Held refuses events to a destination that is paused.
 func Held(s *nodev1.MetaState, to *recordv1.Ref) error {
 	for _, paused := range s.GetPaused() {
+		if paused.GetKind() == "*" {
+			return entity.Errorf(entity.NotExecuted, `all events are paused (%s): "writ cluster resume" lets them go on`, paused.GetReason())
+		}
 		if covers(paused, to) {
 			return entity.Errorf(entity.NotExecuted, "events to %s are paused (%s): \"writ lanes resume --destination %[1]s\" lets them go on", nameOfPaused(paused), paused.GetReason())
 		}

@@ -46,9 +46,9 @@ func appendTexts(b []byte, texts ...string) []byte {
 
 // event is a row as a connector takes it.
 func (k *sink) event(row *recordv1.Row) (connectors.Event, error) {
-	source := row.GetSource()
+	source, cluster := row.GetSource(), birthplace(k.lineage, row)
 	e := connectors.Event{
-		ID: eventID(k.cluster, row), Cluster: k.cluster, Tenant: source.GetTenant(), Sink: k.name, Key: row.GetDestination().GetId(),
+		ID: eventID(cluster, row), Cluster: cluster, Tenant: source.GetTenant(), Sink: k.name, Key: row.GetDestination().GetId(),
 		SourceKind: source.GetKind(), SourceID: source.GetId(), Epoch: row.GetEpoch(), Sequence: row.GetSequence(),
 		Type: row.GetEvent().GetType(), Time: time.Unix(0, row.GetAcceptedAt()).UTC(), TraceParent: row.GetTrace(),
 	}

@@ -50,8 +50,8 @@ type sink struct {
 	cfg     *Config
 	name    string
 	stored  *nodev1.Definition
-	cluster string
-	broken  error // why this node has no connector
+	lineage *nodev1.MetaState // for birthplace, which is the same in every state
+	broken  error             // why this node has no connector
 	out     connectors.Connector
 	promise connectors.Promise
 	slots   chan struct{} // one element for each call under way
@@ -87,7 +87,7 @@ func (s *Set) view() *view {
 		}
 		k, stored := old.sinks[name], state.GetSinks()[name]
 		if k == nil || k.stored.GetRevision() != stored.GetRevision() {
-			k = &sink{cfg: &s.cfg, name: name, stored: stored, cluster: state.GetClusterId(), slots: make(chan struct{}, callsMax)}
+			k = &sink{cfg: &s.cfg, name: name, stored: stored, lineage: state, slots: make(chan struct{}, callsMax)}
 			if k.definition, k.out, k.broken = s.connect(stored.GetJson()); k.broken == nil {
 				k.promise = k.out.Promise()
 			}

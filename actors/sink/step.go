@@ -63,7 +63,7 @@ func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
 	if v.state == nil {
 		return Step{Trouble: s.errUnsure()}
 	}
-	to, id := row.GetDestination(), eventID(v.state.GetClusterId(), row)
+	to, id := row.GetDestination(), eventID(birthplace(v.state, row), row)
 	k, d, call := v.sinks[to.GetKind()], edit(l), cmp.Or(pending(l, id), newCall(id, row))
 	switch {
 	case row.GetEvent() == nil:
@@ -79,6 +79,10 @@ func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
 		return Step{Refusal: refusal(nodev1.Refusal_UNDELIVERABLE, `sink %s does not serve tenant %q: add it to "tenants"`, k.name, to.GetTenant())}
 	case k.stored.GetPaused():
 		return Step{Trouble: k.trouble(0, `it is paused until "writ sinks resume %s"`, k.name)}
+	}
+	switch why := k.doubt(v.state.GetRestores(), call, row); {
+	case why != "":
+		return k.unknown(d, call, why)
 	case k.discard && (guarded(call) || call.GetInDoubt() && s.cfg.answers(row)):
 		return k.unknown(d, call, "the sink discards its events")
 	case k.discard:
@@ -103,7 +107,7 @@ func (k *sink) batch(rows []*recordv1.Row) []*recordv1.Row {
 func (k *sink) dropAll(d draft, rows []*recordv1.Row) Step {
 	step := Step{Ledger: d.Ledger}
 	for _, row := range rows {
-		call := newCall(eventID(k.cluster, row), row)
+		call := newCall(eventID(birthplace(k.lineage, row), row), row)
 		d.Counts.Discarded++
 		d.end(call, sinkv1.Call_DROPPED)
 		step.Marks = append(step.Marks, Mark{row, k.cfg.answer(row, call, nil)})

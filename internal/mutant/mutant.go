@@ -53,6 +53,10 @@ const (
 	StableID Safeguard = "same id in every attempt"
 	// A call in doubt is repeated only while the receiver knows its key.
 	KeyWindow Safeguard = "key window"
+	// An event that waited at a restore keeps its id.
+	FormerID Safeguard = "same id after a restore"
+	// A call that a former cluster may have made is in doubt.
+	DoubtAfterRestore Safeguard = "doubt after a restore"
 	// A refused event is counted through the log.
 	Attempt Safeguard = "attempts in the log"
 	// A skip is marked at the destination before its row loses the event.
@@ -64,7 +68,7 @@ func All() []Safeguard {
 	return []Safeguard{
 		Term, Version, Lane, Applied, Key, SendBeforeMark, OutputGate, TermStart, ReadBarrier, IndexWithContent,
 		DropAtRestore, MonotonicTime, Sync, LogFloor, InFlightKey, AnswerPerLane, OutdatedAnswer, ActiveFormat, Attempt, SkipThere,
-		CallBeforeMark, StableID, KeyWindow,
+		CallBeforeMark, StableID, KeyWindow, FormerID, DoubtAfterRestore,
 	}
 }
 

@@ -40,6 +40,7 @@ type Host struct {
 	goroutine sync.WaitGroup
 	loop      *loop
 	links     *links
+	witness   witness
 	warned    sync.Map // see warn
 
 	mu       sync.Mutex

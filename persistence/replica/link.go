@@ -123,8 +123,9 @@ func (l *links) carry(to route, q *queue[envelope]) {
 		cancel()
 	}()
 	kept := make([]byte, 0, 2*pieceBytes)
+	var said told
 	for messages := range q.batches(ctx) {
-		b := kept
+		b := l.host.witness.tell(kept, to, &said)
 		for i, m := range messages {
 			if b = appendPacket(b, m.encode); len(b) >= pieceBytes || i == len(messages)-1 {
 				if _, err := conn.Write(b); err != nil {
@@ -162,6 +163,9 @@ func (l *links) receive(ctx context.Context, conn net.Conn, said hello) error {
 				return nil //nolint:nilerr // connections end
 			}
 			m, err := parseEnvelope(packet.Bytes(), said)
+			if err == nil {
+				err = h.witness.hear(m)
+			}
 			if err != nil {
 				return err
 			}

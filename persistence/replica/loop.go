@@ -174,7 +174,7 @@ func (l *loop) write(writes []groupWrite) {
 			w.group.log.stage(b, w.Write)
 		}
 	}
-	l.host.log.commit(b)
+	l.host.witness.commit(b, writes)
 }
 
 // queue carries work to one goroutine and never blocks the sender. Its users bound it.

@@ -104,7 +104,7 @@ func (h *Host) openLog() error {
 			return err
 		}
 		claim()
-		return nil
+		return h.witness.load(h, log)
 	})
 	if failure := log.failure.Load(); failure != nil {
 		err = fmt.Errorf("%w (%w)", *failure, errEnded)

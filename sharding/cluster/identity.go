@@ -67,6 +67,17 @@ const (
 // name or that a newer program has written, that cannot be written, or that holds
 // data and no identity.
 func OpenIdentity(dir, name string) (*Identity, error) {
+	id, err := lockFolder(dir)
+	if err != nil {
+		return nil, err
+	}
+	if err := id.load(name); err != nil {
+		return nil, errors.Join(err, id.Close())
+	}
+	return id, nil
+}
+
+func lockFolder(dir string) (*Identity, error) {
 	if err := durable.MkdirAll(dir, 0o750); err != nil {
 		return nil, folderError(dir, err)
 	}
@@ -77,14 +88,13 @@ func OpenIdentity(dir, name string) (*Identity, error) {
 	case !locked:
 		return nil, fmt.Errorf("data folder %s is in use by another process: one folder, one process", dir)
 	}
-	id := &Identity{dir: dir, lock: lock}
-	if err := id.load(name); err != nil {
-		return nil, errors.Join(err, lock.Close())
-	}
-	return id, nil
+	return &Identity{dir: dir, lock: lock}, nil
 }
 
 func (id *Identity) load(name string) error {
+	if err := checkRestored(id.dir); err != nil {
+		return err
+	}
 	record, err := readIdentity(filepath.Join(id.dir, identityFile))
 	switch {
 	case errors.Is(err, os.ErrNotExist):

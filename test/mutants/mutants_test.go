@@ -48,6 +48,8 @@ var hunts = []hunt{
 	{mutant.InFlightKey, "actors", "TestOneKeyAtOnce|TestInFlight"},
 	{mutant.ReadBarrier, "actors", "TestRead$"},
 	{mutant.CallBeforeMark, "actors", "TestSinkMarksOnlyWhatWasTaken"},
+	{mutant.FormerID, "actors/sink", "TestIDsAcrossRestores"},
+	{mutant.DoubtAfterRestore, "actors/sink", "TestCallsAfterARestore"},
 	{mutant.StableID, "actors", "TestSinkChargesOnce"},
 	{mutant.KeyWindow, "actors", "TestSinkParksWhatItCannotRepeat"},
 }

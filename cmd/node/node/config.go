@@ -112,10 +112,7 @@ var nodeName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)
 
 // Validate names everything that is wrong, before anything is touched.
 func (c Config) Validate() error {
-	var errs []error
-	if !nodeName.MatchString(c.ID) {
-		errs = append(errs, fmt.Errorf("id %q: a node's name is 1 to 63 letters, digits, '.', '_' or '-', and begins with a letter or digit", c.ID))
-	}
+	errs := []error{CheckID(c.ID)}
 	if c.Dir == "" {
 		errs = append(errs, errors.New("dir is empty: a node needs a data folder"))
 	}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -8,7 +9,8 @@ import (
 )
 
 // watchFolder ends the node when its data folder is no longer the one that it
-// opened: until then it would acknowledge what no later start can find.
+// opened: until then it would acknowledge what no later start can find. So it does when
+// the folder's cluster was replaced.
 func (n *Node) watchFolder(ctx context.Context) error {
 	tick := time.NewTicker(disk.CheckEvery)
 	defer tick.Stop()
@@ -18,7 +20,7 @@ func (n *Node) watchFolder(ctx context.Context) error {
 			return nil
 		case <-tick.C:
 		}
-		if err := n.identity.InPlace(); err != nil && ctx.Err() == nil {
+		if err := cmp.Or(n.identity.InPlace(), n.checkReplaced()); err != nil && ctx.Err() == nil {
 			return err
 		}
 	}

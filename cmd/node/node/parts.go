@@ -28,6 +28,8 @@ type parts struct {
 	disk     *disk.Guard
 	caps     nodeCaps
 	limits   Limits
+	// initialNodes is how many nodes the cluster is to begin with.
+	initialNodes int
 	// stopping is the node's: it hands its leaderships over and takes none.
 	stopping *atomic.Bool
 	host     *replica.Host
@@ -103,8 +105,9 @@ func atChanges(ctx context.Context, changed func() <-chan struct{}, do func() er
 
 func (n *Node) openParts(formed cluster.Formed) (p *parts, err error) {
 	p = &parts{node: n.cfg.ID, disk: n.disk, caps: n.caps, limits: n.cfg.Limits, stopping: &n.draining, registry: n.registry, meter: n.meter}
+	p.initialNodes = len(n.cfg.InitialNodes)
 	if p.runtime, err = actors.New(actors.Config{
-		HoldBack: p.holdBack, Capped: p.capped, Shed: n.caps.memory.Reached, Format: n.activeFormat,
+		HoldBack: p.holdBack, RestoredAt: p.restoredAt, Capped: p.capped, Shed: n.caps.memory.Reached, Format: n.activeFormat,
 		Node: n.cfg.ID, Registry: n.registry, Shards: n.table.Shards, Window: p.window, Clock: n.cfg.Clock, Courier: n.router, Admit: p.admit,
 		Limits: n.cfg.Limits.Entities, Freshness: p.freshness, Hands: n.hands, Sinks: n.sinks, Metrics: n.metrics, Tracer: n.tracing.port(), Logger: n.log,
 	}); err != nil {
@@ -231,6 +234,12 @@ func (p *parts) admit(shard uint32) error {
 	r := p.host.Replica(shard)
 	if r == nil || r.Store() == nil {
 		return nil // the gate knows better what to answer
+	}
+	if p.restored().GetPaused() {
+		voters, _ := r.Members()
+		if reason := p.spreading(shard, len(voters)); reason != "" {
+			return entity.Errorf(entity.NotExecuted, "%s", reason)
+		}
 	}
 	if size, most := r.Store().UnflushedBytes(), p.limits.Store.Unflushed; size > most {
 		return entity.Overload("store.Unflushed", most, "shard %d holds %d bytes that are not in its file yet", shard, size).Retry(time.Second)

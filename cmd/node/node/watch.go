@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -10,6 +11,7 @@ import (
 
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
+	"writ/sharding/cluster"
 )
 
 // watchGossip passes news of members and leaders on.
@@ -202,7 +204,7 @@ func (n *Node) rival() string {
 	}
 	strangers := n.gossip.Strangers()
 	for _, id := range slices.Sorted(maps.Keys(strangers)) {
-		if names := strangers[id]; len(names) >= own {
+		if names := strangers[id]; len(names) >= own && !cluster.Replaces(self, id) {
 			return fmt.Sprintf("this node belongs to cluster %s, and %s, under the same name, to cluster %s: keep one cluster, and start the nodes of the other on empty folders with --join", self, strings.Join(names, ", "), id)
 		}
 	}
@@ -214,7 +216,8 @@ func (n *Node) rival() string {
 func (n *Node) shardReason(p *parts, place *nodev1.ShardPlacement) string {
 	if r := p.host.Replica(place.GetShard()); r != nil {
 		_, reason := r.Ready()
-		return reason
+		voters, _ := r.Members()
+		return cmp.Or(reason, p.spreading(place.GetShard(), len(voters)))
 	}
 	for _, r := range place.GetReplicas() {
 		switch {

@@ -512,6 +512,7 @@ const (
 	AdminService_SetNodeState_FullMethodName      = "/writ.node.v1.AdminService/SetNodeState"
 	AdminService_MoveShard_FullMethodName         = "/writ.node.v1.AdminService/MoveShard"
 	AdminService_Upgrade_FullMethodName           = "/writ.node.v1.AdminService/Upgrade"
+	AdminService_Resume_FullMethodName            = "/writ.node.v1.AdminService/Resume"
 	AdminService_SetContract_FullMethodName       = "/writ.node.v1.AdminService/SetContract"
 	AdminService_AuditFindings_FullMethodName     = "/writ.node.v1.AdminService/AuditFindings"
 	AdminService_ShowLane_FullMethodName          = "/writ.node.v1.AdminService/ShowLane"
@@ -552,6 +553,8 @@ type AdminServiceClient interface {
 	MoveShard(ctx context.Context, in *MoveShardRequest, opts ...grpc.CallOption) (*MoveShardResponse, error)
 	// Upgrade raises the active format to the newest one that all nodes read.
 	Upgrade(ctx context.Context, in *UpgradeRequest, opts ...grpc.CallOption) (*UpgradeResponse, error)
+	// Resume lets go on what a restore has paused: events, sinks and sources.
+	Resume(ctx context.Context, in *ResumeRequest, opts ...grpc.CallOption) (*ResumeResponse, error)
 	// SetContract changes what the cluster promises.
 	SetContract(ctx context.Context, in *SetContractRequest, opts ...grpc.CallOption) (*SetContractResponse, error)
 	// AuditFindings lists what the background auditor of the shard's leader found.
@@ -689,6 +692,16 @@ func (c *adminServiceClient) Upgrade(ctx context.Context, in *UpgradeRequest, op
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(UpgradeResponse)
 	err := c.cc.Invoke(ctx, AdminService_Upgrade_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) Resume(ctx context.Context, in *ResumeRequest, opts ...grpc.CallOption) (*ResumeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ResumeResponse)
+	err := c.cc.Invoke(ctx, AdminService_Resume_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -877,6 +890,8 @@ type AdminServiceServer interface {
 	MoveShard(context.Context, *MoveShardRequest) (*MoveShardResponse, error)
 	// Upgrade raises the active format to the newest one that all nodes read.
 	Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error)
+	// Resume lets go on what a restore has paused: events, sinks and sources.
+	Resume(context.Context, *ResumeRequest) (*ResumeResponse, error)
 	// SetContract changes what the cluster promises.
 	SetContract(context.Context, *SetContractRequest) (*SetContractResponse, error)
 	// AuditFindings lists what the background auditor of the shard's leader found.
@@ -945,6 +960,9 @@ func (UnimplementedAdminServiceServer) MoveShard(context.Context, *MoveShardRequ
 }
 func (UnimplementedAdminServiceServer) Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Upgrade not implemented")
+}
+func (UnimplementedAdminServiceServer) Resume(context.Context, *ResumeRequest) (*ResumeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Resume not implemented")
 }
 func (UnimplementedAdminServiceServer) SetContract(context.Context, *SetContractRequest) (*SetContractResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetContract not implemented")
@@ -1135,6 +1153,24 @@ func _AdminService_Upgrade_Handler(srv interface{}, ctx context.Context, dec fun
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServiceServer).Upgrade(ctx, req.(*UpgradeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_Resume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ResumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).Resume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_Resume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).Resume(ctx, req.(*ResumeRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1407,6 +1443,10 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Upgrade",
 			Handler:    _AdminService_Upgrade_Handler,
+		},
+		{
+			MethodName: "Resume",
+			Handler:    _AdminService_Resume_Handler,
 		},
 		{
 			MethodName: "SetContract",

@@ -439,7 +439,9 @@ type Call struct {
 	Reason        string `protobuf:"bytes,14,opt,name=reason,proto3" json:"reason,omitempty"`
 	Replayed      bool   `protobuf:"varint,15,opt,name=replayed,proto3" json:"replayed,omitempty"`
 	// An operator has said what came of it.
-	Settled       bool `protobuf:"varint,16,opt,name=settled,proto3" json:"settled,omitempty"`
+	Settled bool `protobuf:"varint,16,opt,name=settled,proto3" json:"settled,omitempty"`
+	// The epoch of the latest restore that has put it in doubt.
+	Restored      uint64 `protobuf:"varint,17,opt,name=restored,proto3" json:"restored,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -586,6 +588,13 @@ func (x *Call) GetSettled() bool {
 	return false
 }
 
+func (x *Call) GetRestored() uint64 {
+	if x != nil {
+		return x.Restored
+	}
+	return 0
+}
+
 var File_writ_sink_v1_sink_proto protoreflect.FileDescriptor
 
 const file_writ_sink_v1_sink_proto_rawDesc = "" +
@@ -622,7 +631,7 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\x05taken\x18\x01 \x01(\x04R\x05taken\x12\x1a\n" +
 	"\bdeclined\x18\x02 \x01(\x04R\bdeclined\x12\x1c\n" +
 	"\tdiscarded\x18\x03 \x01(\x04R\tdiscarded\x12\x18\n" +
-	"\askipped\x18\x04 \x01(\x04R\askipped\"\xc3\x04\n" +
+	"\askipped\x18\x04 \x01(\x04R\askipped\"\xdf\x04\n" +
 	"\x04Call\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.writ.sink.v1.Call.StateR\x05state\x12\x1f\n" +
 	"\vsource_kind\x18\x02 \x01(\tR\n" +
@@ -642,7 +651,8 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\x06status\x18\r \x01(\rR\x06status\x12\x16\n" +
 	"\x06reason\x18\x0e \x01(\tR\x06reason\x12\x1a\n" +
 	"\breplayed\x18\x0f \x01(\bR\breplayed\x12\x18\n" +
-	"\asettled\x18\x10 \x01(\bR\asettled\"Z\n" +
+	"\asettled\x18\x10 \x01(\bR\asettled\x12\x1a\n" +
+	"\brestored\x18\x11 \x01(\x04R\brestored\"Z\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04OPEN\x10\x01\x12\t\n" +

@@ -1,0 +1,88 @@
+package sink
+
+import (
+	"crypto/sha256"
+	"strings"
+	"testing"
+	"time"
+
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// restoredSet has one sink "a" in a cluster that was restored a second ago under epoch 100.
+func restoredSet(t *testing.T, connector string, cut time.Time) (*Set, *nodev1.Restore) {
+	t.Helper()
+	s, err := define(t, `{"a": {`+connector+`}}`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	state := s.cfg.State()
+	sum := sha256.Sum256([]byte(state.GetSinks()["a"].GetJson()))
+	r := &nodev1.Restore{
+		FormerClusterId: "first", Epoch: 100, CutAt: cut.UnixNano(), RestoredAt: time.Now().Add(-time.Second).UnixNano(), Sinks: map[string][]byte{"a": sum[:]},
+	}
+	state.ClusterId, state.Restores = "present", []*nodev1.Restore{r}
+	return s, r
+}
+
+func rowsOf(epoch uint64, accepted time.Time) []*recordv1.Row {
+	return []*recordv1.Row{{
+		Source: &recordv1.Ref{Tenant: "default", Kind: "account", Id: "x"}, Destination: &recordv1.Ref{Tenant: "default", Kind: "a", Id: "x"},
+		Epoch: epoch, Sequence: 1, LaneSequence: 1, AcceptedAt: accepted.UnixNano(), Parent: &recordv1.EventId{}, Event: &recordv1.Payload{Type: "writ.account.v1.Posted"},
+	}}
+}
+
+func TestIDsAcrossRestores(t *testing.T) {
+	t.Parallel()
+	s, _ := restoredSet(t, `"webhook": {"url": "http://a.invalid"}`, time.Now())
+	s.cfg.State().Restores = append(s.cfg.State().Restores, &nodev1.Restore{FormerClusterId: "second", Epoch: 200})
+	for epoch, cluster := range map[uint64]string{1: "first", 100: "second", 200: "present"} {
+		rows := rowsOf(epoch, time.Now())
+		a := s.Begin(nil, rows).Attempt
+		if e := a.events[0]; e.ID != eventID(cluster, rows[0]) || e.Cluster != cluster || a.call.GetEventId() != e.ID {
+			t.Errorf("epoch %d: %+v in call %v, want the id of cluster %s", epoch, e, a.call, cluster)
+		}
+	}
+}
+
+func TestCallsAfterARestore(t *testing.T) {
+	t.Parallel()
+	const windowed, forgetful = `"http": {"url": "http://a.invalid", "key_window": "1h"}`, `"own": {}`
+	for name, c := range map[string]struct {
+		connector string
+		epoch     uint64
+		age       time.Duration // of the cut and of the row
+		change    func(*nodev1.Restore)
+		parks     string
+	}{
+		"within the window":  {windowed, 1, time.Minute, nil, ""},
+		"after the window":   {windowed, 1, 2 * time.Hour, nil, "forgets its key"},
+		"without a window":   {forgetful, 1, time.Minute, nil, "would not recognise"},
+		"of a waiting event": {windowed, 100, time.Minute, nil, "another id"},
+		"of a new command":   {forgetful, 100, 0, nil, ""},
+		"another receiver":   {windowed, 1, time.Minute, func(r *nodev1.Restore) { r.Sinks = nil }, "has changed"},
+		"told to repeat":     {forgetful, 1, time.Minute, func(r *nodev1.Restore) { r.RepeatCalls = true }, ""},
+	} {
+		s, r := restoredSet(t, c.connector, time.Now().Add(-c.age))
+		if c.change != nil {
+			c.change(r)
+		}
+		rows := rowsOf(c.epoch, time.Now().Add(-c.age))
+		step := s.Begin(nil, rows)
+		if (step.Attempt != nil) != (c.parks == "") || !strings.Contains(step.Refusal.GetReason(), c.parks) {
+			t.Fatalf("%s: %+v, want parked for %q", name, step, c.parks)
+		}
+		if c.parks == "" {
+			continue
+		}
+		if step = s.Begin(step.Ledger, rows); step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
+			t.Fatalf("%s, replayed without a verdict: %+v", name, step)
+		}
+		settled, err := Settle(step.Ledger, &nodev1.SettleCallRequest{EventId: step.Ledger.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_OPEN})
+		if step = s.Begin(settled, rows); err != nil || step.Attempt == nil {
+			t.Errorf("%s, settled as not happened: %+v, %v", name, step, err)
+		}
+	}
+}

@@ -1,0 +1,105 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/status"
+
+	"writ/actors/client"
+	"writ/cmd/node/node"
+	"writ/persistence/restore"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// firstNodeFlags name the node that a new cluster begins with.
+type firstNodeFlags struct {
+	ID   string `required:"" name:"id" type:"word" env:"WRIT_ID" help:"Name of one node of the new cluster. The others start on empty folders and are filled by it."`
+	Dir  string `required:"" env:"WRIT_DIR" type:"path" help:"Empty data folder of that node, with room for all shards."`
+	JSON bool   `name:"json" help:"Print one JSON object."`
+}
+
+func (f firstNodeFlags) restore(ctx context.Context, std streams, c restore.Config, source restore.Source) error {
+	if err := node.CheckID(f.ID); err != nil {
+		return usage("--%v", err)
+	}
+	c.Node, c.Dir = f.ID, f.Dir
+	report, err := restore.Run(ctx, c, source)
+	switch {
+	case err != nil:
+		return err
+	case f.JSON:
+		return printJSON(std.out, report)
+	}
+	return printRestore(std.out, report, f.Dir)
+}
+
+// clusterRecoverCommand is forced recovery.
+type clusterRecoverCommand struct {
+	Folders        []string `arg:"" name:"folder" type:"path" help:"Data folders of all nodes that are left. They must be stopped, and are only read."`
+	firstNodeFlags `embed:""`
+	Yes            bool `help:"Do it. Without this it only lists what may be missing."`
+	EmptyShards    bool `help:"Let shards of which no folder has a replica begin empty."`
+}
+
+// Run implements the subcommand.
+func (c *clusterRecoverCommand) Run(ctx context.Context, std streams) error {
+	for _, folder := range c.Folders {
+		if folder == c.Dir {
+			return usage("--dir %s is a folder to recover from, which stays as it is: give an empty one", c.Dir)
+		}
+	}
+	survivors, err := restore.OpenSurvivors(c.Folders...)
+	if err != nil {
+		return err
+	}
+	return errors.Join(c.restore(ctx, std, restore.Config{Preview: !c.Yes, EmptyShards: c.EmptyShards}, survivors.Source), survivors.Close())
+}
+
+// clusterResumeCommand ends the pause after a restore.
+type clusterResumeCommand struct {
+	statusFlags `embed:""`
+	RepeatCalls bool          `help:"Make the calls of http and mail sinks that the former cluster may have made, instead of parking them as unknown. They may take effect twice."`
+	Wait        time.Duration `default:"1m" help:"How long to wait for the shards to reach all initial nodes."`
+}
+
+// Run implements the subcommand.
+func (c *clusterResumeCommand) Run(ctx context.Context, std streams) error {
+	admin, closeConn, err := c.admin(ctx)
+	if err != nil {
+		return err
+	}
+	defer closeConn()
+	for began := time.Now(); ; <-time.After(200 * time.Millisecond) {
+		res, err := admin.Resume(ctx, &nodev1.ResumeRequest{RepeatCalls: c.RepeatCalls})
+		switch {
+		case err != nil && reasonOf(status.Convert(err)) == client.ReasonNotExecuted && time.Since(began) < c.Wait:
+			continue
+		case err != nil:
+		case c.JSON:
+			err = printMessage(std.out, res)
+		case res.GetResumed():
+			_, err = fmt.Fprintf(std.out, "events travel again; sinks resumed: %s; sources resumed: %s\n",
+				or(strings.Join(res.GetSinks(), ", "), "none"), or(strings.Join(res.GetSources(), ", "), "none"))
+		default:
+			_, err = fmt.Fprintln(std.out, "the cluster was resumed before")
+		}
+		return err
+	}
+}
+
+// restoredLine says where a cluster has come from, with a line break; "" if it began empty.
+func restoredLine(s *nodev1.MetaState) string {
+	r := restore.Latest(s)
+	if r == nil {
+		return ""
+	}
+	line := fmt.Sprintf("restored from cluster %s at %s, epoch %d", r.GetFormerClusterId(), exactly(time.Unix(0, r.GetRestoredAt())), r.GetEpoch())
+	if r.GetPaused() {
+		line += `; PAUSED: events, sinks and sources wait for "writ cluster resume"`
+	}
+	return line + "\n"
+}

@@ -1,0 +1,162 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"writ/persistence"
+	"writ/persistence/consensus"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// End is the last entry that a replica has. Of two replicas, the one with the later end has
+// all committed entries that the other one has: elections rest on the same rule.
+type End struct{ Term, Index uint64 }
+
+// After reports whether e is later than another end.
+func (e End) After(other End) bool {
+	return cmp.Or(cmp.Compare(e.Term, other.Term), cmp.Compare(e.Index, other.Index)) > 0
+}
+
+// Remains is what a node's folder holds.
+type Remains struct {
+	// Meta is nil if it cannot be read.
+	Meta    *nodev1.MetaState
+	MetaEnd End
+	Shards  []ShardRemains
+	// Damage says what could not be used, and why.
+	Damage []string
+}
+
+// ShardRemains is a copy of a shard file with its log applied.
+type ShardRemains struct {
+	Shard uint32
+	File  string
+	End   End
+}
+
+// Salvage reads the folder of a node that does not run, and changes nothing in it: it works
+// on copies in an empty folder. Logs are applied to their ends. How far they were committed
+// is not stored, and the last entry may be one that a client has had its answer to.
+func Salvage(ctx context.Context, dir, work, clusterID string, metaGeneration uint64) (r *Remains, err error) {
+	r = &Remains{}
+	h := idleHost(Config{Dir: dir, ClusterID: clusterID})
+	// Only damage is passed over. What a full disk or a lack of rights hides may be sound.
+	note := func(what string, err error) error {
+		if damaged(err) {
+			r.Damage, err = append(r.Damage, fmt.Sprintf("%s: %v", what, err)), nil
+		}
+		return wrap(what, err)
+	}
+	log := filepath.Join(dir, logDir)
+	if err = os.CopyFS(filepath.Join(work, logDir), os.DirFS(log)); err == nil {
+		h.log, err = openNodeLog(filepath.Join(work, logDir), nil, h.logger)
+	}
+	if err := note(log, err); err != nil {
+		return nil, err
+	}
+	if h.log != nil {
+		defer func() { _ = h.log.close() }() // of a copy
+	}
+	if err := note(filepath.Join(dir, metaDir), h.salvageMeta(r, metaGeneration)); err != nil {
+		return nil, err
+	}
+	files, err := os.ReadDir(filepath.Join(dir, shardsDir))
+	if err := note(dir, err); err != nil {
+		return nil, err
+	}
+	for _, f := range files {
+		if path := filepath.Join(dir, shardsDir, f.Name()); filepath.Ext(path) == ".db" {
+			if err := cmp.Or(note(path, h.salvageShard(r, path, filepath.Join(work, f.Name()))), ctx.Err()); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return r, nil
+}
+
+func (h *Host) salvageMeta(r *Remains, generation uint64) error {
+	m := h.idleMeta(generation)
+	m.log = &groupLog{first: 1} // whether the log makes up for a lost snapshot, replay finds out
+	s, err := m.newestSnapshot()
+	if err != nil {
+		return err
+	}
+	m.state.Store(s)
+	r.MetaEnd, err = h.replay(m.key, s.Snapshot, m.apply)
+	r.Meta = m.State()
+	return err
+}
+
+// salvageShard keeps a file whose log is damaged, as far as it has got.
+func (h *Host) salvageShard(r *Remains, path, to string) error {
+	if err := duplicate(path, to); err != nil {
+		return err
+	}
+	store, err := persistence.OpenOrphan(to)
+	if err != nil {
+		return err
+	}
+	head := store.Meta()
+	if head.GetClusterId() != h.config.ClusterID {
+		return errors.Join(oddly("it belongs to cluster %s", head.GetClusterId()), store.Close())
+	}
+	key := groupKey{head.GetShard(), head.GetEpoch(), head.GetReplicaGeneration()}
+	end, err := h.replay(key, consensus.Snapshot{Index: head.GetIndex(), Term: head.GetTerm()}, func(e consensus.Entry) ([]error, error) {
+		if e.Kind != consensus.KindCommand {
+			return nil, nil
+		}
+		return store.Apply(e.Index, e.Term, e.Data)
+	})
+	if err := store.Close(); err != nil {
+		return err
+	}
+	if end.Index > 0 { // else it is a learner that was never filled
+		r.Shards = append(r.Shards, ShardRemains{key.shard, to, end})
+	}
+	return err
+}
+
+// replay applies what a group's log has beyond a snapshot.
+func (h *Host) replay(key groupKey, at consensus.Snapshot, apply func(consensus.Entry) ([]error, error)) (End, error) {
+	end := End{at.Term, at.Index}
+	if h.log == nil {
+		return end, nil
+	}
+	err := aside(func() (failed error) {
+		l := newGroupLog(h.log, key)
+		if _, err := l.load(at); err != nil {
+			return err
+		}
+		_, last := l.bounds()
+		err := l.scan(at.Index+1, max(last, at.Index)+1, func(e consensus.Entry) bool {
+			if _, failed = apply(e); failed == nil {
+				end = End{e.Term, e.Index}
+			}
+			return failed == nil
+		})
+		return cmp.Or(failed, err)
+	})
+	if failure := h.log.failure.Load(); failure != nil {
+		err = *failure
+	}
+	return end, err
+}
+
+func duplicate(from, to string) error {
+	in, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	out, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err == nil {
+		_, err = io.Copy(out, in)
+		err = errors.Join(err, out.Close())
+	}
+	return errors.Join(err, in.Close())
+}

@@ -1,0 +1,69 @@
+package replica
+
+import (
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strconv"
+
+	"writ/internal/durable"
+	"writ/persistence"
+	"writ/persistence/consensus"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// idleHost is a host that runs nothing, for work on a folder whose node does not run.
+func idleHost(c Config) *Host { return &Host{config: c, logger: slog.New(slog.DiscardHandler)} }
+
+// idleMeta is its replica of the meta group.
+func (h *Host) idleMeta(generation uint64) *Meta {
+	m := &Meta{dir: filepath.Join(h.config.Dir, metaDir, strconv.FormatUint(generation, 10), "snapshots")}
+	m.group = h.newGroup(groupKey{metaShard, metaEpoch, generation}, m, h.logger)
+	return m
+}
+
+// Seed makes an empty folder that of the only node of a cluster, as if every group had
+// just installed a snapshot. self is the node's replica of the meta group, and state places
+// every shard on it. The files, by shard, are moved into the folder.
+func Seed(dir string, self Server, state *nodev1.MetaState, files []string) error {
+	h := idleHost(Config{Dir: dir, Node: self.Node, Incarnation: self.Incarnation, ClusterID: state.GetClusterId()})
+	if err := h.prepareDir(); err != nil {
+		return err
+	}
+	if err := h.openLog(); err != nil {
+		return err
+	}
+	err := aside(func() error {
+		for i, place := range state.GetShards() {
+			if err := h.seedShard(groupKey{place.GetShard(), place.GetEpoch(), place.GetReplicas()[0].GetGeneration()}, files[i]); err != nil {
+				return err
+			}
+		}
+		m := h.idleMeta(self.Generation)
+		h.seedLog(m.key, 1, 1)
+		alone := consensus.Configuration{Index: 1, Members: consensus.Members{Voters: []Server{self}}}
+		return m.save(&metaState{consensus.Snapshot{Index: 1, Term: 1, Configuration: alone}, state})
+	})
+	return errors.Join(err, h.log.close(), durable.SyncDir(filepath.Join(dir, shardsDir)))
+}
+
+func (h *Host) seedShard(key groupKey, file string) error {
+	store, err := persistence.OpenOrphan(file)
+	if err != nil {
+		return err
+	}
+	head, err := store.Rehome(h.config.ClusterID, key.epoch, key.generation, consensus.Members{Voters: []Server{h.server(key.generation)}}.Encode())
+	if err = errors.Join(err, store.Close()); err != nil {
+		return err
+	}
+	h.seedLog(key, head.GetIndex(), head.GetTerm())
+	return os.Rename(file, h.shardPath(key))
+}
+
+func (h *Host) seedLog(key groupKey, index, term uint64) {
+	l := newGroupLog(h.log, key)
+	l.put(stableBorn, []byte{1})
+	l.write(consensus.Write{Vote: &consensus.Vote{Term: term}})
+	l.empty(index)
+}

@@ -1,0 +1,99 @@
+package restore
+
+import (
+	"crypto/sha256"
+	"maps"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/format"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding/cluster"
+)
+
+// Latest is the restore that a cluster began with, nil if it began empty.
+func Latest(s *nodev1.MetaState) *nodev1.Restore {
+	if all := s.GetRestores(); len(all) > 0 {
+		return all[len(all)-1]
+	}
+	return nil
+}
+
+// successor is the first state of the new cluster's meta group.
+func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaState, err error) {
+	s = proto.CloneOf(m.Meta)
+	if Latest(s).GetPaused() { // else what that restore has paused would pass for an operator's wish
+		lift(s)
+	}
+	// The epoch is the time: receivers drop events whose epoch and sequence do not rise, and a
+	// backup does not know which epochs were made of it before.
+	r := &nodev1.Restore{FormerClusterId: s.GetClusterId(), Epoch: uint64(max(now.Unix(), 0)), RestoredAt: now.UnixNano(), Paused: true}
+	replaces := s.GetClusterId()
+	if !m.Cut.IsZero() { // a backup may be tried out while its cluster lives
+		replaces, r.CutAt = "", m.Cut.UnixNano()
+	}
+	for _, place := range s.GetShards() {
+		r.Epoch = max(r.GetEpoch(), place.GetEpoch()+1)
+	}
+	for _, place := range s.GetShards() {
+		s.ReplicaGeneration++
+		place.Epoch, place.Preferred, place.Formed = r.GetEpoch(), self.Node, true
+		place.Replicas = []*nodev1.ReplicaPlacement{{Node: self.Node, Incarnation: self.Incarnation, Generation: s.GetReplicaGeneration()}}
+	}
+	s.Nodes = map[string]*nodev1.NodeEntry{self.Node: {Name: self.Node, Incarnation: self.Incarnation, State: nodev1.NodeEntry_ACTIVE, FormatMax: format.Max}}
+	s.ActiveFormat, s.Crashes = max(s.GetActiveFormat(), format.Backups), nil
+	s.Paused = append(s.Paused, &nodev1.PausedDestination{Kind: everyKind, Reason: "the cluster was restored"})
+	r.PausedSinks, r.PausedSources, r.Sinks = pause(s.GetSinks()), pause(s.GetSources()), map[string][]byte{}
+	for name, d := range s.GetSinks() {
+		sum := sha256.Sum256([]byte(d.GetJson()))
+		r.Sinks[name] = sum[:]
+	}
+	s.Restores = append(s.Restores, r)
+	s.Version++
+	s.ClusterId, err = cluster.NewClusterID(replaces)
+	return s, err
+}
+
+// everyKind is the paused destination that stands for all.
+const everyKind = "*"
+
+func pause(definitions map[string]*nodev1.Definition) (paused []string) {
+	for _, name := range slices.Sorted(maps.Keys(definitions)) {
+		if d := definitions[name]; !d.GetPaused() {
+			d.Paused, paused = true, append(paused, name)
+		}
+	}
+	return paused
+}
+
+// Resume lets go on, in a state of the meta group, what a restore has paused.
+func Resume(s *nodev1.MetaState, req *nodev1.ResumeRequest) (*nodev1.ResumeResponse, error) {
+	r := Latest(s)
+	if r == nil {
+		return nil, entity.Errorf(entity.Invalid, `this cluster was not restored: what an operator has paused goes on with "writ lanes resume", "writ sinks resume" or "writ sources resume"`)
+	}
+	r.RepeatCalls = r.GetRepeatCalls() || req.GetRepeatCalls()
+	if !r.GetPaused() {
+		return &nodev1.ResumeResponse{}, nil
+	}
+	return lift(s), nil
+}
+
+func lift(s *nodev1.MetaState) *nodev1.ResumeResponse {
+	resume := func(definitions map[string]*nodev1.Definition, names []string) (resumed []string) {
+		for _, name := range names {
+			if d := definitions[name]; d.GetPaused() {
+				d.Paused, d.Revision, resumed = false, s.GetVersion()+1, append(resumed, name)
+			}
+		}
+		return resumed
+	}
+	r := Latest(s)
+	res := &nodev1.ResumeResponse{Resumed: true, Sinks: resume(s.GetSinks(), r.GetPausedSinks()), Sources: resume(s.GetSources(), r.GetPausedSources())}
+	r.Paused, r.PausedSinks, r.PausedSources = false, nil, nil
+	s.Paused = slices.DeleteFunc(s.GetPaused(), func(d *nodev1.PausedDestination) bool { return d.GetKind() == everyKind })
+	return res
+}

@@ -1,0 +1,104 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"writ/persistence"
+	"writ/persistence/replica"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
+	"writ/sharding/cluster"
+)
+
+// Survivors are data folders of one cluster whose nodes do not run. They are only read.
+type Survivors struct {
+	dirs []string
+	ids  []*cluster.Identity
+}
+
+// OpenSurvivors keeps the folders' nodes from starting until Close.
+func OpenSurvivors(dirs ...string) (*Survivors, error) {
+	s := &Survivors{dirs: dirs}
+	for _, dir := range dirs {
+		id, err := cluster.OpenStopped(dir)
+		if err == nil {
+			s.ids = append(s.ids, id)
+			if first := s.ids[0].ClusterID(); id.ClusterID() == "" {
+				err = fmt.Errorf("data folder %s has never been part of a cluster: leave it out", dir)
+			} else if id.ClusterID() != first {
+				err = fmt.Errorf("data folder %s is of cluster %s, and %s of cluster %s: name folders of one cluster", dirs[0], first, dir, id.ClusterID())
+			}
+		}
+		if err != nil {
+			return nil, errors.Join(err, s.Close())
+		}
+	}
+	return s, nil
+}
+
+// Close gives the folders back.
+func (s *Survivors) Close() (err error) {
+	for _, id := range s.ids {
+		err = errors.Join(err, id.Close())
+	}
+	return err
+}
+
+// Source takes each shard, and the meta group, from the folder that has most of it.
+func (s *Survivors) Source(ctx context.Context, work string) (*Material, error) {
+	m, metaEnd := &Material{}, replica.End{}
+	best, ends := map[uint32]Shard{}, map[uint32]replica.End{}
+	for i, dir := range s.dirs {
+		own := filepath.Join(work, strconv.Itoa(i))
+		if err := os.Mkdir(own, 0o750); err != nil {
+			return nil, err
+		}
+		remains, err := replica.Salvage(ctx, dir, own, s.ids[i].ClusterID(), cluster.MetaGeneration)
+		if err != nil {
+			return nil, err
+		}
+		m.Damage = append(m.Damage, remains.Damage...)
+		if len(remains.Meta.GetShards()) > 0 && remains.MetaEnd.After(metaEnd) {
+			m.Meta, metaEnd = remains.Meta, remains.MetaEnd
+		}
+		for _, found := range remains.Shards {
+			spare := found.File
+			if found.End.After(ends[found.Shard]) {
+				spare, best[found.Shard], ends[found.Shard] = best[found.Shard].File, Shard{found.File, dir}, found.End
+			}
+			_ = os.Remove(spare) // only to make room
+		}
+	}
+	if m.Meta == nil {
+		return nil, errors.New(strings.Join(append([]string{"no folder has the cluster's placement and contract: name another one, even an older copy, or restore a backup"}, m.Damage...), "; "))
+	}
+	for _, place := range m.Meta.GetShards() {
+		shard, found := best[place.GetShard()]
+		if !found {
+			shard.File = filepath.Join(work, fmt.Sprintf("empty-%d.db", place.GetShard()))
+			if err := createEmpty(shard.File, m.Meta, place); err != nil {
+				return nil, err
+			}
+		}
+		m.Shards = append(m.Shards, shard)
+	}
+	return m, nil
+}
+
+func createEmpty(path string, s *nodev1.MetaState, place *nodev1.ShardPlacement) error {
+	store, err := persistence.Create(persistence.Config{
+		Path: path, ClusterID: s.GetClusterId(), Shard: place.GetShard(), Epoch: place.GetEpoch(), Generation: 1,
+		Range: sharding.Range{First: place.GetRangeFirst(), Last: place.GetRangeLast()}, GenerationWidth: time.Duration(s.GetGenerationWidth()),
+	})
+	if err != nil {
+		return err
+	}
+	return store.Close()
+}

@@ -1,0 +1,147 @@
+package cluster
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/gofrs/flock"
+
+	"writ/internal/durable"
+)
+
+// restoringDir is in a data folder from the first step of a restore to the last.
+const restoringDir = "restoring"
+
+// checkRestored refuses a folder whose restore has not ended. A node would take it for an
+// empty one, and begin a cluster without the data.
+func checkRestored(dir string) error {
+	if _, err := os.Stat(filepath.Join(dir, restoringDir)); err == nil {
+		return fmt.Errorf("data folder %s holds a restore that did not finish: run the restore again, or clear the folder", dir)
+	}
+	return nil
+}
+
+// Restoring is a data folder that is being filled for the first node of a new cluster. No
+// node starts on it before Finish.
+type Restoring struct {
+	// Self is the node's replica of the meta group.
+	Self Server
+	// Work is an empty folder on the same disk.
+	Work string
+
+	id    *Identity
+	again bool // an earlier restore did not finish
+}
+
+// BeginRestore takes a folder that holds no node, or a restore that did not finish.
+func BeginRestore(dir, name string) (*Restoring, error) {
+	id, err := lockFolder(dir)
+	if err != nil {
+		return nil, err
+	}
+	r := &Restoring{id: id, Work: filepath.Join(dir, restoringDir, "work"), again: checkRestored(dir) != nil}
+	r.Self = Server{Node: name, Generation: MetaGeneration}
+	if r.Self.Incarnation, err = randomHex(8); err == nil {
+		err = r.clear()
+	}
+	if err != nil {
+		return nil, errors.Join(err, id.Close())
+	}
+	return r, nil
+}
+
+func (r *Restoring) clear() error {
+	dir := r.id.dir
+	var found []string
+	if _, err := os.Lstat(filepath.Join(dir, identityFile)); err == nil {
+		found = append(found, identityFile)
+	}
+	for _, name := range append(memoryDirs(), restoringDir) { // each may be a disk of its own, and stays
+		entries, err := os.ReadDir(filepath.Join(dir, name))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return folderError(dir, err)
+		}
+		for _, e := range slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "lost+found" }) {
+			found = append(found, filepath.Join(name, e.Name()))
+		}
+	}
+	if len(found) > 0 && !r.again {
+		return fmt.Errorf("data folder %s holds a node (%s), and nothing is overwritten: give an empty folder", dir, found[0])
+	}
+	for _, name := range found {
+		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
+			return folderError(dir, err)
+		}
+	}
+	return durable.MkdirAll(r.Work, 0o750)
+}
+
+// Finish makes the folder that of a member of a cluster.
+func (r *Restoring) Finish(clusterID string, activeFormat uint32) error {
+	if err := r.id.write(identityRecord{
+		Format: identityFormat, Name: r.Self.Node, Incarnation: r.Self.Incarnation,
+		ClusterID: clusterID, Member: true, ActiveFormat: activeFormat, HeldData: true,
+	}); err != nil {
+		return err
+	}
+	return r.unmark()
+}
+
+// Withdraw ends a preview, which has written to Work only.
+func (r *Restoring) Withdraw() error {
+	if r.again {
+		return nil
+	}
+	return r.unmark()
+}
+
+func (r *Restoring) unmark() error {
+	return errors.Join(os.RemoveAll(filepath.Dir(r.Work)), durable.SyncDir(r.id.dir))
+}
+
+// Close empties Work, and lets another process have the folder.
+func (r *Restoring) Close() error { return errors.Join(os.RemoveAll(r.Work), r.id.Close()) }
+
+// OpenStopped reads the identity in a folder without changing it, and keeps its node from
+// starting until Close.
+func OpenStopped(dir string) (*Identity, error) {
+	record, err := readIdentity(filepath.Join(dir, identityFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%s is no data folder of a node: it has no %s", dir, identityFile)
+	} else if err != nil {
+		return nil, err
+	}
+	lock := flock.New(filepath.Join(dir, identityLock), flock.SetFlag(os.O_RDONLY))
+	switch locked, err := lock.TryRLock(); {
+	case errors.Is(err, fs.ErrNotExist): // as in a quarantine
+	case err != nil:
+		return nil, folderError(dir, err)
+	case !locked:
+		return nil, fmt.Errorf("data folder %s is in use: stop node %s first", dir, record.Name)
+	}
+	return &Identity{dir: dir, lock: lock, record: record}, nil
+}
+
+// NewClusterID draws an id. With the id of a cluster that the new one replaces by force, it
+// ends in a hash of that: the id is all that nodes of two clusters hear of each other.
+func NewClusterID(replaces string) (string, error) {
+	id, err := randomHex(8)
+	if err != nil || replaces == "" {
+		return id, err
+	}
+	return heirID(id, replaces), nil
+}
+
+func heirID(id, former string) string {
+	sum := sha256.Sum256([]byte(id[:8] + former))
+	return id[:8] + hex.EncodeToString(sum[:4])
+}
+
+// Replaces reports whether a cluster has replaced another one by forced recovery.
+func Replaces(id, former string) bool { return len(id) > 8 && id == heirID(id, former) }
