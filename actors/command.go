@@ -234,6 +234,11 @@ func (a *activation) issued(at time.Time) error {
 	if a.mayBeForgotten(at) {
 		return errExpired()
 	}
+	if !at.IsZero() { // to refuse commands without a time would refuse all new ones too
+		if err := a.lostInRestore(at); err != nil {
+			return err
+		}
+	}
 	ahead := at.Sub(a.rt.cfg.Clock())
 	if ahead <= 0 { // the usual case, without a look at the windows of all kinds
 		return nil

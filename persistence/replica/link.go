@@ -123,7 +123,7 @@ func (l *links) carry(to route, q *queue[envelope]) {
 		cancel()
 	}()
 	kept := make([]byte, 0, 2*pieceBytes)
-	var said told
+	var said stampsSaid
 	for messages := range q.batches(ctx) {
 		b := l.host.witness.tell(kept, to, &said)
 		for i, m := range messages {

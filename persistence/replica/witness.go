@@ -98,17 +98,17 @@ func (w *witness) stage(b *pebble.Batch, votes bool) (last uint64) {
 	return s.Last
 }
 
-// told is what a connection has said so far.
-type told struct {
+// stampsSaid is what a connection has said so far.
+type stampsSaid struct {
 	opened bool
 	stamp  uint64
 }
 
 // tell appends a packet with the stamps, if a connection has not said them yet.
-func (w *witness) tell(b []byte, to route, before *told) []byte {
+func (w *witness) tell(b []byte, to route, before *stampsSaid) []byte {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	now := told{opened: true}
+	now := stampsSaid{opened: true}
 	if w.cleared[to.node] { // else a copy would overwrite the memory that convicts it
 		now.stamp = w.synced
 	}

@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,6 +32,10 @@ type Door interface {
 
 // call sends one copy of an operation to one node.
 func call(ctx context.Context, node writv1.EntityServiceClient, op Op) Answer {
+	return callIssued(ctx, node, op, time.Now())
+}
+
+func callIssued(ctx context.Context, node writv1.EntityServiceClient, op Op, issued time.Time) Answer {
 	ref := &writv1.EntityRef{Kind: "account", Id: op.Account}
 	if op.Action == Read {
 		res, err := node.Read(ctx, &writv1.ReadRequest{Entity: ref})
@@ -45,7 +50,7 @@ func call(ctx context.Context, node writv1.EntityServiceClient, op Op) Answer {
 	}
 	var trailer metadata.MD
 	res, err := node.Submit(ctx, &writv1.SubmitRequest{
-		Entity: ref, IdempotencyKey: op.Key, Command: packed, IssuedAt: timestamppb.Now(),
+		Entity: ref, IdempotencyKey: op.Key, Command: packed, IssuedAt: timestamppb.New(issued),
 	}, grpc.Trailer(&trailer))
 	if err != nil {
 		return failure(err, trailer)
@@ -129,6 +134,8 @@ type Rounds struct {
 	Nodes []string
 	// Patience is how long one call may take; 0 means 2 s.
 	Patience time.Duration
+	// Issued is when the commands were first sent; zero means now.
+	Issued time.Time
 }
 
 // Do implements [Door].
@@ -140,7 +147,7 @@ func (r *Rounds) Do(ctx context.Context, op Op) Answer {
 	first := rand.IntN(len(r.Nodes))
 	for calls := 1; ; calls++ {
 		one, cancel := context.WithTimeout(ctx, patience)
-		a := call(one, r.Links.Entity(r.Nodes[(first+calls)%len(r.Nodes)]), op)
+		a := callIssued(one, r.Links.Entity(r.Nodes[(first+calls)%len(r.Nodes)]), op, cmp.Or(r.Issued, time.Now()))
 		cancel()
 		a.Calls = calls
 		if a.Verdict != Unknown || ctx.Err() != nil {
