@@ -1,6 +1,7 @@
 package persistence
 
 import (
+	"cmp"
 	"fmt"
 
 	recordv1 "writ/proto/writ/record/v1"
@@ -15,7 +16,8 @@ type Orphan struct{ *Store }
 func OpenOrphan(path string) (Orphan, error) {
 	head, err := Peek(path)
 	if err != nil {
-		return Orphan{}, err
+		_, told := Verify(path, Config{}) // it tells damage from trouble that may pass
+		return Orphan{}, cmp.Or(told, err)
 	}
 	s, err := Open(Config{
 		Path: path, ClusterID: head.ClusterId, Shard: head.Shard, Epoch: head.Epoch, Generation: head.ReplicaGeneration,
