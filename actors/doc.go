@@ -37,7 +37,7 @@
 //
 // # Failures
 //
-// A handler that panics, or that returns an error that is not a rejection, or
+// A handler that panics, or that returns an error that its context has not made, or
 // whose result is not valid, costs its caller HANDLER_PANIC; nothing is stored, as
 // a barrier confirms, and the next command runs on state read anew. The same handler called
 // for an event refuses the row, which its source counts. A record whose fate is

@@ -55,6 +55,7 @@ func TestRefusalsLeaveTheKeyFree(t *testing.T) {
 
 func TestEventsAndTimersWaitForNotYet(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
+		t.Helper()
 		opens, tries := time.Now().Add(20*time.Second), 0
 		add := func(c *entity.Context, s *num, n int64) error {
 			if s.Value += n; n > 1 && c.Time().Before(opens) {
@@ -74,12 +75,12 @@ func TestEventsAndTimersWaitForNotYet(t *testing.T) {
 			c.SetTimer("t", entity.Timer{Command: &text{}})
 			return nil
 		})
-		time.Sleep(15 * time.Second)
+		<-time.After(15 * time.Second)
 		lane := w.lane(w.ref, w.ref)
 		if value, _ := w.read(w.ref); value != 1 || lane.GetConfirmed() != 1 || lane.GetAttempts() != 0 {
 			t.Errorf("while they wait: %d, lane %v", value, lane)
 		}
-		time.Sleep(10 * time.Second)
+		<-time.After(10 * time.Second)
 		if value, _ := w.read(w.ref); value != 112 || tries < 38 || tries > 42 {
 			t.Errorf("%d after %d tries, want 112 after one a second of each", value, tries)
 		}
@@ -88,6 +89,7 @@ func TestEventsAndTimersWaitForNotYet(t *testing.T) {
 
 func TestLogSpeaksOnlyOfWhatIsCommitted(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
+		t.Helper()
 		var out bytes.Buffer
 		w := newScripted(t, worldConfig{change: func(c *actors.Config) { c.Logger = slog.New(slog.NewTextHandler(&out, nil)) }},
 			func(c *entity.Context, _ *num, _ int64) error { c.Log().Info("event"); return nil })
@@ -102,7 +104,7 @@ func TestLogSpeaksOnlyOfWhatIsCommitted(t *testing.T) {
 		})
 		w.next.Store(new(func(c *entity.Context, _ *num) error {
 			changing := []int{1}
-			c.Log().With("a", 1).WithGroup("g").Info("done", "b", changing)
+			c.Log().With(slog.Int("a", 1)).WithGroup("g").Info("done", slog.Any("b", changing))
 			c.Log().Debug("never")
 			changing[0]++
 			if c.Due().IsZero() {
@@ -120,7 +122,7 @@ func TestLogSpeaksOnlyOfWhatIsCommitted(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(time.Second)
+		<-time.After(time.Second)
 		synctest.Wait()
 		for part, want := range map[string]int{
 			"never": 0, "version=2 key=k": 1, "version=3 timer=t": 1, "a=1 g.b=[1]": 2, `from="t/counter/\"x\""`: 2, `entity="t/counter/\"y\""`: 2, "trace=" + trace: 4,

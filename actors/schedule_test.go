@@ -22,7 +22,7 @@ func (w *world) deploy(down time.Duration, k entity.Definer) {
 	if err := w.rt.Close(w.t.Context()); err != nil {
 		w.t.Fatal(err)
 	}
-	time.Sleep(down)
+	<-time.After(down)
 	if w.rt, err = actors.New(actors.Config{
 		Node: "n1", Registry: registry, Shards: func() uint32 { return w.shards }, Courier: w.courier, Logger: slog.New(slog.DiscardHandler),
 	}); err != nil {
@@ -38,6 +38,7 @@ func (w *world) deploy(down time.Duration, k entity.Definer) {
 
 func TestScheduleFollowsTheProgram(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) { // begins at midnight
+		t.Helper()
 		var fired []string
 		w := newWorld(t, worldConfig{shards: 2, generation: time.Hour})
 		for _, step := range []struct {
@@ -68,7 +69,7 @@ func TestScheduleFollowsTheProgram(t *testing.T) {
 			}
 			fired = nil
 			w.deploy(step.down*time.Minute, k)
-			time.Sleep(step.up * time.Minute)
+			<-time.After(step.up * time.Minute)
 			synctest.Wait()
 			if got := strings.Join(fired, " "); got != step.want {
 				t.Errorf("%s: fired %q, want %q", step.name, got, step.want)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"time"
 
 	"github.com/tidwall/btree"
@@ -64,7 +65,7 @@ func (r *Runtime) unreadTable(ref entity.Ref, err error) error {
 	if err == nil || entity.ReasonOf(err) != "" {
 		return err
 	}
-	r.log.Error("cannot read a table", "entity", ref.String(), "error", err)
+	r.log.Error("cannot read a table", slog.String("entity", ref.String()), errAttr(err))
 	return r.errUnread(err)
 }
 

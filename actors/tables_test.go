@@ -130,6 +130,7 @@ func (m tableModel) touch(t *testing.T, c *entity.Context, r *rand.Rand) {
 // Handlers run ahead of the log, which commits some of their records and loses others.
 func TestTablesFollowTheirModel(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
+		t.Helper()
 		seed := rand.Uint64()
 		t.Log("seed", seed)
 		r, w := rand.New(rand.NewPCG(seed, 0)), newScripted(t, worldConfig{}, nil)
@@ -158,7 +159,7 @@ func TestTablesFollowTheirModel(t *testing.T) {
 				w.lead(0).hold()
 				models = models[:committed+1]
 			case n == 1:
-				time.Sleep(2 * time.Second) // of virtual time, for a flush
+				<-time.After(2 * time.Second) // of virtual time, for a flush
 			case n < 12:
 				committed += r.IntN(len(models) - committed)
 				through := uint64(committed)
@@ -206,6 +207,7 @@ func TestTablesInABatchOfEvents(t *testing.T) {
 
 func TestQueryReadsTablesAtOneVersion(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
+		t.Helper()
 		w := newScripted(t, worldConfig{}, nil)
 		count := func(c *entity.Context, s *num) { s.Value++; cartLines.Put(c, "n", s) }
 		w.do(count)
@@ -227,7 +229,7 @@ func TestQueryReadsTablesAtOneVersion(t *testing.T) {
 		wantReason(t, err, entity.HandlerPanic)
 		_, err = w.ask(writv1.Consistency_STALE, func(c *entity.Context, _ *num) error {
 			for range cartLines.Range(c, "", "") {
-				time.Sleep(time.Minute)
+				<-time.After(time.Minute)
 			}
 			return nil
 		})

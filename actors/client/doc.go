@@ -15,6 +15,8 @@
 //   - an [Error]: no outcome. If Unknown is set, the command may have been
 //     executed, and only the same key is safe to send again.
 //
+// [Call], [Ask] and [Get] are Submit and Read with types that the compiler checks.
+//
 // A process that may die between attempts keeps the key and the time of its
 // first attempt (SubmitOptions.IssuedAt) somewhere durable before it calls.
 //

@@ -169,6 +169,8 @@ type verdict struct {
 	lost bool
 	// stranger: what has answered is no node of Writ, and no waiting makes it one.
 	stranger bool
+	// notYet: the entity has asked to wait.
+	notYet bool
 }
 
 // judge decides by reason; and where Writ has not spoken, by code. sent tells
@@ -176,7 +178,9 @@ type verdict struct {
 func judge(a answer, sent bool) verdict {
 	if a.info {
 		switch a.err.Reason {
-		case ReasonNotExecuted, ReasonOverloaded, ReasonNotYet:
+		case ReasonNotYet:
+			return verdict{again: true, notYet: true}
+		case ReasonNotExecuted, ReasonOverloaded:
 			return verdict{again: true}
 		case ReasonOutcomeUnknown:
 			return verdict{again: true, unknown: true}

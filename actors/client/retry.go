@@ -26,6 +26,10 @@ const exhaustedMax = 3
 // outcome would be unknown.
 const settle = 15 * time.Millisecond
 
+// lastAttempt is the time that a call must have left to try again after "not yet": an attempt
+// that the deadline cuts off would turn a certain "not executed" into an unknown outcome.
+const lastAttempt = 250 * time.Millisecond
+
 // attempt is one try of a call on one node.
 type attempt func(ctx context.Context, service writv1.EntityServiceClient, opts ...grpc.CallOption) error
 
@@ -200,6 +204,10 @@ func (k *call) pause(ctx context.Context, v verdict, hint time.Duration) bool {
 	default:
 		k.switches++
 		return true
+	}
+	if end, _ := ctx.Deadline(); v.notYet && time.Until(end)-wait < min(wait, lastAttempt) {
+		<-ctx.Done()
+		return false
 	}
 	timer := time.NewTimer(wait)
 	defer timer.Stop()

@@ -21,6 +21,10 @@
 // [NewRegistry] checks all kinds of a node at start. The package's example is
 // this kind, complete and run as a test; actors/account is a whole domain.
 //
+// A [Name] with [NewCommand], [NewEvent] and [NewQuery] declares the same with types that
+// callers share. A [Table] holds what is too large for a state, [Upgrade] replaces a state's
+// message, and [Singleton] gives an entity a schedule.
+//
 // A handler runs on the leader only and on a copy of the state: what it changes
 // counts if it returns nil, and is dropped if it rejects or panics. It may read
 // the time from its context. It must not do I/O, must not keep the state or the

@@ -9,7 +9,7 @@ import (
 )
 
 // PiggyBank defines a kind: its state is a Balance, it takes deposits, and it
-// tells a statement about each. There is nothing else to learn.
+// tells a statement about each.
 func PiggyBank() entity.Definer {
 	k := entity.NewKind[*accountv1.Balance]("piggybank")
 
@@ -28,8 +28,8 @@ func PiggyBank() entity.Definer {
 	return k
 }
 
-// A kind is registered once, at start. Its handlers need no runtime to be
-// tested: a context, a state and a message will do.
+// A kind is registered once, at start. This calls a handler bare, without the checks
+// of a node: for tests, use package entitytest.
 func Example() {
 	registry, err := entity.NewRegistry(PiggyBank())
 	if err != nil {

@@ -36,7 +36,7 @@ type FieldError struct {
 
 func (e *FieldError) Error() string { return e.Field + ": " + e.Problem }
 
-// FieldDetail, followed by a field's path, names the detail of an INVALID that has the
+// FieldDetail and a field's path name the detail of an INVALID that has the
 // field's problem.
 const FieldDetail = "field."
 

@@ -13,7 +13,7 @@ import (
 func (a *API) describe() object {
 	paths, all := object{}, schemas{}
 	all["Problem"] = outcomeSchema(object{
-		"title": typed("string"), "status": typed("integer"), "metadata": object{"type": "object", "additionalProperties": typed("string")},
+		"title": typed("string"), "status": typed("integer"),
 	})
 	for _, kind := range a.cfg.Registry.Kinds() {
 		def := a.cfg.Registry.Kind(kind)
@@ -109,6 +109,7 @@ func parameter(name string) object {
 func outcomeSchema(p object) object {
 	p["executed"], p["replayed"], p["rejected"] = choice("yes", "no", "unknown"), typed("boolean"), typed("boolean")
 	p["reason"], p["detail"] = typed("string"), typed("string")
+	p["metadata"] = object{"type": "object", "additionalProperties": typed("string")}
 	p["version"], p["accepted_at"] = formatted("integer", "int64"), formatted("string", "date-time")
 	return object{"type": "object", "required": []string{"executed", "replayed"}, "properties": p}
 }

@@ -17,6 +17,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/alecthomas/kong"
+
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	"writ/internal/heap"
@@ -33,6 +35,7 @@ type devCommand struct {
 	browserFlags `embed:""`
 	clusterFlags `embed:""`
 	logFlags     `embed:""`
+	kong.Plugins
 }
 
 // readyFile is what --ready-file holds.
@@ -280,8 +283,17 @@ func (h withoutRaft) Handle(ctx context.Context, r slog.Record) error {
 
 // WithAttrs implements slog.Handler.
 func (h withoutRaft) WithAttrs(attrs []slog.Attr) slog.Handler {
+	if slices.ContainsFunc(attrs, func(a slog.Attr) bool { return a.Key == "handler" }) {
+		return handlerLines{h.Handler.WithAttrs(attrs)}
+	}
 	return withoutRaft{h.Handler.WithAttrs(attrs)}
 }
+
+// handlerLines shows developers what their own handlers log, although Writ only warns.
+type handlerLines struct{ slog.Handler }
+
+// Enabled implements slog.Handler.
+func (handlerLines) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelInfo }
 
 // WithGroup implements slog.Handler.
 func (h withoutRaft) WithGroup(name string) slog.Handler {

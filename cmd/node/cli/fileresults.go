@@ -44,6 +44,9 @@ func (w *sending) String() string {
 		text += "rejected: "
 	}
 	text += w.verdict.Reason + ": " + w.verdict.Message
+	if w.verdict.status == statusRejected {
+		text += detailsText(w.verdict.Details)
+	}
 	if w.verdict.Replayed {
 		text += " (replayed: decided " + w.accepted.Format(time.RFC3339) + ")"
 	}

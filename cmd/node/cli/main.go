@@ -68,9 +68,11 @@ type definers []entity.Definer
 // with status 0, 2 if the arguments do not parse, or another one above 0 if it
 // failed; --help lists them. Nodes that it starts host these kinds. SIGINT and
 // SIGTERM end it in an orderly way.
-func Main(kinds ...entity.Definer) {
+func Main(kinds ...entity.Definer) { withKinds(kinds).main() }
+
+func (e embedder) main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := run(ctx, withoutName(os.Args[1:]), kinds, streams{out: os.Stdout, err: os.Stderr})
+	err := e.run(ctx, withoutName(os.Args[1:]), streams{out: os.Stdout, err: os.Stderr})
 	stop()
 	if err != nil && !errors.Is(err, errSilent) {
 		fmt.Fprintln(os.Stderr, "writ:", err)
@@ -103,16 +105,16 @@ func exitStatus(err error) int {
 }
 
 // run parses the arguments and runs one subcommand.
-func run(ctx context.Context, args []string, kinds definers, std streams) error {
-	if len(kinds) == 0 {
-		return errors.New("no kinds: pass at least one to cli.Main")
-	}
+func (e embedder) run(ctx context.Context, args []string, std streams) error {
 	if len(args) > 0 && args[0] == "help" { // as many programs have it
 		args = append(args[1:len(args):len(args)], "--help")
 	}
 	out := &written{Writer: std.out}
 	std.out = out
 	var root commands
+	if err := e.addFlags(&root); err != nil {
+		return err
+	}
 	parser, err := kong.New(&root,
 		listsAsWritten,
 		kong.NamedMapper("word", kong.MapperFunc(wordAsWritten)),
@@ -121,7 +123,8 @@ func run(ctx context.Context, args []string, kinds definers, std streams) error 
 		kong.Writers(std.out, std.err),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true}),
 		kong.BindTo(ctx, (*context.Context)(nil)),
-		kong.Bind(std, kinds),
+		kong.Bind(std),
+		kong.BindToProvider(e.definers),
 		kong.Vars{"version": versionText()},
 	)
 	if err != nil {

@@ -40,9 +40,10 @@ type submitResult struct {
 }
 
 type rejectionJSON struct {
-	Code    string `json:"code"`
-	Reason  string `json:"reason"`
-	Message string `json:"message"`
+	Code    string            `json:"code"`
+	Reason  string            `json:"reason"`
+	Message string            `json:"message"`
+	Details map[string]string `json:"details,omitempty"`
 }
 
 func outcomeJSON(types *messageTypes, o *client.Outcome) *submitResult {
@@ -52,7 +53,7 @@ func outcomeJSON(types *messageTypes, o *client.Outcome) *submitResult {
 func rejectedJSON(r *client.RejectedError) keyResult {
 	return keyResult{
 		verdict: verdictOf(r), State: client.Rejected.String(), AcceptedAt: r.AcceptedAt, Version: r.Version,
-		Rejection: &rejectionJSON{Code: r.Code.String(), Reason: r.Reason, Message: r.Message},
+		Rejection: &rejectionJSON{Code: r.Code.String(), Reason: r.Reason, Message: r.Message, Details: r.Details()},
 	}
 }
 

@@ -11,6 +11,8 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/alecthomas/kong"
+
 	"writ/cmd/node/node"
 	"writ/internal/heap"
 )
@@ -37,6 +39,7 @@ type serveCommand struct {
 	Limits       string        `env:"WRIT_LIMITS" type:"existingfile" help:"JSON file with limits that differ from the defaults; docs/limits.md lists them."`
 	AddressFile  string        `env:"WRIT_ADDRESS_FILE" type:"path" help:"File into which the node writes its HTTP address, for \"writ health\"."`
 	logFlags     `embed:""`
+	kong.Plugins
 }
 
 // clusterFlags are settings that all nodes share.

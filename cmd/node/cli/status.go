@@ -23,7 +23,7 @@ const (
 const statusHelp = "Exit status: 0 success, 1 another failure, 2 a wrong command line. " +
 	"Of submit, read, outcome and cancel also: " +
 	"3 rejected by a rule of the entity, 4 refused (mend it; nothing was executed), " +
-	"5 not executed (no node took it: try again), 6 unknown (try again with the same key)."
+	"5 not executed (no node took it, or the entity said not yet: try again), 6 unknown (try again with the same key)."
 
 // helpOfStatuses adds them to the help of a subcommand.
 type helpOfStatuses struct{}
@@ -49,9 +49,10 @@ type verdict struct {
 	// Executed is "yes", "no", or "unknown": then only the same key is safe.
 	Executed string `json:"executed"`
 	// Replayed: an earlier call has decided it.
-	Replayed bool   `json:"replayed"`
-	Reason   string `json:"reason,omitempty"`
-	Message  string `json:"message,omitempty"`
+	Replayed bool              `json:"replayed"`
+	Reason   string            `json:"reason,omitempty"`
+	Message  string            `json:"message,omitempty"`
+	Details  map[string]string `json:"details,omitempty"`
 
 	status int
 }
@@ -73,9 +74,10 @@ func verdictOf(err error) verdict {
 	}
 	if r, ok := errors.AsType[*client.RejectedError](err); ok {
 		v.Reason, v.Message, v.Replayed, v.status = r.Reason, r.Message, r.Replayed, statusRejected
+		v.Details = r.Details()
 	}
 	if e, ok := errors.AsType[*client.Error](err); ok {
-		v.Reason = or(e.Reason, e.Code.String())
+		v.Reason, v.Details = or(e.Reason, e.Code.String()), e.Details
 		switch {
 		case e.Unknown || e.Reason == client.ReasonExpired:
 			v.Executed, v.status = "unknown", statusUnknown

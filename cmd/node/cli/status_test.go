@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"reflect"
 	"testing"
 )
 
@@ -46,7 +47,7 @@ func TestOneObject(t *testing.T) {
 		var got verdict
 		err := json.Unmarshal([]byte(r.out), &got) // fails if there are two
 		got.Message = ""
-		if err != nil || got != tt.want || r.status != tt.status {
+		if err != nil || !reflect.DeepEqual(got, tt.want) || r.status != tt.status {
 			t.Errorf("%s: status %d, %+v, %v; want status %d, %+v: %v", tt.name, r.status, got, err, tt.status, tt.want, r)
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -111,11 +113,20 @@ func submitOnce(ctx context.Context, cl *client.Client, l *commandLine) (*client
 
 // rejectedText says what a rejection means for the next attempt.
 func rejectedText(r *client.RejectedError) string {
-	text := r.Error()
+	text := r.Error() + detailsText(r.Details())
 	if r.Replayed {
 		text += fmt.Sprintf(" (replayed: an earlier call with this key was rejected, %s)", r.AcceptedAt.Format(time.RFC3339))
 	}
 	return text + "; the key keeps this answer: to try again, use a new key"
+}
+
+// detailsText follows the message of a rejection.
+func detailsText(details map[string]string) string {
+	var text strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(details)) {
+		fmt.Fprintf(&text, ", %s=%q", name, details[name])
+	}
+	return text.String()
 }
 
 // jsonFlag is --json in `writ submit`: with a value it is the command's body, without

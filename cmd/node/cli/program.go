@@ -1,0 +1,57 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+
+	"github.com/alecthomas/kong"
+
+	"writ/actors/entity"
+)
+
+// MainWith is [Main] for a program with flags of its own. flags points to a struct whose
+// exported fields become flags of serve and dev, with the tags of github.com/alecthomas/kong:
+// help, default, env, required and others. kinds is called after they are parsed, and only by a
+// subcommand that needs kinds; its error ends the program as a wrong command line does.
+//
+//	var flags struct {
+//		PayWithin time.Duration `default:"15m" env:"SHOP_PAY_WITHIN" help:"Time to pay."`
+//	}
+//	cli.MainWith(&flags, func() ([]entity.Definer, error) { return shop.Kinds(flags.PayWithin), nil })
+//
+// Give all nodes of a cluster the same values.
+func MainWith(flags any, kinds func() ([]entity.Definer, error)) { embedder{flags, kinds}.main() }
+
+// embedder is what a program adds to the command line.
+type embedder struct {
+	flags any // nil: none
+	kinds func() ([]entity.Definer, error)
+}
+
+func withKinds(kinds []entity.Definer) embedder {
+	return embedder{kinds: func() ([]entity.Definer, error) { return kinds, nil }}
+}
+
+func (e embedder) addFlags(root *commands) error {
+	if e.flags == nil {
+		return nil
+	}
+	if v := reflect.ValueOf(e.flags); v.Kind() != reflect.Pointer || v.Elem().Kind() != reflect.Struct {
+		return fmt.Errorf("the flags given to cli.MainWith are a %T: pass a pointer to a struct", e.flags)
+	}
+	root.Dev.Plugins, root.Serve.Plugins = kong.Plugins{e.flags}, kong.Plugins{e.flags}
+	return nil
+}
+
+func (e embedder) definers() (kinds definers, err error) {
+	if e.kinds != nil {
+		if kinds, err = e.kinds(); err != nil {
+			return nil, &usageError{err}
+		}
+	}
+	if len(kinds) == 0 {
+		return nil, errors.New("no kinds: pass at least one to cli.Main")
+	}
+	return kinds, nil
+}

@@ -1,0 +1,71 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"writ/actors/entity"
+	testingv1 "writ/proto/writ/testing/v1"
+)
+
+// run is Main without the process.
+func run(ctx context.Context, args []string, kinds definers, std streams) error {
+	return withKinds(kinds).run(ctx, args, std)
+}
+
+// A flag of the program decides what its singleton does, without any command.
+func TestOwnFlags(t *testing.T) {
+	t.Parallel()
+	var flags struct {
+		Word  string        `required:""`
+		Every time.Duration `default:"50ms"`
+	}
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	ctx, heard := context.WithCancelCause(ctx)
+	defer heard(nil)
+	var out locked
+	own := embedder{&flags, func() ([]entity.Definer, error) {
+		if flags.Word == "bad" {
+			return nil, fmt.Errorf("--word is %s", flags.Word)
+		}
+		k := entity.NewKind[*testingv1.Sum]("job")
+		entity.Handle(k, func(c *entity.Context, s *testingv1.Sum, a *testingv1.Act) (*testingv1.Sum, error) {
+			if strings.Contains(out.String(), "Ctrl-C") {
+				c.Log().Info("heard")
+				if s.Orders++; s.GetOrders() == 3 {
+					heard(fmt.Errorf("%s of %s", a.GetText(), c.Tenant()))
+				}
+			}
+			return s, nil
+		})
+		entity.Singleton(k, "only", "tick", entity.Timer{Every: flags.Every, Command: &testingv1.Act{Text: flags.Word}})
+		return []entity.Definer{k}, nil
+	}}
+	dev := []string{"dev", "--nodes", "1", "--shards", "1", "--dir", t.TempDir(), "--base-port", freePorts(t)}
+	for _, tt := range []struct {
+		program embedder
+		args    []string
+		status  int
+		says    string
+	}{
+		{own, []string{"version"}, 0, "<nil>"},
+		{own, dev, statusUsage, "missing flags: --word"},
+		{own, []string{"serve", "--id", "n1", "--dir", t.TempDir(), "--word", "bad"}, statusUsage, "--word is bad"},
+		{embedder{flags: flags}, dev, statusFailed, "the flags given to cli.MainWith"},
+		{embedder{flags: &struct{ Dir string }{}}, dev, statusFailed, "command line: "},
+	} {
+		err := tt.program.run(ctx, tt.args, streams{io.Discard, io.Discard})
+		if exitStatus(err) != tt.status || !strings.HasPrefix(fmt.Sprint(err), tt.says) {
+			t.Errorf("%v: exit %d, %v", tt.args, exitStatus(err), err)
+		}
+	}
+	err := own.run(ctx, append(dev, "--word", "hello"), streams{&out, &out})
+	if err != nil || fmt.Sprint(context.Cause(ctx)) != "hello of default" || !strings.Contains(out.String(), "msg=heard") {
+		t.Error(err, context.Cause(ctx), out.String())
+	}
+}
