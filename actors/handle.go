@@ -19,6 +19,7 @@ import (
 type decision struct {
 	state   proto.Message
 	reply   *recordv1.Payload // nil for an event
+	indexed []byte
 	emitted []entity.Emission
 	timers  []entity.TimerChange
 	entries []*entity.Entry
@@ -64,6 +65,9 @@ func (a *activation) run(h *entity.Handler, ctx *entity.Context, message proto.M
 	leave, running := a.rt.cfg.Hands.Take(hand), a.rt.handlings.begin(a.shard, a.ref, a.handles)
 	ctx.SetTables(currentTables{a})
 	reply, err := a.call(h, ctx, d.state, message)
+	if err == nil && !ctx.Deleted() { // user code too, so still in hand
+		d.indexed = a.indexed(d.state)
+	}
 	a.rt.handlings.end(running)
 	leave()
 	if failure := ctx.Failure(); failure != nil {
@@ -203,7 +207,7 @@ func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error)
 		return nil, tooLarge("state", "State", size, limits.State)
 	}
 	if commit.Tombstone = d.deleted; !d.deleted {
-		commit.Mutations = []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: state}}
+		commit.Mutations = []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: state, Indexed: d.indexed}}
 	}
 	d.trace = from.trace
 	if err := a.composeEntries(commit, d); err != nil {

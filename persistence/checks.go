@@ -57,9 +57,20 @@ func (s *Store) check(c *commit) error {
 // checkEntity: the entity is this shard's, and at the version that the decision
 // was made on.
 func (s *Store) checkEntity(c *commit) error {
+	if err := s.planEntity(c.entity); err != nil {
+		return err
+	}
+	if version := s.apply.plan.value.version; c.base != version && !mutant.Off(mutant.Version) {
+		return refuse("version", "entity is at version %d, the record is based on %d", version, c.base)
+	}
+	return nil
+}
+
+// planEntity begins the plan with the record of an entity of this shard.
+func (s *Store) planEntity(n name) error {
 	p := &s.apply.plan
-	p.name = appendName(p.name[:0], c.entity)
-	if err := s.checkOwner(p.name, c.entity); err != nil {
+	p.name = appendName(p.name[:0], n)
+	if err := s.checkOwner(p.name, n); err != nil {
 		return err
 	}
 	p.key = string(appendPart(p.name, ""))
@@ -72,9 +83,6 @@ func (s *Store) checkEntity(c *commit) error {
 		if p.value, err = parseEntity(p.old.value); err != nil {
 			panic(err) // damage: a value that this code did not write
 		}
-	}
-	if c.base != p.value.version && !mutant.Off(mutant.Version) {
-		return refuse("version", "entity is at version %d, the record is based on %d", p.value.version, c.base)
 	}
 	return nil
 }

@@ -150,7 +150,7 @@ const inIndex = "\x01"
 // reindex is a Reindex.
 type reindex struct {
 	entity  name
-	version uint64
+	changed uint64
 	indexed []byte
 }
 
@@ -161,7 +161,7 @@ func (r *reindex) decode(b []byte) (err error) {
 		case 1:
 			r.entity, err = decodeName(s.bytes())
 		case 2:
-			r.version = s.uint()
+			r.changed = s.uint()
 		case 3:
 			r.indexed = s.bytes()
 		default:
@@ -172,15 +172,15 @@ func (r *reindex) decode(b []byte) (err error) {
 }
 
 func (s *Store) reindex(r *reindex) error {
-	if err := s.checkEntity(&commit{entity: r.entity, base: r.version}); err != nil {
+	if err := s.planEntity(r.entity); err != nil {
 		return err
 	}
 	if err := s.checkIndexed(r.indexed); err != nil {
 		return err
 	}
 	v := s.apply.plan.value
-	if v.state == nil {
-		return refuse("index", "the entity has no state")
+	if v.state == nil || v.changed != r.changed {
+		return refuse("version", "the index values are of another state")
 	}
 	v.indexed = r.indexed
 	s.putEntity(v)

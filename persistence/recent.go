@@ -1,6 +1,7 @@
 package persistence
 
 import (
+	"bytes"
 	"iter"
 	"sort"
 )
@@ -32,6 +33,7 @@ const recentBytes = 96 << 10
 type changeWait struct {
 	changed chan struct{}
 	waiters int
+	number  uint64 // of the change that has ended it, if one has
 }
 
 // reset begins anew behind a change number.
@@ -50,8 +52,8 @@ func (r *recent) add(number uint64, key string) {
 	l.keys = append(l.keys, key...)
 	if len(r.waits) > 0 {
 		kind, _ := cutKind(key)
-		r.wake(kind)
-		r.wake(key)
+		r.wake(kind, number)
+		r.wake(key, number)
 	}
 }
 
@@ -69,8 +71,9 @@ func (r *recent) from(number uint64) iter.Seq2[uint64, []byte] {
 	}
 }
 
-func (r *recent) wake(key string) {
+func (r *recent) wake(key string, number uint64) {
 	if w := r.waits[key]; w != nil {
+		w.number = number
 		close(w.changed)
 		delete(r.waits, key)
 	}
@@ -78,6 +81,35 @@ func (r *recent) wake(key string) {
 
 func (r *recent) wakeAll() {
 	for key := range r.waits {
-		r.wake(key)
+		r.wake(key, 0)
 	}
+}
+
+// mayHave is false if no key with the prefix has changed from a number on.
+func (r *recent) mayHave(prefix []byte, number uint64) bool {
+	for _, key := range r.from(number) {
+		if bytes.HasPrefix(key, prefix) {
+			return true
+		}
+	}
+	return number < r.first
+}
+
+func (r *recent) join(key string) *changeWait {
+	if r.waits[key] == nil {
+		r.waits[key] = &changeWait{changed: make(chan struct{})}
+	}
+	r.waits[key].waiters++
+	return r.waits[key]
+}
+
+// leave reports whether the wait was still on.
+func (r *recent) leave(key string, w *changeWait) bool {
+	if r.waits[key] != w {
+		return false
+	}
+	if w.waiters--; w.waiters == 0 {
+		delete(r.waits, key)
+	}
+	return true
 }

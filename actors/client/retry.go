@@ -37,6 +37,9 @@ type attempt func(ctx context.Context, service writv1.EntityServiceClient, opts 
 type call struct {
 	client *Client
 	try    attempt
+	// search stands for try in a call of the catalog, whose attempts have at least patience.
+	search   func(context.Context, writv1.CatalogServiceClient) error
+	patience time.Duration
 	// entity is set if the call is best sent to this entity's leader.
 	entity *writv1.EntityRef
 	// command and its outcome are set in a call of Submit.
@@ -142,10 +145,12 @@ func (k *call) tell(last *Error) {
 
 // once makes one attempt. A nil answer means OK.
 func (k *call) once(ctx context.Context, node *endpoint) (*answer, verdict) {
-	ctx, cancel := context.WithTimeout(ctx, k.client.cfg.AttemptTimeout)
+	ctx, cancel := context.WithTimeout(ctx, max(k.patience, k.client.cfg.AttemptTimeout))
 	defer cancel()
-	node.ask(time.Now())
-	defer node.heard()
+	if k.patience == 0 { // a slow list must not turn commands away from the node
+		node.ask(time.Now())
+		defer node.heard()
+	}
 	sent, err := k.send(ctx, node)
 	if err == nil {
 		return nil, verdict{}
@@ -164,6 +169,10 @@ func (k *call) send(ctx context.Context, node *endpoint) (bool, error) {
 		}
 	}
 	ctx, sent := withSent(k.client.cfg.authorize(ctx))
+	if k.search != nil {
+		err := k.search(ctx, writv1.NewCatalogServiceClient(node.conn))
+		return sent.Load(), err
+	}
 	var header, trailer metadata.MD
 	err := k.try(ctx, node.service, grpc.Header(&header), grpc.Trailer(&trailer))
 	k.replayed = len(header.Get(replayedHeader))+len(trailer.Get(replayedHeader)) > 0

@@ -138,6 +138,7 @@ type Definition struct {
 	commands map[protoreflect.FullName]*Handler
 	events   map[protoreflect.FullName]*Handler
 	queries  map[protoreflect.FullName]*Handler
+	indexes  []index // by name
 	schema   uint32
 	window   time.Duration
 	problems []error

@@ -120,14 +120,21 @@ func (f *form) read(req *writv1.ReadRequest) error {
 	if err != nil {
 		return err
 	}
-	if _, ok := writv1.Consistency_name[int32(req.GetConsistency())]; !ok {
-		return entity.Errorf(entity.Invalid, "consistency %d is not known here: use LINEARIZABLE or STALE", req.GetConsistency())
+	if err := knownConsistency(req.GetConsistency()); err != nil {
+		return err
 	}
 	if req.GetQuery() == nil {
 		return nil
 	}
 	_, err = f.payload("query", f.queries[def.Name()], def.Query, req.GetQuery())
 	return err
+}
+
+func knownConsistency(c writv1.Consistency) error {
+	if _, ok := writv1.Consistency_name[int32(c)]; !ok {
+		return entity.Errorf(entity.Invalid, "consistency %d is not known here: use LINEARIZABLE or STALE", c)
+	}
+	return nil
 }
 
 // outcome checks a call of Outcome or Cancel, and puts the key in its place.

@@ -23,7 +23,7 @@ type Control interface {
 	Guarantee(ctx context.Context, req *nodev1.GuaranteeRequest) (*nodev1.GuaranteeResponse, error)
 }
 
-// NodeConfig holds what a [NodeService] needs. All fields must be set.
+// NodeConfig holds what a [NodeService] needs. All fields but Search must be set.
 type NodeConfig struct {
 	// ClusterID is "" until the cluster has formed.
 	ClusterID func() string
@@ -31,6 +31,7 @@ type NodeConfig struct {
 	Shards  func() uint32
 	Host    Host
 	Control Control
+	Search  Search
 	Limits  Limits
 	Logger  *slog.Logger
 }

@@ -47,6 +47,7 @@ const (
 	commands traffic = iota
 	events
 	control
+	searches
 )
 
 // PoolConfig says how to connect to other nodes.
@@ -59,7 +60,7 @@ type PoolConfig struct {
 	Limits Limits
 }
 
-// Pool keeps up to three connections to each node that was called, one for each kind of
+// Pool keeps up to four connections to each node that was called, one for each kind of
 // traffic. It is safe for concurrent use.
 type Pool struct {
 	addresses Addresses

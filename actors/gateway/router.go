@@ -214,7 +214,11 @@ func toLeader[Resp any](ctx context.Context, r *Router, ref entity.Ref, wait tim
 	if n == 0 {
 		return none, notFormed()
 	}
-	shard := sharding.Locate(n, ref)
+	return toLeaderOf(ctx, r, sharding.Locate(n, ref), wait, send)
+}
+
+func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait time.Duration, send sender[Resp]) (Resp, error) {
+	var none Resp
 	send = unlessSuperseded(r, send)
 	var over <-chan time.Time // runs from the first refusal
 	again := againFirst
@@ -346,7 +350,11 @@ func anyReplica[Resp any](ctx context.Context, r *Router, ref entity.Ref, send s
 	if n == 0 {
 		return resp, notFormed()
 	}
-	shard := sharding.Locate(n, ref)
+	return anyReplicaOf(ctx, r, sharding.Locate(n, ref), send)
+}
+
+func anyReplicaOf[Resp any](ctx context.Context, r *Router, shard uint32, send sender[Resp]) (Resp, error) {
+	var resp Resp
 	leader, _ := r.cfg.Table.Leader(shard)
 	var err error = entity.Errorf(entity.NotExecuted, "no replica of shard %d is known", shard)
 	for _, at := range r.replicas(shard, leader) {

@@ -28,6 +28,7 @@ const (
 // Config holds what an [API] needs.
 type Config struct {
 	Service  *gateway.EntityService
+	Catalog  *gateway.CatalogService
 	Registry *entity.Registry
 	Limits   gateway.Limits
 	Browsers Browsers

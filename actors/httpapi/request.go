@@ -55,13 +55,18 @@ type options struct {
 	noWait, stale bool
 }
 
-// optionsOf refuses parameters that are not allowed: a misspelt condition must not be
-// taken for none.
 func optionsOf(query string, allowed []string) (o options, err error) {
 	// No value here has a space, and few people encode the + of a time zone.
-	values, err := url.ParseQuery(strings.ReplaceAll(query, "+", "%2B"))
+	_, err = checkedParameters(strings.ReplaceAll(query, "+", "%2B"), allowed, o.set)
+	return o, err
+}
+
+// checkedParameters refuses parameters that are not allowed: a misspelt condition must not be
+// taken for none.
+func checkedParameters(query string, allowed []string, check func(name, text string) error) (url.Values, error) {
+	values, err := url.ParseQuery(query)
 	if err != nil {
-		return o, entity.Errorf(entity.Invalid, "the parameters of the URL cannot be read: %v", err)
+		return nil, entity.Errorf(entity.Invalid, "the parameters of the URL cannot be read: %v", err)
 	}
 	for name, list := range values {
 		switch {
@@ -70,13 +75,13 @@ func optionsOf(query string, allowed []string) (o options, err error) {
 		case len(list) > 1:
 			err = errors.New("it is given twice")
 		default:
-			err = o.set(name, list[0])
+			err = check(name, list[0])
 		}
 		if err != nil {
-			return o, entity.Errorf(entity.Invalid, "parameter %.64q: %.300s", name, err)
+			return nil, entity.Errorf(entity.Invalid, "parameter %.64q: %.300s", name, err)
 		}
 	}
-	return o, nil
+	return values, nil
 }
 
 func (o *options) set(name, text string) (err error) {

@@ -71,6 +71,9 @@ func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error 
 		write(w, http.StatusOK, a.describe())
 		return nil
 	}
+	if r.Method == http.MethodGet && path != "" && !strings.Contains(path, "/") {
+		return a.ofKind(w, r.WithContext(ctx), path)
+	}
 	rt, parts, found := findRoute(path)
 	if !found {
 		return invalid(http.StatusNotFound, "there is nothing at this path: %s", paths)

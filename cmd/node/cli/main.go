@@ -35,6 +35,7 @@ type commands struct {
 	Crashes crashesCommand `cmd:"" help:"List what has ended processes, and let it run again."`
 	Outbox  outboxCommand  `cmd:"" help:"List events that are not confirmed yet."`
 
+	Entities entitiesCommand `cmd:"" help:"List, count, show and watch entities."`
 	Contract contractCommand `cmd:"" help:"Show what the cluster promises and whether it holds, or change its values."`
 	Explain  explainCommand  `cmd:"" help:"Explain what became of a key, an event or an entity, and what it waits for."`
 

@@ -96,7 +96,7 @@ func verdictOf(err error) verdict {
 // single are the subcommands about one command or entity. Their failures have a
 // status each, and are printed as an object where --json asks for one.
 func single(verb string) bool {
-	return slices.Contains([]string{"submit", "read", "outcome", "cancel"}, verb)
+	return slices.Contains([]string{"submit", "read", "outcome", "cancel", "entities"}, verb)
 }
 
 // wantsObject reports whether --json in these arguments asks for a result. In submit

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/net/netutil"
 
+	"writ/actors/catalog"
 	"writ/actors/crashes"
 	"writ/actors/entity"
 	"writ/actors/gateway"
@@ -55,6 +56,8 @@ type Node struct {
 	router    *gateway.Router
 	server    *gateway.Server
 	entities  *gateway.EntityService
+	catalog   *catalog.Catalog
+	lists     *gateway.CatalogService
 	web       web
 	listeners listeners
 	disk      *disk.Guard
@@ -114,6 +117,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.keepServing(ctx) })
 	n.wg.Go(func() { n.watcher.run(ctx) })
 	n.wg.Go(func() { n.sources.Run(ctx) })
+	n.wg.Go(func() { n.catalog.Run(ctx) })
 	n.wg.Go(func() { n.auditor.Run(ctx, cfg.AuditInterval) })
 	n.wg.Go(func() { n.disk.Run(ctx) })
 	n.wg.Go(func() { n.caps.memory.Run(ctx, n.log) })
@@ -244,8 +248,9 @@ func (n *Node) openGateway() (err error) {
 	if err != nil {
 		return err
 	}
+	n.openCatalog()
 	nodes, err := gateway.NewNodeService(gateway.NodeConfig{
-		ClusterID: n.clusterID, Shards: n.table.Shards, Host: local, Control: control{n}, Limits: limits, Logger: n.log,
+		ClusterID: n.clusterID, Shards: n.table.Shards, Host: local, Control: control{n}, Search: n.catalog.Search, Limits: limits, Logger: n.log,
 	})
 	if err != nil {
 		return err
@@ -264,6 +269,7 @@ func (n *Node) openGateway() (err error) {
 	n.openSinks(registry)
 	n.openSources(registry)
 	n.auditor, n.watcher = audit.New(n.cfg.ID, audited{reporter{n}}, n.log, registry), newWatcher(n)
+	writv1.RegisterCatalogServiceServer(n.server.Registrar(), n.lists)
 	writv1.RegisterGuaranteeServiceServer(n.server.Registrar(), &guaranteeService{node: n, credentials: n.credentials})
 	registry.MustRegister(shardCollector{n}, guaranteeCollector{n}, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "writ_crashes_in_hand", Help: "Commands, queries and events that handlers were working on when a process of this node ended, in the last 24 h before its last start, and that were not done since.",

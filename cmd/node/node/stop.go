@@ -72,6 +72,7 @@ func (n *Node) stop(ctx context.Context) error {
 		n.handOver(ctx, p)
 	}
 	n.step.Store(stepCalls)
+	n.catalog.Stop()
 	calls, cancel := context.WithTimeout(ctx, inFlightTimeout)
 	defer cancel()
 	var drained sync.WaitGroup

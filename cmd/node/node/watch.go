@@ -35,6 +35,7 @@ func (n *Node) routesChanged() {
 	n.healthDue.Reset(0)
 	if p := n.parts(); p != nil {
 		p.runtime.RoutesChanged()
+		n.catalog.Poke()
 		p.agent.Poke()
 	}
 }

@@ -66,7 +66,7 @@ type webPort struct {
 
 func (n *Node) openWeb(health http.Handler) error {
 	api := httpapi.New(httpapi.Config{
-		Service: n.entities, Registry: n.registry, Limits: n.cfg.Limits.Gateway, Browsers: n.cfg.browsers(), Version: Version,
+		Service: n.entities, Catalog: n.lists, Registry: n.registry, Limits: n.cfg.Limits.Gateway, Browsers: n.cfg.browsers(), Version: Version,
 	})
 	shared, own := n.cfg.apiPlace()
 	first, hooks := httpapi.Port{Commands: shared, Other: health}, httpapi.Port{Webhooks: n.sources.Receive}

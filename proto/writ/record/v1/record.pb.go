@@ -1173,12 +1173,13 @@ func (x *IndexValue) GetFailed() bool {
 	return false
 }
 
-// Reindex replaces an entity's index values, if it is still at the version. It raises no
+// Reindex replaces an entity's index values, if its state is still the same. It raises no
 // version, so it never conflicts with a command in flight.
 type Reindex struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Entity  *Ref                   `protobuf:"bytes,1,opt,name=entity,proto3" json:"entity,omitempty"`
-	Version uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Entity *Ref                   `protobuf:"bytes,1,opt,name=entity,proto3" json:"entity,omitempty"`
+	// As in the EntityRecord that the values were made of.
+	Changed uint64 `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
 	// An encoded Indexed.
 	Indexed       []byte `protobuf:"bytes,3,opt,name=indexed,proto3" json:"indexed,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1222,9 +1223,9 @@ func (x *Reindex) GetEntity() *Ref {
 	return nil
 }
 
-func (x *Reindex) GetVersion() uint64 {
+func (x *Reindex) GetChanged() uint64 {
 	if x != nil {
-		return x.Version
+		return x.Changed
 	}
 	return 0
 }
@@ -2971,7 +2972,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x06failed\x18\x04 \x01(\bR\x06failed\"j\n" +
 	"\aReindex\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x18\n" +
+	"\achanged\x18\x02 \x01(\x04R\achanged\x12\x18\n" +
 	"\aindexed\x18\x03 \x01(\fR\aindexed\"\x93\x03\n" +
 	"\x06Commit\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12!\n" +

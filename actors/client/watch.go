@@ -1,0 +1,147 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	writv1 "writ/proto/writ/v1"
+)
+
+// WatchOptions say what is watched. The zero value means the whole kind, from now on.
+type WatchOptions struct {
+	// ID is the only entity of interest.
+	ID string
+	// Cursor goes on behind the Changes that had it, however long ago. After a restore of the
+	// cluster it is refused as EXPIRED.
+	Cursor string
+	// Existing begins with all that is there, deleted entities too, unless there is a Cursor.
+	Existing bool
+}
+
+// Changes are the latest states of entities that have changed.
+type Changes[S proto.Message] struct {
+	Entities []Entity[S]
+	// Cursor is to be kept once the entities are dealt with.
+	Cursor string
+	// CaughtUp: the cluster had no more to tell.
+	CaughtUp bool
+}
+
+// Watch yields what changes, in batches. The first one is empty and says that the stream
+// stands; other empty ones bring newer cursors. States in between may be left out, and one may
+// come twice, but never an older one after a newer one.
+//
+// When its node fails it goes on at another. It ends with an error: the context's, a refusal,
+// or that no node was reached for as long as a call is tried.
+func Watch[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S], opts ...WatchOptions) iter.Seq2[Changes[S], error] {
+	return func(yield func(Changes[S], error) bool) {
+		o := lastOf(opts)
+		w := watcher{client: c, req: &writv1.WatchRequest{Kind: string(kind), Id: o.ID, Cursor: o.Cursor, Existing: o.Existing}, end: func() {}}
+		defer func() { w.end() }()
+		for {
+			res, err := w.next(ctx)
+			batch := Changes[S]{Cursor: res.GetCursor(), CaughtUp: res.GetCaughtUp()}
+			if err == nil {
+				batch.Entities, err = entitiesOf[S](res.GetEntities())
+			}
+			if err != nil {
+				yield(Changes[S]{}, err)
+				return
+			}
+			if !yield(batch, nil) {
+				return
+			}
+			w.req.Cursor = batch.Cursor
+		}
+	}
+}
+
+// watcher is one stream after the other.
+type watcher struct {
+	client *Client
+	req    *writv1.WatchRequest
+	stream writv1.CatalogService_WatchClient // nil before the first
+	end    context.CancelFunc
+}
+
+func (w *watcher) next(ctx context.Context) (*writv1.WatchResponse, error) {
+	if w.stream == nil {
+		return w.open(ctx)
+	}
+	res, err := w.stream.Recv()
+	if err == nil {
+		return res, nil
+	}
+	a := read(status.Convert(err))
+	if ctx.Err() == nil {
+		// A batch that is over a limit of gRPC would be so again.
+		if !judge(a, true).again || !a.info && a.err.Code == codes.ResourceExhausted {
+			return nil, a.err
+		}
+		if troubled := w.client.cfg.Troubled; troubled != nil {
+			troubled(a.err)
+		}
+	}
+	select {
+	case <-time.After(max(w.client.cfg.BackoffMin, a.err.RetryAfter)):
+		return w.open(ctx)
+	case <-ctx.Done():
+		return nil, &Error{Code: status.FromContextError(ctx.Err()).Code(), Message: "the stream of changes was ended by its caller", Err: context.Cause(ctx)}
+	}
+}
+
+func (w *watcher) open(ctx context.Context) (first *writv1.WatchResponse, err error) {
+	if err := cmp.Or(checkNames(w.req.GetKind(), w.req.GetId()), checkUTF8("cursor", w.req.GetCursor())); err != nil {
+		return nil, err
+	}
+	err = w.client.search(ctx, 0, func(attempt context.Context, s writv1.CatalogServiceClient) (err error) {
+		w.end()
+		// The stream outlives the attempt, which only waits for its first answer.
+		lasting, end := context.WithCancel(w.client.cfg.authorize(ctx))
+		w.end = end
+		defer context.AfterFunc(attempt, end)()
+		if w.stream, err = s.Watch(lasting, proto.CloneOf(w.req)); err == nil {
+			first, err = w.stream.Recv()
+		}
+		return err
+	})
+	return first, err
+}
+
+// ErrDeleted is wrapped by the error of an [Await] whose entity was deleted.
+var ErrDeleted = errors.New("the entity is deleted")
+
+// Await returns an entity's state as soon as it meets a condition, which may be at once. It sees
+// all that was acknowledged before the call, waits for an entity that has no state yet, and is
+// bounded by the context alone. With an error comes the last state seen.
+//
+// A state that passes quickly may be missed, so ask for what stays true: "no longer reserving",
+// not "reserved" if payment may follow.
+func Await[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S], id string, met func(S) bool) (state S, err error) {
+	if id == "" {
+		return state, &Error{Reason: ReasonInvalid, Code: codes.InvalidArgument, Message: "the id is empty: Await is for one entity, Watch for a kind"}
+	}
+	for batch, err := range Watch(ctx, c, kind, WatchOptions{ID: id, Existing: true}) {
+		if err != nil {
+			return state, fmt.Errorf("await %s/%q: %w", kind, id, err)
+		}
+		for _, e := range batch.Entities {
+			if e.Deleted {
+				return state, fmt.Errorf("await %s/%q: %w", kind, id, ErrDeleted)
+			}
+			if state = e.State; met(state) {
+				return state, nil
+			}
+		}
+	}
+	panic("client: Watch has ended without an error")
+}

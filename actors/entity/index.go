@@ -1,0 +1,134 @@
+package entity
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+)
+
+const (
+	indexesMax = 16
+	// IndexOrderBytes is how much of a value counts for its order in an index.
+	IndexOrderBytes = 256
+)
+
+// Index lets clients find the kind's entities by a value, or by a range of values in the
+// order of their bytes. The value is UTF-8; "" leaves the entity out. The function runs
+// whenever a state is stored. It must depend on the state alone and not change it. If it
+// panics, the command still takes effect, and queries say that the index lacks an entity.
+//
+// Entities that are there already are indexed in the background. When the function changes,
+// give it a new [Revision].
+func Index[S proto.Message](k *Kind[S], name string, value func(S) string, options ...IndexOption) {
+	d := k.def
+	if d.registered.Load() {
+		panic(fmt.Sprintf("entity: index %q is defined after kind %q was registered: define all of a kind before NewRegistry", name, d.name))
+	}
+	at, twice := slices.BinarySearch(d.Indexes(), name)
+	switch {
+	case !validKindName(name):
+		d.wrong("the name of index %q must be 1 to 64 letters, digits, '-', '_' or '.'", name)
+	case twice:
+		d.wrong("index %q is defined twice", name)
+	case value == nil || slices.ContainsFunc(options, func(o IndexOption) bool { return o == nil }):
+		d.wrong("the function or an option of index %q is nil", name)
+	case len(d.indexes) == indexesMax:
+		d.wrong("index %q is one too many: a kind has at most %d", name, indexesMax)
+	default:
+		i := index{name: name, value: func(state proto.Message) string { return value(state.(S)) }}
+		for _, o := range options {
+			o(&i)
+		}
+		d.indexes = slices.Insert(d.indexes, at, i)
+	}
+}
+
+// IndexOption changes an index.
+type IndexOption func(*index)
+
+// Revision numbers the function of an index; without it the number is 0. With another number
+// the index is built anew, and no query sees values of the old function.
+func Revision(n uint32) IndexOption { return func(i *index) { i.revision = n } }
+
+type index struct {
+	name     string
+	revision uint32
+	value    func(proto.Message) string
+}
+
+func (i index) of(state proto.Message) (value string, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("the function of index %q panicked: %v", i.name, p)
+		}
+	}()
+	if state == nil {
+		return "", fmt.Errorf("index %q has no state to read", i.name)
+	}
+	if value = i.value(state); !utf8.ValidString(value) {
+		return "", fmt.Errorf("the value for index %q is not UTF-8", i.name)
+	}
+	return IndexValue(value), nil
+}
+
+// IndexValue is a value as an index holds it. A hash stands for the end of a long one: values
+// come from users' data, and none of them may be too long to be found.
+func IndexValue(value string) string {
+	if len(value) <= IndexOrderBytes {
+		return value
+	}
+	end := IndexOrderBytes
+	for end < len(value) && !utf8.RuneStart(value[end]) {
+		end++
+	}
+	return fmt.Sprintf("%s…%.16x", value[:end], sha256.Sum256([]byte(value)))
+}
+
+// Indexes are the names of the kind's indexes, in order.
+func (d *Definition) Indexes() (names []string) {
+	for _, i := range d.indexes {
+		names = append(names, i.name)
+	}
+	return names
+}
+
+// IndexRevision is the revision of an index. The error, INVALID, lists those that exist.
+func (d *Definition) IndexRevision(name string) (uint32, error) {
+	for _, i := range d.indexes {
+		if i.name == name {
+			return i.revision, nil
+		}
+	}
+	if len(d.indexes) == 0 {
+		return 0, Errorf(Invalid, "kind %q has no index: declare one with entity.Index", d.name)
+	}
+	return 0, Errorf(Invalid, "kind %q has no index %.64q; it has: %s", d.name, name, strings.Join(d.Indexes(), ", "))
+}
+
+// Indexed is for the runtime: the index values of a state, as an encoded
+// writ.record.v1.Indexed. That also says which functions have failed, and the error why. A nil
+// state is one that cannot be decoded.
+func (d *Definition) Indexed(state proto.Message) (encoded []byte, failures error) {
+	for _, i := range d.indexes {
+		value, err := i.of(state)
+		one := protowire.AppendString(protowire.AppendTag(make([]byte, 0, 128), 1, protowire.BytesType), i.name)
+		if i.revision != 0 {
+			one = protowire.AppendVarint(protowire.AppendTag(one, 2, protowire.VarintType), uint64(i.revision))
+		}
+		if value != "" {
+			one = protowire.AppendString(protowire.AppendTag(one, 3, protowire.BytesType), value)
+		}
+		if err != nil {
+			one = protowire.AppendVarint(protowire.AppendTag(one, 4, protowire.VarintType), 1)
+			failures = errors.Join(failures, err)
+		}
+		encoded = protowire.AppendBytes(protowire.AppendTag(encoded, 1, protowire.BytesType), one)
+	}
+	return encoded, failures
+}

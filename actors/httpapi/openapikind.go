@@ -1,0 +1,55 @@
+package httpapi
+
+import (
+	"reflect"
+	"strings"
+
+	"writ/actors/entity"
+	"writ/internal/catalogjson"
+)
+
+// kindOperation describes a route of a whole kind.
+func (s schemas) kindOperation(def *entity.Definition, rt kindRoute) object {
+	var parameters []object
+	for _, name := range rt.parameters {
+		typ, text := kindParameter(name)
+		schema := typed(typ)
+		if name == "index" && len(def.Indexes()) > 0 {
+			schema = choice(def.Indexes()...)
+		}
+		parameters = append(parameters, object{"name": name, "in": "query", "required": name == "id" && rt.name == "show", "schema": schema, "description": text})
+	}
+	answer := object{"list": catalogjson.Page{}, "count": catalogjson.Count{}, "show": catalogjson.History{}, "watch": catalogjson.Changes{}}[rt.name]
+	media, text := plainJSON, "The answer."
+	if rt.name == "watch" {
+		media, text = eventStream, "Events, each with this as its data."
+	}
+	return object{
+		"operationId": def.Name() + "_" + rt.name, "summary": rt.summary, "tags": []string{def.Name()}, "parameters": parameters,
+		"responses": object{
+			"200":     object{"description": text, "content": content(media, schemaOf(reflect.TypeOf(answer), s.message(def.NewState().ProtoReflect().Descriptor())))},
+			"default": object{"description": "A refusal. After 429 and 503, retry.", "content": content(problemJSON, reference("Problem"))},
+		},
+	}
+}
+
+// schemaOf describes a type of package catalogjson, in which only states are of any type.
+func schemaOf(t reflect.Type, state object) object {
+	if plain, ok := map[string]object{
+		"string": typed("string"), "bool": typed("boolean"), "float64": typed("number"), "uint64": formatted("integer", "int64"),
+		"[]uint8": formatted("string", "byte"), "time.Time": formatted("string", "date-time"), "interface {}": state,
+		"map[string]string": {"type": "object", "additionalProperties": typed("string")},
+	}[t.String()]; ok {
+		return plain
+	}
+	if t.Kind() == reflect.Slice {
+		return object{"type": "array", "items": schemaOf(t.Elem(), state)}
+	}
+	properties := object{}
+	for _, f := range reflect.VisibleFields(t) {
+		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" {
+			properties[name] = schemaOf(f.Type, state)
+		}
+	}
+	return object{"type": "object", "properties": properties}
+}

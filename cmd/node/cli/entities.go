@@ -1,0 +1,264 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/client"
+	"writ/actors/entity"
+	"writ/internal/catalogjson"
+)
+
+// entitiesCommand tells what there is.
+type entitiesCommand struct {
+	List  entitiesListCommand  `cmd:"" help:"List the entities of a kind, by prefix or index."`
+	Count entitiesCountCommand `cmd:"" help:"Count them."`
+	Show  entitiesShowCommand  `cmd:"" help:"Show one entity with its latest commands, its events and its timers."`
+	Watch entitiesWatchCommand `cmd:"" help:"Print the changes of a kind, or of one entity, as they come."`
+}
+
+// anyKind is a kind whose state this program need not know.
+type anyKind = entity.Name[proto.Message]
+
+// selectionFlags say which entities are meant.
+type selectionFlags struct {
+	target `embed:""`
+
+	Kind    string        `required:"" help:"Kind of the entities, e.g. account."`
+	Prefix  string        `help:"Only those whose id begins with this."`
+	Index   string        `help:"Only those that have a value in this index of the kind."`
+	Value   *string       `help:"With --index: the value is this one."`
+	From    string        `help:"With --index: the value is at least this, as text."`
+	To      string        `help:"With --index: the value is less than this, as text."`
+	Partial bool          `help:"With --index: do not wait until it is built."`
+	Deleted bool          `help:"Deleted entities too."`
+	Stale   bool          `help:"Let any replica answer, without waiting for the leader."`
+	Timeout time.Duration `help:"How long to keep trying for one answer. Default: 60s, or 5s if no node answers at all."`
+	JSON    bool          `name:"json" help:"Print one JSON object."`
+}
+
+func (f *selectionFlags) options() client.ListOptions {
+	return client.ListOptions{
+		Prefix: f.Prefix, Index: f.Index, Value: *cmp.Or(f.Value, new("")), AnyValue: f.Value == nil, From: f.From, To: f.To,
+		Partial: f.Partial, Deleted: f.Deleted, Stale: f.Stale,
+	}
+}
+
+// caveats says what an answer may lack.
+func caveats(w io.Writer, stale bool, age time.Duration, unindexed uint64) {
+	if stale {
+		fmt.Fprintf(w, "this was current %v ago\n", age.Round(time.Millisecond))
+	}
+	if unindexed > 0 {
+		fmt.Fprintf(w, "the index lacks %d entities, which were not considered\n", unindexed)
+	}
+}
+
+type entitiesCountCommand struct {
+	selectionFlags `embed:""`
+}
+
+// Run implements the subcommand.
+func (c *entitiesCountCommand) Run(ctx context.Context, std streams) error {
+	cl, closeClient, err := c.client()
+	if err != nil {
+		return err
+	}
+	defer closeClient()
+	ctx, cancel := c.within(ctx, c.Timeout)
+	defer cancel()
+	n, err := client.Count(ctx, cl, anyKind(c.Kind), c.options())
+	if err != nil {
+		return err
+	}
+	if c.JSON {
+		return printJSON(std.out, catalogjson.Count{Count: n.Entities, Age: n.Age.Seconds(), Unindexed: n.Unindexed})
+	}
+	_, err = fmt.Fprintln(std.out, n.Entities)
+	caveats(std.err, c.Stale, n.Age, n.Unindexed)
+	return err
+}
+
+type entitiesListCommand struct {
+	selectionFlags `embed:""`
+
+	States    bool   `help:"With their states."`
+	Limit     uint64 `help:"Stop after so many, and say how to go on. Default: all."`
+	PageToken string `help:"Go on where an earlier list has stopped."`
+}
+
+// Run implements the subcommand. It prints page by page: a list may be larger than memory.
+func (c *entitiesListCommand) Run(ctx context.Context, std streams) error {
+	cl, closeClient, err := c.client()
+	if err != nil {
+		return err
+	}
+	defer closeClient()
+	types := c.types(ctx)
+	defer types.Close()
+	all, listed := client.Page[proto.Message]{Next: c.PageToken}, uint64(0)
+	for more := true; more; more = all.Next != "" && (c.Limit == 0 || listed < c.Limit) {
+		opts := c.options()
+		opts.States, opts.PageToken, opts.PageSize = c.States, all.Next, 5000
+		if c.Limit > 0 {
+			opts.PageSize = uint32(min(uint64(opts.PageSize), c.Limit-listed))
+		}
+		one, cancel := c.within(ctx, c.Timeout)
+		page, err := client.ListPage(one, cl, anyKind(c.Kind), opts)
+		cancel()
+		c.wait.over()
+		if err != nil {
+			if listed > 0 {
+				fmt.Fprintf(std.err, "the list is not complete: go on with --page-token %s\n", all.Next)
+			}
+			return err
+		}
+		if err := c.print(std.out, types.entities(page.Entities), listed == 0); err != nil {
+			return err
+		}
+		listed += uint64(len(page.Entities))
+		all.Next, all.Age, all.Unindexed = page.Next, max(all.Age, page.Age), max(all.Unindexed, page.Unindexed)
+	}
+	return c.conclude(std, all, listed)
+}
+
+const listOpening = `{"entities":[`
+
+func (c *entitiesListCommand) print(to io.Writer, entities []catalogjson.Entity, first bool) error {
+	out := bufio.NewWriter(to) // it keeps the first error
+	table := newTable(out)
+	for i, e := range entities {
+		switch opens := first && i == 0; {
+		case c.JSON && opens:
+			fmt.Fprint(out, listOpening, "\n", compactJSON(e))
+		case c.JSON:
+			fmt.Fprint(out, ",\n", compactJSON(e))
+		case opens:
+			_ = row(table, c.columns("ID", "VERSION", "VALUE", "STATE")...)
+			fallthrough
+		default:
+			_ = row(table, c.columns(e.ID, e.Version, e.IndexValue, stateText(e))...)
+		}
+	}
+	return cmp.Or(table.Flush(), out.Flush())
+}
+
+func (c *entitiesListCommand) columns(id, version, value, state any) []any {
+	cells := []any{id, version}
+	if c.Index != "" {
+		cells = append(cells, value)
+	}
+	if c.States || c.Deleted {
+		cells = append(cells, state)
+	}
+	return cells
+}
+
+func (c *entitiesListCommand) conclude(std streams, all client.Page[proto.Message], listed uint64) error {
+	if c.JSON {
+		if listed == 0 {
+			fmt.Fprint(std.out, listOpening)
+		}
+		rest := compactJSON(catalogjson.Page{Next: all.Next, Age: all.Age.Seconds(), Unindexed: all.Unindexed})
+		_, err := fmt.Fprintf(std.out, "\n],%s\n", rest[1:])
+		return err
+	}
+	fmt.Fprintf(std.err, "%d listed\n", listed)
+	if all.Next != "" {
+		fmt.Fprintf(std.err, "there may be more: go on with --page-token %s\n", all.Next)
+	}
+	caveats(std.err, c.Stale, all.Age, all.Unindexed)
+	return nil
+}
+
+// compactJSON is for values that can always be encoded.
+func compactJSON(v any) string {
+	text, _ := json.Marshal(v)
+	return string(text)
+}
+
+func stateText(e catalogjson.Entity) string {
+	switch {
+	case e.Deleted:
+		return "deleted"
+	case e.State == nil:
+		return "-"
+	}
+	return compactJSON(e.State)
+}
+
+func (m *messageTypes) entities(list []client.Entity[proto.Message]) []catalogjson.Entity {
+	out := make([]catalogjson.Entity, len(list))
+	for i, e := range list {
+		out[i] = catalogjson.Entity{ID: e.ID, Version: e.Version, Deleted: e.Deleted, IndexValue: e.IndexValue}
+		if e.State != nil {
+			out[i].State = m.json(e.State)
+		}
+	}
+	return out
+}
+
+type entitiesWatchCommand struct {
+	target `embed:""`
+
+	Kind     string  `required:"" help:"Kind of the entities, e.g. account."`
+	ID       *string `name:"id" help:"Only this entity."`
+	Cursor   string  `help:"Go on where an earlier watch has ended."`
+	Existing bool    `help:"Without --cursor: begin with all that is there."`
+	Once     bool    `help:"End when there is no more to tell, instead of waiting."`
+	JSON     bool    `name:"json" help:"Print one JSON object a line: a batch of entities and its cursor."`
+}
+
+// Run implements the subcommand.
+func (c *entitiesWatchCommand) Run(ctx context.Context, std streams) error {
+	if c.ID != nil && *c.ID == "" {
+		return usage("--id is empty: leave it out to watch the whole kind")
+	}
+	cl, closeClient, err := c.client()
+	if err != nil {
+		return err
+	}
+	defer closeClient()
+	types := c.types(ctx)
+	defer types.Close()
+	cursor := ""
+	for batch, failure := range client.Watch(ctx, cl, anyKind(c.Kind), client.WatchOptions{ID: *cmp.Or(c.ID, new("")), Cursor: c.Cursor, Existing: c.Existing}) {
+		if err = failure; err == nil {
+			err = c.print(std.out, catalogjson.Changes{Entities: types.entities(batch.Entities), Cursor: batch.Cursor, CaughtUp: batch.CaughtUp})
+		}
+		if err != nil {
+			break
+		}
+		if cursor = batch.Cursor; batch.CaughtUp {
+			if c.wait.over(); c.Once {
+				break
+			}
+		}
+	}
+	if cursor != "" && !c.JSON {
+		fmt.Fprintf(std.err, "go on with --cursor %s\n", cursor)
+	}
+	if errors.Is(err, context.Canceled) && !c.Once { // the usual end
+		return nil
+	}
+	return err
+}
+
+func (c *entitiesWatchCommand) print(to io.Writer, batch catalogjson.Changes) error {
+	if c.JSON {
+		return json.NewEncoder(to).Encode(batch)
+	}
+	out := bufio.NewWriter(to)
+	for _, e := range batch.Entities {
+		_ = row(out, e.ID, e.Version, stateText(e)) // Flush tells
+	}
+	return out.Flush()
+}

@@ -1,0 +1,102 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"writ/actors/client"
+	"writ/internal/catalogjson"
+)
+
+type entitiesShowCommand struct {
+	target      `embed:""`
+	entityFlags `embed:""`
+
+	Limit   uint32        `default:"20" help:"Length of each list, up to 1000."`
+	Stale   bool          `help:"Let any replica answer, without waiting for the leader."`
+	Timeout time.Duration `help:"How long to keep trying. Default: 60s, or 5s if no node answers at all."`
+	JSON    bool          `name:"json" help:"Print one JSON object."`
+}
+
+// Run implements the subcommand.
+func (c *entitiesShowCommand) Run(ctx context.Context, std streams) error {
+	cl, closeClient, err := c.client()
+	if err != nil {
+		return err
+	}
+	defer closeClient()
+	ctx, cancel := c.within(ctx, c.Timeout)
+	defer cancel()
+	res, err := cl.Show(ctx, c.Kind, c.ID, client.ShowOptions{Limit: c.Limit, Stale: c.Stale})
+	if err != nil {
+		return err
+	}
+	types := c.types(ctx)
+	defer types.Close()
+	h := catalogjson.HistoryOf(res, nil)
+	if state := res.GetEntity().GetState(); state != nil {
+		h.State = types.json(state)
+	}
+	if c.JSON {
+		return printJSON(std.out, h)
+	}
+	err = printHistory(std.out, c.Kind, h)
+	if h.Version == 0 {
+		fmt.Fprintln(std.err, "it has had no command and no event yet; is the id right?")
+	}
+	if len(h.More) > 0 {
+		fmt.Fprintf(std.err, "cut at --limit: %s\n", strings.Join(h.More, ", "))
+	}
+	if h.Sampled {
+		fmt.Fprintln(std.err, "the entity has too many keys to look at all: later commands may be missing")
+	}
+	caveats(std.err, c.Stale, res.GetAge().AsDuration(), 0)
+	return err
+}
+
+func printHistory(out io.Writer, kind string, h catalogjson.History) (err error) {
+	table := newTable(out)
+	line := func(cells ...any) { err = cmp.Or(err, row(table, cells...)) }
+	heading := func(i int, cells ...any) {
+		if i == 0 {
+			line()
+			line(cells...)
+		}
+	}
+	line("entity", kind+"/"+h.ID)
+	line("version", h.Version)
+	line("state", stateText(h.Entity))
+	for _, name := range slices.Sorted(maps.Keys(h.Indexes)) {
+		line("index "+name, h.Indexes[name])
+	}
+	for i, c := range h.Commands {
+		heading(i, "VERSION", "ACCEPTED", "COMMAND", "KEY", "EVENTS", "OUTCOME")
+		line(c.Version, c.AcceptedAt.Format(time.RFC3339), c.Type, cmp.Or(c.Key, fmt.Sprintf("%q", c.KeyBytes)), c.Events, strings.TrimSpace(strings.ToLower(c.State)+" "+c.Reason))
+	}
+	for i, l := range h.Outgoing {
+		heading(i, "EVENTS TO", "EMITTED", "WAITING", "LANE", "NEXT")
+		line(l.Kind+"/"+l.ID, l.Events, l.Waiting, strings.ToLower(l.Status), cmp.Or(l.NextType, "-"))
+	}
+	for i, l := range h.Incoming {
+		heading(i, "EVENTS FROM", "APPLIED")
+		line(l.Kind+"/"+l.ID, l.Events)
+	}
+	for i, t := range h.Timers {
+		heading(i, "TIMER", "MESSAGE", "DUE")
+		due := t.Due.Format(time.RFC3339)
+		if t.Every > 0 {
+			due += fmt.Sprintf(", every %v", time.Duration(t.Every*float64(time.Second)))
+		}
+		if t.Parked {
+			due += ", parked"
+		}
+		line(t.Name, t.Type, due)
+	}
+	return cmp.Or(err, table.Flush())
+}
