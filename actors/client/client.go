@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"sync/atomic"
 	"time"
 	"unicode/utf8"
@@ -48,10 +49,11 @@ func (c *Client) Close() error { return c.nodes.close() }
 // first is where a call begins: at the leader of its entity if that is one of the client's
 // nodes, else at the nodes in turn. No other address is dialled: those by which nodes know
 // each other may mean nothing here.
-func (c *Client) first(ref *writv1.EntityRef) uint64 {
+func (c *Client) first(ctx context.Context, ref *writv1.EntityRef) uint64 {
 	routes := c.nodes.routes.Load()
 	if leaders := routes.GetLeaders(); ref != nil && len(leaders) > 0 {
-		shard := sharding.Locate(uint32(len(leaders)), entity.Ref{Tenant: routes.GetTenant(), Kind: ref.GetKind(), ID: ref.GetId()})
+		tenant := cmp.Or(c.cfg.tenant(ctx), &routes.Tenant)
+		shard := sharding.Locate(uint32(len(leaders)), entity.Ref{Tenant: *tenant, Kind: ref.GetKind(), ID: ref.GetId()})
 		for at, e := range c.nodes.all() {
 			if name := e.name.Load(); name != nil && *name == leaders[shard] {
 				return uint64(at)
@@ -77,6 +79,9 @@ func (c *Client) pick(at uint64) (node *endpoint, next uint64) {
 }
 
 func (c *Config) authorize(ctx context.Context) context.Context {
+	if tenant := c.tenant(ctx); tenant != nil {
+		ctx = metadata.AppendToOutgoingContext(ctx, tenantHeader, url.PathEscape(*tenant))
+	}
 	if c.Token == "" {
 		return ctx
 	}
@@ -124,6 +129,12 @@ func (c *Client) Submit(ctx context.Context, kind, id, key string, command proto
 
 // submit runs a prepared request.
 func (c *Client) submit(ctx context.Context, req *writv1.SubmitRequest) (*Outcome, error) {
+	// In the request too: tenants share a stream, and a node of an older version refuses the
+	// field, where it would overlook the metadata.
+	req.Tenant = c.cfg.tenant(ctx)
+	if err := checkUTF8("tenant", req.GetTenant()); err != nil {
+		return nil, err
+	}
 	k := c.newCall(true, nil)
 	k.command, k.entity = req, req.GetEntity()
 	k.try = func(ctx context.Context, s writv1.EntityServiceClient, opts ...grpc.CallOption) (err error) {

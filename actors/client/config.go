@@ -24,6 +24,8 @@ type Config struct {
 	Addresses []string
 	// Token is sent as bearer token; "" sends none.
 	Token string
+	// Tenant is the one to act for, unless a call has [WithTenant]; "": the token's own.
+	Tenant string
 	// TLS secures the connections; nil: plain text.
 	TLS *tls.Config
 	// CallTimeout bounds a call whose context has no deadline; 0: 60 s.

@@ -18,10 +18,11 @@ var (
 
 // http1 and noTLS are what it says of a connection whose other end speaks otherwise.
 const (
-	http1  = "looked like an HTTP/1.1 header"
-	noTLS  = "first record does not look like a TLS handshake"
-	noALPN = "tls: no application protocol"
-	badCA  = "tls: failed to verify certificate"
+	http1   = "looked like an HTTP/1.1 header"
+	noTLS   = "first record does not look like a TLS handshake"
+	noALPN  = "tls: no application protocol"
+	onlyTLS = "not a settings frame: *http2.GoAwayFrame"
+	badCA   = "tls: failed to verify certificate"
 )
 
 // judgeOther judges the answer of a proxy, or of a server that is no node at all, by
@@ -32,6 +33,8 @@ func judgeOther(e *Error, sent bool) (v verdict, ok bool) {
 		e.Message = "what answers speaks HTTP/1, not gRPC: a node's gRPC port is another one than its HTTP port, and a proxy must speak HTTP/2 to clients"
 	case strings.Contains(e.Message, noTLS):
 		e.Message = "what answers does not speak TLS: connect without it"
+	case strings.Contains(e.Message, onlyTLS):
+		e.Message = "the node requires TLS"
 	case strings.Contains(e.Message, noALPN):
 		e.Message = "what answers speaks HTTP/1 over TLS, not gRPC: a proxy must offer HTTP/2 to clients"
 	case strings.Contains(e.Message, badCA):

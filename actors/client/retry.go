@@ -81,7 +81,7 @@ func (k *call) run(ctx context.Context) error {
 	}
 	k.client.nodes.begin(ctx)
 	var node *endpoint
-	for at := k.client.first(k.entity); ; {
+	for at := k.client.first(ctx, k.entity); ; {
 		k.attempts++
 		node, at = k.client.pick(at)
 		a, v := k.once(ctx, node)

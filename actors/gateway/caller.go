@@ -15,7 +15,7 @@ import (
 
 // Authenticate finds out who calls, from the headers of the call.
 func (s *EntityService) Authenticate(ctx context.Context, header func(name string) []string) (context.Context, Identity, error) {
-	ctx = metadata.NewIncomingContext(ctx, metadata.MD{"authorization": header("authorization"), traceHeader: header(traceHeader)})
+	ctx = metadata.NewIncomingContext(ctx, metadata.MD{"authorization": header("authorization"), TenantHeader: header(TenantHeader), traceHeader: header(traceHeader)})
 	id, err := s.credentials.Authenticate(ctx)
 	return ctx, id, err
 }

@@ -81,7 +81,7 @@ func find[Req question, Res any](ctx context.Context, s *CatalogService, req Req
 
 // check finds out who asks, and whether the names are sound.
 func (s *CatalogService) check(ctx context.Context, req proto.Message, of subject) (tenant string, err error) {
-	id, err := s.door.credentials.Authenticate(ctx)
+	id, err := s.door.credentials.Allow(ctx, Read, of.GetKind())
 	if err != nil {
 		return "", err
 	}

@@ -2,15 +2,16 @@ package gateway
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
+	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
-	"unicode/utf8"
 
 	"google.golang.org/grpc/metadata"
 
@@ -18,144 +19,136 @@ import (
 	"writ/internal/userjson"
 )
 
-// DefaultTenant is the tenant of every caller of a node without a token table.
-const DefaultTenant = "default"
-
-const tenantBytes = 64
-
-// Identity is who calls.
-type Identity struct {
-	Tenant string
-	// Admin may use the operators' service.
-	Admin bool
-}
+// TenantHeader names the tenant of a call, with escapes as in a URL: metadata is ASCII.
+const TenantHeader = "writ-tenant"
 
 // Credentials turn a bearer token into an identity. They are safe for concurrent use.
 type Credentials struct {
-	path  string // of the table, if it comes from a file
-	table atomic.Pointer[tokenTable]
+	anybody Identity // while there is no table
+	table   atomic.Pointer[tokenTable]
 }
 
-// tokenTable has the SHA-256 of each token. Looking a hash up takes a time that tells
-// nothing about the tokens.
-type tokenTable map[[sha256.Size]byte]Identity
+type tokenTable struct {
+	// Looking a hash up takes a time that tells nothing about the tokens.
+	byHash   map[[sha256.Size]byte]Identity
+	hash     [sha256.Size]byte // of all that it means
+	replaced chan struct{}
+}
 
-// OpenCredentials take every caller for an admin of tenant "default": for
+// OpenCredentials give every caller all rights until they get a table: for
 // development, or where the network itself keeps strangers out.
-func OpenCredentials() *Credentials { return &Credentials{} }
+func OpenCredentials() *Credentials {
+	return &Credentials{anybody: Identity{Name: "anybody", Tenant: DefaultTenant, own: DefaultTenant, Rights: tokenRights(), Tenants: []string{allTenants}}}
+}
 
-// LoadCredentials reads a token table from a file; see [ParseCredentials].
-func LoadCredentials(path string) (*Credentials, error) {
-	c := &Credentials{path: path}
-	if _, err := c.Reload(); err != nil {
+// ParseCredentials makes credentials that [Credentials.Use] a table.
+func ParseCredentials(data []byte) (*Credentials, error) {
+	c := new(Credentials)
+	if err := c.Use(data); err != nil {
 		return nil, err
 	}
 	return c, nil
 }
 
-// Reload reads the file again and tells how many tokens it has. If it cannot be used
-// the tokens stay as they are: a typing mistake must not lock everybody out.
-func (c *Credentials) Reload() (tokens int, err error) {
-	if c.path == "" {
-		return 0, errors.New("there is no token table: start the node with --tokens")
-	}
-	data, err := os.ReadFile(c.path)
-	if err != nil {
-		return 0, fmt.Errorf("read token table: %w", err)
-	}
-	read, err := ParseCredentials(data)
-	if err != nil {
-		return 0, fmt.Errorf("token table %s: %w", c.path, err)
-	}
-	table := read.table.Load()
-	c.table.Store(table)
-	return len(*table), nil
-}
-
-// ParseCredentials reads a token table, a JSON object whose names are tokens:
+// Use takes a token table, a JSON object whose names are tokens:
 //
-//	{"token-a": "tenant-a", "token-o": {"tenant": "tenant-a", "admin": true}}
+//	{"token-a": "tenant-a", "token-o": {"name": "on-call", "tenant": "tenant-a", "may": ["lanes"]}}
 //
-// A tenant is 1 to 64 bytes. Errors never quote a token.
-func ParseCredentials(data []byte) (*Credentials, error) {
+// After an error the tokens stay as they are: a typing mistake must not lock everybody
+// out. Errors never quote a token.
+func (c *Credentials) Use(data []byte) error {
 	data, err := userjson.Object(data)
 	if err != nil {
-		return nil, fmt.Errorf("%w; it looks so: {\"token\": \"tenant\"}", err)
+		return fmt.Errorf("%w; it looks so: {\"token\": \"tenant\"}", err)
 	}
 	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.DisallowUnknownFields()
 	if _, err := dec.Token(); err != nil { // the {
-		return nil, err
+		return err
 	}
-	table := tokenTable{}
-	for line := 1; dec.More(); line++ {
-		name, err := dec.Token()
-		if err != nil {
-			return nil, fmt.Errorf("entry %d: not JSON", line)
-		}
-		token, _ := name.(string)
-		var id identityJSON
-		if err := dec.Decode(&id); err != nil {
-			return nil, fmt.Errorf("entry %d: the value must be a tenant or {\"tenant\": …, \"admin\": true}", line)
-		}
-		if err := table.add(token, Identity(id)); err != nil {
-			return nil, fmt.Errorf("entry %d: %w", line, err)
+	table := &tokenTable{byHash: map[[sha256.Size]byte]Identity{}, replaced: make(chan struct{})}
+	for dec.More() {
+		if err := table.add(dec); err != nil {
+			return fmt.Errorf("entry %d: %w", len(table.byHash)+1, err)
 		}
 	}
-	if len(table) == 0 {
-		return nil, errors.New("it holds no token")
+	if len(table.byHash) == 0 {
+		return errors.New("it holds no token")
 	}
-	c := new(Credentials)
-	c.table.Store(&table)
-	return c, nil
+	var lines []string
+	for hash, id := range table.byHash {
+		lines = append(lines, fmt.Sprintf("%x %q %q %q %q", hash, id.Tenant, id.Rights, id.Kinds, id.Tenants))
+	}
+	slices.Sort(lines)
+	table.hash = sha256.Sum256([]byte(strings.Join(lines, "\n")))
+	if old := c.table.Swap(table); old != nil {
+		close(old.replaced)
+	}
+	return nil
 }
 
-func (t tokenTable) add(token string, id Identity) error {
-	switch {
+func (t *tokenTable) add(dec *json.Decoder) error {
+	var value json.RawMessage
+	name, err := dec.Token()
+	if err != nil || dec.Decode(&value) != nil {
+		return errors.New("not JSON")
+	}
+	token, _ := name.(string)
+	hash := sha256.Sum256([]byte(token))
+	id, err := parseIdentity(value)
+	switch _, twice := t.byHash[hash]; {
+	case err != nil:
+		return err
 	case token == "":
 		return errors.New("the token is empty")
 	case strings.TrimSpace(token) != token: // no caller could ever send it
 		return errors.New("the token begins or ends with a space: remove it")
-	case strings.TrimSpace(id.Tenant) != id.Tenant: // another tenant, with nothing in it
-		return fmt.Errorf("the tenant %q begins or ends with a space: remove it", id.Tenant)
-	}
-	if id.Tenant == "" || len(id.Tenant) > tenantBytes || !utf8.ValidString(id.Tenant) {
-		return fmt.Errorf("the tenant must be 1 to %d bytes", tenantBytes)
-	}
-	hash := sha256.Sum256([]byte(token))
-	if _, twice := t[hash]; twice {
+	case twice:
 		return errors.New("the token is already in an earlier entry")
+	case id.Name == token:
+		return errors.New("the name is the token itself, and operators see names: choose another")
+	case id.Name == "": // not by its hash, from which a weak token could be guessed
+		id.Name = fmt.Sprintf("entry %d (%s)", len(t.byHash)+1, id.Tenant)
 	}
-	t[hash] = id
+	t.byHash[hash] = id
 	return nil
 }
 
-// identityJSON is an identity as a tenant's name or as an object.
-type identityJSON Identity
-
-func (id *identityJSON) UnmarshalJSON(data []byte) error {
-	if err := json.Unmarshal(data, &id.Tenant); err == nil {
-		return nil
+// Tokens counts them. The hash is the same for tables that allow the same, nil without a table.
+func (c *Credentials) Tokens() (count int, hash []byte) {
+	if table := c.table.Load(); table != nil {
+		return len(table.byHash), table.hash[:]
 	}
-	var object struct {
-		Tenant string `json:"tenant"`
-		Admin  bool   `json:"admin"`
-	}
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(&object); err != nil {
-		return err
-	}
-	*id = identityJSON{Tenant: object.Tenant, Admin: object.Admin}
-	return nil
+	return 0, nil
 }
 
-// Authenticate finds out who makes the gRPC call of ctx. The error is an
-// *[entity.Error] with reason UNAUTHENTICATED.
+// Authenticate finds out who makes the gRPC call of ctx, and in which tenant. The error is
+// an *[entity.Error]: UNAUTHENTICATED, or DENIED or INVALID for the tenant that it names.
 func (c *Credentials) Authenticate(ctx context.Context) (Identity, error) {
+	id, err := c.bearer(ctx)
+	named := metadata.ValueFromIncomingContext(ctx, TenantHeader)
+	if err != nil || len(named) == 0 {
+		return id, err
+	}
+	tenant, err := url.PathUnescape(named[0])
+	if err != nil || len(named) > 1 {
+		return Identity{}, entity.Errorf(entity.Invalid, "send one %s, with %% and what is not ASCII escaped as in a URL", TenantHeader)
+	}
+	return id.naming(tenant)
+}
+
+// Allow authenticates a call, and refuses it unless the caller may do this to entities of a kind.
+func (c *Credentials) Allow(ctx context.Context, right Right, kind string) (Identity, error) {
+	id, err := c.Authenticate(ctx)
+	if err != nil {
+		return id, err
+	}
+	return id, id.Allow(right, kind)
+}
+
+func (c *Credentials) bearer(ctx context.Context) (Identity, error) {
 	table := c.table.Load()
 	if table == nil {
-		return Identity{Tenant: DefaultTenant, Admin: true}, nil
+		return c.anybody, nil
 	}
 	values := metadata.ValueFromIncomingContext(ctx, "authorization")
 	if len(values) == 0 {
@@ -170,7 +163,7 @@ func (c *Credentials) Authenticate(ctx context.Context) (Identity, error) {
 		return Identity{}, entity.Errorf(entity.Unauthenticated,
 			"the authorization must read \"Bearer TOKEN\"; other schemes are not known here")
 	}
-	id, ok := (*table)[sha256.Sum256([]byte(strings.TrimSpace(token)))]
+	id, ok := table.byHash[sha256.Sum256([]byte(strings.TrimSpace(token)))]
 	if !ok {
 		return Identity{}, entity.Errorf(entity.Unauthenticated,
 			"the token is not known here: check it, or have it added to the token table of every node")
@@ -178,16 +171,19 @@ func (c *Credentials) Authenticate(ctx context.Context) (Identity, error) {
 	return id, nil
 }
 
-// Admin authenticates the call of ctx and refuses it unless the caller may use
-// the operators' service.
-func (c *Credentials) Admin(ctx context.Context) error {
-	id, err := c.Authenticate(ctx)
-	if err != nil {
-		return err
+// awaitLoss returns the refusal as soon as a new table takes a right from the caller, and nil
+// when the context ends.
+func (c *Credentials) awaitLoss(ctx context.Context, right Right) error {
+	for {
+		table := c.table.Load()
+		id, err := c.Authenticate(ctx)
+		if err = cmp.Or(err, id.allow(right)); err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-table.replaced:
+		}
 	}
-	if !id.Admin {
-		return entity.Errorf(entity.Denied,
-			"this call is for operators: use a token whose entry in the token table says \"admin\": true")
-	}
-	return nil
 }

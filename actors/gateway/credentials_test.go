@@ -2,8 +2,6 @@ package gateway_test
 
 import (
 	"context"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -19,30 +17,35 @@ import (
 func TestParseCredentials(t *testing.T) {
 	t.Parallel()
 	tests := map[string]struct{ table, problem string }{
-		"short form":    {`{"secret-a": "a", "secret-b": "b"}`, ""},
-		"long form":     {`{"secret-a": {"tenant": "a", "admin": true}}`, ""},
-		"empty":         {`{}`, "no token"},
-		"not an object": {`["secret-a"]`, "JSON object"},
-		"nothing":       {``, "it is empty"},
-		"cut off":       {`{"secret-a": "a"`, "ends too early"},
-		"mark at start": {"\ufeff" + `{"secret-a": "a"}`, ""},
-		"comma":         {"{\n\"secret-a\": \"a\",\n}", "a comma too many, line 3"},
-		"UTF-16":        {"\xff\xfe{\x00\"\x00t\x00\"\x00:\x00\"\x00a\x00\"\x00}\x00", ""},
-		"trailing":      {`{"secret-a": "a"} {}`, "follows"},
-		"twice":         {`{"secret-a": "a", "secret-a": "b"}`, "entry 2: the token is already in an earlier entry"},
-		"empty token":   {`{"": "a"}`, "token is empty"},
-		"spaced token":  {`{"secret-a ": "a"}`, "entry 1: the token begins or ends with a space"},
-		"spaced tenant": {`{"secret-b": "b", "secret-a": {"tenant": "\u00a0a"}}`, "entry 2: the tenant"},
-		"empty tenant":  {`{"secret-a": ""}`, "1 to 64 bytes"},
-		"long tenant":   {`{"secret-a": "` + strings.Repeat("t", 65) + `"}`, "1 to 64 bytes"},
-		"number":        {`{"secret-a": 7}`, "must be a tenant"},
-		"unknown field": {`{"secret-a": {"tenant": "a", "root": true}}`, "must be a tenant"},
+		"short form":     {`{"secret-a": "a", "secret-b": "b"}`, ""},
+		"long form":      {`{"secret-a": {"tenant": "a", "admin": true}}`, ""},
+		"empty":          {`{}`, "no token"},
+		"not an object":  {`["secret-a"]`, "JSON object"},
+		"nothing":        {``, "it is empty"},
+		"cut off":        {`{"secret-a": "a"`, "ends too early"},
+		"mark at start":  {"\ufeff" + `{"secret-a": "a"}`, ""},
+		"comma":          {"{\n\"secret-a\": \"a\",\n}", "a comma too many, line 3"},
+		"UTF-16":         {"\xff\xfe{\x00\"\x00t\x00\"\x00:\x00\"\x00a\x00\"\x00}\x00", ""},
+		"trailing":       {`{"secret-a": "a"} {}`, "follows"},
+		"twice":          {`{"secret-a": "a", "secret-a": "b"}`, "entry 2: the token is already in an earlier entry"},
+		"empty token":    {`{"": "a"}`, "token is empty"},
+		"spaced token":   {`{"secret-a ": "a"}`, "entry 1: the token begins or ends with a space"},
+		"spaced tenant":  {`{"secret-b": "b", "secret-a": {"tenant": "\u00a0a"}}`, "entry 2: the tenant"},
+		"empty tenant":   {`{"secret-a": ""}`, "1 to 64 bytes"},
+		"long tenant":    {`{"secret-a": "` + strings.Repeat("t", 65) + `"}`, "1 to 64 bytes"},
+		"limited":        {`{"secret-a": {"name": "n", "tenant": "a", "may": ["read"], "kinds": ["k"], "tenants": ["b"]}}`, ""},
+		"no such right":  {`{"secret-a": {"tenant": "a", "may": ["nodes"]}}`, "there is no right"},
+		"no rights":      {`{"secret-a": {"tenant": "a", "may": []}}`, "is empty"},
+		"no kinds":       {`{"secret-a": {"tenant": "a", "kinds": []}}`, "must name kinds"},
+		"admin and may":  {`{"secret-a": {"tenant": "a", "admin": true, "may": ["read"]}}`, "gives all rights"},
+		"view of a kind": {`{"secret-a": {"tenant": "a", "may": ["lanes"], "kinds": ["k"]}}`, "two tokens"},
+		"named as it is": {`{"secret-a": {"tenant": "a", "name": "secret-a"}}`, "the token itself"},
+		"number":         {`{"secret-a": 7}`, "must be a tenant"},
+		"unknown field":  {`{"secret-a": {"tenant": "a", "root": true}}`, "must be a tenant"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			path := filepath.Join(t.TempDir(), "tokens.json")
-			must(t, os.WriteFile(path, []byte(tt.table), 0o600))
-			_, err := gateway.LoadCredentials(path)
+			_, err := gateway.ParseCredentials([]byte(tt.table))
 			if tt.problem == "" {
 				must(t, err)
 				return
@@ -54,41 +57,6 @@ func TestParseCredentials(t *testing.T) {
 				t.Errorf("the error quotes a token: %v", err)
 			}
 		})
-	}
-	if _, err := gateway.LoadCredentials(filepath.Join(t.TempDir(), "none")); err == nil {
-		t.Error("no file, no error")
-	}
-}
-
-// TestReload: a table is exchanged as a whole, or not at all.
-func TestReload(t *testing.T) {
-	t.Parallel()
-	path := filepath.Join(t.TempDir(), "tokens.json")
-	write := func(table string) { must(t, os.WriteFile(path, []byte(table), 0o600)) }
-	write(`{"old": "a"}`)
-	creds, err := gateway.LoadCredentials(path)
-	must(t, err)
-	known := func(token string, want bool) {
-		t.Helper()
-		ctx := metadata.NewIncomingContext(t.Context(), metadata.Pairs("authorization", "Bearer "+token))
-		if _, err := creds.Authenticate(ctx); (err == nil) != want {
-			t.Errorf("token %s: %v", token, err)
-		}
-	}
-	known("old", true)
-	write(`{"old": "a", "new"`)
-	if _, err := creds.Reload(); err == nil {
-		t.Error("half a table was taken")
-	}
-	known("old", true)
-	write(`{"new": "a", "more": "b"}`)
-	if n, err := creds.Reload(); n != 2 || err != nil {
-		t.Errorf("%d tokens, %v", n, err)
-	}
-	known("old", false)
-	known("new", true)
-	if _, err := gateway.OpenCredentials().Reload(); err == nil {
-		t.Error("nothing was read, and no error")
 	}
 }
 

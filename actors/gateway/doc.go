@@ -18,7 +18,8 @@
 //     had it fell silent, and another one has taken over (decision 0016).
 //   - Texts are cut at 2 KiB, details are bounded, so that the trailers of an
 //     error fit the 8 KiB that the strictest gRPC clients accept.
-//   - The tenant comes from the credential and from nowhere else.
+//   - The tenant is the credential's, or one that the credential may name.
+//   - Each method needs the right that rights.go lists for it; others are denied.
 //   - Strings of protobuf are UTF-8, and gRPC refuses others before a service
 //     sees them. So kinds and ids are UTF-8. An idempotency key that is not goes
 //     into idempotency_key_bytes or the metadata idempotency-key-bin.

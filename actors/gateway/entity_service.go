@@ -73,7 +73,7 @@ func NewEntityService(cfg EntityConfig) (*EntityService, error) {
 // with the handler's code; replays of either kind carry metadata
 // "idempotency-replayed: true", in the header and in the trailer.
 func (s *EntityService) Submit(ctx context.Context, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
-	id, err := s.credentials.Authenticate(ctx)
+	id, err := s.sender(ctx, req)
 	if err != nil {
 		return nil, s.status(err)
 	}
@@ -88,6 +88,19 @@ func (s *EntityService) Submit(ctx context.Context, req *writv1.SubmitRequest) (
 		return nil, rejectionError(answer)
 	}
 	return answer, nil
+}
+
+// sender finds out who sends a command, for which tenant, and whether that is allowed.
+func (s *EntityService) sender(ctx context.Context, req *writv1.SubmitRequest) (Identity, error) {
+	id, err := s.credentials.Authenticate(ctx)
+	if err == nil && req.Tenant != nil {
+		id, err = id.naming(req.GetTenant())
+		req.Tenant = nil // it travels beside the request, where leaders of every version find it
+	}
+	if err != nil {
+		return id, err
+	}
+	return id, id.Allow(Write, req.GetEntity().GetKind())
 }
 
 // submit is one command, from a call or from a stream.
@@ -143,7 +156,7 @@ func (s *EntityService) forward(ctx context.Context, tenant, traceparent string,
 
 // Read returns an entity's state or the answer to a query.
 func (s *EntityService) Read(ctx context.Context, req *writv1.ReadRequest) (*writv1.ReadResponse, error) {
-	id, err := s.credentials.Authenticate(ctx)
+	id, err := s.credentials.Allow(ctx, Read, req.GetEntity().GetKind())
 	if err != nil {
 		return nil, s.status(err)
 	}
@@ -169,7 +182,7 @@ func (s *EntityService) Read(ctx context.Context, req *writv1.ReadRequest) (*wri
 
 // Outcome tells what became of an idempotency key. It is linearizable.
 func (s *EntityService) Outcome(ctx context.Context, req *writv1.OutcomeRequest) (*writv1.OutcomeResponse, error) {
-	return s.outcome(ctx, req, func(call *nodev1.ForwardRequest, checked *writv1.OutcomeRequest) {
+	return s.outcome(ctx, Read, req, func(call *nodev1.ForwardRequest, checked *writv1.OutcomeRequest) {
 		call.Call = &nodev1.ForwardRequest_Outcome{Outcome: checked}
 	})
 }
@@ -177,15 +190,15 @@ func (s *EntityService) Outcome(ctx context.Context, req *writv1.OutcomeRequest)
 // Cancel makes sure that a key that has not executed never will. If it has, the
 // answer is its outcome.
 func (s *EntityService) Cancel(ctx context.Context, req *writv1.OutcomeRequest) (*writv1.OutcomeResponse, error) {
-	return s.outcome(ctx, req, func(call *nodev1.ForwardRequest, checked *writv1.OutcomeRequest) {
+	return s.outcome(ctx, Write, req, func(call *nodev1.ForwardRequest, checked *writv1.OutcomeRequest) {
 		call.Call = &nodev1.ForwardRequest_Cancel{Cancel: checked}
 	})
 }
 
-func (s *EntityService) outcome(ctx context.Context, req *writv1.OutcomeRequest,
+func (s *EntityService) outcome(ctx context.Context, right Right, req *writv1.OutcomeRequest,
 	set func(*nodev1.ForwardRequest, *writv1.OutcomeRequest),
 ) (*writv1.OutcomeResponse, error) {
-	id, err := s.credentials.Authenticate(ctx)
+	id, err := s.credentials.Allow(ctx, right, req.GetEntity().GetKind())
 	if err != nil {
 		return nil, s.status(err)
 	}

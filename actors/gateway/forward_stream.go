@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/entity"
 	"writ/internal/mux"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -55,6 +56,7 @@ func (p *Peers) Forward(ctx context.Context, node string, req *nodev1.ForwardReq
 type forwardService struct {
 	nodev1.UnimplementedForwardServiceServer
 	node     *NodeService
+	secret   *NodeSecret
 	stopping <-chan struct{}
 }
 
@@ -66,6 +68,10 @@ func (s forwardService) ForwardStream(stream nodev1.ForwardService_ForwardStream
 func (forwardService) request() *nodev1.ForwardStreamRequest { return new(nodev1.ForwardStreamRequest) }
 
 func (s forwardService) answer(ctx context.Context, req *nodev1.ForwardStreamRequest) (proto.Message, error) {
+	// For each call: a key that is removed must not live on in its streams.
+	if s.secret.check(ctx) != nil {
+		return nil, entity.Errorf(entity.NotExecuted, "the gossip key of the node that took the call has been removed on the leader: see \"writ security status\"")
+	}
 	answer, err := s.node.Forward(ctx, req.GetCall())
 	return &nodev1.ForwardStreamResponse{Tag: req.GetTag(), Answer: answer, Error: status.Convert(err).Proto()}, nil
 }

@@ -52,8 +52,24 @@ func (p *Peers) Guarantee(ctx context.Context, node string, req *nodev1.Guarante
 	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Guarantee)
 }
 
+// OwnKeys asks which certificates, keys and tokens a node uses.
+func (p *Peers) OwnKeys(ctx context.Context, node string, req *nodev1.OwnKeysRequest) (*nodev1.NodeKeys, error) {
+	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.OwnKeys)
+}
+
+// NoteOrders asks the leader of the meta group to write to the audit log.
+func (p *Peers) NoteOrders(ctx context.Context, node string, req *nodev1.NoteOrdersRequest) (*nodev1.NoteOrdersResponse, error) {
+	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.NoteOrders)
+}
+
 func invoke[Req, Resp any](ctx context.Context, pool *Pool, node string, t traffic, req *Req,
 	method func(nodev1.NodeServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error),
+) (*Resp, error) {
+	return invokeOf(ctx, pool, node, t, req, nodev1.NewNodeServiceClient, method)
+}
+
+func invokeOf[Client, Req, Resp any](ctx context.Context, pool *Pool, node string, t traffic, req *Req,
+	service func(grpc.ClientConnInterface) Client, method func(Client, context.Context, *Req, ...grpc.CallOption) (*Resp, error),
 ) (*Resp, error) {
 	l, err := pool.acquire(node, t)
 	if err != nil {
@@ -61,7 +77,7 @@ func invoke[Req, Resp any](ctx context.Context, pool *Pool, node string, t traff
 	}
 	defer pool.release(l)
 	callCtx, sent := withSent(ctx)
-	resp, err := method(nodev1.NewNodeServiceClient(l.conn), callCtx, req)
+	resp, err := method(service(l.conn), callCtx, req)
 	if err != nil {
 		return nil, FromStatus(ctx, err, sent.Load())
 	}

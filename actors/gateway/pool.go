@@ -10,12 +10,12 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/stats"
 
 	"writ/actors/entity"
+	"writ/internal/tlsnet"
 )
 
 // Addresses tells where a node's gRPC port is, at the moment of asking.
@@ -53,8 +53,8 @@ const (
 // PoolConfig says how to connect to other nodes.
 type PoolConfig struct {
 	Addresses Addresses
-	// Credentials of the connections; nil: plain text.
-	Credentials credentials.TransportCredentials
+	// Network makes the connections; nil: plain text.
+	Network *tlsnet.Network
 	// Secret is shown with every call; nil: none.
 	Secret *NodeSecret
 	Limits Limits
@@ -99,12 +99,8 @@ func NewPool(cfg PoolConfig) (*Pool, error) {
 	if err := cfg.Limits.Validate(); err != nil {
 		return nil, err
 	}
-	creds := cfg.Credentials
-	if creds == nil {
-		creds = insecure.NewCredentials()
-	}
 	options := []grpc.DialOption{
-		grpc.WithTransportCredentials(creds),
+		grpc.WithTransportCredentials(insecure.NewCredentials()), // TLS lies below gRPC
 		grpc.WithNoProxy(),
 		grpc.WithDisableRetry(), // the router decides what is safe to repeat
 		grpc.WithDisableServiceConfig(),
@@ -124,6 +120,9 @@ func NewPool(cfg PoolConfig) (*Pool, error) {
 			MinConnectTimeout: dialTimeout,
 		}),
 	}
+	if cfg.Network != nil {
+		options = append(options, grpc.WithContextDialer(cfg.Network.Dial))
+	}
 	if cfg.Secret != nil {
 		options = append(options, grpc.WithPerRPCCredentials(cfg.Secret))
 	}
@@ -142,6 +141,21 @@ func (p *Pool) Close() error {
 		errs = append(errs, l.close())
 	}
 	return errors.Join(errs...)
+}
+
+// Renew has further calls make new connections, which show the present certificate and secret.
+// Calls in progress end on the old ones.
+func (p *Pool) Renew() {
+	p.mu.Lock()
+	var old []*link
+	for _, l := range p.links {
+		l.retired, l.users, old = true, l.users+1, append(old, l)
+	}
+	clear(p.links)
+	p.mu.Unlock()
+	for _, l := range old {
+		p.release(l)
+	}
 }
 
 // acquire finds or makes the connection to a node. The error says that nothing

@@ -5,14 +5,11 @@ import (
 	"errors"
 	"log/slog"
 	"net"
-	"runtime/debug"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/health"
@@ -20,7 +17,6 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 
-	"writ/actors/entity"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -40,16 +36,16 @@ const (
 	connectionWindow = 4 << 20
 )
 
-// ServerConfig holds what a [Server] needs. All fields but Secret and TLS must be set.
+// ServerConfig holds what a [Server] needs. All fields but Secret, Orders and Observe must be set.
 type ServerConfig struct {
 	Entity *EntityService
 	Node   *NodeService
-	// Credentials guard the operators' service: its callers must be admins.
+	// Credentials say which rights a caller has.
 	Credentials *Credentials
 	// Secret guards the service between nodes; nil: every caller counts as a node.
 	Secret *NodeSecret
-	// TLS of the port; nil: plain text.
-	TLS    credentials.TransportCredentials
+	// Orders is the audit log.
+	Orders Orders
 	Limits Limits
 	Logger *slog.Logger
 	// Observe may be nil.
@@ -84,7 +80,7 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	}
 	writv1.RegisterEntityServiceServer(s.grpc, cfg.Entity)
 	nodev1.RegisterNodeServiceServer(s.grpc, cfg.Node)
-	nodev1.RegisterForwardServiceServer(s.grpc, forwardService{node: cfg.Node, stopping: stopping})
+	nodev1.RegisterForwardServiceServer(s.grpc, forwardService{node: cfg.Node, secret: cfg.Secret, stopping: stopping})
 	grpc_health_v1.RegisterHealthServer(s.grpc, s.health)
 	for _, service := range []string{"", writv1.EntityService_ServiceDesc.ServiceName} {
 		s.SetServing(service, false)
@@ -96,8 +92,8 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 }
 
 func options(cfg ServerConfig) []grpc.ServerOption {
-	guard := guard{credentials: cfg.Credentials, secret: cfg.Secret, log: cfg.Logger}
-	opts := []grpc.ServerOption{
+	guard := guard{credentials: cfg.Credentials, secret: cfg.Secret, orders: cfg.Orders, log: cfg.Logger}
+	return []grpc.ServerOption{
 		grpc.ForceServerCodecV2(lenientCodec{encoding.GetCodecV2(proto.Name)}),
 		grpc.MaxRecvMsgSize(cfg.Limits.Message),
 		grpc.MaxSendMsgSize(cfg.Limits.Message),
@@ -113,10 +109,6 @@ func options(cfg ServerConfig) []grpc.ServerOption {
 		grpc.ChainUnaryInterceptor(guard.unary),
 		grpc.ChainStreamInterceptor(guard.stream),
 	}
-	if cfg.TLS != nil {
-		opts = append(opts, grpc.Creds(cfg.TLS))
-	}
-	return opts
 }
 
 // Registrar is for services of the composition root, before Serve.
@@ -162,54 +154,4 @@ func (s *Server) Shutdown(ctx context.Context) {
 		s.grpc.Stop()
 		<-done
 	}
-}
-
-// guard stands before every handler: it admits operators and nodes to their
-// services and answers for handlers that panic.
-type guard struct {
-	credentials *Credentials
-	secret      *NodeSecret
-	log         *slog.Logger
-}
-
-func (g guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (resp any, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			resp, err = nil, ToStatus(recovered(g.log, info.FullMethod, p))
-		}
-	}()
-	if err := g.allow(ctx, info.FullMethod); err != nil {
-		return nil, ToStatus(err)
-	}
-	return handler(ctx, req)
-}
-
-func (g guard) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = ToStatus(recovered(g.log, info.FullMethod, p))
-		}
-	}()
-	if err := g.allow(stream.Context(), info.FullMethod); err != nil {
-		return ToStatus(err)
-	}
-	return handler(srv, stream)
-}
-
-func (g guard) allow(ctx context.Context, method string) error {
-	service, _, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
-	switch service {
-	case nodev1.AdminService_ServiceDesc.ServiceName:
-		return g.credentials.Admin(ctx)
-	case nodev1.NodeService_ServiceDesc.ServiceName, nodev1.ForwardService_ServiceDesc.ServiceName:
-		return g.secret.check(ctx)
-	}
-	return nil
-}
-
-// recovered is the answer for a handler that panicked. Nobody knows how far it
-// had come, so the outcome is unknown.
-func recovered(log *slog.Logger, method string, p any) error {
-	log.Error("call panicked", slog.String("method", method), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
-	return entity.Errorf(entity.OutcomeUnknown, "unexpected trouble in the node, see its log: retry with the same key")
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -223,9 +221,7 @@ func TestWhatGetsItsOwnCall(t *testing.T) {
 
 func TestStreamsAreGuarded(t *testing.T) {
 	t.Parallel()
-	tokens := filepath.Join(t.TempDir(), "tokens.json")
-	must(t, os.WriteFile(tokens, []byte(`{"old": "acme"}`), 0o600))
-	credentials, err := gateway.LoadCredentials(tokens)
+	credentials, err := gateway.ParseCredentials([]byte(`{"old": "acme"}`))
 	must(t, err)
 	secret, err := gateway.NewNodeSecret([]byte("sixteen bytes!!!"))
 	must(t, err)
@@ -239,9 +235,7 @@ func TestStreamsAreGuarded(t *testing.T) {
 		t.Errorf("a stream without the nodes' secret: %v", err)
 	}
 
-	must(t, os.WriteFile(tokens, []byte(`{"new": "acme"}`), 0o600))
-	_, err = credentials.Reload()
-	must(t, err)
+	must(t, credentials.Use([]byte(`{"new": "acme"}`)))
 	_, err = w.submit(ctx(t), "k", 0)
 	if e, ok := errors.AsType[*client.Error](err); !ok || e.Unknown || e.Reason != client.ReasonUnauthenticated {
 		t.Errorf("a withdrawn token on an open stream: %v", err)

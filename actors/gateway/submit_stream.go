@@ -44,7 +44,7 @@ func (submitCalls) request() *writv1.SubmitRequest { return new(writv1.SubmitReq
 
 func (c submitCalls) answer(ctx context.Context, req *writv1.SubmitRequest) (proto.Message, error) {
 	// For each command: a token that is withdrawn must not live on in its streams.
-	id, err := c.service.credentials.Authenticate(ctx)
+	id, err := c.service.sender(ctx, req)
 	if err != nil {
 		return nil, err
 	}

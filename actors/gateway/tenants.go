@@ -17,7 +17,7 @@ func (c *Credentials) LookAlikes() (tenants []string) {
 		return nil
 	}
 	seen := map[string]string{}
-	for _, id := range *table {
+	for _, id := range table.byHash {
 		plain := strings.Map(func(r rune) rune {
 			if unicode.IsLetter(r) || unicode.IsDigit(r) {
 				return unicode.ToLower(r)

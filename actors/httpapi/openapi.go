@@ -63,6 +63,10 @@ func (s schemas) operation(def *entity.Definition, rt route, name string, h *ent
 	for _, name := range rt.parameters {
 		parameters = append(parameters, parameter(name))
 	}
+	parameters = append(parameters, object{
+		"name": "Writ-Tenant", "in": "header", "schema": typed("string"),
+		"description": "The tenant to act for, escaped as in a URL, if the token may name others than its own.",
+	})
 	answer := object{"reply": object{}}
 	switch {
 	case h == nil:

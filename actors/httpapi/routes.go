@@ -46,9 +46,10 @@ func (rt route) messages(def *entity.Definition) (names []string, find func(stri
 // call is a request that is checked, but for its body.
 type call struct {
 	options
-	tenant, key string
-	entity      *writv1.EntityRef
-	handler     *entity.Handler // nil for a read of the state
+	caller  gateway.Identity
+	key     string
+	entity  *writv1.EntityRef
+	handler *entity.Handler // nil for a read of the state
 }
 
 const paths = "commands go to POST /v1/{kind}/{id}/{command}, reads to GET /v1/{kind}/{id}, with a / in an id written as %2F; GET /v1/openapi.json lists all calls"
@@ -86,7 +87,7 @@ func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error 
 	if err != nil {
 		return err
 	}
-	c.tenant = id.Tenant
+	c.caller = id
 	return rt.serve(a, w, r.WithContext(ctx), c)
 }
 
@@ -131,11 +132,14 @@ func (a *API) check(r *http.Request, rt route, parts []string) (*call, error) {
 }
 
 func (a *API) submit(w http.ResponseWriter, r *http.Request, c *call) error {
+	if err := c.caller.Allow(gateway.Write, c.entity.GetKind()); err != nil {
+		return err
+	}
 	command, err := a.message(r, c.handler)
 	if err != nil {
 		return err
 	}
-	res, err := a.cfg.Service.SubmitAs(r.Context(), c.tenant, &writv1.SubmitRequest{
+	res, err := a.cfg.Service.SubmitAs(r.Context(), c.caller.Tenant, &writv1.SubmitRequest{
 		Entity: c.entity, IdempotencyKey: c.key, Command: command, IssuedAt: c.issuedAt, IfVersion: c.ifVersion, NoWait: c.noWait,
 	})
 	if err != nil {

@@ -34,8 +34,9 @@ type Config struct {
 	// Cluster is the name of the cluster, required: members with another name do
 	// not hear each other. At most 255 bytes.
 	Cluster string
-	// Key encrypts gossip if set: 16, 24 or 32 bytes.
-	Key []byte
+	// Keys have 16, 24 or 32 bytes. The first encrypts gossip, and each decrypts it. An empty
+	// one stands for plain text.
+	Keys [][]byte
 	// Bind is the address to listen on, UDP and TCP. Port 0 takes a free one.
 	Bind string
 	// Advertise is the host:port at which others reach this node. Empty: the
@@ -87,10 +88,10 @@ func (c Config) Validate() error {
 	if c.Cluster == "" || len(c.Cluster) > memberlist.LabelMaxSize {
 		errs = append(errs, fmt.Errorf("the cluster's name must have 1 to %d bytes", memberlist.LabelMaxSize))
 	}
-	switch len(c.Key) {
-	case 0, 16, 24, 32:
-	default:
-		errs = append(errs, fmt.Errorf("the gossip key must have 16, 24 or 32 bytes, not %d", len(c.Key)))
+	for _, key := range c.Keys {
+		if !isPlain(key) && memberlist.ValidateKey(key) != nil {
+			errs = append(errs, fmt.Errorf("the gossip key must have 16, 24 or 32 bytes, not %d", len(key)))
+		}
 	}
 	if c.RejoinInterval < 0 {
 		errs = append(errs, errors.New("the rejoin interval is negative"))

@@ -9,6 +9,7 @@ import (
 	"log"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -45,6 +46,7 @@ type Gossip struct {
 	established atomic.Bool // the name is this process's
 	beaten      atomic.Bool // the name is another process's
 
+	keyring  memberlist.Keyring
 	otherKey sync.Map // of gossip addresses whose last answer could not be decrypted
 
 	cancel context.CancelFunc
@@ -100,7 +102,7 @@ func create(ctx context.Context, c Config) (*Gossip, error) {
 		self.GRPC, self.HTTP, self.Raft = atHost(self.GRPC, host), atHost(self.HTTP, host), atHost(self.Raft, host)
 		g.table = newTable(self, strangerLife*c.RejoinInterval)
 		g.queue = &memberlist.TransmitLimitedQueue{RetransmitMult: 3, NumNodes: g.size}
-		err = g.describe(self)
+		err = errors.Join(g.describe(self), g.UseKeys(c.Keys))
 	}
 	if err == nil {
 		g.list, err = memberlist.Create(g.settings(t, logger))
@@ -121,7 +123,9 @@ func (g *Gossip) settings(t *transport, logger *log.Logger) *memberlist.Config {
 	m.AdvertiseAddr, m.AdvertisePort = g.address.Addr().String(), int(g.address.Port())
 	m.BindAddr, m.BindPort = m.AdvertiseAddr, m.AdvertisePort
 	m.Label = g.config.Cluster
-	m.SecretKey = g.config.Key
+	m.Keyring = &g.keyring
+	plain := slices.IndexFunc(g.config.Keys, isPlain)
+	m.GossipVerifyOutgoing, m.GossipVerifyIncoming = plain != 0, plain < 0
 	m.Logger = logger
 	m.Delegate, m.Events, m.Alive, m.Merge, m.Conflict = d, d, d, d, d
 	// A node that is back at another address takes its name over as soon as its

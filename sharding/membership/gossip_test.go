@@ -106,15 +106,15 @@ func TestMembersFindEachOther(t *testing.T) {
 func TestKeyAndClusterNameSeparate(t *testing.T) {
 	t.Parallel()
 	a := config("a")
-	a.Key = []byte("0123456789abcdef")
+	a.Keys = [][]byte{[]byte("0123456789abcdef")}
 	ga := start(t, a)
 	stranger := config("b", addr(ga))
 	gb := start(t, stranger)
 	other := config("c", addr(ga))
-	other.Key, other.Cluster = a.Key, "other"
+	other.Keys, other.Cluster = a.Keys, "other"
 	gc := start(t, other)
 	friend := config("d", addr(ga))
-	friend.Key = a.Key
+	friend.Keys = a.Keys
 	gd := start(t, friend)
 	await(t, gd, "two members", sees(gd, "a", "d"))
 	await(t, ga, "two members", sees(ga, "a", "d"))
@@ -341,7 +341,7 @@ func TestPortInUse(t *testing.T) {
 
 func TestConfigErrorsNameEverything(t *testing.T) {
 	t.Parallel()
-	_, err := Start(Config{Key: []byte("short"), Bind: "nowhere", Advertise: "x", Join: []string{"y"}, RejoinInterval: -1})
+	_, err := Start(Config{Keys: [][]byte{[]byte("short")}, Bind: "nowhere", Advertise: "x", Join: []string{"y"}, RejoinInterval: -1})
 	for _, word := range []string{"name must", "incarnation", "cluster's name", "key must", "nowhere", "advertised", "seed \"y\"", "negative"} {
 		if err == nil || !strings.Contains(err.Error(), word) {
 			t.Errorf("%q is missing in %v", word, err)

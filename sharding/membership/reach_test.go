@@ -10,10 +10,10 @@ func TestKeysThatDifferAreNamed(t *testing.T) {
 	const one, other = "0123456789abcdef", "fedcba9876543210"
 	for _, keys := range [][2]string{{one, other}, {one, ""}, {"", one}} {
 		c := config("a")
-		c.Key = []byte(keys[0])
+		c.Keys = [][]byte{[]byte(keys[0])}
 		a := start(t, c)
 		c = config("b", addr(a))
-		c.Key, c.tune = []byte(keys[1]), nil
+		c.Keys, c.tune = [][]byte{[]byte(keys[1])}, nil
 		b := start(t, c)
 		settled(t, b)
 		for _, voters := range [][]string{nil, {"a", "b"}} {

@@ -30,7 +30,7 @@ func (l *benchLoad) sendFile(ctx context.Context) (begin time.Time, seconds floa
 		return begin, 0, err
 	}
 	run := &fileRun{std: streams{io.Discard, io.Discard}, submitCommand: &submitCommand{
-		target: l.config.target, Timeout: client.DefaultCallTimeout, fileFlags: fileFlags{File: f.Name(), Clients: l.config.Clients},
+		tenantTarget: tenantTarget{target: l.config.target}, Timeout: client.DefaultCallTimeout, fileFlags: fileFlags{File: f.Name(), Clients: l.config.Clients},
 	}}
 	begin = time.Now()
 	if err := run.run(ctx); err != nil {

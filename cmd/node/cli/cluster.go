@@ -62,6 +62,9 @@ func (c *clusterStatusCommand) Run(ctx context.Context, std streams) error {
 	}
 	fmt.Fprintf(std.out, "cluster %s, %s, %s, replication %d, meta leader %s (as %s sees it)\n",
 		s.GetClusterId(), count(len(s.GetMeta().GetNodes()), "node"), count(len(s.GetMeta().GetShards()), "shard"), s.GetMeta().GetReplication(), or(s.GetMetaLeader(), "unknown"), s.GetNode())
+	for _, remark := range s.GetSecurity() {
+		fmt.Fprintf(std.out, "security: %s\n", oneLine(remark))
+	}
 	fmt.Fprintf(std.out, "%s\n%s\n", formatLine(s), restoredLine(s.GetMeta()))
 	if err := printNodes(std.out, s); err != nil {
 		return err

@@ -202,7 +202,7 @@ func unready(r node.Readiness) string {
 
 // start starts all nodes at once: none of them can form the cluster alone.
 func (c *devCommand) start(ctx context.Context, kinds definers, logs io.Writer, level slog.Leveler) (readyFile, []*node.Node, error) {
-	if c.Tokens != "" && c.GossipKey == "" { // all nodes are here: none needs to be told
+	if c.Tokens != "" && c.GossipKey == "" && c.GossipKeyFile == "" { // all nodes are here: none needs to be told
 		c.GossipKey = base64.StdEncoding.EncodeToString([]byte(rand.Text())[:16])
 	}
 	var (
@@ -218,7 +218,7 @@ func (c *devCommand) start(ctx context.Context, kinds definers, logs io.Writer, 
 		ready.Nodes = append(ready.Nodes, readyNode{ID: id, GRPC: at(0), HTTP: at(1), Gossip: at(2), Raft: at(3), PID: os.Getpid()})
 		configs = append(configs, node.Config{
 			ID: id, Dir: filepath.Join(c.Dir, id), GRPC: at(0), HTTP: at(1), Gossip: at(2), Raft: at(3), Web: c.web(webFlags{API: "on"}),
-			Cluster: c.Cluster, GossipKey: c.GossipKey, Tokens: c.Tokens, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
+			Cluster: c.Cluster, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
 			Kinds: kinds, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
 			Logger: c.logger(logs, id, level),
 		})

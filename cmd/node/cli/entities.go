@@ -30,7 +30,7 @@ type anyKind = entity.Name[proto.Message]
 
 // selectionFlags say which entities are meant.
 type selectionFlags struct {
-	target `embed:""`
+	tenantTarget `embed:""`
 
 	Kind    string        `required:"" help:"Kind of the entities, e.g. account."`
 	Prefix  string        `help:"Only those whose id begins with this."`
@@ -207,7 +207,7 @@ func (m *messageTypes) entities(list []client.Entity[proto.Message]) []catalogjs
 }
 
 type entitiesWatchCommand struct {
-	target `embed:""`
+	tenantTarget `embed:""`
 
 	Kind     string  `required:"" help:"Kind of the entities, e.g. account."`
 	ID       *string `name:"id" help:"Only this entity."`

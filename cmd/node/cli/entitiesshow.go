@@ -15,8 +15,8 @@ import (
 )
 
 type entitiesShowCommand struct {
-	target      `embed:""`
-	entityFlags `embed:""`
+	tenantTarget `embed:""`
+	entityFlags  `embed:""`
 
 	Limit   uint32        `default:"20" help:"Length of each list, up to 1000."`
 	Stale   bool          `help:"Let any replica answer, without waiting for the leader."`

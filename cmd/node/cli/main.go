@@ -37,6 +37,7 @@ type commands struct {
 
 	Entities entitiesCommand `cmd:"" help:"List, count, show and watch entities."`
 	Contract contractCommand `cmd:"" help:"Show what the cluster promises and whether it holds, or change its values."`
+	Security securityCommand `cmd:"" help:"Compare the keys of all nodes, show who ordered what, or what a token may do."`
 	Explain  explainCommand  `cmd:"" help:"Explain what became of a key, an event or an entity, and what it waits for."`
 
 	New     newCommand     `cmd:"" help:"Write a small project with kinds of its own, which runs as it is."`

@@ -87,7 +87,7 @@ func (k keyFlags) print(std streams, types *messageTypes, res *client.KeyOutcome
 
 // outcomeCommand tells what became of a key.
 type outcomeCommand struct {
-	target         `embed:""`
+	tenantTarget   `embed:""`
 	keyFlags       `embed:""`
 	helpOfStatuses `embed:""`
 }
@@ -112,7 +112,7 @@ func (c *outcomeCommand) Run(ctx context.Context, std streams) error {
 
 // cancelCommand forbids a key.
 type cancelCommand struct {
-	target         `embed:""`
+	tenantTarget   `embed:""`
 	keyFlags       `embed:""`
 	helpOfStatuses `embed:""`
 }

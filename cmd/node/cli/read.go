@@ -11,7 +11,7 @@ import (
 
 // readCommand prints an entity's state.
 type readCommand struct {
-	target         `embed:""`
+	tenantTarget   `embed:""`
 	entityFlags    `embed:""`
 	helpOfStatuses `embed:""`
 

@@ -30,6 +30,7 @@ type serveCommand struct {
 	Join         []string `env:"WRIT_JOIN" help:"Gossip addresses of other nodes, host:port."`
 	Zone         string   `type:"word" env:"WRIT_ZONE" help:"Zone of this node; replicas are spread over zones."`
 	webFlags     `embed:""`
+	certFlags    `embed:""`
 	browserFlags `embed:""`
 	clusterFlags `embed:""`
 	FreeMinMB    uint64        `name:"free-min-mb" default:"256" env:"WRIT_FREE_MIN_MB" help:"Free space of the data disk, MiB, below which the node takes no commands and hands its leaderships over."`
@@ -44,13 +45,14 @@ type serveCommand struct {
 
 // clusterFlags are settings that all nodes share.
 type clusterFlags struct {
-	Cluster   string        `type:"word" env:"WRIT_CLUSTER" help:"Name of the cluster, the same on all its nodes; nodes with another one are kept out. Needed by serve; dev takes \"dev\"."`
-	GossipKey string        `type:"word" env:"WRIT_GOSSIP_KEY" help:"Key that encrypts gossip, 16, 24 or 32 bytes in base64."`
-	Tokens    string        `env:"WRIT_TOKENS" type:"path" help:"JSON file of bearer tokens, {\"TOKEN\": \"TENANT\"} or, for operators, {\"TOKEN\": {\"tenant\": \"TENANT\", \"admin\": true}}; read at start, and again on SIGHUP. Without it every caller is an operator of tenant \"default\"."`
-	Secrets   string        `env:"WRIT_SECRETS" type:"path" placeholder:"DIR" help:"Folder with the secrets of sinks and sources: \"secret:NAME\" in a definition stands for the content of the file NAME."`
-	Shards    uint32        `env:"WRIT_SHARDS" help:"Number of shards; fixed when the cluster forms. Default: 8."`
-	Window    time.Duration `env:"WRIT_WINDOW" help:"Least time for which idempotency keys are remembered. Default for a new cluster: 24h. Later the contract holds, which \"writ contract set\" changes."`
-	RetryFor  time.Duration `name:"retry-horizon" env:"WRIT_RETRY_HORIZON" help:"For how long clients may retry one key, at most a window. Default for a new cluster: 1m. Later the contract holds, which \"writ contract set\" changes."`
+	Cluster       string        `type:"word" env:"WRIT_CLUSTER" help:"Name of the cluster, the same on all its nodes; nodes with another one are kept out. Needed by serve; dev takes \"dev\"."`
+	GossipKey     string        `type:"word" env:"WRIT_GOSSIP_KEY" help:"Key that encrypts gossip, 16, 24 or 32 bytes in base64."`
+	GossipKeyFile string        `env:"WRIT_GOSSIP_KEY_FILE" type:"path" placeholder:"FILE" help:"File with gossip keys, one on each line: the first is used, and all are taken. Read again when it changes."`
+	Tokens        string        `env:"WRIT_TOKENS" type:"path" help:"JSON file of bearer tokens, {\"TOKEN\": \"TENANT\"} or, for operators, {\"TOKEN\": {\"tenant\": \"TENANT\", \"admin\": true}}; docs/security.md has more rights. Read again when it changes. Without it every caller is an operator of tenant \"default\"."`
+	Secrets       string        `env:"WRIT_SECRETS" type:"path" placeholder:"DIR" help:"Folder with the secrets of sinks and sources: \"secret:NAME\" in a definition stands for the content of the file NAME."`
+	Shards        uint32        `env:"WRIT_SHARDS" help:"Number of shards; fixed when the cluster forms. Default: 8."`
+	Window        time.Duration `env:"WRIT_WINDOW" help:"Least time for which idempotency keys are remembered. Default for a new cluster: 24h. Later the contract holds, which \"writ contract set\" changes."`
+	RetryFor      time.Duration `name:"retry-horizon" env:"WRIT_RETRY_HORIZON" help:"For how long clients may retry one key, at most a window. Default for a new cluster: 1m. Later the contract holds, which \"writ contract set\" changes."`
 
 	HeapFloorMB uint32 `name:"heap-floor-mb" default:"128" env:"WRIT_HEAP_FLOOR_MB" help:"Size, MiB, to which the heap may grow before it is collected; at most a quarter of GOMEMLIMIT, or of the container's or machine's memory. With 0, or with GOGC set, Go decides."`
 
@@ -65,6 +67,9 @@ const drainTimeout = 8 * time.Second
 func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) error {
 	if c.Cluster == "" {
 		return usage("--cluster (WRIT_CLUSTER) is missing: give all nodes of one cluster the same name, so that nodes of another one are kept out")
+	}
+	if err := c.checkKeyFile(); err != nil {
+		return err
 	}
 	limits := node.DefaultLimits()
 	if c.Limits != "" {
@@ -87,7 +92,7 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 	config := node.Config{
 		ID: c.ID, Dir: c.Dir, GRPC: c.GRPC, HTTP: c.HTTP, Gossip: c.Gossip, Raft: c.Raft, Advertise: c.Advertise,
 		InitialNodes: c.InitialNodes, Join: c.Join, Zone: c.Zone, Web: c.web(c.webFlags),
-		Cluster: c.Cluster, GossipKey: c.GossipKey, Tokens: c.Tokens, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
+		Cluster: c.Cluster, TLS: node.TLSConfig(c.certFlags), GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
 		FreeMin: min(c.FreeMinMB, math.MaxUint64>>20) << 20, DeadNodeGrace: c.DeadGrace, Limits: limits,
 		Kinds: kinds, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
 		Logger: log,

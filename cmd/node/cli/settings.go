@@ -20,7 +20,7 @@ import (
 
 // secrets are variables that may stand in a file instead, named by the variable with
 // _FILE at its end: what is in the environment is seen by whoever inspects a container.
-var secrets = []string{"WRIT_GOSSIP_KEY", "WRIT_TOKEN"} //nolint:gochecknoglobals // a constant list
+var secrets = []string{"WRIT_TOKEN"} //nolint:gochecknoglobals // a constant list
 
 // readSettings prepares the environment for the parser.
 func readSettings() error {
@@ -51,6 +51,21 @@ func readSettings() error {
 		if err := errors.Join(os.Setenv(name, value), os.Unsetenv(name+"_FILE")); err != nil {
 			return usage("%s_FILE: %s: %w", name, path, err)
 		}
+	}
+	return nil
+}
+
+// checkKeyFile refuses as a wrong command line what readSettings refuses for other secrets.
+func (c clusterFlags) checkKeyFile() error {
+	const flag = "--gossip-key-file (WRIT_GOSSIP_KEY_FILE)"
+	switch info, err := os.Stat(c.GossipKeyFile); {
+	case c.GossipKeyFile == "":
+	case c.GossipKey != "":
+		return usage("--gossip-key (WRIT_GOSSIP_KEY) and %s are both set: leave one out", flag)
+	case err != nil:
+		return usage("%s: %w", flag, err)
+	case info.Mode().IsRegular() && info.Size() <= int64(len("\r\n")):
+		return usage("%s: %s is empty", flag, c.GossipKeyFile)
 	}
 	return nil
 }
@@ -98,7 +113,7 @@ func givenOnce(parsed *kong.Context) error {
 	return nil
 }
 
-// onHangUp reads the token tables of nodes again whenever SIGHUP comes, which ends
+// onHangUp reads the tokens, keys and certificates of nodes again whenever SIGHUP comes, which ends
 // nothing then, until it is told to stop.
 func onHangUp(nodes ...*node.Node) (stop func()) {
 	hangUps := make(chan os.Signal, 1)

@@ -18,7 +18,7 @@ import (
 
 // submitCommand sends one command, or a file of commands with their keys.
 type submitCommand struct {
-	target         `embed:""`
+	tenantTarget   `embed:""`
 	helpOfStatuses `embed:""`
 
 	Kind    string        `help:"Kind of the entity, e.g. account."`

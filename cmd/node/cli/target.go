@@ -32,6 +32,8 @@ type target struct {
 	Token    string   `env:"WRIT_TOKEN" help:"Bearer token, where the cluster asks for one."`
 	tlsFlags `embed:""`
 
+	// tenant is the one that clients name.
+	tenant string
 	// unary: commands share no stream.
 	unary bool
 	wait  *patience
@@ -55,7 +57,7 @@ func (t *target) client() (*client.Client, func(), error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	cl, err := client.New(client.Config{Addresses: t.Addr, Token: t.Token, TLS: secure, Unary: t.unary, Troubled: func(e *client.Error) {
+	cl, err := client.New(client.Config{Addresses: t.Addr, Token: t.Token, Tenant: t.tenant, TLS: secure, Unary: t.unary, Troubled: func(e *client.Error) {
 		t.wait.trouble(inWords(&client.Error{Message: e.Message, Address: e.Address}, ""))
 		if e.Reason == "" && t.unanswered != nil {
 			t.unanswered(e.Attempts)
@@ -68,6 +70,21 @@ func (t *target) client() (*client.Client, func(), error) {
 		t.wait.over()
 		_ = cl.Close()
 	}, nil
+}
+
+// tenantTarget is the target of a subcommand that acts for one tenant.
+type tenantTarget struct {
+	target `embed:""`
+	Tenant *string `placeholder:"TENANT" help:"Act for this tenant instead of the token's own; the token must be allowed to name it."`
+}
+
+func (t *tenantTarget) client() (*client.Client, func(), error) {
+	if t.Tenant != nil {
+		if t.tenant = *t.Tenant; t.tenant == "" { // as from a variable that is not set
+			return nil, nil, usage("--tenant is empty: name one, or leave it out for the token's own")
+		}
+	}
+	return t.target.client()
 }
 
 // within bounds one call by --timeout. Without that flag a cluster has a minute, which

@@ -83,6 +83,7 @@ var (
 	dialling     = regexp.MustCompile(`(Unavailable: )?connection error: desc = "transport: [Ee]rror while dialing: dial tcp(?: ([^ ]+))?: (?:connect: )?([^"]*)"`)
 	dialled      = regexp.MustCompile(`dial tcp [^ ]+: (?:connect: )?`)
 	otherTongue  = regexp.MustCompile(`(Unavailable: )?connection error: desc = "error reading server preface: http2: [^"]*"`)
+	onlyTLS      = regexp.MustCompile(`(Unavailable: )?connection error: desc = "[^"]*not a settings frame: \*http2.GoAwayFrame"|the node requires TLS`)
 	hungUp       = regexp.MustCompile(`no node answers at [^ ]+: (?:EOF|connection reset by peer)`)
 	otherLink    = regexp.MustCompile(`(Unavailable: )?connection error: desc = "(?:transport: |error reading server preface: |read tcp [^ ]+: )*([^"]*)"`)
 )
@@ -95,6 +96,7 @@ func words(message, addr string) string {
 		return fmt.Sprintf("no node answers at %s: %s", or(found[2], addr), found[3]) // a node's own peer has an address of its own
 	})
 	message = dialled.ReplaceAllString(message, "")
+	message = onlyTLS.ReplaceAllString(message, "the node at "+escape(addr)+" requires TLS: give --ca FILE (WRIT_CA), or --tls")
 	message = otherTongue.ReplaceAllString(message, "what answers at "+escape(addr)+" does not speak gRPC: is this a node's gRPC port? Its HTTP port is another one")
 	message = otherLink.ReplaceAllString(message, "no node answers at "+escape(addr)+": $2")
 	message = hungUp.ReplaceAllString(message, "$0 (if it wants TLS, give --tls)")
@@ -113,7 +115,9 @@ func silent(err error) bool {
 	return (st.Code() == codes.Unavailable || st.Code() == codes.DeadlineExceeded) && reasonOf(st) == ""
 }
 
-func speaksOther(err error) bool { return strings.Contains(err.Error(), "does not speak gRPC") }
+func speaksOther(err error) bool {
+	return strings.Contains(err.Error(), "does not speak gRPC") || strings.Contains(err.Error(), "requires TLS")
+}
 
 // noticeAfter is how long a person waits before being told for what.
 const noticeAfter = 2 * time.Second

@@ -48,7 +48,7 @@ func (a *admin) Status(ctx context.Context, _ *nodev1.StatusRequest) (*nodev1.St
 	if p == nil {
 		return res, nil
 	}
-	res.Meta, res.MetaLeader = p.meta.State(), p.meta.Leader()
+	res.Meta, res.MetaLeader, res.Security = withoutAuditLog(p.meta.State()), p.meta.Leader(), n.keyWatch.Remarks()
 	voters, learners := p.meta.Members()
 	res.MetaVoters, res.MetaLearners = serverNodes(voters), serverNodes(learners)
 	for _, placed := range res.GetMeta().GetShards() {

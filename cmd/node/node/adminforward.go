@@ -18,7 +18,7 @@ import (
 
 // hopHeader marks an operator's call that has been forwarded: it goes no further,
 // or two nodes that take each other for the leader would pass it on for ever.
-const hopHeader = "writ-forwarded"
+const hopHeader = gateway.HopHeader
 
 // clientOf connects to a node, carrying the operator's credential along. The
 // node leads what the call is about, a shard or the cluster, as far as it is

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,7 +10,6 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
-	"writ/actors/gateway"
 	"writ/actors/guarantee"
 	"writ/connectors"
 	"writ/internal/fault"
@@ -37,6 +35,10 @@ type Config struct {
 	Cluster      string
 	GossipKey    string
 	Tokens       string
+	// GossipKeyFile has keys that rotate, in place of GossipKey. Like the files of Tokens and
+	// TLS it is read again when it changes.
+	GossipKeyFile string
+	TLS           TLSConfig
 	// Shards counts when this cluster forms; later the cluster's own number holds. 0: 8,
 	// or the cluster's.
 	Shards uint32
@@ -167,33 +169,7 @@ func (c Config) Validate() error {
 	if err := c.checkTraces(); err != nil {
 		errs = append(errs, err)
 	}
-	if _, err := c.gossipKey(); err != nil {
-		errs = append(errs, err)
-	}
-	if c.Tokens != "" && c.GossipKey == "" {
-		errs = append(errs, errors.New("tokens without a gossip key: give all nodes one (head -c 32 /dev/urandom | base64); they prove themselves to each other with it, and without it whoever reaches the gRPC port could speak as a node, for every tenant"))
-	}
-	return errors.Join(errs...)
-}
-
-// nodeSecret is what nodes show each other, nil without a gossip key.
-func (c Config) nodeSecret() (*gateway.NodeSecret, error) {
-	key, err := c.gossipKey()
-	if err != nil || key == nil {
-		return nil, err
-	}
-	return gateway.NewNodeSecret(key)
-}
-
-func (c Config) gossipKey() ([]byte, error) {
-	if c.GossipKey == "" {
-		return nil, nil
-	}
-	key, err := base64.StdEncoding.DecodeString(c.GossipKey)
-	if err != nil || (len(key) != 16 && len(key) != 24 && len(key) != 32) {
-		return nil, errors.New("gossip key: give 16, 24 or 32 random bytes in base64, e.g. from: head -c 32 /dev/urandom | base64")
-	}
-	return key, nil
+	return errors.Join(append(errs, c.keys().Validate())...)
 }
 
 // generationWidth is the slice of log time whose keys are forgotten together.

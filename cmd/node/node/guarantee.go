@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"writ/actors/gateway"
 	"writ/actors/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -15,8 +14,7 @@ import (
 // guaranteeService states the guarantee to clients.
 type guaranteeService struct {
 	writv1.UnimplementedGuaranteeServiceServer
-	node        *Node
-	credentials *gateway.Credentials
+	node *Node
 }
 
 // peerWait is how long another node may take to tell its view.
@@ -24,9 +22,6 @@ const peerWait = 2 * time.Second
 
 // Get implements GuaranteeService: the views of all nodes, put together.
 func (s *guaranteeService) Get(ctx context.Context, req *writv1.GetGuaranteeRequest) (*writv1.Guarantee, error) {
-	if _, err := s.credentials.Authenticate(ctx); err != nil {
-		return nil, gateway.ToStatus(err)
-	}
 	own := s.node.watcher.view()
 	p := s.node.parts()
 	if req.GetLocal() || p == nil {

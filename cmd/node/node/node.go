@@ -18,12 +18,15 @@ import (
 	"writ/actors/crashes"
 	"writ/actors/entity"
 	"writ/actors/gateway"
+	"writ/actors/keys"
+	"writ/actors/orders"
 	"writ/actors/sink"
 	"writ/actors/source"
 	"writ/connectors"
 	"writ/internal/definitions"
 	"writ/internal/format"
 	"writ/internal/system"
+	"writ/internal/tlsnet"
 	"writ/persistence/audit"
 	"writ/persistence/disk"
 	nodev1 "writ/proto/writ/node/v1"
@@ -65,6 +68,9 @@ type Node struct {
 	tracing   *tracing // nil: off
 	// credentials are the callers' tokens.
 	credentials *gateway.Credentials
+	keys        *keys.Set
+	keyWatch    *keys.Watch
+	orders      *orders.Log
 
 	inner     atomic.Pointer[parts] // nil until the cluster is formed
 	placed    atomic.Pointer[placement]
@@ -106,11 +112,12 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel = cancel
-	n.wg.Go(func() { n.check(n.server.Serve(n.listeners.grpc)) })
+	n.wg.Go(func() { n.check(n.server.Serve(n.keys.Network.Listen(n.listeners.grpc, tlsnet.GRPC))) })
 	for _, port := range n.web.ports {
 		bounded := netutil.LimitListener(port.listener, openFilesShare()/len(n.web.ports))
 		n.requests.http(port.server)
-		n.wg.Go(func() { n.check(serveHTTP(port.server, bounded)) })
+		n.keys.Network.Guard(port.server, "/healthz", "/startupz", "/readyz")
+		n.wg.Go(func() { n.check(serveHTTP(port.server, n.keys.Network.Listen(bounded, tlsnet.HTTP))) })
 	}
 	n.wg.Go(func() { n.watchGossip(ctx) })
 	n.wg.Go(func() { n.check(n.form(ctx)) })
@@ -119,6 +126,8 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.sources.Run(ctx) })
 	n.wg.Go(func() { n.catalog.Run(ctx) })
 	n.wg.Go(func() { n.auditor.Run(ctx, cfg.AuditInterval) })
+	n.wg.Go(func() { n.keyWatch.Run(ctx) })
+	n.wg.Go(func() { n.orders.Run(ctx) })
 	n.wg.Go(func() { n.disk.Run(ctx) })
 	n.wg.Go(func() { n.caps.memory.Run(ctx, n.log) })
 	n.wg.Go(func() { n.caps.disk.Run(ctx, n.log) })
@@ -128,6 +137,9 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 
 // open opens everything that does not need a cluster.
 func (n *Node) open() (err error) {
+	if err := n.openKeys(); err != nil {
+		return err
+	}
 	if n.identity, err = cluster.OpenIdentity(n.cfg.Dir, n.cfg.ID); err != nil {
 		return err
 	}
@@ -147,13 +159,6 @@ func (n *Node) open() (err error) {
 	}
 	if err := n.bind(); err != nil {
 		return err
-	}
-	n.credentials = gateway.OpenCredentials()
-	if n.cfg.Tokens != "" {
-		if n.credentials, err = gateway.LoadCredentials(n.cfg.Tokens); err != nil {
-			return err
-		}
-		n.warnOfTenants()
 	}
 	if err := n.openGossip(); err != nil {
 		return err
@@ -181,11 +186,7 @@ func (n *Node) bind() (err error) {
 	return nil
 }
 
-func (n *Node) openGossip() error {
-	key, err := n.cfg.gossipKey()
-	if err != nil {
-		return err
-	}
+func (n *Node) openGossip() (err error) {
 	advertise := ""
 	if n.cfg.Advertise != "" {
 		_, port, err := net.SplitHostPort(n.cfg.Gossip)
@@ -205,7 +206,7 @@ func (n *Node) openGossip() error {
 			Name: n.cfg.ID, Incarnation: n.identity.Incarnation(), ClusterID: clusterID, Zone: n.cfg.Zone,
 			GRPC: n.advertised(n.listeners.grpc), HTTP: n.advertised(n.listeners.http), Raft: n.advertised(n.listeners.raft),
 		},
-		Cluster: n.cfg.Cluster, Key: key, Bind: n.cfg.Gossip, Advertise: advertise, Join: n.cfg.Join, Logger: n.log,
+		Cluster: n.cfg.Cluster, Keys: n.keys.Ring(), Bind: n.cfg.Gossip, Advertise: advertise, Join: n.cfg.Join, Logger: n.log,
 	})
 	return err
 }
@@ -228,11 +229,7 @@ func (n *Node) advertised(l net.Listener) string {
 
 func (n *Node) openGateway() (err error) {
 	limits := n.cfg.Limits.Gateway
-	secret, err := n.cfg.nodeSecret()
-	if err != nil {
-		return err
-	}
-	if n.pool, err = gateway.NewPool(gateway.PoolConfig{Addresses: n.table, Secret: secret, Limits: limits}); err != nil {
+	if n.pool, err = gateway.NewPool(gateway.PoolConfig{Addresses: n.table, Network: n.keys.Network, Secret: n.keys.Secret, Limits: limits}); err != nil {
 		return err
 	}
 	n.peers = gateway.NewPeers(n.pool)
@@ -257,7 +254,7 @@ func (n *Node) openGateway() (err error) {
 	}
 	n.requests = newRequests()
 	if n.server, err = gateway.NewServer(gateway.ServerConfig{
-		Entity: n.entities, Node: nodes, Observe: n.requests.grpc, Credentials: n.credentials, Secret: secret, Limits: limits, Logger: n.log,
+		Entity: n.entities, Node: nodes, Observe: n.requests.grpc, Credentials: n.credentials, Secret: n.keys.Secret, Orders: n.orders, Limits: limits, Logger: n.log,
 	}); err != nil {
 		return err
 	}
@@ -266,11 +263,12 @@ func (n *Node) openGateway() (err error) {
 	n.metrics, n.meter = newMetrics(registry), newMeter(registry)
 	registry.MustRegister(n.requests.total, n.requests.seconds)
 	n.openCaps(registry)
+	n.openSecurity(registry)
 	n.openSinks(registry)
 	n.openSources(registry)
 	n.auditor, n.watcher = audit.New(n.cfg.ID, audited{reporter{n}}, n.log, registry), newWatcher(n)
 	writv1.RegisterCatalogServiceServer(n.server.Registrar(), n.lists)
-	writv1.RegisterGuaranteeServiceServer(n.server.Registrar(), &guaranteeService{node: n, credentials: n.credentials})
+	writv1.RegisterGuaranteeServiceServer(n.server.Registrar(), &guaranteeService{node: n})
 	registry.MustRegister(shardCollector{n}, guaranteeCollector{n}, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "writ_crashes_in_hand", Help: "Commands, queries and events that handlers were working on when a process of this node ended, in the last 24 h before its last start, and that were not done since.",
 	}, func() float64 { return float64(n.hands.Known()) }), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
@@ -290,25 +288,6 @@ func (n *Node) check(err error) {
 	select {
 	case n.failed <- err:
 	default: // one reason is enough
-	}
-}
-
-// ReloadTokens reads the token table again. If it cannot be used, the tokens stay as
-// they are, and the log says why.
-func (n *Node) ReloadTokens() error {
-	tokens, err := n.credentials.Reload()
-	if err != nil {
-		n.log.Error("the token table was not read again; the tokens stay as they are", slog.Any("error", err))
-		return err
-	}
-	n.log.Info("the token table was read again", slog.Int("tokens", tokens))
-	n.warnOfTenants()
-	return nil
-}
-
-func (n *Node) warnOfTenants() {
-	if alike := n.credentials.LookAlikes(); len(alike) > 0 {
-		n.log.Warn("tenants in the token table look alike, but share no entity: spell them the same if they are one", slog.Any("tenants", alike))
 	}
 }
 

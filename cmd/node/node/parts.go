@@ -13,6 +13,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/guarantee"
 	"writ/internal/format"
+	"writ/internal/tlsnet"
 	"writ/persistence/disk"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -116,7 +117,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *parts, err error) {
 	replicas := newReplicas(p, n.table.forget)
 	if p.host, err = replica.NewHost(replica.Config{
 		Node: n.cfg.ID, Incarnation: n.identity.Incarnation(), ClusterID: formed.ClusterID, Dir: n.cfg.Dir, HeldLog: n.identity.HeldData(),
-		Listener: n.listeners.raft, Resolve: n.raftAddress,
+		Listener: n.keys.Network.Listen(n.listeners.raft, tlsnet.Raft), Dial: n.keys.Network.Dial, Resolve: n.raftAddress,
 		OnLease: func(shard uint32, lease *replica.Lease) {
 			n.gossip.Announce(membership.LeaderHint{Shard: shard, Epoch: lease.Epoch(), Term: lease.Term(), Node: n.cfg.ID})
 			replicas.lead(shard, lease)

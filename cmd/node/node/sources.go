@@ -39,9 +39,6 @@ type sourceService struct {
 
 // Status implements SourceService.
 func (s *sourceService) Status(ctx context.Context, req *sourcev1.StatusRequest) (*sourcev1.StatusResponse, error) {
-	if err := s.node.credentials.Admin(ctx); err != nil {
-		return nil, gateway.ToStatus(err)
-	}
 	res, err := s.node.sources.Status(ctx, req)
 	return res, gateway.ToStatus(err)
 }

@@ -79,6 +79,7 @@ func (n *Node) stop(ctx context.Context) error {
 	drained.Go(func() { n.web.drain(calls) })
 	n.server.Shutdown(calls)
 	drained.Wait()
+	_ = n.orders.Flush(calls) // the node's log has them anyway
 	n.step.Store(stepGossip)
 	if err := n.gossip.Leave(leaveTimeout); err != nil {
 		// Nobody heard; they will notice.

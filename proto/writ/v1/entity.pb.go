@@ -216,7 +216,9 @@ type SubmitRequest struct {
 	// they came.
 	IdempotencyKeyBytes []byte `protobuf:"bytes,8,opt,name=idempotency_key_bytes,json=idempotencyKeyBytes,proto3" json:"idempotency_key_bytes,omitempty"`
 	// Only in SubmitStream.
-	Control       *StreamControl `protobuf:"bytes,9,opt,name=control,proto3" json:"control,omitempty"`
+	Control *StreamControl `protobuf:"bytes,9,opt,name=control,proto3" json:"control,omitempty"`
+	// The tenant of this command, in place of that of its call or stream.
+	Tenant        *string `protobuf:"bytes,10,opt,name=tenant,proto3,oneof" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -312,6 +314,13 @@ func (x *SubmitRequest) GetControl() *StreamControl {
 		return x.Control
 	}
 	return nil
+}
+
+func (x *SubmitRequest) GetTenant() string {
+	if x != nil && x.Tenant != nil {
+		return *x.Tenant
+	}
+	return ""
 }
 
 // SubmitResponse is the outcome of a command.
@@ -892,7 +901,7 @@ const file_writ_v1_entity_proto_rawDesc = "" +
 	"\x14writ/v1/entity.proto\x12\awrit.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17google/rpc/status.proto\"/\n" +
 	"\tEntityRef\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\"\x91\x03\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"\xb9\x03\n" +
 	"\rSubmitRequest\x12*\n" +
 	"\x06entity\x18\x01 \x01(\v2\x12.writ.v1.EntityRefR\x06entity\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12.\n" +
@@ -903,8 +912,11 @@ const file_writ_v1_entity_proto_rawDesc = "" +
 	"if_version\x18\x06 \x01(\x04H\x00R\tifVersion\x88\x01\x01\x12\x17\n" +
 	"\ano_wait\x18\a \x01(\bR\x06noWait\x122\n" +
 	"\x15idempotency_key_bytes\x18\b \x01(\fR\x13idempotencyKeyBytes\x120\n" +
-	"\acontrol\x18\t \x01(\v2\x16.writ.v1.StreamControlR\acontrolB\r\n" +
-	"\v_if_version\"\xa2\x02\n" +
+	"\acontrol\x18\t \x01(\v2\x16.writ.v1.StreamControlR\acontrol\x12\x1b\n" +
+	"\x06tenant\x18\n" +
+	" \x01(\tH\x01R\x06tenant\x88\x01\x01B\r\n" +
+	"\v_if_versionB\t\n" +
+	"\a_tenant\"\xa2\x02\n" +
 	"\x0eSubmitResponse\x12*\n" +
 	"\x05reply\x18\x01 \x01(\v2\x14.google.protobuf.AnyR\x05reply\x12\x1a\n" +
 	"\breplayed\x18\x02 \x01(\bR\breplayed\x12;\n" +

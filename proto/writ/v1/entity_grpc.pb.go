@@ -33,7 +33,8 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // EntityService is the door for clients. Every node serves it for every
-// entity; the tenant is taken from the credential, never from a request.
+// entity; the tenant is the token's. A token that may act for others names one in the
+// metadata "writ-tenant", with % and what is not ASCII escaped as in a URL.
 type EntityServiceClient interface {
 	// Submit sends one command. It takes effect once per idempotency key.
 	Submit(ctx context.Context, in *SubmitRequest, opts ...grpc.CallOption) (*SubmitResponse, error)
@@ -115,7 +116,8 @@ func (c *entityServiceClient) Cancel(ctx context.Context, in *OutcomeRequest, op
 // for forward compatibility.
 //
 // EntityService is the door for clients. Every node serves it for every
-// entity; the tenant is taken from the credential, never from a request.
+// entity; the tenant is the token's. A token that may act for others names one in the
+// metadata "writ-tenant", with % and what is not ASCII escaped as in a URL.
 type EntityServiceServer interface {
 	// Submit sends one command. It takes effect once per idempotency key.
 	Submit(context.Context, *SubmitRequest) (*SubmitResponse, error)

@@ -1444,7 +1444,9 @@ type MetaState struct {
 	Sinks   map[string]*Definition `protobuf:"bytes,11,rep,name=sinks,proto3" json:"sinks,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Sources map[string]*Definition `protobuf:"bytes,12,rep,name=sources,proto3" json:"sources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// One for each thing and node, the newest first.
-	Crashes       []*CrashCount `protobuf:"bytes,13,rep,name=crashes,proto3" json:"crashes,omitempty"`
+	Crashes []*CrashCount `protobuf:"bytes,13,rep,name=crashes,proto3" json:"crashes,omitempty"`
+	// Who ordered what; unset before format 3, and in a StatusResponse.
+	AuditLog      *AuditLog `protobuf:"bytes,40,opt,name=audit_log,json=auditLog,proto3" json:"audit_log,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1573,6 +1575,13 @@ func (x *MetaState) GetSources() map[string]*Definition {
 func (x *MetaState) GetCrashes() []*CrashCount {
 	if x != nil {
 		return x.Crashes
+	}
+	return nil
+}
+
+func (x *MetaState) GetAuditLog() *AuditLog {
+	if x != nil {
+		return x.AuditLog
 	}
 	return nil
 }
@@ -2136,8 +2145,10 @@ type StatusResponse struct {
 	// that the process has used.
 	Process        string `protobuf:"bytes,20,opt,name=process,proto3" json:"process,omitempty"`
 	ProcessorNanos int64  `protobuf:"varint,21,opt,name=processor_nanos,json=processorNanos,proto3" json:"processor_nanos,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// What SecurityService.Keys has lately found to be wrong or unfinished.
+	Security      []string `protobuf:"bytes,40,rep,name=security,proto3" json:"security,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -2266,6 +2277,13 @@ func (x *StatusResponse) GetProcessorNanos() int64 {
 		return x.ProcessorNanos
 	}
 	return 0
+}
+
+func (x *StatusResponse) GetSecurity() []string {
+	if x != nil {
+		return x.Security
+	}
+	return nil
 }
 
 // ShardStatus is this node's view of one shard.
@@ -5532,7 +5550,7 @@ var File_writ_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x17google/rpc/status.proto\x1a\x1awrit/node/v1/catalog.proto\x1a\x1ewrit/node/v1/definitions.proto\x1a\x1awrit/node/v1/restore.proto\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\xee\x02\n" +
+	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x17google/rpc/status.proto\x1a\x1awrit/node/v1/catalog.proto\x1a\x1ewrit/node/v1/definitions.proto\x1a\x1awrit/node/v1/restore.proto\x1a\x1bwrit/node/v1/security.proto\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\xee\x02\n" +
 	"\x0eForwardRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -5638,7 +5656,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06shards\x18\x01 \x03(\v2\x19.writ.node.v1.ShardStatusR\x06shards\x12\x1f\n" +
 	"\vmeta_leader\x18\x02 \x01(\tR\n" +
 	"metaLeader\x12!\n" +
-	"\fmeta_version\x18\x03 \x01(\x04R\vmetaVersion\"\xa0\a\n" +
+	"\fmeta_version\x18\x03 \x01(\x04R\vmetaVersion\"\xd5\a\n" +
 	"\tMetaState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -5655,7 +5673,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\brestores\x18# \x03(\v2\x15.writ.node.v1.RestoreR\brestores\x128\n" +
 	"\x05sinks\x18\v \x03(\v2\".writ.node.v1.MetaState.SinksEntryR\x05sinks\x12>\n" +
 	"\asources\x18\f \x03(\v2$.writ.node.v1.MetaState.SourcesEntryR\asources\x122\n" +
-	"\acrashes\x18\r \x03(\v2\x18.writ.node.v1.CrashCountR\acrashes\x1aQ\n" +
+	"\acrashes\x18\r \x03(\v2\x18.writ.node.v1.CrashCountR\acrashes\x123\n" +
+	"\taudit_log\x18( \x01(\v2\x16.writ.node.v1.AuditLogR\bauditLog\x1aQ\n" +
 	"\n" +
 	"NodesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12-\n" +
@@ -5718,7 +5737,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\fbase_version\x18\x01 \x01(\x04R\vbaseVersion\x12+\n" +
 	"\x04next\x18\x02 \x01(\v2\x17.writ.node.v1.MetaStateR\x04next\x12\x16\n" +
 	"\x06format\x18\x03 \x01(\rR\x06format\"\x0f\n" +
-	"\rStatusRequest\"\xe8\x03\n" +
+	"\rStatusRequest\"\x84\x04\n" +
 	"\x0eStatusResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1d\n" +
 	"\n" +
@@ -5738,7 +5757,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"metaVoters\x12#\n" +
 	"\rmeta_learners\x18\f \x03(\tR\fmetaLearners\x12\x18\n" +
 	"\aprocess\x18\x14 \x01(\tR\aprocess\x12'\n" +
-	"\x0fprocessor_nanos\x18\x15 \x01(\x03R\x0eprocessorNanos\"\xdb\x03\n" +
+	"\x0fprocessor_nanos\x18\x15 \x01(\x03R\x0eprocessorNanos\x12\x1a\n" +
+	"\bsecurity\x18( \x03(\tR\bsecurity\"\xdb\x03\n" +
 	"\vShardStatus\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
@@ -6152,27 +6172,28 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*v11.Row)(nil),                   // 90: writ.record.v1.Row
 	(*status.Status)(nil),             // 91: google.rpc.Status
 	(*Restore)(nil),                   // 92: writ.node.v1.Restore
-	(*v11.Ref)(nil),                   // 93: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 94: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 95: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 96: writ.record.v1.Timer
-	(*v1.Guarantee)(nil),              // 97: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 98: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 99: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 100: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 101: writ.node.v1.Definition
-	(*SearchRequest)(nil),             // 102: writ.node.v1.SearchRequest
-	(*ResumeRequest)(nil),             // 103: writ.node.v1.ResumeRequest
-	(*ListDefinitionsRequest)(nil),    // 104: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 105: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 106: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 107: writ.node.v1.CountCallsRequest
-	(*SearchResponse)(nil),            // 108: writ.node.v1.SearchResponse
-	(*ResumeResponse)(nil),            // 109: writ.node.v1.ResumeResponse
-	(*ListDefinitionsResponse)(nil),   // 110: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 111: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 112: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 113: writ.node.v1.CountCallsResponse
+	(*AuditLog)(nil),                  // 93: writ.node.v1.AuditLog
+	(*v11.Ref)(nil),                   // 94: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 95: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 96: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 97: writ.record.v1.Timer
+	(*v1.Guarantee)(nil),              // 98: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 99: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 100: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 101: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 102: writ.node.v1.Definition
+	(*SearchRequest)(nil),             // 103: writ.node.v1.SearchRequest
+	(*ResumeRequest)(nil),             // 104: writ.node.v1.ResumeRequest
+	(*ListDefinitionsRequest)(nil),    // 105: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 106: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 107: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 108: writ.node.v1.CountCallsRequest
+	(*SearchResponse)(nil),            // 109: writ.node.v1.SearchResponse
+	(*ResumeResponse)(nil),            // 110: writ.node.v1.ResumeResponse
+	(*ListDefinitionsResponse)(nil),   // 111: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 112: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 113: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 114: writ.node.v1.CountCallsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
 	84,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
@@ -6198,130 +6219,131 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	78,  // 20: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
 	79,  // 21: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
 	20,  // 22: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	1,   // 23: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
-	24,  // 24: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	80,  // 25: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
-	19,  // 26: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
-	19,  // 27: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	29,  // 28: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	30,  // 29: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	34,  // 30: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	33,  // 31: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	81,  // 32: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	82,  // 33: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	93,  // 34: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	93,  // 35: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	40,  // 36: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	93,  // 37: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	93,  // 38: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	94,  // 39: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	65,  // 40: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	41,  // 41: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	90,  // 42: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	65,  // 43: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	2,   // 44: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	41,  // 45: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	40,  // 46: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	90,  // 47: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	95,  // 48: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	93,  // 49: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	96,  // 50: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	51,  // 51: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	1,   // 52: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	83,  // 53: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	25,  // 54: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	21,  // 55: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	21,  // 56: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	93,  // 57: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	93,  // 58: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	65,  // 59: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	36,  // 60: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	20,  // 61: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	97,  // 62: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	93,  // 63: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	93,  // 64: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	98,  // 65: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	99,  // 66: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	76,  // 67: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	36,  // 68: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	100, // 69: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	93,  // 70: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	94,  // 71: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	90,  // 72: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	22,  // 73: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	101, // 74: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	101, // 75: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	3,   // 76: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	7,   // 77: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	11,  // 78: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	13,  // 79: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	15,  // 80: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	17,  // 81: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	66,  // 82: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	68,  // 83: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	70,  // 84: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	102, // 85: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	27,  // 86: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	31,  // 87: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	35,  // 88: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	37,  // 89: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	39,  // 90: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	55,  // 91: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	57,  // 92: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	59,  // 93: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	103, // 94: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	61,  // 95: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	72,  // 96: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	42,  // 97: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	44,  // 98: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	63,  // 99: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	48,  // 100: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	50,  // 101: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	53,  // 102: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	46,  // 103: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	74,  // 104: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	104, // 105: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	105, // 106: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	106, // 107: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	107, // 108: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	4,   // 109: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	8,   // 110: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	12,  // 111: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	14,  // 112: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	16,  // 113: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	18,  // 114: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	67,  // 115: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	69,  // 116: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	71,  // 117: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	108, // 118: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	28,  // 119: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	32,  // 120: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	36,  // 121: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	38,  // 122: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	41,  // 123: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	56,  // 124: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	58,  // 125: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	60,  // 126: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	109, // 127: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	62,  // 128: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	73,  // 129: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	43,  // 130: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	45,  // 131: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	64,  // 132: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	49,  // 133: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	52,  // 134: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	54,  // 135: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	47,  // 136: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	75,  // 137: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	110, // 138: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	111, // 139: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	112, // 140: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	113, // 141: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	109, // [109:142] is the sub-list for method output_type
-	76,  // [76:109] is the sub-list for method input_type
-	76,  // [76:76] is the sub-list for extension type_name
-	76,  // [76:76] is the sub-list for extension extendee
-	0,   // [0:76] is the sub-list for field type_name
+	93,  // 23: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	1,   // 24: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
+	24,  // 25: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
+	80,  // 26: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	19,  // 27: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
+	19,  // 28: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
+	29,  // 29: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	30,  // 30: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	34,  // 31: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	33,  // 32: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	81,  // 33: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	82,  // 34: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	94,  // 35: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	94,  // 36: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	40,  // 37: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	94,  // 38: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	94,  // 39: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	95,  // 40: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	65,  // 41: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	41,  // 42: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	90,  // 43: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	65,  // 44: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	2,   // 45: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	41,  // 46: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	40,  // 47: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	90,  // 48: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	96,  // 49: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	94,  // 50: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	97,  // 51: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	51,  // 52: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	1,   // 53: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	83,  // 54: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	25,  // 55: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	21,  // 56: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	21,  // 57: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	94,  // 58: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	94,  // 59: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	65,  // 60: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	36,  // 61: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	20,  // 62: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	98,  // 63: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	94,  // 64: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	94,  // 65: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	99,  // 66: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	100, // 67: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	76,  // 68: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	36,  // 69: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	101, // 70: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	94,  // 71: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	95,  // 72: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	90,  // 73: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	22,  // 74: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	102, // 75: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	102, // 76: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	3,   // 77: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	7,   // 78: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	11,  // 79: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	13,  // 80: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	15,  // 81: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	17,  // 82: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	66,  // 83: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	68,  // 84: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	70,  // 85: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	103, // 86: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	27,  // 87: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	31,  // 88: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	35,  // 89: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	37,  // 90: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	39,  // 91: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	55,  // 92: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	57,  // 93: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	59,  // 94: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	104, // 95: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	61,  // 96: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	72,  // 97: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	42,  // 98: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	44,  // 99: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	63,  // 100: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	48,  // 101: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	50,  // 102: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	53,  // 103: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	46,  // 104: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	74,  // 105: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	105, // 106: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	106, // 107: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	107, // 108: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	108, // 109: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	4,   // 110: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	8,   // 111: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	12,  // 112: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	14,  // 113: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	16,  // 114: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	18,  // 115: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	67,  // 116: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	69,  // 117: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	71,  // 118: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	109, // 119: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	28,  // 120: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	32,  // 121: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	36,  // 122: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	38,  // 123: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	41,  // 124: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	56,  // 125: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	58,  // 126: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	60,  // 127: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	110, // 128: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	62,  // 129: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	73,  // 130: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	43,  // 131: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	45,  // 132: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	64,  // 133: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	49,  // 134: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	52,  // 135: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	54,  // 136: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	47,  // 137: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	75,  // 138: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	111, // 139: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	112, // 140: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	113, // 141: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	114, // 142: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	110, // [110:143] is the sub-list for method output_type
+	77,  // [77:110] is the sub-list for method input_type
+	77,  // [77:77] is the sub-list for extension type_name
+	77,  // [77:77] is the sub-list for extension extendee
+	0,   // [0:77] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
@@ -6332,6 +6354,7 @@ func file_writ_node_v1_node_proto_init() {
 	file_writ_node_v1_catalog_proto_init()
 	file_writ_node_v1_definitions_proto_init()
 	file_writ_node_v1_restore_proto_init()
+	file_writ_node_v1_security_proto_init()
 	file_writ_node_v1_node_proto_msgTypes[0].OneofWrappers = []any{
 		(*ForwardRequest_Submit)(nil),
 		(*ForwardRequest_Read)(nil),

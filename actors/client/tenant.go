@@ -1,0 +1,23 @@
+package client
+
+import "context"
+
+const tenantHeader = "writ-tenant"
+
+type tenantKey struct{}
+
+// WithTenant makes all calls with this context act for a tenant, so that one client serves
+// many. The token must list it under "tenants" in the token table, or the calls are DENIED. An
+// empty name is INVALID: it never stands for the token's own tenant.
+func WithTenant(ctx context.Context, tenant string) context.Context {
+	return context.WithValue(ctx, tenantKey{}, &tenant)
+}
+
+// tenant is the one that a call names, nil for the token's own.
+func (c *Config) tenant(ctx context.Context) *string {
+	named, _ := ctx.Value(tenantKey{}).(*string)
+	if named == nil && c.Tenant != "" {
+		return &c.Tenant
+	}
+	return named
+}

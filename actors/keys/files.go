@@ -1,0 +1,62 @@
+package keys
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+)
+
+// settle is how long changed files must stay as they are: somebody may be writing them.
+const settle = 50 * time.Millisecond
+
+// files are used together or not at all.
+type files struct {
+	what  string
+	paths []string
+	use   func(contents [][]byte) error
+
+	used    [][]byte
+	problem error // of the last look
+}
+
+// look uses the files if they have changed. Those that were refused are tried again: a
+// certificate may have become valid.
+func (f *files) look() (changed bool, err error) {
+	contents, err := f.read()
+	if err == nil && slices.EqualFunc(contents, f.used, bytes.Equal) {
+		return false, nil
+	}
+	for moving := f.used != nil; moving; {
+		<-time.After(settle)
+		before := contents
+		contents, err = f.read()
+		moving = !slices.EqualFunc(contents, before, bytes.Equal)
+	}
+	if err == nil {
+		err = f.use(contents)
+	}
+	if err != nil {
+		return false, fmt.Errorf("%s %s: %w", f.what, strings.Join(f.paths, ", "), err)
+	}
+	f.used = contents
+	return true, nil
+}
+
+func (f *files) read() (contents [][]byte, err error) {
+	for i, path := range f.paths {
+		// A pipe, as in --tokens <(…), can be read only once; a second try may hang.
+		if info, err := os.Stat(path); err == nil && info.Mode()&os.ModeNamedPipe != 0 && f.used != nil {
+			contents = append(contents, f.used[i])
+			continue
+		}
+		content, err := os.ReadFile(path)
+		if err != nil {
+			return nil, err
+		}
+		contents = append(contents, content)
+	}
+	return contents, nil
+}

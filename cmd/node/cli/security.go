@@ -1,0 +1,148 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+type securityCommand struct {
+	Status securityStatusCommand `cmd:"" help:"Compare the certificates, gossip keys and tokens of all nodes; exit 1 unless they agree."`
+	Log    securityLogCommand    `cmd:"" help:"Show the audit log: who ordered what."`
+	Whoami whoamiCommand         `cmd:"" help:"Show what a token may do."`
+}
+
+// askSecurity asks the first node that answers.
+func askSecurity[Req, Resp any](ctx context.Context, t *target, req *Req,
+	call func(nodev1.SecurityServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error),
+) (res *Resp, err error) {
+	_, closeConn, err := t.connect(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		res, err = call(nodev1.NewSecurityServiceClient(conn), ctx, req)
+		return err
+	})
+	if err == nil {
+		closeConn()
+	}
+	return res, err
+}
+
+type securityStatusCommand struct {
+	statusFlags `embed:""`
+	Wait        time.Duration `help:"Keep asking for this long until all nodes agree."`
+}
+
+// Run implements the subcommand.
+func (c *securityStatusCommand) Run(ctx context.Context, std streams) error {
+	for over := time.Now().Add(c.Wait); ; <-time.After(connectPause) {
+		res, err := askSecurity(ctx, &c.target, &nodev1.KeysRequest{}, nodev1.SecurityServiceClient.Keys)
+		switch {
+		case err != nil:
+		case len(res.GetProblems()) > 0 && time.Now().Before(over):
+			continue
+		case c.JSON:
+			err = printMessage(std.out, res)
+		default:
+			err = printKeys(std.out, res)
+		}
+		if err == nil && len(res.GetProblems()) > 0 {
+			return errSilent
+		}
+		return err
+	}
+}
+
+func printKeys(w io.Writer, res *nodev1.KeysResponse) error {
+	table := newTable(w)
+	fmt.Fprintln(table, "NODE\tTLS\tPLAIN\tCERTIFICATE\tEXPIRES\tISSUER\tTRUSTS\tGOSSIP KEYS\tTOKENS")
+	for _, n := range res.GetNodes() {
+		if n.GetTls() == "" { // a problem names it
+			continue
+		}
+		plain, expires := "all", "-"
+		if n.GetExpires() != 0 {
+			plain, expires = fmt.Sprint(n.GetPlainConnections()), time.Unix(n.GetExpires(), 0).UTC().Format(time.RFC3339)
+		}
+		if err := row(table, n.GetNode(), n.GetTls(), plain, or(n.GetCertificate(), "-"), expires, or(n.GetIssuer(), "-"),
+			or(strings.Join(n.GetAuthorities(), ","), "-"), or(strings.Join(n.GetGossipKeys(), ","), "-"), n.GetTokens()); err != nil {
+			return err
+		}
+	}
+	fmt.Fprintln(table)
+	if len(res.GetProblems()) == 0 {
+		fmt.Fprintln(table, "all nodes agree")
+	}
+	for _, remark := range slices.Concat(res.GetProblems(), res.GetUnfinished()) {
+		fmt.Fprintln(table, oneLine(remark))
+	}
+	return table.Flush()
+}
+
+type securityLogCommand struct {
+	statusFlags `embed:""`
+	Who         string `help:"Only orders of the token with this name."`
+	Limit       uint32 `default:"100" help:"At most this many entries, the newest first; 0: all."`
+}
+
+// Run implements the subcommand.
+func (c *securityLogCommand) Run(ctx context.Context, std streams) error {
+	res, err := askSecurity(ctx, &c.target, &nodev1.ListOrdersRequest{Who: c.Who, Limit: c.Limit}, nodev1.SecurityServiceClient.ListOrders)
+	if err != nil {
+		return err
+	}
+	if c.JSON {
+		return printMessage(std.out, res)
+	}
+	table := newTable(std.out)
+	fmt.Fprintln(table, "TIME\tWHO\tFROM\tNODE\tORDER\tOUTCOME\tCALLS\tREQUEST")
+	for _, o := range res.GetOrders() {
+		cells := []any{time.Unix(0, o.GetFirst()).UTC().Format(time.RFC3339), or(o.GetWho(), "(no known token)"), o.GetFrom(), o.GetNode(), o.GetMethod(), o.GetOutcome(), o.GetCount()}
+		requests := o.GetRequests()
+		if len(requests) == 0 {
+			requests = []string{"-"}
+		} else if more := o.GetCount() - uint64(len(requests)); more > 0 {
+			requests = append(requests, fmt.Sprintf("and %d more: see the log of %s", more, o.GetNode()))
+		}
+		for _, request := range requests {
+			if err := row(table, append(cells, request)...); err != nil {
+				return err
+			}
+			cells = slices.Repeat([]any{""}, len(cells))
+		}
+	}
+	if res.GetMore() > 0 {
+		fmt.Fprintf(table, "%d more: --limit 0 shows all\n", res.GetMore())
+	}
+	if res.GetDropped() > 0 {
+		fmt.Fprintf(table, "%d had to make room, and are only in the nodes' logs\n", res.GetDropped())
+	}
+	return table.Flush()
+}
+
+type whoamiCommand struct {
+	statusFlags `embed:""`
+}
+
+// Run implements the subcommand.
+func (c *whoamiCommand) Run(ctx context.Context, std streams) error {
+	id, err := askSecurity(ctx, &c.target, &nodev1.WhoAmIRequest{}, nodev1.SecurityServiceClient.WhoAmI)
+	if err != nil {
+		return err
+	}
+	if c.JSON {
+		return printMessage(std.out, id)
+	}
+	list := func(items []string, empty string) string { return oneLine(or(strings.Join(items, ", "), empty)) }
+	fmt.Fprintf(std.out, "name     %s\ntenant   %s\nmay      %s\nkinds    %s\ntenants  %s\n",
+		oneLine(id.GetName()), oneLine(id.GetTenant()), list(id.GetMay(), ""), list(id.GetKinds(), "all"), list(id.GetTenants(), "its own"))
+	if id.GetOpen() {
+		fmt.Fprintln(std.out, "this node has no token table: every caller may do everything")
+	}
+	return nil
+}

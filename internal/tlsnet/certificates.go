@@ -1,0 +1,113 @@
+package tlsnet
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Summary describes the certificates in use by their fingerprints.
+type Summary struct {
+	Certificate, Issuer string
+	Authorities         []string
+	// Expires is when the first certificate from the node's up to its authority's does.
+	Expires time.Time
+}
+
+// certificates are immutable.
+type certificates struct {
+	Summary
+	nodeName string
+	own      tls.Certificate
+	roots    *x509.CertPool
+}
+
+// parse refuses what other nodes with the same authorities would refuse.
+func parse(nodeName string, certificate, key, authorities []byte) (*certificates, error) {
+	c := &certificates{nodeName: nodeName, roots: x509.NewCertPool()}
+	roots, err := parsePEM(authorities)
+	if err != nil {
+		return nil, fmt.Errorf("--tls-ca: %w", err)
+	}
+	for _, root := range roots {
+		c.roots.AddCert(root)
+		c.Authorities = append(c.Authorities, Fingerprint(root.Raw))
+	}
+	slices.Sort(c.Authorities)
+	c.Authorities = slices.Compact(c.Authorities)
+	shown, err := parsePEM(certificate)
+	if err != nil {
+		return nil, fmt.Errorf("--tls-cert: %w", err)
+	}
+	if c.own, err = tls.X509KeyPair(unmarked(certificate), unmarked(key)); err != nil {
+		return nil, fmt.Errorf("--tls-key must be the key of --tls-cert, in PEM and without a password: %w", err)
+	}
+	chain, err := c.verify(shown)
+	if err != nil {
+		return nil, fmt.Errorf("--tls-cert: %w", err)
+	}
+	c.Certificate, c.Issuer = Fingerprint(chain[0].Raw), Fingerprint(chain[len(chain)-1].Raw)
+	c.Expires = expiry(chain)
+	return c, nil
+}
+
+func expiry(chain []*x509.Certificate) time.Time {
+	return slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
+}
+
+func unmarked(text []byte) []byte { return bytes.ReplaceAll(text, []byte("\ufeff"), nil) }
+
+// parsePEM passes nothing over, as the library would: a file that is half written must not
+// count as one with fewer authorities.
+func parsePEM(text []byte) (all []*x509.Certificate, err error) {
+	begun := bytes.Count(text, []byte("-----BEGIN"))
+	block, rest := pem.Decode(unmarked(text))
+	for ; block != nil; block, rest = pem.Decode(rest) {
+		if begun--; block.Type != "CERTIFICATE" {
+			continue
+		}
+		certificate, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, certificate)
+	}
+	switch {
+	case begun > 0, bytes.HasPrefix(bytes.TrimSpace(rest), []byte("-")):
+		return nil, errors.New("the file is cut off or damaged")
+	case len(all) == 0:
+		return nil, errors.New("the file holds no certificate in PEM (-----BEGIN CERTIFICATE-----)")
+	}
+	return all, nil
+}
+
+// verify refuses all but the certificate of a node. It returns the chain that lasts longest.
+func (c *certificates) verify(shown []*x509.Certificate) ([]*x509.Certificate, error) {
+	// Letter by letter: a wildcard, issued for something else, makes no node.
+	if len(shown) == 0 || !slices.ContainsFunc(shown[0].DNSNames, func(name string) bool { return strings.EqualFold(name, c.nodeName) }) {
+		return nil, fmt.Errorf("a node's certificate must have the DNS name %q (--tls-node-name) among its subject alternative names", c.nodeName)
+	}
+	options := x509.VerifyOptions{Roots: c.roots, Intermediates: x509.NewCertPool()}
+	for _, between := range shown[1:] {
+		options.Intermediates.AddCert(between)
+	}
+	chains, err := shown[0].Verify(options)
+	if err != nil {
+		return nil, fmt.Errorf("a node's certificate must be valid for a server, and from an authority in --tls-ca: %w", err)
+	}
+	return slices.MaxFunc(chains, func(a, b []*x509.Certificate) int { return expiry(a).Compare(expiry(b)) }), nil
+}
+
+// Fingerprint names a certificate or a random key for people: the start of its SHA-256.
+func Fingerprint(raw []byte) string {
+	sum := sha256.Sum256(raw)
+	return hex.EncodeToString(sum[:4])
+}

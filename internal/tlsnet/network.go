@@ -1,0 +1,116 @@
+package tlsnet
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+)
+
+// Network makes the connections of one node. It is safe for concurrent use. A nil Network
+// listens and dials in plain text.
+type Network struct {
+	nodeName string
+	optional bool
+	current  atomic.Pointer[certificates]
+
+	mu   sync.Mutex
+	open map[*conn]bool // the plain connections, and those with nodes
+}
+
+// New makes a network, which must [Network.Use] certificates before anything else.
+func New(nodeName string, optional bool) *Network {
+	return &Network{nodeName: nodeName, optional: optional, open: map[*conn]bool{}}
+}
+
+// Use takes three files in PEM for all new connections. After an error the old ones stay.
+func (n *Network) Use(certificate, key, authorities []byte) error {
+	c, err := parse(n.nodeName, certificate, key, authorities)
+	if err == nil {
+		n.current.Store(c)
+	}
+	return err
+}
+
+// Summary describes the certificates in use.
+func (n *Network) Summary() Summary { return n.current.Load().Summary }
+
+// Dial connects to a node.
+func (n *Network) Dial(ctx context.Context, address string) (net.Conn, error) {
+	raw, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	if err != nil || n == nil {
+		return raw, err
+	}
+	certificates, c := n.current.Load(), &conn{Conn: raw, network: n}
+	secure := tls.Client(raw, &tls.Config{
+		MinVersion: tls.VersionTLS13, ServerName: n.nodeName, RootCAs: certificates.roots, Certificates: []tls.Certificate{certificates.own},
+		VerifyConnection: func(state tls.ConnectionState) error { return c.meet(certificates, state) },
+	})
+	c.wire = secure
+	if err = secure.HandshakeContext(ctx); err != nil {
+		_ = raw.Close()
+		if !speaksPlain(err) {
+			return nil, err
+		}
+		if !n.optional {
+			return nil, errors.New("it does not answer with TLS: until all nodes have certificates, start them with --tls-optional")
+		}
+		if raw, err = new(net.Dialer).DialContext(ctx, "tcp", address); err != nil {
+			return nil, err
+		}
+		c = &conn{Conn: raw, wire: raw, network: n}
+	}
+	n.track(c)
+	return c, nil
+}
+
+// speaksPlain knows how the ports of a node without TLS answer a handshake. A certificate
+// that is refused is no reason to do without.
+func speaksPlain(err error) bool {
+	_, other := errors.AsType[tls.RecordHeaderError](err)
+	return other || errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)
+}
+
+func (n *Network) track(c *conn) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if !c.closed {
+		n.open[c] = true
+	}
+}
+
+func (n *Network) forget(c *conn) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	c.closed = true
+	delete(n.open, c)
+}
+
+func (n *Network) connections() []*conn {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.Collect(maps.Keys(n.open))
+}
+
+// Plain counts the open connections that are served or used without TLS.
+func (n *Network) Plain() int {
+	return len(slices.DeleteFunc(n.connections(), func(c *conn) bool { return c.issuer != "" }))
+}
+
+// Distrusted are the connections with nodes whose authority has been removed since they were
+// made. Expiry alone ends no connection: it would stop a cluster that still works.
+func (n *Network) Distrusted() (all []io.Closer) {
+	certificates := n.current.Load()
+	for _, c := range n.connections() {
+		if c.issuer != "" && !slices.Contains(certificates.Authorities, c.issuer) {
+			all = append(all, c)
+		}
+	}
+	return all
+}

@@ -1,0 +1,29 @@
+package membership
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+)
+
+// UseKeys replaces [Config.Keys]. Whether plain text is sent or taken stays as it was at the start.
+func (g *Gossip) UseKeys(keys [][]byte) error {
+	keys = slices.DeleteFunc(slices.Clone(keys), isPlain)
+	if len(keys) == 0 {
+		return nil
+	}
+	errs := []error{g.keyring.AddKey(keys[0]), g.keyring.UseKey(keys[0])}
+	unwanted := func(key []byte) bool {
+		return !slices.ContainsFunc(keys, func(k []byte) bool { return bytes.Equal(k, key) })
+	}
+	// Only from the end: to remove another, memberlist moves keys that are being read.
+	for held := g.keyring.GetKeys(); slices.ContainsFunc(held, unwanted); held = held[:len(held)-1] {
+		errs = append(errs, g.keyring.RemoveKey(held[len(held)-1]))
+	}
+	for _, key := range keys {
+		errs = append(errs, g.keyring.AddKey(key))
+	}
+	return errors.Join(errs...)
+}
+
+func isPlain(key []byte) bool { return len(key) == 0 }
