@@ -121,7 +121,7 @@ linters:
             - {pkg: writ/actors/account, desc: upward import}
         beside-the-node:
           list-mode: lax
-          files: ["**/persistence/audit/*.go", "**/persistence/disk/*.go", "**/actors/crashes/*.go", "**/actors/guarantee/*.go", "**/actors/operator/*.go", "!$test"]
+          files: ["**/persistence/audit/*.go", "**/persistence/backup/*.go", "**/persistence/disk/*.go", "**/actors/crashes/*.go", "**/actors/guarantee/*.go", "**/actors/operator/*.go", "!$test"]
           deny:
             - {pkg: writ/sharding/membership, desc: declare an interface here}
             - {pkg: writ/sharding/cluster, desc: declare an interface here}
@@ -201,9 +201,13 @@ linters:
           list-mode: lax
           files: [$all, "!**/cmd/node/node/*.go"]
           deny: [{pkg: go.opentelemetry.io, desc: "only cmd/node/node; others use internal/trace"}]
+        age-in-backup:
+          list-mode: lax
+          files: [$all, "!**/persistence/backup/*.go"]
+          deny: [{pkg: filippo.io/age, desc: only persistence/backup}, {pkg: github.com/robfig/cron, desc: only persistence/backup}]
         grpc-at-the-edge:
           list-mode: lax
-          files: [$all, "!**/actors/gateway/*.go", "!**/actors/client/*.go", "!**/actors/entitytest/*.go", "!**/cmd/node/nodetest/*.go", "!**/internal/mux/*.go", "!**/cmd/node/cli/*.go", "!**/cmd/node/node/*.go", "!**/proto/**", "!**/test/chaos/*.go", "!**/test/chaos/**/*.go", "!**/test/check/*.go"]
+          files: [$all, "!**/actors/gateway/*.go", "!**/actors/client/*.go", "!**/actors/entitytest/*.go", "!**/cmd/node/nodetest/*.go", "!**/internal/mux/*.go", "!**/persistence/backup/*.go", "!**/cmd/node/cli/*.go", "!**/cmd/node/node/*.go", "!**/proto/**", "!**/test/chaos/*.go", "!**/test/chaos/**/*.go", "!**/test/check/*.go"]
           deny: [{pkg: google.golang.org/grpc, desc: "only actors/gateway, actors/client and cmd/node"}]
         nobody:
           list-mode: lax

@@ -17,6 +17,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/tlsnet"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 const (
@@ -99,7 +100,9 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 		g.orders.Refused(id.Name, origin(ctx), method, request, string(entity.ReasonOf(err)))
 		return nil, err
 	}
-	if right == OrderBackup && method != "CopyShard" { // the steps around a copy come every second, and must be quick
+	noted, _ := request.(*nodev1.NoteBackupRequest) // an increment may copy no shard
+
+	if right == OrderBackup && method != "CopyShard" && noted.GetTimes().GetBackup() == 0 { // the steps around a copy come every second, and must be quick
 		return nil, nil
 	}
 	return g.orders.Begin(id.Name, origin(ctx), method, request), nil

@@ -48,6 +48,7 @@ const (
 	events
 	control
 	searches
+	backups
 )
 
 // PoolConfig says how to connect to other nodes.
@@ -215,6 +216,15 @@ func (p *Pool) Connect(address string) (*grpc.ClientConn, error) {
 // is watched between calls too.
 func Pings(idle bool) grpc.DialOption {
 	return grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingEvery, Timeout: pingTimeout, PermitWithoutStream: idle})
+}
+
+// Backups lends the connection on which the calls of backups are passed on to a node.
+func (p *Pool) Backups(node string) (conn *grpc.ClientConn, release func(), err error) {
+	l, err := p.acquire(node, backups)
+	if err != nil {
+		return nil, nil, err
+	}
+	return l.conn, func() { p.release(l) }, nil
 }
 
 func (p *Pool) release(l *link) {

@@ -93,6 +93,13 @@ var rights = map[string]Right{ //nolint:gochecknoglobals // a constant table
 	nodev1.AdminService_PauseDestination_FullMethodName:  OrderLanes,
 	nodev1.AdminService_SettleCall_FullMethodName:        OrderLanes,
 
+	nodev1.BackupService_ReadMeta_FullMethodName:   OrderBackup,
+	nodev1.BackupService_NoteIndex_FullMethodName:  OrderBackup,
+	nodev1.BackupService_CopyShard_FullMethodName:  OrderBackup,
+	nodev1.BackupService_ReadLog_FullMethodName:    OrderBackup,
+	nodev1.BackupService_KeepLog_FullMethodName:    OrderBackup,
+	nodev1.BackupService_NoteBackup_FullMethodName: OrderBackup,
+
 	sourcev1.SourceService_Status_FullMethodName: View,
 
 	nodev1.SecurityService_ListOrders_FullMethodName: View,

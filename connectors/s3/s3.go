@@ -17,6 +17,7 @@ import (
 
 	"writ/connectors"
 	"writ/connectors/internal/web"
+	"writ/internal/sigv4"
 )
 
 type bucket struct {
@@ -136,10 +137,7 @@ func (b *bucket) call(ctx context.Context, method, key string, header http.Heade
 		return nil, connectors.Trouble.Because("%v", err)
 	}
 	r.Header = header
-	if token != "" {
-		r.Header.Set("X-Amz-Security-Token", token)
-	}
-	signer{b.Region, access, secret}.sign(r, body, time.Now())
+	sigv4.Signer{Region: b.Region, AccessKey: access, SecretKey: secret, SessionToken: token}.Sign(r, body, time.Now())
 	request := web.Request{Request: r}
 	if method == http.MethodPut { // its errors quote the request
 		request.Secrets = []string{secret, token}

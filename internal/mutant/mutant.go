@@ -61,6 +61,8 @@ const (
 	Attempt Safeguard = "attempts in the log"
 	// A skip is marked at the destination before its row loses the event.
 	SkipThere Safeguard = "skip at the destination"
+	// The cut of a backup takes in the causes of all that it holds.
+	CutCauses Safeguard = "causes in a cut"
 )
 
 // All are all safeguards.
@@ -68,7 +70,7 @@ func All() []Safeguard {
 	return []Safeguard{
 		Term, Version, Lane, Applied, Key, SendBeforeMark, OutputGate, TermStart, ReadBarrier, IndexWithContent,
 		DropAtRestore, MonotonicTime, Sync, LogFloor, InFlightKey, AnswerPerLane, OutdatedAnswer, ActiveFormat, Attempt, SkipThere,
-		CallBeforeMark, StableID, KeyWindow, FormerID, DoubtAfterRestore,
+		CallBeforeMark, StableID, KeyWindow, FormerID, DoubtAfterRestore, CutCauses,
 	}
 }
 

@@ -33,6 +33,7 @@ type groupLog struct {
 	// pinned is the lowest index that a snapshot on its way needs, until the given time.
 	pinned      uint64
 	pinnedUntil time.Time
+	kept        map[string]kept // for backups, by holder
 }
 
 // newGroupLog finds the group's first and last index in the store.

@@ -52,7 +52,7 @@ func (l *groupLog) firstNeeded(keep, floor uint64) uint64 {
 	if l.pinned > 0 && time.Now().Before(l.pinnedUntil) {
 		index = min(index, l.pinned)
 	}
-	return index
+	return l.firstKept(index)
 }
 
 // above is the number of newest entries that have about so many bytes, trailingMin at least.

@@ -35,6 +35,7 @@ var hunts = []hunt{
 	{mutant.MonotonicTime, "persistence", "TestLogTimeNeverFalls"},
 	{mutant.IndexWithContent, "persistence", "TestAFailedFlushLeavesFileAndIndexTogether"},
 	{mutant.DropAtRestore, "persistence", "TestReplace$"},
+	{mutant.CutCauses, "persistence/backup", "TestCutLacksNoCause"},
 	{mutant.Sync, "persistence/replica", "TestAcknowledgedEntriesSurviveAPowerCut"},
 	{mutant.LogFloor, "persistence/replica", "TestCutAtTheBeginningStopsAtTheFloor"},
 	{mutant.TermStart, "persistence/replica", "TestALeaseBeginsBehindWhatWasCommitted"},

@@ -28,6 +28,7 @@ type commands struct {
 	Audit   auditCommand   `cmd:"" help:"Recount keys, effects and events in all stores; exit 1 unless they agree."`
 	Bench   benchCommand   `cmd:"" help:"Measure answers and deliveries; the figures count only if the audit passes."`
 	Cluster clusterCommand `cmd:"" help:"Show and change nodes and shards."`
+	Backup  backupCommand  `cmd:"" help:"Make, list, verify and restore backups."`
 	Lanes   lanesCommand   `cmd:"" help:"List, show, replay, skip, pause and resume lanes of events."`
 	Sinks   sinksCommand   `cmd:"" help:"Define and tend sinks, which send events to other systems."`
 	Sources sourcesCommand `cmd:"" help:"Define and tend sources, which make commands of webhooks, topics and tables."`

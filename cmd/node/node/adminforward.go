@@ -24,8 +24,9 @@ const hopHeader = gateway.HopHeader
 // node leads what the call is about, a shard or the cluster, as far as it is
 // known here.
 func (a *admin) clientOf(ctx context.Context, node, what string) (context.Context, nodev1.AdminServiceClient, func(), error) {
-	if node == "" || node == a.node.cfg.ID || len(metadata.ValueFromIncomingContext(ctx, hopHeader)) > 0 {
-		return nil, nil, nil, entity.Errorf(entity.NotExecuted, "%s has no leader just now: see \"writ cluster status\"", what)
+	out, err := a.onward(ctx, node, what)
+	if err != nil {
+		return nil, nil, nil, err
 	}
 	addr, ok := a.node.table.Address(node)
 	if !ok {
@@ -35,11 +36,19 @@ func (a *admin) clientOf(ctx context.Context, node, what string) (context.Contex
 	if err != nil {
 		return nil, nil, nil, entity.Errorf(entity.NotExecuted, "connect to node %s: %v", node, err)
 	}
+	return out, nodev1.NewAdminServiceClient(conn), func() { _ = conn.Close() }, nil
+}
+
+// onward is the context in which a call is passed on, if it may be.
+func (a *admin) onward(ctx context.Context, node, what string) (context.Context, error) {
+	if node == "" || node == a.node.cfg.ID || len(metadata.ValueFromIncomingContext(ctx, hopHeader)) > 0 {
+		return nil, entity.Errorf(entity.NotExecuted, "%s has no leader just now: see \"writ cluster status\"", what)
+	}
 	out := metadata.AppendToOutgoingContext(ctx, hopHeader, a.node.cfg.ID)
 	for _, value := range metadata.ValueFromIncomingContext(ctx, "authorization") {
 		out = metadata.AppendToOutgoingContext(out, "authorization", value)
 	}
-	return out, nodev1.NewAdminServiceClient(conn), func() { _ = conn.Close() }, nil
+	return out, nil
 }
 
 // OperatorPings ends calls to a machine that has vanished. Operators' calls have no

@@ -264,6 +264,7 @@ func (n *Node) openGateway() (err error) {
 	registry.MustRegister(n.requests.total, n.requests.seconds)
 	n.openCaps(registry)
 	n.openSecurity(registry)
+	n.openBackups(registry)
 	n.openSinks(registry)
 	n.openSources(registry)
 	n.auditor, n.watcher = audit.New(n.cfg.ID, audited{reporter{n}}, n.log, registry), newWatcher(n)

@@ -154,7 +154,7 @@ func (x NodeEntry_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeEntry_State.Descriptor instead.
 func (NodeEntry_State) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20, 0}
 }
 
 type ChangeLaneRequest_Verb int32
@@ -212,7 +212,7 @@ func (x ChangeLaneRequest_Verb) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeLaneRequest_Verb.Descriptor instead.
 func (ChangeLaneRequest_Verb) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42, 0}
 }
 
 // ForwardRequest is one client call, checked by the gateway that accepted it.
@@ -1438,6 +1438,8 @@ type MetaState struct {
 	ActiveFormat uint32 `protobuf:"varint,9,opt,name=active_format,json=activeFormat,proto3" json:"active_format,omitempty"`
 	// Destinations that take no events until an operator lets them go on.
 	Paused []*PausedDestination `protobuf:"bytes,10,rep,name=paused,proto3" json:"paused,omitempty"`
+	// Unset before format 3.
+	Backups *BackupTimes `protobuf:"bytes,30,opt,name=backups,proto3" json:"backups,omitempty"`
 	// The restores that have led to this cluster, the oldest first; empty before format 3.
 	Restores []*Restore `protobuf:"bytes,35,rep,name=restores,proto3" json:"restores,omitempty"`
 	// By name; empty before format 2.
@@ -1551,6 +1553,13 @@ func (x *MetaState) GetPaused() []*PausedDestination {
 	return nil
 }
 
+func (x *MetaState) GetBackups() *BackupTimes {
+	if x != nil {
+		return x.Backups
+	}
+	return nil
+}
+
 func (x *MetaState) GetRestores() []*Restore {
 	if x != nil {
 		return x.Restores
@@ -1656,6 +1665,60 @@ func (x *CrashCount) GetLast() int64 {
 	return 0
 }
 
+// BackupTimes are those of the last backup and of the archived log behind it, in Unix
+// nanoseconds; 0: there is none.
+type BackupTimes struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Backup        int64                  `protobuf:"varint,1,opt,name=backup,proto3" json:"backup,omitempty"`
+	Log           int64                  `protobuf:"varint,2,opt,name=log,proto3" json:"log,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupTimes) Reset() {
+	*x = BackupTimes{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupTimes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupTimes) ProtoMessage() {}
+
+func (x *BackupTimes) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupTimes.ProtoReflect.Descriptor instead.
+func (*BackupTimes) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *BackupTimes) GetBackup() int64 {
+	if x != nil {
+		return x.Backup
+	}
+	return 0
+}
+
+func (x *BackupTimes) GetLog() int64 {
+	if x != nil {
+		return x.Log
+	}
+	return 0
+}
+
 // PausedDestination is an entity, or all of a kind.
 type PausedDestination struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1669,7 +1732,7 @@ type PausedDestination struct {
 
 func (x *PausedDestination) Reset() {
 	*x = PausedDestination{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	mi := &file_writ_node_v1_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1681,7 +1744,7 @@ func (x *PausedDestination) String() string {
 func (*PausedDestination) ProtoMessage() {}
 
 func (x *PausedDestination) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	mi := &file_writ_node_v1_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1694,7 +1757,7 @@ func (x *PausedDestination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausedDestination.ProtoReflect.Descriptor instead.
 func (*PausedDestination) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{18}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PausedDestination) GetTenant() string {
@@ -1739,7 +1802,7 @@ type NodeEntry struct {
 
 func (x *NodeEntry) Reset() {
 	*x = NodeEntry{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[19]
+	mi := &file_writ_node_v1_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1751,7 +1814,7 @@ func (x *NodeEntry) String() string {
 func (*NodeEntry) ProtoMessage() {}
 
 func (x *NodeEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[19]
+	mi := &file_writ_node_v1_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1764,7 +1827,7 @@ func (x *NodeEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeEntry.ProtoReflect.Descriptor instead.
 func (*NodeEntry) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *NodeEntry) GetName() string {
@@ -1820,7 +1883,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[20]
+	mi := &file_writ_node_v1_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1832,7 +1895,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[20]
+	mi := &file_writ_node_v1_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1845,7 +1908,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -1909,7 +1972,7 @@ type ReplicaPlacement struct {
 
 func (x *ReplicaPlacement) Reset() {
 	*x = ReplicaPlacement{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[21]
+	mi := &file_writ_node_v1_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1921,7 +1984,7 @@ func (x *ReplicaPlacement) String() string {
 func (*ReplicaPlacement) ProtoMessage() {}
 
 func (x *ReplicaPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[21]
+	mi := &file_writ_node_v1_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1934,7 +1997,7 @@ func (x *ReplicaPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaPlacement.ProtoReflect.Descriptor instead.
 func (*ReplicaPlacement) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReplicaPlacement) GetNode() string {
@@ -1974,7 +2037,7 @@ type Contract struct {
 
 func (x *Contract) Reset() {
 	*x = Contract{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[22]
+	mi := &file_writ_node_v1_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1986,7 +2049,7 @@ func (x *Contract) String() string {
 func (*Contract) ProtoMessage() {}
 
 func (x *Contract) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[22]
+	mi := &file_writ_node_v1_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1999,7 +2062,7 @@ func (x *Contract) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contract.ProtoReflect.Descriptor instead.
 func (*Contract) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Contract) GetWindow() int64 {
@@ -2037,7 +2100,7 @@ type MetaCommand struct {
 
 func (x *MetaCommand) Reset() {
 	*x = MetaCommand{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[23]
+	mi := &file_writ_node_v1_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2049,7 +2112,7 @@ func (x *MetaCommand) String() string {
 func (*MetaCommand) ProtoMessage() {}
 
 func (x *MetaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[23]
+	mi := &file_writ_node_v1_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2062,7 +2125,7 @@ func (x *MetaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetaCommand.ProtoReflect.Descriptor instead.
 func (*MetaCommand) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *MetaCommand) GetBaseVersion() uint64 {
@@ -2094,7 +2157,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[24]
+	mi := &file_writ_node_v1_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2106,7 +2169,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[24]
+	mi := &file_writ_node_v1_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2119,7 +2182,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{25}
 }
 
 // StatusResponse is one node's view.
@@ -2153,7 +2216,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	mi := &file_writ_node_v1_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2165,7 +2228,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	mi := &file_writ_node_v1_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2178,7 +2241,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StatusResponse) GetNode() string {
@@ -2317,7 +2380,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	mi := &file_writ_node_v1_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2329,7 +2392,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	mi := &file_writ_node_v1_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2342,7 +2405,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ShardStatus) GetShard() uint32 {
@@ -2481,7 +2544,7 @@ type MemberStatus struct {
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	mi := &file_writ_node_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2493,7 +2556,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	mi := &file_writ_node_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2506,7 +2569,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MemberStatus) GetName() string {
@@ -2578,7 +2641,7 @@ type AuditShardRequest struct {
 
 func (x *AuditShardRequest) Reset() {
 	*x = AuditShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[28]
+	mi := &file_writ_node_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2590,7 +2653,7 @@ func (x *AuditShardRequest) String() string {
 func (*AuditShardRequest) ProtoMessage() {}
 
 func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[28]
+	mi := &file_writ_node_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2603,7 +2666,7 @@ func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardRequest.ProtoReflect.Descriptor instead.
 func (*AuditShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *AuditShardRequest) GetShard() uint32 {
@@ -2655,7 +2718,7 @@ type AuditShardResponse struct {
 
 func (x *AuditShardResponse) Reset() {
 	*x = AuditShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[29]
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2667,7 +2730,7 @@ func (x *AuditShardResponse) String() string {
 func (*AuditShardResponse) ProtoMessage() {}
 
 func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[29]
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2680,7 +2743,7 @@ func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardResponse.ProtoReflect.Descriptor instead.
 func (*AuditShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *AuditShardResponse) GetShard() uint32 {
@@ -2807,7 +2870,7 @@ type LaneComparison struct {
 
 func (x *LaneComparison) Reset() {
 	*x = LaneComparison{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2819,7 +2882,7 @@ func (x *LaneComparison) String() string {
 func (*LaneComparison) ProtoMessage() {}
 
 func (x *LaneComparison) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2832,7 +2895,7 @@ func (x *LaneComparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneComparison.ProtoReflect.Descriptor instead.
 func (*LaneComparison) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *LaneComparison) GetPhantoms() uint64 {
@@ -2898,7 +2961,7 @@ type ReplicaHash struct {
 
 func (x *ReplicaHash) Reset() {
 	*x = ReplicaHash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[31]
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2910,7 +2973,7 @@ func (x *ReplicaHash) String() string {
 func (*ReplicaHash) ProtoMessage() {}
 
 func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[31]
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2923,7 +2986,7 @@ func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaHash.ProtoReflect.Descriptor instead.
 func (*ReplicaHash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReplicaHash) GetNode() string {
@@ -2965,7 +3028,7 @@ type AuditLanesRequest struct {
 
 func (x *AuditLanesRequest) Reset() {
 	*x = AuditLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2977,7 +3040,7 @@ func (x *AuditLanesRequest) String() string {
 func (*AuditLanesRequest) ProtoMessage() {}
 
 func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2990,7 +3053,7 @@ func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLanesRequest.ProtoReflect.Descriptor instead.
 func (*AuditLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AuditLanesRequest) GetShard() uint32 {
@@ -3025,7 +3088,7 @@ type AuditLane struct {
 
 func (x *AuditLane) Reset() {
 	*x = AuditLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3037,7 +3100,7 @@ func (x *AuditLane) String() string {
 func (*AuditLane) ProtoMessage() {}
 
 func (x *AuditLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3050,7 +3113,7 @@ func (x *AuditLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLane.ProtoReflect.Descriptor instead.
 func (*AuditLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *AuditLane) GetSource() *v11.Ref {
@@ -3114,7 +3177,7 @@ type DiskProbeRequest struct {
 
 func (x *DiskProbeRequest) Reset() {
 	*x = DiskProbeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3126,7 +3189,7 @@ func (x *DiskProbeRequest) String() string {
 func (*DiskProbeRequest) ProtoMessage() {}
 
 func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3139,7 +3202,7 @@ func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeRequest.ProtoReflect.Descriptor instead.
 func (*DiskProbeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DiskProbeRequest) GetSamples() uint32 {
@@ -3167,7 +3230,7 @@ type DiskProbeResponse struct {
 
 func (x *DiskProbeResponse) Reset() {
 	*x = DiskProbeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3179,7 +3242,7 @@ func (x *DiskProbeResponse) String() string {
 func (*DiskProbeResponse) ProtoMessage() {}
 
 func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3192,7 +3255,7 @@ func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeResponse.ProtoReflect.Descriptor instead.
 func (*DiskProbeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DiskProbeResponse) GetFdatasyncP50() int64 {
@@ -3222,7 +3285,7 @@ type ListLanesRequest struct {
 
 func (x *ListLanesRequest) Reset() {
 	*x = ListLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3234,7 +3297,7 @@ func (x *ListLanesRequest) String() string {
 func (*ListLanesRequest) ProtoMessage() {}
 
 func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3247,7 +3310,7 @@ func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLanesRequest.ProtoReflect.Descriptor instead.
 func (*ListLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ListLanesRequest) GetShard() uint32 {
@@ -3294,7 +3357,7 @@ type LaneFilter struct {
 
 func (x *LaneFilter) Reset() {
 	*x = LaneFilter{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3306,7 +3369,7 @@ func (x *LaneFilter) String() string {
 func (*LaneFilter) ProtoMessage() {}
 
 func (x *LaneFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3319,7 +3382,7 @@ func (x *LaneFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneFilter.ProtoReflect.Descriptor instead.
 func (*LaneFilter) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LaneFilter) GetTenant() string {
@@ -3379,7 +3442,7 @@ type LaneInfo struct {
 
 func (x *LaneInfo) Reset() {
 	*x = LaneInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3391,7 +3454,7 @@ func (x *LaneInfo) String() string {
 func (*LaneInfo) ProtoMessage() {}
 
 func (x *LaneInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3404,7 +3467,7 @@ func (x *LaneInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneInfo.ProtoReflect.Descriptor instead.
 func (*LaneInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LaneInfo) GetSource() *v11.Ref {
@@ -3448,7 +3511,7 @@ type ShowLaneRequest struct {
 
 func (x *ShowLaneRequest) Reset() {
 	*x = ShowLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3460,7 +3523,7 @@ func (x *ShowLaneRequest) String() string {
 func (*ShowLaneRequest) ProtoMessage() {}
 
 func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3473,7 +3536,7 @@ func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneRequest.ProtoReflect.Descriptor instead.
 func (*ShowLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ShowLaneRequest) GetLane() *LaneName {
@@ -3510,7 +3573,7 @@ type ShowLaneResponse struct {
 
 func (x *ShowLaneResponse) Reset() {
 	*x = ShowLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3522,7 +3585,7 @@ func (x *ShowLaneResponse) String() string {
 func (*ShowLaneResponse) ProtoMessage() {}
 
 func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3535,7 +3598,7 @@ func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneResponse.ProtoReflect.Descriptor instead.
 func (*ShowLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ShowLaneResponse) GetLane() *LaneInfo {
@@ -3573,7 +3636,7 @@ type ChangeLaneRequest struct {
 
 func (x *ChangeLaneRequest) Reset() {
 	*x = ChangeLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3585,7 +3648,7 @@ func (x *ChangeLaneRequest) String() string {
 func (*ChangeLaneRequest) ProtoMessage() {}
 
 func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3598,7 +3661,7 @@ func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneRequest.ProtoReflect.Descriptor instead.
 func (*ChangeLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ChangeLaneRequest) GetLane() *LaneName {
@@ -3639,7 +3702,7 @@ type ChangeLaneResponse struct {
 
 func (x *ChangeLaneResponse) Reset() {
 	*x = ChangeLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3651,7 +3714,7 @@ func (x *ChangeLaneResponse) String() string {
 func (*ChangeLaneResponse) ProtoMessage() {}
 
 func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3664,7 +3727,7 @@ func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneResponse.ProtoReflect.Descriptor instead.
 func (*ChangeLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ChangeLaneResponse) GetLane() *LaneInfo {
@@ -3686,7 +3749,7 @@ type ListOutboxRequest struct {
 
 func (x *ListOutboxRequest) Reset() {
 	*x = ListOutboxRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3698,7 +3761,7 @@ func (x *ListOutboxRequest) String() string {
 func (*ListOutboxRequest) ProtoMessage() {}
 
 func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3711,7 +3774,7 @@ func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOutboxRequest.ProtoReflect.Descriptor instead.
 func (*ListOutboxRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListOutboxRequest) GetShard() uint32 {
@@ -3748,7 +3811,7 @@ type OutboxRow struct {
 
 func (x *OutboxRow) Reset() {
 	*x = OutboxRow{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3760,7 +3823,7 @@ func (x *OutboxRow) String() string {
 func (*OutboxRow) ProtoMessage() {}
 
 func (x *OutboxRow) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3773,7 +3836,7 @@ func (x *OutboxRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxRow.ProtoReflect.Descriptor instead.
 func (*OutboxRow) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *OutboxRow) GetRow() *v11.Row {
@@ -3815,7 +3878,7 @@ type ListTimersRequest struct {
 
 func (x *ListTimersRequest) Reset() {
 	*x = ListTimersRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3827,7 +3890,7 @@ func (x *ListTimersRequest) String() string {
 func (*ListTimersRequest) ProtoMessage() {}
 
 func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3840,7 +3903,7 @@ func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTimersRequest.ProtoReflect.Descriptor instead.
 func (*ListTimersRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListTimersRequest) GetShard() uint32 {
@@ -3908,7 +3971,7 @@ type TimerInfo struct {
 
 func (x *TimerInfo) Reset() {
 	*x = TimerInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3920,7 +3983,7 @@ func (x *TimerInfo) String() string {
 func (*TimerInfo) ProtoMessage() {}
 
 func (x *TimerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3933,7 +3996,7 @@ func (x *TimerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimerInfo.ProtoReflect.Descriptor instead.
 func (*TimerInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *TimerInfo) GetEntity() *v11.Ref {
@@ -3981,7 +4044,7 @@ type ListCrashesRequest struct {
 
 func (x *ListCrashesRequest) Reset() {
 	*x = ListCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3993,7 +4056,7 @@ func (x *ListCrashesRequest) String() string {
 func (*ListCrashesRequest) ProtoMessage() {}
 
 func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4006,7 +4069,7 @@ func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ListCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ListCrashesRequest) GetNode() string {
@@ -4033,7 +4096,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4045,7 +4108,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4058,7 +4121,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Crash) GetWhat() string {
@@ -4106,7 +4169,7 @@ type ListCrashesResponse struct {
 
 func (x *ListCrashesResponse) Reset() {
 	*x = ListCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4118,7 +4181,7 @@ func (x *ListCrashesResponse) String() string {
 func (*ListCrashesResponse) ProtoMessage() {}
 
 func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4131,7 +4194,7 @@ func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ListCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListCrashesResponse) GetNode() string {
@@ -4160,7 +4223,7 @@ type ForgetCrashesRequest struct {
 
 func (x *ForgetCrashesRequest) Reset() {
 	*x = ForgetCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4172,7 +4235,7 @@ func (x *ForgetCrashesRequest) String() string {
 func (*ForgetCrashesRequest) ProtoMessage() {}
 
 func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4185,7 +4248,7 @@ func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ForgetCrashesRequest) GetNode() string {
@@ -4213,7 +4276,7 @@ type ForgetCrashesResponse struct {
 
 func (x *ForgetCrashesResponse) Reset() {
 	*x = ForgetCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4225,7 +4288,7 @@ func (x *ForgetCrashesResponse) String() string {
 func (*ForgetCrashesResponse) ProtoMessage() {}
 
 func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4238,7 +4301,7 @@ func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ForgetCrashesResponse) GetNode() string {
@@ -4265,7 +4328,7 @@ type SetNodeStateRequest struct {
 
 func (x *SetNodeStateRequest) Reset() {
 	*x = SetNodeStateRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4277,7 +4340,7 @@ func (x *SetNodeStateRequest) String() string {
 func (*SetNodeStateRequest) ProtoMessage() {}
 
 func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4290,7 +4353,7 @@ func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeStateRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SetNodeStateRequest) GetNode() string {
@@ -4317,7 +4380,7 @@ type SetNodeStateResponse struct {
 
 func (x *SetNodeStateResponse) Reset() {
 	*x = SetNodeStateResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4329,7 +4392,7 @@ func (x *SetNodeStateResponse) String() string {
 func (*SetNodeStateResponse) ProtoMessage() {}
 
 func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4342,7 +4405,7 @@ func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateResponse.ProtoReflect.Descriptor instead.
 func (*SetNodeStateResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *SetNodeStateResponse) GetVersion() uint64 {
@@ -4365,7 +4428,7 @@ type MoveShardRequest struct {
 
 func (x *MoveShardRequest) Reset() {
 	*x = MoveShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4377,7 +4440,7 @@ func (x *MoveShardRequest) String() string {
 func (*MoveShardRequest) ProtoMessage() {}
 
 func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4390,7 +4453,7 @@ func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardRequest.ProtoReflect.Descriptor instead.
 func (*MoveShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *MoveShardRequest) GetShard() uint32 {
@@ -4424,7 +4487,7 @@ type MoveShardResponse struct {
 
 func (x *MoveShardResponse) Reset() {
 	*x = MoveShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4436,7 +4499,7 @@ func (x *MoveShardResponse) String() string {
 func (*MoveShardResponse) ProtoMessage() {}
 
 func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4449,7 +4512,7 @@ func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardResponse.ProtoReflect.Descriptor instead.
 func (*MoveShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *MoveShardResponse) GetVersion() uint64 {
@@ -4467,7 +4530,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4479,7 +4542,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4492,7 +4555,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 // UpgradeResponse tells the active format before and after.
@@ -4506,7 +4569,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4518,7 +4581,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4531,7 +4594,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *UpgradeResponse) GetFrom() uint32 {
@@ -4562,7 +4625,7 @@ type SetContractRequest struct {
 
 func (x *SetContractRequest) Reset() {
 	*x = SetContractRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4574,7 +4637,7 @@ func (x *SetContractRequest) String() string {
 func (*SetContractRequest) ProtoMessage() {}
 
 func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4587,7 +4650,7 @@ func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractRequest.ProtoReflect.Descriptor instead.
 func (*SetContractRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *SetContractRequest) GetWindow() int64 {
@@ -4621,7 +4684,7 @@ type SetContractResponse struct {
 
 func (x *SetContractResponse) Reset() {
 	*x = SetContractResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4633,7 +4696,7 @@ func (x *SetContractResponse) String() string {
 func (*SetContractResponse) ProtoMessage() {}
 
 func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4646,7 +4709,7 @@ func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractResponse.ProtoReflect.Descriptor instead.
 func (*SetContractResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *SetContractResponse) GetContract() *Contract {
@@ -4667,7 +4730,7 @@ type PauseDestinationRequest struct {
 
 func (x *PauseDestinationRequest) Reset() {
 	*x = PauseDestinationRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4679,7 +4742,7 @@ func (x *PauseDestinationRequest) String() string {
 func (*PauseDestinationRequest) ProtoMessage() {}
 
 func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4692,7 +4755,7 @@ func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationRequest.ProtoReflect.Descriptor instead.
 func (*PauseDestinationRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *PauseDestinationRequest) GetDestination() *PausedDestination {
@@ -4719,7 +4782,7 @@ type PauseDestinationResponse struct {
 
 func (x *PauseDestinationResponse) Reset() {
 	*x = PauseDestinationResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4731,7 +4794,7 @@ func (x *PauseDestinationResponse) String() string {
 func (*PauseDestinationResponse) ProtoMessage() {}
 
 func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4744,7 +4807,7 @@ func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationResponse.ProtoReflect.Descriptor instead.
 func (*PauseDestinationResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *PauseDestinationResponse) GetPaused() []*PausedDestination {
@@ -4765,7 +4828,7 @@ type LaneName struct {
 
 func (x *LaneName) Reset() {
 	*x = LaneName{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4777,7 +4840,7 @@ func (x *LaneName) String() string {
 func (*LaneName) ProtoMessage() {}
 
 func (x *LaneName) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4790,7 +4853,7 @@ func (x *LaneName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneName.ProtoReflect.Descriptor instead.
 func (*LaneName) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *LaneName) GetSource() *v11.Ref {
@@ -4820,7 +4883,7 @@ type LookupLanesRequest struct {
 
 func (x *LookupLanesRequest) Reset() {
 	*x = LookupLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4832,7 +4895,7 @@ func (x *LookupLanesRequest) String() string {
 func (*LookupLanesRequest) ProtoMessage() {}
 
 func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4845,7 +4908,7 @@ func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesRequest.ProtoReflect.Descriptor instead.
 func (*LookupLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *LookupLanesRequest) GetClusterId() string {
@@ -4886,7 +4949,7 @@ type LookupLanesResponse struct {
 
 func (x *LookupLanesResponse) Reset() {
 	*x = LookupLanesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4898,7 +4961,7 @@ func (x *LookupLanesResponse) String() string {
 func (*LookupLanesResponse) ProtoMessage() {}
 
 func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4911,7 +4974,7 @@ func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesResponse.ProtoReflect.Descriptor instead.
 func (*LookupLanesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *LookupLanesResponse) GetLanes() []*AuditLane {
@@ -4934,7 +4997,7 @@ type NoteCrashesRequest struct {
 
 func (x *NoteCrashesRequest) Reset() {
 	*x = NoteCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4946,7 +5009,7 @@ func (x *NoteCrashesRequest) String() string {
 func (*NoteCrashesRequest) ProtoMessage() {}
 
 func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4959,7 +5022,7 @@ func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesRequest.ProtoReflect.Descriptor instead.
 func (*NoteCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *NoteCrashesRequest) GetClusterId() string {
@@ -4993,7 +5056,7 @@ type NoteCrashesResponse struct {
 
 func (x *NoteCrashesResponse) Reset() {
 	*x = NoteCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5005,7 +5068,7 @@ func (x *NoteCrashesResponse) String() string {
 func (*NoteCrashesResponse) ProtoMessage() {}
 
 func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5018,7 +5081,7 @@ func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesResponse.ProtoReflect.Descriptor instead.
 func (*NoteCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *NoteCrashesResponse) GetVersion() uint64 {
@@ -5037,7 +5100,7 @@ type GuaranteeRequest struct {
 
 func (x *GuaranteeRequest) Reset() {
 	*x = GuaranteeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5049,7 +5112,7 @@ func (x *GuaranteeRequest) String() string {
 func (*GuaranteeRequest) ProtoMessage() {}
 
 func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5062,7 +5125,7 @@ func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeRequest.ProtoReflect.Descriptor instead.
 func (*GuaranteeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *GuaranteeRequest) GetClusterId() string {
@@ -5082,7 +5145,7 @@ type GuaranteeResponse struct {
 
 func (x *GuaranteeResponse) Reset() {
 	*x = GuaranteeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5094,7 +5157,7 @@ func (x *GuaranteeResponse) String() string {
 func (*GuaranteeResponse) ProtoMessage() {}
 
 func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5107,7 +5170,7 @@ func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeResponse.ProtoReflect.Descriptor instead.
 func (*GuaranteeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *GuaranteeResponse) GetGuarantee() *v1.Guarantee {
@@ -5126,7 +5189,7 @@ type AuditFindingsRequest struct {
 
 func (x *AuditFindingsRequest) Reset() {
 	*x = AuditFindingsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5138,7 +5201,7 @@ func (x *AuditFindingsRequest) String() string {
 func (*AuditFindingsRequest) ProtoMessage() {}
 
 func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5151,7 +5214,7 @@ func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsRequest.ProtoReflect.Descriptor instead.
 func (*AuditFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *AuditFindingsRequest) GetShard() uint32 {
@@ -5180,7 +5243,7 @@ type AuditFindingsResponse struct {
 
 func (x *AuditFindingsResponse) Reset() {
 	*x = AuditFindingsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5192,7 +5255,7 @@ func (x *AuditFindingsResponse) String() string {
 func (*AuditFindingsResponse) ProtoMessage() {}
 
 func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5205,7 +5268,7 @@ func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsResponse.ProtoReflect.Descriptor instead.
 func (*AuditFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *AuditFindingsResponse) GetShard() uint32 {
@@ -5278,7 +5341,7 @@ type InspectRequest struct {
 
 func (x *InspectRequest) Reset() {
 	*x = InspectRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5290,7 +5353,7 @@ func (x *InspectRequest) String() string {
 func (*InspectRequest) ProtoMessage() {}
 
 func (x *InspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5303,7 +5366,7 @@ func (x *InspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectRequest.ProtoReflect.Descriptor instead.
 func (*InspectRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *InspectRequest) GetEntity() *v11.Ref {
@@ -5366,7 +5429,7 @@ type InspectResponse struct {
 
 func (x *InspectResponse) Reset() {
 	*x = InspectResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5378,7 +5441,7 @@ func (x *InspectResponse) String() string {
 func (*InspectResponse) ProtoMessage() {}
 
 func (x *InspectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5391,7 +5454,7 @@ func (x *InspectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectResponse.ProtoReflect.Descriptor instead.
 func (*InspectResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *InspectResponse) GetShard() uint32 {
@@ -5497,7 +5560,7 @@ type InspectedLane struct {
 
 func (x *InspectedLane) Reset() {
 	*x = InspectedLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5509,7 +5572,7 @@ func (x *InspectedLane) String() string {
 func (*InspectedLane) ProtoMessage() {}
 
 func (x *InspectedLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5522,7 +5585,7 @@ func (x *InspectedLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedLane.ProtoReflect.Descriptor instead.
 func (*InspectedLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *InspectedLane) GetDestination() *v11.Ref {
@@ -5656,7 +5719,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06shards\x18\x01 \x03(\v2\x19.writ.node.v1.ShardStatusR\x06shards\x12\x1f\n" +
 	"\vmeta_leader\x18\x02 \x01(\tR\n" +
 	"metaLeader\x12!\n" +
-	"\fmeta_version\x18\x03 \x01(\x04R\vmetaVersion\"\xd5\a\n" +
+	"\fmeta_version\x18\x03 \x01(\x04R\vmetaVersion\"\x8a\b\n" +
 	"\tMetaState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -5669,7 +5732,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x10generation_width\x18\b \x01(\x03R\x0fgenerationWidth\x12#\n" +
 	"\ractive_format\x18\t \x01(\rR\factiveFormat\x127\n" +
 	"\x06paused\x18\n" +
-	" \x03(\v2\x1f.writ.node.v1.PausedDestinationR\x06paused\x121\n" +
+	" \x03(\v2\x1f.writ.node.v1.PausedDestinationR\x06paused\x123\n" +
+	"\abackups\x18\x1e \x01(\v2\x19.writ.node.v1.BackupTimesR\abackups\x121\n" +
 	"\brestores\x18# \x03(\v2\x15.writ.node.v1.RestoreR\brestores\x128\n" +
 	"\x05sinks\x18\v \x03(\v2\".writ.node.v1.MetaState.SinksEntryR\x05sinks\x12>\n" +
 	"\asources\x18\f \x03(\v2$.writ.node.v1.MetaState.SourcesEntryR\asources\x122\n" +
@@ -5691,7 +5755,10 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x04what\x18\x01 \x01(\tR\x04what\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
 	"\x05times\x18\x03 \x01(\rR\x05times\x12\x12\n" +
-	"\x04last\x18\x04 \x01(\x03R\x04last\"g\n" +
+	"\x04last\x18\x04 \x01(\x03R\x04last\"7\n" +
+	"\vBackupTimes\x12\x16\n" +
+	"\x06backup\x18\x01 \x01(\x03R\x06backup\x12\x10\n" +
+	"\x03log\x18\x02 \x01(\x03R\x03log\"g\n" +
 	"\x11PausedDestination\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x0e\n" +
@@ -6077,7 +6144,7 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 82)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                 // 0: writ.node.v1.Refusal.Kind
 	(NodeEntry_State)(0),              // 1: writ.node.v1.NodeEntry.State
@@ -6100,250 +6167,252 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*ReportResponse)(nil),            // 18: writ.node.v1.ReportResponse
 	(*MetaState)(nil),                 // 19: writ.node.v1.MetaState
 	(*CrashCount)(nil),                // 20: writ.node.v1.CrashCount
-	(*PausedDestination)(nil),         // 21: writ.node.v1.PausedDestination
-	(*NodeEntry)(nil),                 // 22: writ.node.v1.NodeEntry
-	(*ShardPlacement)(nil),            // 23: writ.node.v1.ShardPlacement
-	(*ReplicaPlacement)(nil),          // 24: writ.node.v1.ReplicaPlacement
-	(*Contract)(nil),                  // 25: writ.node.v1.Contract
-	(*MetaCommand)(nil),               // 26: writ.node.v1.MetaCommand
-	(*StatusRequest)(nil),             // 27: writ.node.v1.StatusRequest
-	(*StatusResponse)(nil),            // 28: writ.node.v1.StatusResponse
-	(*ShardStatus)(nil),               // 29: writ.node.v1.ShardStatus
-	(*MemberStatus)(nil),              // 30: writ.node.v1.MemberStatus
-	(*AuditShardRequest)(nil),         // 31: writ.node.v1.AuditShardRequest
-	(*AuditShardResponse)(nil),        // 32: writ.node.v1.AuditShardResponse
-	(*LaneComparison)(nil),            // 33: writ.node.v1.LaneComparison
-	(*ReplicaHash)(nil),               // 34: writ.node.v1.ReplicaHash
-	(*AuditLanesRequest)(nil),         // 35: writ.node.v1.AuditLanesRequest
-	(*AuditLane)(nil),                 // 36: writ.node.v1.AuditLane
-	(*DiskProbeRequest)(nil),          // 37: writ.node.v1.DiskProbeRequest
-	(*DiskProbeResponse)(nil),         // 38: writ.node.v1.DiskProbeResponse
-	(*ListLanesRequest)(nil),          // 39: writ.node.v1.ListLanesRequest
-	(*LaneFilter)(nil),                // 40: writ.node.v1.LaneFilter
-	(*LaneInfo)(nil),                  // 41: writ.node.v1.LaneInfo
-	(*ShowLaneRequest)(nil),           // 42: writ.node.v1.ShowLaneRequest
-	(*ShowLaneResponse)(nil),          // 43: writ.node.v1.ShowLaneResponse
-	(*ChangeLaneRequest)(nil),         // 44: writ.node.v1.ChangeLaneRequest
-	(*ChangeLaneResponse)(nil),        // 45: writ.node.v1.ChangeLaneResponse
-	(*ListOutboxRequest)(nil),         // 46: writ.node.v1.ListOutboxRequest
-	(*OutboxRow)(nil),                 // 47: writ.node.v1.OutboxRow
-	(*ListTimersRequest)(nil),         // 48: writ.node.v1.ListTimersRequest
-	(*TimerInfo)(nil),                 // 49: writ.node.v1.TimerInfo
-	(*ListCrashesRequest)(nil),        // 50: writ.node.v1.ListCrashesRequest
-	(*Crash)(nil),                     // 51: writ.node.v1.Crash
-	(*ListCrashesResponse)(nil),       // 52: writ.node.v1.ListCrashesResponse
-	(*ForgetCrashesRequest)(nil),      // 53: writ.node.v1.ForgetCrashesRequest
-	(*ForgetCrashesResponse)(nil),     // 54: writ.node.v1.ForgetCrashesResponse
-	(*SetNodeStateRequest)(nil),       // 55: writ.node.v1.SetNodeStateRequest
-	(*SetNodeStateResponse)(nil),      // 56: writ.node.v1.SetNodeStateResponse
-	(*MoveShardRequest)(nil),          // 57: writ.node.v1.MoveShardRequest
-	(*MoveShardResponse)(nil),         // 58: writ.node.v1.MoveShardResponse
-	(*UpgradeRequest)(nil),            // 59: writ.node.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),           // 60: writ.node.v1.UpgradeResponse
-	(*SetContractRequest)(nil),        // 61: writ.node.v1.SetContractRequest
-	(*SetContractResponse)(nil),       // 62: writ.node.v1.SetContractResponse
-	(*PauseDestinationRequest)(nil),   // 63: writ.node.v1.PauseDestinationRequest
-	(*PauseDestinationResponse)(nil),  // 64: writ.node.v1.PauseDestinationResponse
-	(*LaneName)(nil),                  // 65: writ.node.v1.LaneName
-	(*LookupLanesRequest)(nil),        // 66: writ.node.v1.LookupLanesRequest
-	(*LookupLanesResponse)(nil),       // 67: writ.node.v1.LookupLanesResponse
-	(*NoteCrashesRequest)(nil),        // 68: writ.node.v1.NoteCrashesRequest
-	(*NoteCrashesResponse)(nil),       // 69: writ.node.v1.NoteCrashesResponse
-	(*GuaranteeRequest)(nil),          // 70: writ.node.v1.GuaranteeRequest
-	(*GuaranteeResponse)(nil),         // 71: writ.node.v1.GuaranteeResponse
-	(*AuditFindingsRequest)(nil),      // 72: writ.node.v1.AuditFindingsRequest
-	(*AuditFindingsResponse)(nil),     // 73: writ.node.v1.AuditFindingsResponse
-	(*InspectRequest)(nil),            // 74: writ.node.v1.InspectRequest
-	(*InspectResponse)(nil),           // 75: writ.node.v1.InspectResponse
-	(*InspectedLane)(nil),             // 76: writ.node.v1.InspectedLane
-	nil,                               // 77: writ.node.v1.MetaState.NodesEntry
-	nil,                               // 78: writ.node.v1.MetaState.SinksEntry
-	nil,                               // 79: writ.node.v1.MetaState.SourcesEntry
-	nil,                               // 80: writ.node.v1.Contract.WindowByKindEntry
-	nil,                               // 81: writ.node.v1.LaneComparison.MarkedEntry
-	nil,                               // 82: writ.node.v1.LaneComparison.SkippedEntry
-	nil,                               // 83: writ.node.v1.SetContractRequest.WindowByKindEntry
-	(*v1.SubmitRequest)(nil),          // 84: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),            // 85: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),         // 86: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),         // 87: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),           // 88: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),        // 89: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                   // 90: writ.record.v1.Row
-	(*status.Status)(nil),             // 91: google.rpc.Status
-	(*Restore)(nil),                   // 92: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 93: writ.node.v1.AuditLog
-	(*v11.Ref)(nil),                   // 94: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 95: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 96: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 97: writ.record.v1.Timer
-	(*v1.Guarantee)(nil),              // 98: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 99: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 100: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 101: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 102: writ.node.v1.Definition
-	(*SearchRequest)(nil),             // 103: writ.node.v1.SearchRequest
-	(*ResumeRequest)(nil),             // 104: writ.node.v1.ResumeRequest
-	(*ListDefinitionsRequest)(nil),    // 105: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 106: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 107: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 108: writ.node.v1.CountCallsRequest
-	(*SearchResponse)(nil),            // 109: writ.node.v1.SearchResponse
-	(*ResumeResponse)(nil),            // 110: writ.node.v1.ResumeResponse
-	(*ListDefinitionsResponse)(nil),   // 111: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 112: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 113: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 114: writ.node.v1.CountCallsResponse
+	(*BackupTimes)(nil),               // 21: writ.node.v1.BackupTimes
+	(*PausedDestination)(nil),         // 22: writ.node.v1.PausedDestination
+	(*NodeEntry)(nil),                 // 23: writ.node.v1.NodeEntry
+	(*ShardPlacement)(nil),            // 24: writ.node.v1.ShardPlacement
+	(*ReplicaPlacement)(nil),          // 25: writ.node.v1.ReplicaPlacement
+	(*Contract)(nil),                  // 26: writ.node.v1.Contract
+	(*MetaCommand)(nil),               // 27: writ.node.v1.MetaCommand
+	(*StatusRequest)(nil),             // 28: writ.node.v1.StatusRequest
+	(*StatusResponse)(nil),            // 29: writ.node.v1.StatusResponse
+	(*ShardStatus)(nil),               // 30: writ.node.v1.ShardStatus
+	(*MemberStatus)(nil),              // 31: writ.node.v1.MemberStatus
+	(*AuditShardRequest)(nil),         // 32: writ.node.v1.AuditShardRequest
+	(*AuditShardResponse)(nil),        // 33: writ.node.v1.AuditShardResponse
+	(*LaneComparison)(nil),            // 34: writ.node.v1.LaneComparison
+	(*ReplicaHash)(nil),               // 35: writ.node.v1.ReplicaHash
+	(*AuditLanesRequest)(nil),         // 36: writ.node.v1.AuditLanesRequest
+	(*AuditLane)(nil),                 // 37: writ.node.v1.AuditLane
+	(*DiskProbeRequest)(nil),          // 38: writ.node.v1.DiskProbeRequest
+	(*DiskProbeResponse)(nil),         // 39: writ.node.v1.DiskProbeResponse
+	(*ListLanesRequest)(nil),          // 40: writ.node.v1.ListLanesRequest
+	(*LaneFilter)(nil),                // 41: writ.node.v1.LaneFilter
+	(*LaneInfo)(nil),                  // 42: writ.node.v1.LaneInfo
+	(*ShowLaneRequest)(nil),           // 43: writ.node.v1.ShowLaneRequest
+	(*ShowLaneResponse)(nil),          // 44: writ.node.v1.ShowLaneResponse
+	(*ChangeLaneRequest)(nil),         // 45: writ.node.v1.ChangeLaneRequest
+	(*ChangeLaneResponse)(nil),        // 46: writ.node.v1.ChangeLaneResponse
+	(*ListOutboxRequest)(nil),         // 47: writ.node.v1.ListOutboxRequest
+	(*OutboxRow)(nil),                 // 48: writ.node.v1.OutboxRow
+	(*ListTimersRequest)(nil),         // 49: writ.node.v1.ListTimersRequest
+	(*TimerInfo)(nil),                 // 50: writ.node.v1.TimerInfo
+	(*ListCrashesRequest)(nil),        // 51: writ.node.v1.ListCrashesRequest
+	(*Crash)(nil),                     // 52: writ.node.v1.Crash
+	(*ListCrashesResponse)(nil),       // 53: writ.node.v1.ListCrashesResponse
+	(*ForgetCrashesRequest)(nil),      // 54: writ.node.v1.ForgetCrashesRequest
+	(*ForgetCrashesResponse)(nil),     // 55: writ.node.v1.ForgetCrashesResponse
+	(*SetNodeStateRequest)(nil),       // 56: writ.node.v1.SetNodeStateRequest
+	(*SetNodeStateResponse)(nil),      // 57: writ.node.v1.SetNodeStateResponse
+	(*MoveShardRequest)(nil),          // 58: writ.node.v1.MoveShardRequest
+	(*MoveShardResponse)(nil),         // 59: writ.node.v1.MoveShardResponse
+	(*UpgradeRequest)(nil),            // 60: writ.node.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),           // 61: writ.node.v1.UpgradeResponse
+	(*SetContractRequest)(nil),        // 62: writ.node.v1.SetContractRequest
+	(*SetContractResponse)(nil),       // 63: writ.node.v1.SetContractResponse
+	(*PauseDestinationRequest)(nil),   // 64: writ.node.v1.PauseDestinationRequest
+	(*PauseDestinationResponse)(nil),  // 65: writ.node.v1.PauseDestinationResponse
+	(*LaneName)(nil),                  // 66: writ.node.v1.LaneName
+	(*LookupLanesRequest)(nil),        // 67: writ.node.v1.LookupLanesRequest
+	(*LookupLanesResponse)(nil),       // 68: writ.node.v1.LookupLanesResponse
+	(*NoteCrashesRequest)(nil),        // 69: writ.node.v1.NoteCrashesRequest
+	(*NoteCrashesResponse)(nil),       // 70: writ.node.v1.NoteCrashesResponse
+	(*GuaranteeRequest)(nil),          // 71: writ.node.v1.GuaranteeRequest
+	(*GuaranteeResponse)(nil),         // 72: writ.node.v1.GuaranteeResponse
+	(*AuditFindingsRequest)(nil),      // 73: writ.node.v1.AuditFindingsRequest
+	(*AuditFindingsResponse)(nil),     // 74: writ.node.v1.AuditFindingsResponse
+	(*InspectRequest)(nil),            // 75: writ.node.v1.InspectRequest
+	(*InspectResponse)(nil),           // 76: writ.node.v1.InspectResponse
+	(*InspectedLane)(nil),             // 77: writ.node.v1.InspectedLane
+	nil,                               // 78: writ.node.v1.MetaState.NodesEntry
+	nil,                               // 79: writ.node.v1.MetaState.SinksEntry
+	nil,                               // 80: writ.node.v1.MetaState.SourcesEntry
+	nil,                               // 81: writ.node.v1.Contract.WindowByKindEntry
+	nil,                               // 82: writ.node.v1.LaneComparison.MarkedEntry
+	nil,                               // 83: writ.node.v1.LaneComparison.SkippedEntry
+	nil,                               // 84: writ.node.v1.SetContractRequest.WindowByKindEntry
+	(*v1.SubmitRequest)(nil),          // 85: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),            // 86: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),         // 87: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),         // 88: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),           // 89: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),        // 90: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                   // 91: writ.record.v1.Row
+	(*status.Status)(nil),             // 92: google.rpc.Status
+	(*Restore)(nil),                   // 93: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 94: writ.node.v1.AuditLog
+	(*v11.Ref)(nil),                   // 95: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 96: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 97: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 98: writ.record.v1.Timer
+	(*v1.Guarantee)(nil),              // 99: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 100: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 101: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 102: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 103: writ.node.v1.Definition
+	(*SearchRequest)(nil),             // 104: writ.node.v1.SearchRequest
+	(*ResumeRequest)(nil),             // 105: writ.node.v1.ResumeRequest
+	(*ListDefinitionsRequest)(nil),    // 106: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 107: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 108: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 109: writ.node.v1.CountCallsRequest
+	(*SearchResponse)(nil),            // 110: writ.node.v1.SearchResponse
+	(*ResumeResponse)(nil),            // 111: writ.node.v1.ResumeResponse
+	(*ListDefinitionsResponse)(nil),   // 112: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 113: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 114: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 115: writ.node.v1.CountCallsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
-	84,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	85,  // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	86,  // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	86,  // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	87,  // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	88,  // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	89,  // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
-	90,  // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	85,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	86,  // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	87,  // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	87,  // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	88,  // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	89,  // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	90,  // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	91,  // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
 	10,  // 8: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
 	5,   // 9: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
 	9,   // 10: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
 	6,   // 11: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	91,  // 12: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	92,  // 12: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
 	0,   // 13: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
-	29,  // 14: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	77,  // 15: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
-	23,  // 16: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
-	25,  // 17: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
-	21,  // 18: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
-	92,  // 19: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	78,  // 20: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	79,  // 21: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
-	20,  // 22: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	93,  // 23: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
-	1,   // 24: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
-	24,  // 25: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	80,  // 26: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
-	19,  // 27: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
-	19,  // 28: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	29,  // 29: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	30,  // 30: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	34,  // 31: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	33,  // 32: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	81,  // 33: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	82,  // 34: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	94,  // 35: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	94,  // 36: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	40,  // 37: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	94,  // 38: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	94,  // 39: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	95,  // 40: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	65,  // 41: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	41,  // 42: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	90,  // 43: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	65,  // 44: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	2,   // 45: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	41,  // 46: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	40,  // 47: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	90,  // 48: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	96,  // 49: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	94,  // 50: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	97,  // 51: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	51,  // 52: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	1,   // 53: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	83,  // 54: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	25,  // 55: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	21,  // 56: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	21,  // 57: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	94,  // 58: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	94,  // 59: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	65,  // 60: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	36,  // 61: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	20,  // 62: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	98,  // 63: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	94,  // 64: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	94,  // 65: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	99,  // 66: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	100, // 67: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	76,  // 68: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	36,  // 69: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	101, // 70: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	94,  // 71: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	95,  // 72: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	90,  // 73: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	22,  // 74: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	102, // 75: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	102, // 76: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	3,   // 77: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	7,   // 78: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	11,  // 79: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	13,  // 80: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	15,  // 81: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	17,  // 82: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	66,  // 83: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	68,  // 84: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	70,  // 85: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	103, // 86: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	27,  // 87: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	31,  // 88: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	35,  // 89: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	37,  // 90: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	39,  // 91: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	55,  // 92: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	57,  // 93: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	59,  // 94: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	104, // 95: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	61,  // 96: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	72,  // 97: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	42,  // 98: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	44,  // 99: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	63,  // 100: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	48,  // 101: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	50,  // 102: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	53,  // 103: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	46,  // 104: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	74,  // 105: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	105, // 106: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	106, // 107: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	107, // 108: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	108, // 109: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	4,   // 110: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	8,   // 111: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	12,  // 112: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	14,  // 113: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	16,  // 114: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	18,  // 115: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	67,  // 116: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	69,  // 117: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	71,  // 118: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	109, // 119: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	28,  // 120: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	32,  // 121: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	36,  // 122: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	38,  // 123: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	41,  // 124: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	56,  // 125: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	58,  // 126: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	60,  // 127: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	110, // 128: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	62,  // 129: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	73,  // 130: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	43,  // 131: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	45,  // 132: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	64,  // 133: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	49,  // 134: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	52,  // 135: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	54,  // 136: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	47,  // 137: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	75,  // 138: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	111, // 139: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	112, // 140: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	113, // 141: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	114, // 142: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	110, // [110:143] is the sub-list for method output_type
-	77,  // [77:110] is the sub-list for method input_type
-	77,  // [77:77] is the sub-list for extension type_name
-	77,  // [77:77] is the sub-list for extension extendee
-	0,   // [0:77] is the sub-list for field type_name
+	30,  // 14: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
+	78,  // 15: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	24,  // 16: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
+	26,  // 17: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
+	22,  // 18: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
+	21,  // 19: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
+	93,  // 20: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	79,  // 21: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	80,  // 22: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	20,  // 23: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
+	94,  // 24: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	1,   // 25: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
+	25,  // 26: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
+	81,  // 27: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	19,  // 28: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
+	19,  // 29: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
+	30,  // 30: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	31,  // 31: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	35,  // 32: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	34,  // 33: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	82,  // 34: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	83,  // 35: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	95,  // 36: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	95,  // 37: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	41,  // 38: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	95,  // 39: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	95,  // 40: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	96,  // 41: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	66,  // 42: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	42,  // 43: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	91,  // 44: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	66,  // 45: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	2,   // 46: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	42,  // 47: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	41,  // 48: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	91,  // 49: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	97,  // 50: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	95,  // 51: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	98,  // 52: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	52,  // 53: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	1,   // 54: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	84,  // 55: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	26,  // 56: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	22,  // 57: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	22,  // 58: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	95,  // 59: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	95,  // 60: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	66,  // 61: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	37,  // 62: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	20,  // 63: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	99,  // 64: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	95,  // 65: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	95,  // 66: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	100, // 67: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	101, // 68: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	77,  // 69: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	37,  // 70: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	102, // 71: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	95,  // 72: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	96,  // 73: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	91,  // 74: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	23,  // 75: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	103, // 76: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	103, // 77: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	3,   // 78: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	7,   // 79: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	11,  // 80: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	13,  // 81: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	15,  // 82: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	17,  // 83: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	67,  // 84: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	69,  // 85: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	71,  // 86: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	104, // 87: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	28,  // 88: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	32,  // 89: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	36,  // 90: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	38,  // 91: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	40,  // 92: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	56,  // 93: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	58,  // 94: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	60,  // 95: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	105, // 96: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	62,  // 97: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	73,  // 98: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	43,  // 99: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	45,  // 100: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	64,  // 101: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	49,  // 102: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	51,  // 103: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	54,  // 104: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	47,  // 105: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	75,  // 106: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	106, // 107: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	107, // 108: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	108, // 109: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	109, // 110: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	4,   // 111: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	8,   // 112: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	12,  // 113: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	14,  // 114: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	16,  // 115: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	18,  // 116: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	68,  // 117: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	70,  // 118: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	72,  // 119: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	110, // 120: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	29,  // 121: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	33,  // 122: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	37,  // 123: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	39,  // 124: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	42,  // 125: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	57,  // 126: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	59,  // 127: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	61,  // 128: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	111, // 129: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	63,  // 130: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	74,  // 131: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	44,  // 132: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	46,  // 133: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	65,  // 134: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	50,  // 135: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	53,  // 136: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	55,  // 137: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	48,  // 138: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	76,  // 139: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	112, // 140: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	113, // 141: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	114, // 142: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	115, // 143: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	111, // [111:144] is the sub-list for method output_type
+	78,  // [78:111] is the sub-list for method input_type
+	78,  // [78:78] is the sub-list for extension type_name
+	78,  // [78:78] is the sub-list for extension extendee
+	0,   // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
@@ -6366,15 +6435,15 @@ func file_writ_node_v1_node_proto_init() {
 		(*ForwardResponse_Read)(nil),
 		(*ForwardResponse_Outcome)(nil),
 	}
-	file_writ_node_v1_node_proto_msgTypes[40].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[58].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[41].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[59].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   81,
+			NumMessages:   82,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

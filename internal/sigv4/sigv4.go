@@ -1,4 +1,5 @@
-package s3
+// Package sigv4 makes AWS's signature, version 4, for requests to S3.
+package sigv4
 
 import (
 	"crypto/hmac"
@@ -11,11 +12,14 @@ import (
 	"time"
 )
 
-// signer makes AWS's signature, version 4, for requests without a query whose path and
-// headers are in canonical form already.
-type signer struct{ region, accessKey, secretKey string }
+// Signer is a credential. Only a temporary one has a SessionToken.
+type Signer struct{ Region, AccessKey, SecretKey, SessionToken string }
 
-func (s signer) sign(r *http.Request, body []byte, now time.Time) {
+// Sign signs a request whose path, query and headers are in canonical form already.
+func (s Signer) Sign(r *http.Request, body []byte, now time.Time) {
+	if s.SessionToken != "" {
+		r.Header.Set("X-Amz-Security-Token", s.SessionToken)
+	}
 	stamp := now.UTC().Format("20060102T150405Z")
 	digest := fmt.Sprintf("%x", sha256.Sum256(body))
 	r.Header.Set("X-Amz-Date", stamp)
@@ -27,19 +31,19 @@ func (s signer) sign(r *http.Request, body []byte, now time.Time) {
 	}
 	names := slices.Sorted(maps.Keys(headers))
 	signed := strings.Join(names, ";")
-	canonical := fmt.Appendf(nil, "%s\n%s\n\n", r.Method, r.URL.EscapedPath())
+	canonical := fmt.Appendf(nil, "%s\n%s\n%s\n", r.Method, r.URL.EscapedPath(), r.URL.RawQuery)
 	for _, name := range names {
 		canonical = fmt.Appendf(canonical, "%s:%s\n", name, headers[name])
 	}
 	canonical = fmt.Appendf(canonical, "\n%s\n%s", signed, digest)
 
-	scope := stamp[:8] + "/" + s.region + "/s3/aws4_request"
+	scope := stamp[:8] + "/" + s.Region + "/s3/aws4_request"
 	text := fmt.Sprintf("AWS4-HMAC-SHA256\n%s\n%s\n%x", stamp, scope, sha256.Sum256(canonical))
-	signature := []byte("AWS4" + s.secretKey)
+	signature := []byte("AWS4" + s.SecretKey)
 	for _, part := range append(strings.Split(scope, "/"), text) {
 		mac := hmac.New(sha256.New, signature)
 		mac.Write([]byte(part))
 		signature = mac.Sum(nil)
 	}
-	r.Header.Set("Authorization", fmt.Sprintf("AWS4-HMAC-SHA256 Credential=%s/%s, SignedHeaders=%s, Signature=%x", s.accessKey, scope, signed, signature))
+	r.Header.Set("Authorization", fmt.Sprintf("AWS4-HMAC-SHA256 Credential=%s/%s, SignedHeaders=%s, Signature=%x", s.AccessKey, scope, signed, signature))
 }

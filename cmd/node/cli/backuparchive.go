@@ -1,0 +1,183 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"writ/persistence/backup"
+)
+
+// The subcommands of backup that need no cluster.
+
+type backupPlace struct {
+	From string `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"The folder, or s3://BUCKET/FOLDER, that backups were made to."`
+}
+
+// list refuses a place without a trace of a backup: its name may be misspelt.
+func (p *backupPlace) list(ctx context.Context) (*backup.Archive, *backup.Listing, error) {
+	archive, err := backup.Open(ctx, backup.Place{URL: p.From})
+	if err != nil {
+		return nil, nil, err
+	}
+	l, err := archive.List(ctx)
+	if err == nil && l.Empty() {
+		err = fmt.Errorf("there is no backup in %q: name the place that \"writ backup create --to\" was given", p.From)
+	}
+	return archive, l, err
+}
+
+// backupPoint names a cut.
+type backupPoint struct {
+	backupPlace `embed:""`
+	KeyFile     string  `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"File with the secret key, if the backup is encrypted."`
+	Backup      *string `xor:"point" placeholder:"ID" help:"A backup of \"writ backup list\". Default: the newest state, with the archived log."`
+	At          *string `xor:"point" placeholder:"TIME" help:"The last cut that holds nothing from after this time, as 2026-03-01T14:30:00Z."`
+}
+
+// read writes the cut's shard files into a folder, and checks them. A flag that is empty, as
+// from a variable that is not set, must not stand for the newest state.
+func (p *backupPoint) read(ctx context.Context, std streams, dir string) (cut *backup.Cut, found backup.Content, err error) {
+	var point backup.Point
+	if p.Backup != nil {
+		if point.ID = strings.Trim(*p.Backup, " /"); point.ID == "" {
+			return nil, found, usage("--backup is empty: name one of \"writ backup list\"")
+		}
+	}
+	if p.At != nil {
+		if point.Time, err = time.Parse(time.RFC3339, strings.Replace(strings.ToUpper(strings.TrimSpace(*p.At)), " ", "T", 1)); err != nil || point.Time.IsZero() {
+			return nil, found, usage("--at %q: write date, time and zone, as 2026-03-01T14:30:00Z or 2026-03-01T15:30:00+01:00", *p.At)
+		}
+	}
+	archive, err := backup.Open(ctx, backup.Place{URL: p.From, KeyFile: p.KeyFile})
+	if err != nil {
+		return nil, found, err
+	}
+	return archive.Verify(ctx, point, dir, backupProgress(std.err, isTerminal(std.err)))
+}
+
+type backupVerifyCommand struct {
+	backupPoint `embed:""`
+	Scratch     string `placeholder:"DIR" help:"Where the shards are unpacked meanwhile, not encrypted. Default: the folder for temporary files."`
+	JSON        bool   `name:"json" help:"Print one JSON object."`
+}
+
+// Run implements the subcommand.
+func (c *backupVerifyCommand) Run(ctx context.Context, std streams) error {
+	dir, err := os.MkdirTemp(c.Scratch, "writ-verify-")
+	if err != nil {
+		return fmt.Errorf("--scratch must name a folder with room for all shards: %w", err)
+	}
+	cut, found, err := c.read(ctx, std, dir)
+	switch err = cmp.Or(err, os.RemoveAll(dir)); {
+	case err != nil && c.JSON:
+		return errors.Join(err, printJSON(std.out, map[string]any{"sound": false, "error": err.Error()}))
+	case err != nil:
+		return err
+	case c.JSON:
+		return printJSON(std.out, struct {
+			Sound bool `json:"sound"`
+			backup.Summary
+			backup.Content
+		}{true, cut.Summary(), found})
+	}
+	_, err = fmt.Fprintf(std.out, "backup %s is sound: checksums, state hashes, recounts and lanes agree\ncut at %s; shards: %d, entities: %d, keys: %d, lanes: %d, events on their way: %d\n",
+		cut.ID, cut.Until.Format(backup.TimeLayout), len(cut.Shards), found.Entities, found.Keys, found.Lanes, found.Pending)
+	return err
+}
+
+type backupListCommand struct {
+	backupPlace `embed:""`
+	JSON        bool `name:"json" help:"Print one JSON object."`
+}
+
+// Run implements the subcommand.
+func (c *backupListCommand) Run(ctx context.Context, std streams) error {
+	_, l, err := c.list(ctx)
+	if err != nil {
+		return err
+	}
+	var wrong []error
+	for _, line := range l.Damaged {
+		wrong = append(wrong, errors.New(line))
+	}
+	for _, b := range l.Backups {
+		if len(b.Missing) > 0 {
+			wrong = append(wrong, fmt.Errorf("backup %s needs files that are missing or of another size: %s", b.ID, strings.Join(b.Missing, ", ")))
+		}
+	}
+	if c.JSON {
+		return errors.Join(append(wrong, printJSON(std.out, l))...)
+	}
+	table := newTable(std.out)
+	fmt.Fprintln(table, "BACKUP\tCUT\tSIZE\tNEW\tDATA\tARCHIVED LOG")
+	for _, b := range l.Backups {
+		var spans []string
+		for _, s := range b.Log {
+			spans = append(spans, fmt.Sprintf("%s to %s (%s)", s.From.Format(backup.TimeLayout), s.To.Format(backup.TimeLayout), count(s.Points, "point")))
+		}
+		wrong = append(wrong, row(table, b.ID, b.Until.Format(backup.TimeLayout), sizeText(b.Bytes), sizeText(b.NewBytes), encryption(b.Summary), cmp.Or(strings.Join(spans, ", a gap, "), "-")))
+	}
+	for _, id := range l.Running {
+		wrong = append(wrong, row(table, id, "not finished"))
+	}
+	return errors.Join(append(wrong, table.Flush())...)
+}
+
+type retentionFlags struct {
+	Keep    int           `placeholder:"N" help:"Keep the newest N backups. Without this and --keep-for all stay; with both, what either keeps."`
+	KeepFor time.Duration `placeholder:"168h" help:"Keep what it takes to go back this far."`
+}
+
+func (f *retentionFlags) retention() (backup.Retention, error) {
+	if f.Keep < 0 || f.KeepFor < 0 {
+		return backup.Retention{}, usage("--keep and --keep-for must not be negative")
+	}
+	return backup.Retention{Count: f.Keep, Age: f.KeepFor}, nil
+}
+
+type backupPruneCommand struct {
+	backupPlace    `embed:""`
+	retentionFlags `embed:""`
+	DryRun         bool `help:"Only name the backups that would go."`
+	JSON           bool `name:"json" help:"Print one JSON object."`
+}
+
+// Run implements the subcommand.
+func (c *backupPruneCommand) Run(ctx context.Context, std streams) error {
+	rules, err := c.retention()
+	if err != nil {
+		return err
+	}
+	archive, l, err := c.list(ctx)
+	switch {
+	case err != nil:
+		return err
+	case c.DryRun && c.JSON:
+		return printJSON(std.out, map[string]any{"would_remove": rules.Expired(l)})
+	case c.DryRun:
+		_, err = fmt.Fprintln(std.out, "would remove", cmp.Or(strings.Join(rules.Expired(l), ", "), "no backup"))
+		return err
+	}
+	pruned, err := archive.Prune(ctx, rules)
+	if err != nil {
+		return err
+	}
+	if c.JSON {
+		return printJSON(std.out, pruned)
+	}
+	printPruned(std.out, pruned)
+	return nil
+}
+
+func printPruned(out io.Writer, p *backup.Pruned) {
+	fmt.Fprintf(out, "removed %s; %s freed\n", cmp.Or(strings.Join(p.Removed, ", "), "no backup"), sizeText(p.Bytes))
+	if p.Deferred != "" {
+		fmt.Fprintln(out, "files are left for the next time:", p.Deferred)
+	}
+}

@@ -1,0 +1,199 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"writ/actors/account"
+	"writ/actors/client"
+	"writ/cmd/node/node"
+	"writ/persistence/backup"
+	accountv1 "writ/proto/writ/account/v1"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// backedUp is a cluster of accounts and its archive.
+type backedUp struct {
+	*testCluster
+	archive *backup.Archive
+}
+
+func newBackedUp(t *testing.T, size int) backedUp {
+	t.Helper()
+	archive, err := backup.Open(t.Context(), backup.Place{URL: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return backedUp{newCluster(t, size, func(cfg *node.Config) { cfg.Kinds = account.Kinds() }), archive}
+}
+
+// options go through n1, and call beforeNote on the way of each note.
+func (b backedUp) options(beforeNote func()) backup.Options {
+	b.t.Helper()
+	conn, err := grpc.NewClient(b.nodes["n1"].Addresses().GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, req, res any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+			if method == nodev1.BackupService_NoteIndex_FullMethodName {
+				beforeNote()
+			}
+			return invoke(ctx, method, req, res, conn, opts...)
+		}))
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	b.t.Cleanup(func() { _ = conn.Close() })
+	return backup.Options{Cluster: nodev1.NewBackupServiceClient(conn), Share: 100}
+}
+
+func (b backedUp) create(o backup.Options) *backup.Cut {
+	b.t.Helper()
+	cut, err := b.archive.Create(b.t.Context(), o)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	return cut
+}
+
+// keys verifies a cut and counts its commands.
+func (b backedUp) keys(p backup.Point) uint64 {
+	b.t.Helper()
+	_, found, err := b.archive.Verify(b.t.Context(), p, b.t.TempDir(), func(backup.Progress) {})
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	return found.Keys
+}
+
+func (b backedUp) fund(accounts int) {
+	b.t.Helper()
+	cl := b.client()
+	for i := range accounts {
+		if _, err := cl.Submit(b.t.Context(), "account", fmt.Sprint(i), client.NewKey(), eur(1_000_000), client.SubmitOptions{}); err != nil {
+			b.t.Fatal(err)
+		}
+	}
+}
+
+// Between any two notes money moves, and in the middle of one cut a node leaves.
+func TestBackupsWhileEventsFlow(t *testing.T) {
+	t.Parallel()
+	const accounts = 12
+	b := newBackedUp(t, 3)
+	b.fund(accounts)
+	cl := b.client()
+	var one sync.Mutex
+	var answered atomic.Uint64
+	random := rand.New(rand.NewPCG(1, 2))
+	o := b.options(func() {
+		one.Lock()
+		defer one.Unlock()
+		for range 3 {
+			pay := &accountv1.Transfer{To: fmt.Sprint(2 * random.IntN(accounts/2)), AmountMinor: 1, Currency: "EUR"}
+			if _, err := cl.Submit(t.Context(), "account", fmt.Sprint(2*random.IntN(accounts/2)+1), client.NewKey(), pay, client.SubmitOptions{}); err != nil {
+				t.Error(err)
+			}
+			if answered.Add(1) == 115 {
+				if err := b.nodes["n3"].Stop(t.Context()); err != nil {
+					t.Error(err)
+				}
+			}
+		}
+	})
+	for round := range 5 {
+		o.Full = round%3 == 0
+		before := accounts + answered.Load()
+		cut := b.create(o)
+		if got := b.keys(backup.Point{ID: cut.ID}); got < before || (cut.Summary().Copied > 0) != o.Full {
+			t.Errorf("backup %d has %d commands, %d were answered before it: %+v", round, got, before, cut.Summary())
+		}
+	}
+	if res, err := o.Cluster.ReadMeta(t.Context(), &nodev1.ReadMetaRequest{}); res.GetMeta().GetBackups().GetBackup() == 0 {
+		t.Errorf("the cluster knows of no backup: %v", err)
+	}
+}
+
+// The log of a folder that was put back has the same indexes for other entries.
+func TestArchivedLogAndItsGaps(t *testing.T) {
+	t.Parallel()
+	b := newBackedUp(t, 1)
+	older := t.TempDir()
+	b.stop()
+	if err := os.CopyFS(older, os.DirFS(b.dir)); err != nil {
+		t.Fatal(err)
+	}
+	b.start()
+	var gaps, made atomic.Int32
+	run := func() (stop func()) {
+		ctx, cancel := context.WithCancel(t.Context())
+		o := b.options(func() {})
+		o.Remark = func(text string) {
+			if strings.Contains(text, "has a gap from") {
+				gaps.Add(1)
+			}
+		}
+		daily, _ := backup.ParseSchedule("24h")
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			if err := b.archive.Run(ctx, o, backup.Plan{Schedule: daily, LogEvery: 50 * time.Millisecond, Made: func(*backup.Cut) { made.Add(1) }}); err != nil {
+				t.Error(err)
+			}
+		})
+		t.Cleanup(wg.Wait)
+		return func() {
+			cancel()
+			wg.Wait()
+		}
+	}
+	// The second point from now on has begun after now.
+	archived := func() time.Time {
+		at := time.Now()
+		for range 2 {
+			at = eventually(t, func(ctx context.Context) (time.Time, error) {
+				l, err := b.archive.List(ctx)
+				if err == nil && len(l.Backups) > 0 {
+					if log := l.Backups[len(l.Backups)-1].Log; len(log) > 0 && log[len(log)-1].To.After(at) {
+						return log[len(log)-1].To, nil
+					}
+				}
+				return at, errors.Join(err, errors.New("no new point"))
+			})
+		}
+		return at
+	}
+	want := map[time.Time]uint64{}
+	for round := range uint64(2) { // the second run goes on where the first has stopped
+		stop := run()
+		want[archived()] = 5 * round
+		b.fund(5)
+		want[archived()] = 5*round + 5
+		stop()
+	}
+	if gaps.Load() != 0 || made.Load() != 1 {
+		t.Errorf("%d gaps and %d backups, want one backup", gaps.Load(), made.Load())
+	}
+	b.stop()
+	b.dir = older
+	b.start()
+	b.fund(40)
+	stop := run()
+	want[archived()] = 40
+	stop()
+	if gaps.Load() != 1 || made.Load() != 2 {
+		t.Errorf("%d gaps and %d backups, want a gap and a second backup", gaps.Load(), made.Load())
+	}
+	for at, commands := range want {
+		if got := b.keys(backup.Point{Time: at}); got != commands {
+			t.Errorf("at %v there are %d commands, want %d", at, got, commands)
+		}
+	}
+}

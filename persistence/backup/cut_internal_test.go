@@ -1,0 +1,125 @@
+package backup
+
+import (
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+const worldShards = 4
+
+// How far a lane is. A source's shard knows the first and the last, a destination's the others.
+const (
+	numbered = iota
+	called
+	applied
+	confirmed
+	stages
+)
+
+type lanes [worldShards][worldShards][stages]uint64
+
+// world has one entity in each shard, and lanes between all of them.
+type world struct {
+	*rand.Rand
+	refusals bool
+	now      lanes
+	log      [worldShards][]*recordv1.Entry // by index
+	after    [worldShards][]lanes
+}
+
+func recordOf(stage, from, to int, n uint64) *recordv1.Record {
+	source, destination := &recordv1.Ref{Tenant: "t", Kind: "k", Id: strconv.Itoa(from)}, &recordv1.Ref{Tenant: "t", Kind: "k", Id: strconv.Itoa(to)}
+	commit := &recordv1.Commit{Entity: destination}
+	switch stage {
+	case numbered:
+		commit.Entity, commit.Rows = source, []*recordv1.Row{{Source: source, Destination: destination, LaneSequence: n}}
+	case called:
+		ledger, _ := proto.Marshal(&sinkv1.Ledger{Pending: []*sinkv1.Call{{SourceKind: "k", SourceId: source.GetId(), LaneSequence: n}}})
+		commit.Mutations = []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "writ.sink.v1.Ledger", Data: ledger}}}
+	case applied:
+		commit.Applied = []*recordv1.AppliedMark{{Source: source, LaneSequence: n}}
+	case confirmed:
+		update := &recordv1.LaneUpdate{Source: source, Destination: destination, Change: &recordv1.LaneUpdate_Confirm{Confirm: n}}
+		if n%3 == 0 {
+			update.Change = &recordv1.LaneUpdate_Skip{Skip: n}
+		}
+		return &recordv1.Record{Body: &recordv1.Record_Lane{Lane: update}}
+	}
+	return &recordv1.Record{Body: &recordv1.Record_Commit{Commit: commit}}
+}
+
+func (w *world) commit(shard int) {
+	entry := &recordv1.Entry{}
+	for range 8 {
+		stage, from, to := w.IntN(stages), shard, w.IntN(worldShards)
+		if stage == called || stage == applied {
+			from, to = to, from
+		}
+		lane := &w.now[from][to]
+		most := [stages]uint64{lane[confirmed] + 2, lane[numbered], lane[numbered], lane[applied]}[stage]
+		switch {
+		case w.refusals && w.IntN(20) == 0: // it stands in the log and has no effect
+			entry.Records = append(entry.Records, recordOf(stage, from, to, lane[stage]+w.Uint64N(2)))
+		case lane[stage] < most:
+			lane[stage]++
+			entry.Records = append(entry.Records, recordOf(stage, from, to, lane[stage]))
+		}
+	}
+	w.log[shard], w.after[shard] = append(w.log[shard], entry), append(w.after[shard], w.now)
+}
+
+// However late each note comes, a cut is consistent; without refused records there always is one.
+func TestCutLacksNoCause(t *testing.T) {
+	t.Parallel()
+	unproven := 0
+	for seed := range uint64(400) {
+		w := &world{Rand: rand.New(rand.NewPCG(seed, 0)), refusals: seed%2 == 0}
+		for shard := range worldShards {
+			w.commit(shard)
+		}
+		noted := make([][notes]uint64, worldShards)
+		for n := range notes {
+			for _, shard := range w.Perm(worldShards) {
+				for range w.IntN(8) {
+					w.commit(w.IntN(worldShards))
+				}
+				noted[shard][n] = uint64(len(w.log[shard]) - 1)
+			}
+		}
+		c := newCauses()
+		for shard, n := range noted {
+			for index := n[noteSettled]; index <= n[noteSeen]; index++ {
+				data, err := proto.Marshal(w.log[shard][index])
+				must(t, errors.Join(err, c.add(&nodev1.LogEntry{Shard: uint32(shard), Index: index, Data: data})))
+			}
+		}
+		cut, err := c.cut(noted)
+		if errors.Is(err, errUnproven) && w.refusals {
+			unproven++
+			continue
+		}
+		if err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+		for from := range worldShards {
+			for to := range worldShards {
+				source, destination := w.after[from][cut[from]][from][to], w.after[to][cut[to]][from][to]
+				if cut[from] < noted[from][noteLeast] || destination[called] > source[numbered] || !slices.IsSorted([]uint64{source[confirmed], destination[applied], source[numbered]}) {
+					t.Fatalf("seed %d, cut %v of %v: lane %d → %d is %v at its source and %v at its destination", seed, cut, noted, from, to, source, destination)
+				}
+			}
+		}
+	}
+	if unproven == 0 {
+		t.Error("no refused record has spoiled a cut: that case is not tested")
+	}
+}

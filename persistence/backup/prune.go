@@ -1,0 +1,91 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"time"
+)
+
+// Retention keeps a backup if one of its rules does. The zero value keeps all.
+type Retention struct {
+	// Count is a number of newest backups. Those that lack files do not count.
+	Count int
+	// Age keeps what it takes to go back so far: all younger backups, and one more.
+	Age time.Duration
+}
+
+// Pruned says what Prune has removed.
+type Pruned struct {
+	Removed []string `json:"removed"`
+	Bytes   int64    `json:"freed_bytes"`
+	// Deferred is why files were left for the next time.
+	Deferred string `json:"deferred,omitempty"`
+}
+
+// Expired names the backups that the rules do not keep. The newest whole one is never among them.
+func (r Retention) Expired(l *Listing) []string {
+	expired, whole, reached := []string{}, 0, false
+	for _, b := range slices.Backward(l.Backups) {
+		if r != (Retention{}) && whole >= r.Count && reached {
+			expired = append(expired, b.ID)
+		} else if len(b.Missing) == 0 {
+			whole, reached = whole+1, r.Age == 0 || time.Since(b.Until) >= r.Age
+		}
+	}
+	return expired
+}
+
+// Prune removes expired backups with their points, and what dead ones have left.
+//
+// A backup says that it runs before it looks for files to take over, and Prune removes
+// manifests before it looks who runs. So either the backup does not find the files, or
+// Prune leaves them.
+func (a *Archive) Prune(ctx context.Context, r Retention) (*Pruned, error) {
+	before, err := a.List(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if slices.ContainsFunc(before.Backups, func(b *Listed) bool { return b.Cluster != before.Backups[0].Cluster }) {
+		return nil, fmt.Errorf("%q holds backups of several clusters, so nothing is removed: give each its own folder", a.url)
+	}
+	p := &Pruned{Removed: r.Expired(before)}
+	for _, id := range p.Removed {
+		if err := a.store.Remove(ctx, manifestOf(id, id)); err != nil {
+			return nil, err
+		}
+	}
+	needed := map[string]bool{} // files, and whole folders
+	// A list is not taken in one instant: of a backup that ends meanwhile it may show neither
+	// that it runs nor its manifest. The next list has the manifest.
+	for range 2 {
+		l, err := a.List(ctx)
+		switch {
+		case err != nil:
+			return nil, err
+		case len(l.Running) > 0:
+			p.Deferred = fmt.Sprintf("backup %s is running, or died less than %v ago", l.Running[0], deadAfter)
+			return p, nil
+		case len(l.Damaged) > 0:
+			p.Deferred = l.Damaged[0] + "; mend or remove that file"
+			return p, nil
+		}
+		for _, b := range l.Backups {
+			needed[b.ID] = true
+			for _, f := range b.cut.Files() {
+				needed[f.Name] = true
+			}
+		}
+	}
+	for name, f := range before.files {
+		if needed[name] || needed[path.Dir(name)] {
+			continue
+		}
+		if err := a.store.Remove(ctx, name); err != nil {
+			return nil, err
+		}
+		p.Bytes += f.Size
+	}
+	return p, nil
+}

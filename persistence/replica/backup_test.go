@@ -1,0 +1,28 @@
+package replica
+
+import (
+	"testing"
+	"time"
+)
+
+func TestBackupsKeepTheLogWithinBounds(t *testing.T) {
+	t.Parallel()
+	l := testGroup(openTestLog(t, t.TempDir()), 1)
+	l.limit = markBytes
+	store(t, l, entries(1, 100, 1))
+	want := func(first uint64, when string) {
+		t.Helper()
+		if got := l.firstNeeded(1, 100); got != first {
+			t.Errorf("%s the log is kept from %d, want %d", when, got, first)
+		}
+	}
+	l.keep("a", 20, time.Hour)
+	l.keep("b", 30, time.Hour)
+	want(20, "for two backups")
+	l.kept["a"] = kept{20, time.Now()}
+	want(30, "when one has fallen silent")
+	for range keptLogs + 1 {
+		l.sizes.add(100, markBytes)
+	}
+	want(100, "when the other has let it grow too large")
+}
