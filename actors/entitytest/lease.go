@@ -80,6 +80,9 @@ func (p *proposal) owner() string {
 	if lane := p.record.GetLane(); lane != nil {
 		return "lane " + persistence.RefOf(lane.GetSource()).String() + persistence.RefOf(lane.GetDestination()).String()
 	}
+	if p.record.GetReindex() != nil {
+		return "index"
+	}
 	return persistence.RefOf(p.record.GetCommit().GetEntity()).String()
 }
 
@@ -99,6 +102,7 @@ func (w *World) commit() bool {
 			return true
 		}
 		p.verdict = w.apply(n.lease, p.record)
+		synctest.Wait() // for those who watch the store
 		if w.crashes(round, "after that commit, before anybody has heard of it") {
 			return true
 		}

@@ -41,9 +41,9 @@ type notYet struct {
 
 // serve opens a gateway for the node's kinds. It outlives crashes, as that of another node does.
 func (n *network) serve() error {
-	limits := gateway.DefaultLimits()
+	registry, limits := n.world.node.Load().registry, gateway.DefaultLimits()
 	entities, err := gateway.NewEntityService(gateway.EntityConfig{
-		Registry: n.world.node.Load().registry, Forwarder: n, Credentials: gateway.OpenCredentials(), Limits: limits,
+		Registry: registry, Forwarder: n, Credentials: gateway.OpenCredentials(), Limits: limits,
 		Logger: slog.New(logHandler{journal: n.world.journal}),
 	})
 	if err != nil {
@@ -52,6 +52,7 @@ func (n *network) serve() error {
 	// Not gateway.Server: its pings would make virtual days slow.
 	server := grpc.NewServer(grpc.MaxRecvMsgSize(limits.Message), grpc.MaxSendMsgSize(limits.Message))
 	writv1.RegisterEntityServiceServer(server, entities)
+	writv1.RegisterCatalogServiceServer(server, gateway.NewCatalogService(entities, n.world.newCatalog(registry)))
 	listener := bufconn.Listen(32 << 10)
 	n.listener.Store(listener)
 	n.close()
@@ -75,32 +76,40 @@ func (n *network) connect() (*client.Client, error) {
 	})
 }
 
-// Forward implements gateway.Forwarder. After a crash it sends the call again, as the client
-// would after a pause that no seed repeats.
+// reach takes a call to the node. After a crash it sends the call again, as the client would
+// after a pause that no seed repeats.
+func reach[R any](ctx context.Context, w *World, name string, call func(*node) (*R, error)) (*R, error) {
+	for {
+		if _, err := w.scheduler.travel(ctx, name, ""); err != nil {
+			return nil, err
+		}
+		n := w.node.Load()
+		if n.lease.life.Err() != nil {
+			return nil, entity.Errorf(entity.NotExecuted, "the node has not started")
+		}
+		if res, err := call(n); err == nil || n.lease.life.Err() == nil {
+			return res, err
+		}
+	}
+}
+
+// Forward implements gateway.Forwarder.
 func (n *network) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	submit, read := req.GetSubmit(), req.GetRead()
 	name := fmt.Sprint("call ", req.GetTenant(), submit.GetEntity(), submit.GetCommand(), read) // without the key, which may be random
-	for {
-		if _, err := n.world.scheduler.travel(ctx, name, ""); err != nil {
-			return nil, err
-		}
-		node := n.world.node.Load()
+	return reach(ctx, n.world, name, func(at *node) (*nodev1.ForwardResponse, error) {
 		if read.GetConsistency() == writv1.Consistency_STALE {
-			res, err := node.runtime.ReadStale(0, req.GetTenant(), read)
+			res, err := at.runtime.ReadStale(0, req.GetTenant(), read)
 			return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Read{Read: res}}, err
 		}
-		alive := node.lease.life.Err() == nil // else the next node has failed to start
-		res, err := node.runtime.Forward(ctx, req)
-		if err != nil && alive && node.lease.life.Err() != nil {
-			continue
-		}
-		if err == nil && submit != nil && node.deduplicates(submit) {
+		res, err := at.runtime.Forward(ctx, req)
+		if err == nil && submit != nil && at.deduplicates(submit) {
 			n.mu.Lock()
+			defer n.mu.Unlock()
 			n.decided = append(n.decided, req)
-			n.mu.Unlock()
 		}
 		return res, err
-	}
+	})
 }
 
 func (n *node) deduplicates(req *writv1.SubmitRequest) bool {

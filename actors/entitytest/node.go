@@ -62,6 +62,7 @@ func (w *World) lead(n node) error {
 	err := w.apply(n.lease, &recordv1.Record{Body: &recordv1.Record_TermStart{TermStart: &recordv1.TermStart{Node: nodeName}}})
 	w.node.Store(&n)
 	n.runtime.Lead(0, n.lease)
+	w.buildIndexes(&n)
 	return err
 }
 

@@ -159,6 +159,10 @@ func TestWhatANodeRefusesFailsTheTest(t *testing.T) {
 func TestMistakesOfTheTestAreNamed(t *testing.T) {
 	t.Parallel()
 	for cause, test := range map[string]func(*testing.T, *entitytest.World){
+		"has waited for 1h": func(t *testing.T, w *entitytest.World) {
+			t.Helper()
+			_, _ = client.Await(t.Context(), w.Client(), counters, "a", func(*num) bool { return false })
+		},
 		"but none came":       func(_ *testing.T, w *entitytest.World) { w.ExpectFault("parked") },
 		"registered: counter": func(_ *testing.T, w *entitytest.World) { w.Hold("countr") },
 		"only forward":        func(_ *testing.T, w *entitytest.World) { w.Advance(-day) },
@@ -187,6 +191,9 @@ func TestSeedsRepeatWithManyCallers(t *testing.T) {
 				})
 			}
 			callers.Wait()
+			if _, err := client.Await(t.Context(), w.Client(), account.Accounts, "3", func(b *accountv1.Balance) bool { return b.GetPendingTransfers() == 0 }); err != nil {
+				t.Fatal(err)
+			}
 			w.Settle()
 			run := fmt.Sprint(time.Now().UnixNano(), entitytest.Emitted[proto.Message](w))
 			if first, again := runs[w.Seed()]; again && run != first {

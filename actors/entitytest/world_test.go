@@ -139,7 +139,7 @@ func TestSettleLeavesWhatIsNotYet(t *testing.T) {
 	})
 }
 
-func TestDeployUpgradesAndStartsSingletons(t *testing.T) {
+func TestDeployUpgradesIndexesAndStartsSingletons(t *testing.T) {
 	t.Parallel()
 	const tallies entity.Name[*text] = "counter"
 	next := func() []entity.Definer {
@@ -149,6 +149,7 @@ func TestDeployUpgradesAndStartsSingletons(t *testing.T) {
 			s.Value += more.GetValue()
 			return s, nil
 		})
+		entity.Index(k, "marks", (*text).GetValue)
 		entity.Singleton(k, "a", "noon", entity.Timer{Every: day, After: 12 * time.Hour, Command: &text{Value: "+"}})
 		return []entity.Definer{k}
 	}
@@ -157,6 +158,9 @@ func TestDeployUpgradesAndStartsSingletons(t *testing.T) {
 		w.Deploy(next)
 		w.Put(entity.To("counter", "b"), &num{Value: 2})
 		entitytest.Equal(t, entitytest.Get(t, w.Client(), tallies, "b"), &text{Value: "||"})
+		if n, err := client.Count(t.Context(), w.Client(), tallies, client.ListOptions{Index: "marks", From: "||"}); err != nil || n.Entities != 2 {
+			t.Errorf("the new index has %+v, error %v", n, err)
+		}
 		w.Advance(2 * day)
 		entitytest.Equal(t, entitytest.Get(t, w.Client(), tallies, "a"), &text{Value: "|||++"})
 	})
@@ -169,5 +173,15 @@ func TestAHandlersOwnErrorLineIsNoFault(t *testing.T) {
 		if got := w.Logged(); len(got) != 1 || !strings.HasPrefix(got[0], "ERROR sold out ") {
 			t.Errorf("logged %q", got)
 		}
+	})
+}
+
+func TestTenantsAreApart(t *testing.T) {
+	t.Parallel()
+	entitytest.Run(t, doing(nil), func(t *testing.T, w *entitytest.World) {
+		if _, _, err := client.Call(client.WithTenant(t.Context(), "acme"), w.Client(), add, "a", "key", &num{Value: 1}); err != nil {
+			t.Fatal(err)
+		}
+		want(t, w, "a", 0)
 	})
 }

@@ -1,0 +1,24 @@
+// Shop is the program writ with the kinds of a shop, and a flag of its own. Run it, and a
+// customer in another terminal:
+//
+//	go run ./examples/shop dev --pay-within 10s
+//	go run ./examples/shop/customer
+package main
+
+import (
+	"fmt"
+
+	"writ/actors/entity"
+	"writ/cmd/node/cli"
+	"writ/examples/shop/kinds"
+)
+
+func main() {
+	var shop kinds.Shop
+	cli.MainWith(&shop, func() ([]entity.Definer, error) {
+		if shop.PayWithin <= 0 {
+			return nil, fmt.Errorf("--pay-within is %v: it must be above 0", shop.PayWithin)
+		}
+		return shop.Kinds(), nil
+	})
+}
