@@ -32,6 +32,8 @@ type Config struct {
 	Registry *entity.Registry
 	Limits   gateway.Limits
 	Browsers Browsers
+	// Console serves / and /console/; it may be nil.
+	Console http.Handler
 	// Version is the program's.
 	Version string
 }
@@ -69,6 +71,8 @@ func (a *API) Server(p Port) *http.Server {
 			a.serve(w, r, func(r *http.Request) error { return a.client(w, r, rest) })
 		case first == "v1":
 			refuse(w, refusalOf(r, invalid(http.StatusNotFound, "this port does not serve the HTTP API: start the node with --http-api on, or use the address given there")))
+		case (first == "console" || r.URL.Path == "/" && p.Commands) && a.cfg.Console != nil:
+			a.console(w, r, p)
 		case first == "in" && p.Webhooks != nil:
 			a.serve(w, r, func(r *http.Request) error { return a.webhook(w, r, p.Webhooks, rest) })
 		case p.Other != nil:

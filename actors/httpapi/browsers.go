@@ -60,10 +60,8 @@ func normalHost(host string) string {
 // admit refuses a request that a foreign page may have made, and gives an allowed page
 // the headers of CORS.
 func (b Browsers) admit(w http.ResponseWriter, r *http.Request) error {
-	// A site that points its own name at this node (DNS rebinding) is the node's own
-	// origin to the browser. Only the name gives it away.
-	if host := normalHost(r.Host); !b.Tokens && !b.knows(host) {
-		return entity.Errorf(entity.Denied, "the node has no tokens and does not know the name %.255q: call it by its IP address, or add the name to --http-hosts", host)
+	if err := b.admitHost(r); err != nil {
+		return err
 	}
 	h := w.Header()
 	h.Set("Vary", "Origin")
@@ -80,6 +78,15 @@ func (b Browsers) admit(w http.ResponseWriter, r *http.Request) error {
 		h.Set("Access-Control-Allow-Methods", "GET, POST")
 		h.Set("Access-Control-Allow-Headers", r.Header.Get("Access-Control-Request-Headers"))
 		h.Set("Access-Control-Max-Age", "600")
+	}
+	return nil
+}
+
+func (b Browsers) admitHost(r *http.Request) error {
+	// A site that points its own name at this node (DNS rebinding) is the node's own
+	// origin to the browser. Only the name gives it away.
+	if host := normalHost(r.Host); !b.Tokens && !b.knows(host) {
+		return entity.Errorf(entity.Denied, "the node has no tokens and does not know the name %.255q: call it by its IP address, or add the name to --http-hosts", host)
 	}
 	return nil
 }

@@ -47,9 +47,11 @@ func Definitions(ctx context.Context, admin nodev1.AdminServiceClient, class nod
 	return own.GetDefinitions(), nil
 }
 
+const noAnswer = `no answer: see "writ cluster status"`
+
 func problemsIn(view *nodev1.ListDefinitionsResponse, of *nodev1.DefinitionInfo) []string {
 	if view == nil {
-		return []string{`no answer: see "writ cluster status"`}
+		return []string{noAnswer}
 	}
 	for _, info := range view.GetDefinitions() {
 		if info.GetName() == of.GetName() && info.GetDefinition().GetRevision() == of.GetDefinition().GetRevision() {

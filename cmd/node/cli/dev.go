@@ -398,6 +398,7 @@ func (c *devCommand) announce(out io.Writer, ready readyFile, kinds definers) er
 	fmt.Fprintf(&guide, `
   curl http://%s/readyz
 
+The console: http://%[1]s/console/
 %s
 Ctrl-C ends the cluster; the data stays in %s.
 `, first.HTTP, reach, c.Dir)

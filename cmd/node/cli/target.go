@@ -109,17 +109,6 @@ type entityFlags struct {
 	ID   string `required:"" name:"id" help:"Id of the entity."`
 }
 
-// adminRetries lets gRPC repeat an operator's call while a shard changes its
-// leader. All of them may be repeated: they read, or set what is to be. The probes
-// of connect have a loop of their own.
-const adminRetries = `{"methodConfig": [{
-	"name": [{"service": "writ.node.v1.AdminService", "method": "Status"}]
-}, {
-	"name": [{"service": "writ.node.v1.AdminService"}],
-	"retryPolicy": {"maxAttempts": 5, "initialBackoff": "0.2s", "maxBackoff": "2s", "backoffMultiplier": 2,
-		"retryableStatusCodes": ["UNAVAILABLE"]}
-}]}`
-
 const (
 	// connectFor is how long a verb waits for a node that answers, and probeFor how
 	// long for the answer of one of them.
@@ -261,7 +250,7 @@ func (t *target) dial(addr string, more ...grpc.DialOption) (*grpc.ClientConn, e
 			grpc.WithTransportCredentials(creds),
 			grpc.WithNoProxy(),
 			node.OperatorPings(),
-			grpc.WithDefaultServiceConfig(adminRetries),
+			grpc.WithDefaultServiceConfig(tend.Retries),
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(answerMax)),
 			grpc.WithChainUnaryInterceptor(wordsUnary(addr), bearerUnary(t.Token)),
 			grpc.WithChainStreamInterceptor(wordsStream(addr), bearerStream(t.Token)),

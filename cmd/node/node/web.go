@@ -9,7 +9,11 @@ import (
 	"os"
 	"strings"
 
+	"google.golang.org/grpc"
+
+	"writ/actors/console"
 	"writ/actors/httpapi"
+	"writ/actors/tend"
 )
 
 // WebConfig says where commands may come in over HTTP.
@@ -56,6 +60,7 @@ func (c Config) checkWeb() error {
 // web is all of a node's HTTP ports, by the names of their flags.
 type web struct {
 	api   *httpapi.API
+	local *grpc.ClientConn // the console's
 	ports map[string]webPort
 }
 
@@ -65,15 +70,20 @@ type webPort struct {
 }
 
 func (n *Node) openWeb(health http.Handler) error {
+	local, err := n.server.Local(grpc.WithDefaultServiceConfig(tend.Retries))
+	if err != nil {
+		return err
+	}
 	api := httpapi.New(httpapi.Config{
 		Service: n.entities, Catalog: n.lists, Registry: n.registry, Limits: n.cfg.Limits.Gateway, Browsers: n.cfg.browsers(), Version: Version,
+		Console: console.New(console.Config{Conn: local, Registry: n.registry, Node: n.cfg.ID, Cluster: n.cfg.Cluster, Version: Version}),
 	})
 	shared, own := n.cfg.apiPlace()
 	first, hooks := httpapi.Port{Commands: shared, Other: health}, httpapi.Port{Webhooks: n.sources.Receive}
 	if n.cfg.Web.Hooks == "" {
 		first.Webhooks = hooks.Webhooks
 	}
-	n.web = web{api, map[string]webPort{"http": {api.Server(first), n.listeners.http}}}
+	n.web = web{api, local, map[string]webPort{"http": {api.Server(first), n.listeners.http}}}
 	return errors.Join(n.web.listen("http-api", own, httpapi.Port{Commands: true}), n.web.listen("hooks", n.cfg.Web.Hooks, hooks))
 }
 
@@ -103,6 +113,9 @@ func (n *Node) WebAddresses() (api, hooks string) {
 func (w web) drain(ctx context.Context) { w.api.Drain(ctx, w.close) }
 
 func (w web) close() {
+	if w.local != nil {
+		_ = w.local.Close()
+	}
 	for _, port := range w.ports {
 		_ = port.server.Close()
 		_ = port.listener.Close() // if it was never served

@@ -1,0 +1,63 @@
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// message is written as the command line writes it with --json.
+type message struct{ proto.Message }
+
+func (m message) MarshalJSON() ([]byte, error) {
+	if !m.ProtoReflect().IsValid() {
+		return []byte("null"), nil
+	}
+	return protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(m.Message)
+}
+
+// How much of a state or an event is shown, bytes: alone, and as one of many.
+const (
+	wholeBytes = 256 << 10
+	shortBytes = 4 << 10
+)
+
+// payload is a state or an event for people to read.
+func payload(typeName string, data []byte, most int) string {
+	text := readable(typeName, data)
+	if len(text) > most {
+		return fmt.Sprintf("%s\n… and %d bytes more", strings.ToValidUTF8(text[:most], ""), len(text)-most)
+	}
+	return text
+}
+
+func readable(typeName string, data []byte) string {
+	m, err := (&anypb.Any{TypeUrl: typeName, Value: data}).UnmarshalNew()
+	if r, ok := m.(*sinkv1.Request); ok && err == nil && utf8.Valid(r.GetBody()) { // JSON would hide the body in base64
+		text := cmp.Or(r.GetMethod(), http.MethodPost) + " " + r.GetPath() + "\n"
+		for _, name := range slices.Sorted(maps.Keys(r.GetHeaders())) {
+			text += name + ": " + r.GetHeaders()[name] + "\n"
+		}
+		return text + "\n" + string(r.GetBody())
+	}
+	if err == nil {
+		var out bytes.Buffer
+		if text, err := (message{m}).MarshalJSON(); err == nil && json.Indent(&out, text, "", "  ") == nil {
+			return out.String()
+		}
+	}
+	return base64.StdEncoding.EncodeToString(data)
+}

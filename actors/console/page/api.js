@@ -1,0 +1,32 @@
+// Requests to the node. The token is kept for this tab alone, and is never part of a link.
+
+export const token = {
+  get: () => sessionStorage.getItem("token"),
+  set: (text) => sessionStorage.setItem("token", text),
+  forget: () => sessionStorage.removeItem("token"),
+};
+
+// caller is who is signed in, and what this node has: the answer of api/caller.
+export const caller = {};
+
+// may only chooses what to offer. The node decides.
+export const may = (right) => caller.who.may.includes(right);
+export const mayMend = (right) => !caller.who.open && may(right);
+
+export function query(params) {
+  const text = new URLSearchParams(Object.entries(params).filter(([, value]) => value)).toString();
+  return text && "?" + text.replaceAll("%2F", "/");
+}
+
+async function request(path, options) {
+  const headers = {"Writ-Console": "1"};
+  if (token.get()) headers.Authorization = "Bearer " + token.get();
+  const response = await fetch("api/" + path, {...options, headers, signal: AbortSignal.timeout(40_000)}).catch(() => null);
+  if (!response) throw new Error("This node does not answer. Every other node serves the console too.");
+  const body = await response.json().catch(() => null);
+  if (response.ok && body) return body;
+  throw Object.assign(new Error(body?.detail ?? `The answer cannot be read (status ${response.status}).`), {status: response.status});
+}
+
+export const get = (name, params = {}) => request(name + query(params));
+export const post = (name, body) => request(name, {method: "POST", body: JSON.stringify(body)});

@@ -1,0 +1,71 @@
+// The cluster at a glance, its shards, and who did what.
+import {get} from "./api.js";
+import {mendButton} from "./mend.js";
+import {badge, capital, count, field, filters, h, heading, href, link, nameOf, note, section, table, when} from "./parts.js";
+
+export function concerns(list) {
+  const open = (text, view, params) => h("a.button", {href: href(view, params)}, text);
+  return list?.length > 0 && h("ul.concerns", list.map((c) => h("li.card." + (c.urgent ? "bad" : "warn"),
+    h("div", h("strong", capital(c.title)), h("p.quiet", c.text)),
+    c.shards && open("Show shards", "shards"),
+    c.lanes && open("Show lanes", "effects", {to: c.lanes, state: c.state}),
+    c.entity && open("Show entity", "entity", {tenant: c.entity.tenant, entity: nameOf(c.entity)}),
+    c.paused && mendButton("resume", c.paused))));
+}
+
+const figure = (name, value) => h("div.card", h("span.quiet", name), h("strong", value));
+const share = (list, good) => `${list.filter(good).length} of ${list.length}`;
+
+export const overview = {
+  title: "Overview",
+  live: true,
+  top: () => heading("Overview"),
+  async body() {
+    const o = await get("overview");
+    return [
+      o.concerns ? section("Needs a person", concerns(o.concerns)) : h("p.note.good", "Nothing needs a person."),
+      h("div.figures",
+        figure("Nodes that answer", share(o.nodes, (n) => n.state !== "down")),
+        figure("Shards that are well", link("shards", {}, share(o.shards, (s) => s.state === "well"))),
+        figure("Events that wait", link("effects", {}, o.waiting.toLocaleString("en"), o.partial && " or more")),
+        figure("The guarantee", o.held ? "Holds" : "Not all held")),
+      section("Nodes", table(["Node", "State", "Zone", "Replicas", "Leads"], o.nodes.map((n) => [n.name, badge(n.state), n.zone, n.replicas, count(n.leads, "shard")]))),
+      o.definitions && section("Sinks and sources", table(["Name", "State", "Type", "Speaks to"], o.definitions.map((d) =>
+        [d.class === "sink" ? link("effects", {to: d.name}, d.name) : d.name, badge(d.state), `${d.type} ${d.class}`, d.target]))),
+    ];
+  },
+};
+
+export const shards = {
+  title: "Shards",
+  live: true,
+  top: () => heading("Shards", "A shard takes commands while a majority of its replicas answers. Those that are not well come first."),
+  async body() {
+    const rank = (s) => ["down", "degraded", "well"].indexOf(s.state);
+    const list = (await get("shards")).sort((a, b) => rank(a) - rank(b));
+    return table(["Shard", "State", "Leader", "Replicas", "Term", "Applied", "Why"], list.map((s) =>
+      [s.shard, badge(s.state), s.leader || "none", s.replicas?.join(", "), s.term, s.applied, s.why?.map((text) => h("p", text))]));
+  },
+};
+
+export const orders = {
+  title: "Who did what",
+  live: true,
+  top: (params) => [
+    heading("Who did what", "Orders of operators, from the console and the command line alike. The latest comes first."),
+    filters("orders", "Filter", field("Name of the token", "who", params)),
+  ],
+  async body(params) {
+    const log = await get("orders", params);
+    return [
+      table(["When", "Who", "Order", "Outcome"], log.orders.map((o) => [
+        when(o.last),
+        [o.who ? link("orders", {who: o.who}, o.who) : "No known token", h("p.quiet", `from ${o.from}, at ${o.node}`)],
+        [h("strong", o.method), o.count > 1 && `, ${o.count} times`, o.requests.map((text) => h("p", h("code", text)))],
+        badge(o.outcome, o.outcome === "OK" ? "good" : "bad"),
+      ]), "No such order is recorded."),
+      log.more > 0 && note(`${log.more} earlier ones are not shown.`),
+      log.dropped > 0 && note(`Older orders that the cluster no longer keeps: ${log.dropped}. The nodes' logs have them.`),
+    ];
+  },
+};

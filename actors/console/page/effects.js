@@ -1,0 +1,63 @@
+// Lanes whose events have not arrived, and one such lane.
+import {caller, get} from "./api.js";
+import {concerns} from "./cluster.js";
+import {callFacts, eventCard, mendButton} from "./mend.js";
+import {badge, capital, entityLink, facts, field, filters, h, heading, href, link, note, section, table} from "./parts.js";
+
+const meanings = {
+  unknown: "A call may have taken effect. Ask its receiver, then settle it.",
+  parked: "The first event was refused. Replay it once the cause is gone, or skip it.",
+  paused: "An operator has stopped it, until it is resumed.",
+  delayed: "It is tried again by itself, and goes on once the cause is gone.",
+  waiting: "Its events are on their way.",
+};
+
+const named = ({tenant, from, to}) => ({tenant, from, to});
+const buttons = (l) => l.verbs.length > 0 && h("div.actions", l.verbs.map((verb) => mendButton(verb, named(l))));
+
+export const effects = {
+  title: "Effects",
+  live: true,
+  top: (params) => [
+    heading("Effects", "Events that have not arrived yet. Those from one entity to another form a lane, and wait for its first."),
+    filters("effects", "Filter", field("From", "from", params, {placeholder: "kind or kind/id"}), field("To", "to", params, {placeholder: "sink, kind or kind/id"}),
+      field("Reason contains", "reason", params), field("Tenant", "tenant", params, {placeholder: "all"})),
+  ],
+  async body(params) {
+    const {lanes, counts, more, cut, missed, pauses} = await get("lanes", params);
+    const tab = (state, n) => h("a", {href: href("effects", {...params, state}), ariaCurrent: state === params.state ? "true" : null}, `${capital(state ?? "all")} ${n}`);
+    const all = (verb, state) => counts[state] > 1 && (params.state ?? state) === state && mendButton(verb, params, `${capital(verb)} all ${state}`);
+    return [
+      concerns(pauses),
+      missed && note("This list is not complete. ", missed.join("; ")),
+      h("div.line.tools",
+        h("nav", {ariaLabel: "States"}, tab(undefined, Object.values(counts).reduce((a, b) => a + b, 0)), Object.keys(meanings).map((state) => tab(state, counts[state] ?? 0))),
+        h("div.actions", all("replay", "parked"), all("resume", "paused"))),
+      table(["Lane", "State", "Events", "Why", ""], lanes.map((l) => [
+        [link("lane", named(l), h("bdi", l.from), " → ", h("bdi", l.to)), l.tenant !== caller.who.tenant && h("p.quiet", "Tenant ", l.tenant)],
+        badge(l.state), l.waiting, l.reason, buttons(l),
+      ]), "No such lane has events that wait."),
+      (more > 0 || cut) && note(cut ? "There are more lanes than were counted" : `${more} more are not shown`, ": narrow the filter."),
+    ];
+  },
+};
+
+export const lane = {
+  title: "Lane",
+  under: "effects",
+  ofTenant: true,
+  live: true,
+  top: ({tenant, from = "", to = ""}) => heading([entityLink(tenant, from), " → ", entityLink(tenant, to)], `A lane of tenant ${tenant}`),
+  async body(params) {
+    const {lane, counts, rows, call, pauses} = await get("lane", params);
+    return [
+      concerns(pauses),
+      h("div.card",
+        h("div.line", h("p", badge(lane.state), " ", meanings[lane.state] ?? "Nothing waits in this lane."), buttons(lane)),
+        facts({Why: lane.reason, Events: `${counts.numbered} emitted, ${lane.waiting} waiting, ${counts.skipped} skipped`})),
+      call && section("The call to the outside", h("div.card", callFacts(call))),
+      rows && section("Events that wait", rows.map((row) => eventCard(row, link("explain", {tenant: lane.tenant, entity: lane.from, event: row.event}, "Show its way"))),
+        lane.waiting > rows.length && note(`${lane.waiting - rows.length} more wait behind these.`)),
+    ];
+  },
+};

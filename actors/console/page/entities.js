@@ -1,0 +1,56 @@
+// The search for entities, and one entity with its history.
+import {caller, get, may} from "./api.js";
+import {badge, choose, empty, entityLink, facts, field, filters, h, heading, link, nameOf, note, section, table, when} from "./parts.js";
+
+export const entities = {
+  title: "Entities",
+  forClients: true,
+  ofTenant: true,
+  top(params) {
+    const indexes = h("div.fields");
+    const offer = (kind) => indexes.replaceChildren(...Array.isArray(caller.kinds[kind]) && caller.kinds[kind].length
+      ? [choose("Index", "index", params, "None", caller.kinds[kind]), field("Value", "value", params)] : []);
+    offer(params.kind);
+    return [heading("Entities"), filters("entities", "Search",
+      choose("Kind", "kind", params, "All kinds", Object.keys(caller.kinds), {onchange: (event) => offer(event.target.value)}),
+      field("Id begins with", "prefix", params), indexes, field("Tenant", "tenant", params),
+      h("label.check", h("input", {type: "checkbox", name: "deleted", checked: !!params.deleted}), "Deleted too"))];
+  },
+  async body(params) {
+    const found = (await get("entities", params)).filter((page) => page.entities.length || page.next);
+    if (!found.length) return empty(`No entity of tenant ${params.tenant} matches. Ids are compared from their beginning, and case counts.`);
+    return found.map(({kind, entities, next}) => section(kind,
+      table(["Entity", "Version", "Content"], entities.map((e) =>
+        [entityLink(params.tenant, kind + "/" + e.id), e.version, e.deleted ? badge("deleted") : h("code.brief", e.state)]), "Nothing on this page."),
+      next && h("p.more", params.kind ? link("entities", {...params, page: next}, "Next page") : link("entities", {...params, kind}, `More of ${kind}`))));
+  },
+};
+
+export const entity = {
+  title: "Entity",
+  under: "entities",
+  ofTenant: true,
+  live: true,
+  top: (params) => heading(params.entity, [`Tenant ${params.tenant}`, may("view") && [" · ", link("explain", params, "Explain this entity")]]),
+  async body({tenant, entity}) {
+    const {version, deleted, state, history} = await get("entity", {tenant, entity});
+    if (!version && !history.commands.length) return empty("It has had no command and no event yet. Are id and tenant right?");
+    const forOperators = (view, params, text) => may("view") && link(view, {tenant, ...params}, text);
+    const list = (title, name, columns, row) => history[name].length > 0 &&
+      section(title, table(columns, history[name].map(row)), history.more.includes(name) && note("There are more than are shown."));
+    const laneState = (l) => l.status !== "ACTIVE" ? l.status.toLowerCase() : l.waiting > 0 ? "waiting" : "confirmed";
+    return [
+      section(`State at version ${version}`, h("div.card", deleted ? badge("deleted") : h("pre", state), facts(history.indexes))),
+      list("Commands whose keys are remembered", "commands", ["When", "Command", "Key", "Outcome", "Version", ""], (c) => [
+        when(c.accepted_at), c.type, c.key || `${c.key_bytes} (base64)`, [badge(c.state.toLowerCase()), " ", c.reason], c.version,
+        c.key && forOperators("explain", {entity, key: c.key, command: c.type}, "Show its way")]),
+      history.commands_sampled && note("It has too many keys to look at all: later commands may be missing here."),
+      list("Events from it", "outgoing", ["To", "State", "Emitted", "Waiting", ""], (l) => [
+        entityLink(tenant, nameOf(l.entity)), badge(laneState(l)), l.events, l.waiting,
+        forOperators("lane", {from: entity, to: nameOf(l.entity)}, "Open lane")]),
+      list("Events to it", "incoming", ["From", "Applied"], (l) => [entityLink(tenant, nameOf(l.entity)), l.events]),
+      h("p.more", forOperators("effects", {to: entity}, "Events that have not reached it yet")),
+      list("Timers", "timers", ["Timer", "Message", "Due", "Every", "State"], (t) => [t.name, t.type, when(t.due), t.every, badge(t.parked ? "parked" : "set")]),
+    ];
+  },
+};

@@ -1,0 +1,41 @@
+// The way of a key or an event, as a picture. The node has walked it.
+import {get} from "./api.js";
+import {badge, count, empty, entityLink, field, filters, h, heading, href, nameOf, section, tone} from "./parts.js";
+
+const roles = {command: "Command with the key", event: "Event", entity: "Entity", receiver: "Call to the outside, with the id"};
+const unfoldedMost = 4;
+
+const waits = (stop) => stop.from && stop.state !== "confirmed";
+const atRest = (stop) => !waits(stop) && (stop.next ?? []).every(atRest);
+const guessed = (stop) => stop.maybe || (stop.next ?? []).some(guessed);
+
+function draw(stop) {
+  const next = (stop.next ?? []).toSorted((a, b) => !!a.maybe - !!b.maybe);
+  const folded = next.filter(atRest).slice(unfoldedMost);
+  return h("li" + (stop.maybe ? ".maybe" : ""),
+    h("div.via", stop.via),
+    h("div.stop.card." + tone(stop.state),
+      h("div.line", h("div", h("small", roles[stop.role]), h("strong", stop.entity ? entityLink(stop.entity.tenant, stop.name) : stop.name)), badge(stop.state)),
+      stop.text && h("p.quiet", stop.text),
+      waits(stop) && h("a.button", {href: href("lane", {tenant: stop.from.tenant, from: nameOf(stop.from), to: stop.name})}, "Open lane")),
+    next.length > 0 && h("ul", next.filter((s) => !folded.includes(s)).map(draw)),
+    folded.length > 0 && h("details", h("summary", `${count(folded.length, "more lane")}, all confirmed`), h("ul", folded.map(draw))));
+}
+
+export const explain = {
+  title: "Explain",
+  ofTenant: true,
+  top: (params) => [
+    heading("Explain", "What became of a command or an event, and what it waits for."),
+    filters("explain", "Show the way", field("Entity", "entity", params, {placeholder: "kind/id", required: true}),
+      field("Idempotency key", "key", params), field("Or number of an event", "event", params), field("Tenant", "tenant", params)),
+  ],
+  async body(params) {
+    if (!params.entity) return empty("Name an entity. If you do not know the key, find the entity first: its page lists its commands.");
+    const {way, text} = await get("explain", params);
+    return h("div.beside",
+      section("Its way", h("ul.way", draw(way)),
+        guessed(way) && h("p.quiet.more", "Dashed: what these entities have emitted besides. It may come of this command, or of another one.")),
+      section("In words", h("div.card.words", text.trimEnd().split("\n").map((line) => h(line.startsWith(" ") ? "p.further" : "p", line)))));
+  },
+};

@@ -1,0 +1,123 @@
+// The frame: signing in, and showing the view that the address names.
+//
+// A view has a title, top(params) for what needs no answer of the node, and body(params).
+// The body of a live view is asked for again while the tab is in sight.
+import {caller, get, may, mayMend, token} from "./api.js";
+import {orders, overview, shards} from "./cluster.js";
+import {effects, lane} from "./effects.js";
+import {entities, entity} from "./entities.js";
+import {explain} from "./explain.js";
+import {badge, entityView, failure, field, fill, form, go, h, heading, href, notify, when} from "./parts.js";
+
+const views = new Map(Object.entries({overview, shards, entities, entity, explain, effects, lane, orders}));
+const [header, main, footer, dialog] = ["header", "main", "footer", "dialog"].map((name) => document.querySelector(name));
+const pause = 5000;
+
+let turn = 0; // an answer to an earlier question must not replace a later one
+let timer, shown;
+
+const brand = () => h("a.brand", {href: "#/"}, h("img", {src: "icon.svg", alt: ""}), "Writ");
+
+function signIn(error) {
+  const refused = token.get() && error;
+  token.forget();
+  turn++;
+  caller.who = shown = null;
+  dialog.close();
+  notify("");
+  fill(header, h("div.bar", brand()));
+  fill(footer);
+  fill(main, form("card.sign-in", (given) => { token.set(given.token); show(); },
+    heading("Sign in", "This cluster wants a token. It is kept until you close this tab."),
+    refused && failure(error.message),
+    field("Token", "token", {}, {type: "password", required: true, pattern: "[ -~]+", title: "Letters, digits and signs of ASCII"}),
+    h("button.primary", "Sign in")));
+  main.ariaBusy = false;
+  main.querySelector("input").focus();
+}
+
+function find(text, tenant) {
+  const [, entity, event] = text.match(/^(.+\/.+)#([\d.]+)$/) ?? [];
+  if (event) go("explain", {tenant, entity, event});
+  else if (/.\/./.test(text)) go(entityView(text), {tenant, entity: text});
+  else go("entities", {tenant, prefix: text});
+}
+
+function frame(current, params) {
+  const {who} = caller;
+  const tabs = [...views].filter(([, view]) => !view.under && (view.forClients || may("view")));
+  fill(header, h("div.bar", brand(),
+    h("nav", tabs.map(([name, view]) => h("a", {href: href(name), ariaCurrent: name === current ? "page" : null}, view.title))),
+    form("find", ({text}) => find(text, params.tenant ?? who.tenant),
+      h("input", {name: "text", type: "search", placeholder: "Find an id or kind/id", ariaLabel: "Find", ariaKeyShortcuts: "/", autocapitalize: "off"})),
+    h("div.who", !who.open && h("span", who.name), !mayMend("lanes") && !mayMend("definitions") && badge("read-only"),
+      !who.open && h("button", {onclick: () => signIn()}, "Sign out"))));
+}
+
+async function show() {
+  const mine = ++turn;
+  dialog.close();
+  notify("");
+  try {
+    if (!caller.who) Object.assign(caller, await get("caller"));
+  } catch (error) {
+    return error.status === 401 ? signIn(error) : fill(main, failure(error.message));
+  }
+  if (mine !== turn) return;
+  const [, path, search] = location.hash.match(/^#?\/?([^?]*)(.*)/);
+  const name = path || (may("view") ? "overview" : "entities");
+  const view = views.get(name) ?? {title: "Not found", top: () => heading("There is no such page"), body: () => null};
+  const params = Object.fromEntries(new URLSearchParams(search));
+  if (view.ofTenant) params.tenant ||= caller.who.tenant;
+  shown = {view, params, body: h("div", h("p.quiet", "Asking the cluster…"))};
+  document.title = `${view.title} · Writ`;
+  frame(view.under ?? name, params);
+  fill(main, view.top(params), shown.body).focus({preventScroll: true});
+  scrollTo(0, 0);
+  main.ariaBusy = true;
+  await load();
+}
+
+async function load(soon) {
+  if (!shown) return;
+  const mine = ++turn, began = performance.now(), {view, params, body} = shown;
+  clearTimeout(timer);
+  let content;
+  try {
+    content = h("div", await view.body(params));
+  } catch (error) {
+    if (mine === turn && error.status === 401) return signIn(error);
+    content = h("div", failure(error.message));
+  }
+  if (mine !== turn) return;
+  replace(body, content);
+  main.ariaBusy = false;
+  fill(footer, `Cluster ${caller.cluster}, as node ${caller.node} saw it at `, when(new Date().toISOString()), ` · Writ ${caller.version}`);
+  // A cluster that answers slowly is asked less often.
+  if (view.live) timer = setTimeout(tick, soon ?? pause + 5 * (performance.now() - began));
+}
+
+function tick() {
+  if (document.hidden || dialog.open || String(getSelection())) timer = setTimeout(tick, 1000);
+  else load();
+}
+
+// replace keeps what is unfolded, and the keyboard's place.
+function replace(body, content) {
+  const unfolded = [...body.querySelectorAll("details")].map((d) => d.open);
+  content.querySelectorAll("details").forEach((d, i) => { d.open = unfolded[i] ?? d.open; });
+  if (body.isEqualNode(content)) return;
+  const identity = (e) => e.href || e.value || e.textContent;
+  const focused = body.contains(document.activeElement) && identity(document.activeElement);
+  body.replaceChildren(...content.childNodes);
+  if (focused) ([...body.querySelectorAll("a, button, summary")].find((e) => identity(e) === focused) ?? main).focus({preventScroll: true});
+}
+
+addEventListener("hashchange", show);
+addEventListener("refresh", () => load(500)); // what was mended moves on at once
+addEventListener("keydown", (event) => {
+  if (event.key !== "/" || event.target.matches("input, select") || dialog.open) return;
+  event.preventDefault();
+  header.querySelector("input")?.focus();
+});
+show();

@@ -1,0 +1,73 @@
+// The dialog of all verbs. The node makes the preview, and gets one of its orders back.
+import {caller, get, mayMend, post, query} from "./api.js";
+import {badge, capital, count, facts, failure, fill, form, h, note, notify, refresh, table, when} from "./parts.js";
+
+const dialog = document.querySelector("dialog");
+const done = {replay: "Replayed", skip: "Skipped", settle: "Settled", resume: "Resumed"};
+
+export const callFacts = (call) => facts({
+  "Id at the receiver": h("code", call.event_id),
+  "Attempts": [call.attempts, call.last_at > 0 && [", the latest at ", when(call.last_at)]],
+  "Latest answer": call.reason || call.status,
+  "Next attempt": call.state === "OPEN" && when(call.not_before),
+});
+
+export const eventCard = (row, more) => h("div.card",
+  h("div.line", h("p", h("strong", row.type || "Skipped by an operator"), h("span.quiet", ` · row ${row.row} · `, when(row.at))), more),
+  row.payload && h("pre", row.payload));
+
+export const mendButton = (verb, params, text = capital(verb)) =>
+  h("button", {value: verb + query(params), onclick: () => ask(verb, params)}, text + "…");
+
+const closer = (text) => h("button", {type: "button", onclick: () => dialog.close()}, text);
+
+// The title takes the focus: a second Enter must not confirm what nobody has read.
+function tell(box, title, ...content) {
+  fill(box, h("h2", {id: "question", tabIndex: -1}, title), content).firstChild.focus();
+}
+
+async function ask(verb, params) {
+  const box = h("div"); // its own, so that a late answer cannot fill a later dialog
+  fill(dialog, box).showModal();
+  tell(box, "Making a preview…", closer("Cancel"));
+  try {
+    const p = await get("preview", {...params, verb});
+    tell(box, p.title, h("p.quiet", "This is a preview. Nothing has been changed."),
+      table(["From", "To", "Tenant", "State", "Events"], p.lanes?.map((l) => [l.from, l.to, l.tenant, badge(l.state), l.waiting])),
+      p.rows?.map((row) => eventCard(row)), p.call && callFacts(p.call), p.notes?.map((text) => note(text)),
+      p.choices ? choices(box, verb, p) : [note(`There is nothing to ${verb} now.`), closer("Close")]);
+  } catch (error) {
+    tell(box, "No preview", failure(error.message), closer("Close"));
+  }
+}
+
+function choices(box, verb, p) {
+  const allowed = mayMend(p.right);
+  return form("choices", ({choice = 0}) => order(box, verb, p.choices[choice].order),
+    p.choices.map((c, i) => c.label
+      ? h("label.check.card", h("input", {type: "radio", name: "choice", value: i, required: true}), h("div", h("strong", c.label), h("p.quiet", c.follows)))
+      : h("p", c.follows)),
+    !allowed && note("The console is read-only: ", caller.who.open ? "this node has no tokens. Use the command line, or start it with --tokens." : `your token lacks the right "${p.right}".`),
+    h("details", {open: !allowed}, h("summary", "At the command line"), h("pre", p.choices.map((c) => c.command).join("\n"))),
+    h("div.actions", closer("Cancel"), h(verb === "skip" ? "button.primary.bad" : "button.primary", {disabled: !allowed}, verb === "skip" ? "Skip for good" : capital(verb) + " now")));
+}
+
+async function order(box, verb, what) {
+  tell(box, "Waiting for the cluster…");
+  const fail = (title, ...content) => {
+    if (!fill(dialog, box).open) dialog.showModal();
+    tell(box, title, content, closer("Close"));
+  };
+  try {
+    const result = await post("mend", what);
+    if (result.failed.length) {
+      fail(`${done[verb]} ${result.done} of ${count(what.lanes.length, "lane")}`, result.failed.map((text) => failure(text)));
+    } else {
+      if (box.isConnected) dialog.close();
+      notify(`${done[verb]}${result.done > 1 ? " " + count(result.done, "lane") : ""}. This page shows what follows.`);
+    }
+  } catch (error) {
+    fail(error.status < 500 ? "It was refused" : "It is unknown whether this was done", failure(error.message));
+  }
+  refresh();
+}

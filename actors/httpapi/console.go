@@ -1,0 +1,21 @@
+package httpapi
+
+import (
+	"net/http"
+)
+
+// console serves what is under /console/. It shows entities, so it is where the client
+// API is and nowhere else, and answers to the same names.
+func (a *API) console(w http.ResponseWriter, r *http.Request, p Port) {
+	if !p.Commands {
+		http.Error(w, "The console is served with the HTTP API, which this port does not serve: start the node with --tokens or --http-api on, or use the address given in --http-api.", http.StatusNotFound)
+		return
+	}
+	a.serve(w, r, func(r *http.Request) error {
+		err := a.cfg.Browsers.admitHost(r)
+		if err == nil {
+			a.cfg.Console.ServeHTTP(w, r)
+		}
+		return err
+	})
+}

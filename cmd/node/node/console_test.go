@@ -1,0 +1,66 @@
+package node_test
+
+import (
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"writ/cmd/node/node"
+)
+
+// The views are tested in a browser, in test/console. These are the doors.
+func TestWhoGetsToTheConsole(t *testing.T) {
+	t.Parallel()
+	tokens := filepath.Join(t.TempDir(), "tokens")
+	if err := os.WriteFile(tokens, []byte(`{"operator": {"tenant": "default", "admin": true}, "viewer": {"tenant": "default", "may": ["view"]}, "client": "default"}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	open := newCluster(t, 1, func(cfg *node.Config) { cfg.Web.API = "127.0.0.1:0" }).nodes["n1"]
+	guarded := newCluster(t, 1, func(cfg *node.Config) { cfg.Tokens, cfg.GossipKey = tokens, "MDEyMzQ1Njc4OWFiY2RlZg==" }).nodes["n1"].Addresses().HTTP
+	api, _ := open.WebAddresses()
+	for name, tt := range map[string]struct {
+		addr, call, token, header string
+		status                    int
+		text                      string
+	}{
+		"the page":              {guarded, "GET ", "", "", 200, "main.js"},
+		"no API on the port":    {open.Addresses().HTTP, "GET api/overview", "", "", 404, "--http-api"},
+		"the API's own port":    {api, "GET api/overview", "", "", 200, `"name":"n1"`},
+		"an unknown name":       {api, "GET api/overview", "", "Host: rebound.example", 403, "--http-hosts"},
+		"not from the page":     {api, "GET api/overview", "", "Writ-Console: ", 403, "own page"},
+		"a node without tokens": {api, "POST api/mend", "operator", "", 403, "read-only"},
+		"no token":              {guarded, "GET api/caller", "", "", 401, "token"},
+		"a client looks":        {guarded, "GET api/lanes", "client", "", 403, "detail"},
+		"a viewer looks":        {guarded, "GET api/lanes", "viewer", "", 200, "lanes"},
+		"a viewer orders":       {guarded, "POST api/mend", "viewer", "", 403, "lanes"},
+		"an operator orders":    {guarded, "POST api/mend", "operator", "", 200, "done"},
+		"another site orders":   {guarded, "POST api/mend", "operator", "Origin: http://other.example", 403, "origin"},
+		"an order by a link":    {guarded, "GET api/mend", "operator", "", 404, ""},
+	} {
+		method, path, _ := strings.Cut(tt.call, " ")
+		req, err := http.NewRequestWithContext(t.Context(), method, "http://"+tt.addr+"/console/"+path, strings.NewReader(`{"verb": "resume", "destination": {"kind": "account"}}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		req.Header.Set("Writ-Console", "1")
+		if tt.token != "" {
+			req.Header.Set("Authorization", "Bearer "+tt.token)
+		}
+		if key, value, ok := strings.Cut(tt.header, ": "); ok {
+			req.Header.Set(key, value)
+		}
+		req.Host = req.Header.Get("Host")
+		res, err := http.DefaultClient.Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, _ := io.ReadAll(res.Body)
+		res.Body.Close()
+		if res.StatusCode != tt.status || !strings.Contains(string(body), tt.text) {
+			t.Errorf("%s: %s, %s", name, res.Status, body)
+		}
+	}
+}
