@@ -1,0 +1,24 @@
+package entity_test
+
+import (
+	"strings"
+	"testing"
+
+	"writ/actors/entity"
+	testingv1 "writ/proto/writ/testing/v1"
+)
+
+func TestBadIndexesAreNamed(t *testing.T) {
+	t.Parallel()
+	k := entity.NewKind[*testingv1.Told]("memo")
+	entity.Index(k, "none", nil)
+	for _, name := range strings.Split(" aabcdefghijklmnopq", "") {
+		entity.Index(k, name, (*testingv1.Told).GetText)
+	}
+	_, err := entity.NewRegistry(k)
+	for _, want := range []string{`"none" is nil`, `" " must be`, `"a" is defined twice`, `"q" is one too many`} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v lacks %s", err, want)
+		}
+	}
+}

@@ -1,0 +1,59 @@
+package cli
+
+import (
+	"encoding/json"
+	"net/http"
+	"strings"
+	"testing"
+
+	"writ/internal/catalogjson"
+)
+
+func TestEntities(t *testing.T) {
+	t.Parallel()
+	const token = "-0123456789abcdef0123456789abcdef"
+	n := startNode(t, withTokens(t, `{"own`+token+`": {"tenant": "acme"}, "other`+token+`": {"tenant": "globex"},
+		"shop`+token+`": {"tenant": "acme", "kinds": ["shop"]}}`))
+	call := towards("--addr", n.Addresses().GRPC, "--kind", "account", "--token", "own"+token)
+	wants := func(line string, status int, has string) string {
+		t.Helper()
+		r := call(t, strings.Split(line, " ")...)
+		if r.status != status || !strings.Contains(r.out+r.err, has) || strings.Contains(r.out, "\x1b") {
+			t.Fatalf("%s: %v\nwant exit %d with %q", line, r, status, has)
+		}
+		return r.out + r.err
+	}
+	lastWord := func(text string) string { return text[strings.LastIndexByte(text, ' ')+1:] }
+	cursor := lastWord(wants("entities watch --once", 0, "--cursor"))
+	for _, id := range []string{"a10", "a9", "b\x1b[2J\n"} {
+		wants(`submit --key k --command writ.account.v1.Deposit --json {"amount_minor":5,"currency":"EUR"} --id `+id, 0, "")
+	}
+	wants("entities count --prefix a", 0, "2\n")
+	next := lastWord(wants("entities list --limit 1", 0, "a9"))
+	wants("entities list --states --page-token "+next, 0, "2 listed")
+	for flags, want := range map[string]int{"--states": 3, "--token other" + token: 0} {
+		var page catalogjson.Page
+		if err := json.Unmarshal([]byte(wants("entities list --json "+flags, 0, "")), &page); err != nil || len(page.Entities) != want {
+			t.Errorf("%s: %+v, %v", flags, page, err)
+		}
+	}
+	t.Log(wants("entities show --id a9", 0, "writ.account.v1.Deposit"))
+	wants("entities show --id a9 --json --token other"+token, 0, `"version": 0`)
+	wants("entities watch --once --cursor "+cursor, 0, "a10\t1\t{")
+	wants("entities watch --once --token other"+token+" --cursor "+cursor, statusRefused, "another stream")
+	wants("entities list --kind acount --json", statusRefused, `"reason": "INVALID"`)
+	wants("entities list --index status", statusRefused, "entity.Index")
+
+	// A token for another kind learns nothing.
+	for _, path := range []string{"", ":count", ":show?id=a9", ":watch"} {
+		req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+n.Addresses().HTTP+"/v1/account"+path, nil)
+		req.Header.Set("Authorization", "Bearer shop"+token)
+		res, err := http.DefaultClient.Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if res.Body.Close(); res.StatusCode != http.StatusForbidden {
+			t.Errorf("%s: %s", req.URL, res.Status)
+		}
+	}
+}
