@@ -162,3 +162,17 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Webhooks for source {{ $labels.source }} are refused as {{ $labels.outcome }}
+  - name: writ-backups
+    rules:
+      - alert: WritBackupOld
+        # Also if there never was one. A node that starts knows of none for a moment.
+        expr: time() - max(writ_backup_timestamp_seconds) > 25 * 3600
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: The cluster has no backup from the last 26 hours
+      - alert: WritBackupLogBehind
+        expr: time() - max(writ_backup_log_timestamp_seconds > 0) > 300
+        labels: {severity: ticket}
+        annotations:
+          summary: The log has not been archived for 5 minutes

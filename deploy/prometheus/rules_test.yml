@@ -289,3 +289,22 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, cap: disk, instance: n1}
             exp_annotations: {summary: Node n1 uses over 80 % of its disk cap}
+  - name: backups have stopped
+    interval: 1m
+    input_series:
+      # A test's time begins at 0: this is 25 hours before.
+      - {series: 'writ_backup_timestamp_seconds{instance="n1"}', values: -90000x62}
+      - {series: 'writ_backup_log_timestamp_seconds{instance="n1"}', values: 0x9 600x52}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: WritBackupLogBehind}
+      - {eval_time: 59m, alertname: WritBackupOld}
+      - eval_time: 16m
+        alertname: WritBackupLogBehind
+        exp_alerts:
+          - exp_labels: {severity: ticket}
+            exp_annotations: {summary: The log has not been archived for 5 minutes}
+      - eval_time: 61m
+        alertname: WritBackupOld
+        exp_alerts:
+          - exp_labels: {severity: ticket}
+            exp_annotations: {summary: The cluster has no backup from the last 26 hours}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"path"
 	"slices"
 	"time"
 
@@ -16,7 +17,7 @@ import (
 const (
 	// shareDefault leaves room, within a tenth of two processors, for the log and for the
 	// receiver of the copies.
-	shareDefault = 5
+	shareDefault = 10
 	// fetchEvery is how much log gathers on the nodes while files are copied.
 	fetchEvery = 15 * time.Second
 	// A shard is copied anew when its log is larger than its file and than logBytesFew, or
@@ -32,7 +33,7 @@ type Options struct {
 	Cluster nodev1.BackupServiceClient
 	// Full takes nothing over from earlier backups.
 	Full bool
-	// Share is the percentage of one processor that copying takes on a busy node; 5 if 0.
+	// Share is the percentage of one processor that copying takes on a busy node; 10 if 0.
 	Share uint32
 	// Progress is called often; Remark with what an operator should know, from any goroutine.
 	Progress func(Progress)
@@ -84,10 +85,15 @@ func (a *Archive) Create(ctx context.Context, o Options) (*Cut, error) {
 	}
 	c := &creation{taker: a.newTaker(o, from), fetched: time.Now(), gaps: map[uint32]int{}}
 	defer repeat(ctx, keepEvery, c.keep)()
-	for _, step := range []func(context.Context) error{c.takeOver, c.complete, c.finish} {
+	for _, step := range []func(context.Context) error{c.takeOver, c.complete, c.check} {
 		if err := step(ctx); err != nil {
+			a.discard(ctx, id)
 			return nil, err
 		}
+	}
+	// Nothing is discarded from here on: the manifest may arrive in spite of an error.
+	if err := a.writeManifest(ctx, c.cut); err != nil {
+		return nil, err
 	}
 	c.announce(ctx, &nodev1.BackupTimes{Backup: c.cut.Time.UnixNano()})
 	return c.cut, nil
@@ -102,7 +108,7 @@ func (a *Archive) begin(ctx context.Context, id string) (end func(), err error) 
 	}
 	stop := repeat(ctx, 0, func(ctx context.Context) {
 		if wait(ctx, deadAfter/10) {
-			_ = say(ctx) // finish finds out if it has done harm
+			_ = say(ctx) // check finds out if it has done harm
 		}
 	})
 	return func() {
@@ -111,6 +117,19 @@ func (a *Archive) begin(ctx context.Context, id string) (end func(), err error) 
 		defer cancel()
 		_ = a.store.Remove(ctx, name) // else it grows old
 	}, nil
+}
+
+// discard removes what a failed backup has written, or attempt after attempt would fill the
+// archive. What it cannot remove is left to Prune.
+func (a *Archive) discard(ctx context.Context, id string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callFor)
+	defer cancel()
+	files, _ := a.store.List(ctx)
+	for _, f := range files {
+		if path.Dir(f.Name) == id && ownName.MatchString(f.Name) {
+			_ = a.store.Remove(ctx, f.Name)
+		}
+	}
 }
 
 // newest gives the archive's last cut if the cluster can build on it, else nil. It refuses an
@@ -242,8 +261,8 @@ func (c *creation) keepUp(ctx context.Context) error {
 	return c.fetch(ctx, to)
 }
 
-// finish makes the backup count, if the archive has all of it.
-func (c *creation) finish(ctx context.Context) error {
+// check looks whether the archive has all of the backup.
+func (c *creation) check(ctx context.Context) error {
 	l, err := c.archive.List(ctx)
 	if err != nil {
 		return err
@@ -251,5 +270,5 @@ func (c *creation) finish(ctx context.Context) error {
 	if missing := l.missing(c.cut); len(missing) > 0 {
 		return fmt.Errorf("%s was removed while the backup was made: make it again", missing[0])
 	}
-	return c.archive.writeManifest(ctx, c.cut)
+	return nil
 }

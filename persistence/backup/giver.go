@@ -73,6 +73,9 @@ func (g *Giver) CopyShard(ctx context.Context, r *replica.Replica, share uint32,
 		return err
 	}
 	defer file.Close()
+	if index == 0 { // to the receiver that is a copy which has not begun
+		return errors.New("nothing has reached the shard file yet")
+	}
 	percent := time.Duration(min(max(share, 1), 100))
 	plain := make([]byte, frameBytes)
 	for sent := int64(0); sent < size; began = time.Now() {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/robfig/cron/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -46,8 +48,8 @@ type Plan struct {
 }
 
 // Run makes backups and archives the log between them, until the context ends. The schedule
-// counts from the archive's newest backup, so a restart neither loses one nor adds one. Only
-// what is wrong at the start is an error; later trouble is remarked on and outlasted.
+// counts from the archive's newest backup, so a restart neither loses one nor adds one. It fails
+// if the start does, or the cluster refuses it; other trouble is remarked on and outlasted.
 func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 	o = o.withDefaults()
 	meta, err := o.readMeta(ctx, 0)
@@ -81,7 +83,7 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 		switch made, err := a.Create(ctx, o); { // points go on meanwhile
 		case ctx.Err() != nil:
 			return nil
-		case err != nil && last == nil:
+		case err != nil && last == nil, refused(err):
 			return err
 		case err != nil:
 			o.Remark(fmt.Sprintf("the backup has failed: %v", err))
@@ -93,6 +95,12 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 			p.Made(made)
 		}
 	}
+}
+
+// refused reports what waiting does not mend: it takes a start with another token or place.
+func refused(err error) bool {
+	code := status.Code(err)
+	return code == codes.Unauthenticated || code == codes.PermissionDenied || code == codes.InvalidArgument
 }
 
 // follow adds points behind a cut until stop, or until it tells why no more can follow.
@@ -109,7 +117,7 @@ func (a *Archive) follow(ctx context.Context, o Options, from *Cut, every time.D
 		err := t.point(ctx)
 		switch _, gap := errors.AsType[*gapError](err); {
 		case ctx.Err() != nil:
-		case gap, errors.Is(err, fs.ErrNotExist), errors.Is(err, errDamaged):
+		case gap, refused(err), errors.Is(err, fs.ErrNotExist), errors.Is(err, errDamaged):
 			broken <- fmt.Errorf("the archived log has a gap from %s on: %w", t.cut.Until.Format(TimeLayout), err)
 			cancel()
 		case err != nil:

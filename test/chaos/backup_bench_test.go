@@ -22,7 +22,7 @@ func BenchmarkBackupCost(b *testing.B) {
 	if !long() && !testing.Short() {
 		b.Skip("SKIP: runs with CHAOS_LONG=1, or for a moment with -short")
 	}
-	window, lastBegin := pick(time.Second, 10*time.Second), pick(2*time.Second, 70*time.Second)
+	window, lastBegin := pick(time.Second, 10*time.Second), pick(2*time.Second, time.Minute)
 	check := func(err error) {
 		b.Helper()
 		if err != nil {

@@ -2,10 +2,14 @@ package node_test
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -27,15 +31,17 @@ import (
 type backedUp struct {
 	*testCluster
 	archive *backup.Archive
+	place   string
 }
 
 func newBackedUp(t *testing.T, size int) backedUp {
 	t.Helper()
-	archive, err := backup.Open(t.Context(), backup.Place{URL: t.TempDir()})
+	place := t.TempDir()
+	archive, err := backup.Open(t.Context(), backup.Place{URL: place})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return backedUp{newCluster(t, size, func(cfg *node.Config) { cfg.Kinds = account.Kinds() }), archive}
+	return backedUp{newCluster(t, size, func(cfg *node.Config) { cfg.Kinds = account.Kinds() }), archive, place}
 }
 
 // options go through n1, and call beforeNote on the way of each note.
@@ -119,6 +125,42 @@ func TestBackupsWhileEventsFlow(t *testing.T) {
 	}
 	if res, err := o.Cluster.ReadMeta(t.Context(), &nodev1.ReadMetaRequest{}); res.GetMeta().GetBackups().GetBackup() == 0 {
 		t.Errorf("the cluster knows of no backup: %v", err)
+	}
+}
+
+// Shards of two moments are each sound, and no backup together.
+func TestVerifyFindsLanesThatDisagree(t *testing.T) {
+	t.Parallel()
+	b := newBackedUp(t, 1)
+	early := b.create(b.options(func() {}))
+	b.fund(20)
+	b.audit()
+	late := b.create(b.options(func() {}))
+	var found error
+	for shard := range uint32(4) {
+		mixed, log := *late, late.Logs[len(early.Logs)]
+		log.Shards = slices.DeleteFunc(slices.Clone(log.Shards), func(s uint32) bool { return s == shard })
+		mixed.Shards, mixed.Logs = slices.Clone(late.Shards), append(slices.Clone(early.Logs), log)
+		mixed.Shards[shard] = early.Shards[shard]
+		text, _ := json.Marshal(mixed)
+		if err := os.WriteFile(filepath.Join(b.place, late.ID, "backup.json"), fmt.Appendf(nil, `{"sha256":"%x","cut":%s}`, sha256.Sum256(text), text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		_, err := b.archive.Materialise(t.Context(), backup.Point{}, t.TempDir())
+		found = errors.Join(found, err)
+	}
+	if text := fmt.Sprint(found); !strings.Contains(text, "but applied only") || !strings.Contains(text, "but numbered only") {
+		t.Errorf("want lost events and phantoms, got %s", text)
+	}
+}
+
+func TestBrokenOffBackupLeavesNothing(t *testing.T) {
+	t.Parallel()
+	b := newBackedUp(t, 1)
+	ctx, cancel := context.WithCancel(t.Context())
+	_, err := b.archive.Create(ctx, b.options(cancel))
+	if left, _ := os.ReadDir(b.place); err == nil || len(left) > 0 {
+		t.Errorf("%v, and %v is left", err, left)
 	}
 }
 
