@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"writ/persistence"
@@ -18,6 +19,29 @@ import (
 
 // Source puts what is left of a cluster into an empty folder.
 type Source func(ctx context.Context, work string) (*Material, error)
+
+// Or takes the shards of which nothing is left from another source.
+func (s Source) Or(other Source) Source {
+	return func(ctx context.Context, work string) (*Material, error) {
+		m, err := s(ctx, work)
+		if err != nil || !slices.ContainsFunc(m.Shards, func(s Shard) bool { return s.From == "" }) {
+			return m, err
+		}
+		spare, err := other(ctx, work)
+		if err != nil {
+			return nil, err
+		}
+		if a, b := m.Meta.GetClusterId(), spare.Meta.GetClusterId(); a != b {
+			return nil, fmt.Errorf("the folders are of cluster %s, and the backup is of cluster %s", a, b)
+		}
+		for i, shard := range m.Shards {
+			if shard.From == "" {
+				m.Shards[i] = spare.Shards[i]
+			}
+		}
+		return m, nil
+	}
+}
 
 // Material is what a new cluster is made of.
 type Material struct {
@@ -69,7 +93,7 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 	var files []string
 	for i, s := range m.Shards {
 		if s.From == "" && !c.EmptyShards {
-			return nil, fmt.Errorf("nothing is left of shard %d: name a folder that has it, restore a backup, or add --empty-shards to go on without its entities", i)
+			return nil, fmt.Errorf("nothing is left of shard %d: name a folder that has it, take it from a backup with --fill-from, or add --empty-shards to go on without its entities", i)
 		}
 		files = append(files, s.File)
 	}
@@ -85,6 +109,7 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 	if err := cmp.Or(r.save(filepath.Join(c.Dir, ReportFile)), ctx.Err()); err != nil {
 		return nil, err
 	}
+	<-time.After(time.Until(r.RestoredAt.Truncate(time.Second).Add(time.Second))) // the next restore gets a higher epoch
 	return r, folder.Finish(r.ClusterID, state.GetActiveFormat())
 }
 

@@ -44,7 +44,7 @@ func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaS
 		place.Replicas = []*nodev1.ReplicaPlacement{{Node: self.Node, Incarnation: self.Incarnation, Generation: s.GetReplicaGeneration()}}
 	}
 	s.Nodes = map[string]*nodev1.NodeEntry{self.Node: {Name: self.Node, Incarnation: self.Incarnation, State: nodev1.NodeEntry_ACTIVE, FormatMax: format.Max}}
-	s.ActiveFormat, s.Crashes = max(s.GetActiveFormat(), format.Backups), nil
+	s.ActiveFormat, s.Crashes, s.Backups = max(s.GetActiveFormat(), format.Backups), nil, nil
 	s.Paused = append(s.Paused, &nodev1.PausedDestination{Kind: everyKind, Reason: "the cluster was restored"})
 	r.PausedSinks, r.PausedSources, r.Sinks = pause(s.GetSinks()), pause(s.GetSources()), map[string][]byte{}
 	for name, d := range s.GetSinks() {

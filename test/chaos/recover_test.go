@@ -63,6 +63,8 @@ func TestProcessRecoveryOfAnInconsistentCut(t *testing.T) {
 	old, earlier := in.original(t, 1), filepath.Join(t.TempDir(), "earlier")
 	later := old.process.Dir("old-0")
 	old.deposits(ctx, "a", 10)
+	archive := t.TempDir()
+	old.backUp(ctx, archive)
 	old.kill("old-0")
 	copyFolder(t, later, earlier)
 	old.up("old-0")
@@ -77,6 +79,15 @@ func TestProcessRecoveryOfAnInconsistentCut(t *testing.T) {
 	r := in.cluster(t, "new", 1)
 	r.refuses("nothing is left of shard 0", "cluster", "recover", later, "--yes", "--id", "new-0", "--dir", r.process.Dir("new-0"))
 	r.endsWith("new-0", "a restore that did not finish")
+	for _, way := range []string{"--fill-from=" + archive, "--empty-shards"} {
+		other := in.cluster(t, "other", 1)
+		if report := other.fillFolder("other-0", "cluster", "recover", later, way, "--yes"); len(report.Lanes) == 0 {
+			t.Errorf("%s: %+v", way, report)
+		}
+		other.up("other-0")
+		other.resume()
+		other.audit()
+	}
 	report := r.fillFolder("new-0", "cluster", "recover", earlier, later, "--yes")
 	listed, err := os.ReadFile(filepath.Join(r.process.Dir("new-0"), "RESTORE.json"))
 	must(t, err)

@@ -126,6 +126,9 @@ type History struct {
 // NewHistory begins a history now.
 func NewHistory() *History { return &History{start: time.Now()} }
 
+// Start is when the history began.
+func (h *History) Start() time.Time { return h.start }
+
 // Now is the time since the beginning, by the monotonic clock.
 func (h *History) Now() time.Duration { return time.Since(h.start) }
 

@@ -16,12 +16,13 @@ import (
 )
 
 type backupCommand struct {
-	Create   backupCreateCommand `cmd:"" help:"Back a running cluster up, into a folder or an S3 bucket."`
-	Schedule backupRunCommand    `cmd:"" name:"run" help:"Make backups by a schedule, and archive the log between them, until stopped."`
-	List     backupListCommand   `cmd:"" help:"List backups, and the times that can be restored."`
-	Verify   backupVerifyCommand `cmd:"" help:"Check all data of a backup, without a cluster; exit 1 unless it is sound."`
-	Prune    backupPruneCommand  `cmd:"" help:"Remove old backups, and what unfinished ones have left."`
-	Key      backupKeyCommand    `cmd:"" help:"Make a key to encrypt backups with."`
+	Create   backupCreateCommand  `cmd:"" help:"Back a running cluster up, into a folder or an S3 bucket."`
+	Schedule backupRunCommand     `cmd:"" name:"run" help:"Make backups by a schedule, and archive the log between them, until stopped."`
+	List     backupListCommand    `cmd:"" help:"List backups, and the times that can be restored."`
+	Verify   backupVerifyCommand  `cmd:"" help:"Check all data of a backup, without a cluster; exit 1 unless it is sound."`
+	Restore  backupRestoreCommand `cmd:"" help:"Make the first data folder of a new cluster from a backup, or from a point in time."`
+	Prune    backupPruneCommand   `cmd:"" help:"Remove old backups, and what unfinished ones have left."`
+	Key      backupKeyCommand     `cmd:"" help:"Make a key to encrypt backups with."`
 }
 
 // backupFlags say how backups are made.

@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/client"
 	"writ/cmd/node/node"
+	"writ/persistence/backup"
 	"writ/persistence/restore"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -37,12 +38,39 @@ func (f firstNodeFlags) restore(ctx context.Context, std streams, c restore.Conf
 	return printRestore(std.out, report, f.Dir)
 }
 
+// backupRestoreCommand restores a backup, or a point in time.
+type backupRestoreCommand struct {
+	backupPoint    `embed:""`
+	firstNodeFlags `embed:""`
+}
+
+// Run implements the subcommand.
+func (c *backupRestoreCommand) Run(ctx context.Context, std streams) error {
+	return c.restore(ctx, std, restore.Config{}, c.source(std))
+}
+
+func (p *backupPoint) source(std streams) restore.Source {
+	return func(ctx context.Context, work string) (*restore.Material, error) {
+		cut, _, err := p.read(ctx, std, work)
+		if err != nil {
+			return nil, err
+		}
+		m := &restore.Material{Meta: cut.Meta, Cut: cut.Time}
+		for _, s := range cut.Shards {
+			m.Shards = append(m.Shards, restore.Shard{File: backup.ShardPath(work, s.Shard), From: "backup " + cut.ID})
+		}
+		return m, nil
+	}
+}
+
 // clusterRecoverCommand is forced recovery.
 type clusterRecoverCommand struct {
 	Folders        []string `arg:"" name:"folder" type:"path" help:"Data folders of all nodes that are left. They must be stopped, and are only read."`
 	firstNodeFlags `embed:""`
-	Yes            bool `help:"Do it. Without this it only lists what may be missing."`
-	EmptyShards    bool `help:"Let shards of which no folder has a replica begin empty."`
+	Yes            bool   `help:"Do it. Without this it only lists what may be missing."`
+	FillFrom       string `placeholder:"PLACE" help:"Take shards of which no folder has a replica from the newest backup there."`
+	KeyFile        string `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"File with the secret key of that backup."`
+	EmptyShards    bool   `help:"Let shards of which no folder has a replica begin empty."`
 }
 
 // Run implements the subcommand.
@@ -56,7 +84,11 @@ func (c *clusterRecoverCommand) Run(ctx context.Context, std streams) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(c.restore(ctx, std, restore.Config{Preview: !c.Yes, EmptyShards: c.EmptyShards}, survivors.Source), survivors.Close())
+	source := restore.Source(survivors.Source)
+	if c.FillFrom != "" {
+		source = source.Or((&backupPoint{backupPlace: backupPlace{c.FillFrom}, KeyFile: c.KeyFile}).source(std))
+	}
+	return errors.Join(c.restore(ctx, std, restore.Config{Preview: !c.Yes, EmptyShards: c.EmptyShards}, source), survivors.Close())
 }
 
 // clusterResumeCommand ends the pause after a restore.

@@ -62,7 +62,7 @@ func printMissing(w io.Writer, r *restore.Report) {
 	}
 	for _, s := range r.Shards {
 		if s.From == "" {
-			fmt.Fprintf(w, "- All entities of shard %d (--empty-shards).\n", s.Shard)
+			fmt.Fprintf(w, "- All entities of shard %d: see --fill-from and --empty-shards.\n", s.Shard)
 		}
 	}
 	for _, damage := range r.Damage {
