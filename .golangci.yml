@@ -121,11 +121,15 @@ linters:
             - {pkg: writ/actors/account, desc: upward import}
         beside-the-node:
           list-mode: lax
-          files: ["**/persistence/audit/*.go", "**/persistence/backup/*.go", "**/persistence/disk/*.go", "**/actors/crashes/*.go", "**/actors/guarantee/*.go", "**/actors/operator/*.go", "!$test"]
+          files: ["**/persistence/audit/*.go", "**/persistence/backup/*.go", "**/persistence/disk/*.go", "**/actors/crashes/*.go", "**/actors/guarantee/*.go", "**/actors/operator/*.go", "**/actors/orders/*.go", "!$test"]
           deny:
             - {pkg: writ/sharding/membership, desc: declare an interface here}
             - {pkg: writ/sharding/cluster, desc: declare an interface here}
             - {pkg: writ/actors/gateway, desc: cmd/node brings the network}
+        keys:
+          list-mode: strict
+          files: ["**/actors/keys/*.go", "!$test"]
+          allow: [$gostd, writ/actors/gateway$, writ/internal/tlsnet$, writ/proto/, github.com/prometheus/client_golang]
         client:
           list-mode: strict
           files: ["**/actors/client/*.go", "!$test"]

@@ -142,3 +142,17 @@ func TestAdmin(t *testing.T) {
 		}
 	}
 }
+
+func FuzzCredentials(f *testing.F) {
+	f.Add(`{"t": {"tenant": "a", "may": ["read"], "kinds": ["k"], "tenants": ["b c"]}}`, "b%20c")
+	f.Fuzz(func(t *testing.T, table, tenant string) {
+		creds, err := gateway.ParseCredentials([]byte(table))
+		if err != nil {
+			return
+		}
+		id, err := creds.Authenticate(metadata.NewIncomingContext(t.Context(), metadata.Pairs("authorization", "Bearer t", gateway.TenantHeader, tenant)))
+		if err == nil && (id.Tenant == "" || id.May(gateway.Nodes) || id.May(gateway.View) && id.Kinds != nil) {
+			t.Errorf("%+v", id)
+		}
+	})
+}

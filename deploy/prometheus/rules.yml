@@ -143,6 +143,25 @@ groups:
         annotations:
           summary: Sink {{ $labels.sink }} has been paused for an hour
           description: Its events wait, and an entity whose outbox is full refuses commands. Run "writ sinks resume {{ $labels.sink }}".
+  - name: writ-security
+    rules:
+      - alert: WritCertificateExpires
+        expr: (writ_tls_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        labels: {severity: ticket}
+        annotations:
+          summary: The certificate of {{ $labels.instance }}, or its authority, expires within 14 days
+      - alert: WritKeyFileRefused
+        expr: writ_security_files_refused > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: Node {{ $labels.instance }} cannot use a file of certificates, keys or tokens, and may not start with it
+      - alert: WritHalfChanged
+        expr: max by (job) (writ_security_half_changed) == 1
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: A change of certificates, keys or tokens is unfinished
   - name: writ-sources
     rules:
       - alert: WritSourceFailing

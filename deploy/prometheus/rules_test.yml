@@ -264,6 +264,31 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, source: in, outcome: unsigned}
             exp_annotations: {summary: Webhooks for source in are refused as unsigned}
+  - name: keys
+    interval: 1m
+    input_series:
+      - {series: 'writ_tls_expiry_timestamp_seconds{instance="n1"}', values: 86400x70}
+      - {series: 'writ_tls_expiry_timestamp_seconds{instance="n2"}', values: 8640000x70}
+      - {series: 'writ_tls_expiry_timestamp_seconds{instance="plain"}', values: 0x70}
+      - {series: 'writ_security_files_refused{instance="n1"}', values: 1x70}
+      - {series: 'writ_security_half_changed{instance="n1"}', values: 1x70}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: WritCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1}
+            exp_annotations: {summary: "The certificate of n1, or its authority, expires within 14 days"}
+      - eval_time: 6m
+        alertname: WritKeyFileRefused
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1}
+            exp_annotations: {summary: "Node n1 cannot use a file of certificates, keys or tokens, and may not start with it"}
+      - {eval_time: 30m, alertname: WritHalfChanged}
+      - eval_time: 61m
+        alertname: WritHalfChanged
+        exp_alerts:
+          - exp_labels: {severity: ticket}
+            exp_annotations: {summary: "A change of certificates, keys or tokens is unfinished"}
   - name: a node is down, whatever its job is called
     interval: 5s
     input_series:

@@ -55,7 +55,7 @@ func (a *arrivals) Close() {
 // false if they were not when ctx ended, or will not be before an operator acts.
 func (a *arrivals) await(ctx context.Context, from, to [2]string) bool {
 	ref := func(e [2]string) *recordv1.Ref {
-		return &recordv1.Ref{Tenant: gateway.DefaultTenant, Kind: e[0], Id: e[1]}
+		return &recordv1.Ref{Tenant: or(a.target.tenant, gateway.DefaultTenant), Kind: e[0], Id: e[1]}
 	}
 	lane := &nodev1.ShowLaneRequest{Lane: &nodev1.LaneName{Source: ref(from), Destination: ref(to)}, Limit: 1}
 	for pause := arrivalsPause; ; pause = min(2*pause, arrivalsPauseMax) {

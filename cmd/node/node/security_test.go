@@ -1,0 +1,228 @@
+package node_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+	reflection "google.golang.org/grpc/reflection/grpc_reflection_v1"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/dynamicpb"
+
+	"writ/actors/client"
+	"writ/actors/gateway"
+	"writ/cmd/node/node"
+	accountv1 "writ/proto/writ/account/v1"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+const guardedTokens = `{
+	"shop": "shop", "admin": {"name": "root", "tenant": "shop", "admin": true},
+	"reader": {"tenant": "shop", "may": ["read"]}, "statements": {"tenant": "shop", "kinds": ["statement"]},
+	"portal": {"tenant": "shop", "tenants": ["acme", "100% café"]},
+	"viewer": {"tenant": "shop", "may": ["view"]}, "lanes": {"name": "on-call", "tenant": "shop", "may": ["lanes"]}}`
+
+// guarded is a cluster with these tokens.
+type guarded struct {
+	*testCluster
+	tokens string
+}
+
+func TestSecurity(t *testing.T) {
+	t.Parallel()
+	g := guarded{tokens: filepath.Join(t.TempDir(), "tokens.json")}
+	g.must(t, os.WriteFile(g.tokens, []byte(guardedTokens), 0o600))
+	g.testCluster = newCluster(t, 3, func(cfg *node.Config) { cfg.Tokens, cfg.GossipKey, cfg.Shards = g.tokens, strings.Repeat("A", 32), 2 })
+	t.Run("audit log", g.auditLog)
+	t.Run("every method", g.everyMethod)
+	t.Run("tenants", g.tenants)
+	t.Run("HTTP", g.http)
+	t.Run("open stream", g.openStream)
+}
+
+func (guarded) must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (g guarded) conn(t *testing.T, name string) *grpc.ClientConn {
+	t.Helper()
+	conn, err := grpc.NewClient("passthrough:///"+g.nodes[name].Addresses().GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	g.must(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	return conn
+}
+
+// as is the context of a caller, "token" or "token@tenant".
+func (guarded) as(ctx context.Context, caller string) context.Context {
+	token, tenant, named := strings.Cut(caller, "@")
+	if named {
+		ctx = metadata.AppendToOutgoingContext(ctx, gateway.TenantHeader, tenant)
+	}
+	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token)
+}
+
+// everyMethod calls all that a node serves, as everybody who must be refused.
+func (g guarded) everyMethod(t *testing.T) {
+	conn := g.conn(t, "n1")
+	list, err := reflection.NewServerReflectionClient(conn).ServerReflectionInfo(t.Context())
+	g.must(t, err)
+	g.must(t, list.Send(&reflection.ServerReflectionRequest{MessageRequest: &reflection.ServerReflectionRequest_ListServices{}}))
+	served, err := list.Recv()
+	g.must(t, err)
+	for _, service := range served.GetListServicesResponse().GetService() {
+		found, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(service.GetName()))
+		g.must(t, err)
+		methods := found.(protoreflect.ServiceDescriptor).Methods()
+		for i := range methods.Len() {
+			g.method(t, conn, methods.Get(i))
+		}
+	}
+}
+
+func (g guarded) method(t *testing.T, conn *grpc.ClientConn, m protoreflect.MethodDescriptor) {
+	t.Helper()
+	name := fmt.Sprintf("/%s/%s", m.Parent().FullName(), m.Name())
+	refused := []string{"stranger"}
+	right, listed := gateway.RightOf(name)
+	switch {
+	case !listed:
+		t.Errorf("%s is not in actors/gateway/rights.go", name)
+	case strings.HasPrefix(name, "/grpc."):
+		return
+	case m.Name() == "WhoAmI", m.Parent().Name() == "GuaranteeService": // of no entity
+	case right == gateway.Nodes:
+		refused = append(refused, "admin")
+	case right == gateway.Read:
+		refused = append(refused, "statements", "shop@acme", "portal@other")
+	case right == gateway.Write:
+		refused = append(refused, "statements", "shop@acme", "portal@other", "reader", "viewer", "admin@acme")
+	case right == gateway.View:
+		refused = append(refused, "shop", "portal")
+	case right == gateway.OrderLanes:
+		refused = append(refused, "shop", "viewer")
+	default:
+		refused = append(refused, "shop", "viewer", "lanes")
+	}
+	req := dynamicpb.NewMessage(m.Input())
+	_ = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal([]byte(`{"kind": "account", "entity": {"kind": "account", "id": "a"}, "selection": {"kind": "account"}}`), req)
+	for _, caller := range refused {
+		stream, err := conn.NewStream(g.as(t.Context(), caller), &grpc.StreamDesc{ServerStreams: true}, name)
+		g.must(t, err)
+		_ = stream.SendMsg(req)
+		var res writv1.SubmitResponse // a stream of commands refuses in its answers
+		if err = stream.RecvMsg(&res); err == nil {
+			err = status.ErrorProto(res.GetRejection())
+		}
+		if code := status.Code(err); code != codes.PermissionDenied && (caller != "stranger" || code != codes.Unauthenticated) {
+			t.Errorf("%s as %s: %v", name, caller, err)
+		}
+	}
+}
+
+func (g guarded) tenants(t *testing.T) {
+	for _, unary := range []bool{false, true} {
+		cl, err := client.New(client.Config{Addresses: g.addresses()[:1], Token: "portal", Tenant: "acme", Unary: unary})
+		g.must(t, err)
+		defer func() { _ = cl.Close() }()
+		deposit := func(ctx context.Context, n int) (*client.Outcome, error) {
+			return cl.Submit(ctx, "account", fmt.Sprint(unary), fmt.Sprint(n), &accountv1.Deposit{AmountMinor: 1, Currency: "EUR"}, client.SubmitOptions{})
+		}
+		for n := 1; n < 5; n++ { // one id and one key, in three tenants
+			for _, ctx := range []context.Context{t.Context(), client.WithTenant(t.Context(), "100% café"), client.WithTenant(t.Context(), "shop")} {
+				if out, err := deposit(ctx, n); err != nil || out.Version != uint64(n) || out.Replayed && out.Attempts == 1 {
+					t.Fatalf("deposit %d: %+v, %v", n, out, err)
+				}
+			}
+		}
+		for tenant, reason := range map[string]string{"other": "DENIED", "": "INVALID", "acme ": "INVALID", "\xff": "INVALID", "*": "INVALID"} {
+			if _, err := deposit(client.WithTenant(t.Context(), tenant), 9); !strings.Contains(fmt.Sprint(err), reason) {
+				t.Errorf("tenant %q: %v", tenant, err)
+			}
+		}
+	}
+	for caller, want := range map[string]uint64{"reader": 2, "portal@100%25%20caf%C3%A9": 2, "viewer@acme": 2, "viewer@other": 0} {
+		res, err := writv1.NewCatalogServiceClient(g.conn(t, "n2")).Count(g.as(t.Context(), caller), &writv1.CountRequest{Selection: &writv1.Selection{Kind: "account"}})
+		if err != nil || res.GetCount() != want {
+			t.Errorf("accounts of %s: %v, %v", caller, res, err)
+		}
+	}
+}
+
+func (g guarded) http(t *testing.T) {
+	for _, call := range []string{"GET /a", "GET /a/Deposit/outcome", "GET ", "GET :count", "GET :show?id=true", "GET :watch", "POST /a/Deposit", "POST /a/Deposit/cancel"} {
+		method, path, _ := strings.Cut(call, " ")
+		for caller, allowed := range map[string]bool{"portal@acme": true, "reader": method == "GET", "viewer@acme": method == "GET", "statements": false, "shop@acme": false} {
+			req, err := http.NewRequestWithContext(t.Context(), method, "http://"+g.nodes["n1"].Addresses().HTTP+"/v1/account"+path, strings.NewReader(`{"amount_minor": 1, "currency": "EUR"}`))
+			g.must(t, err)
+			token, tenant, named := strings.Cut(caller, "@")
+			req.Header = http.Header{"Authorization": {"Bearer " + token}, "Idempotency-Key": {"k"}, "Content-Type": {"application/json"}}
+			if named {
+				req.Header.Set("Writ-Tenant", tenant)
+			}
+			res, err := http.DefaultClient.Do(req)
+			g.must(t, err)
+			if res.Body.Close(); res.StatusCode != map[bool]int{true: 200, false: 403}[allowed] {
+				t.Errorf("%s as %s: %s", call, caller, res.Status)
+			}
+		}
+	}
+}
+
+// auditLog: an order is recorded once, by the node that took it, and every node shows it.
+func (g guarded) auditLog(t *testing.T) {
+	var want []string
+	for _, name := range g.names {
+		_, err := nodev1.NewAdminServiceClient(g.conn(t, name)).PauseDestination(g.as(t.Context(), "lanes"), &nodev1.PauseDestinationRequest{Resume: true})
+		g.must(t, err)
+		want = append(want, name+" on-call 127.0.0.1 PauseDestination [resume=true] OK 1")
+	}
+	admin := nodev1.NewAdminServiceClient(g.conn(t, "n1"))
+	passedOn := metadata.AppendToOutgoingContext(t.Context(), gateway.HopHeader, "n2", gateway.FromHeader, "elsewhere:1") // only nodes may say so
+	_, _ = admin.Upgrade(g.as(passedOn, "shop"), &nodev1.UpgradeRequest{})
+	_, _ = admin.Upgrade(t.Context(), &nodev1.UpgradeRequest{})
+	_, _ = admin.MoveShard(g.as(t.Context(), "admin"), &nodev1.MoveShardRequest{To: "n9"})
+	want = append(want, "n1 entry 1 (shop) 127.0.0.1 Upgrade [] DENIED 1", "n1  127.0.0.1 Upgrade [] UNAUTHENTICATED 1", `n1 root 127.0.0.1 MoveShard [shard=0 to="n9"] INVALID 1`)
+	security := nodev1.NewSecurityServiceClient(g.conn(t, "n3"))
+	eventually(t, func(ctx context.Context) (any, error) {
+		res, err := security.ListOrders(g.as(ctx, "viewer"), &nodev1.ListOrdersRequest{})
+		var got []string
+		for _, o := range slices.Backward(res.GetOrders()) {
+			got = append(got, fmt.Sprintf("%s %s %s %s %s %s %d", o.GetNode(), o.GetWho(), o.GetFrom(), o.GetMethod(), o.GetRequests(), o.GetOutcome(), o.GetCount()))
+		}
+		if err == nil && !slices.Equal(got, want) {
+			err = fmt.Errorf("got %q, want %q", got, want)
+		}
+		return nil, err
+	})
+}
+
+func (g guarded) openStream(t *testing.T) {
+	stream, err := writv1.NewCatalogServiceClient(g.conn(t, "n1")).Watch(g.as(t.Context(), "reader"), &writv1.WatchRequest{Kind: "account"})
+	g.must(t, err)
+	_, err = stream.Recv()
+	g.must(t, err)
+	g.must(t, os.WriteFile(g.tokens, []byte(`{"shop": "shop"}`), 0o600))
+	g.must(t, g.nodes["n1"].ReloadTokens())
+	for err == nil {
+		_, err = stream.Recv()
+	}
+	if status.Code(err) != codes.Unauthenticated {
+		t.Errorf("the stream of a removed token: %v", err)
+	}
+}
