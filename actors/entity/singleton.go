@@ -21,6 +21,8 @@ import (
 // The program of the node that leads decides. A changed schedule replaces the stored one, one
 // that is gone never fires again, and one that was parked starts anew with the next leader.
 // Handlers cannot change it, and it outlives [Context.Delete].
+//
+// Clients can send the command too. To forbid that, reject it if [Context.Due] is zero.
 func Singleton[S proto.Message](k *Kind[S], id, name string, t Timer, tenants ...string) {
 	if k.def.registered.Load() {
 		panic(fmt.Sprintf("entity: schedule %q is defined after kind %q was registered: define all of a kind before NewRegistry", name, k.def.name))

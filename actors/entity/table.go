@@ -56,7 +56,8 @@ func (t Table[V]) Delete(c *Context, key string) {
 }
 
 // Range yields the entries with from ≤ key < to in order; an empty to means the end. Each is
-// read when its turn comes, so the loop may stop early, and may put and delete.
+// read when its turn comes, so the loop may stop early, and may put and delete. There is no
+// way backwards: for the latest first, use keys that count down.
 func (t Table[V]) Range(c *Context, from, to string) iter.Seq2[string, V] {
 	return func(yield func(string, V) bool) {
 		prefix := t.prefix(c)

@@ -12,6 +12,9 @@ type Name[S proto.Message] string
 // Kind begins the definition of the kind, as [NewKind] does.
 func (n Name[S]) Kind(options ...KindOption) *Kind[S] { return NewKind[S](string(n), options...) }
 
+// To is the address of one entity of the kind, as [To] makes it.
+func (n Name[S]) To(id string) Address { return To(string(n), id) }
+
 // declared is what commands, events and queries have in common.
 type declared[S proto.Message] struct{ kind Name[S] }
 
@@ -54,7 +57,7 @@ func (d Event[S, E]) On(k *Kind[S], fn func(*Context, S, E) error) {
 }
 
 // Emit sends the event to one entity of its kind, as [Context.Emit] does.
-func (d Event[S, E]) Emit(c *Context, id string, event E) { c.Emit(To(d.Kind(), id), event) }
+func (d Event[S, E]) Emit(c *Context, id string, event E) { c.Emit(d.kind.To(id), event) }
 
 // Query says that a kind with state S answers the query Q with R.
 type Query[S, Q, R proto.Message] struct{ declared[S] }
