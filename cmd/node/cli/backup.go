@@ -31,7 +31,7 @@ type backupFlags struct {
 	To             string  `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"A folder on this machine, or s3://BUCKET/FOLDER with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, if not at AWS, AWS_ENDPOINT_URL."`
 	KeyFile        *string `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"Encrypt with the first key in this file; its public half will do."`
 	Full           bool    `help:"Copy all shards, and take nothing over from earlier backups."`
-	Share          uint32  `default:"5" help:"Percent of one processor that copying takes on a busy node; 100: no rests."`
+	Share          uint32  `default:"10" help:"Percent of one processor that copying takes on a busy node; 100: no rests."`
 	retentionFlags `embed:""`
 	JSON           bool `name:"json" help:"Print one JSON object for a backup."`
 }
