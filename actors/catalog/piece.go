@@ -23,6 +23,8 @@ const (
 type piece struct {
 	most, bytesMost int
 	states          bool
+	// further: it is not the first of its list.
+	further bool
 
 	entities      []*writv1.Entity
 	bytes, looked int
@@ -59,16 +61,18 @@ const (
 	lookCost   = 150 * time.Nanosecond
 	entityCost = time.Microsecond
 	byteCost   = 3 * time.Nanosecond
-	// freeCost is about that of a read. Such pieces do not queue behind long lists.
+	// pieceCost is that of the call between nodes, and of confirming the leader.
+	pieceCost = 300 * time.Microsecond
+	// freeCost is about that of a read. A first page so small does not queue behind long lists.
 	freeCost = 50 * time.Microsecond
 )
 
 func (c *Catalog) rest(ctx context.Context, p *piece) error {
 	cost := time.Duration(p.looked)*lookCost + time.Duration(len(p.entities))*entityCost + time.Duration(p.bytes)*byteCost
-	if cost <= freeCost {
+	if cost <= freeCost && !p.further {
 		return nil
 	}
-	return c.reading.Rest(ctx, cost+freeCost)
+	return c.reading.Rest(ctx, cost+pieceCost)
 }
 
 // upgraded replaces states of an earlier message. What cannot be upgraded goes out as it is

@@ -28,7 +28,7 @@ func (c *Catalog) Search(ctx context.Context, req *nodev1.SearchRequest) (res *n
 		return nil, entity.Errorf(entity.NotExecuted, "the node does not lead shard %d", req.GetShard())
 	case changes != nil && r.Adrift: // its silence would look like a lack of changes
 		return nil, entity.Errorf(entity.NotExecuted, `the replica of shard %d hears no leader: see "writ cluster status"`, req.GetShard())
-	case req.GetLeader() && changes.GetPlace() == nil:
+	case req.GetLeader() && (changes == nil || changes.GetOpening()):
 		if err := confirm(ctx, r.Lease.Barrier); err != nil {
 			return nil, err
 		}
@@ -91,7 +91,7 @@ func (c *Catalog) searchList(ctx context.Context, store *persistence.Store, tena
 	if value := asked.GetValue(); value != "" {
 		sel.From, sel.To = value, value+"\x00"
 	}
-	p := piece{most: int(min(req.GetLimit(), pageMost)), bytesMost: int(req.GetBytes()), states: req.GetStates()}
+	p := piece{most: int(min(req.GetLimit(), pageMost)), bytesMost: int(req.GetBytes()), states: req.GetStates(), further: req.GetAfter().GetId() != ""}
 	var visit persistence.Visitor
 	if p.most > 0 {
 		visit = p.take

@@ -61,7 +61,7 @@ func (c *Catalog) Watch(ctx context.Context, tenant string, req *writv1.WatchReq
 	defer end(nil)
 	defer context.AfterFunc(c.serving, func() { end(errStopping()) })()
 	for nth, place := range w.cursor.GetShards() {
-		followers.Go(func() { end(w.follow(ctx, uint32(nth), place)) })
+		followers.Go(func() { end(w.follow(ctx, uint32(nth), place, req.GetCursor() != "")) })
 	}
 	for batch := (&writv1.WatchResponse{}); ctx.Err() == nil; batch = w.next(ctx) {
 		var err error
@@ -101,7 +101,7 @@ func (w *watch) begin(ctx context.Context, req *writv1.WatchRequest) error {
 	}
 	w.cursor.ClusterId, w.cursor.Shards = w.cfg.ClusterID(), make([]*nodev1.ChangePlace, shards)
 	return together(ctx, shards, func(ctx context.Context, nth uint32) error {
-		res, err := w.changes(ctx, nth, nil, false)
+		res, err := w.changes(ctx, nth, &nodev1.SearchChanges{Opening: true})
 		if w.cursor.Shards[nth] = res.GetPlace(); err == nil && req.GetExisting() {
 			res.Place.Next = 0
 		}
@@ -111,21 +111,22 @@ func (w *watch) begin(ctx context.Context, req *writv1.WatchRequest) error {
 
 // changes asks a shard. Only its leader knows what "now" is, and it knows first what somebody
 // who waits for one entity wants to hear; a kind is read where it is cheapest.
-func (w *watch) changes(ctx context.Context, nth uint32, place *nodev1.ChangePlace, wait bool) (*nodev1.SearchResponse, error) {
+func (w *watch) changes(ctx context.Context, nth uint32, question *nodev1.SearchChanges) (*nodev1.SearchResponse, error) {
+	question.Kind, question.Id = w.of.Kind, w.of.ID
 	return w.ask(ctx, &nodev1.SearchRequest{
-		Shard: w.first + nth, Tenant: w.of.Tenant, Leader: place == nil || w.of.ID != "",
-		Call: &nodev1.SearchRequest_Changes{Changes: &nodev1.SearchChanges{Kind: w.of.Kind, Id: w.of.ID, Place: place, Wait: wait}},
+		Shard: w.first + nth, Tenant: w.of.Tenant, Leader: question.GetOpening() || w.of.ID != "",
+		Call: &nodev1.SearchRequest_Changes{Changes: question},
 	})
 }
 
 // follow asks one shard again and again. It is at most one answer ahead of the receiver.
-func (w *watch) follow(ctx context.Context, nth uint32, place *nodev1.ChangePlace) error {
+func (w *watch) follow(ctx context.Context, nth uint32, place *nodev1.ChangePlace, opening bool) error {
 	var troubled time.Time
 	for wait := false; ctx.Err() == nil; {
-		res, err := w.changes(ctx, nth, place, wait)
+		res, err := w.changes(ctx, nth, &nodev1.SearchChanges{Place: place, Wait: wait, Opening: opening})
 		switch {
 		case err == nil:
-			troubled = time.Time{}
+			troubled, opening = time.Time{}, false
 		case entity.ReasonOf(err) != entity.NotExecuted:
 			return err
 		case troubled.IsZero():

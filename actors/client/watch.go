@@ -32,7 +32,7 @@ type Changes[S proto.Message] struct {
 	Entities []Entity[S]
 	// Cursor is to be kept once the entities are dealt with.
 	Cursor string
-	// CaughtUp: the cluster had no more to tell.
+	// CaughtUp: the cluster had no more to tell. All that was acknowledged before the call has come.
 	CaughtUp bool
 }
 

@@ -45,6 +45,14 @@ type selectionFlags struct {
 	JSON    bool          `name:"json" help:"Print one JSON object."`
 }
 
+// Validate keeps a variable that the shell has left empty from selecting everything.
+func (f *selectionFlags) Validate() error {
+	if f.Value != nil && *f.Value == "" {
+		return errors.New("--value is empty: give one, or leave it out for any value")
+	}
+	return nil
+}
+
 func (f *selectionFlags) options() client.ListOptions {
 	return client.ListOptions{
 		Prefix: f.Prefix, Index: f.Index, Value: *cmp.Or(f.Value, new("")), AnyValue: f.Value == nil, From: f.From, To: f.To,

@@ -42,6 +42,7 @@ func TestEntities(t *testing.T) {
 	wants("entities watch --once --cursor "+cursor, 0, "a10\t1\t{")
 	wants("entities watch --once --token other"+token+" --cursor "+cursor, statusRefused, "another stream")
 	wants("entities list --kind acount --json", statusRefused, `"reason": "INVALID"`)
+	wants("entities count --value ", statusUsage, "is empty")
 	wants("entities list --index status", statusRefused, "entity.Index")
 
 	// A token for another kind learns nothing.

@@ -259,7 +259,7 @@ func TestCatalogStreamResumes(t *testing.T) {
 		for _, e := range batch.Entities {
 			deleted[e.ID] = e.Deleted
 		}
-		if batch.CaughtUp && len(deleted) >= 2 {
+		if batch.CaughtUp {
 			break
 		}
 	}

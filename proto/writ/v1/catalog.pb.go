@@ -731,7 +731,8 @@ type WatchResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Entities []*Entity              `protobuf:"bytes,1,rep,name=entities,proto3" json:"entities,omitempty"`
 	Cursor   string                 `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	// No shard had more to tell when it was last asked.
+	// No shard had more to tell when it was last asked. All that was acknowledged before the
+	// stream was opened has been told.
 	CaughtUp      bool `protobuf:"varint,3,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -302,8 +302,10 @@ type SearchChanges struct {
 	Kind  string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	Id    string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
 	// Unset: only tell where the shard is now.
-	Place         *ChangePlace `protobuf:"bytes,3,opt,name=place,proto3" json:"place,omitempty"`
-	Wait          bool         `protobuf:"varint,4,opt,name=wait,proto3" json:"wait,omitempty"`
+	Place *ChangePlace `protobuf:"bytes,3,opt,name=place,proto3" json:"place,omitempty"`
+	Wait  bool         `protobuf:"varint,4,opt,name=wait,proto3" json:"wait,omitempty"`
+	// The first question of a stream. For later ones a leader need not be confirmed.
+	Opening       bool `protobuf:"varint,5,opt,name=opening,proto3" json:"opening,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -362,6 +364,13 @@ func (x *SearchChanges) GetPlace() *ChangePlace {
 func (x *SearchChanges) GetWait() bool {
 	if x != nil {
 		return x.Wait
+	}
+	return false
+}
+
+func (x *SearchChanges) GetOpening() bool {
+	if x != nil {
+		return x.Opening
 	}
 	return false
 }
@@ -635,12 +644,13 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\x06states\x18\x06 \x01(\bR\x06states\"1\n" +
 	"\tListPlace\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\tR\x05value\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\"x\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"\x92\x01\n" +
 	"\rSearchChanges\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12/\n" +
 	"\x05place\x18\x03 \x01(\v2\x19.writ.node.v1.ChangePlaceR\x05place\x12\x12\n" +
-	"\x04wait\x18\x04 \x01(\bR\x04wait\"o\n" +
+	"\x04wait\x18\x04 \x01(\bR\x04wait\x12\x18\n" +
+	"\aopening\x18\x05 \x01(\bR\aopening\"o\n" +
 	"\vChangePlace\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x04R\x04next\x12\x0e\n" +
