@@ -1,0 +1,133 @@
+# For nodes. None is ready alone, so they must find each other before they are.
+apiVersion: v1
+kind: Service
+metadata: {name: writ-nodes}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: writ}
+  ports:
+    - {name: grpc, port: 7400, targetPort: grpc}
+    - {name: gossip, port: 7402, targetPort: gossip}
+---
+# For clients: the nodes that are ready.
+apiVersion: v1
+kind: Service
+metadata: {name: writ}
+spec:
+  selector: {app.kubernetes.io/name: writ}
+  ports:
+    - {name: grpc, port: 7400, targetPort: grpc}
+    - {name: http, port: 7401, targetPort: http}
+---
+# A shard has three replicas, however many nodes there are.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: writ}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: writ}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: writ}
+spec:
+  # Raise it freely. Before you lower it, remove the last node: see docs/operations.md.
+  replicas: 3
+  serviceName: writ-nodes
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  selector:
+    matchLabels: {app.kubernetes.io/name: writ}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: writ}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "7401", prometheus.io/scheme: https}
+    spec:
+      terminationGracePeriodSeconds: 30
+      # Two nodes on one machine would be lost together. Remove this to try it on one machine.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app.kubernetes.io/name: writ}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: writ}
+      automountServiceAccountToken: false
+      # Else the service "writ" becomes variables that begin with WRIT_.
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: writ
+          image: writ
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          args:
+            - serve
+            - --id=$(POD_NAME)
+            - --advertise=$(POD_IP)
+            - --cluster=writ
+            - --initial-nodes=writ-0,writ-1,writ-2
+            - --join=writ-0.writ-nodes:7402,writ-1.writ-nodes:7402,writ-2.writ-nodes:7402
+            - --dir=/data/node # the volume itself may hold lost+found
+            - --tls-cert=/etc/writ/tls/tls.crt
+            - --tls-key=/etc/writ/tls/tls.key
+            - --tls-ca=/etc/writ/tls/ca.crt
+            - --gossip-key-file=/etc/writ/keys/gossip.key
+            - --tokens=/etc/writ/keys/tokens.json
+            - --memory-max-mb=2048 # the rest of the limit caches shard files
+            - --disk-max-mb=8192 # the rest of the volume is for the log and for files that travel
+            - --log-format=json
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+          ports:
+            - {name: grpc, containerPort: 7400}
+            - {name: http, containerPort: 7401}
+            - {name: gossip, containerPort: 7402} # also UDP
+            - {name: raft, containerPort: 7403}
+          # Plain HTTP answers these under TLS too. A node that waits for the others is alive.
+          startupProbe:
+            httpGet: {port: http, path: /healthz}
+            periodSeconds: 2
+            failureThreshold: 150
+          livenessProbe:
+            httpGet: {port: http, path: /healthz}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {port: http, path: /readyz}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          # No limit on processors: a throttled node loses its leaderships.
+          resources:
+            requests: {cpu: "1", memory: 4Gi}
+            limits: {memory: 4Gi}
+          # No subPath: a changed secret would not arrive.
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: tls, mountPath: /etc/writ/tls, readOnly: true}
+            - {name: keys, mountPath: /etc/writ/keys, readOnly: true}
+      volumes:
+        - {name: tls, secret: {secretName: writ-tls}}
+        - {name: keys, secret: {secretName: writ-keys}}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 20Gi}

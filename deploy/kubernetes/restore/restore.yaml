@@ -1,0 +1,53 @@
+# The StatefulSet takes this claim over, by its name.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: data-writ-0}
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests: {storage: 20Gi}
+---
+apiVersion: batch/v1
+kind: Job
+metadata: {name: writ-restore}
+spec:
+  backoffLimit: 0
+  template:
+    spec:
+      restartPolicy: Never
+      automountServiceAccountToken: false
+      # Else the service "writ" becomes variables that begin with WRIT_.
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: writ
+          image: writ
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          args:
+            - backup
+            - restore
+            - --from=/backups/writ
+            - --key-file=/etc/writ/backup/backup.key
+            - --id=writ-0
+            - --dir=/data/node
+          resources:
+            requests: {cpu: 250m, memory: 512Mi}
+          volumeMounts:
+            - {name: backups, mountPath: /backups}
+            - {name: secret, mountPath: /etc/writ/backup, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+            - {name: data, mountPath: /data}
+      volumes:
+        - {name: backups, persistentVolumeClaim: {claimName: writ-backups}}
+        - {name: secret, secret: {secretName: writ-backup}}
+        - {name: tmp, emptyDir: {}}
+        - {name: data, persistentVolumeClaim: {claimName: data-writ-0}}

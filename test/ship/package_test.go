@@ -1,0 +1,39 @@
+package ship_test
+
+import (
+	"os/exec"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+func TestPackage(t *testing.T) {
+	t.Parallel()
+	need(t, "dpkg-deb")
+	sh := newShell(t)
+	sh.run(t, `umask 077; "$TREE/scripts/package" "$PROGRAM" "with space" v1.0.0-rc.1; mv "with space"/* .`)
+	sh.run(t, `tar -xf *.tar.gz; writ_*/writ version; ls writ_*/proto/writ/v1`, "formats", "entity.proto")
+	sh.run(t, `dpkg --compare-versions "$(dpkg-deb -f *.deb Version)" lt 1.0.0; dpkg-deb -c *.deb | grep usr/bin/writ`, "-rwxr-xr-x root/root")
+	sh.run(t, `dpkg-deb -R *.deb root; sh -n root/DEBIAN/postinst; sh -n root/DEBIAN/prerm
+		sed -E "s,=(/usr/bin/writ|/var/lib|/etc),=$HERE/root\1," root/usr/lib/systemd/system/writ.service >writ.service`)
+
+	t.Run("systemd accepts the unit", func(t *testing.T) {
+		need(t, "systemd-analyze")
+		// Of a misspelt key it only warns.
+		if out := sh.run(t, `systemd-analyze verify "$HERE/writ.service"`); strings.Contains(out, "writ.service") {
+			t.Error(out)
+		}
+	})
+
+	unit := func(key string) string { return sh.run(t, "sed -n s/^"+key+"=//p writ.service") }
+	addr, start := ownAddress(), strings.Fields(unit("ExecStart"))
+	settings := unit("Environment") + "\n" + sh.run(t, "sed s/127.0.0.1/"+addr+"/ "+unit("EnvironmentFile"))
+	sh.run(t, `"$PROGRAM" serve --help`, regexp.MustCompile(`WRIT_\w+`).FindAllString(settings, -1)...)
+	node := exec.Command(start[0], start[1:]...)
+	node.Env = regexp.MustCompile(`(?m)^\w+=.*`).FindAllString(settings, -1)
+	serve(t, node)
+	sh.run(t, `"$PROGRAM" health --wait 60s --http `+addr+":7401")
+	check(t, node.Process.Signal(syscall.SIGHUP)) // a reload
+	sh.run(t, deposit+" --addr "+addr+":7400", "executed")
+}
