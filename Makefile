@@ -99,7 +99,7 @@ build: ## Build the program, dist/writ, a static binary; dist/node is its name o
 
 # Tests that "make test" leaves to "make test-full", because they take long or need more
 # than Go. "make sim" has TestSeedsRepeat.
-LATER := TestWhatEndsTheProcessIsStopped|TestBrokenStoresShow|TestPrometheusFiresAnAlert|TestOutage
+LATER := TestWhatEndsTheProcessIsStopped|TestBrokenStoresShow|TestPrometheusFiresAnAlert|TestRecipesSurviveALostAnswer|TestOutage
 
 # Tests wait more than they work: packages run beside each other, the longest first.
 tell = WRIT_NODE='$(CURDIR)/dist/writ' go run ./test/tell -vet=off -shuffle=on -count=1 -p 4 -parallel 8 -timeout=15m
@@ -147,7 +147,12 @@ fuzz: ## Every fuzz test with FUZZ=50000 inputs, heavy ones with a 500th of that
 
 .PHONY: pages
 pages: build ## Type every command of README.md and docs as it stands there, PAGE=operations for one page
+	@go mod download # the readers' machines have no network
 	WRIT_NODE='$(CURDIR)/dist/writ' go test -v -vet=off -count=1 -parallel=8 -timeout=20m -run '$(if $(PAGE),^TestPages$$/^$(PAGE)$$)' ./test/pages | grep -a --line-buffered -vE '^=== '
+
+.PHONY: ship
+ship: build ## Kubernetes manifests, systemd unit, packages and released modules
+	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -parallel=4 -timeout=30m . | grep -a --line-buffered -vE '^=== '
 
 # Tests that have a long form, which WRIT_LONG=1 runs.
 LONG := Browser|HotEntity|PoisonCostsOthersNothing|TimersAcrossLeaders|BrokenStoresShow|BrokenPreconditionsShow|PrometheusFiresAnAlert
@@ -213,7 +218,7 @@ peers: build ## Writ in turns with PostgreSQL, Redis, etcd and JetStream, on a q
 # What "make ci" runs besides "make test", two at a time (scripts/stages says what + and -
 # are). One of them waits more than it works: three clusters that do nothing take half a
 # processor, and what has none for a second elects new leaders.
-CI := chaos-beside lint test-full faults mutants -sim -model -check-generate -portable pages +race +chaos-alone
+CI := chaos-beside lint test-full faults mutants -sim -model -check-generate -portable pages ship +race +chaos-alone
 
 .PHONY: ci
 ci: tools build ## Everything that must pass for each change
@@ -230,11 +235,22 @@ ci-rest: tools build ## "make ci" without "make test", for who has just run that
 # - sim: thousands of worlds that nobody has seen
 # - fuzz: inputs that nobody has tried; those kept with the tests run for each change
 # - race: stores and replicas, too
+# - ship: a whole release, and a new project in containers
 # - long: hot entities, poison and alerts for minutes
 .PHONY: nightly
 nightly: tools tools-servers build ## What takes longer than a change may wait: full numbers, new seeds, fuzzing
 	@WRIT_LONG=1 CHAOS_LONG=1 SIM_FIRST=$$(date +%s) SEEDS=5000 RACE='./actors/... ./persistence/... ./sharding/...' \
-	  scripts/stages 2 chaos-beside faults -mutants -sim -fuzz race +chaos-alone +long
+	  scripts/stages 2 chaos-beside faults -mutants -sim -fuzz -ship race +chaos-alone +long
+
+## Shipping it: docs/install.md.
+
+.PHONY: package
+package: build ## A Debian package and an archive of the working tree, in dist/
+	@scripts/package dist/writ dist
+
+.PHONY: release
+release: ## Program, package, archive, module and image of TAG=v0.2.0
+	@scripts/release '$(TAG)'
 
 ## Running it.
 

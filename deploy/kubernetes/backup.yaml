@@ -1,13 +1,4 @@
-# Backups should outlive this cluster: choose such a storage class, or give --to a bucket
-# (docs/backup.md). Keep a copy of backup.key elsewhere. "kubectl delete -k" deletes this claim.
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata: {name: writ-backups}
-spec:
-  accessModes: [ReadWriteOnce]
-  resources:
-    requests: {storage: 100Gi}
----
+# Keep a copy of backup.key outside this cluster: no backup can be read without it.
 apiVersion: batch/v1
 kind: CronJob
 metadata: {name: writ-backup}
@@ -43,20 +34,19 @@ spec:
                 - create
                 - --addr=writ-0.writ-nodes:7400,writ-1.writ-nodes:7400,writ-2.writ-nodes:7400
                 - --ca=/etc/writ/tls/ca.crt
-                - --to=/backups/writ
                 - --key-file=/etc/writ/backup/backup.key
-                - --keep=24h
+                - --keep=48
               env:
                 - {name: WRIT_TOKEN_FILE, value: /etc/writ/backup/backup.token}
+              envFrom:
+                - secretRef: {name: writ-bucket}
               resources:
                 requests: {cpu: 250m, memory: 512Mi}
               volumeMounts:
-                - {name: backups, mountPath: /backups}
                 - {name: secret, mountPath: /etc/writ/backup, readOnly: true}
                 - {name: tmp, mountPath: /tmp}
                 - {name: ca, mountPath: /etc/writ/tls, readOnly: true}
           volumes:
-            - {name: backups, persistentVolumeClaim: {claimName: writ-backups}}
             - {name: secret, secret: {secretName: writ-backup}}
             - {name: tmp, emptyDir: {}}
             - {name: ca, secret: {secretName: writ-tls, items: [{key: ca.crt, path: ca.crt}]}}

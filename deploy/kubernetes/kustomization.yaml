@@ -4,10 +4,12 @@
 #   kubectl create secret generic writ-tls --from-file=tls.crt --from-file=tls.key --from-file=ca.crt
 #   kubectl create secret generic writ-keys --from-file=gossip.key --from-file=tokens.json
 #   kubectl create secret generic writ-backup --from-file=backup.token --from-file=backup.key
+#   kubectl create secret generic writ-bucket --from-env-file=bucket.env
 #   kubectl apply -k deploy/kubernetes
 #
 # The certificate needs the names writ-node, writ and *.writ-nodes, and any other that clients
 # use. In tokens.json the backup's token has {"name": "backup", "tenant": "default", "may": ["backup"]}.
+# bucket.env sets WRIT_BACKUPS=s3://BUCKET/FOLDER and the AWS_ variables of docs/backup.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [nodes.yaml, backup.yaml]

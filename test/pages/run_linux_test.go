@@ -38,9 +38,19 @@ func TestPages(t *testing.T) {
 					return // a reader is stuck here, too
 				}
 			}
+			if path == tutorial {
+				r.block(t, pages.Block{Text: afterTutorial})
+			}
 		})
 	})
 }
+
+const tutorial = "docs/tutorial.md"
+
+// afterTutorial holds the tutorial to what it says, and types the calls of its project's README.
+const afterTutorial = `go run ./rate 2>&1 | grep ' 2 votes'
+grep -E '^(curl|go run ./book)' README.md | bash -e | grep '99 seats'
+`
 
 // reader goes through a page.
 type reader struct {
@@ -80,6 +90,8 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 		r.block(t, pages.Block{Text: "make demo\n"}) // README names it in a table
 	case slices.ContainsFunc(blocks, func(b pages.Block) bool { return b.Machine != "" }):
 		r.hosts(t, blocks)
+	case r.page == tutorial: // it begins with nothing
+		r.clone(t, place{alone: true})
 	default:
 		r.clone(t, place{alone: true, path: "/pages"})
 		r.block(t, pages.Block{Text: "writ dev --dir /data\n"})

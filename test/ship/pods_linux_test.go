@@ -67,6 +67,9 @@ func (p *pods) command(t *testing.T, name string, spec corev1.PodSpec) *exec.Cmd
 	if dir, ok := folders["tmp"]; ok {
 		cmd.Env[0] = "TMPDIR=" + dir
 	}
+	for _, from := range c.EnvFrom {
+		cmd.Env = append(cmd.Env, p.run(t, "cat "+from.SecretRef.Name+"/*"))
+	}
 	for _, v := range c.Env {
 		if v.ValueFrom != nil {
 			v.Value = map[string]string{"metadata.name": name, "status.podIP": p.addresses[name]}[v.ValueFrom.FieldRef.FieldPath]
@@ -132,9 +135,10 @@ func TestPodsRun(t *testing.T) {
 		$new -subj /CN=ca -keyout ca.key -out ca.crt
 		$new -subj /CN=writ -keyout tls.key -out tls.crt -CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=`+strings.Join(names, ",")+`
 		for file in gossip.key backup.key backup.token admin.token; do openssl rand -base64 32 >$file; done
+		echo "WRIT_BACKUPS=$HERE/bucket" >bucket.env
 		notes=$TREE/deploy/kubernetes/kustomization.yaml
 		printf '{"%s": %s, "%s": {"tenant": "default", "admin": true}}' $(<backup.token) "$(grep -o '{"name".*}' "$notes")" $(<admin.token) >tokens.json
-		sed -n 's/--from-file=//g; s/.*create secret generic//p' "$notes" | while read -r secret files; do mkdir $secret; cp $files $secret; done`)
+		sed -n 's/--from-[a-z-]*=//g; s/.*create secret generic//p' "$notes" | while read -r secret files; do mkdir $secret; cp $files $secret; done`)
 	p.env = append(p.env, "WRIT_CA=ca.crt", "WRIT_TOKEN_FILE=admin.token", "WRIT_ADDR="+p.addresses["writ-1"]+":7400")
 
 	stops := p.start(t, true)

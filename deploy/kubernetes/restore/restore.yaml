@@ -35,19 +35,18 @@ spec:
           args:
             - backup
             - restore
-            - --from=/backups/writ
             - --key-file=/etc/writ/backup/backup.key
             - --id=writ-0
             - --dir=/data/node
+          envFrom:
+            - secretRef: {name: writ-bucket}
           resources:
             requests: {cpu: 250m, memory: 512Mi}
           volumeMounts:
-            - {name: backups, mountPath: /backups}
             - {name: secret, mountPath: /etc/writ/backup, readOnly: true}
             - {name: tmp, mountPath: /tmp}
             - {name: data, mountPath: /data}
       volumes:
-        - {name: backups, persistentVolumeClaim: {claimName: writ-backups}}
         - {name: secret, secret: {secretName: writ-backup}}
         - {name: tmp, emptyDir: {}}
         - {name: data, persistentVolumeClaim: {claimName: data-writ-0}}
