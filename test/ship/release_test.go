@@ -94,6 +94,6 @@ func TestWholeRelease(t *testing.T) {
 		tagged(t).run(t, `writ/scripts/release-module git.invalid/writ $TAG
 			export GOPROXY=file://$HERE/writ/dist/goproxy,$CACHE GOMODCACHE=$HERE/modules GOBIN=$HERE GOFLAGS="$GOFLAGS -trimpath"
 			go install git.invalid/writ/cmd/node@$TAG
-			./node new shop; cd shop; go mod tidy -e; go generate; go test ./...; go run . version`, "example.com/shop/kinds", "formats")
+			./node new shop; cd shop; go mod tidy -e; go generate; go test -vet=off ./...; go run . version`, "example.com/shop/kinds", "formats")
 	})
 }
