@@ -87,6 +87,7 @@ fmt: tools-lint ## Format the Go code
 lint: tools-lint ## Lint, and check the law of the layers
 	bin/golangci-lint config verify
 	bin/golangci-lint run --allow-parallel-runners
+	cd test/ship && ../../bin/golangci-lint run --allow-parallel-runners
 
 .PHONY: build
 build: ## Build the program, dist/writ, a static binary; dist/node is its name of version 0.1
@@ -267,6 +268,7 @@ up: image ## Three nodes with docker-compose, and wait until they are ready
 	WRIT_IMAGE='$(IMAGE)' $(compose) up -d --remove-orphans
 	@for http in 7401 7411 7421; do dist/writ health --http 127.0.0.1:$$http --wait 60s; done
 	@echo 'clients: --addr 127.0.0.1:7400,127.0.0.1:7410,127.0.0.1:7420'
+	@echo 'console: http://127.0.0.1:7401/console/'
 
 .PHONY: down
 down: ## Stop the nodes of "make up"; their volumes stay

@@ -1,6 +1,7 @@
 # Three nodes with TLS and tokens, and an hourly backup. Name your image below, and make the
 # secrets first; docs/security.md says how to make their files, and how to rotate them.
 #
+#   writ backup key backup.key
 #   kubectl create secret generic writ-tls --from-file=tls.crt --from-file=tls.key --from-file=ca.crt
 #   kubectl create secret generic writ-keys --from-file=gossip.key --from-file=tokens.json
 #   kubectl create secret generic writ-backup --from-file=backup.token --from-file=backup.key

@@ -134,7 +134,8 @@ func TestPodsRun(t *testing.T) {
 	p.run(t, `new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
 		$new -subj /CN=ca -keyout ca.key -out ca.crt
 		$new -subj /CN=writ -keyout tls.key -out tls.crt -CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=`+strings.Join(names, ",")+`
-		for file in gossip.key backup.key backup.token admin.token; do openssl rand -base64 32 >$file; done
+		"$PROGRAM" backup key backup.key
+		for file in gossip.key backup.token admin.token; do openssl rand -base64 32 >$file; done
 		echo "WRIT_BACKUPS=$HERE/bucket" >bucket.env
 		notes=$TREE/deploy/kubernetes/kustomization.yaml
 		printf '{"%s": %s, "%s": {"tenant": "default", "admin": true}}' $(<backup.token) "$(grep -o '{"name".*}' "$notes")" $(<admin.token) >tokens.json

@@ -27,6 +27,7 @@ func TestRequestMetrics(t *testing.T) {
 		{"GET /v1/account/private", "", "", 200, ""},
 		{"POST /v1/account/private/Deposit", "", "{}", 400, ""},
 		{"private /private", "", "", 404, ""},
+		{"GET /v1/account:count", "", "", 200, ""},
 		{"GET /healthz", "", "", 200, ""},
 	})
 	text := c.metrics(t.Context(), "n1")
@@ -37,6 +38,7 @@ func TestRequestMetrics(t *testing.T) {
 		`writ_requests_total{code="400",method="submit",protocol="http"} 1`,
 		`writ_requests_total{code="404",method="other",protocol="http"} 1`,
 		`writ_requests_total{code="200",method="GET /healthz",protocol="http"} 1`,
+		`writ_requests_total{code="200",method="count",protocol="http"} 1`,
 		`writ_request_seconds_count{method="read",protocol="http"} 1`,
 	} {
 		if !strings.Contains(text, want+"\n") {
