@@ -12,7 +12,7 @@ func TestBadIndexesAreNamed(t *testing.T) {
 	t.Parallel()
 	k := entity.NewKind[*testingv1.Told]("memo")
 	entity.Index(k, "none", nil)
-	for _, name := range strings.Split(" aabcdefghijklmnopq", "") {
+	for name := range strings.SplitSeq(" aabcdefghijklmnopq", "") {
 		entity.Index(k, name, (*testingv1.Told).GetText)
 	}
 	_, err := entity.NewRegistry(k)
