@@ -75,7 +75,7 @@ type reply struct {
 }
 
 // refusal is an error in S3's words.
-type refusal struct { //nolint:errname // it is also the XML
+type refusal struct {
 	XMLName       xml.Name `xml:"Error"`
 	Code, Message string
 	status        int
