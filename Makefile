@@ -182,6 +182,10 @@ chaos-long: ## "make chaos" with its full numbers, and on containers
 long: ## Poison rows, hot entities, timers and alerts with their full numbers, a quarter of an hour on a quiet machine
 	WRIT_LONG=1 go test -p 1 -parallel 1 -v -count=1 -timeout=3h -run '$(LONG)' ./actors ./cmd/node/node ./test/sim | grep -a --line-buffered -vE '^=== '
 
+.PHONY: backup-cost
+backup-cost: ## What backups take from 64 clients; three minutes on a quiet machine
+	CHAOS_LONG=1 go test -run '^$$' -bench BackupCost -benchtime 1x ./test/chaos
+
 .PHONY: sim
 sim: ## Simulated clusters under virtual time, SEEDS=300, or SEED= for one of them
 	SIM_SEEDS=$(or $(SEEDS),300) SIM_SEED=$(SEED) go test -vet=off -count=1 -timeout=30m -run '^TestSeeds' ./test/sim ./persistence/consensus
@@ -241,7 +245,7 @@ ci-rest: tools build ## "make ci" without "make test", for who has just run that
 .PHONY: nightly
 nightly: tools tools-servers build ## What takes longer than a change may wait: full numbers, new seeds, fuzzing
 	@WRIT_LONG=1 CHAOS_LONG=1 SIM_FIRST=$$(date +%s) SEEDS=5000 RACE='./actors/... ./persistence/... ./sharding/...' \
-	  scripts/stages 2 chaos-beside faults -mutants -sim -fuzz -ship race +chaos-alone +long
+	  scripts/stages 2 chaos-beside faults -mutants -sim -fuzz -ship race +chaos-alone +backup-cost +long
 
 ## Shipping it: docs/install.md.
 
