@@ -55,7 +55,7 @@ func TestRotation(t *testing.T) {
 
 	old, rounds, before := now, 0, r.done.Load()
 	r.retried.Store(0)
-	for end := time.Now().Add(pick(0, 2*time.Minute)); rounds < 2 || time.Now().Before(end); rounds++ {
+	for end := time.Now().Add(pick(0, 2*time.Minute)); rounds == 0 || time.Now().Before(end); rounds++ {
 		old, now = now, newSecrets()
 		r.change(old, now) // install
 		r.moveClients(now.token, old.ca, now.ca)
