@@ -119,6 +119,10 @@ linters:
             - {pkg: writ/actors$, desc: declare an interface here}
             - {pkg: writ/actors/client, desc: upward import}
             - {pkg: writ/actors/account, desc: upward import}
+        restore:
+          list-mode: strict
+          files: ["**/persistence/restore/*.go", "!$test"]
+          allow: [$gostd, writ/actors/entity$, writ/internal/, writ/persistence, writ/proto/, writ/sharding$, writ/sharding/cluster$, google.golang.org/protobuf]
         beside-the-node:
           list-mode: lax
           files: ["**/persistence/audit/*.go", "**/persistence/backup/*.go", "**/persistence/disk/*.go", "**/actors/crashes/*.go", "**/actors/guarantee/*.go", "**/actors/operator/*.go", "**/actors/orders/*.go", "!$test"]

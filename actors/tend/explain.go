@@ -88,7 +88,9 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 	k, outcome := seen.GetKey().GetKey(), seen.GetKey().GetOutcome()
 	if k == nil {
 		x.decide("Nothing is stored under key %q: no command with it has been committed, or it has been forgotten.", key)
-		if through := seen.GetExpiredThrough(); through != 0 {
+		if through, restored := seen.GetExpiredThrough(), seen.GetRestoredAt(); restored > through {
+			x.decide("Key %q is not stored, but the cluster was restored %s: whether the former one executed it is not known.", key, x.ago(restored))
+		} else if through != 0 {
 			x.say(0, "Keys accepted up to %s have been forgotten.", x.ago(through))
 		} else {
 			x.say(0, "No key of this shard has been forgotten yet, so none was committed. It may be in flight: ask \"writ outcome\".")

@@ -46,6 +46,9 @@ func TestProcessForcedRecovery(t *testing.T) {
 	if text := r.succeeds(append([]string{"outcome"}, key...)...); !strings.Contains(strings.ToUpper(text), "EXPIRED") {
 		t.Errorf("a key that the former cluster may have executed: %s", text)
 	}
+	if text := r.succeeds("explain", "--addr", r.addr(), "--entity", "account/x", "--key", "lost"); !strings.Contains(text, "is not known") {
+		t.Errorf("explain: %s", text)
+	}
 	ops := append(r.kept(w.History().Ops(), began, math.MaxInt64), r.depositEverywhere(ctx, w.Accounts())...)
 	r.audit()
 	r.check("money", r.money(ops, w.Accounts()))

@@ -5,11 +5,15 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -197,5 +201,37 @@ func TestProcessRestoreTwice(t *testing.T) {
 			t.Errorf("%s: %d old and %d new events, epoch %d after %d: %v", name, repeated, fresh, report.Epoch, epoch, err)
 		}
 		epoch = report.Epoch
+	}
+}
+
+// A receiver that knows no keys was called after the cut.
+func TestProcessRestoreChargesOnce(t *testing.T) {
+	beside(t)
+	var charges atomic.Int64
+	receiver := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { charges.Add(1) }))
+	defer receiver.Close()
+	ctx, config := within(t, 5*time.Minute), ProcessConfig{Nodes: []string{"n"}, Args: []string{"--shards", "1"}}
+	old, archive, file := start(t, config), t.TempDir(), filepath.Join(t.TempDir(), "sinks.json")
+	must(t, os.WriteFile(file, fmt.Appendf(nil, `{"pay": {"subscribe": {"account": ["*"]}, "http": {"url": %q}}}`, receiver.URL), 0o600))
+	old.succeeds("sinks", "set", "-f", file, "--addr", old.addr())
+	old.succeeds("sinks", "pause", "pay", "--addr", old.addr())
+	old.deposit(ctx, "x", "1", 1)
+	old.backUp(ctx, archive)
+	old.succeeds("sinks", "resume", "pay", "--addr", old.addr())
+	old.audit()
+
+	r := prepare(t, config)
+	r.fillFolder("n", "backup", "restore", "--from", archive)
+	r.up("n")
+	r.resume()
+	r.succeeds("sinks", "resume", "pay", "--addr", r.addr())
+	r.deposit(ctx, "x", "2", 1)
+	if report, err := r.cli.Audit(ctx, r.addr()); err != nil || !report.OK || report.Parked != 1 {
+		t.Fatalf("want one parked lane: %+v, %v", report, err)
+	}
+	id := regexp.MustCompile(`[0-9a-f-]{36}`).FindString(r.succeeds("sinks", "settle", "pay", "--addr", r.addr()))
+	r.succeeds("sinks", "settle", "pay", id, "--happened", "--addr", r.addr())
+	if r.audit(); charges.Load() != 2 {
+		t.Errorf("%d calls for 2 deposits", charges.Load())
 	}
 }

@@ -39,7 +39,7 @@ func (a *admin) Inspect(ctx context.Context, req *nodev1.InspectRequest) (*nodev
 	}
 	res := &nodev1.InspectResponse{
 		Shard: shard, Leader: a.node.cfg.ID, Term: lease.Term(),
-		LogTime: lease.LogTime(), ExpiredThrough: store.ExpiredThrough(),
+		LogTime: lease.LogTime(), ExpiredThrough: store.ExpiredThrough(), RestoredAt: p.restoredAt(),
 	}
 	if err := operator.Inspect(store, a.node.registry.Kind(ref.Kind), ref, req, res); err != nil {
 		return nil, gateway.ToStatus(err)

@@ -5410,6 +5410,8 @@ type InspectResponse struct {
 	// The shard's log time, and the acceptance time up to which keys are forgotten.
 	LogTime        int64 `protobuf:"varint,6,opt,name=log_time,json=logTime,proto3" json:"log_time,omitempty"`
 	ExpiredThrough int64 `protobuf:"varint,7,opt,name=expired_through,json=expiredThrough,proto3" json:"expired_through,omitempty"`
+	// When the cluster was restored; 0: it was not.
+	RestoredAt int64 `protobuf:"varint,35,opt,name=restored_at,json=restoredAt,proto3" json:"restored_at,omitempty"`
 	// Lanes from this entity, at most 100, that to which the key's command emitted among
 	// them; those that hold rows come first.
 	Outgoing []*InspectedLane `protobuf:"bytes,8,rep,name=outgoing,proto3" json:"outgoing,omitempty"`
@@ -5502,6 +5504,13 @@ func (x *InspectResponse) GetLogTime() int64 {
 func (x *InspectResponse) GetExpiredThrough() int64 {
 	if x != nil {
 		return x.ExpiredThrough
+	}
+	return 0
+}
+
+func (x *InspectResponse) GetRestoredAt() int64 {
+	if x != nil {
+		return x.RestoredAt
 	}
 	return 0
 }
@@ -6068,7 +6077,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12!\n" +
 	"\fcommand_type\x18\x02 \x01(\tR\vcommandType\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12+\n" +
-	"\x06source\x18\x04 \x01(\v2\x13.writ.record.v1.RefR\x06source\"\xe5\x03\n" +
+	"\x06source\x18\x04 \x01(\v2\x13.writ.record.v1.RefR\x06source\"\x86\x04\n" +
 	"\x0fInspectResponse\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
@@ -6076,7 +6085,9 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06entity\x18\x04 \x01(\v2\x1c.writ.record.v1.EntityRecordR\x06entity\x12+\n" +
 	"\x03key\x18\x05 \x01(\v2\x19.writ.record.v1.KeyRecordR\x03key\x12\x19\n" +
 	"\blog_time\x18\x06 \x01(\x03R\alogTime\x12'\n" +
-	"\x0fexpired_through\x18\a \x01(\x03R\x0eexpiredThrough\x127\n" +
+	"\x0fexpired_through\x18\a \x01(\x03R\x0eexpiredThrough\x12\x1f\n" +
+	"\vrestored_at\x18# \x01(\x03R\n" +
+	"restoredAt\x127\n" +
 	"\boutgoing\x18\b \x03(\v2\x1b.writ.node.v1.InspectedLaneR\boutgoing\x123\n" +
 	"\bincoming\x18\t \x03(\v2\x17.writ.node.v1.AuditLaneR\bincoming\x12\x10\n" +
 	"\x03cut\x18\n" +
