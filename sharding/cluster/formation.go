@@ -173,7 +173,7 @@ func (f *Formation) begin(ctx context.Context, r identityRecord) (bool, error) {
 		return false, nil
 	}
 	if promised == "" {
-		id, err := randomHex(8)
+		id, err := randomHex()
 		if err != nil {
 			return false, err
 		}

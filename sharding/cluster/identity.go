@@ -125,15 +125,15 @@ func (id *Identity) create(name string) error {
 			return fmt.Errorf("data folder %s holds data (%s) but no %s: bring that file back, or clear the folder to let the node join anew", id.dir, data, identityFile)
 		}
 	}
-	incarnation, err := randomHex(8)
+	incarnation, err := randomHex()
 	if err != nil {
 		return err
 	}
 	return id.write(identityRecord{Format: identityFormat, Name: name, Incarnation: incarnation})
 }
 
-func randomHex(bytes int) (string, error) {
-	b := make([]byte, bytes)
+func randomHex() (string, error) {
+	b := make([]byte, 8)
 	if _, err := rand.Read(b); err != nil {
 		return "", fmt.Errorf("draw random bytes: %w", err)
 	}

@@ -117,7 +117,7 @@ func (id *Identity) setAside() error {
 	if err := errors.Join(durable.SyncDir(to), durable.SyncDir(id.dir)); err != nil {
 		return folderError(id.dir, err)
 	}
-	incarnation, err := randomHex(8)
+	incarnation, err := randomHex()
 	if err != nil {
 		return err
 	}

@@ -47,7 +47,7 @@ func BeginRestore(dir, name string) (*Restoring, error) {
 	}
 	r := &Restoring{id: id, Work: filepath.Join(dir, restoringDir, "work"), again: checkRestored(dir) != nil}
 	r.Self = Server{Node: name, Generation: MetaGeneration}
-	if r.Self.Incarnation, err = randomHex(8); err == nil {
+	if r.Self.Incarnation, err = randomHex(); err == nil {
 		err = r.clear()
 	}
 	if err != nil {
@@ -131,7 +131,7 @@ func OpenStopped(dir string) (*Identity, error) {
 // NewClusterID draws an id. With the id of a cluster that the new one replaces by force, it
 // ends in a hash of that: the id is all that nodes of two clusters hear of each other.
 func NewClusterID(replaces string) (string, error) {
-	id, err := randomHex(8)
+	id, err := randomHex()
 	if err != nil || replaces == "" {
 		return id, err
 	}

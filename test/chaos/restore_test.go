@@ -212,7 +212,7 @@ func TestProcessRestoreChargesOnce(t *testing.T) {
 	defer receiver.Close()
 	ctx, config := within(t, 5*time.Minute), ProcessConfig{Nodes: []string{"n"}, Args: []string{"--shards", "1"}}
 	old, archive, file := start(t, config), t.TempDir(), filepath.Join(t.TempDir(), "sinks.json")
-	must(t, os.WriteFile(file, fmt.Appendf(nil, `{"pay": {"subscribe": {"account": ["*"]}, "http": {"url": %q}}}`, receiver.URL), 0o600))
+	must(t, os.WriteFile(file, fmt.Appendf(nil, `{"pay": {"subscribe": {"account": ["*"]}, "http": {"url": %q, "unknown": "park"}}}`, receiver.URL), 0o600))
 	old.succeeds("sinks", "set", "-f", file, "--addr", old.addr())
 	old.succeeds("sinks", "pause", "pay", "--addr", old.addr())
 	old.deposit(ctx, "x", "1", 1)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -75,10 +76,8 @@ type clusterRecoverCommand struct {
 
 // Run implements the subcommand.
 func (c *clusterRecoverCommand) Run(ctx context.Context, std streams) error {
-	for _, folder := range c.Folders {
-		if folder == c.Dir {
-			return usage("--dir %s is a folder to recover from, which stays as it is: give an empty one", c.Dir)
-		}
+	if slices.Contains(c.Folders, c.Dir) {
+		return usage("--dir %s is a folder to recover from, which stays as it is: give an empty one", c.Dir)
 	}
 	survivors, err := restore.OpenSurvivors(c.Folders...)
 	if err != nil {
