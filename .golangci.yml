@@ -253,6 +253,8 @@ linters:
     generated: strict
     rules:
       - {path: '_test\.go', linters: [gochecknoglobals, unparam]}
+      # What the test kit runs is a test, not a helper.
+      - {path: '_test\.go', linters: [thelper], source: 'entitytest\.World\) \{'}
       # The test kit sleeps in virtual time.
       - {path: '^actors/entitytest/', linters: [forbidigo], text: 'synctest'}
       # Commands, events and queries are declared as variables.

@@ -101,6 +101,7 @@ build: ## Build the program, dist/writ, a static binary; dist/node is its name o
 # Tests that "make test" leaves to "make test-full", because they take long or need more
 # than Go. "make sim" has TestSeedsRepeat.
 LATER := TestWhatEndsTheProcessIsStopped|TestBrokenStoresShow|TestPrometheusFiresAnAlert|TestRecipesSurviveALostAnswer|TestOutage
+LATER := $(LATER)|TestSeedsRepeatWithManyCallers|TestDeployUpgradesIndexesAndStartsSingletons|TestOneLineSoldOutReleasesTheOthers|TestKilledNodesComeBackWithTheirData
 
 # Tests wait more than they work: packages run beside each other, the longest first.
 tell = WRIT_NODE='$(CURDIR)/dist/writ' go run ./test/tell -vet=off -shuffle=on -count=1 -p 4 -parallel 8 -timeout=15m

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"writ/actors/client"
-	"writ/actors/entity"
 	"writ/actors/entitytest"
 	"writ/cmd/node/nodetest"
 	"writ/examples/shop/kinds"
@@ -38,7 +37,7 @@ func TestNothingIsSoldTwiceWhenANodeIsKilled(t *testing.T) {
 	if _, err := client.Await(t.Context(), c, kinds.Stocks, "tea", func(s *shopv1.Stock) bool { return s.GetOnHand() < onHand }); err != nil {
 		t.Fatal(err)
 	}
-	leader := cluster.Leader(entity.To("stock", "tea"))
+	leader := cluster.Leader(kinds.Stocks.To("tea"))
 	cluster.Kill(leader)
 	t.Logf("%s was killed after %d payments", leader, paid.Load())
 	shopping.Wait()
