@@ -113,7 +113,7 @@ test: build ## The quick tests, two to three minutes: actors, stores, replicas, 
 
 .PHONY: test-full
 test-full: build ## What "make test" and "make race" leave out
-	@$(tell) -run '^($(LATER))$$' ./cmd/node/node ./test/sim
+	@$(tell) -run '^($(LATER))$$' ./cmd/node/node ./test/sim ./actors/entitytest ./cmd/node/nodetest ./examples/shop/kinds
 	@$(tell) -tags next -run 'Format|Newer|Note' ./persistence/...
 
 .PHONY: portable
