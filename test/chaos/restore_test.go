@@ -31,22 +31,30 @@ func TestProcessRestoreRandomCuts(t *testing.T) {
 		cuts, err = strconv.Atoi(text)
 		must(t, err)
 	}
-	for from := 0; from < cuts; from += cutsOfOneCluster {
-		t.Run(fmt.Sprint("from ", from), func(t *testing.T) {
-			o := cutUnderFaults(t, first+uint64(from), min(cutsOfOneCluster, cuts-from))
-			var wg sync.WaitGroup
-			slots := make(chan struct{}, 5) // they wait more than they work
-			for i, c := range o.cuts {
-				slots <- struct{}{}
-				wg.Go(func() {
-					defer func() { <-slots }()
-					name := fmt.Sprint("cut", from+i)
-					t.Run(name, func(t *testing.T) { o.restore(t, name, c, []int{1, 4, 3, 1, 2, 1, 5}[(from+i)%7]) })
-				})
-			}
-			wg.Wait()
+	someAtOnce(t, (cuts+cutsOfOneCluster-1)/cutsOfOneCluster, 2, func(t *testing.T, round int) {
+		t.Helper()
+		from := round * cutsOfOneCluster
+		o := cutUnderFaults(t, first+uint64(from), min(cutsOfOneCluster, cuts-from))
+		someAtOnce(t, len(o.cuts), 4, func(t *testing.T, i int) {
+			t.Helper()
+			o.restore(t, fmt.Sprint("cut", from+i), o.cuts[i], []int{1, 4, 3, 1, 2, 1, 5}[(from+i)%7])
+		})
+	})
+}
+
+// someAtOnce runs n subtests that wait more than they work, whatever -parallel says.
+func someAtOnce(t *testing.T, n, most int, run func(t *testing.T, i int)) {
+	t.Helper()
+	var wg sync.WaitGroup
+	slots := make(chan struct{}, most)
+	for i := range n {
+		slots <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-slots }()
+			t.Run(strconv.Itoa(i), func(t *testing.T) { run(t, i) })
 		})
 	}
+	wg.Wait()
 }
 
 // cut names something to restore. It holds all that was answered before from, and nothing that
