@@ -6,7 +6,8 @@ import (
 	"net/url"
 	"strings"
 
-	"writ/actors/client"
+	"google.golang.org/grpc/metadata"
+
 	"writ/actors/gateway"
 	"writ/actors/tend"
 	nodev1 "writ/proto/writ/node/v1"
@@ -29,6 +30,10 @@ func refOf(q url.Values, name string) (*recordv1.Ref, error) {
 	return &recordv1.Ref{Tenant: cmp.Or(q.Get("tenant"), gateway.DefaultTenant), Kind: kind, Id: id}, nil
 }
 
+func ofTenant(ctx context.Context, q url.Values) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, gateway.TenantHeader, cmp.Or(q.Get("tenant"), gateway.DefaultTenant))
+}
+
 func entityJSON(e *writv1.Entity, most int) object {
 	return object{"id": e.GetId(), "version": e.GetVersion(), "deleted": e.GetDeleted(), "state": payload(e.GetState().GetTypeUrl(), e.GetState().GetValue(), most)}
 }
@@ -48,7 +53,7 @@ func (c *console) entities(ctx context.Context, q url.Values) (any, error) {
 		if q.Has("value") {
 			which.Value = new(q.Get("value"))
 		}
-		res, err := c.catalog.List(client.WithTenant(ctx, q.Get("tenant")), &writv1.ListRequest{Selection: which, States: true, PageSize: size, PageToken: q.Get("page")})
+		res, err := c.catalog.List(ofTenant(ctx, q), &writv1.ListRequest{Selection: which, States: true, PageSize: size, PageToken: q.Get("page")})
 		if err != nil {
 			return nil, err
 		}
@@ -66,7 +71,7 @@ func (c *console) entity(ctx context.Context, q url.Values) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	res, err := c.catalog.Show(client.WithTenant(ctx, ref.GetTenant()), &writv1.ShowRequest{Entity: &writv1.EntityRef{Kind: ref.GetKind(), Id: ref.GetId()}, Limit: historyShown})
+	res, err := c.catalog.Show(ofTenant(ctx, q), &writv1.ShowRequest{Entity: &writv1.EntityRef{Kind: ref.GetKind(), Id: ref.GetId()}, Limit: historyShown})
 	if err != nil {
 		return nil, err
 	}

@@ -81,8 +81,9 @@ func (c *console) lanes(ctx context.Context, q url.Values) (any, error) {
 // shownLane is one lane with its first rows, and the call that it waits for, if any.
 type shownLane struct {
 	tend.Lane
-	rows []object
-	call *sinkv1.Call
+	rows  []object
+	call  *sinkv1.Call
+	ended []*sinkv1.Call
 }
 
 func (c *console) show(ctx context.Context, q url.Values, rows uint32) (l shownLane, err error) {
@@ -105,7 +106,7 @@ func (c *console) show(ctx context.Context, q url.Values, rows uint32) (l shownL
 			"type": event.GetType(), "payload": payload(event.GetType(), event.GetData(), shortBytes),
 		})
 	}
-	l.call, _ = tend.PendingCall(ctx, c.admin, l.Lane) // a lane is shown while its destination is down
+	l.call, l.ended, _ = tend.Calls(ctx, c.admin, l.Lane) // a lane is shown while its destination is down
 	return l, nil
 }
 
@@ -120,5 +121,5 @@ func (c *console) lane(ctx context.Context, q url.Values) (any, error) {
 		p := c.Paused
 		return p != nil && (cmp.Or(p.Tenant, to.GetTenant()) != to.GetTenant() || cmp.Or(p.Sink, p.Destination) != to.GetKind() && p.Destination != tend.NameOf(to))
 	})
-	return object{"lane": laneJSON(l.Lane), "counts": message{l.Info.GetLane()}, "rows": l.rows, "call": message{l.call}, "pauses": pauses}, err
+	return object{"lane": laneJSON(l.Lane), "counts": message{l.Info.GetLane()}, "rows": l.rows, "call": message{l.call}, "ledger": message{&sinkv1.Ledger{Ended: l.ended}}, "pauses": pauses}, err
 }

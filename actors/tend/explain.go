@@ -259,7 +259,7 @@ func (x *explainer) entity(ctx context.Context, ref *recordv1.Ref, seen *nodev1.
 		lane := l.GetLane()
 		x.say(0, "To %s it has emitted %s; confirmed: %d; skipped: %d.", NameOf(l.GetDestination()), events(lane.GetNumbered()), lane.GetConfirmed(), lane.GetSkipped())
 		if stop := x.draw(ctx, ref, l.GetDestination(), l, lane.GetNumbered()); len(l.GetRows()) > 0 {
-			x.say(1, "%s", stop.Text)
+			x.say(1, "%s", stop.why)
 		}
 	}
 	if seen.GetCutIncoming() {

@@ -22,12 +22,12 @@ func (x *explainer) ledger(l *sinkv1.Ledger) {
 }
 
 // calls explains what the receiver made of some rows of a lane, if the lane ends at a sink.
-func (x *explainer) calls(depth int, stop *Stop, l *sinkv1.Ledger, source *recordv1.Ref, first, last uint64) {
+func (x *explainer) calls(depth int, stop *Stop, maybe bool, l *sinkv1.Ledger, source *recordv1.Ref, first, last uint64) {
 	found := false
 	for _, call := range slices.Concat(l.GetEnded(), l.GetPending()) {
 		if n := call.GetLaneSequence(); EmitterOf(call) == NameOf(source) && first <= n && n <= last {
 			found = true
-			x.drawCall(stop, call)
+			stop.call(call, maybe)
 			if x.untold(call) {
 				x.say(depth, "%s", x.call(call))
 			}
@@ -53,7 +53,10 @@ func (x *explainer) call(c *sinkv1.Call) string {
 	if c.GetLastAt() != 0 {
 		text += fmt.Sprintf(" after %s, the latest at %s", count(c.GetAttempts(), "attempt"), x.ago(c.GetLastAt()))
 	}
-	parts := []string{text}
+	return strings.Join(append([]string{text}, remarksOn(c)...), "; ") + "."
+}
+
+func remarksOn(c *sinkv1.Call) (parts []string) {
 	for _, part := range []struct {
 		applies bool
 		text    string
@@ -68,7 +71,7 @@ func (x *explainer) call(c *sinkv1.Call) string {
 			parts = append(parts, part.text)
 		}
 	}
-	return strings.Join(parts, "; ") + "."
+	return parts
 }
 
 // untold is true once for each call.

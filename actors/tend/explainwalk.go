@@ -58,8 +58,8 @@ func (x *explainer) walk(ctx context.Context, ref *recordv1.Ref, seen *nodev1.In
 		lane := open.GetLane()
 		x.say(1, "%s in its lane to %s: %s.", rowsOf(e), NameOf(to), delivered(open, last, there.GetApplied()))
 		stop := x.draw(ctx, ref, to, open, last)
-		stop.Maybe, stop.Via = false, cmp.Or(stop.event, rowsOf(e))
-		x.calls(2, stop, there.GetLedger(), ref, e.GetLaneSequence(), last)
+		stop.Maybe, stop.Via = false, cmp.Or(stop.event, events(uint64(e.GetRows())))
+		x.calls(2, stop, false, there.GetLedger(), ref, e.GetLaneSequence(), last)
 		if open == nil { // not among the lanes that are shown
 			w.miss("the lane from %s to %s is not among those that are shown", NameOf(ref), NameOf(to))
 		} else if lane.GetConfirmed() < last {
@@ -159,7 +159,7 @@ func (x *explainer) onward(ctx context.Context, depth int, at *recordv1.Ref, see
 			w.miss("the leader of %s does not answer", NameOf(to))
 			continue
 		}
-		x.calls(depth+1, stop, there.GetLedger(), at, lane.GetNumbered(), lane.GetNumbered())
+		x.calls(depth+1, stop, true, there.GetLedger(), at, lane.GetNumbered(), lane.GetNumbered())
 		x.onward(ctx, depth+1, to, there, w)
 	}
 }

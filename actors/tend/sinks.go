@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"writ/actors/sink"
@@ -81,7 +82,7 @@ func UnknownCalls(ctx context.Context, admin nodev1.AdminServiceClient, name str
 		if !parkedAsUnknown(l.Info.GetLane()) {
 			return nil
 		}
-		call, err := PendingCall(ctx, admin, l)
+		call, _, err := Calls(ctx, admin, l)
 		if call != nil {
 			calls = append(calls, UnknownCall{call, l})
 		}
@@ -107,8 +108,9 @@ func (u UnknownCall) Settle(ctx context.Context, admin nodev1.AdminServiceClient
 	return nil
 }
 
-// PendingCall is the call for which a lane to a sink waits, or nil.
-func PendingCall(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (*sinkv1.Call, error) {
+// Calls are the one for which a lane to a sink waits, or nil, and its latest that have ended.
+func Calls(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (pending *sinkv1.Call, ended []*sinkv1.Call, err error) {
 	seen, err := admin.Inspect(ctx, &nodev1.InspectRequest{Entity: l.Info.GetDestination()})
-	return pendingCall(seen.GetLedger(), &recordv1.Row{Source: l.Info.GetSource()}), err
+	ended = slices.DeleteFunc(seen.GetLedger().GetEnded(), func(c *sinkv1.Call) bool { return EmitterOf(c) != NameOf(l.Info.GetSource()) })
+	return pendingCall(seen.GetLedger(), &recordv1.Row{Source: l.Info.GetSource()}), ended, err
 }

@@ -13,7 +13,7 @@ import (
 
 // Stop is one place on the way of a command or an event.
 type Stop struct {
-	// Role is "command", "event", "entity" or "receiver".
+	// Role is "command", "event", "entity", "sink" or "receiver".
 	Role  string `json:"role"`
 	Name  string `json:"name"`
 	State State  `json:"state,omitempty"`
@@ -26,7 +26,8 @@ type Stop struct {
 	Maybe bool    `json:"maybe,omitempty"`
 	Next  []*Stop `json:"next,omitempty"`
 
-	event string // type of a row that waits
+	// Of a row that waits: its type, and what for in full.
+	event, why string
 }
 
 // way makes a tree of lanes, which may run in circles: each lane hangs on the first
@@ -96,14 +97,21 @@ func (x *explainer) drawRow(l *nodev1.InspectedLane, row *recordv1.Row, there *d
 		return
 	}
 	stop.event = row.GetEvent().GetType()
-	stop.State, stop.Via, stop.Text = stateOf(l.GetLane(), there.trouble), stop.event, x.why(l, row, there)
+	stop.State, stop.Via, stop.why = stateOf(l.GetLane(), there.trouble), stop.event, x.why(l, row, there)
+	if stop.Text = stop.why; !standsSkipped(l) {
+		stop.Text = cmp.Or(there.trouble, l.GetLane().GetReason(), stop.why)
+	}
 	if call := pendingCall(there.seen.GetLedger(), row); call != nil {
-		x.drawCall(stop, call)
+		stop.call(call, false)
 	}
 }
 
-func (x *explainer) drawCall(at *Stop, call *sinkv1.Call) {
-	if text := x.call(call); text != at.Text {
-		at.next(&Stop{Role: "receiver", Name: call.GetEventId(), Via: count(call.GetAttempts(), "attempt"), State: State(strings.ToLower(call.GetState().String())), Text: text})
-	}
+// call hangs a call on the stop of its sink. It stays a maybe until one path is sure of it.
+func (s *Stop) call(c *sinkv1.Call, maybe bool) {
+	s.Role = "sink"
+	stop := s.next(&Stop{
+		Role: "receiver", Name: c.GetEventId(), Maybe: true, State: State(strings.ToLower(c.GetState().String())),
+		Via: fmt.Sprintf("Row %d, %s", c.GetLaneSequence(), count(c.GetAttempts(), "attempt")), Text: strings.Join(remarksOn(c), "; "),
+	})
+	stop.Maybe = stop.Maybe && maybe
 }

@@ -25,11 +25,11 @@ export const overview = {
     return [
       o.concerns ? section("Needs a person", concerns(o.concerns)) : h("p.note.good", "Nothing needs a person."),
       h("div.figures",
-        figure("Nodes that answer", share(o.nodes, (n) => n.state !== "down")),
-        figure("Shards that are well", link("shards", {}, share(o.shards, (s) => s.state === "well"))),
-        figure("Events that wait", link("effects", {}, o.waiting.toLocaleString("en"), o.partial && " or more")),
+        figure("Nodes up", share(o.nodes, (n) => n.state !== "down")),
+        figure("Shards well", link("shards", {}, share(o.shards, (s) => s.state === "well"))),
+        figure("Events waiting", link("effects", {}, o.waiting.toLocaleString("en"), o.partial && " or more")),
         figure("The guarantee", o.held ? "Holds" : "Not all held")),
-      section("Nodes", table(["Node", "State", "Zone", "Replicas", "Leads"], o.nodes.map((n) => [n.name, badge(n.state), n.zone, n.replicas, count(n.leads, "shard")]))),
+      section("Nodes", table(["Node", "State", "Zone", "Replicas", "Leads"], o.nodes.map((n) => [n.name, badge(n.state), n.zone || "none", n.replicas, count(n.leads, "shard")]))),
       o.definitions && section("Sinks and sources", table(["Name", "State", "Type", "Speaks to"], o.definitions.map((d) =>
         [d.class === "sink" ? link("effects", {to: d.name}, d.name) : d.name, badge(d.state), `${d.type} ${d.class}`, d.target]))),
     ];
@@ -59,9 +59,10 @@ export const orders = {
     const log = await get("orders", params);
     return [
       table(["When", "Who", "Order", "Outcome"], log.orders.map((o) => [
-        when(o.last),
+        when(o.first),
         [o.who ? link("orders", {who: o.who}, o.who) : "No known token", h("p.quiet", `from ${o.from}, at ${o.node}`)],
-        [h("strong", o.method), o.count > 1 && `, ${o.count} times`, o.requests.map((text) => h("p", h("code", text)))],
+        [h("strong", o.method), o.count > 1 && `, ${o.count} times within a minute`, o.requests.map((text) => h("pre.request", text)),
+          o.count > o.requests.length && h("p.quiet", "The node's log has each of them.")],
         badge(o.outcome, o.outcome === "OK" ? "good" : "bad"),
       ]), "No such order is recorded."),
       log.more > 0 && note(`${log.more} earlier ones are not shown.`),

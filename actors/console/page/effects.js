@@ -2,7 +2,7 @@
 import {caller, get} from "./api.js";
 import {concerns} from "./cluster.js";
 import {callFacts, eventCard, mendButton} from "./mend.js";
-import {badge, capital, entityLink, facts, field, filters, h, heading, href, link, note, section, table} from "./parts.js";
+import {badge, capital, entityLink, facts, field, filters, h, heading, href, link, note, section, table, when} from "./parts.js";
 
 const meanings = {
   unknown: "A call may have taken effect. Ask its receiver, then settle it.",
@@ -49,7 +49,7 @@ export const lane = {
   live: true,
   top: ({tenant, from = "", to = ""}) => heading([entityLink(tenant, from), " → ", entityLink(tenant, to)], `A lane of tenant ${tenant}`),
   async body(params) {
-    const {lane, counts, rows, call, pauses} = await get("lane", params);
+    const {lane, counts, rows, call, ledger, pauses} = await get("lane", params);
     return [
       concerns(pauses),
       h("div.card",
@@ -58,6 +58,8 @@ export const lane = {
       call && section("The call to the outside", h("div.card", callFacts(call))),
       rows && section("Events that wait", rows.map((row) => eventCard(row, link("explain", {tenant: lane.tenant, entity: lane.from, event: row.event}, "Show its way"))),
         lane.waiting > rows.length && note(`${lane.waiting - rows.length} more wait behind these.`)),
+      ledger.ended.length > 0 && section("The latest calls that have ended", table(["Row", "Outcome", "Answer", "When", "Id at the receiver"], ledger.ended.toReversed().map((c) =>
+        [c.lane_sequence, badge(c.state.toLowerCase()), c.settled ? "settled by an operator" : c.reason || c.status || "", when(c.last_at), h("code", c.event_id)]))),
     ];
   },
 };

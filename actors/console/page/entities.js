@@ -40,6 +40,8 @@ export const entity = {
       section(title, table(columns, history[name].map(row)), history.more.includes(name) && note("There are more than are shown."));
     const laneState = (l) => l.status !== "ACTIVE" ? l.status.toLowerCase() : l.waiting > 0 ? "waiting" : "confirmed";
     return [
+      history.outgoing.filter((l) => l.status !== "ACTIVE").slice(0, 3).map((l) =>
+        note(`Its lane to ${nameOf(l.entity)} is ${laneState(l)}. `, forOperators("lane", {from: entity, to: nameOf(l.entity)}, "See why"))),
       section(`State at version ${version}`, h("div.card", deleted ? badge("deleted") : h("pre", state), facts(history.indexes))),
       list("Commands whose keys are remembered", "commands", ["When", "Command", "Key", "Outcome", "Version", ""], (c) => [
         when(c.accepted_at), c.type, c.key || `${c.key_bytes} (base64)`, [badge(c.state.toLowerCase()), " ", c.reason], c.version,
@@ -49,7 +51,7 @@ export const entity = {
         entityLink(tenant, nameOf(l.entity)), badge(laneState(l)), l.events, l.waiting,
         forOperators("lane", {from: entity, to: nameOf(l.entity)}, "Open lane")]),
       list("Events to it", "incoming", ["From", "Applied"], (l) => [entityLink(tenant, nameOf(l.entity)), l.events]),
-      h("p.more", forOperators("effects", {to: entity}, "Events that have not reached it yet")),
+      h("p.more", forOperators("effects", {to: entity}, "Look for events that have not reached it")),
       list("Timers", "timers", ["Timer", "Message", "Due", "Every", "State"], (t) => [t.name, t.type, when(t.due), t.every, badge(t.parked ? "parked" : "set")]),
     ];
   },

@@ -2,7 +2,7 @@
 import {get} from "./api.js";
 import {badge, count, empty, entityLink, field, filters, h, heading, href, nameOf, section, tone} from "./parts.js";
 
-const roles = {command: "Command with the key", event: "Event", entity: "Entity", receiver: "Call to the outside, with the id"};
+const roles = {command: "Command with the key", event: "Event", sink: "Sink", receiver: "Call to the outside, with the id"};
 const unfoldedMost = 4;
 
 const waits = (stop) => stop.from && stop.state !== "confirmed";
@@ -10,8 +10,8 @@ const atRest = (stop) => !waits(stop) && (stop.next ?? []).every(atRest);
 const guessed = (stop) => stop.maybe || (stop.next ?? []).some(guessed);
 
 function draw(stop) {
-  const next = (stop.next ?? []).toSorted((a, b) => !!a.maybe - !!b.maybe);
-  const folded = next.filter(atRest).slice(unfoldedMost);
+  const next = (stop.next ?? []).toSorted((a, b) => !!a.maybe - !!b.maybe || atRest(a) - atRest(b));
+  const folded = next.filter((s) => s.from && atRest(s)).filter((s, i) => s.maybe || i >= unfoldedMost);
   return h("li" + (stop.maybe ? ".maybe" : ""),
     h("div.via", stop.via),
     h("div.stop.card." + tone(stop.state),

@@ -33,7 +33,8 @@ async function ask(verb, params) {
   try {
     const p = await get("preview", {...params, verb});
     tell(box, p.title, h("p.quiet", "This is a preview. Nothing has been changed."),
-      table(["From", "To", "Tenant", "State", "Events"], p.lanes?.map((l) => [l.from, l.to, l.tenant, badge(l.state), l.waiting])),
+      table(["From", "To", "Tenant", "State", "Events", ...p.rows ? [] : ["Why"]],
+        p.lanes?.map((l) => [l.from, l.to, l.tenant, badge(l.state), l.waiting, ...p.rows ? [] : [l.reason]])),
       p.rows?.map((row) => eventCard(row)), p.call && callFacts(p.call), p.notes?.map((text) => note(text)),
       p.choices ? choices(box, verb, p) : [note(`There is nothing to ${verb} now.`), closer("Close")]);
   } catch (error) {
