@@ -4,11 +4,9 @@ import (
 	"context"
 	"embed"
 	"encoding/json"
-	"fmt"
 	"io/fs"
 	"net/http"
 	"net/url"
-	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -17,6 +15,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/gateway"
+	"writ/actors/tend"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -86,7 +85,7 @@ func (c call) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	if err != nil {
 		w.WriteHeader(statusOf(err))
-		answer = object{"detail": textOf(err)}
+		answer = object{"detail": tend.Plain(err.Error())}
 	}
 	_ = json.NewEncoder(w).Encode(answer) // the browser may be gone
 }
@@ -109,11 +108,6 @@ func statusOf(err error) int {
 	default:
 		return http.StatusServiceUnavailable
 	}
-}
-
-// textOf leaves out gRPC's own wrapping.
-func textOf(err error) string {
-	return strings.Replace(err.Error(), fmt.Sprintf("rpc error: code = %v desc = ", status.Code(err)), "", 1)
 }
 
 func invalid(format string, args ...any) error {

@@ -31,7 +31,7 @@ func refOf(q url.Values, name string) (*recordv1.Ref, error) {
 }
 
 func ofTenant(ctx context.Context, q url.Values) context.Context {
-	return metadata.AppendToOutgoingContext(ctx, gateway.TenantHeader, cmp.Or(q.Get("tenant"), gateway.DefaultTenant))
+	return metadata.AppendToOutgoingContext(ctx, gateway.TenantHeader, url.PathEscape(cmp.Or(q.Get("tenant"), gateway.DefaultTenant)))
 }
 
 func entityJSON(e *writv1.Entity, most int) object {

@@ -79,7 +79,7 @@ func (c *console) mend(ctx context.Context, r *http.Request) (any, error) {
 		if err := c.mendLane(ctx, o, seen); status.Code(err) == codes.PermissionDenied {
 			return nil, err
 		} else if err != nil { // one does not keep the others
-			failed = append(failed, fmt.Sprintf("%s to %s: %s", tend.NameOf(seen.From), tend.NameOf(seen.To), textOf(err)))
+			failed = append(failed, fmt.Sprintf("%s to %s: %s", tend.NameOf(seen.From), tend.NameOf(seen.To), tend.Plain(err.Error())))
 		}
 	}
 	return object{"done": len(o.Lanes) - len(failed), "failed": failed}, nil

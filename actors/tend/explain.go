@@ -341,7 +341,7 @@ func (x *explainer) why(l *nodev1.InspectedLane, row *recordv1.Row, there *desti
 	case lane.GetStatus() == recordv1.Lane_PAUSED:
 		return fmt.Sprintf("An operator has paused the lane: %s.", lane.GetReason())
 	case there.err != nil:
-		return fmt.Sprintf("The leader of %s does not answer (%v): it is sent again until it does, which costs no attempt.", to, there.err)
+		return fmt.Sprintf("The leader of %s does not answer (%v): it is sent again until it does, which costs no attempt.", to, Plain(there.err.Error()))
 	case pendingCall(there.seen.GetLedger(), row) != nil:
 		return x.call(pendingCall(there.seen.GetLedger(), row))
 	case there.trouble != "":

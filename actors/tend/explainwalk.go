@@ -47,7 +47,7 @@ func (x *explainer) walk(ctx context.Context, ref *recordv1.Ref, seen *nodev1.In
 		to := &recordv1.Ref{Tenant: ref.GetTenant(), Kind: e.GetKind(), Id: e.GetId()}
 		there, err := x.admin.Inspect(ctx, &nodev1.InspectRequest{Entity: to, Source: ref})
 		if err != nil {
-			x.say(1, "%s in its lane to %s: its leader does not answer (%v).", rowsOf(e), NameOf(to), err)
+			x.say(1, "%s in its lane to %s: its leader does not answer (%v).", rowsOf(e), NameOf(to), Plain(err.Error()))
 			w.miss("the leader of %s does not answer", NameOf(to))
 			stop := x.way.lane(ref, to)
 			stop.Maybe, stop.Text = false, cmp.Or(stop.Text, "Its leader does not answer.")
@@ -155,7 +155,7 @@ func (x *explainer) onward(ctx context.Context, depth int, at *recordv1.Ref, see
 		}
 		there, err := x.admin.Inspect(ctx, &nodev1.InspectRequest{Entity: to, Source: at})
 		if err != nil {
-			x.say(depth+1, "The leader of %s does not answer (%v).", NameOf(to), err)
+			x.say(depth+1, "The leader of %s does not answer (%v).", NameOf(to), Plain(err.Error()))
 			w.miss("the leader of %s does not answer", NameOf(to))
 			continue
 		}

@@ -88,7 +88,7 @@ func (o *Overview) health(g *writv1.Guarantee) {
 	}
 	for _, n := range o.Nodes {
 		if n.State == "down" {
-			o.add(Concern{Urgent: true, Title: fmt.Sprintf("Node %s does not answer", n.Name), Text: fmt.Sprintf(`Start it again. If it is gone for good: "writ cluster remove %s".`, ShellWord(n.Name))})
+			o.add(Concern{Urgent: true, Title: fmt.Sprintf("Node %s does not answer", n.Name), Text: `Start it again. If it is gone for good, see "writ cluster remove --help"; if a majority is, "writ cluster recover --help".`})
 		}
 	}
 	for _, p := range g.GetPreconditions() {
@@ -147,7 +147,7 @@ func (o *Overview) definitions(ctx context.Context, admin nodev1.AdminServiceCli
 	noun := strings.ToLower(class.String())
 	list, err := Definitions(ctx, admin, class, "", false)
 	if err != nil {
-		o.add(Concern{Title: "The " + noun + "s could not be looked at", Text: err.Error()})
+		o.add(Concern{Title: "The " + noun + "s could not be looked at", Text: Plain(err.Error())})
 	}
 	for _, info := range list {
 		// A node that is down is one concern, not one for each sink.

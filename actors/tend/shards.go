@@ -10,6 +10,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
+
 // Shard is how a shard is.
 type Shard struct {
 	Shard uint32 `json:"shard"`
@@ -36,7 +37,8 @@ func Shards(cluster *nodev1.StatusResponse, g *writv1.Guarantee) (shards []Shard
 				s.Why = append(s.Why, fmt.Sprintf("The replica on %s is being filled, and does not vote yet.", node))
 			}
 		}
-		if want := cluster.GetMeta().GetReplication(); len(s.Replicas) < int(want) {
+		// A cluster that has never had more nodes is as small as it was meant to be.
+		if want := min(int(cluster.GetMeta().GetReplication()), len(cluster.GetMeta().GetNodes())); len(s.Replicas) < want {
 			s.Why = append(s.Why, fmt.Sprintf("It has %d of %d replicas: add a node.", len(s.Replicas), want))
 		}
 		if s.Why = append(s.Why, findings(g, s.Shard)...); len(s.Why) > 0 {

@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc/status"
-
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -80,7 +78,7 @@ func gather[T any](ctx context.Context, cluster *nodev1.StatusResponse, ask func
 	wg.Wait()
 	for i, err := range errs {
 		if err != nil {
-			missed = append(missed, fmt.Sprintf("shard %d: %s", shards[i].GetShard(), status.Convert(err).Message()))
+			missed = append(missed, fmt.Sprintf("shard %d: %s", shards[i].GetShard(), Plain(err.Error())))
 		}
 	}
 	return slices.Concat(lists...), missed

@@ -3,6 +3,7 @@ package tend
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -67,3 +68,8 @@ func ParseEvent(text string) (source string, id *recordv1.EventId, err error) {
 	}
 	return text[:at], id, nil
 }
+
+var grpcWrapping = regexp.MustCompile(`(max retries exhausted: failed after \d+ attempts: )?rpc error: code = \w+ desc = `)
+
+// Plain takes gRPC's own wrapping off the text of an error.
+func Plain(text string) string { return grpcWrapping.ReplaceAllString(text, "") }

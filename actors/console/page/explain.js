@@ -11,7 +11,9 @@ const guessed = (stop) => stop.maybe || (stop.next ?? []).some(guessed);
 
 function draw(stop) {
   const next = (stop.next ?? []).toSorted((a, b) => !!a.maybe - !!b.maybe || atRest(a) - atRest(b));
-  const folded = next.filter((s) => s.from && atRest(s)).filter((s, i) => s.maybe || i >= unfoldedMost);
+  // By way of guesses nearly every entity is reached, and with it the trouble of others.
+  const folded = next.filter((s) => s.from && (s.maybe ? !waits(s) : atRest(s))).filter((s, i) => s.maybe || i >= unfoldedMost);
+  const further = !folded.every(atRest) && "; events wait further on, perhaps of other commands";
   return h("li" + (stop.maybe ? ".maybe" : ""),
     h("div.via", stop.via),
     h("div.stop.card." + tone(stop.state),
@@ -19,7 +21,7 @@ function draw(stop) {
       stop.text && h("p.quiet", stop.text),
       waits(stop) && h("a.button", {href: href("lane", {tenant: stop.from.tenant, from: nameOf(stop.from), to: stop.name})}, "Open lane")),
     next.length > 0 && h("ul", next.filter((s) => !folded.includes(s)).map(draw)),
-    folded.length > 0 && h("details", h("summary", `${count(folded.length, "more lane")}, all confirmed`), h("ul", folded.map(draw))));
+    folded.length > 0 && h("details", h("summary", `${count(folded.length, "more lane")}, all confirmed`, further), h("ul", folded.map(draw))));
 }
 
 export const explain = {

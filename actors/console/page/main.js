@@ -74,7 +74,6 @@ async function show() {
   frame(view.under ?? name, params);
   fill(main, view.top(params), shown.body).focus({preventScroll: true});
   scrollTo(0, 0);
-  main.ariaBusy = true;
   await load();
 }
 
@@ -82,6 +81,7 @@ async function load(soon) {
   if (!shown) return;
   const mine = ++turn, began = performance.now(), {view, params, body} = shown;
   clearTimeout(timer);
+  main.ariaBusy = true;
   let content;
   try {
     content = h("div", await view.body(params));

@@ -154,7 +154,7 @@ func recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Dur
 	}
 	r := &auditReport{ReplicasEqual: true}
 	marks, skips := map[string]uint64{}, map[string]uint64{}
-	if err := eachShard(ctx, admin, func(shard uint32) error {
+	if err := tend.EachShard(ctx, admin, func(shard uint32) error {
 		res, err := admin.AuditShard(ctx, &nodev1.AuditShardRequest{Shard: shard, Lanes: true})
 		if res.GetLanes() == nil {
 			return cmp.Or(err, errors.New("its leader is of version 0.1 and has compared no lanes: audit with the program that the nodes run"))

@@ -23,6 +23,7 @@ import (
 	"writ/actors/account"
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/actors/tend"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -588,7 +589,7 @@ func TestNodesThatKnowNothing(t *testing.T) {
 		}
 		defer func() { _ = conn.Close() }()
 		admin := nodev1.NewAdminServiceClient(conn)
-		if err := eachShard(t.Context(), admin, func(uint32) error { return nil }); err == nil || !strings.Contains(err.Error(), what) {
+		if err := tend.EachShard(t.Context(), admin, func(uint32) error { return nil }); err == nil || !strings.Contains(err.Error(), what) {
 			t.Errorf("shards: %v", err)
 		}
 		if err := eachNode(t.Context(), admin, streams{io.Discard, io.Discard}, func(string) error { return nil }); err == nil || !strings.Contains(err.Error(), what) {

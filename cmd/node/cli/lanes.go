@@ -239,11 +239,3 @@ func printLine(out io.Writer, m proto.Message) error {
 	}
 	return err
 }
-
-func eachShard(ctx context.Context, admin nodev1.AdminServiceClient, visit func(shard uint32) error) error {
-	return tend.EachShard(ctx, admin, visit)
-}
-
-func drain[M any](stream interface{ Recv() (*M, error) }, err error, visit func(*M) error) error {
-	return tend.Drain(stream, err, visit)
-}

@@ -35,9 +35,9 @@ func (c *outboxListCommand) Run(ctx context.Context, std streams) error {
 	}
 	defer closeConn()
 	found := false
-	err = eachShard(ctx, admin, func(shard uint32) error {
+	err = tend.EachShard(ctx, admin, func(shard uint32) error {
 		stream, err := admin.ListOutbox(ctx, &nodev1.ListOutboxRequest{Shard: shard, Filter: filter, Limit: c.Limit})
-		return drain(stream, err, func(r *nodev1.OutboxRow) error {
+		return tend.Drain(stream, err, func(r *nodev1.OutboxRow) error {
 			found = true
 			if c.JSON {
 				return printLine(std.out, r)

@@ -57,13 +57,13 @@ func (c *timersListCommand) Run(ctx context.Context, std streams) error {
 		fmt.Fprintln(table, "SHARD\tTENANT\tENTITY\tTIMER\tDUE\tLATE\tDOES\tEVERY\tSTATUS\tFAILURES\tREASON")
 	}
 	found := false
-	if err := eachShard(ctx, admin, func(shard uint32) error {
+	if err := tend.EachShard(ctx, admin, func(shard uint32) error {
 		if c.Shard != nil && *c.Shard != shard {
 			return nil
 		}
 		req.Shard = shard
 		stream, err := admin.ListTimers(ctx, req)
-		return drain(stream, err, func(t *nodev1.TimerInfo) error {
+		return tend.Drain(stream, err, func(t *nodev1.TimerInfo) error {
 			found = true
 			if c.JSON {
 				return printLine(std.out, t)

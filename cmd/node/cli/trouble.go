@@ -17,6 +17,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/gateway"
+	"writ/actors/tend"
 )
 
 // callError is the error of a call in words for a person. Everything that talks to
@@ -79,18 +80,17 @@ func reasonOf(st *status.Status) string {
 
 // What gRPC says of a connection.
 var (
-	grpcWrapping = regexp.MustCompile(`(max retries exhausted: failed after \d+ attempts: )?rpc error: code = \w+ desc = `)
-	dialling     = regexp.MustCompile(`(Unavailable: )?connection error: desc = "transport: [Ee]rror while dialing: dial tcp(?: ([^ ]+))?: (?:connect: )?([^"]*)"`)
-	dialled      = regexp.MustCompile(`dial tcp [^ ]+: (?:connect: )?`)
-	otherTongue  = regexp.MustCompile(`(Unavailable: )?connection error: desc = "error reading server preface: http2: [^"]*"`)
-	onlyTLS      = regexp.MustCompile(`(Unavailable: )?connection error: desc = "[^"]*not a settings frame: \*http2.GoAwayFrame"|the node requires TLS`)
-	hungUp       = regexp.MustCompile(`no node answers at [^ ]+: (?:EOF|connection reset by peer)`)
-	otherLink    = regexp.MustCompile(`(Unavailable: )?connection error: desc = "(?:transport: |error reading server preface: |read tcp [^ ]+: )*([^"]*)"`)
+	dialling    = regexp.MustCompile(`(Unavailable: )?connection error: desc = "transport: [Ee]rror while dialing: dial tcp(?: ([^ ]+))?: (?:connect: )?([^"]*)"`)
+	dialled     = regexp.MustCompile(`dial tcp [^ ]+: (?:connect: )?`)
+	otherTongue = regexp.MustCompile(`(Unavailable: )?connection error: desc = "error reading server preface: http2: [^"]*"`)
+	onlyTLS     = regexp.MustCompile(`(Unavailable: )?connection error: desc = "[^"]*not a settings frame: \*http2.GoAwayFrame"|the node requires TLS`)
+	hungUp      = regexp.MustCompile(`no node answers at [^ ]+: (?:EOF|connection reset by peer)`)
+	otherLink   = regexp.MustCompile(`(Unavailable: )?connection error: desc = "(?:transport: |error reading server preface: |read tcp [^ ]+: )*([^"]*)"`)
 )
 
 // words is the text of an answer, or of the lack of one.
 func words(message, addr string) string {
-	message = grpcWrapping.ReplaceAllString(message, "")
+	message = tend.Plain(message)
 	message = dialling.ReplaceAllStringFunc(message, func(text string) string {
 		found := dialling.FindStringSubmatch(text)
 		return fmt.Sprintf("no node answers at %s: %s", or(found[2], addr), found[3]) // a node's own peer has an address of its own

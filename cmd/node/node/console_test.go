@@ -35,6 +35,8 @@ func TestWhoGetsToTheConsole(t *testing.T) {
 		"no token":              {guarded, "GET api/caller", "", "", 401, "token"},
 		"a client looks":        {guarded, "GET api/lanes", "client", "", 403, "detail"},
 		"a viewer looks":        {guarded, "GET api/lanes", "viewer", "", 200, "lanes"},
+		"another tenant":        {guarded, "GET api/entities?tenant=%C3%A4%25", "viewer", "", 200, "account"},
+		"a foreign tenant":      {guarded, "GET api/entities?tenant=other", "client", "", 403, "tenant"},
 		"a viewer orders":       {guarded, "POST api/mend", "viewer", "", 403, "lanes"},
 		"an operator orders":    {guarded, "POST api/mend", "operator", "", 200, "done"},
 		"another site orders":   {guarded, "POST api/mend", "operator", "Origin: http://other.example", 403, "origin"},
