@@ -148,6 +148,10 @@ linters:
             - google.golang.org/genproto/googleapis/rpc
             - google.golang.org/grpc
             - google.golang.org/protobuf
+        console-is-a-client:
+          list-mode: strict
+          files: ["**/actors/console/*.go", "**/actors/tend/*.go", "!$test"]
+          allow: [$gostd, writ/actors/entity$, writ/actors/gateway$, writ/actors/sink$, writ/actors/tend$, writ/internal/userjson$, writ/proto/, google.golang.org/grpc, google.golang.org/protobuf]
         account:
           list-mode: strict
           files: ["**/actors/account/*.go", "!$test"]
@@ -215,7 +219,7 @@ linters:
           deny: [{pkg: filippo.io/age, desc: only persistence/backup}, {pkg: github.com/robfig/cron, desc: only persistence/backup}]
         grpc-at-the-edge:
           list-mode: lax
-          files: [$all, "!**/actors/gateway/*.go", "!**/actors/client/*.go", "!**/actors/entitytest/*.go", "!**/cmd/node/nodetest/*.go", "!**/internal/mux/*.go", "!**/persistence/backup/*.go", "!**/cmd/node/cli/*.go", "!**/cmd/node/node/*.go", "!**/proto/**", "!**/test/chaos/*.go", "!**/test/chaos/**/*.go", "!**/test/check/*.go"]
+          files: [$all, "!**/actors/gateway/*.go", "!**/actors/client/*.go", "!**/actors/console/*.go", "!**/actors/tend/*.go", "!**/actors/entitytest/*.go", "!**/cmd/node/nodetest/*.go", "!**/internal/mux/*.go", "!**/persistence/backup/*.go", "!**/cmd/node/cli/*.go", "!**/cmd/node/node/*.go", "!**/proto/**", "!**/test/chaos/*.go", "!**/test/chaos/**/*.go", "!**/test/check/*.go"]
           deny: [{pkg: google.golang.org/grpc, desc: "only actors/gateway, actors/client and cmd/node"}]
         nobody:
           list-mode: lax

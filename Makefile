@@ -88,6 +88,7 @@ lint: tools-lint ## Lint, and check the law of the layers
 	bin/golangci-lint config verify
 	bin/golangci-lint run --allow-parallel-runners
 	cd test/ship && ../../bin/golangci-lint run --allow-parallel-runners
+	cd test/console && ../../bin/golangci-lint run --allow-parallel-runners
 
 .PHONY: build
 build: ## Build the program, dist/writ, a static binary; dist/node is its name of version 0.1
@@ -146,6 +147,10 @@ fuzz: ## Every fuzz test with FUZZ=50000 inputs, heavy ones with a 500th of that
 	    TMPDIR=$$files GOTMPDIR=$$go go test -run='^$$' -fuzz="^$$name\$$" -fuzztime=$${inputs}x "$$dir" </dev/null; \
 	  done; \
 	done
+
+.PHONY: console
+console: build ## The console in chromium; CONSOLE_PICTURES=/a/folder keeps a picture of each view
+	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/console -v -vet=off -count=1 -timeout=15m . | grep -a --line-buffered -vE '^=== '
 
 .PHONY: pages
 pages: build ## Type every command of README.md and docs as it stands there, PAGE=operations for one page
@@ -224,7 +229,7 @@ peers: build ## Writ in turns with PostgreSQL, Redis, etcd and JetStream, on a q
 # What "make ci" runs besides "make test", two at a time (scripts/stages says what + and -
 # are). One of them waits more than it works: three clusters that do nothing take half a
 # processor, and what has none for a second elects new leaders.
-CI := chaos-beside lint test-full faults mutants -sim -model -check-generate -portable pages ship +race +chaos-alone
+CI := chaos-beside lint test-full faults mutants -sim -model -check-generate -portable pages ship console +race +chaos-alone
 
 .PHONY: ci
 ci: tools build ## Everything that must pass for each change
