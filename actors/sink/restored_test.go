@@ -2,6 +2,7 @@ package sink
 
 import (
 	"crypto/sha256"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -84,5 +85,26 @@ func TestCallsAfterARestore(t *testing.T) {
 		if step = s.Begin(settled, rows); err != nil || step.Attempt == nil {
 			t.Errorf("%s, settled as not happened: %+v, %v", name, step, err)
 		}
+	}
+}
+
+func TestEveryCallThatARestoreParksCanBeSettled(t *testing.T) {
+	t.Parallel()
+	s, _ := restoredSet(t, `"own": {}`, time.Now())
+	var ledger *sinkv1.Ledger
+	for i := range pendingMax {
+		ledger = s.Begin(ledger, posted(strconv.Itoa(i))).Ledger
+	}
+	last := posted("one more")
+	if step := s.Begin(ledger, last); step.Trouble == nil || step.Refusal != nil || step.Attempt != nil {
+		t.Fatalf("a call without room does not wait: %v", step.Refusal)
+	}
+	ledger, err := Settle(ledger, &nodev1.SettleCallRequest{EventId: ledger.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_TAKEN})
+	if err != nil {
+		t.Fatal(err)
+	}
+	step := s.Begin(s.Begin(ledger, posted("0")).Ledger, last)
+	if pending(step.Ledger, eventID("first", last[0])).GetState() != sinkv1.Call_UNKNOWN {
+		t.Errorf("with room it is not kept as unknown: %v, %v", step.Refusal, step.Trouble)
 	}
 }

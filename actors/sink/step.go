@@ -166,7 +166,7 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row) Step {
 	open := proto.CloneOf(call)
 	open.InDoubt, open.Reason = true, "no reply is recorded"
 	if !d.keep(open) {
-		return Step{Trouble: k.trouble(0, "%d calls under this id are open or unknown, which is the most", pendingMax)}
+		return k.full()
 	}
 	return Step{Ledger: d.Ledger, Attempt: a}
 }
@@ -190,10 +190,17 @@ func (k *sink) repeatable(call *sinkv1.Call, e *connectors.Event, now int64) (le
 	return left, ""
 }
 
+// full has a lane wait for room in the ledger.
+func (k *sink) full() Step {
+	return Step{Trouble: k.trouble(0, "%d calls under this id are open or unknown, which is the most", pendingMax)}
+}
+
 // unknown parks the lane of a call that may have taken effect.
 func (k *sink) unknown(d draft, call *sinkv1.Call, why string) Step {
 	call.State = sinkv1.Call_UNKNOWN
-	d.keep(call)
+	if !d.keep(call) { // as after a restore. A call that the ledger lacks could not be settled
+		return k.full()
+	}
 	return Step{Ledger: d.Ledger, Refusal: refusal(nodev1.Refusal_UNKNOWN_EFFECT,
 		`event %s may have taken effect (%s), and %s: ask the receiver, then run "writ sinks settle %s"`, call.GetEventId(), call.GetReason(), why, k.name)}
 }
