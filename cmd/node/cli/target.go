@@ -206,11 +206,30 @@ func (s spot) dialer(all []spot, chosen *atomic.Bool) func(context.Context, stri
 				continue
 			}
 			if conn, err := other.dial(ctx); err == nil {
-				return conn, nil
+				return standIn{conn, other.name}, nil
 			}
 		}
 		return nil, err
 	}
+}
+
+// standIn is a connection to another address than gRPC has asked for.
+type standIn struct {
+	net.Conn
+	name string
+}
+
+// standInTLS checks a stand-in's certificate by its own name: it need not have that of the
+// node which has stopped.
+type standInTLS struct {
+	credentials.TransportCredentials
+}
+
+func (c standInTLS) ClientHandshake(ctx context.Context, name string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	if other, ok := conn.(standIn); ok {
+		name = other.name
+	}
+	return c.TransportCredentials.ClientHandshake(ctx, name, conn)
 }
 
 func (s spot) dial(ctx context.Context) (net.Conn, error) {
@@ -243,7 +262,7 @@ func (t *target) dial(addr string, more ...grpc.DialOption) (*grpc.ClientConn, e
 	}
 	creds := insecure.NewCredentials()
 	if secure != nil {
-		creds = credentials.NewTLS(secure)
+		creds = standInTLS{credentials.NewTLS(secure)}
 	}
 	conn, err := grpc.NewClient("passthrough:///"+addr, // the dialer resolves names, at each dial
 		append([]grpc.DialOption{
