@@ -28,11 +28,12 @@ func ShardPath(dir string, shard uint32) string {
 	return filepath.Join(dir, fmt.Sprintf("shard-%04d.db", shard))
 }
 
-// Materialise writes the shard files of a cut into a folder, and checks them: checksums, the
-// leaders' state hashes, a recount, and both ends of every lane. After an error the folder is
+// Materialise writes the shard files of a cut into a folder, and checks that they are what the
+// cluster had: by checksums and the leaders' state hashes. It does not recount them, or no
+// backup of a cluster that failed its audit could be restored. After an error the folder is
 // the caller's to clear.
-func (a *Archive) Materialise(ctx context.Context, p Point, dir string) (*Cut, error) {
-	c, _, err := a.Verify(ctx, p, dir, func(Progress) {})
+func (a *Archive) Materialise(ctx context.Context, p Point, dir string, tell func(Progress)) (*Cut, error) {
+	c, _, err := a.unpack(ctx, p, dir, tell, false)
 	return c, err
 }
 
@@ -45,8 +46,12 @@ type Content struct {
 	Pending uint64 `json:"pending"`
 }
 
-// Verify is Materialise for who wants to know how far it is and what it has found.
+// Verify is Materialise with a recount, and a look at both ends of every lane.
 func (a *Archive) Verify(ctx context.Context, p Point, dir string, tell func(Progress)) (*Cut, Content, error) {
+	return a.unpack(ctx, p, dir, tell, true)
+}
+
+func (a *Archive) unpack(ctx context.Context, p Point, dir string, tell func(Progress), recount bool) (*Cut, Content, error) {
 	l, err := a.List(ctx)
 	if err != nil {
 		return nil, Content{}, err
@@ -66,7 +71,7 @@ func (a *Archive) Verify(ctx context.Context, p Point, dir string, tell func(Pro
 		return nil, Content{}, fmt.Errorf("backup %s needs files that are missing or of another size: %s", c.ID, strings.Join(missing, ", "))
 	}
 	r := &rebuild{archive: a, cut: c, tell: tell}
-	if err = r.fill(ctx, dir); err == nil {
+	if err = r.fill(ctx, dir); err == nil && recount {
 		err = r.check(ctx)
 	}
 	for _, store := range r.stores {
@@ -114,6 +119,11 @@ func (r *rebuild) fill(ctx context.Context, dir string) error {
 			return r.apply(ctx, e)
 		})); err != nil {
 			return err
+		}
+	}
+	for i, s := range r.cut.Shards {
+		if r.reached[i] != s.Index {
+			return fmt.Errorf("shard %d ends at entry %d, the cut is at %d", i, r.reached[i], s.Index)
 		}
 	}
 	return nil
@@ -175,11 +185,6 @@ func (r *rebuild) compare(shard uint32) error {
 }
 
 func (r *rebuild) check(ctx context.Context) error {
-	for i, s := range r.cut.Shards {
-		if r.reached[i] != s.Index {
-			return fmt.Errorf("shard %d ends at entry %d, the cut is at %d", i, r.reached[i], s.Index)
-		}
-	}
 	for i, store := range r.stores {
 		r.tell(Progress{"checking shards", float64(i), len(r.stores)})
 		found, err := store.Audit(ctx)

@@ -40,23 +40,27 @@ type backupPoint struct {
 	At          *string `xor:"point" placeholder:"TIME" help:"The last cut that holds nothing from after this time, as 2026-03-01T14:30:00Z."`
 }
 
-// read writes the cut's shard files into a folder, and checks them. A flag that is empty, as
+// open gives the archive, and which of its cuts is meant. A flag that is empty, as
 // from a variable that is not set, must not stand for the newest state.
-func (p *backupPoint) read(ctx context.Context, std streams, dir string) (cut *backup.Cut, found backup.Content, err error) {
-	var point backup.Point
+func (p *backupPoint) open(ctx context.Context) (_ *backup.Archive, point backup.Point, err error) {
 	if p.Backup != nil {
 		if point.ID = strings.Trim(*p.Backup, " /"); point.ID == "" {
-			return nil, found, usage("--backup is empty: name one of \"writ backup list\"")
+			return nil, point, usage("--backup is empty: name one of \"writ backup list\"")
 		}
 	}
 	if p.At != nil {
 		if point.Time, err = time.Parse(time.RFC3339, strings.Replace(strings.ToUpper(strings.TrimSpace(*p.At)), " ", "T", 1)); err != nil || point.Time.IsZero() {
-			return nil, found, usage("--at %q: write date, time and zone, as 2026-03-01T14:30:00Z or 2026-03-01T15:30:00+01:00", *p.At)
+			return nil, point, usage("--at %q: write date, time and zone, as 2026-03-01T14:30:00Z or 2026-03-01T15:30:00+01:00", *p.At)
 		}
 	}
 	archive, err := backup.Open(ctx, backup.Place{URL: p.From, KeyFile: p.KeyFile})
+	return archive, point, err
+}
+
+func (p *backupPoint) verify(ctx context.Context, std streams, dir string) (*backup.Cut, backup.Content, error) {
+	archive, point, err := p.open(ctx)
 	if err != nil {
-		return nil, found, err
+		return nil, backup.Content{}, err
 	}
 	return archive.Verify(ctx, point, dir, backupProgress(std.err, isTerminal(std.err)))
 }
@@ -73,7 +77,7 @@ func (c *backupVerifyCommand) Run(ctx context.Context, std streams) error {
 	if err != nil {
 		return fmt.Errorf("--scratch must name a folder with room for all shards: %w", err)
 	}
-	cut, found, err := c.read(ctx, std, dir)
+	cut, found, err := c.verify(ctx, std, dir)
 	switch err = cmp.Or(err, os.RemoveAll(dir)); {
 	case err != nil && c.JSON:
 		return errors.Join(err, printJSON(std.out, map[string]any{"sound": false, "error": err.Error()}))

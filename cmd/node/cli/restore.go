@@ -52,7 +52,11 @@ func (c *backupRestoreCommand) Run(ctx context.Context, std streams) error {
 
 func (p *backupPoint) source(std streams) restore.Source {
 	return func(ctx context.Context, work string) (*restore.Material, error) {
-		cut, _, err := p.read(ctx, std, work)
+		archive, point, err := p.open(ctx)
+		if err != nil {
+			return nil, err
+		}
+		cut, err := archive.Materialise(ctx, point, work, backupProgress(std.err, isTerminal(std.err)))
 		if err != nil {
 			return nil, err
 		}

@@ -146,7 +146,7 @@ func TestVerifyFindsLanesThatDisagree(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(b.place, late.ID, "backup.json"), fmt.Appendf(nil, `{"sha256":"%x","cut":%s}`, sha256.Sum256(text), text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		_, err := b.archive.Materialise(t.Context(), backup.Point{}, t.TempDir())
+		_, _, err := b.archive.Verify(t.Context(), backup.Point{}, t.TempDir(), func(backup.Progress) {})
 		found = errors.Join(found, err)
 	}
 	if text := fmt.Sprint(found); !strings.Contains(text, "but applied only") || !strings.Contains(text, "but numbered only") {
