@@ -47,11 +47,11 @@ func payload(typeName string, data []byte, most int) string {
 func readable(typeName string, data []byte) string {
 	m, err := (&anypb.Any{TypeUrl: typeName, Value: data}).UnmarshalNew()
 	if r, ok := m.(*sinkv1.Request); ok && err == nil && utf8.Valid(r.GetBody()) { // JSON would hide the body in base64
-		text := cmp.Or(r.GetMethod(), http.MethodPost) + " " + r.GetPath() + "\n"
+		lines := []string{cmp.Or(r.GetMethod(), http.MethodPost) + " " + r.GetPath()}
 		for _, name := range slices.Sorted(maps.Keys(r.GetHeaders())) {
-			text += name + ": " + r.GetHeaders()[name] + "\n"
+			lines = append(lines, name+": "+r.GetHeaders()[name])
 		}
-		return text + "\n" + string(r.GetBody())
+		return strings.Join(append(lines, "", string(r.GetBody())), "\n")
 	}
 	if err == nil {
 		var out bytes.Buffer

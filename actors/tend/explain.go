@@ -68,7 +68,7 @@ func (x *explainer) decide(format string, args ...any) {
 
 // say writes a line.
 func (x *explainer) say(depth int, format string, args ...any) {
-	fmt.Fprintln(x.out, strings.Repeat("  ", depth)+userjson.OneLine(fmt.Sprintf(format, args...)))
+	_, _ = fmt.Fprintln(x.out, strings.Repeat("  ", depth)+userjson.OneLine(fmt.Sprintf(format, args...)))
 }
 
 // ago is a wall clock time in words.

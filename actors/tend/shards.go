@@ -10,7 +10,6 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-
 // Shard is how a shard is.
 type Shard struct {
 	Shard uint32 `json:"shard"`

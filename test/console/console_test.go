@@ -1,17 +1,16 @@
 package console
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
-	"net/http"
-	"encoding/json"
-	"net/http/httptest"
 
 	"github.com/go-rod/rod/lib/input"
 )
-
 
 const markup = `<img src=x onerror=alert(1)><b>&amp;"'#?%2F/..`
 
