@@ -196,7 +196,7 @@ func TestEvents(t *testing.T) {
 				w.Put(ann, tt.state)
 				w.Put(bob, pending) // he takes her answer
 				w.Emit(bob, ann, tt.event)
-				w.Settle()
+				w.Quiesce()
 				wantAnn(t, w, tt.want, tt.emitted)
 			})
 		})
@@ -230,7 +230,7 @@ func TestRefusedTransferComesBack(t *testing.T) {
 		w.Put(bob, &accountv1.Balance{Currency: "USD"})
 		before := entitytest.Call(t, w.Client(), account.Deposit, ann.ID, &accountv1.Deposit{AmountMinor: 5, Currency: "EUR"})
 		entitytest.Call(t, w.Client(), account.Transfer, ann.ID, &accountv1.Transfer{To: bob.ID, AmountMinor: 2, Currency: "EUR"})
-		w.Settle()
+		w.Quiesce()
 		entitytest.Equal(t, entitytest.Get(t, w.Client(), account.Accounts, ann.ID), before)
 		statement := entitytest.Get(t, w.Client(), account.Statements, all.ID)
 		entitytest.Equal(t, statement.GetByCurrency()["EUR"], &accountv1.Total{AmountMinor: 5, Postings: 3})

@@ -65,7 +65,7 @@ func TestMoneyIsConserved(t *testing.T) {
 			}
 			supplied.add(randomCommand(t, w.Client(), random))
 		}
-		w.Settle()
+		w.Quiesce()
 		for id := range accounts {
 			b := entitytest.Get(t, w.Client(), account.Accounts, fmt.Sprint(id))
 			if b.GetPendingTransfers() != 0 || b.GetInFlightMinor() != 0 || b.GetAmountMinor() < 0 {

@@ -21,7 +21,7 @@ func TestStatementAddsUp(t *testing.T) {
 		} {
 			w.Emit(ann, all, p)
 		}
-		w.Settle()
+		w.Quiesce()
 
 		february := &accountv1.DayTotals{ByCurrency: map[string]*accountv1.Total{
 			"EUR": {AmountMinor: 3, Postings: 2},
@@ -63,7 +63,7 @@ func TestStatementNeverWraps(t *testing.T) {
 			{2, &accountv1.Total{AmountMinor: math.MinInt64 + 1}},
 		} {
 			w.Emit(ann, all, &accountv1.Posted{AmountMinor: step.amount, Currency: "EUR", Day: firstDay})
-			w.Settle()
+			w.Quiesce()
 			step.want.Postings = uint64(i + 1)
 			statement := entitytest.Get(t, w.Client(), account.Statements, all.ID)
 			entitytest.Equal(t, statement.GetByCurrency()["EUR"], step.want)

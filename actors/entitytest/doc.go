@@ -26,7 +26,7 @@
 // The test runs in a bubble of [testing/synctest], whose clock starts at midnight UTC on
 // 1 January 2000. It moves by [World.Advance], and while the test waits: an event takes some
 // milliseconds, and so does a call in the shuffled runs of [Explore]. As on a cluster, a call
-// returns before its events have arrived. Use [World.Settle] or client.Await.
+// returns before its events have arrived. Use [World.Quiesce] or client.Await.
 //
 // Inside the test's function do not call t.Run, t.Parallel or synctest.Wait, and use no network.
 package entitytest

@@ -194,7 +194,7 @@ func TestSeedsRepeatWithManyCallers(t *testing.T) {
 			if _, err := client.Await(t.Context(), w.Client(), account.Accounts, "3", func(b *accountv1.Balance) bool { return b.GetPendingTransfers() == 0 }); err != nil {
 				t.Fatal(err)
 			}
-			w.Settle()
+			w.Quiesce()
 			run := fmt.Sprint(time.Now().UnixNano(), entitytest.Emitted[proto.Message](w))
 			if first, again := runs[w.Seed()]; again && run != first {
 				t.Errorf("first: %s\nagain: %s", first, run)

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// settleMost ends a Settle where timers keep events flowing.
+	// settleMost ends a Quiesce where timers keep events flowing.
 	settleMost = 10 * time.Minute
 	// waitMost ends a wait for something that never comes: virtual time would run for ever.
 	waitMost = time.Hour
@@ -106,9 +106,9 @@ func (w *World) Client() *client.Client { return w.client }
 // Seed names this run. Seed the test's own random choices with it.
 func (w *World) Seed() uint64 { return w.seed }
 
-// Settle delivers events until it is quiet: all are applied, but for those that are held,
+// Quiesce delivers events until it is quiet: all are applied, but for those that are held,
 // parked, or answered "not yet" by the latest state.
-func (w *World) Settle() {
+func (w *World) Quiesce() {
 	w.t.Helper()
 	w.watchdog.Reset(waitMost)
 	for began := time.Now(); ; time.Sleep(5 * time.Millisecond) {
@@ -153,10 +153,10 @@ func (w *World) Advance(d time.Duration) {
 	if d < 0 {
 		w.t.Fatalf("Advance(%v): the clock moves only forward", d)
 	}
-	w.Settle()
+	w.Quiesce()
 	w.watchdog.Stop()
 	time.Sleep(d)
-	w.Settle()
+	w.Quiesce()
 }
 
 // Hold keeps events from reaching a kind or a sink, until release is called or the test ends.
@@ -205,14 +205,14 @@ func (w *World) Deploy(kinds func() []entity.Definer) {
 		return w.start()
 	})
 	w.do(w.network.serve)
-	w.Settle()
+	w.Quiesce()
 }
 
 // Redeliver settles, and then sends every event that was applied and every command with a key
 // once more. The test fails if that changes anything.
 func (w *World) Redeliver() {
 	w.t.Helper()
-	w.Settle()
+	w.Quiesce()
 	before, n := w.changes(), w.node.Load()
 	for _, row := range w.journal.emitted() {
 		name := laneOf(row)

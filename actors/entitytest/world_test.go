@@ -128,10 +128,10 @@ func TestSettleLeavesWhatIsNotYet(t *testing.T) {
 	entitytest.Explore(t, doing(nil), func(t *testing.T, w *entitytest.World) {
 		began := time.Now()
 		w.Emit(entity.To("other", "x"), entity.To("counter", "a"), &num{Value: -2})
-		w.Settle()
+		w.Quiesce()
 		want(t, w, "a", 0)
 		entitytest.Call(t, w.Client(), add, "a", &num{Value: 5})
-		w.Settle()
+		w.Quiesce()
 		want(t, w, "a", 3)
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("settling has moved the clock by %v", took)

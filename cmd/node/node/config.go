@@ -16,7 +16,7 @@ import (
 )
 
 // Version is the version of this program.
-const Version = "0.1.0"
+const Version = "0.2.0-dev"
 
 // Config describes one node. The zero value of an optional field means its
 // default.

@@ -27,8 +27,8 @@ type Counts struct {
 	Applied uint64
 }
 
-// Settle waits until every event has arrived. A parked lane ends the test, with its reason.
-func (c *Cluster) Settle() {
+// Quiesce waits until every event has arrived. A parked lane ends the test, with its reason.
+func (c *Cluster) Quiesce() {
 	c.tb.Helper()
 	c.settled()
 }

@@ -54,7 +54,7 @@ func TestMistakesEndTheTestWithTheirCause(t *testing.T) {
 	c := nodetest.Start(d, 1, func() []entity.Definer { return []entity.Definer{account.Account()} })
 	entitytest.Call(t, c.Client(), account.Deposit, "ann", euro)
 	for want, do := range map[string]func(){
-		`is parked: UNKNOWN_KIND: the kind "statement"`: c.Settle,
+		`is parked: UNKNOWN_KIND: the kind "statement"`: c.Quiesce,
 		`no node "n2"`:  func() { c.Kill("n2") },
 		"kill it first": func() { c.Restart("n1") },
 	} {

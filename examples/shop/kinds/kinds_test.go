@@ -48,7 +48,7 @@ func TestOneLineSoldOutReleasesTheOthers(t *testing.T) {
 		if why := rejected.Details()["why"]; why != "sold out: cups" {
 			t.Errorf("cancelled because %q", why)
 		}
-		w.Settle()
+		w.Quiesce()
 		entitytest.Equal(t, entitytest.Get(t, c, kinds.Stocks, "tea"), &shopv1.Stock{OnHand: 5})
 	})
 }
@@ -90,7 +90,7 @@ func TestDaysCloseAlsoAfterAnOutage(t *testing.T) {
 		entitytest.Call(t, c, kinds.Place, "o1", basket("tea"))
 		w.Advance(36 * time.Hour)
 		entitytest.Call(t, c, kinds.Place, "o2", basket("tea"))
-		w.Settle()
+		w.Quiesce()
 		w.Outage(72 * time.Hour)
 		second := &shopv1.Report{From: "2000-01-02", To: "2000-01-03"}
 		entitytest.Equal(t, entitytest.Ask(t, c, kinds.Report, kinds.SalesID, second), &shopv1.Totals{Cancelled: 1})

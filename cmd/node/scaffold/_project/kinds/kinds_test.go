@@ -15,7 +15,7 @@ func TestNoSeatIsSoldTwice(t *testing.T) {
 		entitytest.Call(t, cl, Offer, "hamlet", &ticketsv1.Offer{Seats: 3})
 		entitytest.Call(t, cl, Book, "hamlet", &ticketsv1.Book{Guest: "alice", Seats: 2})
 		entitytest.Rejected(t, cl, Book, "hamlet", &ticketsv1.Book{Guest: "bob", Seats: 2}, "SOLD_OUT")
-		w.Settle() // all events have arrived
+		w.Quiesce() // all events have arrived
 		if got := entitytest.Get(t, cl, Guests, "alice").Tickets; got != 2 {
 			t.Errorf("alice has %d tickets, want 2", got)
 		}
