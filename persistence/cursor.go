@@ -13,6 +13,7 @@ import (
 // as long as the view's levels are not.
 type cursor struct {
 	prefix string
+	end    string         // if set, no key from here on is looked at: many may be deleted ones
 	levels [2]levelCursor // newest first
 	file   *bolt.Cursor   // nil: the file holds nothing
 	strip  int            // length of the part of the key that the file keeps as a bucket's name
@@ -114,7 +115,7 @@ func (c *cursor) settle() bool {
 		if c.fileKey != nil && (at < 0 || string(c.fileKey) < key[c.strip:]) {
 			at, key = 2, c.prefix[:c.strip]+string(c.fileKey)
 		}
-		if at < 0 || !strings.HasPrefix(key, c.prefix) {
+		if at < 0 || !strings.HasPrefix(key, c.prefix) || c.end != "" && key >= c.end {
 			c.key, c.value = "", nil
 			return false
 		}

@@ -2,7 +2,6 @@ package persistence
 
 import (
 	"context"
-	"strings"
 	"sync"
 
 	"google.golang.org/protobuf/proto"
@@ -22,20 +21,15 @@ func (s *Store) FirstEntry(ref entity.Ref, from, to string) (e *entity.Entry, er
 
 func (v *view) firstEntry(ref entity.Ref, from, to string) (*entity.Entry, error) {
 	prefix := string(appendRef(make([]byte, 0, keyRoom), ref))
-	var value []byte
-	if rest, ok := strings.CutPrefix(to, from); ok && rest == "\x00" { // one key: a cursor would walk over the deleted ones behind it
-		value = v.get(tablesBucket, prefix+from).value
-	} else if c := v.cursor(tablesBucket, prefix); c.seek(prefix + from) {
-		from, value = c.key[len(prefix):], c.value
-	}
-	if value == nil || from >= to {
+	c := v.cursor(tablesBucket, prefix)
+	if c.end = prefix + to; !c.seek(prefix + from) {
 		return nil, nil
 	}
 	p := &recordv1.Payload{}
-	if err := proto.Unmarshal(value, p); err != nil {
+	if err := proto.Unmarshal(c.value, p); err != nil {
 		return nil, err
 	}
-	return &entity.Entry{Key: from, Type: p.GetType(), Data: p.GetData()}, nil
+	return &entity.Entry{Key: c.key[len(prefix):], Type: p.GetType(), Data: p.GetData()}, nil
 }
 
 // CountEntries counts the entries of an entity's tables, up to most.
