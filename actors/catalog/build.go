@@ -5,7 +5,10 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"slices"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
 	"writ/internal/format"
@@ -207,9 +210,12 @@ func (w *walk) next(store *persistence.Store, most int) (records []*recordv1.Rec
 	for i, e := range p.entities {
 		state, unread := stateOf(w.def, e)
 		indexed, failure := w.def.Indexed(state)
+		if unread != nil {
+			indexed, failure = keepStored(w.def, stored[i].Indexed, unread)
+		}
 		if failure != nil {
 			if w.failed++; w.failed <= 10 {
-				w.failures = append(w.failures, e.GetId()+": "+cmp.Or(unread, failure).Error())
+				w.failures = append(w.failures, e.GetId()+": "+failure.Error())
 			}
 		}
 		if !bytes.Equal(indexed, stored[i].Indexed) {
@@ -219,4 +225,24 @@ func (w *walk) next(store *persistence.Store, most int) (records []*recordv1.Rec
 		}
 	}
 	return records, err
+}
+
+// keepStored gives the index values of a state that this program cannot read. A newer one may
+// have written it, with values that are right: to call these failed would end all queries in
+// the middle of a deployment. The failure is unread if an index has no value.
+func keepStored(def *entity.Definition, stored []byte, unread error) (indexed []byte, failure error) {
+	var had, kept recordv1.Indexed
+	_ = proto.Unmarshal(stored, &had) // the store has checked it
+	for _, name := range def.Indexes() {
+		revision, _ := def.IndexRevision(name)
+		v := &recordv1.IndexValue{Name: name, Revision: revision, Failed: true}
+		if i := slices.IndexFunc(had.GetValues(), func(h *recordv1.IndexValue) bool { return h.GetName() == name && h.GetRevision() == revision }); i >= 0 {
+			v = had.GetValues()[i]
+		}
+		if kept.Values = append(kept.Values, v); v.GetFailed() {
+			failure = unread
+		}
+	}
+	indexed, err := proto.Marshal(&kept)
+	return indexed, cmp.Or(err, failure)
 }

@@ -74,11 +74,13 @@ func TestLifeOfAnIndex(t *testing.T) {
 			Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "writ.testing.v1.Act", Data: old}}},
 		}}}, must)
 		var deployed atomic.Value
-		deploy := func(index string) *Catalog {
+		deploy := func(index string, upgrade bool) *Catalog {
 			k := entity.NewKind[*testingv1.Told]("memo")
 			entity.On(k, func(*entity.Context, *testingv1.Told, *testingv1.Told) error { return nil })
-			entity.Upgrade(k, func(a *testingv1.Act) *testingv1.Told { return &testingv1.Told{Text: a.GetText()} })
-			if deployed.Store(index); index != "" {
+			if upgrade {
+				entity.Upgrade(k, func(a *testingv1.Act) *testingv1.Told { return &testingv1.Told{Text: a.GetText()} })
+			}
+			if deployed.Store(k); index != "" {
 				entity.Index(k, index, (*testingv1.Told).GetText)
 			}
 			registry, err := entity.NewRegistry(k)
@@ -86,7 +88,7 @@ func TestLifeOfAnIndex(t *testing.T) {
 			c := New(Config{
 				Registry: registry, ClusterID: func() string { return "c" }, Shards: func() uint32 { return 1 }, Format: lease.format.Load, Logger: slog.New(slog.DiscardHandler),
 				Replica: func(uint32) Replica {
-					if deployed.Load() != index {
+					if deployed.Load() != k {
 						return Replica{Store: store}
 					}
 					return Replica{Store: store, Lease: lease}
@@ -96,7 +98,7 @@ func TestLifeOfAnIndex(t *testing.T) {
 			synctest.Wait()
 			return c
 		}
-		c := deploy("text")
+		c := deploy("text", true)
 		req := &writv1.ListRequest{Selection: &writv1.Selection{Kind: "memo", Index: "text", Value: new("x")}, States: true, Consistency: writv1.Consistency_STALE}
 		if _, err := c.List(t.Context(), "t", req); err == nil || !strings.Contains(err.Error(), "writ cluster upgrade") || store.Meta().GetIndex() != 1 {
 			t.Errorf("before the upgrade: %v, %v", err, store.Meta())
@@ -104,7 +106,8 @@ func TestLifeOfAnIndex(t *testing.T) {
 		lease.format.Store(format.Catalog)
 		c.Poke()
 		synctest.Wait()
-		deploy("")
+		deploy("text", false) // as in a rolling deployment: a leader that cannot read the state
+		deploy("", true)
 		<-time.After(keepRemoved - time.Second)
 		if res, err := c.List(t.Context(), "t", req); len(res.GetEntities()) != 1 || !res.GetEntities()[0].GetState().MessageIs(&testingv1.Told{}) {
 			t.Errorf("after the upgrade: %v, %v", res, err)
