@@ -16,6 +16,9 @@ type admission struct {
 	what     string
 	callsMax int
 	bytesMax int64
+	// callsMax follows from the limit with this name and value.
+	limit      string
+	limitValue int
 
 	mu    sync.Mutex
 	calls int
@@ -40,7 +43,17 @@ func mayWait(request proto.Message) bool {
 }
 
 func newAdmission(what string, limits Limits) *admission {
-	return &admission{what: what, callsMax: limits.InFlight, bytesMax: limits.InFlightBytes}
+	return &admission{what: what, callsMax: limits.InFlight, bytesMax: limits.InFlightBytes, limit: "gateway.InFlight", limitValue: limits.InFlight}
+}
+
+// newLastingAdmission is for calls that may stay for good. They cannot fill a connection, or
+// the commands that they wait for would wait for them.
+func newLastingAdmission(what string, limits Limits) *admission {
+	a := newAdmission(what, limits)
+	if most := max(1, limits.ConnectionStreams/4*3); most < a.callsMax {
+		a.callsMax, a.limit, a.limitValue = most, "gateway.ConnectionStreams", limits.ConnectionStreams
+	}
+	return a
 }
 
 // enter admits a call or refuses it with RESOURCE_EXHAUSTED. Who is admitted
@@ -57,7 +70,7 @@ func (a *admission) take(size int64, waits int) (leave func(), err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.calls >= a.callsMax {
-		return nil, entity.Overload("gateway.InFlight", int64(a.callsMax), "%d %s are in progress on this node", a.calls, a.what)
+		return nil, entity.Overload(a.limit, int64(a.limitValue), "%d %s are in progress on this node", a.calls, a.what)
 	}
 	if a.bytes+size > a.bytesMax {
 		return nil, entity.Overload("gateway.InFlightBytes", a.bytesMax, "%d bytes of %s are in progress on this node", a.bytes, a.what)

@@ -33,7 +33,7 @@ const answerBytes = 1 << 20
 
 // NewCatalogService makes the service, with the credentials and limits of the other.
 func NewCatalogService(door *EntityService, catalog Catalog) *CatalogService {
-	return &CatalogService{door: door, catalog: catalog, lists: newAdmission("lists", door.limits), streams: newAdmission("streams of changes", door.limits)}
+	return &CatalogService{door: door, catalog: catalog, lists: newAdmission("lists", door.limits), streams: newLastingAdmission("streams of changes", door.limits)}
 }
 
 // List returns one page.

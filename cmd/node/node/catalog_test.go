@@ -292,3 +292,35 @@ func TestCatalogStreamResumes(t *testing.T) {
 		}
 	}
 }
+
+// Who waits must leave room on the connection for the calls that it waits for.
+func TestStreamsLeaveRoomForCalls(t *testing.T) {
+	t.Parallel()
+	const calls = 8
+	cl := newCluster(t, 1, func(cfg *node.Config) {
+		withMemos(nil)(cfg)
+		cfg.Limits = node.DefaultLimits()
+		cfg.Limits.Gateway.ConnectionStreams = calls
+	}).client()
+	writeMemos(t, cl, "open", "m")
+	ctx, end := context.WithCancel(t.Context())
+	var streams sync.WaitGroup
+	defer streams.Wait()
+	defer end()
+	heard := make(chan bool, 2*calls)
+	for range 2 * calls {
+		streams.Go(func() {
+			hear := sync.OnceFunc(func() { heard <- true })
+			defer hear()
+			if _, err := client.Await(ctx, cl, memos, "m", func(s memo) bool { hear(); return s.GetText() == "done" }); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	for range calls * 3 / 4 {
+		<-heard
+	}
+	wantListed(t, cl, client.ListOptions{}, "m")
+	writeMemos(t, cl, "done", "m")
+	streams.Wait()
+}
