@@ -125,7 +125,7 @@ linters:
           allow: [$gostd, writ/actors/entity$, writ/internal/, writ/persistence, writ/proto/, writ/sharding$, writ/sharding/cluster$, google.golang.org/protobuf]
         beside-the-node:
           list-mode: lax
-          files: ["**/persistence/audit/*.go", "**/persistence/backup/*.go", "**/persistence/disk/*.go", "**/actors/crashes/*.go", "**/actors/guarantee/*.go", "**/actors/operator/*.go", "**/actors/orders/*.go", "!$test"]
+          files: ["**/persistence/audit/*.go", "**/persistence/backup/*.go", "**/persistence/disk/*.go", "**/actors/catalog/*.go", "**/actors/crashes/*.go", "**/actors/guarantee/*.go", "**/actors/operator/*.go", "**/actors/orders/*.go", "!$test"]
           deny:
             - {pkg: writ/sharding/membership, desc: declare an interface here}
             - {pkg: writ/sharding/cluster, desc: declare an interface here}
