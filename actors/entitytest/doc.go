@@ -19,7 +19,7 @@
 // What a node would only log fails the test, with its cause: a handler that panics or makes
 // what it may not make, an event that is rejected or that nobody handles, a timer that fails.
 // A node tries an event eight times before it parks the lane; a world parks it at once. When
-// the test returns, the world settles, delivers everything again and audits its store.
+// the test returns, the world quiesces, delivers everything again and audits its store.
 //
 // # Time
 //

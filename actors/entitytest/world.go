@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// settleMost ends a Quiesce where timers keep events flowing.
-	settleMost = 10 * time.Minute
+	// quiesceMost ends a Quiesce where timers keep events flowing.
+	quiesceMost = 10 * time.Minute
 	// waitMost ends a wait for something that never comes: virtual time would run for ever.
 	waitMost = time.Hour
 )
@@ -120,8 +120,8 @@ func (w *World) Quiesce() {
 		if moving == nil {
 			return
 		}
-		if time.Since(began) > settleMost {
-			w.t.Fatalf("it is not quiet after %v: events are still on their way from %v to %v", settleMost, moving.Source, moving.Destination)
+		if time.Since(began) > quiesceMost {
+			w.t.Fatalf("it is not quiet after %v: events are still on their way from %v to %v", quiesceMost, moving.Source, moving.Destination)
 		}
 	}
 }
@@ -146,7 +146,7 @@ func (w *World) moving() (*persistence.LaneName, error) {
 	return nil, err
 }
 
-// Advance settles, moves the clock and settles again. Timers fire at their times on the way,
+// Advance quiesces, moves the clock and quiesces again. Timers fire at their times on the way,
 // and keys are forgotten after their window.
 func (w *World) Advance(d time.Duration) {
 	w.t.Helper()
@@ -208,7 +208,7 @@ func (w *World) Deploy(kinds func() []entity.Definer) {
 	w.Quiesce()
 }
 
-// Redeliver settles, and then sends every event that was applied and every command with a key
+// Redeliver quiesces, and then sends every event that was applied and every command with a key
 // once more. The test fails if that changes anything.
 func (w *World) Redeliver() {
 	w.t.Helper()

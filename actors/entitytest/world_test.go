@@ -123,7 +123,7 @@ func TestSinksAreSeenAndAnswered(t *testing.T) {
 	})
 }
 
-func TestSettleLeavesWhatIsNotYet(t *testing.T) {
+func TestQuiesceLeavesWhatIsNotYet(t *testing.T) {
 	t.Parallel()
 	entitytest.Explore(t, doing(nil), func(t *testing.T, w *entitytest.World) {
 		began := time.Now()
@@ -134,7 +134,7 @@ func TestSettleLeavesWhatIsNotYet(t *testing.T) {
 		w.Quiesce()
 		want(t, w, "a", 3)
 		if took := time.Since(began); took > time.Second {
-			t.Errorf("settling has moved the clock by %v", took)
+			t.Errorf("quiescing has moved the clock by %v", took)
 		}
 	})
 }

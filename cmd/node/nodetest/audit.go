@@ -30,14 +30,14 @@ type Counts struct {
 // Quiesce waits until every event has arrived. A parked lane ends the test, with its reason.
 func (c *Cluster) Quiesce() {
 	c.tb.Helper()
-	c.settled()
+	c.quiesced()
 }
 
-// Audit settles and recounts. The test fails unless each key has one effect, no event is lost
+// Audit quiesces and recounts. The test fails unless each key has one effect, no event is lost
 // or made up, and the replicas on all running nodes are equal.
 func (c *Cluster) Audit() (counts Counts) {
 	c.tb.Helper()
-	for _, s := range c.settled() {
+	for _, s := range c.quiesced() {
 		counts.Effects += s.GetEffects()
 		counts.Applied += s.GetApplied()
 		findings := slices.Concat(s.GetFindings(), s.GetLanes().GetFindings())
@@ -85,9 +85,9 @@ func shardsOf(ctx context.Context, admin nodev1.AdminServiceClient) ([]*nodev1.S
 	return status.GetShards(), err
 }
 
-// settled recounts until two rounds agree: a shard that rests may have made work in one that
+// quiesced recounts until two rounds agree: a shard that rests may have made work in one that
 // was counted before it.
-func (c *Cluster) settled() (round []*nodev1.AuditShardResponse) {
+func (c *Cluster) quiesced() (round []*nodev1.AuditShardResponse) {
 	c.tb.Helper()
 	c.eventually(func(ctx context.Context, admin nodev1.AdminServiceClient) (err error) {
 		c.tb.Helper()
