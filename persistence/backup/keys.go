@@ -51,6 +51,9 @@ func readKeys(path string) (k keys, err error) {
 	if err == nil {
 		k, err = parseKeys(string(text))
 	}
+	if errors.Is(err, os.ErrPermission) {
+		return k, fmt.Errorf("key file: %w; let user %d read it", err, os.Geteuid())
+	}
 	if err != nil {
 		return k, fmt.Errorf("key file %q: %w; \"writ backup key FILE\" makes one", path, err)
 	}

@@ -65,7 +65,11 @@ func (a *Archive) unpack(ctx context.Context, p Point, dir string, tell func(Pro
 		return nil, Content{}, err
 	}
 	if c.Key != "" && a.keys.secret[c.Key] == nil {
-		return nil, Content{}, fmt.Errorf("backup %s is encrypted: give --key-file with the secret key of %q", c.ID, c.Key)
+		how := "encrypted"
+		if len(a.keys.secret) > 0 {
+			how = "encrypted with another key"
+		}
+		return nil, Content{}, fmt.Errorf("backup %s is %s: give --key-file with the secret key of %q", c.ID, how, c.Key)
 	}
 	if missing := l.missing(c); len(missing) > 0 {
 		return nil, Content{}, fmt.Errorf("backup %s needs files that are missing or of another size: %s", c.ID, strings.Join(missing, ", "))

@@ -30,6 +30,9 @@ func (c Caps) check() error {
 	if c.Memory != 0 && c.Memory < memoryCapMin {
 		return fmt.Errorf("memory max is %d MiB: the least is %d MiB; 0 is no cap", c.Memory>>20, memoryCapMin>>20)
 	}
+	if most := max(c.Memory, c.Disk); most > 1<<60 {
+		return fmt.Errorf("a cap of %d MiB is beyond every machine: 0 is no cap", most>>20)
+	}
 	return nil
 }
 

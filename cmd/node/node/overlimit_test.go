@@ -70,6 +70,7 @@ func TestOverLimit(t *testing.T) {
 // madeByHandler are the limits of what is known only when the handler has run.
 var madeByHandler = map[string]bool{
 	"entities.State": true, "entities.Event": true, "entities.Reply": true, "entities.Rows": true, "entities.Timers": true, "entities.Record": true,
+	"entities.Entries": true, "entities.DroppedEntries": true,
 }
 
 // sizes are small limits of what is looked at in a command, or in what it makes.
@@ -77,7 +78,7 @@ func sizes() node.Limits {
 	l := node.DefaultLimits()
 	l.Entities.Command, l.Gateway.Command = 1000, 1000
 	l.Entities.State, l.Entities.Event, l.Entities.Reply, l.Entities.Record = 1000, 1000, 1000, 2000
-	l.Entities.Rows, l.Entities.Timers = 3, 3
+	l.Entities.Rows, l.Entities.Timers, l.Entities.Entries, l.Entities.DroppedEntries = 3, 3, 3, 2
 	l.Entities.Name, l.Entities.Key, l.Entities.Text = 300, 300, 100
 	return l
 }
@@ -141,6 +142,12 @@ func (l *limitWorld) act(c *entity.Context, s *wrapperspb.StringValue, cmd *wrap
 		for i := range n {
 			c.SetTimer(fmt.Sprint(i), entity.Timer{After: time.Hour, Command: &wrapperspb.StringValue{Value: "none 0"}})
 		}
+	case "entries":
+		for i := range n {
+			entity.Table[*wrapperspb.StringValue]("table").Put(c, fmt.Sprint(i), message)
+		}
+	case "delete":
+		c.Delete()
 	case "record":
 		s.Value = message.GetValue()
 		c.Emit(entity.To("nobody", "1"), message)
@@ -405,12 +412,17 @@ func limitRows() map[string]limitRow {
 			// a greater one may pass the command on.
 			return l.forwarded(l.large("a", "none", 1000))
 		}},
-		"entities.State":  {nil, over("state", 1001)},
-		"entities.Event":  {nil, over("event", 1001)},
-		"entities.Reply":  {nil, over("reply", 1001)},
-		"entities.Rows":   {nil, over("events", 4)},
-		"entities.Timers": {nil, over("timers", 4)},
-		"entities.Record": {nil, over("record", 900)},
+		"entities.State":   {nil, over("state", 1001)},
+		"entities.Event":   {nil, over("event", 1001)},
+		"entities.Reply":   {nil, over("reply", 1001)},
+		"entities.Rows":    {nil, over("events", 4)},
+		"entities.Timers":  {nil, over("timers", 4)},
+		"entities.Record":  {nil, over("record", 900)},
+		"entities.Entries": {nil, over("entries", 4)},
+		"entities.DroppedEntries": {nil, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
+			l.submit("full", "entries", 3)
+			return l.submit("full", "delete", 0)
+		}},
 		"entities.Name": {nil, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
 			if _, got := l.submit(strings.Repeat("i", 300), "none", 0); got.code != codes.OK {
 				l.t.Errorf("at the limit: %v", got)
