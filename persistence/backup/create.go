@@ -152,7 +152,7 @@ func (a *Archive) newest(ctx context.Context, o Options, meta *nodev1.MetaState)
 			m = at
 		}
 	}
-	c, err := a.resolve(ctx, m.backup, m.id)
+	c, err := a.resolve(ctx, l, m.backup, m.id)
 	switch {
 	case errors.Is(err, errDamaged), errors.Is(err, fs.ErrNotExist):
 		o.Remark(fmt.Sprintf("all shards are copied anew: %v", err))

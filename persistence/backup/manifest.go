@@ -11,6 +11,7 @@ import (
 	"io"
 	"regexp"
 	"slices"
+	"sync"
 	"time"
 
 	"writ/internal/format"
@@ -190,16 +191,42 @@ func (a *Archive) readManifest(ctx context.Context, backup, id string) (c *Cut, 
 	return c, nil
 }
 
+// readAtOnce manifests are asked for together: a day has thousands, and a bucket is far away.
+const readAtOnce = 32
+
+// backwards makes a reader of a backup's manifests that fetches those before one along with it.
+func (a *Archive) backwards(ctx context.Context, l *Listing, backup string) func(id string) (*Cut, error) {
+	cuts := slices.DeleteFunc(slices.Clone(l.cuts), func(m moment) bool { return m.backup != backup })
+	var ahead sync.Map
+	return func(id string) (*Cut, error) {
+		if c, ok := ahead.LoadAndDelete(id); ok {
+			return c.(*Cut), nil
+		}
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		end := max(0, slices.IndexFunc(cuts, func(m moment) bool { return m.id == id }))
+		for _, m := range cuts[max(0, end+1-readAtOnce):end] {
+			wg.Go(func() {
+				if c, err := a.readManifest(ctx, backup, m.id); err == nil { // else again, if it is needed
+					ahead.Store(m.id, c)
+				}
+			})
+		}
+		return a.readManifest(ctx, backup, id)
+	}
+}
+
 // resolve reads a cut with all that it needs of those before it.
-func (a *Archive) resolve(ctx context.Context, backup, id string) (*Cut, error) {
-	c, err := a.readManifest(ctx, backup, id)
+func (a *Archive) resolve(ctx context.Context, l *Listing, backup, id string) (*Cut, error) {
+	read := a.backwards(ctx, l, backup)
+	c, err := read(id)
 	if err != nil {
 		return nil, err
 	}
 	logs, seen := [][]Log{c.Logs}, map[string]bool{}
 	for at := c; at.After != ""; {
 		seen[at.ID] = true
-		if at, err = a.readManifest(ctx, backup, at.After); err != nil {
+		if at, err = read(at.After); err != nil {
 			return nil, fmt.Errorf("the archived log before %s has a gap: %w", id, err)
 		}
 		if seen[at.ID] || len(at.Shards) != len(c.Shards) {

@@ -60,7 +60,7 @@ func (a *Archive) unpack(ctx context.Context, p Point, dir string, tell func(Pro
 	if err != nil {
 		return nil, Content{}, fmt.Errorf("%q: %w", a.url, err)
 	}
-	c, err := a.resolve(ctx, m.backup, m.id)
+	c, err := a.resolve(ctx, l, m.backup, m.id)
 	if err != nil {
 		return nil, Content{}, err
 	}

@@ -28,6 +28,8 @@ const (
 	// and the time until a node has room for its next copy.
 	callFor  = 10 * time.Second
 	patience = 2 * time.Minute
+	// setbacksMost ends a step that fails late each time.
+	setbacksMost = 5
 	// keepEvery is far below keepFor, and short enough for the nodes to know their load.
 	keepEvery = 2 * time.Second
 )
@@ -114,11 +116,13 @@ func wait(ctx context.Context, d time.Duration) bool {
 }
 
 // insist repeats a step that has met passing trouble of the cluster. Its patience begins with
-// the first failure, which may come hours into a copy.
+// the first failure, which may come hours into a copy, and anew after an attempt that has
+// outlasted all time-outs: that one was at work, and has met other trouble.
 func (o Options) insist(ctx context.Context, step func() error) error {
 	pauses := backoff.ExponentialBackOff{InitialInterval: 50 * time.Millisecond, Multiplier: 2, MaxInterval: time.Second}
 	var since time.Time
-	for told := false; ; {
+	for told, setbacks := false, 0; ; {
+		began := time.Now()
 		err := step()
 		switch code := status.Code(err); {
 		case code == codes.Unimplemented:
@@ -127,6 +131,8 @@ func (o Options) insist(ctx context.Context, step func() error) error {
 			return err
 		case since.IsZero():
 			since = time.Now()
+		case time.Since(began) > 2*callFor && setbacks < setbacksMost:
+			since, told, setbacks = time.Now(), false, setbacks+1
 		case time.Since(since) > patience:
 			return err
 		case time.Since(since) > callFor/2 && !told:

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"writ/persistence"
@@ -20,12 +19,12 @@ import (
 // Source puts what is left of a cluster into an empty folder.
 type Source func(ctx context.Context, work string) (*Material, error)
 
-// Or takes the shards of which nothing is left from another source.
+// Or takes from another source the shards, and the meta state, of which that has more.
 func (s Source) Or(other Source) Source {
 	return func(ctx context.Context, work string) (*Material, error) {
 		m, err := s(ctx, work)
-		if err != nil || !slices.ContainsFunc(m.Shards, func(s Shard) bool { return s.From == "" }) {
-			return m, err
+		if err != nil {
+			return nil, err
 		}
 		spare, err := other(ctx, work)
 		if err != nil {
@@ -34,8 +33,19 @@ func (s Source) Or(other Source) Source {
 		if a, b := m.Meta.GetClusterId(), spare.Meta.GetClusterId(); a != b {
 			return nil, fmt.Errorf("the folders are of cluster %s, and the backup is of cluster %s", a, b)
 		}
+		if spare.Meta.GetVersion() > m.Meta.GetVersion() {
+			m.Meta = spare.Meta
+		}
 		for i, shard := range m.Shards {
-			if shard.From == "" {
+			ours, err := persistence.Peek(shard.File)
+			if err != nil {
+				return nil, err
+			}
+			theirs, err := persistence.Peek(spare.Shards[i].File)
+			if err != nil {
+				return nil, err
+			}
+			if shard.From == "" || theirs.GetIndex() > ours.GetIndex() {
 				m.Shards[i] = spare.Shards[i]
 			}
 		}

@@ -73,7 +73,14 @@ func TestProcessRecoveryOfAnInconsistentCut(t *testing.T) {
 	old.up("old-0")
 	old.deposits(ctx, "a", 30)
 	old.audit()
+	newer := t.TempDir()
+	old.backUp(ctx, newer)
 	old.kill("old-0")
+	for _, s := range in.cluster(t, "filled", 1).fillFolder("filled-0", "cluster", "recover", earlier, "--fill-from="+newer, "--yes").Shards {
+		if s.From == earlier {
+			t.Errorf("a folder is preferred to a newer backup: %+v", s)
+		}
+	}
 	files, err := filepath.Glob(filepath.Join(later, "shards", "*.db"))
 	must(t, err)
 	must(t, os.Remove(files[0]))

@@ -21,6 +21,7 @@ import (
 
 // restoreReport is what a restore or a recovery prints.
 type restoreReport struct {
+	Shards []struct{ From string }
 	Done   bool
 	Epoch  uint64
 	Cut    time.Time

@@ -73,7 +73,7 @@ type clusterRecoverCommand struct {
 	Folders        []string `arg:"" name:"folder" type:"path" help:"Data folders of all nodes that are left. They must be stopped, and are only read."`
 	firstNodeFlags `embed:""`
 	Yes            bool   `help:"Do it. Without this it only lists what may be missing."`
-	FillFrom       string `placeholder:"PLACE" help:"Take shards of which no folder has a replica from the newest backup there."`
+	FillFrom       string `placeholder:"PLACE" help:"Take shards from the newest backup there if the folders have no replica of them, or only an older one."`
 	KeyFile        string `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"File with the secret key of that backup."`
 	EmptyShards    bool   `help:"Let shards of which no folder has a replica begin empty."`
 }
