@@ -123,7 +123,7 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 	if id := traceID(outcome.GetTrace()); id != "" {
 		x.say(0, "Its trace is %s: it shows the time and attempt of each delivery.", id)
 	} else if outcome.GetRows() > 0 {
-		x.say(0, "It was not traced: times and attempts of confirmed deliveries are not kept.")
+		x.say(0, "It was not traced: only a trace shows when each event went from entity to entity.")
 	}
 }
 

@@ -273,3 +273,24 @@ func FuzzParseEvent(f *testing.F) {
 		}
 	})
 }
+
+func TestLaterCallsAreNotDrawnAsACommandsOwn(t *testing.T) {
+	t.Parallel()
+	to := func(id string) *nodev1.InspectedLane {
+		return &nodev1.InspectedLane{Destination: ref(id), Lane: &recordv1.Lane{Numbered: 2, Confirmed: 2}}
+	}
+	call := func(row uint64) *sinkv1.Call {
+		return &sinkv1.Call{SourceKind: "account", SourceId: "a", LaneSequence: row, EventId: fmt.Sprint(row), Status: 423, Reason: "423 Locked"}
+	}
+	by := map[string]*nodev1.InspectResponse{
+		"a": {Outgoing: []*nodev1.InspectedLane{to("b"), to("sink")}}, "b": {Outgoing: []*nodev1.InspectedLane{to("a")}},
+		"sink": {Ledger: &sinkv1.Ledger{Ended: []*sinkv1.Call{call(1), call(2)}}},
+	}
+	x := &explainer{out: &strings.Builder{}, admin: inspected{by: by}}
+	x.walk(t.Context(), ref("a"), by["a"], &recordv1.Outcome{Emitted: []*recordv1.Emitted{
+		{Kind: "account", Id: "b", LaneSequence: 1, Rows: 1}, {Kind: "account", Id: "sink", LaneSequence: 1, Rows: 1},
+	}})
+	if calls := x.way.lane(ref("a"), ref("sink")).Next; len(calls) != 1 || calls[0].Name != "1" || calls[0].Text != "the receiver answered 423 Locked" {
+		t.Errorf("%d calls, first %+v", len(calls), calls[0])
+	}
+}

@@ -57,12 +57,16 @@ func (x *explainer) call(c *sinkv1.Call) string {
 }
 
 func remarksOn(c *sinkv1.Call) (parts []string) {
+	answer, reason := fmt.Sprint(c.GetStatus()), c.GetReason()
+	if c.GetStatus() != 0 && (strings.HasPrefix(reason+" ", answer+" ") || strings.HasPrefix(reason, answer+":")) {
+		answer, reason = reason, ""
+	}
 	for _, part := range []struct {
 		applies bool
 		text    string
 	}{
-		{c.GetStatus() != 0, fmt.Sprintf("the receiver answered %d", c.GetStatus())},
-		{c.GetReason() != "", c.GetReason()},
+		{c.GetStatus() != 0, "the receiver answered " + answer},
+		{reason != "", reason},
 		{c.GetReplayed(), "the receiver knew the event already"},
 		{c.GetSettled(), "an operator has settled it"},
 		{c.GetInDoubt() && !c.GetSettled(), "it may have taken effect"},

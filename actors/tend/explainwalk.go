@@ -32,7 +32,7 @@ func (x *explainer) emitted(ctx context.Context, ref *recordv1.Ref, seen *nodev1
 	case w.waiting() > 0:
 		x.say(0, "%s downstream and may come of it.", events(w.waiting())+wait(w.waiting()))
 	case len(w.missed) > 0:
-		x.say(0, "Nothing that was looked at is waiting, but not everything could be looked at: %s.", missedText(w.missed))
+		x.say(0, "Nothing that was looked at is waiting, but not everything could be looked at: %s.", firstFew(w.missed))
 	case w.numbered != before.numbered:
 		x.say(0, "Nothing waits downstream, but events moved while this was found out: ask again.")
 	default:
@@ -43,6 +43,7 @@ func (x *explainer) emitted(ctx context.Context, ref *recordv1.Ref, seen *nodev1
 // walk follows a command's events from entity to entity.
 func (x *explainer) walk(ctx context.Context, ref *recordv1.Ref, seen *nodev1.InspectResponse, outcome *recordv1.Outcome) *walk {
 	w := &walk{seen: map[string]bool{}, lanes: map[[2]string]uint64{}}
+	own := map[*Stop]uint64{}
 	for _, e := range outcome.GetEmitted() {
 		to := &recordv1.Ref{Tenant: ref.GetTenant(), Kind: e.GetKind(), Id: e.GetId()}
 		there, err := x.admin.Inspect(ctx, &nodev1.InspectRequest{Entity: to, Source: ref})
@@ -58,6 +59,7 @@ func (x *explainer) walk(ctx context.Context, ref *recordv1.Ref, seen *nodev1.In
 		lane := open.GetLane()
 		x.say(1, "%s in its lane to %s: %s.", rowsOf(e), NameOf(to), delivered(open, last, there.GetApplied()))
 		stop := x.draw(ctx, ref, to, open, last)
+		own[stop] = last
 		stop.Maybe, stop.Via = false, cmp.Or(stop.event, events(uint64(e.GetRows())))
 		x.calls(2, stop, false, there.GetLedger(), ref, e.GetLaneSequence(), last)
 		if open == nil { // not among the lanes that are shown
@@ -66,6 +68,10 @@ func (x *explainer) walk(ctx context.Context, ref *recordv1.Ref, seen *nodev1.In
 			w.waits(ref, to, last-lane.GetConfirmed())
 		}
 		x.onward(ctx, 2, to, there, w)
+	}
+	// A walk that comes back to the command's own lanes finds later calls there.
+	for stop, last := range own {
+		stop.Next = slices.DeleteFunc(stop.Next, func(call *Stop) bool { return call.row > last })
 	}
 	return w
 }
@@ -87,12 +93,12 @@ func (w *walk) miss(format string, args ...any) {
 	}
 }
 
-// missedText names the first things that were not looked at.
-func missedText(missed []string) string {
-	if more := len(missed) - missedShown; more > 0 {
-		return fmt.Sprintf("%s; and %d more", strings.Join(missed[:missedShown], "; "), more)
+// firstFew names the beginning of a list, and counts the rest.
+func firstFew(list []string) string {
+	if more := len(list) - few; more > 0 {
+		return fmt.Sprintf("%s; and %d more", strings.Join(list[:few], "; "), more)
 	}
-	return strings.Join(missed, "; ")
+	return strings.Join(list, "; ")
 }
 
 // waits notes that events wait in a lane.
@@ -112,8 +118,8 @@ func (w *walk) waiting() (n uint64) {
 const (
 	// entitiesWalked bounds a walk.
 	entitiesWalked = 32
-	// missedShown is how much of what a walk has missed is named.
-	missedShown = 3
+	// few is how much of a list is named.
+	few = 3
 )
 
 // onward tells what an entity has emitted, whatever it came of: what is confirmed

@@ -106,7 +106,7 @@ func (o *Overview) lanes(s Survey) {
 		}
 		c := Concern{Urgent: g.State == Unknown || g.State == Parked, Lanes: g.Destination, State: g.State}
 		c.Title = fmt.Sprintf("%s%s to %s %s", s.atLeast(), count(g.Lanes, "lane"), g.Destination, g.State)
-		c.Text = fmt.Sprintf("%s%s, among them from %s: %s", events(g.Events), wait(g.Events), NameOf(g.First.Info.GetSource()), g.First.Reason())
+		c.Text = fmt.Sprintf("%s%s, among them %s", events(g.Events), wait(g.Events), g.reasons())
 		if g.State == Unknown {
 			c.Title = fmt.Sprintf("%s%s to %s of unknown outcome", s.atLeast(), count(g.Lanes, "call"), g.Destination)
 			c.Text = fmt.Sprintf("%s%s. A call that may have taken effect is not repeated until somebody settles it.", events(g.Events), wait(g.Events))

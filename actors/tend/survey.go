@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -78,7 +79,11 @@ func gather[T any](ctx context.Context, cluster *nodev1.StatusResponse, ask func
 	wg.Wait()
 	for i, err := range errs {
 		if err != nil {
-			missed = append(missed, fmt.Sprintf("shard %d: %s", shards[i].GetShard(), Plain(err.Error())))
+			name, text := fmt.Sprint("shard ", shards[i].GetShard()), Plain(err.Error())
+			if !strings.Contains(text, name+" ") {
+				text = name + ": " + text
+			}
+			missed = append(missed, text)
 		}
 	}
 	return slices.Concat(lists...), missed
@@ -89,21 +94,36 @@ type Group struct {
 	State         State
 	Destination   string
 	Lanes, Events uint64
-	First         Lane
+	// Examples has the first lane for each reason.
+	Examples []Lane
 }
 
 // Groups sums the lanes up, the worst first.
 func (s Survey) Groups() (groups []*Group) {
 	var g *Group
+	known := map[string]bool{}
 	for _, l := range s.Lanes {
 		if kind := l.Info.GetDestination().GetKind(); g == nil || g.State != l.State() || g.Destination != kind {
-			g = &Group{State: l.State(), Destination: kind, First: l}
+			g = &Group{State: l.State(), Destination: kind}
+			clear(known)
 			groups = append(groups, g)
+		}
+		if !known[l.Reason()] {
+			known[l.Reason()], g.Examples = true, append(g.Examples, l)
 		}
 		g.Lanes++
 		g.Events += l.Waiting()
 	}
 	return groups
+}
+
+// reasons names the first few.
+func (g *Group) reasons() string {
+	var list []string
+	for _, l := range g.Examples {
+		list = append(list, fmt.Sprintf("from %s: %s", NameOf(l.Info.GetSource()), l.Reason()))
+	}
+	return firstFew(list)
 }
 
 func (s Survey) atLeast() string {

@@ -28,6 +28,8 @@ type Stop struct {
 
 	// Of a row that waits: its type, and what for in full.
 	event, why string
+	// row is what a call has delivered.
+	row uint64
 }
 
 // way makes a tree of lanes, which may run in circles: each lane hangs on the first
@@ -110,7 +112,7 @@ func (x *explainer) drawRow(l *nodev1.InspectedLane, row *recordv1.Row, there *d
 func (s *Stop) call(c *sinkv1.Call, maybe bool) {
 	s.Role = "sink"
 	stop := s.next(&Stop{
-		Role: "receiver", Name: c.GetEventId(), Maybe: true, State: State(strings.ToLower(c.GetState().String())),
+		Role: "receiver", Name: c.GetEventId(), Maybe: true, row: c.GetLaneSequence(), State: State(strings.ToLower(c.GetState().String())),
 		Via: fmt.Sprintf("Row %d, %s", c.GetLaneSequence(), count(c.GetAttempts(), "attempt")), Text: strings.Join(remarksOn(c), "; "),
 	})
 	stop.Maybe = stop.Maybe && maybe

@@ -44,7 +44,7 @@ func TestABadDay(t *testing.T) {
 	b.press("account/alice")
 	b.look("entity", `"amount_minor": "489"`, "invoice-7", "opening")
 	b.press("Show its way")
-	b.look("explain-key", "Command with the key", "bank/bob", "parked", "account is locked")
+	b.look("explain-key", "Command with the key", "bank/bob", "parked", "account is locked", "on what may come of other commands")
 	b.press("Open lane")
 	b.look("lane", "account is locked", `"amount_minor": "11"`)
 	b.press("Replay…")
@@ -86,7 +86,7 @@ func TestABadDay(t *testing.T) {
 	b.await(`() => document.querySelector("main").textContent.includes("Parked 3")`)
 	bank.accept(12, 13, 14, 21, 22, 23)
 	b.press("Replay now")
-	b.look("hostile-effects", "Replayed 2 lanes", "All 4", "Parked 1", hostile)
+	b.look("hostile-effects", "Replayed 2 lanes", "All 4", "On their way", "Parked 1", hostile)
 
 	t.Log("hostile text stays text, and its event is skipped")
 	b.press("account/" + hostile)

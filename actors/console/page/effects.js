@@ -6,7 +6,7 @@ import {badge, capital, entityLink, facts, field, filters, h, heading, href, lin
 
 const meanings = {
   unknown: "A call may have taken effect. Ask its receiver, then settle it.",
-  parked: "The first event was refused. Replay it once the cause is gone, or skip it.",
+  parked: "The first waiting event was refused. Replay it once the cause is gone, or skip it.",
   paused: "An operator has stopped it, until it is resumed.",
   delayed: "It is tried again by itself, and goes on once the cause is gone.",
   waiting: "Its events are on their way.",
@@ -25,7 +25,7 @@ export const effects = {
   ],
   async body(params) {
     const {lanes, counts, more, cut, missed, pauses} = await get("lanes", params);
-    const tab = (state, n) => h("a", {href: href("effects", {...params, state}), ariaCurrent: state === params.state ? "true" : null}, `${capital(state ?? "all")} ${n}`);
+    const tab = (state, n) => h("a", {href: href("effects", {...params, state}), ariaCurrent: state === params.state ? "true" : null}, `${state === "waiting" ? "On their way" : capital(state ?? "all")} ${n}`);
     const all = (verb, state) => counts[state] > 1 && (params.state ?? state) === state && mendButton(verb, params, `${capital(verb)} all ${state}`);
     return [
       concerns(pauses),
