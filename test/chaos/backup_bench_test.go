@@ -86,7 +86,9 @@ func BenchmarkBackupCost(b *testing.B) {
 	before, _ := measure(nothing)
 	for began := time.Now(); time.Since(began) < lastBegin; {
 		var last string
-		with, seconds := measure(func() { last = backup("create", "--full", "--keep=1", "--addr", addrs[0], "--to", place, "--key-file", key) })
+		with, seconds := measure(func() {
+			last = backup("create", "--full", "--keep=1", "--addr", addrs[0], "--to", place, "--key-file", key)
+		})
 		after, _ := measure(nothing)
 		b.Logf("commands a second: %.0f before, %.0f for %.0f s with backups, %.0f after; %s", before, with, seconds, after, last)
 		got, expected, before = got+with*seconds, expected+(before+after)/2*seconds, after
