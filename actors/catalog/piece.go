@@ -59,10 +59,10 @@ func sizeOf(e *writv1.Entity) int {
 // and collecting garbage, and on a busy node a clock measures the wait for a processor.
 const (
 	lookCost   = 150 * time.Nanosecond
-	entityCost = time.Microsecond
+	entityCost = 1500 * time.Nanosecond
 	byteCost   = 3 * time.Nanosecond
 	// pieceCost is that of the call between nodes, and of confirming the leader.
-	pieceCost = 300 * time.Microsecond
+	pieceCost = time.Millisecond
 	// freeCost is about that of a read. A first page so small does not queue behind long lists.
 	freeCost = 50 * time.Microsecond
 )

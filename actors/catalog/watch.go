@@ -15,7 +15,7 @@ import (
 const (
 	// linger lies between two batches of a kind, so that a stream costs by the batch and not
 	// by the command.
-	linger = 50 * time.Millisecond
+	linger = 100 * time.Millisecond
 	// quietMost is the longest silence on a stream: proxies and clients take more for a fault.
 	quietMost = 5 * time.Second
 	// A shard that does not answer is asked every troublePause. After troubleMost the stream
