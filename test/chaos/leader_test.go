@@ -136,7 +136,8 @@ func (f *frozen) verdict(least int64) (definite int) {
 		}
 	}
 	for _, s := range f.states {
-		if s != writv1.OutcomeResponse_EXECUTED {
+		// The woken node may have a copy of the command in hand: that decides nothing.
+		if s != writv1.OutcomeResponse_EXECUTED && s != writv1.OutcomeResponse_IN_FLIGHT {
 			f.rig.t.Errorf("stale answer about a key: %s says %v of a key that was executed", f.node, s)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -194,19 +195,19 @@ type spot struct {
 }
 
 // dialer connects to this node. Once it is chosen, the others stand in for it: it may
-// stop while a verb is at work, and any node will do.
+// stop while a verb is at work, and any node will do. Each new connection goes to the next
+// one, because a frozen node still takes connections.
 func (s spot) dialer(all []spot, chosen *atomic.Bool) func(context.Context, string) (net.Conn, error) {
-	return func(ctx context.Context, _ string) (net.Conn, error) {
-		conn, err := s.dial(ctx)
-		if err == nil || !chosen.Load() {
-			return conn, err
+	var turn atomic.Int64
+	turn.Store(int64(slices.Index(all, s)))
+	return func(ctx context.Context, _ string) (conn net.Conn, err error) {
+		if !chosen.Load() {
+			return s.dial(ctx)
 		}
-		for _, other := range all {
-			if other == s {
-				continue
-			}
-			if conn, err := other.dial(ctx); err == nil {
-				return standIn{conn, other.name}, nil
+		for range all {
+			next := all[int(turn.Add(1))%len(all)]
+			if conn, err = next.dial(ctx); err == nil {
+				return standIn{conn, next.name}, nil
 			}
 		}
 		return nil, err

@@ -256,7 +256,9 @@ func rewriteEntity(t *testing.T, dir string, ref entity.Ref, change func(*record
 			return err
 		}
 		head.Hashes[0] += pairHash(recordv1.Bucket_STATE, key, after) - pairHash(recordv1.Bucket_STATE, key, before)
-		return errors.Join(state.Put(key, after), tx.Bucket([]byte("meta")).Put([]byte("head"), encoded(t, head)))
+		head.Sum = 0
+		sum := &recordv1.ShardMeta{Sum: pairHash(0, []byte("head"), encoded(t, head))} // it stands in front
+		return errors.Join(state.Put(key, after), tx.Bucket([]byte("meta")).Put([]byte("head"), slices.Concat(encoded(t, sum), encoded(t, head))))
 	})
 	if err = errors.Join(err, db.Close()); err != nil {
 		t.Fatal(err)
