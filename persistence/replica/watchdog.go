@@ -46,6 +46,15 @@ func (h *Host) watchGroups(slept time.Duration) {
 	}
 }
 
+// LogFailed reports whether the shared log has failed, which is final for this process.
+func (h *Host) LogFailed() bool {
+	if h.log == nil {
+		return false
+	}
+	failure := h.log.failure.Load()
+	return failure != nil && failure != &errLogClosed
+}
+
 func (h *Host) failAll(err error) {
 	for _, r := range h.Replicas() {
 		r.fail(err)

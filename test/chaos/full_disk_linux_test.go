@@ -8,8 +8,12 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
+
+	"writ/actors/client"
+	accountv1 "writ/proto/writ/account/v1"
 )
 
 // fill takes room on a disk until only so much is left.
@@ -80,4 +84,42 @@ func TestProcessFullDisk(t *testing.T) {
 	stop()
 	wg.Wait()
 	r.verify(w, hedge)
+}
+
+// A log that has met a full disk needs a new process. Liveness asks for one, but not before
+// it could start.
+func TestProcessFailedLogAsksForARestart(t *testing.T) {
+	beside(t)
+	const node = "n2"
+	r := prepare(t, ProcessConfig{Args: []string{"--free-min-mb", lowDiskMB, "--shards", "1"}})
+	ctx, dir := within(t, 3*time.Minute), filepath.Join(r.process.Dir(node), "log")
+	must(t, os.MkdirAll(dir, 0o750))
+	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=256m"); err != nil {
+		t.Skipf("SKIP: no disk for the log can be mounted: %v", err)
+	}
+	defer func() { must(t, syscall.Unmount(dir, syscall.MNT_DETACH)) }()
+	r.up(r.cluster.Nodes()...)
+	large := &accountv1.Deposit{AmountMinor: 1, Currency: currency, Reference: strings.Repeat("x", 4096)}
+	must(t, eventually(ctx, "the log's failure", func(ctx context.Context) error {
+		fill(t, dir, 0)
+		for range 50 {
+			_, _ = r.client.Submit(ctx, "account", "a", client.NewKey(), large, client.SubmitOptions{})
+		}
+		if _, text := Ready(ctx, r.cluster, node); !strings.Contains(text, "shared log") {
+			return errors.New(text)
+		}
+		return nil
+	}))
+	r.wantAlive(ctx, node)
+	must(t, emptyDisk(dir))
+	must(t, eventually(ctx, "the end of liveness", func(ctx context.Context) error {
+		if ok, text := get(ctx, r.cluster.Addrs(node).HTTP, "/healthz"); ok || !strings.Contains(text, `"alive":false`) {
+			return errors.New(text)
+		}
+		return nil
+	}))
+	r.kill(node)
+	r.up(node)
+	r.wantAlive(ctx, node)
+	r.audit()
 }

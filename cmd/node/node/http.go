@@ -21,12 +21,19 @@ type Readiness struct {
 	Shards  map[uint32]string `json:"shards,omitempty"`
 }
 
-// healthHandler serves health and metrics. Liveness says only that the process
-// answers: restarting a node cures neither a lost quorum nor a full disk.
-func healthHandler(readiness func() Readiness, started func() bool, registry *prometheus.Registry) http.Handler {
+// incurable reports whether only a new process helps: the shared log has failed, and there is
+// room for it. Nothing else ends liveness: a restart cures neither a lost quorum nor a full disk.
+func (n *Node) incurable() bool {
+	p := n.parts()
+	return p != nil && p.host.LogFailed() && n.disk.Reason() == ""
+}
+
+// healthHandler serves health and metrics.
+func healthHandler(readiness func() Readiness, started, incurable func() bool, registry *prometheus.Registry) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
-		writeJSON(w, http.StatusOK, map[string]bool{"alive": true})
+		ok := !incurable()
+		writeJSON(w, statusOf(ok), map[string]bool{"alive": ok})
 	})
 	mux.HandleFunc("GET /startupz", func(w http.ResponseWriter, _ *http.Request) {
 		ok := started()

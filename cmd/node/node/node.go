@@ -278,7 +278,7 @@ func (n *Node) openGateway() (err error) {
 		folders, _ := n.identity.Quarantine() // none can be counted on a disk that cannot be read
 		return float64(len(folders))
 	}))
-	return n.openWeb(healthHandler(n.Readiness, func() bool { return n.parts() != nil }, registry))
+	return n.openWeb(healthHandler(n.Readiness, func() bool { return n.parts() != nil }, n.incurable, registry))
 }
 
 // check ends the node if a part of it has ended with an error.

@@ -75,8 +75,8 @@ func (n *Node) keepServing(ctx context.Context) {
 // sayHealth names no reasons: the protocol has no room for them, /readyz does.
 func (n *Node) sayHealth() (ready bool) {
 	r := n.Readiness()
-	n.server.SetServing("", true)
-	n.server.SetServing(healthAlive, true)
+	n.server.SetServing("", !n.incurable())
+	n.server.SetServing(healthAlive, !n.incurable())
 	n.server.SetServing(healthStart, n.parts() != nil)
 	n.server.SetServing(healthReady, r.Ready)
 	n.server.SetServing(writv1.EntityService_ServiceDesc.ServiceName, r.Ready)
