@@ -385,6 +385,20 @@ func (p *Process) Resume(node string) error {
 	return err
 }
 
+// AwaitFrozen waits until a node that freezes itself has done so. It says so a moment
+// earlier, and a Resume in that moment would be lost.
+func (p *Process) AwaitFrozen(ctx context.Context, node string) error {
+	p.mu.Lock()
+	path := fmt.Sprintf("/proc/%d/stat", p.nodes[node].cmd.Process.Pid)
+	p.mu.Unlock()
+	return eventually(ctx, "the freeze of "+node, func(context.Context) error {
+		if stat, err := os.ReadFile(path); err == nil && !bytes.Contains(stat, []byte(") T ")) {
+			return errors.New("it runs")
+		}
+		return nil // without /proc nobody can tell
+	})
+}
+
 // Wipe implements [Faults].
 func (p *Process) Wipe(node string) error {
 	if p.Running(node) {

@@ -5,6 +5,7 @@ package faults_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -295,7 +296,9 @@ func (w *town) outlast(victim, account string, point fault.Name, action fault.Ac
 		again()
 	case faults.Freezes:
 		ended()
-		if err := w.nodes.Resume(victim); err != nil {
+		ctx, cancel := w.within()
+		defer cancel()
+		if err := errors.Join(w.nodes.AwaitFrozen(ctx, victim), w.nodes.Resume(victim)); err != nil {
 			w.t.Fatal(err)
 		}
 		w.ready()

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,9 +17,10 @@ func TestWhatFailsAtAChangeIsDoneAgain(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		changes := make(chan struct{})
-		done, bad := 0, 2
+		const bad = 2
+		var done atomic.Int64
 		go atChanges(ctx, func() <-chan struct{} { return changes }, func() error {
-			if done++; done <= bad {
+			if done.Add(1) <= bad {
 				return errors.New("no space left on device")
 			}
 			return nil
@@ -40,7 +42,7 @@ func TestWhatFailsAtAChangeIsDoneAgain(t *testing.T) {
 			}
 			<-time.After(step.pass)
 			synctest.Wait()
-			if done != step.want {
+			if done := int(done.Load()); done != step.want {
 				t.Fatalf("done %d times after %+v", done, step)
 			}
 		}
