@@ -10,7 +10,7 @@
 #
 # The certificate needs the names writ-node, writ and *.writ-nodes, and any other that clients
 # use. In tokens.json the backup's token has {"name": "backup", "tenant": "default", "may": ["backup"]}.
-# bucket.env sets WRIT_BACKUPS=s3://BUCKET/FOLDER and the AWS_ variables of docs/backup.md.
+# bucket.env sets WRIT_BACKUPS=s3://BUCKET/FOLDER and the AWS_ variables of "writ backup create --help".
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [nodes.yaml, backup.yaml]

@@ -1,4 +1,4 @@
-# Alerts on the guarantee of Writ. docs/operations.md says what to do about each.
+# Alerts of Writ. What to do stands in an alert's description, or in docs/operations.md.
 # Unit tests: promtool test rules deploy/prometheus/rules_test.yml
 groups:
   - name: writ-guarantee
