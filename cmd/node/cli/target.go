@@ -158,6 +158,9 @@ func (t *target) connect(ctx context.Context, probe func(context.Context, *grpc.
 				return conn, func() { _ = conn.Close() }, nil
 			}
 			_ = conn.Close()
+			if end, ok := ctx.Deadline(); ok && time.Now().After(end) {
+				<-ctx.Done() // gRPC sees the deadline before the context's timer does: blame no node
+			}
 			if status.Code(err) == codes.DeadlineExceeded && ctx.Err() == nil {
 				err = &callError{text: fmt.Sprintf("no node answers at %s: nothing came within %v", addr, probeFor), err: err}
 			}
