@@ -121,9 +121,10 @@ test-full: build ## What "make test" and "make race" leave out
 portable: ## What nodes do on macOS in place of Linux's own calls, run on Linux
 	go test -tags portable -vet=off -count=1 -timeout=10m -run 'Allocate|Lock|Map|Disk|Counts|Dev' ./internal/system ./persistence/disk ./actors/crashes ./cmd/node/node ./cmd/node/cli
 
+# Never the long forms, not at night either: they measure, and would measure the detector.
 .PHONY: race
 race: ## The concurrent packages under the race detector
-	CGO_ENABLED=1 go test -race -shuffle=on -vet=off -count=1 -parallel=8 -timeout=20m $(RACE)
+	WRIT_LONG= CGO_ENABLED=1 go test -race -shuffle=on -vet=off -count=1 -parallel=8 -timeout=20m $(RACE)
 
 .PHONY: cover
 cover: ## Test coverage by function, in coverage.out
@@ -162,7 +163,7 @@ ship: build ## Kubernetes manifests, systemd unit, packages and released modules
 	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -parallel=4 -timeout=30m . | grep -a --line-buffered -vE '^=== '
 
 # Tests that have a long form, which WRIT_LONG=1 runs.
-LONG := Browser|HotEntity|PoisonCostsOthersNothing|TimersAcrossLeaders|BrokenStoresShow|BrokenPreconditionsShow|PrometheusFiresAnAlert
+LONG := Browser|HangingLanes|HotEntity|PoisonCostsOthersNothing|TimersAcrossLeaders|BrokenStoresShow|BrokenPreconditionsShow|PrometheusFiresAnAlert
 
 # -v prints what each case did and measured. The cases that run side by side wait most of
 # the time: six of them keep two cores busy.
@@ -240,7 +241,8 @@ ci-rest: tools build ## "make ci" without "make test", for who has just run that
 	@scripts/stages 2 $(CI)
 
 # Every night the same tests have their full numbers, and there is time for chance:
-# - chaos: more rounds, longer faults, and the cases on containers
+# - chaos: more rounds, longer faults, and the cases on containers. They fill two cores:
+#   beside another stage they run out of time
 # - faults: all actions, also those that others include; 100,000 events for each connector
 # - mutants: whether the simulation notices them, too
 # - sim: thousands of worlds that nobody has seen
@@ -251,7 +253,7 @@ ci-rest: tools build ## "make ci" without "make test", for who has just run that
 .PHONY: nightly
 nightly: tools tools-servers build ## What takes longer than a change may wait: full numbers, new seeds, fuzzing
 	@WRIT_LONG=1 CHAOS_LONG=1 SIM_FIRST=$$(date +%s) SEEDS=5000 RACE='./actors/... ./persistence/... ./sharding/...' \
-	  scripts/stages 2 chaos-beside faults -mutants -sim -fuzz -ship race +chaos-alone +backup-cost +long
+	  scripts/stages 2 +chaos-beside faults -mutants -sim -fuzz -ship race +chaos-alone +backup-cost +long
 
 ## Shipping it: docs/install.md.
 

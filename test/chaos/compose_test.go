@@ -190,8 +190,8 @@ func TestComposeAddressesChange(t *testing.T) {
 	beside(t)
 	onlyLong(t)
 	r, c := startCompose(t, ComposeConfig{})
-	ctx := within(t, 5*time.Minute)
-	r.deposits(ctx, "addr-", 20)
+	// Each step has its own deadline: what Compose takes between them is not Writ's time.
+	r.deposits(within(t, time.Minute), "addr-", 20)
 	nodes := c.Nodes()
 	addresses := func() map[string]string {
 		all := map[string]string{}
@@ -231,7 +231,7 @@ func TestComposeAddressesChange(t *testing.T) {
 		after := addresses()
 		t.Logf("round %d: addresses %v, were %v; ready after %v", round, after, before, millis(time.Since(begin)))
 		before = after
-		if again := r.deposit(ctx, "addr-1", "open-addr-1", 100); !again.Replayed {
+		if again := r.deposit(within(t, time.Minute), "addr-1", "open-addr-1", 100); !again.Replayed {
 			t.Error("a key was forgotten")
 		}
 		r.awaitSettled(within(t, time.Minute), c.Nodes())

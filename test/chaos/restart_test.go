@@ -86,6 +86,7 @@ func TestProcessRestartChangesNothing(t *testing.T) {
 	money := r.balances(ctx, w.Accounts())
 
 	for round := range pick(3, 20) {
+		ctx := within(t, 2*time.Minute)
 		nodes := r.cluster.Nodes()
 		r.kill(nodes...)
 		for range random.IntN(3) {

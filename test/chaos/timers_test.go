@@ -30,7 +30,7 @@ type alarms struct {
 // leader of most shards is killed. How late they were is printed, and published by
 // the nodes.
 func TestProcessTimers(t *testing.T) {
-	beside(t)
+	pick(beside, alone)(t) // with the full number, their lateness would measure the neighbours
 	random := rand.New(rand.NewPCG(seed(t), 31))
 	r := start(t, ProcessConfig{Binary: buildAlarm(t, "")})
 	a := &alarms{rig: r, entities: pick(200, 10_000), span: pick(12*time.Second, 75*time.Second)}
