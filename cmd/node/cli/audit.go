@@ -24,7 +24,7 @@ type auditCommand struct {
 	target `embed:""`
 	Deep   bool          `help:"List the findings lane by lane, up to 1,000 lanes a shard, instead of only the first ones, and what the background auditors have found."`
 	JSON   bool          `name:"json" help:"Print one JSON object."`
-	Wait   time.Duration `default:"10s" help:"How long to wait for events in flight before counting, and for shards that elect their leader."`
+	Wait   time.Duration `default:"10s" help:"How long to wait for events in flight before counting, for shards that elect their leader, and, 3s at most, for a node that has just come back."`
 }
 
 // auditReport is the result over all shards.
@@ -120,24 +120,37 @@ func number(n uint64, one, many string) string {
 	return fmt.Sprintf("%d %s", n, many)
 }
 
-// audit counts all shards, and begins again, for as long as wait, while one of them only
-// elects its leader: a node that has just come back moves leaderships.
+// redialWithin is how long nodes may take to connect again to one that has come back. It
+// is ready before that, because replication has connections of its own.
+const redialWithin = 3 * time.Second
+
+// audit counts all shards, and waits for what a node that has just come back causes.
 func audit(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration) (*auditReport, error) {
-	var over time.Time
+	return untilComplete(ctx, wait, func() (*auditReport, error) { return recount(ctx, admin, wait) })
+}
+
+// untilComplete counts again, for as long as wait at most, while a shard only elects its
+// leader or a node is only out of reach. Never after a finding: the next count might hide it.
+func untilComplete(ctx context.Context, wait time.Duration, count func() (*auditReport, error)) (*auditReport, error) {
+	var first time.Time
 	for {
-		report, err := recount(ctx, admin, wait)
-		if err == nil || reasonOf(status.Convert(err)) != client.ReasonNotExecuted {
+		report, err := count()
+		var patience time.Duration
+		switch {
+		case err == nil && report.sound() && len(report.Unreachable) > 0:
+			patience = min(wait, redialWithin)
+		case err != nil && reasonOf(status.Convert(err)) == client.ReasonNotExecuted:
+			patience = wait
+		}
+		if first.IsZero() {
+			first = time.Now()
+		}
+		if time.Since(first) >= patience {
 			return report, err
-		}
-		if over.IsZero() {
-			over = time.Now().Add(wait)
-		}
-		if !time.Now().Before(over) {
-			return nil, err
 		}
 		select {
 		case <-ctx.Done():
-			return nil, err
+			return report, err
 		case <-time.After(200 * time.Millisecond):
 		}
 	}
