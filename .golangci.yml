@@ -74,7 +74,7 @@ linters:
             - {pkg: writ/persistence, desc: gossip decides nothing durable}
             - {pkg: writ/sharding/cluster, desc: upward import}
             - {pkg: writ/actors$, desc: upward import}
-            - {pkg: writ/actors/gateway, desc: upward import}
+            - {pkg: writ/internal/api/gateway, desc: upward import}
             - {pkg: writ/actors/client, desc: upward import}
             - {pkg: writ/actors/account, desc: upward import}
         cluster:
@@ -96,7 +96,7 @@ linters:
             - {pkg: writ/sharding/membership, desc: cmd/node joins the two}
             - {pkg: writ/sharding/cluster, desc: cmd/node joins the two}
             - {pkg: writ/actors$, desc: declare an interface here}
-            - {pkg: writ/actors/gateway, desc: upward import}
+            - {pkg: writ/internal/api/gateway, desc: upward import}
             - {pkg: writ/actors/client, desc: upward import}
             - {pkg: writ/actors/account, desc: upward import}
         actors:
@@ -106,12 +106,12 @@ linters:
             - {pkg: writ/persistence, desc: declare an interface here}
             - {pkg: writ/sharding/membership, desc: declare an interface here}
             - {pkg: writ/sharding/cluster, desc: declare an interface here}
-            - {pkg: writ/actors/gateway, desc: upward import}
+            - {pkg: writ/internal/api/gateway, desc: upward import}
             - {pkg: writ/actors/client, desc: upward import}
             - {pkg: writ/actors/account, desc: upward import}
         gateway:
           list-mode: lax
-          files: ["**/actors/gateway/*.go", "!$test"]
+          files: ["**/internal/api/gateway/*.go", "!$test"]
           deny:
             - {pkg: writ/persistence, desc: the gateway knows no storage}
             - {pkg: writ/sharding/membership, desc: the gateway knows no gossip}
@@ -121,27 +121,27 @@ linters:
             - {pkg: writ/actors/account, desc: upward import}
         restore:
           list-mode: strict
-          files: ["**/persistence/restore/*.go", "!$test"]
+          files: ["**/internal/backup/restore/*.go", "!$test"]
           allow: [$gostd, writ/actors/entity$, writ/internal/, writ/persistence, writ/proto/, writ/sharding$, writ/sharding/cluster$, google.golang.org/protobuf]
         beside-the-node:
           list-mode: lax
-          files: ["**/persistence/audit/*.go", "**/persistence/backup/*.go", "**/persistence/disk/*.go", "**/actors/catalog/*.go", "**/actors/crashes/*.go", "**/actors/guarantee/*.go", "**/actors/operator/*.go", "**/actors/orders/*.go", "!$test"]
+          files: ["**/internal/verify/*.go", "**/internal/backup/*.go", "**/internal/platform/disk/*.go", "**/internal/api/query/*.go", "**/internal/crashloop/*.go", "**/internal/admin/guarantee/*.go", "**/internal/admin/server/*.go", "**/internal/admin/auditlog/*.go", "!$test"]
           deny:
             - {pkg: writ/sharding/membership, desc: declare an interface here}
             - {pkg: writ/sharding/cluster, desc: declare an interface here}
-            - {pkg: writ/actors/gateway, desc: cmd/node brings the network}
+            - {pkg: writ/internal/api/gateway, desc: cmd/node brings the network}
         keys:
           list-mode: strict
-          files: ["**/actors/keys/*.go", "!$test"]
-          allow: [$gostd, writ/actors/gateway$, writ/internal/tlsnet$, writ/proto/, github.com/prometheus/client_golang]
+          files: ["**/internal/security/keys/*.go", "!$test"]
+          allow: [$gostd, writ/internal/api/gateway$, writ/internal/security/tlsnet$, writ/proto/, github.com/prometheus/client_golang]
         client:
           list-mode: strict
           files: ["**/actors/client/*.go", "!$test"]
           allow:
             - $gostd
             - writ/actors/entity$
-            - writ/internal/dial$
-            - writ/internal/mux$
+            - writ/internal/api/dial$
+            - writ/internal/api/mux$
             - writ/sharding$
             - writ/proto/writ/v1$
             - github.com/cenkalti/backoff/v5
@@ -150,8 +150,8 @@ linters:
             - google.golang.org/protobuf
         console-is-a-client:
           list-mode: strict
-          files: ["**/actors/console/*.go", "**/actors/tend/*.go", "!$test"]
-          allow: [$gostd, writ/actors/entity$, writ/actors/gateway$, writ/actors/sink$, writ/actors/tend$, writ/internal/userjson$, writ/proto/, google.golang.org/grpc, google.golang.org/protobuf]
+          files: ["**/internal/admin/console/*.go", "**/internal/admin/client/*.go", "!$test"]
+          allow: [$gostd, writ/actors/entity$, writ/internal/api/gateway$, writ/actors/sink$, writ/internal/admin/client$, writ/internal/userjson$, writ/proto/, google.golang.org/grpc, google.golang.org/protobuf]
         account:
           list-mode: strict
           files: ["**/actors/account/*.go", "!$test"]
@@ -171,7 +171,7 @@ linters:
           deny:
             - {pkg: writ/actors$, desc: chaos tests stay outside the process}
             - {pkg: writ/actors/entity, desc: chaos tests stay outside the process}
-            - {pkg: writ/actors/gateway, desc: chaos tests stay outside the process}
+            - {pkg: writ/internal/api/gateway, desc: chaos tests stay outside the process}
             - {pkg: writ/actors/account, desc: chaos tests stay outside the process}
             - {pkg: writ/sharding, desc: chaos tests stay outside the process}
             - {pkg: writ/persistence, desc: chaos tests stay outside the process}
@@ -215,12 +215,12 @@ linters:
           deny: [{pkg: go.opentelemetry.io, desc: "only cmd/node/node; others use internal/trace"}]
         age-in-backup:
           list-mode: lax
-          files: [$all, "!**/persistence/backup/*.go"]
-          deny: [{pkg: filippo.io/age, desc: only persistence/backup}, {pkg: github.com/robfig/cron, desc: only persistence/backup}]
+          files: [$all, "!**/internal/backup/*.go"]
+          deny: [{pkg: filippo.io/age, desc: only internal/backup}, {pkg: github.com/robfig/cron, desc: only internal/backup}]
         grpc-at-the-edge:
           list-mode: lax
-          files: [$all, "!**/actors/gateway/*.go", "!**/actors/client/*.go", "!**/actors/console/*.go", "!**/actors/tend/*.go", "!**/actors/entitytest/*.go", "!**/cmd/node/nodetest/*.go", "!**/internal/mux/*.go", "!**/persistence/backup/*.go", "!**/cmd/node/cli/*.go", "!**/cmd/node/node/*.go", "!**/proto/**", "!**/test/chaos/*.go", "!**/test/chaos/**/*.go", "!**/test/check/*.go"]
-          deny: [{pkg: google.golang.org/grpc, desc: "only actors/gateway, actors/client and cmd/node"}]
+          files: [$all, "!**/internal/api/gateway/*.go", "!**/actors/client/*.go", "!**/internal/admin/console/*.go", "!**/internal/admin/client/*.go", "!**/actors/entitytest/*.go", "!**/cmd/node/nodetest/*.go", "!**/internal/api/mux/*.go", "!**/internal/backup/*.go", "!**/cmd/node/cli/*.go", "!**/cmd/node/node/*.go", "!**/proto/**", "!**/test/chaos/*.go", "!**/test/chaos/**/*.go", "!**/test/check/*.go"]
+          deny: [{pkg: google.golang.org/grpc, desc: "only internal/api/gateway, actors/client and cmd/node"}]
         nobody:
           list-mode: lax
           files: [$all, "!**/cmd/node/*.go", "!**/cmd/node/cli/*.go", "!**/cmd/node/node/*_test.go", "!**/test/chaos/alarm/*.go", "!**/examples/piggybank/*.go", "!**/examples/checkout/*.go", "!**/examples/shop/*.go", "!**/cmd/node/nodetest/*.go"]

@@ -14,7 +14,7 @@ BENCHSTAT_VERSION          := v0.0.0-20250813145418-2f7363a06fe1
 IMAGE    ?= writ:dev
 # Packages for the race detector. Stores and replicas have their turn every night: their
 # libraries alone take minutes to compile for it. Whoever changes them: make race RACE=./persistence/...
-RACE     ?= ./actors ./internal/mux ./actors/client ./actors/gateway ./sharding/cluster ./sharding/membership
+RACE     ?= ./actors ./internal/api/mux ./actors/client ./internal/api/gateway ./sharding/cluster ./sharding/membership
 FUZZ     ?= 50000
 COUNT    ?= 10
 BENCH    ?= .
@@ -68,7 +68,7 @@ tools-servers:
 generate: tools-generate ## Generate Go code from proto/
 	bin/buf lint
 	bin/buf generate
-	go run ./cmd/protogen cmd/node/scaffold/_project/proto
+	go run ./cmd/protogen internal/scaffold/_project/proto
 
 .PHONY: check-generate
 check-generate: tools-generate ## Fail if the generated code in git is not what proto/ says
@@ -119,7 +119,7 @@ test-full: build ## What "make test" and "make race" leave out
 
 .PHONY: portable
 portable: ## What nodes do on macOS in place of Linux's own calls, run on Linux
-	go test -tags portable -vet=off -count=1 -timeout=10m -run 'Allocate|Lock|Map|Disk|Counts|Dev' ./internal/system ./persistence/disk ./actors/crashes ./cmd/node/node ./cmd/node/cli
+	go test -tags portable -vet=off -count=1 -timeout=10m -run 'Allocate|Lock|Map|Disk|Counts|Dev' ./internal/platform/system ./internal/platform/disk ./internal/crashloop ./cmd/node/node ./cmd/node/cli
 
 # Never the long forms, not at night either: they measure, and would measure the detector.
 .PHONY: race

@@ -16,14 +16,14 @@ import (
 
 // activation is the live actor of one entity in one term.
 type activation struct {
-	rt    *Runtime
-	shard *shard
-	lease Lease
-	entry *entry
-	ref   entity.Ref
-	name  *recordv1.Ref      // ref, shared by all its records
-	def   *entity.Definition // nil: the kind is not defined here
-	self  *actor.PID
+	rt         *Runtime
+	shard      *shard
+	leadership Leadership
+	entry      *entry
+	ref        entity.Ref
+	name       *recordv1.Ref      // ref, shared by all its records
+	def        *entity.Definition // nil: the kind is not defined here
+	self       *actor.PID
 
 	// What the next message works on: ahead of what is committed.
 	current  snapshot
@@ -68,15 +68,15 @@ const (
 	breaking
 	// leaving: the gate sends no more. Next: over.
 	leaving
-	// revoked: the lease has ended. Next: over.
+	// revoked: the leadership has ended. Next: over.
 	revoked
 	// over: the gate has been told that nothing is in flight.
 	over
 )
 
-func newActivation(rt *Runtime, s *shard, lease Lease, e *entry) *activation {
+func newActivation(rt *Runtime, s *shard, leadership Leadership, e *entry) *activation {
 	return &activation{
-		rt: rt, shard: s, lease: lease, entry: e, ref: e.ref, name: toRef(e.ref),
+		rt: rt, shard: s, leadership: leadership, entry: e, ref: e.ref, name: toRef(e.ref),
 		def:      rt.cfg.Registry.Kind(e.ref.Kind),
 		announce: e.starting,
 	}
@@ -145,7 +145,7 @@ func (a *activation) start(c actor.Context) {
 		a.breakOff()
 	}
 	if a.announce {
-		a.tellGate(&loaded{a.entry})
+		a.tellShardActor(&loaded{a.entry})
 	}
 }
 
@@ -205,7 +205,7 @@ func (r *Runtime) errUnread(err error) *entity.Error {
 // take does one piece of work.
 func (a *activation) take(c *call) {
 	switch {
-	case a.lease.Context().Err() != nil || a.phase == revoked || a.phase == over:
+	case a.leadership.Context().Err() != nil || a.phase == revoked || a.phase == over:
 		c.refuse(notLeading(a.rt.cfg.Node, a.shard.number))
 		return
 	case a.unread != nil:
@@ -238,15 +238,15 @@ func (a *activation) take(c *call) {
 	}
 }
 
-func (a *activation) bounce(c *call) { a.tellGate(&bounced{a.entry, c}) }
+func (a *activation) bounce(c *call) { a.tellShardActor(&bounced{a.entry, c}) }
 
-func (a *activation) tellGate(message any) { a.rt.send(a.shard.gate, message) }
+func (a *activation) tellShardActor(message any) { a.rt.send(a.shard.shardActor, message) }
 
 // breakOff has the activation take no more work. What is in flight goes on.
 func (a *activation) breakOff() {
 	if a.phase == active {
 		a.phase = breaking
-		a.tellGate(&broken{a.entry})
+		a.tellShardActor(&broken{a.entry})
 	}
 }
 
@@ -259,11 +259,11 @@ func (a *activation) retire() {
 	case a.queue.empty() && len(a.waits) == 0 && len(a.outCalls) == 0 && a.entry.relaying.Load() == 0:
 		a.phase, a.idle = leaving, true
 	default:
-		a.tellGate(&busy{a.entry})
+		a.tellShardActor(&busy{a.entry})
 	}
 }
 
-// revoke ends the activation with its lease.
+// revoke ends the activation with its leadership.
 func (a *activation) revoke(now bool) {
 	if a.phase == over {
 		return
@@ -298,5 +298,5 @@ func (a *activation) leave() {
 	}
 	a.waits = nil
 	a.phase = over
-	a.tellGate(&finished{entry: a.entry, idle: a.idle, rows: a.entry.relaying.Load() > 0, failed: a.unread != nil || a.out.fails})
+	a.tellShardActor(&finished{entry: a.entry, idle: a.idle, rows: a.entry.relaying.Load() > 0, failed: a.unread != nil || a.out.fails})
 }

@@ -65,8 +65,8 @@ func TestOverload(t *testing.T) {
 	limits := actors.DefaultLimits()
 	limits.ShardCalls, limits.EntityCalls, limits.Proposals = 6, 3, 5
 	w := newWorld(t, worldConfig{change: func(c *actors.Config) { c.Limits = limits }})
-	lease := w.leases[0]
-	lease.hold()
+	leadership := w.leaderships[0]
+	leadership.hold()
 	var calls []<-chan result
 	fill := func(id string, n, want int) {
 		for i := range n {
@@ -90,7 +90,7 @@ func TestOverload(t *testing.T) {
 	go func() { _, _ = w.readWith(ref("counter", "c"), nil) }()
 	w.held(0, 6)
 	refused("d", "shard")
-	lease.release()
+	leadership.release()
 	for _, call := range calls {
 		if r := <-call; r.err != nil {
 			t.Error(r.err)
@@ -173,7 +173,7 @@ func TestCrowdedAtTheFrontDoor(t *testing.T) {
 		wrap:   func(s actors.Store) actors.Store { return stuckGate{s, hold, held} },
 	})
 	a := ref("counter", "a")
-	w.leases[0].hold()
+	w.leaderships[0].hold()
 	first := w.later(submitted{ref: a, key: "first", command: &num{Value: 1}})
 	w.held(0, 1)
 	refused := func() {
@@ -186,7 +186,7 @@ func TestCrowdedAtTheFrontDoor(t *testing.T) {
 	refused()
 	other := w.later(submitted{ref: ref("counter", "b"), key: "k", command: &num{Value: 1}})
 	hold <- struct{}{}
-	w.leases[0].release()
+	w.leaderships[0].release()
 	for _, call := range []<-chan result{first, other} {
 		if r := <-call; r.err != nil {
 			t.Error(r.err)
@@ -218,7 +218,7 @@ func TestCrowdedEndsWithItsTerm(t *testing.T) {
 		wantReason(t, err, entity.Overloaded)
 	}
 	w.lead(0)
-	w.metrics.until(t, func() bool { // the gate learns of its new lease by a message
+	w.metrics.until(t, func() bool { // the gate learns of its new leadership by a message
 		_, err := w.submit(submitted{ref: a, key: "next", command: &num{Value: 1}})
 		return err == nil
 	})
@@ -260,7 +260,7 @@ func TestCallerLeaves(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{})
 	e := ref("counter", "a")
-	w.leases[0].hold()
+	w.leaderships[0].hold()
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() {
@@ -272,7 +272,7 @@ func TestCallerLeaves(t *testing.T) {
 	if err := <-ended; !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
-	w.leases[0].release()
+	w.leaderships[0].release()
 	if answer := w.must(e, "k", &num{Value: 1}); !answer.GetReplayed() {
 		t.Error("executed again")
 	}

@@ -32,7 +32,7 @@ type laneAnswer struct {
 }
 
 // DeliverBatch takes rows of many lanes for a shard that this node leads, and answers
-// as a [Courier] does. Answers reflect committed state only. It is safe for concurrent
+// as a [Transport] does. Answers reflect committed state only. It is safe for concurrent
 // use.
 func (r *Runtime) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(lane int, answer *nodev1.DeliverResponse, err error)) error {
 	answers := make(chan laneAnswer, len(req.GetLanes()))
@@ -96,7 +96,7 @@ func (r *Runtime) handBatch(ctx context.Context, req *nodev1.DeliverBatchRequest
 	if r.shards[s.number] != s { // dropped meanwhile, and its counts with it
 		return nil, r.errNoReplica(s.number)
 	}
-	r.send(s.gate, b) // under the lock: a gate that ends has got all its calls
+	r.send(s.shardActor, b) // under the lock: a gate that ends has got all its calls
 	return s, nil
 }
 
@@ -119,7 +119,7 @@ func (r *Runtime) admitDelivery(s *shard, c *call, lane *nodev1.DeliverRequest) 
 }
 
 // takeBatch routes deliveries to their activations, neighbours for one entity together.
-func (g *gate) takeBatch(c actor.Context, b *batch) {
+func (g *shardActor) takeBatch(c actor.Context, b *batch) {
 	if !g.leads() {
 		b.refused = g.refusal()
 	}
@@ -190,7 +190,7 @@ func (a *activation) gather(p *proposal, size int) {
 }
 
 // sharedRecord is the commit that still takes events. It is the last in the queue and
-// not with the lease yet: it goes there before any other proposal, and when the turn ends.
+// not with the leadership yet: it goes there before any other proposal, and when the turn ends.
 type sharedRecord struct {
 	proposal *proposal // nil: none
 	bytes    int       // without the state, at most

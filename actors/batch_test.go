@@ -111,7 +111,7 @@ func TestEventsShareARecord(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 				w := newWorld(t, worldConfig{kinds: []entity.Definer{kind("b", hooks{event: consumer}), kind("c", hooks{})}, change: tt.change})
 				var records atomic.Int64
-				w.leases[0].fail(func(*recordv1.Record) (error, bool) { records.Add(1); return nil, true })
+				w.leaderships[0].fail(func(*recordv1.Record) (error, bool) { records.Add(1); return nil, true })
 				for range 2 { // the second copy has no effect
 					events := uint64(0)
 					err := w.rt.DeliverBatch(t.Context(), batchTo(t, tt.lanes...), func(i int, answer *nodev1.DeliverResponse, err error) {
@@ -147,7 +147,7 @@ func TestRowsShareBatchesAndConfirmations(t *testing.T) {
 				return w.rt.DeliverBatch(ctx, req, answered)
 			})
 		}})
-		w.leases[0].fail(func(rec *recordv1.Record) (error, bool) {
+		w.leaderships[0].fail(func(rec *recordv1.Record) (error, bool) {
 			if rec.GetLane() != nil {
 				confirmations.Add(1)
 			}
@@ -293,7 +293,7 @@ func TestChangeInTheMiddleOfABatch(t *testing.T) {
 func TestCloseInTheMiddleOfABatch(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		w := newSkipped(t)
-		w.leases[0].holdOnly(func(rec *recordv1.Record) bool {
+		w.leaderships[0].holdOnly(func(rec *recordv1.Record) bool {
 			return rec.GetLane() != nil || rec.GetCommit().GetEntity().GetId() == "2"
 		})
 		w.world.must(w.a, "k", &text{Value: "x/1 x/2 x/2"})
@@ -305,7 +305,7 @@ func TestCloseInTheMiddleOfABatch(t *testing.T) {
 		synctest.Wait()
 		w.rt.Drop(0)
 		wantReason(t, <-changed, entity.OutcomeUnknown)
-		w.leases[0].end(nil)
+		w.leaderships[0].end(nil)
 		w.must(w.rt.Open(0, w.stores[0]))
 		wantReason(t, w.rt.DeliverBatch(t.Context(), batchTo(t, []int64{1}), nil), entity.NotExecuted)
 		w.lead(0)

@@ -14,11 +14,11 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// empty is a store without content, instant a lease that commits at once: what
+// empty is a store without content, instant a leadership that commits at once: what
 // remains is the way through front door, gate and activation.
 type (
 	empty   struct{ actors.Store }
-	instant struct{ *lease }
+	instant struct{ *leadership }
 )
 
 func (empty) Entity(entity.Ref) (*recordv1.EntityRecord, error) { return nil, nil }
@@ -75,7 +75,7 @@ func BenchmarkCommand(b *testing.B) {
 				b.Fatal(err)
 			}
 			w := newWorld(b, worldConfig{})
-			rt.Lead(0, instant{w.leases[0]})
+			rt.Lead(0, instant{w.leaderships[0]})
 			var n atomic.Int64
 			b.ReportAllocs()
 			b.ResetTimer()

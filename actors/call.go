@@ -168,7 +168,7 @@ func (r *Runtime) hand(number uint32, c *call) (*shard, error) {
 	if err := r.countIn(s, &s.calls, c); err != nil {
 		return nil, err
 	}
-	r.send(s.gate, c) // under the lock: a gate that ends has got all its calls
+	r.send(s.shardActor, c) // under the lock: a gate that ends has got all its calls
 	return s, nil
 }
 

@@ -171,7 +171,7 @@ func (a *activation) join(c *call, s *submit, p *proposal) {
 		case same:
 			c.refuse(err)
 		default:
-			c.refuse(ownless(err))
+			c.refuse(asNotExecuted(err))
 		}
 	})
 }
@@ -261,9 +261,9 @@ func (a *activation) admit(s *submit) error {
 	return a.room()
 }
 
-// room checks that the lease has room for one more record.
+// room checks that the leadership has room for one more record.
 func (a *activation) room() error {
-	records, bytes := a.lease.Load()
+	records, bytes := a.leadership.Load()
 	if most := a.rt.cfg.Limits.Proposals; records >= most {
 		return overloaded(bound{"Proposals", int64(most)}, "shard %d has too many records in flight", a.shard.number)
 	}
@@ -292,9 +292,9 @@ func (a *activation) decide(c *call, s *submit) {
 	if !s.handler.AtLeastOnce && !s.issuedAt.IsZero() {
 		accepted = a.accepted(accepted, nanos(s.issuedAt))
 	}
-	hand := commandInHand(a.ref, s.id.commandType, s.id.key)
+	hand := commandEntry(a.ref, s.id.commandType, s.id.key)
 	if s.handler.AtLeastOnce { // nothing else tells one that ends the process from those that do not
-		hand = callInHand(commandHand, a.ref, s.id.commandType, s.fingerprint)
+		hand = callEntry(commandPrefix, a.ref, s.id.commandType, s.fingerprint)
 	}
 	if n := a.rt.cfg.Hands.Crashes(hand); n >= a.rt.cfg.MaxCrashes {
 		a.refuseForGood(c, entity.Errorf(entity.HandlerPanic, "processes of the cluster have ended %d times while they ran the command's handler: it is not run again until an operator allows it (writ crashes forget)", n))
@@ -315,7 +315,7 @@ func (a *activation) decide(c *call, s *submit) {
 	} else if result.GetDecision() == recordv1.Outcome_REJECTED { // nothing to store: an answer without a record
 		result.Version--
 		endSpan(span, nil)
-		a.barrier(func(err error) { a.finish(c, s, key, result, ownless(err)) })
+		a.barrier(func(err error) { a.finish(c, s, key, result, asNotExecuted(err)) })
 		return
 	}
 	if size := proto.Size(commit); size > a.rt.cfg.Limits.Record {
@@ -335,8 +335,8 @@ func (a *activation) decide(c *call, s *submit) {
 	a.advance(p)
 }
 
-// emittedMost bounds the lanes that an outcome names: it is kept for a whole window.
-const emittedMost = 8
+// maxEmitted bounds the lanes that an outcome names: it is kept for a whole window.
+const maxEmitted = 8
 
 // emitted is what an outcome tells of a command's rows. A command numbers the rows
 // of each lane one after the other.
@@ -347,7 +347,7 @@ func emitted(rows []*recordv1.Row) (n uint32, lanes []*recordv1.Emitted) {
 		switch {
 		case i >= 0:
 			lanes[i].Rows++
-		case len(lanes) == emittedMost:
+		case len(lanes) == maxEmitted:
 			return uint32(len(rows)), nil
 		default:
 			lanes = append(lanes, &recordv1.Emitted{Kind: to.GetKind(), Id: to.GetId(), LaneSequence: row.GetLaneSequence(), Rows: 1})
@@ -363,7 +363,7 @@ func (a *activation) fillKey(key *recordv1.Key, s *submit) {
 }
 
 // expiry is the log time until which a key that is stored now is remembered.
-func (a *activation) expiry() int64 { return expiry(a.lease.LogTime(), a.rt.cfg.window(a.def)) }
+func (a *activation) expiry() int64 { return expiry(a.leadership.LogTime(), a.rt.cfg.window(a.def)) }
 
 // windowSlices is the number of slices of a window whose keys are forgotten
 // together.
@@ -410,11 +410,11 @@ func (a *activation) undecided(c *call, err error, span trace.Span) {
 
 // refuseForGood is the refusal of a command of which the client is told that nothing
 // was executed under its key, so that it may send another one. It waits until what it rests on is committed and the
-// lease is known to hold: under another leader the key may have been executed.
+// leadership is known to hold: under another leader the key may have been executed.
 func (a *activation) refuseForGood(c *call, err error) {
 	a.barrier(func(earlier error) {
 		if earlier != nil {
-			err = ownless(earlier)
+			err = asNotExecuted(earlier)
 		}
 		c.refuse(err)
 	})

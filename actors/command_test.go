@@ -78,7 +78,7 @@ func TestOneKeyAtOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{})
 	e := ref("counter", "a")
-	w.leases[0].hold()
+	w.leaderships[0].hold()
 	var calls []<-chan result
 	for range 50 {
 		calls = append(calls, w.later(submitted{ref: e, key: "k", command: &num{Value: 1}}))
@@ -88,7 +88,7 @@ func TestOneKeyAtOnce(t *testing.T) {
 		go func() { _, _ = w.readWith(e, nil) }()
 	}
 	w.held(0, 6)
-	w.leases[0].release()
+	w.leaderships[0].release()
 	executed := 0
 	for _, call := range calls {
 		r := <-call
@@ -108,7 +108,7 @@ func TestInFlight(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{})
 	e := ref("counter", "a")
-	w.leases[0].hold()
+	w.leaderships[0].hold()
 	first := w.later(submitted{ref: e, key: "k", command: &num{Value: 1}})
 	w.held(0, 1)
 	_, err := w.submit(submitted{ref: e, key: "k", command: &num{Value: 1}, change: func(r *writv1.SubmitRequest) { r.NoWait = true }})
@@ -122,7 +122,7 @@ func TestInFlight(t *testing.T) {
 		t.Fatalf("answered before the record: %v", r.err)
 	default:
 	}
-	w.leases[0].release()
+	w.leaderships[0].release()
 	wantReason(t, (<-reused).err, entity.KeyReused)
 	if r := <-first; r.err != nil {
 		t.Error(r.err)
@@ -138,8 +138,8 @@ func TestPipelining(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{})
 	e := ref("counter", "a")
-	lease := w.leases[0]
-	lease.hold()
+	leadership := w.leaderships[0]
+	leadership.hold()
 	var calls []<-chan result
 	for i := range 20 {
 		calls = append(calls, w.later(submitted{ref: e, key: fmt.Sprint(i), command: &num{Value: 1}}))
@@ -152,7 +152,7 @@ func TestPipelining(t *testing.T) {
 		default:
 		}
 	}
-	lease.release()
+	leadership.release()
 	for i, call := range calls {
 		r := <-call
 		if r.err != nil || unpack(t, r.answer.GetReply()) != int64(i+1) || r.answer.GetVersion() != uint64(i+1) {
@@ -166,11 +166,11 @@ func TestFailedRecord(t *testing.T) {
 	unknown := entity.Errorf(entity.OutcomeUnknown, "lost")
 	refused := entity.Errorf(entity.NotExecuted, "refused")
 	tests := []struct {
-		name    string
-		verdict error
-		applied bool
-		want    entity.Reason
-		value   int64 // in the end, when all keys were tried again
+		name         string
+		commitResult error
+		applied      bool
+		want         entity.Reason
+		value        int64 // in the end, when all keys were tried again
 	}{
 		{"not executed", refused, false, entity.NotExecuted, 4},
 		{"unknown, and not applied", unknown, false, entity.OutcomeUnknown, 4},
@@ -181,12 +181,12 @@ func TestFailedRecord(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			w := newWorld(t, worldConfig{})
 			e := ref("counter", "a")
-			lease := w.leases[0]
+			leadership := w.leaderships[0]
 			w.must(e, "0", &num{Value: 1})
-			lease.hold()
-			lease.fail(func(rec *recordv1.Record) (error, bool) {
+			leadership.hold()
+			leadership.fail(func(rec *recordv1.Record) (error, bool) {
 				if string(rec.GetCommit().GetKey().GetKey()) == "1" {
-					return tt.verdict, tt.applied
+					return tt.commitResult, tt.applied
 				}
 				return nil, true
 			})
@@ -198,7 +198,7 @@ func TestFailedRecord(t *testing.T) {
 			late := w.later(submitted{ref: e, key: "1", command: &num{Value: 7}}) // reuse, in flight
 			go func() { _, _ = w.readWith(e, nil) }()
 			w.held(0, 4)
-			lease.release()
+			leadership.release()
 			wantReason(t, (<-calls[0]).err, tt.want)
 			err := (<-late).err // or its turn came later and found the key stored
 			if r := entity.ReasonOf(err); r != entity.NotExecuted && r != entity.OutcomeUnknown && (r != entity.KeyReused || !tt.applied) {
@@ -210,7 +210,7 @@ func TestFailedRecord(t *testing.T) {
 					t.Errorf("a later record: %v", err)
 				}
 			}
-			lease.fail(nil)
+			leadership.fail(nil)
 			for i := range 4 {
 				w.must(e, fmt.Sprint(i), &num{Value: 1})
 			}
@@ -305,12 +305,12 @@ func TestPanicAmongOthers(t *testing.T) {
 		panic("no")
 	}})}})
 	e := ref("counter", "a")
-	w.leases[0].hold()
+	w.leaderships[0].hold()
 	before := w.later(submitted{ref: e, key: "before", command: &num{Value: 1}})
 	w.held(0, 1)
 	panics := w.later(submitted{ref: e, key: "panic", command: &text{}})
 	after := w.later(submitted{ref: e, key: "after", command: &num{Value: 1}})
-	w.must2(ref("counter", "b"), w.leases[0])
+	w.must2(ref("counter", "b"), w.leaderships[0])
 	if r := <-before; r.err != nil {
 		t.Error(r.err)
 	}
@@ -333,22 +333,22 @@ func TestPanicAmongOthers(t *testing.T) {
 	}
 }
 
-// A leader whose lease ends cannot know that nothing is stored: its successor may have
+// A leader whose leadership ends cannot know that nothing is stored: its successor may have
 // executed the key.
 func TestPanicWithoutLease(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{kinds: []entity.Definer{kind("counter", hooks{command: func(*entity.Context, *num, string) error {
 		panic("no")
 	}})}})
-	w.leases[0].hold()
+	w.leaderships[0].hold()
 	panics := w.later(submitted{ref: ref("counter", "a"), key: "panic", command: &text{}})
 	w.held(0, 1)
-	w.leases[0].end(nil)
+	w.leaderships[0].end(nil)
 	wantReason(t, (<-panics).err, entity.NotExecuted)
 }
 
 // must2 submits to another entity of a held shard and lets everything go.
-func (w *world) must2(other entity.Ref, l *lease) {
+func (w *world) must2(other entity.Ref, l *leadership) {
 	w.t.Helper()
 	done := w.later(submitted{ref: other, key: "k", command: &num{Value: 1}})
 	w.held(0, 2)
@@ -480,13 +480,13 @@ func executedOnce(t *testing.T, first, second time.Duration) {
 	case err != nil:
 		t.Fatal(err)
 	}
-	w.leases[0].end(nil)
+	w.leaderships[0].end(nil)
 	offset.Store(int64(second))
 	w.lead(0)
 	if answer, err := w.submit(s); err != nil || !answer.GetReplayed() || answer.GetAcceptedAt().AsTime().Before(issued) {
 		t.Errorf("a stored key: %v, %v", answer, err)
 	}
-	w.leases[0].jump.Store(int64(48 * time.Hour))
+	w.leaderships[0].jump.Store(int64(48 * time.Hour))
 	w.metrics.until(t, func() bool { return w.stores[0].ExpiredThrough() != 0 })
 	_, err := w.submit(s)
 	wantReason(t, err, entity.Expired)
@@ -531,7 +531,7 @@ func TestExpiredOnlyWhenRight(t *testing.T) {
 			issuedNow := func(r *writv1.SubmitRequest) { r.IssuedAt = timestamppb.Now() }
 			first := submitted{ref: e, key: "k", command: &num{Value: 1}, change: func(r *writv1.SubmitRequest) { r.IssuedAt = timestamppb.New(begun) }}
 			// Both are taken before either is committed: nothing can be forgotten yet.
-			w.leases[0].hold()
+			w.leaderships[0].hold()
 			executed := w.later(first)
 			w.held(0, 1)
 			cancel := &writv1.OutcomeRequest{
@@ -544,7 +544,7 @@ func TestExpiredOnlyWhenRight(t *testing.T) {
 				cancelled <- err
 			}()
 			w.held(0, 2)
-			w.leases[0].release()
+			w.leaderships[0].release()
 			if err := cmp.Or((<-executed).err, <-cancelled); err != nil {
 				t.Fatal(err)
 			}
@@ -600,12 +600,12 @@ func (*takes) Count(string) bool  { return false }
 // could not be told from the others of its type, which take its count away.
 func TestKeylessCommandInHand(t *testing.T) {
 	t.Parallel()
-	hands := &takes{}
-	w := newWorld(t, worldConfig{change: func(c *actors.Config) { c.Hands = hands }})
+	journal := &takes{}
+	w := newWorld(t, worldConfig{change: func(c *actors.Config) { c.Hands = journal }})
 	for _, value := range []bool{true, false, true} {
 		w.must(ref("counter", "a"), "", &flag{Value: value})
 	}
-	if n := hands.names; len(n) != 3 || n[0] == n[1] || n[0] != n[2] || !actors.ClientsCall(n[0]) {
+	if n := journal.names; len(n) != 3 || n[0] == n[1] || n[0] != n[2] || !actors.ClientsCall(n[0]) {
 		t.Errorf("in hand were %q", n)
 	}
 }

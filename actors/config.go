@@ -41,8 +41,8 @@ type Config struct {
 	// Clock is the wall clock by which commands are accepted and timers fire. Nil:
 	// time.Now. Clocks of nodes and of clients may differ, and be set.
 	Clock func() time.Time
-	// Courier carries events.
-	Courier Courier
+	// Transport carries events.
+	Courier Transport
 	// HoldBack is asked before a lane's rows are taken; its error is trouble for that
 	// lane. Nil takes all.
 	HoldBack func(lane *nodev1.DeliverRequest) error
@@ -89,8 +89,8 @@ type Config struct {
 	Shed   func() bool
 	// Freshness is told by STALE reads. Nil: zero values.
 	Freshness Freshness
-	// Hands may be nil: then nothing is known of what has ended the process.
-	Hands Hands
+	// InFlightJournal may be nil: then nothing is known of what has ended the process.
+	Hands InFlightJournal
 	// Metrics may be nil.
 	Metrics Metrics
 	// Tracer may be nil: then nothing is traced.
@@ -141,7 +141,7 @@ func (c Config) withDefaults() Config {
 	set(&c.Patience, 10*time.Second)
 	set(&c.Passivation, 5*time.Minute)
 	if c.Hands == nil {
-		c.Hands = noHands{}
+		c.Hands = noJournal{}
 	}
 	if c.Metrics == nil {
 		c.Metrics = noMetrics{}

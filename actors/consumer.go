@@ -139,7 +139,7 @@ func (a *activation) deliver(c *call, d *delivery) {
 		}
 	}
 	d.lane = s
-	a.settled(func(err error) { a.confirm(c, d, &nodev1.DeliverResponse{}, ownless(err)) })
+	a.settled(func(err error) { a.confirm(c, d, &nodev1.DeliverResponse{}, asNotExecuted(err)) })
 }
 
 // putOff answers a delivery that got no further than its i-th row. If the row's handler asks
@@ -150,7 +150,7 @@ func (a *activation) putOff(c *call, d *delivery, i int, err error) {
 		c.refuse(err)
 		return
 	}
-	a.settled(func(err error) { a.confirm(c, d, &nodev1.DeliverResponse{}, ownless(err)) })
+	a.settled(func(err error) { a.confirm(c, d, &nodev1.DeliverResponse{}, asNotExecuted(err)) })
 }
 
 // confirm answers with what is committed.
@@ -178,7 +178,7 @@ func (a *activation) gap(c *call, d *delivery) {
 	a.barrier(func(err error) {
 		switch {
 		case err != nil:
-			c.refuse(ownless(err))
+			c.refuse(asNotExecuted(err))
 		case a.phase != active:
 			a.bounce(c)
 		case !d.again:
@@ -198,7 +198,7 @@ func (a *activation) refuseRow(c *call, d *delivery, sequence uint64, refusal *n
 		if s, unread := a.source(d.source); unread == nil && s.applied >= sequence {
 			answer.Refusal = nil // another try of the same row was taken meanwhile
 		}
-		a.confirm(c, d, answer, ownless(err))
+		a.confirm(c, d, answer, asNotExecuted(err))
 	})
 }
 
@@ -208,7 +208,7 @@ func (a *activation) apply(s *source, row *recordv1.Row, span trace.Span) (*node
 	commit, state, timers := a.emptyCommit(), a.current.state, (*timerChanges)(nil)
 	var d *decision
 	if row.GetEvent() != nil { // else an operator skipped it: only the mark moves
-		hand := rowInHand(a.ref, row)
+		hand := eventEntry(a.ref, row)
 		h, event, refusal := a.openEvent(row, hand)
 		if refusal != nil {
 			return refusal, nil

@@ -110,14 +110,14 @@ func TestDeleteInFlight(t *testing.T) {
 	w := newWorld(t, worldConfig{kinds: []entity.Definer{deletable("gone"), kind("counter", hooks{})}})
 	e := ref("gone", "1")
 	w.must(e, "0", &num{Value: 41})
-	lease := w.leases[0]
-	lease.hold()
+	leadership := w.leaderships[0]
+	leadership.hold()
 	var answers []<-chan result
 	for i, command := range []proto.Message{&text{Value: "timer"}, &text{Value: "delete"}, &num{Value: 1}, &text{Value: "emit"}} {
 		answers = append(answers, w.later(submitted{ref: e, key: fmt.Sprint("k", i), command: command}))
 		w.held(0, i+1)
 	}
-	lease.release()
+	leadership.release()
 	for _, answer := range answers {
 		if r := <-answer; r.err != nil {
 			t.Error(r.err)

@@ -19,8 +19,8 @@ type dispatcher struct {
 }
 
 const (
-	// idleMost bounds the goroutines that are kept although they have no work.
-	idleMost = 64
+	// maxIdle bounds the goroutines that are kept although they have no work.
+	maxIdle = 64
 	// throughput is the number of messages after which a mailbox lets others run.
 	throughput = 300
 )
@@ -73,7 +73,7 @@ func (d *dispatcher) drain(wake chan struct{}) bool {
 		d.mu.Lock()
 	}
 	defer d.mu.Unlock()
-	if d.closed || len(d.idle) >= idleMost {
+	if d.closed || len(d.idle) >= maxIdle {
 		return false
 	}
 	d.idle = append(d.idle, wake)

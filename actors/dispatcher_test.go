@@ -11,7 +11,7 @@ import (
 func TestDispatcher(t *testing.T) {
 	t.Parallel()
 	d := &dispatcher{}
-	const n = 3 * idleMost
+	const n = 3 * maxIdle
 	var begun, ended sync.WaitGroup
 	release := make(chan struct{})
 	for range n {
@@ -32,7 +32,7 @@ func TestDispatcher(t *testing.T) {
 	}
 	ended.Wait()
 	d.mu.Lock()
-	if len(d.idle) > idleMost {
+	if len(d.idle) > maxIdle {
 		t.Errorf("%d idle", len(d.idle))
 	}
 	d.mu.Unlock()

@@ -19,7 +19,7 @@
 //
 // # Invariants
 //
-//   - A gate works under a [Lease] or refuses: NOT_EXECUTED. When the lease ends
+//   - A gate works under a [Leadership] or refuses: NOT_EXECUTED. When the leadership ends
 //     its activations end; nothing in memory survives a term.
 //   - At most one activation of an entity takes work in a term. A new one starts
 //     only after every record of the one before has its verdict.

@@ -61,8 +61,8 @@ func TestStatesAreApart(t *testing.T) {
 	}})}})
 	e := ref("counter", "a")
 	w.must(e, "1", &num{Value: 1})
-	lease := w.leases[0]
-	lease.hold()
+	leadership := w.leaderships[0]
+	leadership.hold()
 	reads := make(chan int64, 1)
 	go func() {
 		value, _ := w.read(e)
@@ -73,7 +73,7 @@ func TestStatesAreApart(t *testing.T) {
 	w.held(0, 2)
 	calls = append(calls, w.later(submitted{ref: e, key: "3", command: &num{Value: 1}}))
 	w.held(0, 3)
-	lease.release()
+	leadership.release()
 	if value := <-reads; value != 1 {
 		t.Errorf("read %d", value)
 	}
@@ -106,9 +106,9 @@ func TestConfirmsCommittedOnly(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}})
 	rows := w.rowsOf(ref("a", "1"), ref("b", "1"), 3)
-	lease := w.leases[0]
-	lease.hold()
-	lease.fail(func(rec *recordv1.Record) (error, bool) {
+	leadership := w.leaderships[0]
+	leadership.hold()
+	leadership.fail(func(rec *recordv1.Record) (error, bool) {
 		if marks := rec.GetCommit().GetApplied(); len(marks) == 1 && marks[0].GetLaneSequence() == 3 {
 			return entity.Errorf(entity.NotExecuted, "no"), false
 		}
@@ -131,7 +131,7 @@ func TestConfirmsCommittedOnly(t *testing.T) {
 	second := deliver(rows[2:])
 	w.held(0, 2)
 	repeat := deliver(rows[:3])
-	lease.release()
+	leadership.release()
 	if d := <-first; d.err != nil || d.answer.GetApplied() != 2 {
 		t.Errorf("first batch: %v, %v", d.answer, d.err)
 	}
@@ -141,7 +141,7 @@ func TestConfirmsCommittedOnly(t *testing.T) {
 	if d := <-repeat; d.err == nil {
 		t.Errorf("repeated batch: %v", d.answer)
 	}
-	lease.fail(nil)
+	leadership.fail(nil)
 	w.courier.set(nil)
 	w.drained(ref("a", "1"), ref("b", "1"), 3)
 }
@@ -369,9 +369,9 @@ func TestReadBehindUnknown(t *testing.T) {
 	w := newWorld(t, worldConfig{})
 	e := ref("counter", "a")
 	w.must(e, "1", &num{Value: 1})
-	lease := w.leases[0]
-	lease.hold()
-	lease.fail(func(*recordv1.Record) (error, bool) { return entity.Errorf(entity.OutcomeUnknown, "lost"), true })
+	leadership := w.leaderships[0]
+	leadership.hold()
+	leadership.fail(func(*recordv1.Record) (error, bool) { return entity.Errorf(entity.OutcomeUnknown, "lost"), true })
 	write := w.later(submitted{ref: e, key: "2", command: &num{Value: 1}})
 	w.held(0, 1)
 	read := make(chan error, 1)
@@ -383,7 +383,7 @@ func TestReadBehindUnknown(t *testing.T) {
 		read <- err
 	}()
 	w.held(0, 2)
-	lease.release()
+	leadership.release()
 	wantReason(t, (<-write).err, entity.OutcomeUnknown)
 	wantReason(t, <-read, entity.NotExecuted)
 	if value, _ := w.read(e); value != 2 {
@@ -406,7 +406,7 @@ func TestMarksFail(t *testing.T) {
 		return nil
 	}})}})
 	failures := 0
-	w.leases[0].fail(func(rec *recordv1.Record) (error, bool) {
+	w.leaderships[0].fail(func(rec *recordv1.Record) (error, bool) {
 		if rec.GetLane() == nil {
 			return nil, true
 		}
@@ -440,7 +440,7 @@ func TestAttemptsSurviveTerms(t *testing.T) {
 	w.must(a, "k", &text{Value: "b/1"})
 	for n := range 3 {
 		w.metrics.until(t, func() bool { return w.lane(a, b).GetAttempts() > uint32(2*n) })
-		w.leases[0].end(nil)
+		w.leaderships[0].end(nil)
 		w.lead(0)
 	}
 	w.metrics.until(t, func() bool { return w.lane(a, b).GetStatus() == recordv1.Lane_PARKED })
@@ -471,7 +471,7 @@ func TestStateOfAnotherMessage(t *testing.T) {
 	a := ref("counter", "a")
 	w.must(a, "1", &num{Value: 1})
 	i := int(w.shard(a))
-	w.leases[i].end(nil)
+	w.leaderships[i].end(nil)
 	w.lead(i)
 	_, submitErr := w.submit(submitted{ref: a, key: "2", command: &num{Value: 1}})
 	_, readErr := w.readWith(a, func(r *writv1.ReadRequest) { r.Consistency = writv1.Consistency_STALE })

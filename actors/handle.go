@@ -260,7 +260,7 @@ func (a *activation) row(e entity.Emission, from origin) (*recordv1.Row, error) 
 		return nil, tooLarge("event", "Event", size, most)
 	}
 	return &recordv1.Row{
-		Source: a.name, Epoch: a.lease.Epoch(), Destination: toRef(e.To), Event: event,
+		Source: a.name, Epoch: a.leadership.Epoch(), Destination: toRef(e.To), Event: event,
 		AcceptedAt: from.acceptedAt, Parent: from.parent, Hops: from.hops, Trace: from.trace,
 	}, nil
 }

@@ -42,11 +42,11 @@ func (h *handlings) end(one *handling) {
 }
 
 // hanging are handlers that have run for so long; each is returned once.
-func (h *handlings) hanging(now time.Time, patience time.Duration) (list []*handling) {
+func (h *handlings) hanging(now time.Time, timeout time.Duration) (list []*handling) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for one := range h.runs {
-		if !one.told && now.Sub(one.since) >= patience {
+		if !one.told && now.Sub(one.since) >= timeout {
 			one.told = true
 			list = append(list, one)
 		}

@@ -77,16 +77,16 @@ func kind(name string, h hooks) *entity.Kind[*num] {
 	return k
 }
 
-// world is a node with its shards, stores and leases, without a log between them.
+// world is a node with its shards, stores and leaderships, without a log between them.
 type world struct {
-	t       testing.TB
-	rt      *actors.Runtime
-	shards  uint32
-	stores  []*persistence.Store
-	logs    []*log
-	leases  []*lease
-	courier *courier
-	metrics *metrics
+	t           testing.TB
+	rt          *actors.Runtime
+	shards      uint32
+	stores      []*persistence.Store
+	logs        []*log
+	leaderships []*leadership
+	courier     *courier
+	metrics     *metrics
 }
 
 type worldConfig struct {
@@ -137,7 +137,7 @@ func newWorld(tb testing.TB, c worldConfig) *world {
 		}
 		w.stores = append(w.stores, store)
 		w.logs = append(w.logs, &log{t: tb, store: store, poke: w.metrics.poke})
-		w.leases = append(w.leases, nil)
+		w.leaderships = append(w.leaderships, nil)
 		seen := actors.Store(store)
 		if c.wrap != nil {
 			seen = c.wrap(store)
@@ -154,7 +154,7 @@ func newWorld(tb testing.TB, c worldConfig) *world {
 			tb.Error(err)
 		}
 		for i := range w.stores {
-			w.leases[i].stop() // what it has in hand goes into the store before that is closed
+			w.leaderships[i].stop() // what it has in hand goes into the store before that is closed
 			w.check(i)
 			if err := w.stores[i].Close(); err != nil {
 				tb.Error(err)
@@ -178,16 +178,16 @@ func (w *world) check(i int) {
 }
 
 // lead begins a new term of a shard.
-func (w *world) lead(i int) *lease {
-	w.leases[i] = w.logs[i].newLease()
-	w.rt.Lead(uint32(i), w.leases[i])
-	return w.leases[i]
+func (w *world) lead(i int) *leadership {
+	w.leaderships[i] = w.logs[i].newLeadership()
+	w.rt.Lead(uint32(i), w.leaderships[i])
+	return w.leaderships[i]
 }
 
-// held waits until n records and barriers of a shard's lease are held back.
+// held waits until n records and barriers of a shard's leadership are held back.
 func (w *world) held(i, n int) {
 	w.t.Helper()
-	w.metrics.until(w.t, func() bool { return w.leases[i].waiting() >= n })
+	w.metrics.until(w.t, func() bool { return w.leaderships[i].waiting() >= n })
 }
 
 func (w *world) shard(ref entity.Ref) uint32 { return sharding.Locate(w.shards, ref) }

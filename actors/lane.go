@@ -14,8 +14,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// retryAfterMost bounds how long a destination may ask a lane to stay away.
-const retryAfterMost = 5 * time.Minute
+// maxRetryAfter bounds how long a destination may ask a lane to stay away.
+const maxRetryAfter = 5 * time.Minute
 
 // lane is the sending side of one lane. Its relay owns it: nobody else keeps this
 // state in memory or proposes a change of the lane's record. A delivery ends so:
@@ -102,8 +102,8 @@ type decisionOnRow struct {
 // awaited reports whether the lane stands still until records of it are committed.
 func (l *lane) awaited() bool { return l.decision != nil || len(l.changes) > 0 }
 
-// atRest reports whether nothing is to be done in the lane, and nothing under way.
-func (l *lane) atRest() bool {
+// quiescent reports whether nothing is to be done in the lane, and nothing under way.
+func (l *lane) quiescent() bool {
 	return !l.state.open() && l.acked == l.state.confirmed && l.sending == nil && !l.writing && !l.awaited()
 }
 
@@ -194,9 +194,9 @@ func (r *relay) trouble(l *lane, err error) {
 	}
 	var asked time.Duration
 	if e, ok := errors.AsType[*entity.Error](err); ok {
-		asked = min(e.RetryAfter, retryAfterMost)
+		asked = min(e.RetryAfter, maxRetryAfter)
 	}
-	r.shard.troubles.note(r, l, cut(err.Error(), r.rt.cfg.Limits.Text))
+	r.shard.transientErrors.note(r, l, cut(err.Error(), r.rt.cfg.Limits.Text))
 	r.backOff(l, asked).trouble = true
 }
 
@@ -221,7 +221,7 @@ func (r *relay) backOff(l *lane, least time.Duration) *pause {
 // recover forgets a lane's troubles.
 func (r *relay) recover(l *lane) {
 	if l.retry != nil {
-		r.shard.troubles.forget(r, l)
+		r.shard.transientErrors.forget(r, l)
 		l.retry = nil
 	}
 }
@@ -267,9 +267,9 @@ func (r *relay) awaitUpgrade(l *lane, reason string) bool {
 
 // decide holds the lane until a decision is in the log.
 func (r *relay) decide(l *lane, d *decisionOnRow) {
-	r.shard.troubles.forget(r, l) // the log has the reason
+	r.shard.transientErrors.forget(r, l) // the log has the reason
 	l.decision = d
 	if l.writing {
-		r.hasten()
+		r.flushNow()
 	}
 }

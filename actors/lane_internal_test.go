@@ -9,10 +9,10 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// pausedLanes is a store whose lanes all stand still, endless a lease that holds.
+// pausedLanes is a store whose lanes all stand still, endless a leadership that holds.
 type (
 	pausedLanes struct{ Store }
-	endless     struct{ Lease }
+	endless     struct{ Leadership }
 )
 
 func (pausedLanes) Lane(_, _ entity.Ref) (*recordv1.Lane, error) {
@@ -26,7 +26,7 @@ func (endless) Context() context.Context { return context.Background() }
 func TestLanesKept(t *testing.T) {
 	t.Parallel()
 	a := &activation{entry: &entry{}, shard: &shard{store: pausedLanes{}}}
-	r := &relay{entry: a.entry, shard: a.shard, lease: endless{}, lanes: map[entity.Ref]*lane{}}
+	r := &relay{entry: a.entry, shard: a.shard, leadership: endless{}, lanes: map[entity.Ref]*lane{}}
 	for i := range 3 * lanesKept {
 		to := entity.Ref{Tenant: "t", Kind: "b", ID: fmt.Sprint(i)}
 		rows := []*recordv1.Row{{Destination: toRef(to), LaneSequence: 1}, {Destination: toRef(to), LaneSequence: 2}}

@@ -87,7 +87,7 @@ func (r *Runtime) skipThere(ctx context.Context, number uint32, source, destinat
 }
 
 // deliverOne sends a batch of one lane.
-func deliverOne(ctx context.Context, by Courier, lane *nodev1.DeliverRequest) (answer *nodev1.DeliverResponse, trouble error) {
+func deliverOne(ctx context.Context, by Transport, lane *nodev1.DeliverRequest) (answer *nodev1.DeliverResponse, trouble error) {
 	req := &nodev1.DeliverBatchRequest{Shard: lane.GetShard(), Lanes: []*nodev1.DeliverRequest{lane}}
 	err := by.DeliverBatch(ctx, req, func(_ int, a *nodev1.DeliverResponse, err error) { answer, trouble = a, err })
 	if answer == nil {

@@ -51,7 +51,7 @@ type Limits struct {
 	// Waits is the number of reads that wait for a version in one shard. They are
 	// counted apart, so that they never keep a command out.
 	Waits int
-	// Proposals, ProposalBytes: records waiting in a lease above which new work
+	// Proposals, ProposalBytes: records waiting in a leadership above which new work
 	// is refused.
 	Proposals     int
 	ProposalBytes int

@@ -11,7 +11,7 @@ import (
 
 // What a relay writes about its lanes: how far they are confirmed, refused attempts,
 // their parking, and operators' changes. All of it goes through the log under the
-// lease, after the send that it tells of and before the next one that depends on it.
+// leadership, after the send that it tells of and before the next one that depends on it.
 
 // written is the verdict of a lane's record.
 type written struct {
@@ -95,17 +95,17 @@ func (r *relay) propose(l *lane, u *recordv1.LaneUpdate) {
 	rec := &recordv1.Record{Body: &recordv1.Record_Lane{Lane: &recordv1.LaneUpdate{Source: toRef(r.ref), Destination: toRef(l.to), Change: u.GetChange()}}}
 	then := func(err error) { r.rt.send(r.self, &written{l, u, err}) }
 	if l.awaited() {
-		r.lease.Propose(rec, then)
+		r.leadership.Propose(rec, then)
 		return
 	}
 	// A confirmation rides in an entry that is written anyway. If it is lost, the rows
 	// are sent again and confirmed without effect.
-	r.lease.ProposeWithin(confirmPatience, rec, then)
+	r.leadership.ProposeWithin(ackBatchDelay, rec, then)
 }
 
-// hasten has records that may wait go now: a barrier calls for an entry, which takes
+// flushNow has records that may wait go now: a barrier calls for an entry, which takes
 // along what is queued.
-func (r *relay) hasten() { r.lease.Barrier(func(error) {}) }
+func (r *relay) flushNow() { r.leadership.Barrier(func(error) {}) }
 
 // written acts on the verdict of a lane's record.
 func (r *relay) written(m *written) {

@@ -8,9 +8,9 @@ import (
 
 // Messages to a gate, beside *call and the actor system's own.
 type (
-	// lead brings a lease, leaseEnded tells that it has ended.
-	lead       struct{ lease Lease }
-	leaseEnded struct{ lease Lease }
+	// lead brings a leadership, leadershipEnded tells that it has ended.
+	lead            struct{ leadership Leadership }
+	leadershipEnded struct{ leadership Leadership }
 
 	// loaded: an activation that the gate started by itself has read its state.
 	loaded struct{ entry *entry }
@@ -37,12 +37,12 @@ type (
 
 	// page brings sources with rows, found in the store.
 	page struct {
-		lease Lease
-		refs  []entity.Ref
-		err   error
+		leadership Leadership
+		refs       []entity.Ref
+		err        error
 	}
 	// expired is the verdict of an Expire record.
-	expired struct{ lease Lease }
+	expired struct{ leadership Leadership }
 
 	tick          struct{ now time.Time }
 	routesChanged struct{}
@@ -53,7 +53,7 @@ type (
 // the gate sends no more work, unless the activation answers busy.
 type (
 	retire struct{}
-	// revoke: the lease has ended. now: do not wait for what is in flight.
+	// revoke: the leadership has ended. now: do not wait for what is in flight.
 	revoke struct{ now bool }
 )
 

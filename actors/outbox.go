@@ -107,7 +107,7 @@ func (a *activation) wakeRelay(c actor.Context) {
 }
 
 func (a *activation) startRelay(c actor.Context) {
-	r := &relay{rt: a.rt, shard: a.shard, lease: a.lease, entry: a.entry, ref: a.ref, owner: a.self, lanes: map[entity.Ref]*lane{}}
+	r := &relay{rt: a.rt, shard: a.shard, leadership: a.leadership, entry: a.entry, ref: a.ref, owner: a.self, lanes: map[entity.Ref]*lane{}}
 	a.out.check = time.AfterFunc(relayTicks*a.rt.cfg.tick(), func() { r.rt.send(r.owner, checkRelay{}) })
 	var err error
 	if a.out.relay, err = c.SpawnNamed(a.rt.props(func() actor.Actor { return r }), a.rt.name("relay")); err != nil {

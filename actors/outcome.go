@@ -83,7 +83,7 @@ func (a *activation) answerStored(c *call, o *outcome) bool {
 func (a *activation) neverSeen(c *call, o *outcome, err error) {
 	switch {
 	case err != nil:
-		c.refuse(ownless(err))
+		c.refuse(asNotExecuted(err))
 	case a.answerStored(c, o):
 	case a.keys[o.id] != nil:
 		c.answer(outcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil)

@@ -16,7 +16,7 @@ import (
 // after Terminated.
 
 // touch notes that an entity has work.
-func (g *gate) touch(e *entry) {
+func (g *shardActor) touch(e *entry) {
 	e.usedAt = g.now
 	g.used.MoveToBack(e.inUsed)
 }
@@ -25,9 +25,9 @@ func (g *gate) touch(e *entry) {
 // and of the others the longest unused ones if there are more than the limits allow.
 // Those that are busy do not count towards the limits: no others would live beside
 // them while a destination is away.
-func (g *gate) sweep() { g.sweepTo(g.now.Add(-g.rt.cfg.Passivation)) }
+func (g *shardActor) sweep() { g.sweepTo(g.now.Add(-g.rt.cfg.Passivation)) }
 
-func (g *gate) sweepTo(oldest time.Time) {
+func (g *shardActor) sweepTo(oldest time.Time) {
 	limits := g.rt.cfg.Limits
 	tooMany, tooLarge := len(g.entries)-g.busy-limits.Activations, g.shard.states.Load()-g.busyBytes-limits.ActivationBytes
 	for range g.used.Len() {
@@ -45,21 +45,21 @@ func (g *gate) sweepTo(oldest time.Time) {
 	}
 }
 
-func (g *gate) retire(e *entry) {
+func (g *shardActor) retire(e *entry) {
 	e.state = ending
 	g.markBusy(e, true) // if it still counted, the next sweep would end another one in its place
 	g.rt.send(e.pid, retire{})
 }
 
 // breakOff holds work back from an activation that takes no more.
-func (g *gate) breakOff(e *entry) {
+func (g *shardActor) breakOff(e *entry) {
 	if e.state == serving {
 		g.retire(e)
 	}
 }
 
 // carryOn gives a busy activation what was held back from it.
-func (g *gate) carryOn(e *entry) {
+func (g *shardActor) carryOn(e *entry) {
 	if e.state != ending {
 		return
 	}
@@ -72,7 +72,7 @@ func (g *gate) carryOn(e *entry) {
 }
 
 // markBusy notes whether an activation ends, or would not end when it was asked.
-func (g *gate) markBusy(e *entry, busy bool) {
+func (g *shardActor) markBusy(e *entry, busy bool) {
 	if e.busy == busy {
 		return
 	}
@@ -85,7 +85,7 @@ func (g *gate) markBusy(e *entry, busy bool) {
 }
 
 // takeBack keeps work that an ending activation has not begun.
-func (g *gate) takeBack(c actor.Context, e *entry, call *call) {
+func (g *shardActor) takeBack(c actor.Context, e *entry, call *call) {
 	if e.state == ending {
 		e.bounced = append(e.bounced, call)
 		return
@@ -94,7 +94,7 @@ func (g *gate) takeBack(c actor.Context, e *entry, call *call) {
 }
 
 // housekeep is what a gate does with time.
-func (g *gate) housekeep(c actor.Context, now time.Time) {
+func (g *shardActor) housekeep(c actor.Context, now time.Time) {
 	g.now = now
 	if !g.leads() {
 		return
@@ -112,17 +112,17 @@ func (g *gate) housekeep(c actor.Context, now time.Time) {
 }
 
 // expire has the keys forgotten whose time has passed, by a record.
-func (g *gate) expire() {
+func (g *shardActor) expire() {
 	if g.expiring {
 		return
 	}
-	lease := g.lease
-	through, ok := g.shard.store.Expirable(lease.LogTime())
+	leadership := g.leadership
+	through, ok := g.shard.store.Expirable(leadership.LogTime())
 	if !ok {
 		return
 	}
 	g.expiring = true
 	rec := &recordv1.Record{Body: &recordv1.Record_Expire{Expire: &recordv1.Expire{ThroughGeneration: through}}}
 	// Its verdict does not matter: what was not forgotten now is found again.
-	lease.Propose(rec, func(error) { g.rt.send(g.shard.gate, &expired{lease}) })
+	leadership.Propose(rec, func(error) { g.rt.send(g.shard.shardActor, &expired{leadership}) })
 }

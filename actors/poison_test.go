@@ -22,8 +22,8 @@ const (
 	goodLanes  = 10
 	rowsAtOnce = 500
 	badRows    = 20
-	batchMost  = badRows
-	poisonMost = 1.1 // what the good lanes may take beside bad ones, with 100,000 rows
+	maxBatch   = badRows
+	maxPoison  = 1.1 // what the good lanes may take beside bad ones, with 100,000 rows
 )
 
 // poisoned is a world in which one source has good lanes and bad ones.
@@ -128,7 +128,7 @@ func TestPoisonCostsOthersNothing(t *testing.T) {
 		}
 		slices.Sort(ratios)
 		t.Logf("ratios %.2f", ratios)
-		if ratio := ratios[len(ratios)/2]; ratio > poisonMost {
+		if ratio := ratios[len(ratios)/2]; ratio > maxPoison {
 			t.Errorf("bad lanes cost the good ones a factor of %.2f", ratio)
 		}
 	}
@@ -143,12 +143,12 @@ func TestPoisonCostsOthersNothing(t *testing.T) {
 		if sends := p.sends.Load(); sends > n*3/2 {
 			t.Errorf("%d sends of %d rows", sends, n)
 		}
-		p.mend(t)
+		p.repair(t)
 	})
 }
 
-// mend mends the cause: what the bad lanes have is handled, in order.
-func (p *poisoned) mend(t *testing.T) {
+// repair mends the cause: what the bad lanes have is handled, in order.
+func (p *poisoned) repair(t *testing.T) {
 	t.Helper()
 	for to, reason := range map[string]string{"refuses": "BROKEN: row 1", "missing": "UNKNOWN_KIND"} {
 		p.metrics.until(t, func() bool { return p.lane(p.source, ref(to, "1")).GetStatus() == recordv1.Lane_PARKED })
@@ -195,7 +195,7 @@ func TestConsumerIsAway(t *testing.T) {
 		t.Errorf("far is %d at version %d", value, version)
 	}
 	// One row tells as well as many whether the way is open again.
-	if tries, vain := p.tries.Load(), p.vain.Load(); vain > tries+batchMost {
+	if tries, vain := p.tries.Load(), p.vain.Load(); vain > tries+maxBatch {
 		t.Errorf("%d tries carried %d rows in vain", tries, vain)
 	}
 }

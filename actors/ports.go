@@ -9,9 +9,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Lease is the right to lead a shard for one term.
-type Lease interface {
-	// Context ends when the lease ends.
+// Leadership is the right to lead a shard for one term.
+type Leadership interface {
+	// Context ends when the leadership ends.
 	Context() context.Context
 	Epoch() uint64
 	Term() uint64
@@ -23,8 +23,8 @@ type Lease interface {
 	Propose(rec *recordv1.Record, done func(error))
 	// ProposeWithin is Propose for a record that may wait that long for another
 	// record to share its entry.
-	ProposeWithin(patience time.Duration, rec *recordv1.Record, done func(error))
-	// Barrier calls done in order with proposals; nil means that the lease still
+	ProposeWithin(timeout time.Duration, rec *recordv1.Record, done func(error))
+	// Barrier calls done in order with proposals; nil means that the leadership still
 	// held at a moment after the call.
 	Barrier(done func(error))
 	// Load is how much is waiting or in flight.
@@ -56,12 +56,12 @@ type Store interface {
 	ExpiredThrough() int64
 }
 
-// Courier carries a batch to the leader of its destinations' shard. It calls answered
+// Transport carries a batch to the leader of its destinations' shard. It calls answered
 // for each lane as soon as that lane's answer or trouble is known: from one goroutine at
 // a time, and not after it has returned. The first word on a lane counts; the error
 // stands for lanes without one. Trouble says nothing about the rows and is tried again,
 // not before the RetryAfter of an *entity.Error. Rows are shared and must not be changed.
-type Courier interface {
+type Transport interface {
 	DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(lane int, answer *nodev1.DeliverResponse, err error)) error
 }
 

@@ -18,7 +18,7 @@ type proposal struct {
 	then []func(error)
 	next *proposal
 
-	err     error // written by the lease before it hands the proposal back
+	err     error // written by the leadership before it hands the proposal back
 	settled bool
 }
 
@@ -57,7 +57,7 @@ func (a *activation) propose(p *proposal) {
 	a.handOver(p)
 }
 
-// handOver gives the lease a commit that stands in the queue.
+// handOver gives the leadership a commit that stands in the queue.
 func (a *activation) handOver(p *proposal) {
 	if mutant.Off(mutant.OutputGate) {
 		for _, then := range p.then {
@@ -68,22 +68,22 @@ func (a *activation) handOver(p *proposal) {
 	rec := &recordv1.Record{Body: &recordv1.Record_Commit{Commit: p.commit}}
 	if len(p.commit.GetApplied()) > 0 {
 		// No client waits for a handled event; a command behind it takes it along.
-		a.lease.ProposeWithin(eventPatience, rec, a.verdict(p))
+		a.leadership.ProposeWithin(eventBatchDelay, rec, a.commitResult(p))
 		return
 	}
-	a.lease.Propose(rec, a.verdict(p))
+	a.leadership.Propose(rec, a.commitResult(p))
 }
 
 // How long a record that no client waits for may wait for others, to share their
 // entry and its sync. The number of entries limits a shard's throughput and its
 // clients' latency.
 const (
-	eventPatience   = time.Millisecond
-	confirmPatience = 100 * time.Millisecond
+	eventBatchDelay = time.Millisecond
+	ackBatchDelay   = 100 * time.Millisecond
 )
 
 // barrier calls then when everything proposed so far has its verdict and the
-// lease is known to have held at a moment after the call.
+// leadership is known to have held at a moment after the call.
 func (a *activation) barrier(then func(error)) {
 	if mutant.Off(mutant.ReadBarrier) {
 		then(nil)
@@ -92,7 +92,7 @@ func (a *activation) barrier(then func(error)) {
 	a.proposeShared()
 	p := &proposal{then: []func(error){then}}
 	a.queue.push(p)
-	a.lease.Barrier(a.verdict(p))
+	a.leadership.Barrier(a.commitResult(p))
 }
 
 // settled calls then when everything proposed so far has its verdict.
@@ -104,7 +104,7 @@ func (a *activation) settled(then func(error)) {
 	a.queue.last.then = append(a.queue.last.then, then)
 }
 
-func (a *activation) verdict(p *proposal) func(error) {
+func (a *activation) commitResult(p *proposal) func(error) {
 	rt, self := a.rt, a.self
 	return func(err error) {
 		p.err = err
@@ -171,9 +171,9 @@ func errEarlier() *entity.Error {
 	return entity.Errorf(entity.NotExecuted, "the answer rests on a record that failed: retry with the same key")
 }
 
-// ownless turns the verdict of another record, or of a barrier, into the answer
+// asNotExecuted turns the verdict of another record, or of a barrier, into the answer
 // to work that has no record: it was not executed, whatever became of the other.
-func ownless(err error) error {
+func asNotExecuted(err error) error {
 	if err == nil || entity.ReasonOf(err) == entity.NotExecuted {
 		return err
 	}

@@ -92,7 +92,7 @@ func (q *query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 // error is the caller's to see.
 func (q *query) run(state proto.Message, tables entity.Entries) (result proto.Message, err error) {
 	cfg, name := q.rt.cfg, string(q.message.ProtoReflect().Descriptor().FullName())
-	hand := callInHand(queryHand, q.ref, name, entity.Fingerprint(q.message))
+	hand := callEntry(queryPrefix, q.ref, name, entity.Fingerprint(q.message))
 	if n := cfg.Hands.Crashes(hand); n >= cfg.MaxCrashes {
 		return nil, entity.Errorf(entity.HandlerPanic, "processes of the cluster have ended %d times while they ran the query's handler: it is not run again until an operator allows it (writ crashes forget)", n)
 	}
@@ -181,7 +181,7 @@ func (a *activation) read(c *call, r *read) {
 	a.barrier(func(err error) {
 		switch {
 		case err != nil:
-			c.refuse(ownless(err))
+			c.refuse(asNotExecuted(err))
 		case a.committed.version < r.minVersion:
 			a.waitForVersion(c, r.minVersion)
 		default:
@@ -198,8 +198,8 @@ type versionWait struct {
 	stay  func() bool // ends the watch on the caller
 }
 
-// versionWaitMost bounds the wait of a read without a deadline.
-const versionWaitMost = 30 * time.Second
+// maxVersionWait bounds the wait of a read without a deadline.
+const maxVersionWait = 30 * time.Second
 
 func (w *versionWait) stop() {
 	w.timer.Stop()
@@ -219,14 +219,14 @@ func (a *activation) waitForVersion(c *call, want uint64) {
 		c.shard = waits
 	}
 	c.leave()
-	patience := versionWaitMost
+	timeout := maxVersionWait
 	if !c.deadline.IsZero() {
-		patience = min(patience, time.Until(c.deadline))
+		timeout = min(timeout, time.Until(c.deadline))
 	}
 	w := &versionWait{call: c, want: want}
 	rt, self := a.rt, a.self
 	over := func() { rt.send(self, w) }
-	w.timer, w.stay = time.AfterFunc(patience, over), context.AfterFunc(c.caller, over)
+	w.timer, w.stay = time.AfterFunc(timeout, over), context.AfterFunc(c.caller, over)
 	a.waits = append(a.waits, w)
 }
 

@@ -37,7 +37,7 @@ func TestRead(t *testing.T) {
 	wantReason(t, err, entity.Invalid)
 
 	// Speculative state is not read, and nothing is read before the barrier.
-	w.leases[0].hold()
+	w.leaderships[0].hold()
 	write := w.later(submitted{ref: e, key: "2", command: &num{Value: 4}})
 	w.held(0, 1)
 	stale, err := w.readWith(e, func(r *writv1.ReadRequest) { r.Consistency = writv1.Consistency_STALE })
@@ -55,7 +55,7 @@ func TestRead(t *testing.T) {
 		t.Errorf("read %d before the barrier", value)
 	default:
 	}
-	w.leases[0].release()
+	w.leaderships[0].release()
 	if value := <-read; value != 7 {
 		t.Errorf("read %d", value)
 	}
@@ -80,13 +80,13 @@ func TestReadWhoseCallerLeaves(t *testing.T) {
 	for i := range 3 {
 		ctx, leave := context.WithCancel(t.Context())
 		left := make(chan error, 1)
-		w.leases[0].hold()
+		w.leaderships[0].hold()
 		go func() {
 			_, err := w.rt.Forward(ctx, req)
 			left <- err
 		}()
 		w.held(0, 1)
-		w.leases[0].release()
+		w.leaderships[0].release()
 		w.read(e) // answered in turn: the other one waits for its version now
 		_, err := w.rt.Forward(t.Context(), req)
 		wantReason(t, err, entity.Overloaded)
@@ -150,10 +150,10 @@ func TestWaitingReads(t *testing.T) {
 	}
 	errs := make(chan error, limits.Waits)
 	for range limits.Waits {
-		w.leases[0].hold()
+		w.leaderships[0].hold()
 		go wait(errs)
 		w.held(0, 1)
-		w.leases[0].release()
+		w.leaderships[0].release()
 		w.read(e) // answered in turn: the other one waits for its version now
 	}
 	one := make(chan error, 1)
@@ -220,8 +220,8 @@ func TestOutcomeAndCancel(t *testing.T) {
 	_, err := w.submit(submitted{ref: e, key: "never", command: &num{Value: 1}})
 	wantReason(t, err, entity.Cancelled)
 
-	lease := w.leases[0]
-	lease.hold()
+	leadership := w.leaderships[0]
+	leadership.hold()
 	running := w.later(submitted{ref: e, key: "running", command: &num{Value: 1}})
 	w.held(0, 1)
 	want("running", false, writv1.OutcomeResponse_IN_FLIGHT)
@@ -240,7 +240,7 @@ func TestOutcomeAndCancel(t *testing.T) {
 	}()
 	w.held(0, 2)
 	behind := w.later(submitted{ref: e, key: "gone", command: &num{Value: 1}})
-	lease.release()
+	leadership.release()
 	if r := <-running; r.err != nil {
 		t.Error(r.err)
 	}
@@ -254,10 +254,10 @@ func TestOutcomeAndCancel(t *testing.T) {
 	if value, _ := w.read(e); value != 6 {
 		t.Errorf("value %d", value)
 	}
-	lease.fail(func(*recordv1.Record) (error, bool) { return entity.Errorf(entity.OutcomeUnknown, "?"), false })
+	leadership.fail(func(*recordv1.Record) (error, bool) { return entity.Errorf(entity.OutcomeUnknown, "?"), false })
 	_, err = ask("unsure", true)
 	wantReason(t, err, entity.OutcomeUnknown)
-	lease.fail(nil)
+	leadership.fail(nil)
 	if _, err := ask("", false); entity.ReasonOf(err) != entity.Invalid {
 		t.Error(err)
 	}

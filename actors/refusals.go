@@ -27,13 +27,13 @@ func (r *Runtime) unstored(err error) *entity.Error {
 	return entity.Errorf(reason, "%s", cut(e.Message, r.cfg.Limits.Text)).With(entity.WaitsFor, cut(e.Details[entity.WaitsFor], 64)).Retry(e.RetryAfter)
 }
 
-// fieldsMost bounds the fields that an answer names: a status has 16 details.
-const fieldsMost = 15
+// maxFields bounds the fields that an answer names: a status has 16 details.
+const maxFields = 15
 
 func (r *Runtime) invalidFields(fields []*entity.FieldError) *entity.Error {
 	e := entity.Errorf(entity.Invalid, "").With("field", cut(fields[0].Field, 256))
 	var texts []string
-	for _, f := range fields[:min(len(fields), fieldsMost)] {
+	for _, f := range fields[:min(len(fields), maxFields)] {
 		texts = append(texts, cut(f.Error(), 512))
 		if name := entity.FieldDetail + f.Field; e.Details[name] == "" {
 			e.Details[name] = cut(f.Problem, 256)
@@ -55,7 +55,7 @@ func mustWait(err error) bool {
 
 // Bounds of a rejection's details, by which all of them fit into a status.
 const (
-	detailsMost      = 8
+	maxDetails       = 8
 	detailNameBytes  = 24
 	detailValueBytes = 480 // together
 )
@@ -65,8 +65,8 @@ func (a *activation) storedDetails(details entity.Details) (pairs []string, _ er
 	switch {
 	case len(details) == 0:
 		return nil, nil
-	case len(details) > detailsMost:
-		return nil, a.handlerFailed("it rejected with %d details, more than %d", len(details), detailsMost)
+	case len(details) > maxDetails:
+		return nil, a.handlerFailed("it rejected with %d details, more than %d", len(details), maxDetails)
 	case len(entity.OwnDetails(details)) < len(details):
 		return nil, a.handlerFailed("it rejected with a detail named outcome, version or accepted_at, which are Writ's own")
 	case a.rt.cfg.Format() < format.Tables:

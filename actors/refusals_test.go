@@ -26,10 +26,10 @@ func TestRefusalsLeaveTheKeyFree(t *testing.T) {
 		wantReason(t, err, reason)
 
 		// A deposed leader does not know that the key is free.
-		w.leases[0].hold()
+		w.leaderships[0].hold()
 		deposed := w.under(key, refuse)
 		w.held(0, 1)
-		w.leases[0].end(nil)
+		w.leaderships[0].end(nil)
 		wantReason(t, (<-deposed).err, entity.NotExecuted)
 		w.lead(0)
 
@@ -93,10 +93,10 @@ func TestLogSpeaksOnlyOfWhatIsCommitted(t *testing.T) {
 		var out bytes.Buffer
 		w := newScripted(t, worldConfig{change: func(c *actors.Config) { c.Logger = slog.New(slog.NewTextHandler(&out, nil)) }},
 			func(c *entity.Context, _ *num, _ int64) error { c.Log().Info("event"); return nil })
-		w.leases[0].hold()
+		w.leaderships[0].hold()
 		w.begin(func(c *entity.Context, _ *num) error { c.Log().Info("never"); return nil })
 		w.held(0, 1)
-		w.leases[0].end(nil)
+		w.leaderships[0].end(nil)
 		w.lead(0)
 		<-w.begin(func(c *entity.Context, _ *num) error {
 			c.Log().Info("never")

@@ -17,13 +17,13 @@ import (
 // seconds. Lanes do not wait for each other.
 type relay struct {
 	// These do not change once it has started: the sender and timers read them.
-	rt    *Runtime
-	shard *shard
-	lease Lease
-	entry *entry
-	ref   entity.Ref
-	owner *actor.PID
-	self  *actor.PID
+	rt         *Runtime
+	shard      *shard
+	leadership Leadership
+	entry      *entry
+	ref        entity.Ref
+	owner      *actor.PID
+	self       *actor.PID
 
 	// lanes: all that are not at rest, and up to lanesKept others.
 	lanes   map[entity.Ref]*lane
@@ -81,7 +81,7 @@ func (r *relay) work(message any) {
 	case *laneChange:
 		l := r.lane(m.to)
 		if l.changes = append(l.changes, m); l.writing {
-			r.hasten()
+			r.flushNow()
 		}
 		r.step(l)
 		r.taken()
@@ -119,7 +119,7 @@ func (r *relay) taken() {
 func (r *relay) attr() slog.Attr { return slog.String("entity", r.ref.String()) }
 
 // stopped may be called from any goroutine.
-func (r *relay) stopped() bool { return r.ending.Load() || r.lease.Context().Err() != nil }
+func (r *relay) stopped() bool { return r.ending.Load() || r.leadership.Context().Err() != nil }
 
 // end has the relay end. now: without waiting for its records.
 func (r *relay) end(now bool) {
@@ -131,7 +131,7 @@ func (r *relay) end(now bool) {
 	if now {
 		r.records = 0
 	} else if r.records > 0 {
-		r.hasten()
+		r.flushNow()
 	}
 }
 
@@ -188,7 +188,7 @@ func (r *relay) step(l *lane, fresh ...*recordv1.Row) {
 	}
 	r.write(l)
 	r.send(l, fresh)
-	switch busy := !l.atRest(); {
+	switch busy := !l.quiescent(); {
 	case busy && !l.busy:
 		l.busy = true
 		r.entry.relaying.Add(1)

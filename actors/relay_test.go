@@ -549,8 +549,8 @@ func TestConsumerGate(t *testing.T) {
 		answers <- answer
 		return answer, err
 	})
-	lease := w.leases[w.shard(b)]
-	lease.hold()
+	leadership := w.leaderships[w.shard(b)]
+	leadership.hold()
 	w.must(a, "k", &text{Value: "b/1 b/1 b/1"})
 	w.held(int(w.shard(b)), 2) // the record of two rows and the barrier of the refusal
 	select {
@@ -558,7 +558,7 @@ func TestConsumerGate(t *testing.T) {
 		t.Errorf("answered before the commit: %v", answer)
 	default:
 	}
-	lease.release()
+	leadership.release()
 	if answer := <-answers; answer.GetApplied() != 2 || answer.GetRefusal().GetKind() != nodev1.Refusal_REJECTED {
 		t.Errorf("answer is %v", answer)
 	}

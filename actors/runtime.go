@@ -36,20 +36,20 @@ type Runtime struct {
 
 // shard is one hosted shard, as the front door and the gate share it.
 type shard struct {
-	number  uint32
-	store   Store
-	gate    *actor.PID
-	calls   gauge        // client calls in progress
-	events  gauge        // deliveries in progress
-	outside gauge        // those to sinks, which may hang: they leave the others their room
-	waits   gauge        // reads that wait for a version
-	timers  gauge        // timers that fire
-	states  atomic.Int64 // encoded bytes of the states in memory
+	number     uint32
+	store      Store
+	shardActor *actor.PID
+	calls      gauge        // client calls in progress
+	events     gauge        // deliveries in progress
+	outside    gauge        // those to sinks, which may hang: they leave the others their room
+	waits      gauge        // reads that wait for a version
+	timers     gauge        // timers that fire
+	states     atomic.Int64 // encoded bytes of the states in memory
 	// crowded is written by the gate and read by the front door.
 	crowded crowded
-	// troubles is written by relays and read for operators.
-	troubles troubles
-	ended    chan struct{}
+	// transientErrors is written by relays and read for operators.
+	transientErrors transientErrors
+	ended           chan struct{}
 	// left is closed when a drop has given up on a handler that does not come back.
 	left chan struct{}
 }
@@ -76,7 +76,7 @@ func New(cfg Config) (*Runtime, error) {
 	return r, nil
 }
 
-// Open starts the gate of a shard. It refuses all work until Lead brings a lease.
+// Open starts the gate of a shard. It refuses all work until Lead brings a leadership.
 func (r *Runtime) Open(number uint32, store Store) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -87,20 +87,20 @@ func (r *Runtime) Open(number uint32, store Store) error {
 		return fmt.Errorf("shard %d is open already", number)
 	}
 	s := &shard{number: number, store: store, ended: make(chan struct{}), left: make(chan struct{})}
-	g := newGate(r, s)
+	g := newShardActor(r, s)
 	pid, err := r.system.Root.SpawnNamed(r.props(func() actor.Actor { return g }), r.name("gate-"+strconv.FormatUint(uint64(number), 10)))
 	if err != nil {
 		return fmt.Errorf("start gate of shard %d: %w", number, err)
 	}
-	s.gate = pid
+	s.shardActor = pid
 	r.shards[number] = s
 	return nil
 }
 
-// Lead hands a new lease of a shard over. The activations of the lease before,
+// Lead hands a new leadership of a shard over. The activations of the leadership before,
 // if it had not ended, end.
-func (r *Runtime) Lead(number uint32, lease Lease) {
-	r.tell(number, &lead{lease: lease})
+func (r *Runtime) Lead(number uint32, leadership Leadership) {
+	r.tell(number, &lead{leadership: leadership})
 }
 
 // RoutesChanged tells that shards may have new leaders: lanes that wait because
@@ -109,25 +109,25 @@ func (r *Runtime) RoutesChanged() {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	for _, s := range r.shards {
-		r.send(s.gate, routesChanged{})
+		r.send(s.shardActor, routesChanged{})
 	}
 }
 
 // Drop ends a shard's gate and its activations and waits for that. What was in
 // flight is answered OUTCOME_UNKNOWN. A handler that does not come back within
 // Config.Patience is named in the log and left alone: what it decides, if it ever
-// does, is refused, since its lease has ended.
+// does, is refused, since its leadership has ended.
 func (r *Runtime) Drop(number uint32) {
 	s := r.shutdown(number)
 	if s == nil {
 		return
 	}
-	patience := time.NewTimer(r.cfg.Patience)
-	defer patience.Stop()
+	timeout := time.NewTimer(r.cfg.Patience)
+	defer timeout.Stop()
 	select {
 	case <-s.ended:
 		return
-	case <-patience.C:
+	case <-timeout.C:
 	}
 	close(s.left)
 	for _, one := range r.handlings.of(s) {
@@ -147,7 +147,7 @@ func (r *Runtime) shutdown(number uint32) *shard {
 	// Nobody sends to the gate from here on: what it has received it answers.
 	delete(r.shards, number)
 	r.mu.Unlock()
-	r.send(s.gate, shutdown{})
+	r.send(s.shardActor, shutdown{})
 	return s
 }
 
@@ -202,7 +202,7 @@ func (r *Runtime) keepTime() {
 			r.watchHandlers(now)
 			r.mu.RLock()
 			for _, s := range r.shards {
-				r.send(s.gate, tick{now: now})
+				r.send(s.shardActor, tick{now: now})
 			}
 			r.mu.RUnlock()
 		}
@@ -224,7 +224,7 @@ func (r *Runtime) tell(number uint32, message any) bool {
 	if s == nil {
 		return false
 	}
-	r.send(s.gate, message)
+	r.send(s.shardActor, message)
 	return true
 }
 

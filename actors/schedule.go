@@ -30,7 +30,7 @@ func (r *Runtime) schedules() map[timerID]struct{} {
 }
 
 // compareSchedules fires the schedules that were not compared in this term.
-func (g *gate) compareSchedules(c actor.Context) {
+func (g *shardActor) compareSchedules(c actor.Context) {
 	for id := range g.timers.uncompared {
 		switch n := g.rt.cfg.Shards(); {
 		case n == 0:
@@ -81,7 +81,7 @@ func (a *activation) declared(name string, stored *recordv1.Timer) (*recordv1.Ti
 	set.At = s.Next(from)
 	timer, err := a.newTimer(&set, from, origin{})
 	if err == nil {
-		timer.Set, timer.Term = a.current.version+1, a.lease.Term()
+		timer.Set, timer.Term = a.current.version+1, a.leadership.Term()
 	}
 	return timer, err
 }

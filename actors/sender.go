@@ -40,7 +40,7 @@ const (
 	// Rows that travel together share a call, a record and a sync, which they would
 	// otherwise take from commands. Few rows gain little by waiting, a backlog nothing.
 	intervalLeast = 4 * time.Millisecond
-	intervalMost  = 12 * time.Millisecond
+	maxInterval   = 12 * time.Millisecond
 	rowInterval   = time.Millisecond
 	// Every open batch beyond batchesOpen adds batchSlowdown to the interval. A batch is
 	// open until its slowest lane is answered, so a fixed bound would let lanes that hang
@@ -216,7 +216,7 @@ func (s *sender) pack(r *route) (jobs []*job) {
 	}
 	interval := intervalLeast
 	if rows < batchLanes && size < batchBytes/2 {
-		interval = min(max(interval, time.Duration(rows)*rowInterval), intervalMost)
+		interval = min(max(interval, time.Duration(rows)*rowInterval), maxInterval)
 	}
 	r.open++
 	r.timer, r.next = nil, time.Now().Add(interval)

@@ -63,7 +63,7 @@ func (a *activation) sendOut(c *call, d *delivery) {
 	}
 	first := slices.IndexFunc(d.rows, func(row *recordv1.Row) bool { return s.orderOf(row) != known })
 	if first < 0 {
-		a.settled(func(err error) { a.confirm(c, d, &nodev1.DeliverResponse{}, ownless(err)) })
+		a.settled(func(err error) { a.confirm(c, d, &nodev1.DeliverResponse{}, asNotExecuted(err)) })
 		return
 	}
 	if s.orderOf(d.rows[first]) == beyond {
@@ -106,9 +106,9 @@ func (a *activation) carryOut(source entity.Ref, step sink.Step, waiting []*call
 }
 
 // callOut starts an attempt when the ledger that it rests on is committed. The attempt is
-// the lease's, not the delivery's: an answer is worth having when nobody waits for it.
+// the leadership's, not the delivery's: an answer is worth having when nobody waits for it.
 func (a *activation) callOut(out *outCall) {
-	ctx, cancel := context.WithCancel(a.lease.Context())
+	ctx, cancel := context.WithCancel(a.leadership.Context())
 	out.cancel, a.outCalls[out.source] = cancel, out
 	rt, self := a.rt, a.self
 	a.settled(func(err error) {
@@ -125,7 +125,7 @@ func (a *activation) callOut(out *outCall) {
 
 // returned takes in what the receiver has answered.
 func (a *activation) returned(out *outCall) {
-	if a.outCalls[out.source] != out || a.phase != active || a.lease.Context().Err() != nil {
+	if a.outCalls[out.source] != out || a.phase != active || a.leadership.Context().Err() != nil {
 		a.hangUp(out)
 		return
 	}

@@ -95,8 +95,8 @@ func TestSinkParksWhatItCannotRepeat(t *testing.T) {
 		"would not recognise": {keylessSink, keylessSink, 0},
 		"have changed":        {keyedSink, strings.Replace(keyedSink, "URL", "URL/v2", 1), 0},
 	} {
-		for verdict, requests := range map[sinkv1.Call_State]int{sinkv1.Call_TAKEN: 2, sinkv1.Call_OPEN: 3} {
-			t.Run(fmt.Sprint(reason, "/", verdict), func(t *testing.T) {
+		for commitResult, requests := range map[sinkv1.Call_State]int{sinkv1.Call_TAKEN: 2, sinkv1.Call_OPEN: 3} {
+			t.Run(fmt.Sprint(reason, "/", commitResult), func(t *testing.T) {
 				t.Parallel()
 				w := newSinkWorld(t, tt.first, statuses(hangs))
 				w.emit(asker, 2)
@@ -109,13 +109,13 @@ func TestSinkParksWhatItCannotRepeat(t *testing.T) {
 				w.wantParked(asker, "UNKNOWN_EFFECT")
 				w.wantRequests(1, 1)
 
-				wantReason(t, w.settle(2, verdict), entity.Invalid)
-				if err := errors.Join(w.settle(1, verdict), w.settle(1, verdict)); err != nil {
+				wantReason(t, w.settle(2, commitResult), entity.Invalid)
+				if err := errors.Join(w.settle(1, commitResult), w.settle(1, commitResult)); err != nil {
 					t.Fatal(err)
 				}
 				wantReason(t, w.settle(1, sinkv1.Call_REFUSED), entity.Invalid)
 				w.replay(asker)
-				if a := w.answered(2); !a.GetTaken() || a.GetSettled() != (verdict == sinkv1.Call_TAKEN) {
+				if a := w.answered(2); !a.GetTaken() || a.GetSettled() != (commitResult == sinkv1.Call_TAKEN) {
 					t.Errorf("answer: %v", a)
 				}
 				w.wantRequests(requests, 2)

@@ -100,7 +100,7 @@ func errOldFormat(what string) error {
 }
 
 // droppable bounds what a deletion costs every replica in one step. Entries in flight are not
-// counted: the limits of the lease bound those.
+// counted: the limits of the leadership bound those.
 func (a *activation) droppable() error {
 	most := a.rt.cfg.Limits.DroppedEntries
 	n, err := a.shard.store.CountEntries(a.ref, most+1)
@@ -158,8 +158,8 @@ func (t pinnedTables) First(from, to string) (*entity.Entry, error) {
 	return e, t.q.rt.unreadTable(t.q.ref, err)
 }
 
-// pinMost is for how long a query may read tables: a file that must grow waits for it.
-const pinMost = 2 * time.Second
+// maxPin is for how long a query may read tables: a file that must grow waits for it.
+const maxPin = 2 * time.Second
 
 // runPinned runs a query on state and tables of one version. The store has all that the
 // activation knew to be committed, so a linearizable read stays one.
@@ -168,8 +168,8 @@ func (q *query) runPinned(least uint64) (result proto.Message, version uint64, e
 	if s == nil {
 		return nil, 0, q.rt.errNoReplica(q.shard)
 	}
-	ctx, cancel := context.WithTimeoutCause(context.Background(), pinMost,
-		entity.Errorf(entity.TooLarge, "the query has read tables for more than %v: answer by pages", pinMost))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), maxPin,
+		entity.Errorf(entity.TooLarge, "the query has read tables for more than %v: answer by pages", maxPin))
 	defer cancel()
 	rec, entries, err := s.store.PinEntity(ctx, q.ref)
 	state, undecoded := decodeState(q.rt.cfg.Registry.Kind(q.ref.Kind), rec)

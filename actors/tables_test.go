@@ -135,7 +135,7 @@ func TestTablesFollowTheirModel(t *testing.T) {
 		t.Log("seed", seed)
 		r, w := rand.New(rand.NewPCG(seed, 0)), newScripted(t, worldConfig{}, nil)
 		models, committed := []tableModel{{}}, 0 // by version
-		w.leases[0].hold()
+		w.leaderships[0].hold()
 		for range 1000 {
 			w.begin(func(c *entity.Context, _ *num) (err error) {
 				m := maps.Clone(models[len(models)-1])
@@ -155,7 +155,7 @@ func TestTablesFollowTheirModel(t *testing.T) {
 			synctest.Wait()
 			switch n := r.IntN(30); {
 			case n == 0:
-				w.leases[0].end(nil)
+				w.leaderships[0].end(nil)
 				w.lead(0).hold()
 				models = models[:committed+1]
 			case n == 1:
@@ -163,12 +163,12 @@ func TestTablesFollowTheirModel(t *testing.T) {
 			case n < 12:
 				committed += r.IntN(len(models) - committed)
 				through := uint64(committed)
-				w.leases[0].holdOnly(func(rec *recordv1.Record) bool { return rec.GetCommit().GetBaseVersion() >= through })
+				w.leaderships[0].holdOnly(func(rec *recordv1.Record) bool { return rec.GetCommit().GetBaseVersion() >= through })
 			}
 			synctest.Wait()
 			w.has(writv1.Consistency_STALE, models[committed].list("", "")...)
 		}
-		w.leases[0].release()
+		w.leaderships[0].release()
 		w.has(writv1.Consistency_LINEARIZABLE, models[len(models)-1].list("", "")...)
 		w.ref = ref("counter", "y")
 		w.has(writv1.Consistency_LINEARIZABLE)
@@ -188,7 +188,7 @@ func TestTablesInABatchOfEvents(t *testing.T) {
 		return nil
 	})
 	var shared atomic.Uint64
-	w.leases[0].fail(func(rec *recordv1.Record) (error, bool) {
+	w.leaderships[0].fail(func(rec *recordv1.Record) (error, bool) {
 		shared.Add(rec.GetCommit().GetFurtherVersions())
 		return nil, true
 	})

@@ -13,14 +13,14 @@ const (
 	// retryStart is the time before an entity that could not be read, or whose relay
 	// failed, is started again.
 	retryStart = 5 * time.Second
-	// startsMost bounds the activations that the gate starts at once by itself.
-	startsMost = 64
+	// maxStarts bounds the activations that the gate starts at once by itself.
+	maxStarts = 64
 	// pageSize is the number of sources read at once.
 	pageSize = 256
 )
 
 // takeover starts the entities whose outbox holds rows: all of them after a new
-// lease, single ones after they have broken. Entities without rows start when
+// leadership, single ones after they have broken. Entities without rows start when
 // somebody asks for them, so a takeover costs the same however many there are.
 type takeover struct {
 	queue    []entity.Ref // to be started
@@ -33,28 +33,28 @@ type takeover struct {
 }
 
 // begin starts reading the sources of a new term.
-func (t *takeover) begin(g *gate) {
+func (t *takeover) begin(g *shardActor) {
 	*t = takeover{}
 	t.nextPage(g)
 }
 
 // nextPage reads on in a goroutine of its own.
-func (t *takeover) nextPage(g *gate) {
+func (t *takeover) nextPage(g *shardActor) {
 	if t.reading || t.read {
 		return
 	}
 	t.reading = true
-	lease, after, store, to := g.lease, t.after, g.shard.store, g.shard.gate
+	leadership, after, store, to := g.leadership, t.after, g.shard.store, g.shard.shardActor
 	g.rt.wg.Go(func() {
 		refs, err := store.PendingSources(after, pageSize)
-		g.rt.send(to, &page{lease: lease, refs: refs, err: err})
+		g.rt.send(to, &page{leadership: leadership, refs: refs, err: err})
 	})
 }
 
 // turnPage queues what was read.
-func (g *gate) turnPage(c actor.Context, p *page) {
+func (g *shardActor) turnPage(c actor.Context, p *page) {
 	t := &g.takeover
-	if p.lease != g.lease || !g.leads() {
+	if p.leadership != g.leadership || !g.leads() {
 		return
 	}
 	t.reading = false
@@ -72,8 +72,8 @@ func (g *gate) turnPage(c actor.Context, p *page) {
 }
 
 // pump starts what is queued, as much as the bound allows.
-func (t *takeover) pump(g *gate, c actor.Context) {
-	for t.starting < startsMost && len(t.queue) > 0 {
+func (t *takeover) pump(g *shardActor, c actor.Context) {
+	for t.starting < maxStarts && len(t.queue) > 0 {
 		ref := t.queue[0]
 		t.queue = t.queue[1:]
 		if g.entries[ref] != nil {
@@ -86,13 +86,13 @@ func (t *takeover) pump(g *gate, c actor.Context) {
 			g.rt.log.Error("cannot start an activation", g.attr(), slog.Any("error", err))
 		}
 	}
-	if len(t.queue) < startsMost {
+	if len(t.queue) < maxStarts {
 		t.nextPage(g)
 	}
 }
 
 // started makes room for the next one.
-func (g *gate) started(c actor.Context, e *entry) {
+func (g *shardActor) started(c actor.Context, e *entry) {
 	if !e.starting {
 		return
 	}
@@ -107,7 +107,7 @@ func (g *gate) started(c actor.Context, e *entry) {
 }
 
 // add has an entity started again that has ended with rows in its outbox.
-func (t *takeover) add(g *gate, c actor.Context, ref entity.Ref, later bool) {
+func (t *takeover) add(g *shardActor, c actor.Context, ref entity.Ref, later bool) {
 	if !g.leads() {
 		return
 	}
@@ -123,7 +123,7 @@ func (t *takeover) add(g *gate, c actor.Context, ref entity.Ref, later bool) {
 }
 
 // retry is called with every tick.
-func (t *takeover) retry(g *gate, c actor.Context) {
+func (t *takeover) retry(g *shardActor, c actor.Context) {
 	if len(t.later) > 0 && !g.now.Before(t.due) {
 		t.queue = append(t.queue, t.later...)
 		t.later = nil

@@ -26,7 +26,7 @@ func TestNoLease(t *testing.T) {
 	w := newWorld(t, worldConfig{})
 	e := ref("counter", "a")
 	w.must(e, "1", &num{Value: 1})
-	w.leases[0].end(nil)
+	w.leaderships[0].end(nil)
 	_, err := w.submit(submitted{ref: e, key: "2", command: &num{Value: 1}})
 	wantReason(t, err, entity.NotExecuted)
 	_, err = w.submit(submitted{ref: e, key: "1", command: &num{Value: 1}}) // not even a replay
@@ -46,12 +46,12 @@ func TestNoLease(t *testing.T) {
 	}
 }
 
-// A lease that is handed over after a newer one does not take its place.
+// A leadership that is handed over after a newer one does not take its place.
 func TestLateLease(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{})
 	e := ref("counter", "a")
-	old := w.leases[0]
+	old := w.leaderships[0]
 	w.lead(0)
 	w.must(e, "1", &num{Value: 1})
 	old.end(nil)
@@ -59,26 +59,26 @@ func TestLateLease(t *testing.T) {
 	w.must(e, "2", &num{Value: 1})
 }
 
-// What is in flight when the lease ends gets its verdict; the next term begins
+// What is in flight when the leadership ends gets its verdict; the next term begins
 // with what is stored, whatever was in memory.
 func TestLeaseEndsInFlight(t *testing.T) {
 	t.Parallel()
-	for _, verdict := range []*entity.Error{
+	for _, commitResult := range []*entity.Error{
 		entity.Errorf(entity.NotExecuted, "never logged"), entity.Errorf(entity.OutcomeUnknown, "leadership lost"),
 	} {
 		w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("counter")}})
 		e := ref("counter", "a")
 		w.must(e, "0", &num{Value: 1})
-		old := w.leases[0]
+		old := w.leaderships[0]
 		old.hold()
 		var calls []<-chan result
 		for i := range 10 {
 			calls = append(calls, w.later(submitted{ref: e, key: fmt.Sprint("k", i), command: &text{Value: "counter/b"}}))
 		}
 		w.held(0, 10)
-		old.end(verdict)
+		old.end(commitResult)
 		for _, call := range calls {
-			wantReason(t, (<-call).err, verdict.Reason)
+			wantReason(t, (<-call).err, commitResult.Reason)
 		}
 		w.lead(0)
 		for i := range 10 {
@@ -110,7 +110,7 @@ func TestReplacedLeaderRefusesNothingForGood(t *testing.T) {
 				kinds:  []entity.Definer{kind("counter", hooks{}), bigKind()},
 				change: func(c *actors.Config) { c.Limits = limits },
 			})
-			old := w.leases[0]
+			old := w.leaderships[0]
 			old.hold()
 			call := w.later(s)
 			w.metrics.until(t, func() bool { return old.waiting() > 0 || len(call) > 0 })
@@ -120,7 +120,7 @@ func TestReplacedLeaderRefusesNothingForGood(t *testing.T) {
 	}
 }
 
-// A handler that outlives the lease decides nothing.
+// A handler that outlives the leadership decides nothing.
 func TestHandlerOutlivesLease(t *testing.T) {
 	t.Parallel()
 	begun, free := make(chan struct{}, 1), make(chan struct{})
@@ -136,7 +136,7 @@ func TestHandlerOutlivesLease(t *testing.T) {
 	e := ref("counter", "a")
 	slow := w.later(submitted{ref: e, key: "k", command: &text{}})
 	<-begun
-	w.leases[0].end(nil)
+	w.leaderships[0].end(nil)
 	w.lead(0)
 	if answer := w.must(e, "k", &text{}); answer.GetReplayed() || answer.GetVersion() != 1 {
 		t.Errorf("answer %v", answer)
@@ -148,7 +148,7 @@ func TestHandlerOutlivesLease(t *testing.T) {
 	}
 }
 
-// A new lease starts the relays of all entities with rows, and of no others.
+// A new leadership starts the relays of all entities with rows, and of no others.
 func TestTakeover(t *testing.T) {
 	t.Parallel()
 	const sources = 300
@@ -162,7 +162,7 @@ func TestTakeover(t *testing.T) {
 		wg.Go(func() { w.must(ref("a", fmt.Sprint("silent", i)), "k", &num{Value: 1}) })
 	}
 	wg.Wait()
-	w.leases[0].end(nil)
+	w.leaderships[0].end(nil)
 	w.courier.set(nil)
 	before := w.metrics.get("activations")
 	w.lead(0)
@@ -223,7 +223,7 @@ func TestTakeoverStartsFewAtOnce(t *testing.T) {
 	for i := range sources {
 		w.must(ref("a", fmt.Sprint(i)), "k", &text{Value: "b/1"})
 	}
-	w.leases[0].end(nil)
+	w.leaderships[0].end(nil)
 	w.courier.set(nil)
 	slow.slow.Store(true)
 	w.lead(0)
@@ -261,7 +261,7 @@ func TestLateAnswers(t *testing.T) {
 	})
 	w.must(a, "1", &text{Value: "b/1"})
 	<-begun
-	w.leases[0].end(nil)
+	w.leaderships[0].end(nil)
 	w.lead(0)
 	w.drained(a, b, 1)
 	close(free)
@@ -417,21 +417,21 @@ func TestDropAndClose(t *testing.T) {
 	w := newWorld(t, worldConfig{})
 	e := ref("counter", "a")
 	w.must(e, "0", &num{Value: 1})
-	w.leases[0].hold()
+	w.leaderships[0].hold()
 	inFlight := w.later(submitted{ref: e, key: "1", command: &num{Value: 1}})
 	w.held(0, 1)
 	w.rt.Drop(0)
 	wantReason(t, (<-inFlight).err, entity.OutcomeUnknown)
 	_, err := w.submit(submitted{ref: e, key: "1", command: &num{Value: 1}})
 	wantReason(t, err, entity.NotExecuted)
-	w.leases[0].release()
+	w.leaderships[0].release()
 	if err := w.rt.Open(0, w.stores[0]); err != nil {
 		t.Fatal(err)
 	}
 	if err := w.rt.Open(0, w.stores[0]); err == nil {
 		t.Error("opened twice")
 	}
-	w.leases[0].end(nil)
+	w.leaderships[0].end(nil)
 	w.lead(0)
 	w.must(e, "1", &num{Value: 1})
 	if value, _ := w.read(e); value != 2 {
@@ -481,7 +481,7 @@ func TestDropWithHangingHandler(t *testing.T) {
 	if err := w.rt.Open(0, w.stores[0]); err != nil {
 		t.Fatal(err)
 	}
-	w.leases[0].end(nil)
+	w.leaderships[0].end(nil)
 	w.lead(0)
 	w.must(e, "2", &num{Value: 1})
 	close(hang)
@@ -577,8 +577,8 @@ func TestStorm(t *testing.T) {
 				return
 			case <-time.After(5 * time.Millisecond):
 			}
-			verdict := []entity.Reason{entity.NotExecuted, entity.OutcomeUnknown}[i%2]
-			w.leases[i%3].end(entity.Errorf(verdict, "the term is over"))
+			commitResult := []entity.Reason{entity.NotExecuted, entity.OutcomeUnknown}[i%2]
+			w.leaderships[i%3].end(entity.Errorf(commitResult, "the term is over"))
 			w.lead(i % 3)
 		}
 	})

@@ -23,8 +23,8 @@ const (
 	// timerCommands begin the command types under which timers' commands are
 	// decided: no message has such a name, so no client's key can be one of theirs.
 	timerCommands = "timer "
-	// timersMost bounds the timers of an entity that is deleted.
-	timersMost = 100_000
+	// maxTimers bounds the timers of an entity that is deleted.
+	maxTimers = 100_000
 )
 
 // timerKey names one setting of a timer: however often it is tried, its command is
@@ -94,7 +94,7 @@ func (a *activation) composeTimers(commit *recordv1.Commit, d *decision, from or
 			continue // moved, but there is none
 		}
 		if timer != nil {
-			timer.Set, timer.Term = commit.GetBaseVersion()+1, a.lease.Term()
+			timer.Set, timer.Term = commit.GetBaseVersion()+1, a.leadership.Term()
 		}
 		changes.put(change.Name, timer)
 	}
@@ -215,19 +215,19 @@ func (a *activation) rearmed(fired *recordv1.Timer, now time.Time, commit *recor
 		timer.Due = later(timer.GetDue()+late/every*every, time.Duration(every))
 	}
 	timer.Next, timer.Attempts, timer.Reason = timer.GetDue(), 0, ""
-	timer.Set, timer.Term = commit.GetBaseVersion()+1, a.lease.Term()
+	timer.Set, timer.Term = commit.GetBaseVersion()+1, a.leadership.Term()
 	return timer
 }
 
 // cancelAll cancels every timer that the entity has, those of commits in flight
 // included, except its schedules.
 func (a *activation) cancelAll(changes *timerChanges) error {
-	names, err := a.shard.store.TimerNames(a.ref, timersMost+1)
+	names, err := a.shard.store.TimerNames(a.ref, maxTimers+1)
 	if err != nil {
 		return a.unreadTimer(err)
 	}
-	if len(names) > timersMost {
-		return entity.TooMany("timers", "timers of an entity that can be deleted", len(names), timersMost)
+	if len(names) > maxTimers {
+		return entity.TooMany("timers", "timers of an entity that can be deleted", len(names), maxTimers)
 	}
 	for _, name := range slices.Concat(names, slices.Collect(maps.Keys(a.timers)), changes.names) {
 		if !isSchedule(name) {
@@ -265,7 +265,7 @@ func (a *activation) committedTimers(p *proposal) {
 		}
 	}
 	if next != 0 {
-		a.tellGate(&timerSet{a.lease, next})
+		a.tellShardActor(&timerSet{a.leadership, next})
 	}
 }
 
@@ -295,9 +295,9 @@ func (a *activation) fire(c *call, f *firing) {
 	now := a.rt.cfg.Clock()
 	switch {
 	case timer.GetSet() != f.set || timer.GetNext() == 0:
-		a.settled(func(err error) { c.answer(nil, ownless(err)) })
+		a.settled(func(err error) { c.answer(nil, asNotExecuted(err)) })
 		return
-	case tooEarly(timer, a.lease.Term(), now, a.rt.cfg.TimerSkew):
+	case tooEarly(timer, a.leadership.Term(), now, a.rt.cfg.TimerSkew):
 		c.refuse(entity.Errorf(entity.NotExecuted, "the timer is not due yet"))
 		return
 	}
@@ -352,7 +352,7 @@ func (a *activation) fireEvent(c *call, fired *firedTimer, now time.Time, late i
 	commit := a.emptyCommit()
 	fired.span = a.fireSpan(fired.name, fired.timer)
 	commit.Rows = []*recordv1.Row{{
-		Source: toRef(a.ref), Epoch: a.lease.Epoch(), Sequence: a.sequence + 1, Destination: toRef(to), LaneSequence: numbered + 1,
+		Source: toRef(a.ref), Epoch: a.leadership.Epoch(), Sequence: a.sequence + 1, Destination: toRef(to), LaneSequence: numbered + 1,
 		Event: fired.timer.GetMessage(), AcceptedAt: now.UnixNano(), Hops: 1, Trace: traceAfter(fired.span, fired.timer.GetTrace()),
 	}}
 	if err := a.copyToSinks(commit); err != nil {
@@ -385,7 +385,7 @@ func (a *activation) fireCommand(c *call, fired *firedTimer, now time.Time, late
 		return
 	}
 	id := timerKey(name, fired.name, timer.GetSet())
-	hand := commandInHand(a.ref, id.commandType, id.key)
+	hand := commandEntry(a.ref, id.commandType, id.key)
 	if a.rt.cfg.Hands.Count(hand) {
 		a.failTimer(c, fired, now, a.crashReason(), false)
 		return
@@ -419,7 +419,7 @@ func (a *activation) fireCommand(c *call, fired *firedTimer, now time.Time, late
 func (a *activation) unfired(c *call, fired *firedTimer, now time.Time, err error) {
 	if e, ok := errors.AsType[*entity.Error](err); ok && e.Reason == entity.NotYet {
 		timer := proto.CloneOf(fired.timer)
-		timer.Next, timer.Term, timer.Reason = nanos(now.Add(e.RetryAfter)), a.lease.Term(), e.Error()
+		timer.Next, timer.Term, timer.Reason = nanos(now.Add(e.RetryAfter)), a.leadership.Term(), e.Error()
 		a.replaceTimer(c, fired.name, timer, nil)
 		return
 	}
@@ -501,7 +501,7 @@ func (a *activation) failTimer(c *call, fired *firedTimer, now time.Time, reason
 	for range timer.GetAttempts() {
 		pause = min(2*pause, retry.Most)
 	}
-	timer.Next, timer.Term = now.Add(pause).UnixNano(), a.lease.Term()
+	timer.Next, timer.Term = now.Add(pause).UnixNano(), a.leadership.Term()
 	parked := park || int(timer.GetAttempts()) >= most
 	if parked {
 		timer.Next = 0

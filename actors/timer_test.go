@@ -172,14 +172,14 @@ func TestTimerInFlight(t *testing.T) {
 	t.Parallel()
 	k, w := newClockworld(t, nil)
 	a := ref("clock", "a")
-	lease := w.leases[w.shard(a)]
-	lease.hold()
+	leadership := w.leaderships[w.shard(a)]
+	leadership.hold()
 	var answers []<-chan result
 	for i, what := range []string{"set t 1h", "move t 1ms", "set u 1h", "cancel u", "move u 1ms"} {
 		answers = append(answers, w.later(submitted{ref: a, key: fmt.Sprint(i), command: &text{Value: what}}))
 		w.held(int(w.shard(a)), i+1)
 	}
-	lease.release()
+	leadership.release()
 	for _, answer := range answers {
 		if r := <-answer; r.err != nil {
 			t.Error(r.err)
@@ -251,9 +251,9 @@ func TestTimerMovedWhileItFires(t *testing.T) {
 	k := &clockwork{}
 	w := newWorld(t, worldConfig{kinds: []entity.Definer{k.kind()}})
 	a, b := ref("clock", "a"), ref("clock", "b")
-	lease := w.leases[0]
+	leadership := w.leaderships[0]
 	holdFrom := func(version uint64) {
-		lease.holdOnly(func(rec *recordv1.Record) bool {
+		leadership.holdOnly(func(rec *recordv1.Record) bool {
 			return rec.GetCommit().GetEntity().GetId() == "a" && rec.GetCommit().GetBaseVersion() >= version
 		})
 	}
@@ -278,7 +278,7 @@ func TestTimerMovedWhileItFires(t *testing.T) {
 	}
 	w.must(b, "z", &text{Value: "set z 1ns"})
 	w.metrics.until(t, func() bool { return w.metrics.get("timers_fired") == 2 })
-	lease.release()
+	leadership.release()
 	if r := <-blocked; r.err != nil {
 		t.Fatal(r.err)
 	}
@@ -303,12 +303,12 @@ func TestRepeatedTimers(t *testing.T) {
 		}
 	}
 	w.metrics.until(t, enough(3))
-	w.leases[w.shard(a)].end(nil)
+	w.leaderships[w.shard(a)].end(nil)
 	time.AfterFunc(6*every, func() { w.lead(int(w.shard(a))) }) // an outage
 	before := len(k.times("a all"))
 	w.metrics.until(t, enough(before+12))
 	for _, policy := range []string{"once", "skip", "all"} {
-		// A handler whose record was lost with its lease has run twice.
+		// A handler whose record was lost with its leadership has run twice.
 		times := slices.Compact(k.times("a " + policy))
 		gaps := 0
 		for i := 1; i < len(times); i++ {
@@ -351,7 +351,7 @@ func TestTimersAcrossLeaders(t *testing.T) {
 		})
 		if i%(entities/3) == entities/3-1 {
 			for shard := range w.stores {
-				w.leases[shard].end(nil)
+				w.leaderships[shard].end(nil)
 				w.lead(shard)
 			}
 		}
@@ -360,7 +360,7 @@ func TestTimersAcrossLeaders(t *testing.T) {
 	total := entities * 10
 	newLeaders := func() {
 		for shard := range w.stores {
-			w.leases[shard].end(nil)
+			w.leaderships[shard].end(nil)
 			w.lead(shard)
 		}
 	}
@@ -463,13 +463,13 @@ func TestTimerTriedAgainAfterTheClockWasSetBack(t *testing.T) {
 		c.Limits, c.Passivation = limits, 80*time.Millisecond // a quick tick
 	}})
 	w.must(ref("clock", "a"), "1", &text{Value: "set"})
-	w.leases[0].hold()
+	w.leaderships[0].hold()
 	crowd := w.later(submitted{ref: ref("clock", "b"), key: "1", command: &text{}})
 	w.held(0, 1)
 	offset.Store(int64(time.Hour))
 	w.metrics.until(t, func() bool { return w.metrics.get("refused") > 0 })
 	offset.Store(0)
-	w.leases[0].release()
+	w.leaderships[0].release()
 	if r := <-crowd; r.err != nil {
 		t.Error(r.err)
 	}
@@ -536,7 +536,7 @@ func TestFarTimers(t *testing.T) {
 			}})}, change: func(c *actors.Config) { c.TimerSkew = time.Millisecond }})
 			e := ref("clock", "a")
 			w.must(e, "1", &text{Value: "set"})
-			w.leases[0].end(nil)
+			w.leaderships[0].end(nil)
 			w.lead(0) // another term: the skew counts as well
 			want := int64(near)
 			if far.Every != 0 {
@@ -559,7 +559,7 @@ func TestFarTimers(t *testing.T) {
 // when it has waited for too long.
 func TestTimerInRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	for name, patience := range map[string]time.Duration{"waits": time.Hour, "parked": time.Millisecond} {
+	for name, timeout := range map[string]time.Duration{"waits": time.Hour, "parked": time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
 			var fired atomic.Int64
 			w := newWorld(t, worldConfig{kinds: []entity.Definer{kind("clock", hooks{command: func(c *entity.Context, _ *num, what string) error {
@@ -571,7 +571,7 @@ func TestTimerInRollingUpgrade(t *testing.T) {
 				newer.ProtoReflect().SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 99, protowire.VarintType), 1))
 				c.SetTimer("t", entity.Timer{At: c.Time().Add(-time.Minute), Command: newer})
 				return nil
-			}})}, change: func(c *actors.Config) { c.UpgradePatience, c.TimerSkew = patience, -1 }})
+			}})}, change: func(c *actors.Config) { c.UpgradePatience, c.TimerSkew = timeout, -1 }})
 			e := ref("clock", "a")
 			w.must(e, "1", &text{Value: "set"})
 			w.metrics.until(t, func() bool {

@@ -107,9 +107,9 @@ func TestAuditFinds(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				sound, err := s.Audit(t.Context())
-				if err != nil || len(sound.Findings) > 0 {
-					t.Fatal(sound.Findings, err)
+				healthy, err := s.Audit(t.Context())
+				if err != nil || len(healthy.Findings) > 0 {
+					t.Fatal(healthy.Findings, err)
 				}
 				tt.tamper(s)
 				found, err := s.Audit(t.Context())

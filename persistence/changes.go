@@ -58,7 +58,7 @@ func (s *Store) Changes(of entity.Ref, at *ChangePlace, visit Visitor) (step Ste
 		}
 		at.Seen = now
 		changed := func(e Selected) bool { return e.Changed < at.Next || visit(e) }
-		switch n := s.census.byKey[kind]; {
+		switch n := s.indexStats.byKey[kind]; {
 		case n == nil:
 		case of.ID != "":
 			e, ok, err := selected(Place{ID: of.ID}, v.get(stateBucket, stateKey(of)).value)

@@ -17,7 +17,7 @@ import (
 type content struct {
 	head        *recordv1.ShardMeta
 	generations generations
-	census      census
+	indexStats  indexStats
 }
 
 // reading collects it. The bucket meta is read first.
@@ -86,7 +86,7 @@ func (r *reading) pair(path []string, key, value []byte) error {
 		return errors.New("no such bucket in this format")
 	}
 	if b == stateBucket {
-		r.census.read(key, value)
+		r.indexStats.read(key, value)
 	}
 	if b != idemBucket {
 		r.hashes[b] += pairHash(&r.digest, b, string(key), value)

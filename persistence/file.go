@@ -10,9 +10,9 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"writ/internal/durable"
 	"writ/internal/format"
-	"writ/internal/system"
+	"writ/internal/platform/durable"
+	"writ/internal/platform/system"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -124,7 +124,7 @@ func (s *Store) putEntity(v entityValue) {
 		s.moveInIndexes(indexKeys(p.key, p.value.indexed), indexKeys(p.key, v.indexed))
 	}
 	if moved || v.deleted != p.value.deleted || (v.state == nil) != (p.value.state == nil) {
-		n := s.census.of(p.key)
+		n := s.indexStats.of(p.key)
 		n.add(p.value, -1)
 		n.add(v, 1)
 	}

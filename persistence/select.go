@@ -80,7 +80,7 @@ func kindKey(tenant, kind string) string { return string(appendPart(appendPart(n
 func (s *Store) Select(sel Selection, behind Place, visit Visitor) (step Step, err error) {
 	kind := kindKey(sel.Tenant, sel.Kind)
 	err = s.read(func(v *view) error {
-		switch n := s.census.byKey[kind]; {
+		switch n := s.indexStats.byKey[kind]; {
 		case n == nil:
 			return nil
 		case sel.Index.Name != "":

@@ -9,8 +9,8 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"writ/internal/durable"
 	"writ/internal/fault"
+	"writ/internal/platform/durable"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -39,7 +39,7 @@ type Store struct {
 	frozen      *level // being written; nil if no flush is on its way
 	meta        *recordv1.ShardMeta
 	generations generations
-	census      census
+	indexStats  indexStats
 	recent      recent
 	state       state
 	audits      audits
@@ -128,7 +128,7 @@ func Open(cfg Config) (*Store, error) {
 // caller holds mu, or is alone.
 func (s *Store) adopt(db *bolt.DB, c *content) {
 	s.db, s.meta, s.generations = db, c.head, c.generations
-	s.census = c.census
+	s.indexStats = c.indexStats
 	s.recent.reset(c.head.Counters.Changes)
 	if s.active == nil || !mutant.Off(mutant.DropAtRestore) {
 		s.active, s.frozen = newLevel(), nil

@@ -97,7 +97,7 @@ func ListPage[S proto.Message](ctx context.Context, c *Client, kind entity.Name[
 	}
 	req := &writv1.ListRequest{Selection: sel, Consistency: consistency(o.Stale), States: o.States, PageSize: cmp.Or(o.PageSize, 1000), PageToken: o.PageToken}
 	var res *writv1.ListResponse
-	if err := c.search(ctx, pagePatience, func(ctx context.Context, s writv1.CatalogServiceClient) (err error) {
+	if err := c.search(ctx, pageTimeout, func(ctx context.Context, s writv1.CatalogServiceClient) (err error) {
 		res, err = s.List(ctx, req)
 		return err
 	}); err != nil {
@@ -147,7 +147,7 @@ func Count[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S],
 		return Counted{}, err
 	}
 	var res *writv1.CountResponse
-	err = c.search(ctx, countPatience, func(ctx context.Context, s writv1.CatalogServiceClient) (err error) {
+	err = c.search(ctx, countTimeout, func(ctx context.Context, s writv1.CatalogServiceClient) (err error) {
 		res, err = s.Count(ctx, &writv1.CountRequest{Selection: sel, Consistency: consistency(o.Stale)})
 		return err
 	})
@@ -168,7 +168,7 @@ func (c *Client) Show(ctx context.Context, kind, id string, opts ...ShowOptions)
 		return nil, err
 	}
 	o := lastOf(opts)
-	err = c.search(ctx, pagePatience, func(ctx context.Context, s writv1.CatalogServiceClient) (err error) {
+	err = c.search(ctx, pageTimeout, func(ctx context.Context, s writv1.CatalogServiceClient) (err error) {
 		res, err = s.Show(ctx, &writv1.ShowRequest{Entity: &writv1.EntityRef{Kind: kind, Id: id}, Limit: o.Limit, Consistency: consistency(o.Stale)})
 		return err
 	})
@@ -178,13 +178,13 @@ func (c *Client) Show(ctx context.Context, kind, id string, opts ...ShowOptions)
 // An attempt that is cut short is lost work here, and busy nodes read slowly on purpose. A
 // count takes as long as its call may; pings find a node that has vanished.
 const (
-	pagePatience  = 8 * time.Second
-	countPatience = time.Hour
+	pageTimeout  = 8 * time.Second
+	countTimeout = time.Hour
 )
 
 // search makes a call of the catalog, with retries.
-func (c *Client) search(ctx context.Context, patience time.Duration, try func(context.Context, writv1.CatalogServiceClient) error) error {
+func (c *Client) search(ctx context.Context, timeout time.Duration, try func(context.Context, writv1.CatalogServiceClient) error) error {
 	k := c.newCall(false, nil)
-	k.search, k.patience = try, patience
+	k.search, k.timeout = try, timeout
 	return k.run(ctx)
 }

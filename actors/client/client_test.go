@@ -19,7 +19,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/actors/gateway"
+	"writ/internal/api/gateway"
 	accountv1 "writ/proto/writ/account/v1"
 	writv1 "writ/proto/writ/v1"
 )

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/stats"
 
-	"writ/internal/dial"
+	"writ/internal/api/dial"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -158,8 +158,8 @@ func rejected(st *status.Status, info *errdetails.ErrorInfo) *RejectedError {
 	return r
 }
 
-// verdict says what to do with a failed attempt.
-type verdict struct {
+// commitResult says what to do with a failed attempt.
+type commitResult struct {
 	again bool
 	// unknown: this attempt may have been executed.
 	unknown bool
@@ -175,37 +175,37 @@ type verdict struct {
 
 // judge decides by reason; and where Writ has not spoken, by code. sent tells
 // whether the attempt may have left this process.
-func judge(a answer, sent bool) verdict {
+func judge(a answer, sent bool) commitResult {
 	if a.info {
 		switch a.err.Reason {
 		case ReasonNotYet:
-			return verdict{again: true, notYet: true}
+			return commitResult{again: true, notYet: true}
 		case ReasonNotExecuted, ReasonOverloaded:
-			return verdict{again: true}
+			return commitResult{again: true}
 		case ReasonOutcomeUnknown:
-			return verdict{again: true, unknown: true}
+			return commitResult{again: true, unknown: true}
 		case ReasonExpired, ReasonInFlight:
-			return verdict{unknown: true}
+			return commitResult{unknown: true}
 		case ReasonInvalid, ReasonTooLarge, ReasonKeyReused, ReasonVersionMismatch, ReasonCancelled,
 			ReasonUnauthenticated, ReasonDenied, ReasonHandlerPanic:
-			return verdict{}
+			return commitResult{}
 		}
 		// A reason of a newer version.
-		return verdict{again: a.err.Code == codes.Unavailable, unknown: true}
+		return commitResult{again: a.err.Code == codes.Unavailable, unknown: true}
 	}
 	if v, ok := judgeOther(a.err, sent); ok {
 		return v
 	}
 	switch a.err.Code {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled:
-		return verdict{again: true, unknown: sent, link: true}
+		return commitResult{again: true, unknown: sent, link: true}
 	case codes.ResourceExhausted:
-		return verdict{again: true, unknown: sent}
+		return commitResult{again: true, unknown: sent}
 	case codes.Internal, codes.Unknown, codes.DataLoss:
 		// On the wire: a broken stream. Not sent: a request that cannot be encoded.
-		return verdict{again: sent, unknown: sent}
+		return commitResult{again: sent, unknown: sent}
 	default:
-		return verdict{unknown: sent && a.err.Code != codes.Unimplemented}
+		return commitResult{unknown: sent && a.err.Code != codes.Unimplemented}
 	}
 }
 

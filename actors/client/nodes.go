@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/internal/dial"
+	"writ/internal/api/dial"
 	writv1 "writ/proto/writ/v1"
 )
 

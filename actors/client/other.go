@@ -27,7 +27,7 @@ const (
 
 // judgeOther judges the answer of a proxy, or of a server that is no node at all, by
 // what it is: gRPC's code for it says less. It puts the cause into the message.
-func judgeOther(e *Error, sent bool) (v verdict, ok bool) {
+func judgeOther(e *Error, sent bool) (v commitResult, ok bool) {
 	switch {
 	case strings.Contains(e.Message, http1):
 		e.Message = "what answers speaks HTTP/1, not gRPC: a node's gRPC port is another one than its HTTP port, and a proxy must speak HTTP/2 to clients"
@@ -43,34 +43,34 @@ func judgeOther(e *Error, sent bool) (v verdict, ok bool) {
 	default:
 		found := httpAnswer.FindStringSubmatch(e.Message)
 		if found == nil {
-			return verdict{}, false
+			return commitResult{}, false
 		}
 		code, _ := strconv.Atoi(found[1])
 		return judgeHTTP(e, code, sent), true
 	}
-	return verdict{again: true, link: true, stranger: true}, true
+	return commitResult{again: true, link: true, stranger: true}, true
 }
 
 // judgeHTTP judges by the status: Writ itself answers 200 to everything.
-func judgeHTTP(e *Error, code int, sent bool) verdict {
+func judgeHTTP(e *Error, code int, sent bool) commitResult {
 	said := fmt.Sprintf("HTTP %d %s", code, http.StatusText(code))
 	switch {
 	case code == http.StatusRequestEntityTooLarge:
 		e.Reason, e.Code = ReasonTooLarge, codes.InvalidArgument
 		e.Message = "a proxy lets no request of this size pass (" + said + "): raise its limit, or send less"
-		return verdict{}
+		return commitResult{}
 	case code == http.StatusUnauthorized, code == http.StatusForbidden:
 		e.Message = "a proxy refuses the call (" + said + ")"
-		return verdict{}
+		return commitResult{}
 	case code == http.StatusTooManyRequests:
 		e.Message = "a proxy takes no more calls just now (" + said + ")"
-		return verdict{again: true}
+		return commitResult{again: true}
 	case code == http.StatusRequestTimeout, code >= http.StatusInternalServerError:
 		e.Message = "a proxy has no answer of a node (" + said + ")"
-		return verdict{again: true, unknown: sent, link: true}
+		return commitResult{again: true, unknown: sent, link: true}
 	case code >= http.StatusMultipleChoices:
 		e.Message = "what answers is no node of Writ, nor a proxy that knows one (" + said + ")"
-		return verdict{again: true, link: true, stranger: true}
+		return commitResult{again: true, link: true, stranger: true}
 	}
 	kind := "no gRPC"
 	if found := httpType.FindStringSubmatch(e.Message); found != nil {
@@ -78,5 +78,5 @@ func judgeHTTP(e *Error, code int, sent bool) verdict {
 	}
 	e.Message = "what answers is no node of Writ: it sends " + kind + " (" + said + ")"
 	// A page instead of an answer may still have a node behind it.
-	return verdict{again: true, unknown: sent, link: true, stranger: true}
+	return commitResult{again: true, unknown: sent, link: true, stranger: true}
 }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"writ/internal/mux"
+	"writ/internal/api/mux"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -38,8 +38,8 @@ type call struct {
 	client *Client
 	try    attempt
 	// search stands for try in a call of the catalog, whose attempts have at least patience.
-	search   func(context.Context, writv1.CatalogServiceClient) error
-	patience time.Duration
+	search  func(context.Context, writv1.CatalogServiceClient) error
+	timeout time.Duration
 	// entity is set if the call is best sent to this entity's leader.
 	entity *writv1.EntityRef
 	// command and its outcome are set in a call of Submit.
@@ -144,16 +144,16 @@ func (k *call) tell(last *Error) {
 }
 
 // once makes one attempt. A nil answer means OK.
-func (k *call) once(ctx context.Context, node *endpoint) (*answer, verdict) {
-	ctx, cancel := context.WithTimeout(ctx, max(k.patience, k.client.cfg.AttemptTimeout))
+func (k *call) once(ctx context.Context, node *endpoint) (*answer, commitResult) {
+	ctx, cancel := context.WithTimeout(ctx, max(k.timeout, k.client.cfg.AttemptTimeout))
 	defer cancel()
-	if k.patience == 0 { // a slow list must not turn commands away from the node
+	if k.timeout == 0 { // a slow list must not turn commands away from the node
 		node.ask(time.Now())
 		defer node.heard()
 	}
 	sent, err := k.send(ctx, node)
 	if err == nil {
-		return nil, verdict{}
+		return nil, commitResult{}
 	}
 	a := read(status.Convert(err))
 	return &a, judge(a, sent)
@@ -184,7 +184,7 @@ func (k *call) send(ctx context.Context, node *endpoint) (bool, error) {
 
 // givesUp reports whether going on is no use: something is over a limit, or nobody at
 // any address is a node.
-func (k *call) givesUp(a answer, v verdict) bool {
+func (k *call) givesUp(a answer, v commitResult) bool {
 	if a.err.Code == codes.ResourceExhausted && !a.info {
 		k.exhausted++
 	}
@@ -199,7 +199,7 @@ func (k *call) givesUp(a answer, v verdict) bool {
 // pause waits before the next attempt. A node that could not be reached costs no
 // pause as long as there is another address to try, and one that was lost just now
 // a short one. It returns false if the call's time ends first.
-func (k *call) pause(ctx context.Context, v verdict, hint time.Duration) bool {
+func (k *call) pause(ctx context.Context, v commitResult, hint time.Duration) bool {
 	if ctx.Err() != nil {
 		return false
 	}

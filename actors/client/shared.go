@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/mux"
+	"writ/internal/api/mux"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -49,7 +49,7 @@ func (k *call) shares(ctx context.Context) bool {
 }
 
 // onStream makes an attempt on the node's shared stream. The error is that of a unary call.
-func (k *call) onStream(ctx context.Context, node *endpoint) (mux.Fate, error) {
+func (k *call) onStream(ctx context.Context, node *endpoint) (mux.SendStatus, error) {
 	resp, fate, err := node.stream.Call(ctx, k.command)
 	k.command.Tag, k.command.Control = 0, nil // a unary call with them would be refused
 	if fate == mux.Declined || err != nil {

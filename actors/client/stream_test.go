@@ -14,7 +14,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/actors/gateway"
+	"writ/internal/api/gateway"
 	writv1 "writ/proto/writ/v1"
 )
 

@@ -109,9 +109,9 @@ func Errorf(reason Reason, format string, args ...any) *Error {
 	return &Error{Reason: reason, Message: fmt.Sprintf(format, args...)}
 }
 
-// limitMost is more than any limit can mean, and little enough that no sum of limits
+// maxLimit is more than any limit can mean, and little enough that no sum of limits
 // and sizes overflows.
-const limitMost = 1 << 40
+const maxLimit = 1 << 40
 
 // CheckLimit says what is wrong with the value of a limit that was set, by its name
 // in docs/limits.md.
@@ -119,8 +119,8 @@ func CheckLimit(name string, value int64) error {
 	switch {
 	case value <= 0:
 		return fmt.Errorf("limit %s must be positive, is %d", name, value)
-	case value > limitMost:
-		return fmt.Errorf("limit %s must be at most %d, is %d", name, int64(limitMost), value)
+	case value > maxLimit:
+		return fmt.Errorf("limit %s must be at most %d, is %d", name, int64(maxLimit), value)
 	}
 	return nil
 }

@@ -33,8 +33,8 @@ func (t Table[V]) Get(c *Context, key string) (value V, ok bool) {
 
 // Put stores the value as it is now.
 func (t Table[V]) Put(c *Context, key string, value V) {
-	if len(key) > tableKeyMost {
-		c.fail(OverLimit("key in table "+string(t), "of a table's key", len(key), tableKeyMost))
+	if len(key) > maxTableKey {
+		c.fail(OverLimit("key in table "+string(t), "of a table's key", len(key), maxTableKey))
 	}
 	if any(value) == nil || !value.ProtoReflect().IsValid() {
 		c.fail(fmt.Errorf("table %s: the value is nil: to remove an entry, call Delete", t))
@@ -46,11 +46,11 @@ func (t Table[V]) Put(c *Context, key string, value V) {
 	c.entries.set(&Entry{Key: t.prefix(c) + key, Type: string(proto.MessageName(value)), Data: data})
 }
 
-const tableKeyMost = 1024
+const maxTableKey = 1024
 
 // Delete removes the entry under a key, if there is one.
 func (t Table[V]) Delete(c *Context, key string) {
-	if len(key) <= tableKeyMost {
+	if len(key) <= maxTableKey {
 		c.entries.set(&Entry{Key: t.prefix(c) + key})
 	}
 }

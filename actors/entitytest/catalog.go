@@ -5,19 +5,19 @@ import (
 	"fmt"
 	"log/slog"
 
-	"writ/actors/catalog"
 	"writ/actors/entity"
+	"writ/internal/api/query"
 	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // newCatalog answers lists and streams of changes.
-func (w *World) newCatalog(registry *entity.Registry) *catalog.Catalog {
-	return catalog.New(catalog.Config{
+func (w *World) newCatalog(registry *entity.Registry) *query.Service {
+	return query.New(query.Config{
 		Registry: registry, Logger: slog.New(logHandler{journal: w.journal}),
 		ClusterID: func() string { return nodeName }, Shards: func() uint32 { return 1 }, Format: func() uint32 { return format.Max },
-		Replica: func(uint32) catalog.Replica { return catalog.Replica{Store: w.store, Lease: w.node.Load().lease} },
-		Route: func(ctx context.Context, req *nodev1.SearchRequest, local catalog.Search) (*nodev1.SearchResponse, error) {
+		Replica: func(uint32) query.Replica { return query.Replica{Store: w.store, Leadership: w.node.Load().leadership} },
+		Route: func(ctx context.Context, req *nodev1.SearchRequest, local query.Search) (*nodev1.SearchResponse, error) {
 			return reach(ctx, w, fmt.Sprint("search ", req), func(*node) (*nodev1.SearchResponse, error) { return local(ctx, req) })
 		},
 	})
@@ -28,7 +28,7 @@ func (w *World) newCatalog(registry *entity.Registry) *catalog.Catalog {
 func (w *World) buildIndexes(n *node) {
 	for def := range n.registry.All() {
 		if len(def.Indexes()) > 0 {
-			go w.newCatalog(n.registry).Run(n.lease.life)
+			go w.newCatalog(n.registry).Run(n.leadership.life)
 			return
 		}
 	}

@@ -75,8 +75,8 @@ func (w *World) plant(at entity.Address, fill func(*recordv1.Commit, *recordv1.E
 			return err
 		}
 		n := w.node.Load()
-		n.lease.end(nil)
-		return cmp.Or(w.apply(n.lease, &recordv1.Record{Body: &recordv1.Record_Commit{Commit: commit}}), w.lead(*n))
+		n.leadership.end(nil)
+		return cmp.Or(w.apply(n.leadership, &recordv1.Record{Body: &recordv1.Record_Commit{Commit: commit}}), w.lead(*n))
 	})
 }
 

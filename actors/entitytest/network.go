@@ -14,7 +14,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/actors/gateway"
+	"writ/internal/api/gateway"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -84,10 +84,10 @@ func reach[R any](ctx context.Context, w *World, name string, call func(*node) (
 			return nil, err
 		}
 		n := w.node.Load()
-		if n.lease.life.Err() != nil {
+		if n.leadership.life.Err() != nil {
 			return nil, entity.Errorf(entity.NotExecuted, "the node has not started")
 		}
-		if res, err := call(n); err == nil || n.lease.life.Err() == nil {
+		if res, err := call(n); err == nil || n.leadership.life.Err() == nil {
 			return res, err
 		}
 	}
@@ -126,7 +126,7 @@ func (n *network) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequ
 	// What an ended term has sent is lost: the next one sends it under the same name.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(n.world.node.Load().lease.life, cancel)()
+	defer context.AfterFunc(n.world.node.Load().leadership.life, cancel)()
 	var lanes sync.WaitGroup
 	var answering sync.Mutex
 	for i, lane := range req.GetLanes() {

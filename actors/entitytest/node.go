@@ -21,10 +21,10 @@ const (
 
 // node is all that a crash ends. The store stays, as that of the next leader would.
 type node struct {
-	registry *entity.Registry
-	runtime  *actors.Runtime
-	sinks    *sink.Set
-	lease    *lease
+	registry   *entity.Registry
+	runtime    *actors.Runtime
+	sinks      *sink.Set
+	leadership *leadership
 }
 
 func (w *World) start() error {
@@ -57,11 +57,11 @@ func (w *World) start() error {
 
 // lead begins a term, in which the runtime reads everything anew.
 func (w *World) lead(n node) error {
-	n.lease = &lease{world: w, term: w.index.Load() + 1}
-	n.lease.life, n.lease.cancel = context.WithCancel(context.Background())
-	err := w.apply(n.lease, &recordv1.Record{Body: &recordv1.Record_TermStart{TermStart: &recordv1.TermStart{Node: nodeName}}})
+	n.leadership = &leadership{world: w, term: w.index.Load() + 1}
+	n.leadership.life, n.leadership.cancel = context.WithCancel(context.Background())
+	err := w.apply(n.leadership, &recordv1.Record{Body: &recordv1.Record_TermStart{TermStart: &recordv1.TermStart{Node: nodeName}}})
 	w.node.Store(&n)
-	n.runtime.Lead(0, n.lease)
+	n.runtime.Lead(0, n.leadership)
 	w.buildIndexes(&n)
 	return err
 }
@@ -72,7 +72,7 @@ func (w *World) stop(round []*proposal) {
 	if n == nil {
 		return
 	}
-	n.lease.end(round)
+	n.leadership.end(round)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	if err := n.runtime.Close(ctx); err != nil {

@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	// quiesceMost ends a Quiesce where timers keep events flowing.
-	quiesceMost = 10 * time.Minute
-	// waitMost ends a wait for something that never comes: virtual time would run for ever.
-	waitMost = time.Hour
+	// maxQuiesce ends a Quiesce where timers keep events flowing.
+	maxQuiesce = 10 * time.Minute
+	// maxWait ends a wait for something that never comes: virtual time would run for ever.
+	maxWait = time.Hour
 )
 
 // World is a cluster in virtual time. Call its methods from the test's goroutine; its client
@@ -72,8 +72,8 @@ func newWorld(t *testing.T, seed uint64, kinds func() []entity.Definer) *World {
 
 	w.client, err = w.network.connect()
 	w.must(err)
-	w.watchdog = time.AfterFunc(waitMost, func() {
-		t.Errorf("the test has waited for %v of the world's time, so its client is closed; to let time pass, call Advance", waitMost)
+	w.watchdog = time.AfterFunc(maxWait, func() {
+		t.Errorf("the test has waited for %v of the world's time, so its client is closed; to let time pass, call Advance", maxWait)
 		_ = w.client.Close()
 	})
 	t.Cleanup(func() {
@@ -110,7 +110,7 @@ func (w *World) Seed() uint64 { return w.seed }
 // parked, or answered "not yet" by the latest state.
 func (w *World) Quiesce() {
 	w.t.Helper()
-	w.watchdog.Reset(waitMost)
+	w.watchdog.Reset(maxWait)
 	for began := time.Now(); ; time.Sleep(5 * time.Millisecond) {
 		var moving *persistence.LaneName
 		w.do(func() (err error) {
@@ -120,8 +120,8 @@ func (w *World) Quiesce() {
 		if moving == nil {
 			return
 		}
-		if time.Since(began) > quiesceMost {
-			w.t.Fatalf("it is not quiet after %v: events are still on their way from %v to %v", quiesceMost, moving.Source, moving.Destination)
+		if time.Since(began) > maxQuiesce {
+			w.t.Fatalf("it is not quiet after %v: events are still on their way from %v to %v", maxQuiesce, moving.Source, moving.Destination)
 		}
 	}
 }
@@ -183,7 +183,7 @@ func (w *World) Crash() {
 func (w *World) Outage(d time.Duration) {
 	w.t.Helper()
 	w.watchdog.Stop()
-	defer w.watchdog.Reset(waitMost)
+	defer w.watchdog.Reset(maxWait)
 	w.do(func() error {
 		w.journal.note("CRASH by the test")
 		w.stop(nil)

@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/actors/gateway"
 	"writ/connectors"
 	"writ/connectors/kafka"
 	"writ/connectors/postgres"
 	"writ/connectors/webhook"
+	"writ/internal/api/gateway"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

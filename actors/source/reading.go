@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// tendEvery is how soon a reader follows its shard's leader, or a new definition.
-	tendEvery = 250 * time.Millisecond
+	// manageInterval is how soon a reader follows its shard's leader, or a new definition.
+	manageInterval = 250 * time.Millisecond
 	// The pauses of a reader that fails.
 	pauseMin, pauseMax = 100 * time.Millisecond, 10 * time.Second
 	batchRecords       = 500
@@ -31,9 +31,9 @@ func (s *Sources) Run(ctx context.Context) {
 	defer readers.Wait()
 	type version struct{ name, text string }
 	var running map[version]context.CancelFunc
-	for pause(ctx, tendEvery) {
+	for pause(ctx, manageInterval) {
 		if len(running)+len(s.cfg.Meta().GetSources()) == 0 {
-			pause(ctx, 3*tendEvery) // a cluster without sources need not wake so often
+			pause(ctx, 3*manageInterval) // a cluster without sources need not wake so often
 		}
 		wanted := map[version]context.CancelFunc{}
 		for name, stored := range s.cfg.Meta().GetSources() {

@@ -19,8 +19,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
-	"writ/actors/gateway"
 	"writ/connectors"
+	"writ/internal/api/gateway"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 	writv1 "writ/proto/writ/v1"

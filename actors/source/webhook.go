@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/actors/gateway"
 	"writ/connectors"
 	"writ/connectors/webhook"
+	"writ/internal/api/gateway"
 	"writ/internal/commandjson"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"

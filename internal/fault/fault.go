@@ -72,7 +72,7 @@ const (
 	AddReplica     Name = "add-replica"
 	PromoteReplica Name = "promote-replica"
 	RemoveReplica  Name = "remove-replica"
-	// LeaseLoss: leadership is lost, the lease has not ended yet.
+	// LeaseLoss: leadership is lost, the leadership has not ended yet.
 	LeaseLoss Name = "lease-loss"
 )
 

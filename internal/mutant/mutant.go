@@ -25,7 +25,7 @@ const (
 	SendBeforeMark Safeguard = "send before mark"
 	// An answer waits for the commit of what it tells.
 	OutputGate Safeguard = "output gate"
-	// A lease begins when its TermStart has been applied.
+	// A leadership begins when its TermStart has been applied.
 	TermStart Safeguard = "TermStart"
 	// A read waits for a barrier.
 	ReadBarrier Safeguard = "read barrier"

@@ -23,8 +23,8 @@ const (
 	// retryTicks is the pause between two rounds of pre-votes, which disturb nobody, and
 	// the head start of each voter over the next when the leader is lost.
 	retryTicks = 2
-	// restTicks is the time between the heartbeats of a group at rest. One may be lost.
-	restTicks = 4
+	// quiescentTicks is the time between the heartbeats of a group at rest. One may be lost.
+	quiescentTicks = 4
 	// spreadTicks is the most that chance adds, so that two seldom stand at once.
 	spreadTicks = 3
 )
@@ -59,7 +59,7 @@ func (c *Core) Tick(number uint64) {
 		c.seen, c.still = c.status.Commit, 0
 	}
 	if c.status.Leads {
-		if c.contact = c.now; number%restTicks == 0 || !c.rests() {
+		if c.contact = c.now; number%quiescentTicks == 0 || !c.rests() {
 			c.beat = c.now
 			c.raft.Tick()
 			c.advance()

@@ -90,9 +90,9 @@ func (g *group) swapIn(r *received) error {
 	return nil
 }
 
-// supersede ends a lease before the state machine shows it anything of a later term.
+// supersede ends a leadership before the state machine shows it anything of a later term.
 func (g *group) supersede(term uint64) {
-	if l := g.lease.Load(); l != nil && term > l.term {
+	if l := g.leadership.Load(); l != nil && term > l.term {
 		l.end(errSuperseded)
 	}
 }

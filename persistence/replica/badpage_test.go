@@ -14,7 +14,7 @@ func TestLeaderThatReadsADamagedPageStepsDown(t *testing.T) {
 	c := newCluster(t, 3, func(config *Config) { config.Store.FlushInterval = time.Hour }) // a flush would find it too
 	c.startAll(1)
 	c.write(0, "e", 0, "x")
-	node, l := c.lease(0, 0)
+	node, l := c.leadership(0, 0)
 	r := c.host(node).Replica(0)
 	flush(t, r)
 	info, err := os.Stat(r.path())
@@ -44,7 +44,7 @@ func TestLeaderThatReadsADamagedPageStepsDown(t *testing.T) {
 	if ok, reason := r.Ready(); ok || !strings.Contains(reason, r.path()) {
 		t.Errorf("ready: %v, %q", ok, reason)
 	}
-	c.lease(0, l.Term()+1)
+	c.leadership(0, l.Term()+1)
 	c.write(0, "e", 1, "y")
 	if s := c.reopen(node).Status(); s.State != Quarantined || !strings.Contains(s.Reason, r.path()) {
 		t.Errorf("opened anew it stands as %s (%s)", s.State, s.Reason)

@@ -24,7 +24,7 @@ const (
 	// arrives meanwhile goes together into the next one. More, smaller entries
 	// are much slower.
 	batchesInFlight = 2
-	// answerGrace is how long an ended lease waits for the answers to its entries
+	// answerGrace is how long an ended leadership waits for the answers to its entries
 	// in flight before it calls them unknown. They may never come.
 	answerGrace = 100 * time.Millisecond
 )
@@ -45,14 +45,14 @@ type batch struct {
 	round   *round
 }
 
-// batcher packs a lease's records into log entries and brings the answers back.
+// batcher packs a leadership's records into log entries and brings the answers back.
 // Two goroutines do it: propose hands entries to the loop, settle waits for the
-// answers and makes all callbacks. They end after the lease has. The queue has no bound
+// answers and makes all callbacks. They end after the leadership has. The queue has no bound
 // of its own: whoever proposes looks at Lease.Load.
 type batcher struct {
-	lease  *Lease
-	rounds *rounds
-	submit func(term uint64, entry []byte) *request
+	leadership *Leadership
+	rounds     *rounds
+	submit     func(term uint64, entry []byte) *request
 
 	wake     chan struct{} // the queue is not empty
 	slots    chan struct{} // one value for each entry in flight
@@ -68,9 +68,9 @@ type batcher struct {
 	overdue  time.Time     // when a patient record will call for an entry; zero: none waits
 }
 
-func newBatcher(l *Lease, shared *rounds, submit func(term uint64, entry []byte) *request) *batcher {
+func newBatcher(l *Leadership, shared *rounds, submit func(term uint64, entry []byte) *request) *batcher {
 	b := &batcher{
-		lease: l, rounds: shared, submit: submit,
+		leadership: l, rounds: shared, submit: submit,
 		wake:     make(chan struct{}, 1),
 		slots:    make(chan struct{}, batchesInFlight),
 		proposed: make(chan *batch, batchesInFlight),
@@ -83,7 +83,7 @@ func newBatcher(l *Lease, shared *rounds, submit func(term uint64, entry []byte)
 
 // add queues a record, or a barrier if it is nil. With patience it calls for an
 // entry only if none has come by then.
-func (b *batcher) add(rec *recordv1.Record, done func(error), patience time.Duration) {
+func (b *batcher) add(rec *recordv1.Record, done func(error), timeout time.Duration) {
 	it := item{done: done}
 	if rec != nil {
 		encoded, err := proto.Marshal(rec)
@@ -104,8 +104,8 @@ func (b *batcher) add(rec *recordv1.Record, done func(error), patience time.Dura
 		draining = make(chan struct{})
 		b.draining = draining
 	}
-	due := time.Now().Add(patience)
-	call := patience > 0 && draining == nil && (b.overdue.IsZero() || due.Before(b.overdue))
+	due := time.Now().Add(timeout)
+	call := timeout > 0 && draining == nil && (b.overdue.IsZero() || due.Before(b.overdue))
 	if call {
 		b.overdue = due
 	}
@@ -114,8 +114,8 @@ func (b *batcher) add(rec *recordv1.Record, done func(error), patience time.Dura
 	case draining != nil:
 		go b.drain(draining)
 	case call:
-		time.AfterFunc(patience, b.callOverdue)
-	case patience <= 0:
+		time.AfterFunc(timeout, b.callOverdue)
+	case timeout <= 0:
 		signal(b.wake)
 	}
 }
@@ -134,7 +134,7 @@ func (b *batcher) load() (records, bytes int) {
 	return b.records, b.bytes
 }
 
-// close waits until everything queued before the call is answered. The lease must
+// close waits until everything queued before the call is answered. The leadership must
 // have ended.
 func (b *batcher) close() {
 	<-b.drained
@@ -146,19 +146,19 @@ func (b *batcher) close() {
 	}
 }
 
-// propose runs until the lease ends.
+// propose runs until the leadership ends.
 func (b *batcher) propose() {
 	defer close(b.proposed)
 	for {
 		select {
 		case <-b.wake:
-		case <-b.lease.ctx.Done():
+		case <-b.leadership.ctx.Done():
 			return
 		}
 		for {
 			select {
 			case b.slots <- struct{}{}:
-			case <-b.lease.ctx.Done():
+			case <-b.leadership.ctx.Done():
 				return
 			}
 			if b.empty() {
@@ -167,16 +167,16 @@ func (b *batcher) propose() {
 			}
 			next := b.rounds.join(b.take)
 			switch {
-			case b.lease.ctx.Err() != nil:
+			case b.leadership.ctx.Err() != nil:
 				next.err = b.ended()
 			case next.bytes == 0:
-				next.request = b.submit(b.lease.term, nil)
+				next.request = b.submit(b.leadership.term, nil)
 			default:
 				if err := fault.Point(fault.BeforePropose); err != nil {
 					next.err = entity.Errorf(entity.NotExecuted, "not proposed: %v", err)
 					break
 				}
-				next.request = b.submit(b.lease.term, b.encode(next))
+				next.request = b.submit(b.leadership.term, b.encode(next))
 			}
 			b.proposed <- next
 		}
@@ -212,11 +212,11 @@ func (b *batcher) take() *batch {
 
 // encode makes the Entry of a batch.
 func (b *batcher) encode(next *batch) []byte {
-	active := b.lease.format()
+	active := b.leadership.format()
 	if mutant.Off(mutant.ActiveFormat) {
 		active = format.Max + 1
 	}
-	out := entryHeader(make([]byte, 0, next.bytes+8*len(next.items)+64), active, b.lease.LogTime())
+	out := entryHeader(make([]byte, 0, next.bytes+8*len(next.items)+64), active, b.leadership.LogTime())
 	for _, it := range next.items {
 		if it.record != nil {
 			out = protowire.AppendTag(out, 3, protowire.BytesType)
@@ -230,9 +230,9 @@ func (b *batcher) encode(next *batch) []byte {
 	return out
 }
 
-// append adds a record of the lease's own to an entry.
+// append adds a record of the leadership's own to an entry.
 func (b *batcher) append(out []byte, rec *recordv1.Record) []byte {
-	rec.Epoch, rec.Term = b.lease.epoch, b.lease.term
+	rec.Epoch, rec.Term = b.leadership.epoch, b.leadership.term
 	encoded, _ := proto.Marshal(rec) // it has no text that could be invalid
 	out = protowire.AppendTag(out, 3, protowire.BytesType)
 	return protowire.AppendBytes(out, encoded)
@@ -283,7 +283,7 @@ func (b *batcher) deliverQueued() bool {
 }
 
 // wait returns the results of a batch's records, or sets its error. An answer that
-// speaks of lost leadership ends the lease.
+// speaks of lost leadership ends the leadership.
 func (b *batcher) wait(next *batch) []error {
 	r := next.request
 	if r == nil {
@@ -291,18 +291,18 @@ func (b *batcher) wait(next *batch) []error {
 	}
 	select {
 	case <-r.done:
-	case <-b.lease.ctx.Done():
+	case <-b.leadership.ctx.Done():
 		select {
 		case <-r.done:
 		case <-time.After(answerGrace):
-			next.err = entity.Errorf(entity.OutcomeUnknown, "the lease has ended: %v", context.Cause(b.lease.ctx))
+			next.err = entity.Errorf(entity.OutcomeUnknown, "the lease has ended: %v", context.Cause(b.leadership.ctx))
 			return nil
 		}
 	}
 	if r.err != nil {
 		var lost bool
 		if next.err, lost = answerTo(r.err); lost {
-			b.lease.end(errLost)
+			b.leadership.end(errLost)
 		}
 	}
 	return r.results
@@ -329,19 +329,19 @@ func (b *batcher) deliver(next *batch, results []error) {
 }
 
 // result is the state machine's answer to one record. A refusal for its term means
-// that the lease is over.
+// that the leadership is over.
 func (b *batcher) result(results []error, i int) error {
 	if i >= len(results) {
 		return entity.Errorf(entity.OutcomeUnknown, "the state machine gave no answer to record %d", i)
 	}
 	if results[i] != nil && persistence.Refused(results[i]) == "term" {
-		b.lease.end(errSuperseded)
+		b.leadership.end(errSuperseded)
 	}
 	return results[i]
 }
 
 func (b *batcher) ended() error {
-	return entity.Errorf(entity.NotExecuted, "the lease of shard %d has ended: %v", b.lease.shard, context.Cause(b.lease.ctx))
+	return entity.Errorf(entity.NotExecuted, "the lease of shard %d has ended: %v", b.leadership.shard, context.Cause(b.leadership.ctx))
 }
 
 // entryHeader begins an Entry: format and log time.

@@ -28,10 +28,10 @@ func newFuture() *future { return &future{&request{done: make(chan struct{})}, &
 func (f *future) fail(err error) { answer(f.request, nil, err) }
 func (f *future) succeed()       { answer(f.request, make([]error, len(f.entry.GetRecords())), nil) }
 
-// bench is a lease whose proposals wait for the test.
+// bench is a leadership whose proposals wait for the test.
 type bench struct {
-	lease    *Lease
-	proposed chan *future
+	leadership *Leadership
+	proposed   chan *future
 
 	active  atomic.Uint32
 	mu      sync.Mutex
@@ -42,7 +42,7 @@ func newBench(t *testing.T) *bench {
 	t.Helper()
 	b := &bench{proposed: make(chan *future, 16)}
 	b.active.Store(format.Base)
-	b.lease = newLease(t.Context(), new(rounds), 3, 2, 7, 1000, b.active.Load, func(_ uint64, encoded []byte) *request {
+	b.leadership = newLeadership(t.Context(), new(rounds), 3, 2, 7, 1000, b.active.Load, func(_ uint64, encoded []byte) *request {
 		f := newFuture()
 		if err := proto.Unmarshal(encoded, f.entry); err != nil {
 			t.Error(err)
@@ -66,7 +66,7 @@ func (b *bench) note(name string) func(error) {
 
 func (b *bench) propose(names ...string) {
 	for _, name := range names {
-		b.lease.Propose(commitOf(name, 0, name), b.note(name))
+		b.leadership.Propose(commitOf(name, 0, name), b.note(name))
 	}
 }
 
@@ -82,8 +82,8 @@ func (b *bench) want(t *testing.T, want ...string) {
 }
 
 func (b *bench) end() {
-	b.lease.end(errLost)
-	b.lease.batcher.close()
+	b.leadership.end(errLost)
+	b.leadership.batcher.close()
 }
 
 func TestRecordsGatherWhileTwoEntriesAreInFlight(t *testing.T) {
@@ -97,7 +97,7 @@ func TestRecordsGatherWhileTwoEntriesAreInFlight(t *testing.T) {
 		synctest.Wait()
 		b.propose("3", "4", "5")
 		synctest.Wait()
-		if records, bytes := b.lease.Load(); records != 5 || bytes == 0 {
+		if records, bytes := b.leadership.Load(); records != 5 || bytes == 0 {
 			t.Errorf("load is %d records, %d bytes", records, bytes)
 		}
 		first, second := <-b.proposed, <-b.proposed
@@ -122,7 +122,7 @@ func TestRecordsGatherWhileTwoEntriesAreInFlight(t *testing.T) {
 		}
 		third.succeed()
 		b.want(t, "3", "4", "5")
-		if records, bytes := b.lease.Load(); records != 0 || bytes != 0 {
+		if records, bytes := b.leadership.Load(); records != 0 || bytes != 0 {
 			t.Errorf("load is %d records, %d bytes at rest", records, bytes)
 		}
 	})
@@ -133,14 +133,14 @@ func TestBarriersRideWithRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		defer b.end()
-		b.lease.Barrier(b.note("b0"))
+		b.leadership.Barrier(b.note("b0"))
 		synctest.Wait()
-		b.lease.Barrier(b.note("b1"))
+		b.leadership.Barrier(b.note("b1"))
 		synctest.Wait()
 		b.propose("1")
-		b.lease.Barrier(b.note("b2"))
+		b.leadership.Barrier(b.note("b2"))
 		b.propose("2")
-		b.lease.Barrier(b.note("b3"))
+		b.leadership.Barrier(b.note("b3"))
 		synctest.Wait()
 		(<-b.proposed).succeed()
 		(<-b.proposed).succeed()
@@ -158,7 +158,7 @@ func TestBarriersRideWithRecords(t *testing.T) {
 		f.results = []error{refused, nil}
 		close(f.done)
 		b.want(t, "b0", "b1", "1 NOT_EXECUTED", "b2", "2", "b3")
-		if b.lease.ctx.Err() != nil {
+		if b.leadership.ctx.Err() != nil {
 			t.Error("a refused version has ended the lease")
 		}
 	})
@@ -186,7 +186,7 @@ func TestFailedEntriesAndTheLease(t *testing.T) {
 				synctest.Wait()
 				(<-b.proposed).fail(test.err)
 				b.want(t, "1 "+test.want)
-				if ended := b.lease.ctx.Err() != nil; ended != test.ends {
+				if ended := b.leadership.ctx.Err() != nil; ended != test.ends {
 					t.Errorf("lease ended: %t, want %t", ended, test.ends)
 				}
 				b.propose("2")
@@ -211,11 +211,11 @@ func TestEndedLeaseAnswersEverythingOnce(t *testing.T) {
 		b.propose("2")
 		synctest.Wait()
 		b.propose("3")
-		b.lease.Barrier(b.note("b"))
+		b.leadership.Barrier(b.note("b"))
 		first := <-b.proposed
-		b.lease.end(errLost)
-		first.succeed()         // its answer was on the way
-		b.lease.batcher.close() // the second entry's answer never comes
+		b.leadership.end(errLost)
+		first.succeed()              // its answer was on the way
+		b.leadership.batcher.close() // the second entry's answer never comes
 		b.want(t, "1", "2 OUTCOME_UNKNOWN", "3 NOT_EXECUTED", "b NOT_EXECUTED")
 		b.propose("4", "5")
 		b.want(t, "4 NOT_EXECUTED", "5 NOT_EXECUTED")
@@ -233,7 +233,7 @@ func TestRefusedTermEndsTheLease(t *testing.T) {
 		f.results = []error{entity.Errorf(entity.NotExecuted, "no").With("refused", "term")}
 		close(f.done)
 		b.want(t, "1 NOT_EXECUTED")
-		if b.lease.ctx.Err() == nil {
+		if b.leadership.ctx.Err() == nil {
 			t.Error("the lease goes on")
 		}
 	})
@@ -249,10 +249,10 @@ func TestBatchesAreBounded(t *testing.T) {
 		b.propose("b")
 		synctest.Wait()
 		for range 2000 {
-			b.lease.Propose(commitOf("e", 0, "x"), func(error) {})
+			b.leadership.Propose(commitOf("e", 0, "x"), func(error) {})
 		}
 		for range 4 {
-			b.lease.Propose(commitOf("e", 0, string(make([]byte, 400<<10))), func(error) {})
+			b.leadership.Propose(commitOf("e", 0, string(make([]byte, 400<<10))), func(error) {})
 		}
 		var sizes []int
 		for records := 0; records < 2006; {
@@ -269,7 +269,7 @@ func TestBatchesAreBounded(t *testing.T) {
 }
 
 func BenchmarkBatcher(b *testing.B) {
-	l := newLease(b.Context(), new(rounds), 1, 1, 1, 0, func() uint32 { return format.Base }, func(_ uint64, encoded []byte) *request {
+	l := newLeadership(b.Context(), new(rounds), 1, 1, 1, 0, func() uint32 { return format.Base }, func(_ uint64, encoded []byte) *request {
 		f := newFuture()
 		_ = proto.Unmarshal(encoded, f.entry)
 		f.succeed()

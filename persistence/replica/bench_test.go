@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/internal/system"
+	"writ/internal/platform/system"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -46,7 +46,7 @@ func BenchmarkOneClient(b *testing.B) {
 		b.Run(fmt.Sprintf("replicas=%d", nodes), func(b *testing.B) {
 			c := newCluster(b, nodes, benchTiming)
 			c.startAll(1)
-			_, l := c.lease(0, 0)
+			_, l := c.leadership(0, 0)
 			var took []time.Duration
 			version := uint64(0)
 			for b.Loop() {
@@ -77,9 +77,9 @@ func BenchmarkSubmitters(b *testing.B) {
 // submit commits b.N records from many clients, each of which waits for its answer.
 func submit(b *testing.B, c *cluster, shards uint32, clients int) {
 	b.Helper()
-	leases := make([]*Lease, shards)
+	leaderships := make([]*Leadership, shards)
 	for shard := range shards {
-		_, leases[shard] = c.lease(shard, 0)
+		_, leaderships[shard] = c.leadership(shard, 0)
 	}
 	var left atomic.Int64
 	left.Store(int64(b.N))
@@ -91,7 +91,7 @@ func submit(b *testing.B, c *cluster, shards uint32, clients int) {
 			id := fmt.Sprintf("entity-%d", i)
 			for version := uint64(0); left.Add(-1) >= 0; version++ {
 				began := time.Now()
-				if err := propose(leases[uint32(i)%shards], commitOf(id, version, benchValue)); err != nil {
+				if err := propose(leaderships[uint32(i)%shards], commitOf(id, version, benchValue)); err != nil {
 					b.Errorf("%s: %v", id, err)
 					return
 				}
@@ -111,7 +111,7 @@ func BenchmarkIdle(b *testing.B) {
 	c := newCluster(b, 3, benchTiming)
 	c.startAll(9)
 	for shard := range uint32(9) {
-		c.lease(shard, 0)
+		c.leadership(shard, 0)
 	}
 	cpu := func() time.Duration {
 		var u syscall.Rusage
@@ -149,10 +149,10 @@ func BenchmarkGrowthRestart(b *testing.B) {
 			}
 			var takeover, start time.Duration
 			for b.Loop() {
-				node, _ := c.lease(0, 0)
+				node, _ := c.leadership(0, 0)
 				began, dead := time.Now(), c.sever(node)
 				for shard := range uint32(shards) {
-					c.lease(shard, 0)
+					c.leadership(shard, 0)
 				}
 				takeover += time.Since(began)
 				_ = dead.Close(b.Context()) // it has failed, and says so
@@ -178,7 +178,7 @@ func BenchmarkGrowthRestart(b *testing.B) {
 // remember commits commands until a shard has so many keys, whoever leads meanwhile.
 func (c *cluster) remember(shard uint32, keys uint64) {
 	for {
-		node, l := c.lease(shard, 0)
+		node, l := c.leadership(shard, 0)
 		have := c.host(node).Replica(shard).store.Meta().GetCounters().GetKeysLive()
 		if have >= keys {
 			return

@@ -92,7 +92,7 @@ func TestVoterFarBehindIsNotReady(t *testing.T) {
 	t.Parallel()
 	var slow *throttle
 	c := newCluster(t, 3, func(config *Config) {
-		config.Timing.RPC = patience // a slow link costs no connection
+		config.Timing.RPC = timeout // a slow link costs no connection
 		if slow != nil && config.Node == "c" {
 			config.Listener = throttledListener{config.Listener, slow}
 		}
@@ -108,7 +108,7 @@ func TestVoterFarBehindIsNotReady(t *testing.T) {
 	for i := range 120 {
 		c.write(0, fmt.Sprintf("late%d", i), 0, value)
 	}
-	node, _ := c.lease(0, 0)
+	node, _ := c.leadership(0, 0)
 	committed := c.host(node).Replica(0).Status().CommitIndex
 
 	slow = newThrottle(messageAndAHalf)
@@ -191,7 +191,7 @@ func TestLeaderReceivesNothing(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, nil)
 	c.startAll(1)
-	c.lease(0, 0)
+	c.leadership(0, 0)
 	r := c.host("a").Replica(0)
 	r.receiving.Store(&reception{size: 10})
 	eventually(t, "the leader to be ready", func() bool { ok, _ := r.Ready(); return ok })
@@ -203,7 +203,7 @@ func TestReceptionIsShown(t *testing.T) {
 	slow := newThrottle(200 << 10)
 	c := newCluster(t, 2, func(config *Config) {
 		fewTrailingLogs(config)
-		config.Timing.RPC = patience
+		config.Timing.RPC = timeout
 		if config.Node == "b" {
 			config.Listener = throttledListener{config.Listener, slow}
 		}
@@ -218,7 +218,7 @@ func TestReceptionIsShown(t *testing.T) {
 	}
 	shorten(t, leader)
 	r := c.open("b", shardConfig(0, 2, nil))
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	if err := leader.AddLearner(ctx, c.server("b", 2)); err != nil {
 		t.Fatal(err)
@@ -328,10 +328,10 @@ func TestLeaderFrozenWhileItSendsAFileIsReplaced(t *testing.T) {
 		ok, reason := r.Ready()
 		return !ok && strings.Contains(reason, "receiving a snapshot")
 	})
-	leader, old := c.lease(0, 0)
+	leader, old := c.leadership(0, 0)
 	i.freeze(leader)
 	began := time.Now()
-	node, _ := c.lease(0, old.Term()+1)
+	node, _ := c.leadership(0, old.Term()+1)
 	t.Logf("%s has taken over from %s in %v", node, leader, time.Since(began))
 	c.write(0, "e", 1, "y")
 	i.thaw(leader)

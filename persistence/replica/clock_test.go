@@ -8,11 +8,11 @@ import (
 	"writ/internal/format"
 )
 
-// TestLogTimeIsMonotonic covers that a lease measures its time by the monotonic
+// TestLogTimeIsMonotonic covers that a leadership measures its time by the monotonic
 // clock, so that steps of the wall clock move no key's expiry.
 func TestLogTimeIsMonotonic(t *testing.T) {
 	t.Parallel()
-	l := newLease(t.Context(), new(rounds), 0, 1, 2, int64(time.Hour), func() uint32 { return format.Base }, nil)
+	l := newLeadership(t.Context(), new(rounds), 0, 1, 2, int64(time.Hour), func() uint32 { return format.Base }, nil)
 	defer l.batcher.close()
 	defer l.end(context.Canceled)
 	//nolint:staticcheck // Round(0) takes the monotonic reading away: without one the two would be the same

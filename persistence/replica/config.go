@@ -36,18 +36,18 @@ type Config struct {
 	// UnflushedMax is the size of what is applied but not yet in the shard file at
 	// which a replica gives up; 256 MiB if 0.
 	UnflushedMax int64
-	// Room is asked before a shard file is copied or received: an error says why the
+	// CheckSpace is asked before a shard file is copied or received: an error says why the
 	// disk should not take so many bytes more, and the file travels later. The bytes
 	// are those of all files on their way that are not written yet. Nil: there is
 	// always room.
-	Room func(bytes int64) error
-	// OnLease is given every new lease of a shard. The one before has ended and
+	CheckSpace func(bytes int64) error
+	// OnLeadership is given every new leadership of a shard. The one before has ended and
 	// answered everything. OnLeader is told which node a replica believes to lead,
 	// "" for none. Both are called from goroutines of the replica, one call at a
 	// time, and must return soon.
-	OnLease  func(shard uint32, lease *Lease)
-	OnLeader func(shard uint32, node string, epoch, term uint64)
-	Logger   *slog.Logger
+	OnLeadership func(shard uint32, leadership *Leadership)
+	OnLeader     func(shard uint32, node string, epoch, term uint64)
+	Logger       *slog.Logger
 
 	fs vfs.FS // of the shared log; tests break it
 }
@@ -78,8 +78,8 @@ func (c Config) withDefaults() Config {
 	if c.UnflushedMax == 0 {
 		c.UnflushedMax = 256 << 20
 	}
-	if c.Room == nil {
-		c.Room = func(int64) error { return nil }
+	if c.CheckSpace == nil {
+		c.CheckSpace = func(int64) error { return nil }
 	}
 	if c.Store.GenerationWidth == 0 {
 		c.Store.GenerationWidth = 10 * time.Minute
@@ -90,8 +90,8 @@ func (c Config) withDefaults() Config {
 	if c.Store.Flushes == 0 {
 		c.Store.Flushes = 2
 	}
-	if c.OnLease == nil {
-		c.OnLease = func(uint32, *Lease) {}
+	if c.OnLeadership == nil {
+		c.OnLeadership = func(uint32, *Leadership) {}
 	}
 	if c.OnLeader == nil {
 		c.OnLeader = func(uint32, string, uint64, uint64) {}

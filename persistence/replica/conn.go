@@ -94,19 +94,19 @@ func (h *Host) warn(what, node string, err error) {
 // patientConn lets its peer be slow, but not silent: each piece has the same time.
 type patientConn struct {
 	net.Conn
-	patience time.Duration
+	timeout time.Duration
 }
 
 // Read implements io.Reader.
 func (c patientConn) Read(b []byte) (int, error) {
-	_ = c.SetReadDeadline(time.Now().Add(c.patience)) // if it fails, so does what follows
+	_ = c.SetReadDeadline(time.Now().Add(c.timeout)) // if it fails, so does what follows
 	return c.Conn.Read(b)
 }
 
 // Write implements io.Writer.
 func (c patientConn) Write(b []byte) (n int, err error) {
 	for written := 0; n < len(b) && err == nil; n += written {
-		_ = c.SetWriteDeadline(time.Now().Add(c.patience)) // as above
+		_ = c.SetWriteDeadline(time.Now().Add(c.timeout)) // as above
 		written, err = c.Conn.Write(b[n:min(n+pieceBytes, len(b))])
 	}
 	return n, err

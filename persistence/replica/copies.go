@@ -23,10 +23,10 @@ const (
 	copyLife = 30 * time.Second
 	// The log behind a copy is kept, for its receiver continues from there: pinWhile
 	// after each piece that was read, and pinAfter after the end. The log grows
-	// meanwhile, so no longer than about pinMost for one copy, however slowly it goes.
+	// meanwhile, so no longer than about maxPin for one copy, however slowly it goes.
 	pinWhile = 10 * time.Minute
 	pinAfter = 30 * time.Second
-	pinMost  = time.Hour
+	maxPin   = time.Hour
 )
 
 // copies gives out copies of one shard file for sending. A long read of the file
@@ -201,7 +201,7 @@ func (c *copies) renew(copied *fileCopy) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch took := time.Since(copied.made); {
-	case took < pinMost:
+	case took < maxPin:
 		c.keep(copied)
 	case !copied.slow:
 		copied.slow = true

@@ -39,7 +39,7 @@ func TestClosedReplicaLeavesNoCopy(t *testing.T) {
 	t.Parallel()
 	var midway func()
 	c := newCluster(t, 1, func(config *Config) {
-		config.Room = func(int64) error {
+		config.CheckSpace = func(int64) error {
 			if midway != nil {
 				midway()
 			}
@@ -112,7 +112,7 @@ func offerFor(g *group, head snapshotHead) offer {
 	return offer{g.key.shard, g.key.epoch, g.view().Term, g.view().Leader, g.self, head}
 }
 
-func patientDials(config *Config) { config.Timing.Dial, config.Timing.RPC = patience, patience }
+func patientDials(config *Config) { config.Timing.Dial, config.Timing.RPC = timeout, timeout }
 
 // A file that is coming in is deleted with its replica.
 func TestClosedReplicaLeavesNoReceivedFile(t *testing.T) {
@@ -176,7 +176,7 @@ func TestReadingKeepsTheLog(t *testing.T) {
 		t.Error("a copy that was made just now is called slow")
 	}
 	lapse()
-	s.latest.made = s.latest.made.Add(-pinMost)
+	s.latest.made = s.latest.made.Add(-maxPin)
 	read(64 << 10) // many pieces
 	if _, err := io.Copy(bufio.NewWriter(io.Discard), sent); err != nil {
 		t.Fatal(err)

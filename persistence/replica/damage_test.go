@@ -70,7 +70,7 @@ func TestDamageQuarantinesTheReplica(t *testing.T) {
 				t.Fatalf("the replica stands as %s (%s)", s.State, s.Reason)
 			}
 			t.Log(s.Reason)
-			if r := c.host("a").Replica(0); r.Lease() != nil {
+			if r := c.host("a").Replica(0); r.Leadership() != nil {
 				t.Error("a quarantined replica has a lease")
 			} else if ok, reason := r.Ready(); ok {
 				t.Errorf("a quarantined replica is ready: %s", reason)
@@ -102,7 +102,7 @@ func TestQuarantinedReplicaIsReplacedByANewGeneration(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.open("a", shardConfig(0, 2, nil))
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	c.onLeader("removal", func(r *Replica) error { return r.Remove(ctx, c.server("a", 1)) })
 	c.onLeader("addition", func(r *Replica) error { return r.AddLearner(ctx, c.server("a", 2)) })
@@ -117,11 +117,11 @@ func TestFailedReplicaHandsOver(t *testing.T) {
 	c.startAll(1)
 	c.write(0, "e", 0, "x")
 	c.wantEverywhere(0, "e", "x")
-	node, l := c.lease(0, 0)
+	node, l := c.leadership(0, 0)
 	r := c.host(node).Replica(0)
 	began := time.Now()
 	r.fail(errors.New("the disk is full"))
-	c.lease(0, l.Term()+1)
+	c.leadership(0, l.Term()+1)
 	t.Logf("takeover in %v", time.Since(began))
 	if err := propose(l, commitOf("e", 1, "y")); entity.ReasonOf(err) != entity.NotExecuted {
 		t.Errorf("a record under the lease of a failed replica: %v", err)
@@ -162,7 +162,7 @@ func TestOverflowFailsTheReplica(t *testing.T) {
 		config.Store.FlushInterval = time.Hour
 	})
 	c.startAll(1)
-	_, l := c.lease(0, 0)
+	_, l := c.leadership(0, 0)
 	var err error
 	for i := 0; err == nil && i < 100; i++ {
 		err = propose(l, commitOf(fmt.Sprintf("e%d", i), 0, string(make([]byte, 100<<10))))
@@ -203,7 +203,7 @@ func startBreakable(t *testing.T, change func(*Config)) (*cluster, map[string]*b
 }
 
 // unknown reports whether a record met the fate of one that a disk has swallowed. If its
-// lease was over before, it was not even proposed.
+// leadership was over before, it was not even proposed.
 func unknown(err error, over bool) bool {
 	reason := entity.ReasonOf(err)
 	return reason == entity.OutcomeUnknown || over && reason == entity.NotExecuted
@@ -214,7 +214,7 @@ func TestFailingLogDiskFailsAllReplicasOfTheNode(t *testing.T) {
 	c, disks := startBreakable(t, nil)
 	c.write(0, "e", 0, "x")
 	c.wantEverywhere(0, "e", "x")
-	node, l := c.lease(0, 0)
+	node, l := c.leadership(0, 0)
 	disks[node].broken.Store(true)
 	over := l.Context().Err() != nil
 	if err := propose(l, commitOf("e", 1, "y")); !unknown(err, over) {
@@ -223,8 +223,8 @@ func TestFailingLogDiskFailsAllReplicasOfTheNode(t *testing.T) {
 	for shard := range uint32(2) {
 		eventually(t, "failure", func() bool { return c.host(node).Replica(shard).Status().State == Failed })
 	}
-	c.lease(0, l.Term()+1)
-	c.lease(1, 0)
+	c.leadership(0, l.Term()+1)
+	c.leadership(1, 0)
 	c.write(1, "e", 0, "x")
 }
 
@@ -233,13 +233,13 @@ func TestHangingLogDiskMovesLeadershipAndComesBack(t *testing.T) {
 	c, disks := startBreakable(t, func(config *Config) { config.Timing.Stall = time.Second })
 	c.write(0, "e", 0, "x")
 	c.wantEverywhere(0, "e", "x")
-	node, l := c.lease(0, 0)
+	node, l := c.leadership(0, 0)
 	hang := make(chan struct{})
 	disks[node].hang.Store(&hang)
 	result := make(chan error, 1)
 	over := l.Context().Err() != nil
 	l.Propose(commitOf("e", 1, "y"), func(err error) { result <- err })
-	c.lease(0, l.Term()+1)
+	c.leadership(0, l.Term()+1)
 	if err := <-result; !unknown(err, over) {
 		t.Errorf("a record on a hanging disk: %v, want %s", err, entity.OutcomeUnknown)
 	}
@@ -258,7 +258,7 @@ func TestReplicaThatEndsLateIsOpenedAnew(t *testing.T) {
 	c := newCluster(t, 1, func(config *Config) { config.fs = disk.fs() })
 	c.startAll(1)
 	c.write(0, "e", 0, "x")
-	_, l := c.lease(0, 0)
+	_, l := c.leadership(0, 0)
 	r := c.host("a").Replica(0)
 	hang := make(chan struct{})
 	disk.hang.Store(&hang)
@@ -288,13 +288,13 @@ func TestTakeoverWhenTheFirstInLineIsBehind(t *testing.T) {
 func takeoverPastTheFirst(t *testing.T) (void string) {
 	t.Helper()
 	c := newCluster(t, 3, func(config *Config) {
-		config.Timing.Heartbeat, config.Timing.Stall, config.Timing.FlushStall = 2*time.Second, time.Hour, time.Hour
+		config.Timing.ElectionTimeout, config.Timing.Stall, config.Timing.FlushStall = 2*time.Second, time.Hour, time.Hour
 	})
 	c.startAll(1)
 	defer c.close()
 	c.write(0, "e0", 0, "x")
 	c.wantEverywhere(0, "e0", "x")
-	node, l := c.lease(0, 0)
+	node, l := c.leadership(0, 0)
 	first := "a"
 	if node == "a" {
 		first = "b"
@@ -312,7 +312,7 @@ func takeoverPastTheFirst(t *testing.T) (void string) {
 	c.sever(node)
 	began := time.Now()
 	deaf.Store(false)
-	got, _ := c.lease(0, l.Term()+1)
+	got, _ := c.leadership(0, l.Term()+1)
 	took := time.Since(began)
 	t.Logf("takeover by %s in %v", got, took)
 	if got == first {
@@ -327,7 +327,7 @@ func takeoverPastTheFirst(t *testing.T) (void string) {
 
 func flush(t *testing.T, r *Replica) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	if err := r.store.WaitFlushed(ctx, r.store.Meta().GetIndex()); err != nil {
 		t.Fatal(err)
@@ -411,7 +411,7 @@ func TestHangingFlushMovesLeadershipAndComesBack(t *testing.T) {
 					return st.State == Suspended && strings.Contains(st.Reason, "flush") && !ok && strings.Contains(why, "flush")
 				})
 				if role == "leader" {
-					eventually(t, "another leader", func() bool { now, _ := c.lease(0, l.Term()+1); return now != "a" })
+					eventually(t, "another leader", func() bool { now, _ := c.leadership(0, l.Term()+1); return now != "a" })
 				} else if l.Context().Err() != nil || r.suspended.Load() { // an election, or the log was slow as well
 					void = fmt.Sprintf("a follower's flush has cost the lease (%v), or the follower (%v)", l.Context().Err(), r.suspended.Load())
 				}
@@ -489,8 +489,8 @@ func TestHostTellsWhatItsDiskHolds(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, nil)
 	c.startAll(2)
-	c.lease(0, 0)
-	c.lease(1, 0)
+	c.leadership(0, 0)
+	c.leadership(1, 0)
 	if got := c.host("a").Kept(0, 1); got != 0 {
 		t.Errorf("generation %d was there before the first start", got)
 	}

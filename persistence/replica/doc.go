@@ -4,15 +4,15 @@
 // A [Host] owns what the groups of a node share: one loop, one log store (a pebble
 // database), the connections to other nodes, and the folder of shard files. A
 // [Replica] is one shard's group: its state machine is a persistence.Store, and its
-// snapshot is the shard file itself. A [Lease] is the right to lead a shard, and
+// snapshot is the shard file itself. A [Leadership] is the right to lead a shard, and
 // [Meta] is the meta group. What Raft decides is in package consensus; this package
 // gives it time, disk and network.
 //
 // # The way of a record
 //
-//   - lease.go: the replica that consensus has elected gets a lease, once its
+//   - leadership.go: the replica that consensus has elected gets a leadership, once its
 //     TermStart is applied.
-//   - batcher.go: the lease packs waiting records into one entry.
+//   - batcher.go: the leadership packs waiting records into one entry.
 //   - loop.go: one goroutine steps the cores of all groups. Another writes their
 //     entries and votes with one sync (grouplog.go, logstore.go), while link.go
 //     carries their messages.
@@ -29,9 +29,9 @@
 //     has voted with before. Whatever looks like lost or damaged memory puts the
 //     replica in quarantine: it answers nobody, and is replaced by a replica
 //     with a new generation. What is lost or damaged of the shared log, or of the
-//     meta replica, is lost for the whole node: [LostMemory]. A folder that has no
+//     meta replica, is lost for the whole node: [LogCorruptionError]. A folder that has no
 //     log or no meta folder any more is refused: their disks may not be mounted.
-//   - A lease has one term for its whole life: the term of the log entry that
+//   - A leadership has one term for its whole life: the term of the log entry that
 //     carried its TermStart. Apply refuses its records under any other term.
 //   - Raft messages reach exactly the replica they are meant for: every
 //     connection opens with a handshake that names the cluster and both disks, and
@@ -41,7 +41,7 @@
 //
 // A core panics when it cannot go on, and pebble ends the process when a commit
 // fails. Neither may take the node down: the replica, or all replicas of the node if
-// it is the shared log, are marked failed, fall silent and lose their leases. A
+// it is the shared log, are marked failed, fall silent and lose their leaderships. A
 // goroutine that meets a failed log is ended by runtime.Goexit; its deferred calls
 // run. A failed log store may leave goroutines behind that wait inside pebble;
 // only a new process recovers from it.

@@ -31,7 +31,7 @@ func TestEntriesAreOfTheActiveFormat(t *testing.T) {
 		for _, active := range []uint32{format.Base, format.Max, format.Note} {
 			b.active.Store(active)
 			b.propose("1", "2")
-			b.lease.Barrier(b.note("barrier"))
+			b.leadership.Barrier(b.note("barrier"))
 			synctest.Wait()
 			entries := []*recordv1.Entry{}
 			for len(b.proposed) > 0 {
@@ -64,7 +64,7 @@ func TestANewerEntryStopsItsReplicaOnly(t *testing.T) {
 	c.startAll(2)
 	c.write(0, "a", 0, "v")
 	c.write(1, "a", 0, "v")
-	_, l := c.lease(0, 0)
+	_, l := c.leadership(0, 0)
 	entry, err := encodeEntry(format.Max+1, 0, &recordv1.Record{Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{}}})
 	if err != nil {
 		t.Fatal(err)

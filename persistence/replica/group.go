@@ -43,11 +43,11 @@ type group struct {
 	receiving atomic.Pointer[reception] // nil: no snapshot is coming in
 	short     shortage                  // of room for one
 
-	suspended atomic.Bool            // it neither sends nor receives
-	hanging   atomic.Pointer[string] // what hangs, as the watchdog saw it last
-	ledFlush  bool                   // the watchdog's: it led when a flush was found to hang, and stays away
-	flushes   flushWatch
-	lease     atomic.Pointer[Lease] // the last one; the meta group has none
+	suspended  atomic.Bool            // it neither sends nor receives
+	hanging    atomic.Pointer[string] // what hangs, as the watchdog saw it last
+	ledFlush   bool                   // the watchdog's: it led when a flush was found to hang, and stays away
+	flushes    flushWatch
+	leadership atomic.Pointer[Leadership] // the last one; the meta group has none
 
 	failure atomic.Pointer[error]
 	ctx     context.Context //nolint:containedctx // the group's life: ends when it stops or fails

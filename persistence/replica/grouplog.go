@@ -74,7 +74,7 @@ func (l *groupLog) scan(from, to uint64, visit func(consensus.Entry) (more bool)
 		}
 		for it.First(); from < to; from++ {
 			if !it.Valid() || indexOf(it.Key()) != from {
-				own = oddly("the log has no entry %d", from)
+				own = quarantineErrorf("the log has no entry %d", from)
 				break
 			}
 			e, err := parseEntry(it.Value(), from)
@@ -94,7 +94,7 @@ func (l *groupLog) scan(from, to uint64, visit func(consensus.Entry) (more bool)
 // load reads the whole log at a start, and checks it against the state machine.
 func (l *groupLog) load(at consensus.Snapshot) (*consensus.Stored, error) {
 	if least := l.number(stableEmptied); at.Index < least {
-		return nil, oddly("the file ends at %d, but one that reached %d was installed: it is lost", at.Index, least)
+		return nil, quarantineErrorf("the file ends at %d, but one that reached %d was installed: it is lost", at.Index, least)
 	}
 	stored := &consensus.Stored{Vote: l.vote(), Snapshot: at, Installed: l.installed(at.Index)}
 	var odd error
@@ -109,7 +109,7 @@ func (l *groupLog) load(at consensus.Snapshot) (*consensus.Stored, error) {
 	}
 	discard, err := stored.Check()
 	if err = cmp.Or(odd, err); err != nil {
-		return nil, oddly("%v", err)
+		return nil, quarantineErrorf("%v", err)
 	}
 	if discard {
 		l.empty(at.Index)

@@ -16,7 +16,7 @@ func TestHandshake(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, patientDials)
 	c.startAll(1)
-	c.lease(0, 0)
+	c.leadership(0, 0)
 	good := hello{cluster: "cluster-1", from: c.server("b", 1), to: c.server("a", 1), purpose: forMessages, format: format.Base}
 	for _, test := range []struct {
 		name   string
@@ -39,7 +39,7 @@ func TestHandshake(t *testing.T) {
 			defer func() { _ = conn.Close() }()
 			h := good
 			test.change(&h)
-			err = greet(conn, h, time.Now().Add(patience))
+			err = greet(conn, h, time.Now().Add(timeout))
 			var no *refusal
 			switch {
 			case test.want == "" && err != nil:

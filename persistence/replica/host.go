@@ -10,8 +10,8 @@ import (
 	"slices"
 	"sync"
 
-	"writ/internal/durable"
 	"writ/internal/format"
+	"writ/internal/platform/durable"
 )
 
 // Folders under Config.Dir, and the pattern of half-received files.
@@ -28,20 +28,20 @@ var ErrClosed = errors.New("the host is closed")
 
 // Host runs the Raft groups of one node. It is safe for concurrent use.
 type Host struct {
-	config    Config
-	logger    *slog.Logger
-	log       *nodeLog    // nil if it is damaged
-	lost      *LostMemory // why
-	flushSlot chan struct{}
-	copySlot  chan struct{}   // one file is copied at a time
-	room      *room           // for files on their way
-	ctx       context.Context //nolint:containedctx // the host's life
-	cancel    context.CancelFunc
-	goroutine sync.WaitGroup
-	loop      *loop
-	links     *links
-	witness   witness
-	warned    sync.Map // see warn
+	config           Config
+	logger           *slog.Logger
+	log              *nodeLog            // nil if it is damaged
+	lost             *LogCorruptionError // why
+	flushSlot        chan struct{}
+	copySlot         chan struct{}   // one file is copied at a time
+	room             *room           // for files on their way
+	ctx              context.Context //nolint:containedctx // the host's life
+	cancel           context.CancelFunc
+	goroutine        sync.WaitGroup
+	loop             *loop
+	links            *links
+	rollbackDetector rollbackDetector
+	warned           sync.Map // see warn
 
 	mu       sync.Mutex
 	closed   bool
@@ -52,7 +52,7 @@ type Host struct {
 
 // NewHost opens the node's log and begins to listen. If the log is damaged the
 // host stands nevertheless, every replica opened on it is quarantined with that
-// reason, and OpenMeta returns the *LostMemory. A log that is another node's, that
+// reason, and OpenMeta returns the *LogCorruptionError. A log that is another node's, that
 // another process has open or that the system does not let it read is an error.
 func NewHost(c Config) (*Host, error) {
 	c = c.withDefaults()
@@ -63,7 +63,7 @@ func NewHost(c Config) (*Host, error) {
 		config: c, logger: c.Logger,
 		flushSlot: make(chan struct{}, c.Store.Flushes),
 		copySlot:  make(chan struct{}, 1),
-		room:      &room{ask: c.Room},
+		room:      &room{ask: c.CheckSpace},
 		replicas:  map[uint32]*Replica{},
 	}
 	if err := h.checkHeld(); err != nil {
@@ -73,7 +73,7 @@ func NewHost(c Config) (*Host, error) {
 		return nil, fmt.Errorf("replica host: %w", err)
 	}
 	if err := h.openLog(); err != nil {
-		loss, lost := errors.AsType[*LostMemory](err)
+		loss, lost := errors.AsType[*LogCorruptionError](err)
 		if !lost {
 			return nil, fmt.Errorf("replica host: %w", err)
 		}
@@ -314,7 +314,7 @@ func (h *Host) Unclosed() (shards []uint32) {
 	return shards
 }
 
-// Close ends all leases, stops all groups and flushes all files. It waits until
+// Close ends all leaderships, stops all groups and flushes all files. It waits until
 // that is done or the context ends.
 func (h *Host) Close(ctx context.Context) error {
 	h.mu.Lock()

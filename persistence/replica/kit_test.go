@@ -21,8 +21,8 @@ import (
 	"writ/sharding"
 )
 
-// patience bounds every wait of a test; a healthy one takes a fraction of it.
-const patience = 30 * time.Second
+// timeout bounds every wait of a test; a healthy one takes a fraction of it.
+const timeout = 30 * time.Second
 
 func testTiming() Timing {
 	t := DefaultTiming()
@@ -132,7 +132,7 @@ func (c *cluster) config(name string) Config {
 }
 
 func (c *cluster) stop(name string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	c.mu.Lock()
 	h := c.hosts[name]
@@ -177,15 +177,15 @@ func (c *cluster) open(name string, config ShardConfig) *Replica {
 	return h.Replica(config.Shard)
 }
 
-// lease waits until one of the running nodes has a lease of the shard that is not
+// leadership waits until one of the running nodes has a leadership of the shard that is not
 // older than term.
-func (c *cluster) lease(shard uint32, term uint64) (node string, l *Lease) {
+func (c *cluster) leadership(shard uint32, term uint64) (node string, l *Leadership) {
 	c.t.Helper()
 	eventually(c.t, "a lease", func() bool {
 		for _, name := range c.nodes {
 			if h := c.host(name); h != nil {
 				if r := h.Replica(shard); r != nil {
-					if found := r.Lease(); found != nil && found.Term() >= term {
+					if found := r.Leadership(); found != nil && found.Term() >= term {
 						node, l = name, found
 						return true
 					}
@@ -208,20 +208,20 @@ func (c *cluster) onLeader(what string, do func(leader *Replica) error) {
 		}
 	}()
 	eventually(c.t, what, func() bool {
-		node, _ := c.lease(0, 0)
+		node, _ := c.leadership(0, 0)
 		err = do(c.host(node).Replica(0))
 		return err == nil
 	})
 }
 
 // moveTo makes a node lead shard 0.
-func (c *cluster) moveTo(node string) (l *Lease) {
+func (c *cluster) moveTo(node string) (l *Leadership) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	eventually(c.t, node+" to lead", func() bool {
 		var leader string
-		if leader, l = c.lease(0, 0); leader != node {
+		if leader, l = c.leadership(0, 0); leader != node {
 			_ = c.host(leader).Replica(0).TransferLeadership(ctx, node)
 		}
 		return leader == node
@@ -261,7 +261,7 @@ func attempt(t *testing.T, times int, scenario func() (void string)) {
 
 func eventually(tb testing.TB, what string, condition func() bool) {
 	tb.Helper()
-	limit := time.NewTimer(patience)
+	limit := time.NewTimer(timeout)
 	defer limit.Stop()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
@@ -269,19 +269,19 @@ func eventually(tb testing.TB, what string, condition func() bool) {
 		select {
 		case <-tick.C:
 		case <-limit.C:
-			tb.Fatalf("waited %v for %s", patience, what)
+			tb.Fatalf("waited %v for %s", timeout, what)
 		}
 	}
 }
 
 // propose proposes a record and waits for its outcome.
-func propose(l *Lease, rec *recordv1.Record) error {
+func propose(l *Leadership, rec *recordv1.Record) error {
 	result := make(chan error, 1)
 	l.Propose(rec, func(err error) { result <- err })
 	return <-result
 }
 
-func barrier(l *Lease) error {
+func barrier(l *Leadership) error {
 	result := make(chan error, 1)
 	l.Barrier(func(err error) { result <- err })
 	return <-result
@@ -306,7 +306,7 @@ func refOf(id string) entity.Ref { return entity.Ref{Tenant: "t", Kind: "k", ID:
 func (c *cluster) write(shard uint32, id string, version uint64, value string) {
 	c.t.Helper()
 	eventually(c.t, "a write of "+id, func() bool {
-		node, l := c.lease(shard, 0)
+		node, l := c.leadership(shard, 0)
 		if propose(l, commitOf(id, version, value)) == nil {
 			return true
 		}
@@ -340,12 +340,12 @@ func (c *cluster) wantEverywhere(shard uint32, id, value string) {
 // wantEqualHashes takes a checkpoint and compares the replicas.
 func (c *cluster) wantEqualHashes(shard uint32, audit string) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	tries := 0
 	eventually(c.t, "a checkpoint", func() bool {
 		tries++
-		_, l := c.lease(shard, 0)
+		_, l := c.leadership(shard, 0)
 		return l.Checkpoint(ctx, fmt.Sprint(audit, tries)) == nil
 	})
 	audit = fmt.Sprint(audit, tries)
@@ -381,7 +381,7 @@ func (c *cluster) sever(name string) *Host {
 	h.cancel()
 	h.failAll(errors.New("killed"))
 	c.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
 		_ = h.Close(ctx)
 	})

@@ -101,7 +101,7 @@ func TestLateSnapshotOfAShardIsNotInstalled(t *testing.T) {
 	}
 	shorten(t, leader)
 	learner := c.open("b", shardConfig(0, 2, nil))
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	if err := leader.AddLearner(ctx, c.server("b", 2)); err != nil {
 		t.Fatal(err)
@@ -151,7 +151,7 @@ func TestLateSnapshotOfTheMetaGroupIsNotInstalled(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	if err := a.AddLearner(ctx, c.server("b", 1)); err != nil {
 		t.Fatal(err)
@@ -190,7 +190,7 @@ func TestSnapshotWhoseAnswerIsLostCounts(t *testing.T) {
 	}
 	shorten(t, leader)
 	learner := c.open("b", shardConfig(0, 2, nil))
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	if err := leader.AddLearner(ctx, c.server("b", 2)); err != nil {
 		t.Fatal(err)

@@ -125,7 +125,7 @@ func (l *links) carry(to route, q *queue[envelope]) {
 	kept := make([]byte, 0, 2*pieceBytes)
 	var said stampsSaid
 	for messages := range q.batches(ctx) {
-		b := l.host.witness.tell(kept, to, &said)
+		b := l.host.rollbackDetector.tell(kept, to, &said)
 		for i, m := range messages {
 			if b = appendPacket(b, m.encode); len(b) >= pieceBytes || i == len(messages)-1 {
 				if _, err := conn.Write(b); err != nil {
@@ -164,7 +164,7 @@ func (l *links) receive(ctx context.Context, conn net.Conn, said hello) error {
 			}
 			m, err := parseEnvelope(packet.Bytes(), said)
 			if err == nil {
-				err = h.witness.hear(m)
+				err = h.rollbackDetector.hear(m)
 			}
 			if err != nil {
 				return err

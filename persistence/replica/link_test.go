@@ -34,7 +34,7 @@ func TestLargeEntriesReachAReplicaOnASlowLink(t *testing.T) {
 	t.Parallel()
 	const rate = 4 << 20
 	c := newCluster(t, 2, func(config *Config) {
-		config.Timing.RPC = 2 * config.Timing.Heartbeat
+		config.Timing.RPC = 2 * config.Timing.ElectionTimeout
 		config.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", addr)
 			if err != nil {
@@ -52,7 +52,7 @@ func TestLargeEntriesReachAReplicaOnASlowLink(t *testing.T) {
 		c.write(0, fmt.Sprint("e", i), 0, strings.Repeat("x", 300<<10))
 	}
 	learner := c.open("b", shardConfig(0, 2, nil))
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	if err := leader.AddLearner(ctx, c.server("b", 2)); err != nil {
 		t.Fatal(err)

@@ -47,7 +47,7 @@ func (l *loop) post(ctx context.Context, f func()) {
 // run takes turns until the host closes. Ticks that a starved process misses are not made
 // up for: it would blame its leaders for its own absence.
 func (l *loop) run() {
-	ticker := time.NewTicker(l.host.config.Timing.Heartbeat / consensus.SilenceTicks)
+	ticker := time.NewTicker(l.host.config.Timing.ElectionTimeout / consensus.SilenceTicks)
 	defer ticker.Stop()
 	var ticks uint64
 	for {
@@ -174,7 +174,7 @@ func (l *loop) write(writes []groupWrite) {
 			w.group.log.stage(b, w.Write)
 		}
 	}
-	l.host.witness.commit(b, writes)
+	l.host.rollbackDetector.commit(b, writes)
 }
 
 // queue carries work to one goroutine and never blocks the sender. Its users bound it.

@@ -100,7 +100,7 @@ func (g *group) TransferLeadership(ctx context.Context, to string) error {
 		return fmt.Errorf("transfer leadership of shard %d: %w", g.key.shard, err)
 	}
 	// Until a leader is known: the caller may stop this node next, and its vote be needed.
-	ctx, cancel := context.WithTimeout(ctx, 2*g.timing.Heartbeat)
+	ctx, cancel := context.WithTimeout(ctx, 2*g.timing.ElectionTimeout)
 	defer cancel()
 	g.awaitRole(ctx, func(r consensus.Role) bool { return !r.HandsOver && r.Leader.Node != "" })
 	if g.view().Leads {

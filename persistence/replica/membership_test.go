@@ -49,7 +49,7 @@ func TestLearnerGetsTheFileWhenTheLogIsTrimmed(t *testing.T) {
 	}
 	shorten(t, leader)
 
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	second := c.server("b", 5)
 	learner := c.open("b", shardConfig(0, 5, nil))
@@ -87,7 +87,7 @@ func TestLearnerGetsTheFileWhenTheLogIsTrimmed(t *testing.T) {
 	// With two voters there may be elections.
 	eventually(t, "a follower to refuse a removal", func() bool {
 		follower := learner
-		if node, _ := c.lease(0, 0); node == "b" {
+		if node, _ := c.leadership(0, 0); node == "b" {
 			follower = leader
 		}
 		return entity.ReasonOf(follower.Remove(ctx, c.server("nobody", 1))) == entity.NotExecuted
@@ -221,7 +221,7 @@ func TestMessagesForAnOlderGenerationAreRefused(t *testing.T) {
 	c.wantEverywhere(0, "e", "x")
 	// The disk of one follower is replaced by a new replica: the group's leader
 	// still believes in the old one.
-	node, _ := c.lease(0, 0)
+	node, _ := c.leadership(0, 0)
 	victim := "a"
 	if node == "a" {
 		victim = "b"
@@ -231,7 +231,7 @@ func TestMessagesForAnOlderGenerationAreRefused(t *testing.T) {
 	}
 	fresh := c.open(victim, shardConfig(0, 2, nil))
 	c.write(0, "e", 1, "y") // the other two are enough
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	other := c.host(strings.Trim("abc", node+victim)).Replica(0)
 	heard := other.view().Contacts
@@ -285,13 +285,13 @@ func TestCrashWhileASnapshotIsSwappedIn(t *testing.T) {
 		c.write(0, fmt.Sprintf("e%d", i), 0, fmt.Sprint(i))
 	}
 	c.wantEverywhere(0, "e9", "9")
-	node, _ := c.lease(0, 0)
+	node, _ := c.leadership(0, 0)
 	follower := "a"
 	if node == "a" {
 		follower = "b"
 	}
 	r := c.host(follower).Replica(0)
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	if err := r.store.WaitFlushed(ctx, r.store.Meta().GetIndex()); err != nil {
 		t.Fatal(err)
@@ -331,7 +331,7 @@ func TestCrashBeforeASecondSnapshotIsSwappedIn(t *testing.T) {
 	c.startAll(1)
 	c.write(0, "e", 0, "x")
 	c.wantEverywhere(0, "e", "x")
-	leader, _ := c.lease(0, 0)
+	leader, _ := c.leadership(0, 0)
 	follower := "a"
 	if leader == "a" {
 		follower = "b"

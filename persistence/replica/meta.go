@@ -13,8 +13,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/durable"
 	"writ/internal/format"
+	"writ/internal/platform/durable"
 	"writ/persistence/consensus"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -41,7 +41,7 @@ type Meta struct {
 }
 
 // OpenMeta opens the node's replica of the meta group, or creates it if it has
-// never existed. Damage to it or to the log is a *LostMemory: an incarnation has one
+// never existed. Damage to it or to the log is a *LogCorruptionError: an incarnation has one
 // such replica in its life, and without it a node cannot do its part.
 func (h *Host) OpenMeta(c MetaConfig) (*Meta, error) {
 	self := h.server(c.Generation)
@@ -67,7 +67,7 @@ func (h *Host) OpenMeta(c MetaConfig) (*Meta, error) {
 				err = fmt.Errorf("%w (%w)", *failure, errEnded)
 			}
 		}
-		return nil, errors.Join(lossOf(fmt.Errorf("open the meta group: %w", err)), m.stop())
+		return nil, errors.Join(asLogCorruption(fmt.Errorf("open the meta group: %w", err)), m.stop())
 	}
 	return m, nil
 }
@@ -84,7 +84,7 @@ func (h *Host) setMeta(m *Meta) error {
 
 func (m *Meta) open(bootstrap []Server) error {
 	m.log = newGroupLog(m.host.log, m.key)
-	if err := m.openFolder(filepath.Dir(m.dir)); err != nil {
+	if err := m.openDir(filepath.Dir(m.dir)); err != nil {
 		return err
 	}
 	s, err := m.newestSnapshot()
@@ -100,13 +100,13 @@ func (m *Meta) open(bootstrap []Server) error {
 	return nil
 }
 
-// openFolder looks for the replica's folder. Like a shard's file it must be there exactly
+// openDir looks for the replica's folder. Like a shard's file it must be there exactly
 // if the log remembers the replica.
-func (m *Meta) openFolder(dir string) error {
+func (m *Meta) openDir(dir string) error {
 	_, statErr := os.Stat(dir)
 	switch exists := !errors.Is(statErr, os.ErrNotExist); {
 	case exists && m.log.value(stableBorn) == nil:
-		return oddly("the log of the meta group is missing, and with it what this replica has voted")
+		return quarantineErrorf("the log of the meta group is missing, and with it what this replica has voted")
 	case !exists && !m.log.pristine():
 		return missing(dir)
 	case !exists:
@@ -125,7 +125,7 @@ func missing(dir string) error {
 	case err != nil && !errors.Is(err, os.ErrNotExist):
 		return err
 	case len(beside) > 0:
-		return oddly("the folder %s is missing, though its log is there", dir)
+		return quarantineErrorf("the folder %s is missing, though its log is there", dir)
 	}
 	return fmt.Errorf("the log remembers this node's replica of the meta group, but its folder %s is missing or empty: the disk may not be mounted; bring the folder back as it was last, %s", above, orClear)
 }

@@ -47,7 +47,7 @@ func metaLeader(t *testing.T, metas map[string]*Meta) *Meta {
 // put sets a node's zone through whichever replica leads.
 func put(t *testing.T, metas map[string]*Meta, node, zone string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	eventually(t, "an update", func() bool {
 		return metaLeader(t, metas).Update(ctx, func(s *nodev1.MetaState) error {
@@ -71,7 +71,7 @@ func compareAndSet(t *testing.T) (void string) {
 	c := newCluster(t, 3, nil)
 	defer c.close()
 	metas := startMeta(t, c)
-	ctx, cancel := context.WithTimeout(context.Background(), 4*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 4*timeout)
 	defer cancel()
 	leader := metaLeader(t, metas)
 	term := leader.view().Term
@@ -169,7 +169,7 @@ func TestMetaMembersGrowAndShrink(t *testing.T) {
 		put(t, metas, "n", fmt.Sprint(i))
 	}
 	trimNow(t, first.group)
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	for _, name := range []string{"b", "c"} {
 		m, err := c.host(name).OpenMeta(MetaConfig{Generation: 2})
@@ -226,7 +226,7 @@ func TestMetaLogThatEndsBeforeItsSnapshot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	eventually(t, "a learner", func() bool { return m.AddLearner(ctx, c.server("b", 2)) == nil })
 	eventually(t, "the state on b", func() bool { return learner.State().GetNodes()["n"].GetZone() == "79" })
@@ -247,7 +247,7 @@ func TestMetaLogThatEndsBeforeItsSnapshot(t *testing.T) {
 		}
 	}
 	change(func(l *groupLog) { loseEnd(t, l, snapshot.Index) })
-	var lost *LostMemory
+	var lost *LogCorruptionError
 	if _, err := c.start("a").OpenMeta(MetaConfig{Generation: 1}); !errors.As(err, &lost) || !strings.Contains(err.Error(), "the end of the log is lost") {
 		t.Errorf("a log without its end: %v", err)
 	}

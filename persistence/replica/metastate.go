@@ -19,8 +19,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/durable"
 	"writ/internal/format"
+	"writ/internal/platform/durable"
 	"writ/persistence/consensus"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -185,7 +185,7 @@ func (m *Meta) newestSnapshot() (*metaState, error) {
 		m.logger.Warn("a snapshot of the meta group is damaged", slog.String("folder", dir), slog.Any("error", err))
 	}
 	if first, _ := m.log.bounds(); len(dirs) > 0 && first != 1 {
-		return nil, oddly("no snapshot of the meta group can be read")
+		return nil, quarantineErrorf("no snapshot of the meta group can be read")
 	}
 	return &metaState{content: &nodev1.MetaState{}}, err
 }
@@ -199,7 +199,7 @@ func (m *Meta) readSnapshot(dir string) (*metaState, error) {
 	unreadable := json.Unmarshal(encoded, &head)
 	members, err := head.Configuration.Members()
 	if unreadable != nil || err != nil || head.CRC == nil || !strings.HasPrefix(filepath.Base(dir), fmt.Sprintf("%d-%d-", head.Term, head.Index)) {
-		return nil, oddly("%s makes no sense", headFile)
+		return nil, quarantineErrorf("%s makes no sense", headFile)
 	}
 	content, err := m.readState(filepath.Join(dir, stateFile), head.CRC)
 	configuration := consensus.Configuration{Index: head.ConfigurationIndex, Members: members}
@@ -213,7 +213,7 @@ func (m *Meta) readState(path string, sum []byte) (*nodev1.MetaState, error) {
 		return nil, err
 	}
 	if sum != nil && !bytes.Equal(sum, checksum(encoded)) {
-		return nil, oddly("the checksum of the state is wrong")
+		return nil, quarantineErrorf("the checksum of the state is wrong")
 	}
 	s := &nodev1.MetaState{}
 	if err := proto.Unmarshal(encoded, s); err != nil {

@@ -75,7 +75,7 @@ func TestAnsweredRecordsSurviveAPowerCutOfAllNodes(t *testing.T) {
 	}
 	c.startAll(1)
 	for round := range 6 {
-		_, l := c.lease(0, 0)
+		_, l := c.leadership(0, 0)
 		for i := range 5 {
 			l.Propose(commitOf(fmt.Sprint(round, "-", i), 0, "x"), func(error) {})
 		}

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// A lease begins when everything that was committed before it is applied, and its
+// A leadership begins when everything that was committed before it is applied, and its
 // own TermStart too: what an activation reads then is complete. The log is
 // replayed here after a crash that lost all that was not flushed.
 func TestALeaseBeginsBehindWhatWasCommitted(t *testing.T) {
@@ -22,7 +22,7 @@ func TestALeaseBeginsBehindWhatWasCommitted(t *testing.T) {
 	first := make(chan seen, 16)
 	c := newCluster(t, 1, func(config *Config) {
 		config.Store.FlushInterval = time.Hour
-		config.OnLease = func(_ uint32, l *Lease) {
+		config.OnLeadership = func(_ uint32, l *Leadership) {
 			h := host()
 			if h == nil {
 				return
@@ -61,7 +61,7 @@ func TestALeaseBeginsBehindWhatWasCommitted(t *testing.T) {
 		if s.entities != writes || s.applied != s.term {
 			t.Errorf("the lease of term %d began with %d of %d entities, behind an entry of term %d", s.term, s.entities, writes, s.applied)
 		}
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		t.Fatal("no lease")
 	}
 }

@@ -20,7 +20,7 @@ type quarantine struct{ reason string }
 
 func (q *quarantine) Error() string { return q.reason }
 
-func oddly(format string, args ...any) error {
+func quarantineErrorf(format string, args ...any) error {
 	return &quarantine{fmt.Sprintf(format, args...)}
 }
 
@@ -45,7 +45,7 @@ func (r *Replica) begin() error {
 		return ErrClosed
 	}
 	if lost := r.host.lost; lost != nil {
-		return oddly("%v", lost)
+		return quarantineErrorf("%v", lost)
 	}
 	return aside(r.open)
 }
@@ -66,8 +66,8 @@ func (r *Replica) open() error {
 	if err := r.start(at, r.config.Bootstrap); err != nil {
 		return err
 	}
-	r.opened.Store(r.store) // before anybody is told of a lease
-	r.spawn(r.runLeases)
+	r.opened.Store(r.store) // before anybody is told of a leadership
+	r.spawn(r.runLeaderships)
 	r.spawn(func() {
 		r.watchLeader(func(now consensus.Role) { r.host.config.OnLeader(r.key.shard, now.Leader.Node, r.key.epoch, now.Term) })
 	})
@@ -90,9 +90,9 @@ func (r *Replica) openStore() (err error) {
 	case dropped != nil:
 		return ErrDropped
 	case !exists && !r.log.pristine():
-		return oddly("shard file %s is missing, though its log is there", config.Path)
+		return quarantineErrorf("shard file %s is missing, though its log is there", config.Path)
 	case exists && born == nil:
-		return oddly("the log of shard file %s is missing, and with it what this replica has voted", config.Path)
+		return quarantineErrorf("the log of shard file %s is missing, and with it what this replica has voted", config.Path)
 	case exists:
 		r.store, err = persistence.Open(config)
 		return wrap("open", err)

@@ -36,7 +36,7 @@ func (h *Host) checkOwner(log *nodeLog, dir string) (claim func(), err error) {
 	case "":
 		return write, nil
 	case self:
-		if err := h.config.Room(takeOverBytes); err != nil {
+		if err := h.config.CheckSpace(takeOverBytes); err != nil {
 			return nil, fmt.Errorf("data folder %s is of an older version of the program, and there is no room to take it over: %s; make room, or start the older version again", h.config.Dir, err.Error())
 		}
 		return func() {

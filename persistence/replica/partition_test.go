@@ -115,13 +115,13 @@ func TestSilentLeaderIsReplacedAndCannotAnswer(t *testing.T) {
 	attempt(t, 3, func() (void string) {
 		version++
 		value := fmt.Sprint(version)
-		node, old := c.lease(0, 0)
+		node, old := c.leadership(0, 0)
 		i.freeze(node)
 		began := time.Now()
 		// A read that waits on the old leader must not be answered from its state.
 		read := make(chan error, 1)
 		old.Barrier(func(err error) { read <- err })
-		c.lease(0, old.Term()+1)
+		c.leadership(0, old.Term()+1)
 		took := time.Since(began)
 		t.Logf("takeover in %v", took)
 		c.write(0, "e", version, value)
@@ -153,7 +153,7 @@ func TestReturningFollowerDoesNotDisturb(t *testing.T) {
 	attempt(t, 3, func() (void string) {
 		version++
 		value := fmt.Sprint(version)
-		node, l := c.lease(0, 0)
+		node, l := c.leadership(0, 0)
 		follower := "a"
 		if node == "a" {
 			follower = "b"
@@ -178,7 +178,7 @@ func TestDeadConnectionIsReplaced(t *testing.T) {
 	t.Parallel()
 	var route atomic.Int64 // connections of an earlier one are dead
 	c := newCluster(t, 2, func(config *Config) {
-		config.Timing.RPC = 2 * config.Timing.Heartbeat
+		config.Timing.RPC = 2 * config.Timing.ElectionTimeout
 		config.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", addr)
 			own := route.Load()

@@ -124,7 +124,7 @@ func (r *Replica) Status() Status {
 	s.AppliedIndex = r.applied.Load()
 	v := r.view()
 	s.Leader, s.Term, s.CommitIndex, s.Contact = v.Leader.Node, v.Term, v.Commit, v.contact
-	if r.Lease() != nil {
+	if r.Leadership() != nil {
 		s.Contact = time.Now()
 	}
 	_, s.LastLogIndex = r.log.bounds()
@@ -149,9 +149,9 @@ func (r *Replica) Shard() uint32 { return r.config.Shard }
 // follower it may be behind.
 func (r *Replica) Store() *persistence.Store { return r.opened.Load() }
 
-// Lease is the current lease, nil if this replica has none.
-func (r *Replica) Lease() *Lease {
-	if l := r.lease.Load(); l != nil && l.ctx.Err() == nil {
+// Leadership is the current leadership, nil if this replica has none.
+func (r *Replica) Leadership() *Leadership {
+	if l := r.leadership.Load(); l != nil && l.ctx.Err() == nil {
 		return l
 	}
 	return nil
@@ -244,7 +244,7 @@ func (r *Replica) closeNow() error {
 	r.cancel(errStopped)
 	r.life.Lock()
 	defer r.life.Unlock()
-	err := r.stop() // the lease has answered everything
+	err := r.stop() // the leadership has answered everything
 	r.copies.close()
 	if r.store != nil {
 		err = errors.Join(err, r.store.Close())

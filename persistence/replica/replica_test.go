@@ -24,7 +24,7 @@ func TestThreeReplicasApplyTheSame(t *testing.T) {
 		c.wantEverywhere(shard, "e19", "v19")
 		c.wantEqualHashes(shard, "first")
 		eventually(t, "an answer under a lease", func() bool {
-			_, l := c.lease(shard, 0)
+			_, l := c.leadership(shard, 0)
 			err := propose(l, commitOf("e3", 0, "again"))
 			if l.Context().Err() != nil {
 				return false
@@ -77,10 +77,10 @@ func TestTakeoverAfterTheLeadersDeathFencesTheOldLease(t *testing.T) {
 	c.startAll(1)
 	c.write(0, "e", 0, "one")
 	c.wantEverywhere(0, "e", "one")
-	node, old := c.lease(0, 0)
+	node, old := c.leadership(0, 0)
 	began := time.Now()
 	c.sever(node)
-	_, next := c.lease(0, old.Term()+1)
+	_, next := c.leadership(0, old.Term()+1)
 	t.Logf("takeover in %v", time.Since(began))
 	if next.Epoch() != old.Epoch() || next.Term() <= old.Term() {
 		t.Errorf("the new lease is (%d, %d), the old one was (%d, %d)", next.Epoch(), next.Term(), old.Epoch(), old.Term())
@@ -95,7 +95,7 @@ func TestTakeoverAfterTheLeadersDeathFencesTheOldLease(t *testing.T) {
 	}
 	select {
 	case <-old.Context().Done():
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		t.Error("the old lease did not end")
 	}
 	c.wantEverywhere(0, "e", "two")
@@ -105,9 +105,9 @@ func TestOldTermIsRefusedByTheStateMachine(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, nil)
 	c.startAll(1)
-	_, l := c.lease(0, 0)
-	// A lease that does not know that its term is over, on the node that leads.
-	stale := newLease(t.Context(), new(rounds), 0, 1, l.Term()-1, 0, func() uint32 { return format.Base }, func(_ uint64, entry []byte) *request {
+	_, l := c.leadership(0, 0)
+	// A leadership that does not know that its term is over, on the node that leads.
+	stale := newLeadership(t.Context(), new(rounds), 0, 1, l.Term()-1, 0, func() uint32 { return format.Base }, func(_ uint64, entry []byte) *request {
 		return c.host("a").Replica(0).submit(l.Term(), entry)
 	})
 	err := propose(stale, commitOf("e", 0, "x"))
@@ -127,13 +127,13 @@ func TestLeaseRestartsWhenItsTermIsRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, nil)
 	c.startAll(1)
-	_, l := c.lease(0, 0)
+	_, l := c.leadership(0, 0)
 	l.end(errSuperseded)
 	eventually(t, "another lease", func() bool {
-		found := c.host("a").Replica(0).Lease()
+		found := c.host("a").Replica(0).Leadership()
 		return found != nil && found != l
 	})
-	_, next := c.lease(0, 0)
+	_, next := c.leadership(0, 0)
 	if err := propose(next, commitOf("e", 0, "x")); err != nil {
 		t.Error(err)
 	}
@@ -148,10 +148,10 @@ func TestTransferOfLeadership(t *testing.T) {
 	c.startAll(1)
 	c.write(0, "e", 0, "one")
 	c.wantEverywhere(0, "e", "one")
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	attempt(t, 5, func() (void string) {
-		node, l := c.lease(0, 0)
+		node, l := c.leadership(0, 0)
 		to := "c" // raft by itself would choose the first of equals
 		if node == "c" {
 			to = "b"
@@ -160,7 +160,7 @@ func TestTransferOfLeadership(t *testing.T) {
 			return err.Error()
 		}
 		<-l.Context().Done()
-		got, next := c.lease(0, l.Term()+1)
+		got, next := c.leadership(0, l.Term()+1)
 		if next.LogTime() < l.logTime {
 			t.Errorf("log time went back from %d to %d", l.logTime, next.LogTime())
 		}
@@ -171,7 +171,7 @@ func TestTransferOfLeadership(t *testing.T) {
 	})
 	eventually(t, "a follower to refuse a transfer", func() bool {
 		follower := "a"
-		if node, _ := c.lease(0, 0); node == "a" {
+		if node, _ := c.leadership(0, 0); node == "a" {
 			follower = "b"
 		}
 		return entity.ReasonOf(c.host(follower).Replica(0).TransferLeadership(ctx, "c")) == entity.NotExecuted
@@ -182,7 +182,7 @@ func TestBarrierComesBehindWhatWasProposedBefore(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, nil)
 	c.startAll(1)
-	_, l := c.lease(0, 0)
+	_, l := c.leadership(0, 0)
 	store := c.host("a").Replica(0).Store()
 	var order []int
 	done := make(chan struct{})
@@ -247,7 +247,7 @@ func TestBarriersWriteNothing(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	c.startAll(1)
 	attempt(t, 3, func() (void string) {
-		node, l := c.lease(0, 0)
+		node, l := c.leadership(0, 0)
 		r := c.host(node).Replica(0)
 		before := r.Status().LastLogIndex
 		if err := errors.Join(barrier(l), barrier(l)); err != nil || r.Status().LastLogIndex != before {

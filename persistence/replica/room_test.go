@@ -56,7 +56,7 @@ func TestFilesTravelWhenThereIsRoom(t *testing.T) {
 	c := newCluster(t, 2, func(config *Config) {
 		fewTrailingLogs(config)
 		node := strings.Index("ab", config.Node)
-		config.Room = func(bytes int64) error {
+		config.CheckSpace = func(bytes int64) error {
 			if asked[node].Store(bytes); full[node].Load() {
 				attempts[node].Add(1)
 				return fmt.Errorf("%s is full", config.Node)
@@ -76,7 +76,7 @@ func TestFilesTravelWhenThereIsRoom(t *testing.T) {
 	full[0].Store(true)
 	full[1].Store(true)
 	learner := c.open("b", shardConfig(0, 2, nil))
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	if err := leader.AddLearner(ctx, c.server("b", 2)); err != nil {
 		t.Fatal(err)
@@ -131,7 +131,7 @@ func TestNoRoomForACopyCostsNoFlush(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, func(config *Config) {
 		config.Store.FlushInterval = time.Hour
-		config.Room = func(int64) error { return errors.New("full") }
+		config.CheckSpace = func(int64) error { return errors.New("full") }
 	})
 	c.startAll(1)
 	c.write(0, "e", 0, "x")

@@ -104,7 +104,7 @@ func (h *Host) salvageShard(r *Remains, path, to string) error {
 	}
 	head := store.Meta()
 	if head.GetClusterId() != h.config.ClusterID {
-		return errors.Join(oddly("it belongs to cluster %s", head.GetClusterId()), store.Close())
+		return errors.Join(quarantineErrorf("it belongs to cluster %s", head.GetClusterId()), store.Close())
 	}
 	key := groupKey{head.GetShard(), head.GetEpoch(), head.GetReplicaGeneration()}
 	end, err := h.replay(key, consensus.Snapshot{Index: head.GetIndex(), Term: head.GetTerm()}, func(e consensus.Entry) ([]error, error) {

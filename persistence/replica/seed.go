@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"writ/internal/durable"
+	"writ/internal/platform/durable"
 	"writ/persistence"
 	"writ/persistence/consensus"
 	nodev1 "writ/proto/writ/node/v1"

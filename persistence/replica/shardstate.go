@@ -55,7 +55,7 @@ func (r *Replica) install(path string, _ consensus.Snapshot) error { return r.st
 func snapshotOf(meta *recordv1.ShardMeta) (consensus.Snapshot, error) {
 	c, err := consensus.DecodeConfiguration(meta.GetConfigurationIndex(), meta.GetConfiguration())
 	if err != nil {
-		err = oddly("the group's configuration in the shard file: %v", err)
+		err = quarantineErrorf("the group's configuration in the shard file: %v", err)
 	}
 	return consensus.Snapshot{Index: meta.GetIndex(), Term: meta.GetTerm(), Configuration: c}, err
 }

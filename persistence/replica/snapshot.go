@@ -54,7 +54,7 @@ func (g *group) beginSending(to Server, term uint64) {
 	g.spawn(func() {
 		if err := g.sendSnapshot(to, term); err != nil && g.ctx.Err() == nil {
 			g.host.warn("a snapshot was not sent: it is tried again", to.Node, fmt.Errorf("shard %d: %w", g.key.shard, err))
-			pause(g.ctx, g.timing.Heartbeat)
+			pause(g.ctx, g.timing.ElectionTimeout)
 		}
 		g.do(func(c *consensus.Core) {
 			delete(g.sending, to)
@@ -96,7 +96,7 @@ func (c patientConn) sendFile(o offer, content io.Reader) error {
 	if _, err := io.Copy(c, content); err != nil {
 		return err
 	}
-	c.patience *= time.Duration(2 + o.Head.Size/verifyBytes)
+	c.timeout *= time.Duration(2 + o.Head.Size/verifyBytes)
 	return readAnswer(c)
 }
 

@@ -9,10 +9,10 @@ import (
 // Timing holds every timeout and bound of a node's groups. The relations between
 // them matter more than the values: see [Timing.Validate].
 type Timing struct {
-	// Heartbeat is how long a follower waits without hearing from its leader before
+	// ElectionTimeout is how long a follower waits without hearing from its leader before
 	// it stands for election; the wait is drawn from 1 to 1.4 times
 	// this value. Leaders send ten heartbeats in this time, and two or three at rest.
-	Heartbeat time.Duration
+	ElectionTimeout time.Duration
 	// RPC is how long a peer may be silent, or take for a piece of what it is sent,
 	// before its connection is given up.
 	RPC time.Duration
@@ -44,7 +44,7 @@ const trailingMin = 64
 // needless elections on a busy two-core machine.
 func DefaultTiming() Timing {
 	return Timing{
-		Heartbeat:         800 * time.Millisecond,
+		ElectionTimeout:   800 * time.Millisecond,
 		RPC:               5 * time.Second,
 		Dial:              time.Second,
 		Stall:             5 * time.Second,
@@ -68,7 +68,7 @@ func (t Timing) Validate() error {
 		name  string
 		value time.Duration
 	}{
-		{"heartbeat", t.Heartbeat},
+		{"heartbeat", t.ElectionTimeout},
 		{"rpc", t.RPC},
 		{"dial", t.Dial},
 		{"stall", t.Stall},
@@ -77,9 +77,9 @@ func (t Timing) Validate() error {
 	} {
 		need(d.value >= 5*time.Millisecond, "%s %v is below 5 ms", d.name, d.value)
 	}
-	need(t.RPC >= 2*t.Heartbeat, "rpc %v is below twice the heartbeat %v: a busy moment would cost connections", t.RPC, t.Heartbeat)
+	need(t.RPC >= 2*t.ElectionTimeout, "rpc %v is below twice the heartbeat %v: a busy moment would cost connections", t.RPC, t.ElectionTimeout)
 	need(t.Dial <= t.RPC, "dial %v is above rpc %v", t.Dial, t.RPC)
-	need(t.Stall > t.Heartbeat, "stall %v is not above heartbeat %v", t.Stall, t.Heartbeat)
+	need(t.Stall > t.ElectionTimeout, "stall %v is not above heartbeat %v", t.Stall, t.ElectionTimeout)
 	need(t.FlushStall >= t.Stall, "flush stall %v is below stall %v: a flush writes more than an append", t.FlushStall, t.Stall)
 	need(t.TrailingLogs >= trailingMin, "trailing logs %d are fewer than %d", t.TrailingLogs, trailingMin)
 	need(t.SnapshotThreshold >= 1, "snapshot threshold is 0")

@@ -99,7 +99,7 @@ func (g *group) watch(log time.Duration, stuck bool) {
 		g.suspended.Store(true)
 		g.logger.Error("the replica leaves its group until its disk answers")
 		g.sayGoodbye()
-		if l := g.lease.Load(); l != nil {
+		if l := g.leadership.Load(); l != nil {
 			l.end(errSuspended)
 		}
 	case !leave && suspended:

@@ -138,7 +138,7 @@ func (c *Controller) Step(ctx context.Context) (more bool, err error) {
 		return c.update(ctx, c.begin)
 	}
 	seen := c.eyes.look(ctx, c.config, state)
-	memberErr := errors.Join(c.tendMembers(ctx, voters, learners, state, seen), c.leaveLowDisk(ctx, seen))
+	memberErr := errors.Join(c.manageMembers(ctx, voters, learners, state, seen), c.leaveLowDisk(ctx, seen))
 	if len(state.GetShards()) == 0 {
 		more, err = c.placeInitial(ctx, state)
 		return more, errors.Join(memberErr, err)

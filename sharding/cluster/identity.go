@@ -13,8 +13,8 @@ import (
 
 	"github.com/gofrs/flock"
 
-	"writ/internal/durable"
 	"writ/internal/format"
+	"writ/internal/platform/durable"
 )
 
 // Identity is who a node is, kept in its data folder: its name, the incarnation
@@ -67,7 +67,7 @@ const (
 // name or that a newer program has written, that cannot be written, or that holds
 // data and no identity.
 func OpenIdentity(dir, name string) (*Identity, error) {
-	id, err := lockFolder(dir)
+	id, err := lockDir(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -77,14 +77,14 @@ func OpenIdentity(dir, name string) (*Identity, error) {
 	return id, nil
 }
 
-func lockFolder(dir string) (*Identity, error) {
+func lockDir(dir string) (*Identity, error) {
 	if err := durable.MkdirAll(dir, 0o750); err != nil {
-		return nil, folderError(dir, err)
+		return nil, dirError(dir, err)
 	}
 	lock := flock.New(filepath.Join(dir, identityLock))
 	switch locked, err := lock.TryLock(); {
 	case err != nil:
-		return nil, folderError(dir, err)
+		return nil, dirError(dir, err)
 	case !locked:
 		return nil, fmt.Errorf("data folder %s is in use by another process: one folder, one process", dir)
 	}
@@ -120,7 +120,7 @@ func (id *Identity) create(name string) error {
 		switch empty, err := isEmpty(filepath.Join(id.dir, data)); {
 		case errors.Is(err, fs.ErrNotExist), empty && err == nil: // or a disk of its own, ready for the node
 		case err != nil:
-			return folderError(id.dir, err)
+			return dirError(id.dir, err)
 		default:
 			return fmt.Errorf("data folder %s holds data (%s) but no %s: bring that file back, or clear the folder to let the node join anew", id.dir, data, identityFile)
 		}

@@ -191,7 +191,7 @@ func TestFolderErrorsSayWhatHelps(t *testing.T) {
 		&fs.PathError{Op: "open", Path: "/data/n1/lock", Err: syscall.EROFS}:  {"/data/n1", "read-only"},
 		syscall.ENOSPC: {"/data/n1", "no space"},
 	} {
-		err := folderError("/data/n1", cause)
+		err := dirError("/data/n1", cause)
 		for _, word := range words {
 			if !strings.Contains(err.Error(), word) {
 				t.Errorf("%q is missing in %v", word, err)

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"writ/internal/durable"
+	"writ/internal/platform/durable"
 )
 
 func readIdentity(path string) (identityRecord, error) {
@@ -54,7 +54,7 @@ func (id *Identity) write(r identityRecord) error {
 			}
 		}
 		if err := step.do(); err != nil {
-			return folderError(id.dir, fmt.Errorf("%s %s: %w", step.name, identityFile, err))
+			return dirError(id.dir, fmt.Errorf("%s %s: %w", step.name, identityFile, err))
 		}
 	}
 	id.record = r
@@ -78,8 +78,8 @@ func writeSynced(path string, b []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// folderError says on one line what is wrong with a data folder and what helps.
-func folderError(dir string, err error) error {
+// dirError says on one line what is wrong with a data folder and what helps.
+func dirError(dir string, err error) error {
 	uid := os.Getuid()
 	switch {
 	case errors.Is(err, fs.ErrPermission):

@@ -101,13 +101,13 @@ func (f *Formation) rejoin(ctx context.Context, r identityRecord) (bool, error) 
 		err = fmt.Errorf("cluster %s has answered", resp.GetClusterId())
 	}
 	if err != nil {
-		folder := filepath.Join(f.config.Identity.dir, r.Loss.Folder)
+		directory := filepath.Join(f.config.Identity.dir, r.Loss.Directory)
 		never := ""
 		if r.Loss.Promised {
 			never = fmt.Sprintf("; if that cluster was never formed (none of its nodes has ever served), clear the folder %s and start the node again", f.config.Identity.dir)
 		}
 		f.notice.say(fmt.Sprintf("%s; the data was set aside in %s, and the node waits for cluster %s to take it in anew: %s; start the other nodes (most of them must have their data)%s; if that cannot be, docs/operations.md tells more under Damage to a file",
-			r.Loss.Reason, folder, r.ClusterID, cause(err), never))
+			r.Loss.Reason, directory, r.ClusterID, cause(err), never))
 		return false, nil
 	}
 	if err := f.config.Identity.rejoined(); err != nil {

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"writ/internal/durable"
+	"writ/internal/platform/durable"
 )
 
 // loss is what an identity remembers of memory that was lost: votes and
@@ -22,8 +22,8 @@ import (
 // three steps done or not done; none is taken back.
 type loss struct {
 	Reason string `json:"reason"`
-	// Folder is where the data is, below the data folder.
-	Folder string `json:"folder"`
+	// Directory is where the data is, below the data folder.
+	Directory string `json:"folder"`
 	// Former is the incarnation that must never vote again.
 	Former string `json:"former"`
 	// Promised: the node was no member yet. The cluster may never have been formed.
@@ -35,14 +35,14 @@ type loss struct {
 // Their names are NUMBER-TIME-INCARNATION: the numbers rise, whatever the clock does.
 const quarantineDir = "quarantine"
 
-// asideFolder is the form of their names; what else is there a person has put there.
-var asideFolder = regexp.MustCompile(`^(\d{6})-\d{8}T\d{6}Z-[0-9a-f]{16}$`)
+// quarantineName is the form of their names; what else is there a person has put there.
+var quarantineName = regexp.MustCompile(`^(\d{6})-\d{8}T\d{6}Z-[0-9a-f]{16}$`)
 
 // asideName names the next folder after those that are there.
 func asideName(there []string, incarnation string) string {
 	number := 1
 	if len(there) > 0 {
-		last, _ := strconv.Atoi(asideFolder.FindStringSubmatch(filepath.Base(there[len(there)-1]))[1]) // six digits
+		last, _ := strconv.Atoi(quarantineName.FindStringSubmatch(filepath.Base(there[len(there)-1]))[1]) // six digits
 		number = last + 1
 	}
 	return fmt.Sprintf("%06d-%s-%s", number, time.Now().UTC().Format("20060102T150405Z"), incarnation)
@@ -75,19 +75,19 @@ func (id *Identity) NoteLoss(reason string) error {
 			return fmt.Errorf("the quarantine cannot be read: %w", err)
 		}
 		name := asideName(there, r.Incarnation)
-		r.Loss = &loss{Reason: reason, Folder: filepath.Join(quarantineDir, name), Former: r.Incarnation, Promised: !r.Member}
+		r.Loss = &loss{Reason: reason, Directory: filepath.Join(quarantineDir, name), Former: r.Incarnation, Promised: !r.Member}
 		return nil
 	})
 }
 
 // Loss says why the node waits to be taken in anew, and where its former data is;
 // ok is false if it does not.
-func (id *Identity) Loss() (reason, folder string, ok bool) {
+func (id *Identity) Loss() (reason, directory string, ok bool) {
 	r := id.snapshot()
 	if !r.rejoins() {
 		return "", "", false
 	}
-	return r.Loss.Reason, filepath.Join(id.dir, r.Loss.Folder), true
+	return r.Loss.Reason, filepath.Join(id.dir, r.Loss.Directory), true
 }
 
 // rejoins reports whether the node has lost its memory and the cluster has not
@@ -102,12 +102,12 @@ func (id *Identity) setAside() error {
 	if r.Loss == nil || r.Loss.SetAside {
 		return nil
 	}
-	to := filepath.Join(id.dir, r.Loss.Folder)
+	to := filepath.Join(id.dir, r.Loss.Directory)
 	if err := durable.MkdirAll(to, 0o750); err != nil {
-		return folderError(id.dir, err)
+		return dirError(id.dir, err)
 	}
 	if err := id.explain(to, r); err != nil {
-		return folderError(id.dir, err)
+		return dirError(id.dir, err)
 	}
 	for _, name := range memoryDirs() {
 		if err := id.move(name, to); err != nil {
@@ -115,7 +115,7 @@ func (id *Identity) setAside() error {
 		}
 	}
 	if err := errors.Join(durable.SyncDir(to), durable.SyncDir(id.dir)); err != nil {
-		return folderError(id.dir, err)
+		return dirError(id.dir, err)
 	}
 	incarnation, err := randomHex()
 	if err != nil {
@@ -140,7 +140,7 @@ func (id *Identity) move(name, to string) error {
 	case errors.Is(err, fs.ErrNotExist): // done before a crash
 		return nil
 	case err != nil:
-		return folderError(id.dir, err)
+		return dirError(id.dir, err)
 	case info.Mode()&fs.ModeSymlink != 0:
 		// To move the link would put a folder on another disk in its place.
 		return id.leave(from, to)
@@ -149,7 +149,7 @@ func (id *Identity) move(name, to string) error {
 	case errors.Is(err, syscall.EBUSY), errors.Is(err, syscall.EXDEV), errors.Is(err, fs.ErrExist): // the last: a person moves it
 		return id.leave(from, to)
 	case err != nil:
-		return folderError(id.dir, fmt.Errorf("set the damaged data aside: %w", err))
+		return dirError(id.dir, fmt.Errorf("set the damaged data aside: %w", err))
 	}
 	return nil
 }
@@ -160,13 +160,13 @@ func (id *Identity) leave(from, to string) error {
 	empty, err := isEmpty(from)
 	switch {
 	case err != nil:
-		return folderError(id.dir, fmt.Errorf("set the damaged data aside: %w", err))
+		return dirError(id.dir, fmt.Errorf("set the damaged data aside: %w", err))
 	case !empty:
 		return fmt.Errorf("data folder %s: what is in %s is damaged and cannot be set aside, since that is a disk of its own or a link: move all that is in it to %s, or to another place, and start the node again, with that folder or link in place", id.dir, from, to)
 	}
 	// It must not come back after a power failure, as the log of a new incarnation.
 	if err := durable.SyncDir(from); err != nil {
-		return folderError(id.dir, err)
+		return dirError(id.dir, err)
 	}
 	return nil
 }
@@ -207,7 +207,7 @@ func (id *Identity) Quarantine() ([]string, error) {
 	}
 	var list []string
 	for _, e := range entries {
-		if e.IsDir() && asideFolder.MatchString(e.Name()) {
+		if e.IsDir() && quarantineName.MatchString(e.Name()) {
 			list = append(list, filepath.Join(id.dir, quarantineDir, e.Name()))
 		}
 	}
@@ -225,11 +225,11 @@ func (id *Identity) Prune() error {
 		return err
 	}
 	_, present, _ := id.Loss()
-	for i, folder := range list {
-		if i == 0 || i == len(list)-1 || folder == present {
+	for i, directory := range list {
+		if i == 0 || i == len(list)-1 || directory == present {
 			continue
 		}
-		if err := os.RemoveAll(folder); err != nil {
+		if err := os.RemoveAll(directory); err != nil {
 			return err
 		}
 	}

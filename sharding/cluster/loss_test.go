@@ -67,15 +67,15 @@ func wantSetAside(t *testing.T, dir, former string, empty ...string) {
 		case !slices.Contains(empty, name) && !errors.Is(err, os.ErrNotExist):
 			t.Errorf("%s is still in place: %v", name, err)
 		}
-		if text, err := os.ReadFile(filepath.Join(dir, r.Loss.Folder, name, "data")); err != nil || string(text) != "first" {
+		if text, err := os.ReadFile(filepath.Join(dir, r.Loss.Directory, name, "data")); err != nil || string(text) != "first" {
 			t.Errorf("%s in the quarantine: %q, %v", name, text, err)
 		}
 	}
-	kept, err := readIdentity(filepath.Join(dir, r.Loss.Folder, identityFile))
+	kept, err := readIdentity(filepath.Join(dir, r.Loss.Directory, identityFile))
 	if err != nil || kept.Incarnation != former || kept.Loss != nil || !kept.HeldData {
 		t.Errorf("the identity in the quarantine is %+v, %v", kept, err)
 	}
-	if text, err := os.ReadFile(filepath.Join(dir, r.Loss.Folder, reasonFile)); err != nil || !strings.Contains(string(text), "the log is damaged") {
+	if text, err := os.ReadFile(filepath.Join(dir, r.Loss.Directory, reasonFile)); err != nil || !strings.Contains(string(text), "the log is damaged") {
 		t.Errorf("the reason: %q, %v", text, err)
 	}
 	if list, err := filepath.Glob(filepath.Join(dir, quarantineDir, "*")); err != nil || len(list) != 1 {
@@ -92,9 +92,9 @@ func TestLossIsSetAsideAtTheNextStart(t *testing.T) {
 	}
 	id := openIdentity(t, dir, "n1")
 	wantSetAside(t, dir, former)
-	reason, folder, ok := id.Loss()
-	if list, err := id.Quarantine(); !ok || reason != "the log is damaged" || err != nil || !slices.Equal(list, []string{folder}) {
-		t.Errorf("loss %v %q %q, quarantine %v, %v", ok, reason, folder, list, err)
+	reason, directory, ok := id.Loss()
+	if list, err := id.Quarantine(); !ok || reason != "the log is damaged" || err != nil || !slices.Equal(list, []string{directory}) {
+		t.Errorf("loss %v %q %q, quarantine %v, %v", ok, reason, directory, list, err)
 	}
 	now := id.Incarnation()
 	closeIdentity(t, id)
@@ -176,7 +176,7 @@ func TestLossWhereAFolderCannotBeMoved(t *testing.T) {
 				if r.Incarnation != former || r.rejoins() {
 					t.Fatalf("the identity is %+v", r)
 				}
-				to := filepath.Join(dir, r.Loss.Folder, name)
+				to := filepath.Join(dir, r.Loss.Directory, name)
 				for _, err := range []error{ // what the message says
 					os.MkdirAll(to, 0o750), os.WriteFile(filepath.Join(to, "data"), []byte("first"), 0o600), os.Remove(filepath.Join(path, "data")),
 				} {
@@ -369,11 +369,11 @@ func TestNothingIsFormedWithoutMemory(t *testing.T) {
 	}
 	for _, name := range []string{"n2", "n3"} {
 		n := w.nodes[name]
-		_, folder, waits := n.id.Loss()
+		_, directory, waits := n.id.Loss()
 		if !waits || n.err != nil || n.id.ClusterID() != cluster {
 			t.Errorf("%s: %+v, %v", name, n.id.snapshot(), n.err)
 		}
-		for _, word := range []string{"the log is damaged", folder, cluster} {
+		for _, word := range []string{"the log is damaged", directory, cluster} {
 			if !strings.Contains(n.formation.State(), word) {
 				t.Errorf("%s says %q, which lacks %q", name, n.formation.State(), word)
 			}

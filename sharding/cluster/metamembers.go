@@ -11,9 +11,9 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// tendMembers takes one step from the members of the meta group to the right ones. A
+// manageMembers takes one step from the members of the meta group to the right ones. A
 // state from before a member's incarnation was registered would have it go.
-func (c *Controller) tendMembers(ctx context.Context, voters, learners []Server, state *nodev1.MetaState, seen *observation) error {
+func (c *Controller) manageMembers(ctx context.Context, voters, learners []Server, state *nodev1.MetaState, seen *observation) error {
 	if len(voters) == 0 {
 		return nil // no configuration is committed yet
 	}

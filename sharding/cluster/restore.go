@@ -12,7 +12,7 @@ import (
 
 	"github.com/gofrs/flock"
 
-	"writ/internal/durable"
+	"writ/internal/platform/durable"
 )
 
 // restoringDir is in a data folder from the first step of a restore to the last.
@@ -41,7 +41,7 @@ type Restoring struct {
 
 // BeginRestore takes a folder that holds no node, or a restore that did not finish.
 func BeginRestore(dir, name string) (*Restoring, error) {
-	id, err := lockFolder(dir)
+	id, err := lockDir(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func (r *Restoring) clear() error {
 	for _, name := range append(memoryDirs(), restoringDir) { // each may be a disk of its own, and stays
 		entries, err := os.ReadDir(filepath.Join(dir, name))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return folderError(dir, err)
+			return dirError(dir, err)
 		}
 		for _, e := range slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "lost+found" }) {
 			found = append(found, filepath.Join(name, e.Name()))
@@ -76,7 +76,7 @@ func (r *Restoring) clear() error {
 	}
 	for _, name := range found {
 		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
-			return folderError(dir, err)
+			return dirError(dir, err)
 		}
 	}
 	return durable.MkdirAll(r.Work, 0o750)
@@ -121,7 +121,7 @@ func OpenStopped(dir string) (*Identity, error) {
 	switch locked, err := lock.TryRLock(); {
 	case errors.Is(err, fs.ErrNotExist): // as in a quarantine
 	case err != nil:
-		return nil, folderError(dir, err)
+		return nil, dirError(dir, err)
 	case !locked:
 		return nil, fmt.Errorf("data folder %s is in use: stop node %s first", dir, record.Name)
 	}

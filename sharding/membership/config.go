@@ -59,7 +59,7 @@ const (
 	nameBytesMax          = 128
 	// Members of another cluster are refused, and not probed: they are heard of
 	// when one side tries to join the other, once in a rejoin interval.
-	strangerLife = 3
+	foreignNodeTTL = 3
 )
 
 func (c Config) withDefaults() Config {

@@ -100,7 +100,7 @@ func create(ctx context.Context, c Config) (*Gossip, error) {
 		self.Gossip = g.address.String()
 		host := g.address.Addr().String()
 		self.GRPC, self.HTTP, self.Raft = atHost(self.GRPC, host), atHost(self.HTTP, host), atHost(self.Raft, host)
-		g.table = newTable(self, strangerLife*c.RejoinInterval)
+		g.table = newTable(self, foreignNodeTTL*c.RejoinInterval)
 		g.queue = &memberlist.TransmitLimitedQueue{RetransmitMult: 3, NumNodes: g.size}
 		err = errors.Join(g.describe(self), g.UseKeys(c.Keys))
 	}
@@ -155,10 +155,10 @@ func (g *Gossip) Self() Member { return g.table.own() }
 // by name, this node and the dead ones included.
 func (g *Gossip) Members() []Member { return g.table.list() }
 
-// Strangers lists, by cluster id, the living members of other clusters that call
+// ForeignNodes lists, by cluster id, the living members of other clusters that call
 // themselves by this cluster's name. Whoever goes by the name alone may reach
 // either cluster.
-func (g *Gossip) Strangers() map[string][]string { return g.table.strangers() }
+func (g *Gossip) ForeignNodes() map[string][]string { return g.table.foreignNodes() }
 
 // Lookup finds a member by name, dead or alive.
 func (g *Gossip) Lookup(name string) (Member, bool) { return g.table.lookup(name) }

@@ -108,8 +108,8 @@ func TestKeyAndClusterNameSeparate(t *testing.T) {
 	a := config("a")
 	a.Keys = [][]byte{[]byte("0123456789abcdef")}
 	ga := start(t, a)
-	stranger := config("b", addr(ga))
-	gb := start(t, stranger)
+	foreignNode := config("b", addr(ga))
+	gb := start(t, foreignNode)
 	other := config("c", addr(ga))
 	other.Keys, other.Cluster = a.Keys, "other"
 	gc := start(t, other)
@@ -120,7 +120,7 @@ func TestKeyAndClusterNameSeparate(t *testing.T) {
 	await(t, ga, "two members", sees(ga, "a", "d"))
 	settled(t, gb)
 	settled(t, gc)
-	// Strangers would stay; a friend may be held for dead for a moment.
+	// ForeignNodes would stay; a friend may be held for dead for a moment.
 	await(t, ga, "the friend only", sees(ga, "a", "d"))
 	await(t, gb, "nobody", sees(gb, "b"))
 	await(t, gc, "nobody", sees(gc, "c"))
@@ -138,7 +138,7 @@ func TestMembersOfAnotherClusterAreRefused(t *testing.T) {
 	await(t, a, "the fresh one only", sees(a, "a", "c"))
 	await(t, b, "the fresh one only", sees(b, "b", "c"))
 	for g, want := range map[*Gossip]map[string][]string{a: {"cluster-2": {"b"}}, b: {"cluster-1": {"a"}}, fresh: {}} {
-		await(t, g, fmt.Sprintf("the strangers %v", want), func() bool { return maps.EqualFunc(g.Strangers(), want, slices.Equal) })
+		await(t, g, fmt.Sprintf("the strangers %v", want), func() bool { return maps.EqualFunc(g.ForeignNodes(), want, slices.Equal) })
 	}
 
 	if err := fresh.SetClusterID("cluster-1"); err != nil {
@@ -154,11 +154,11 @@ func TestMembersOfAnotherClusterAreRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	expired := time.After(30 * time.Second)
-	for tick := time.Tick(10 * time.Millisecond); len(a.Strangers()) > 0; { // nothing tells of what is not heard
+	for tick := time.Tick(10 * time.Millisecond); len(a.ForeignNodes()) > 0; { // nothing tells of what is not heard
 		select {
 		case <-tick:
 		case <-expired:
-			t.Fatalf("b is gone, and still counts: %v", a.Strangers())
+			t.Fatalf("b is gone, and still counts: %v", a.ForeignNodes())
 		}
 	}
 }

@@ -15,13 +15,13 @@ type table struct {
 	mu      sync.Mutex
 	self    Member
 	members map[string]*known
-	refused map[string]stranger // by name
-	life    time.Duration       // of what was heard of a stranger
+	refused map[string]foreignNode // by name
+	life    time.Duration          // of what was heard of a stranger
 }
 
-// stranger is a node of another cluster under this one's name, when it was last
+// foreignNode is a node of another cluster under this one's name, when it was last
 // heard of.
-type stranger struct {
+type foreignNode struct {
 	clusterID string
 	heard     time.Time
 }
@@ -35,7 +35,7 @@ const deadMax = 1024
 
 func newTable(self Member, life time.Duration) *table {
 	self.Alive = true
-	return &table{self: self, members: map[string]*known{}, refused: map[string]stranger{}, life: life}
+	return &table{self: self, members: map[string]*known{}, refused: map[string]foreignNode{}, life: life}
 }
 
 func (t *table) own() Member {
@@ -97,14 +97,14 @@ func (t *table) foreign(name, clusterID string) {
 	if m, ok := t.members[name]; ok {
 		m.ClusterID = clusterID
 	}
-	maps.DeleteFunc(t.refused, func(_ string, s stranger) bool { return time.Since(s.heard) > t.life })
+	maps.DeleteFunc(t.refused, func(_ string, s foreignNode) bool { return time.Since(s.heard) > t.life })
 	if len(t.refused) < deadMax {
-		t.refused[name] = stranger{clusterID: clusterID, heard: time.Now()}
+		t.refused[name] = foreignNode{clusterID: clusterID, heard: time.Now()}
 	}
 }
 
-// strangers lists the living members of other clusters under this one's name.
-func (t *table) strangers() map[string][]string {
+// foreignNodes lists the living members of other clusters under this one's name.
+func (t *table) foreignNodes() map[string][]string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	of := map[string]string{}

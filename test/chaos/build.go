@@ -12,13 +12,13 @@ import (
 // Build builds a program of the module, named by its folder, with a build tag, and
 // returns its path. All tests share the results, which lie in dist/test: Go does not
 // link again what is up to date.
-func Build(folder, tag string) (path string, err error) {
+func Build(directory, tag string) (path string, err error) {
 	root, err := filepath.Abs(filepath.Join("..", ".."))
 	if err != nil {
 		return "", err
 	}
 	dir := filepath.Join(root, "dist", "test")
-	path = filepath.Join(dir, filepath.Base(folder)+tag)
+	path = filepath.Join(dir, filepath.Base(directory)+tag)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", fmt.Errorf("build: %w", err)
 	}
@@ -31,10 +31,10 @@ func Build(folder, tag string) (path string, err error) {
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return "", fmt.Errorf("build: %w", err)
 	}
-	cmd := exec.Command("go", "build", "-tags", tag, "-o", path, "./"+folder)
+	cmd := exec.Command("go", "build", "-tags", tag, "-o", path, "./"+directory)
 	cmd.Dir, cmd.Env = root, append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("go build %s: %w: %s", folder, err, out)
+		return "", fmt.Errorf("go build %s: %w: %s", directory, err, out)
 	}
 	return path, nil
 }

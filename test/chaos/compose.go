@@ -241,9 +241,9 @@ func (c *Compose) Start(node string) error {
 // SmallDisk implements [Disk].
 func (c *Compose) SmallDisk() string { return c.config.Small }
 
-// smallFolder is where this machine has the small disk, if its engine is here and
+// smallDir is where this machine has the small disk, if its engine is here and
 // we may see it.
-func (c *Compose) smallFolder() (string, error) {
+func (c *Compose) smallDir() (string, error) {
 	dir, err := c.docker(context.Background(), "volume", "inspect", "-f", "{{.Mountpoint}}", c.config.Project+"_"+c.config.Small)
 	if err == nil && !isDisk(dir) {
 		err = fmt.Errorf("the small disk of %s is not to be seen here, at %s", c.config.Small, dir)
@@ -253,7 +253,7 @@ func (c *Compose) smallFolder() (string, error) {
 
 // Fill implements [Disk].
 func (c *Compose) Fill(left uint64) error {
-	dir, err := c.smallFolder()
+	dir, err := c.smallDir()
 	if err != nil {
 		return err
 	}
@@ -262,7 +262,7 @@ func (c *Compose) Fill(left uint64) error {
 
 // Empty implements [Disk].
 func (c *Compose) Empty() error {
-	dir, err := c.smallFolder()
+	dir, err := c.smallDir()
 	if err != nil {
 		return err
 	}

@@ -78,7 +78,7 @@ func prepareCompose(t *testing.T, config ComposeConfig) (*rig, *Compose) {
 	if config.Binary == "" {
 		config.Binary = binary
 	}
-	config.Repository, config.Dir, config.Project = repository, folder(t), fmt.Sprintf("writ-chaos-%08x", rand.Uint32())
+	config.Repository, config.Dir, config.Project = repository, directory(t), fmt.Sprintf("writ-chaos-%08x", rand.Uint32())
 	c, err := NewCompose(within(t, 2*time.Minute), config)
 	must(t, err)
 	return rigOf(t, c, nil), c
@@ -249,7 +249,7 @@ func startWithOwnFaults(t *testing.T) (*rig, []Fault) {
 	must(t, err)
 	r, c := startCompose(t, ComposeConfig{Binary: binary, Small: "n2"})
 	faults := []Fault{FaultClock, FaultSlowDisk}
-	if _, err := c.smallFolder(); err != nil {
+	if _, err := c.smallDir(); err != nil {
 		t.Logf("SKIP %s: %v", FaultFullDisk, err)
 		return r, faults
 	}

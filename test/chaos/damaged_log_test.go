@@ -137,7 +137,7 @@ func TestProcessDamageToTheLog(t *testing.T) {
 		r.t = t
 		nodes := r.cluster.Nodes()
 		r.kill(nodes...)
-		copies := folder(t)
+		copies := directory(t)
 		random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 		hit := nodes[:2]
 		for _, node := range hit {

@@ -140,13 +140,13 @@ type Rounds struct {
 
 // Do implements [Door].
 func (r *Rounds) Do(ctx context.Context, op Op) Answer {
-	patience := r.Patience
-	if patience == 0 {
-		patience = 2 * time.Second
+	timeout := r.Patience
+	if timeout == 0 {
+		timeout = 2 * time.Second
 	}
 	first := rand.IntN(len(r.Nodes))
 	for calls := 1; ; calls++ {
-		one, cancel := context.WithTimeout(ctx, patience)
+		one, cancel := context.WithTimeout(ctx, timeout)
 		a := callIssued(one, r.Links.Entity(r.Nodes[(first+calls)%len(r.Nodes)]), op, cmp.Or(r.Issued, time.Now()))
 		cancel()
 		a.Calls = calls

@@ -118,8 +118,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// folder is a place for data: CHAOS_DIR if that is set, so that it stays.
-func folder(t *testing.T) string {
+// directory is a place for data: CHAOS_DIR if that is set, so that it stays.
+func directory(t *testing.T) string {
 	t.Helper()
 	root := os.Getenv("CHAOS_DIR")
 	if root == "" {
@@ -159,7 +159,7 @@ func withDefaults(t *testing.T, config ProcessConfig) ProcessConfig {
 	must(t, err)
 	config.Binary = cmp.Or(config.Binary, binary)
 	if config.Dir == "" {
-		config.Dir = folder(t)
+		config.Dir = directory(t)
 	}
 	return config
 }

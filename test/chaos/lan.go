@@ -147,7 +147,7 @@ func host(args ...string) error {
 // number against other test processes. It is one of those that are set aside for
 // tests of networks (RFC 2544), which Docker does not use.
 func takeSubnet() (netip.Prefix, *os.File, error) {
-	dir, err := lockFolder("subnets")
+	dir, err := lockDir("subnets")
 	if err != nil {
 		return netip.Prefix{}, nil, err
 	}

@@ -17,15 +17,15 @@ import (
 )
 
 // message runs `writ cluster VERB --json`, which prints a message.
-func (r *rig) message(into proto.Message, verb string) {
+func (r *rig) message(into proto.Message, action string) {
 	r.t.Helper()
-	res, err := r.cli.Run(within(r.t, 20*time.Second), "cluster", verb, "--json", "--addr", r.addr())
+	res, err := r.cli.Run(within(r.t, 20*time.Second), "cluster", action, "--json", "--addr", r.addr())
 	must(r.t, err)
 	if res.Code != 0 {
-		r.t.Fatalf("cluster %s: exit %d: %s", verb, res.Code, res.Stderr)
+		r.t.Fatalf("cluster %s: exit %d: %s", action, res.Code, res.Stderr)
 	}
 	if err := protojson.Unmarshal(res.Stdout, into); err != nil {
-		r.t.Fatalf("cluster %s: %v: %s", verb, err, res.Stdout)
+		r.t.Fatalf("cluster %s: %v: %s", action, err, res.Stdout)
 	}
 }
 
@@ -135,7 +135,7 @@ func (r *rig) moveShard(ctx context.Context, m move, before *nodev1.StatusRespon
 		Seconds  float64
 	}
 	begin := time.Now()
-	r.verb(&moved, "move", fmt.Sprint(m.shard), "--from", m.from, "--to", m.to, "--wait", "2m")
+	r.action(&moved, "move", fmt.Sprint(m.shard), "--from", m.from, "--to", m.to, "--wait", "2m")
 	took := time.Since(begin)
 	if moved.Shard != m.shard || moved.From != m.from || moved.To != m.to || !moved.Done || moved.Left != 0 || moved.Leader == "" ||
 		moved.Seconds <= 0 || !slices.Contains(moved.Voters, m.to) || slices.Contains(moved.Voters, m.from) {

@@ -78,9 +78,9 @@ func (n *Nemesis) heal(ctx context.Context, node string, undo func() error) erro
 	})
 }
 
-// clockMost bounds a step of a clock: a leader that is behind by more than a quarter
+// maxClock bounds a step of a clock: a leader that is behind by more than a quarter
 // of the shortest window, 6 h, refuses what clients issue.
-const clockMost = 5 * time.Hour
+const maxClock = 5 * time.Hour
 
 // clock sets one node's clock forward and back, several times, and right again.
 func (n *Nemesis) clock(ctx context.Context, s Step, random *rand.Rand) error {
@@ -109,7 +109,7 @@ func (n *Nemesis) clock(ctx context.Context, s Step, random *rand.Rand) error {
 
 // clockStep is a second or hours, all magnitudes as likely.
 func clockStep(random *rand.Rand) time.Duration {
-	return time.Duration(float64(time.Second) * math.Pow(clockMost.Seconds(), random.Float64())).Round(time.Millisecond)
+	return time.Duration(float64(time.Second) * math.Pow(maxClock.Seconds(), random.Float64())).Round(time.Millisecond)
 }
 
 // slowDisk delays every write to a node's log, with its sync, and every flush.

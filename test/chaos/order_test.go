@@ -80,8 +80,8 @@ func (k *talk) talk(ctx context.Context, random *rand.Rand, number int) {
 	}
 }
 
-func (k *talk) tell(ctx context.Context, c told, patience time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (k *talk) tell(ctx context.Context, c told, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	_, err := k.rig.client.Submit(ctx, "teller", c.teller, c.key, c.command, client.SubmitOptions{})
 	return err

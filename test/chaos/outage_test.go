@@ -21,7 +21,7 @@ type outage struct {
 	*rig
 	consumer uint32   // shard of the consumer: the one statement
 	frozen   []string // two of its replicas
-	sound    map[uint32]bool
+	healthy  map[uint32]bool
 	near     *client.Client // to the nodes that stay
 	pairs    [][2]string    // who pays whom
 	paid     []int
@@ -104,19 +104,19 @@ func (o *outage) prepare(ctx context.Context) {
 	at := placed[o.consumer]
 	for i := range at {
 		pair := slices.Delete(slices.Clone(at), i, i+1)
-		sound := map[uint32]bool{}
+		healthy := map[uint32]bool{}
 		for shard, on := range placed {
 			if lost := len(on) - len(slices.DeleteFunc(slices.Clone(on), func(n string) bool { return slices.Contains(pair, n) })); lost < 2 {
-				sound[shard] = true
+				healthy[shard] = true
 			}
 		}
-		if len(sound) > len(o.sound) {
-			o.frozen, o.sound = pair, sound
+		if len(healthy) > len(o.healthy) {
+			o.frozen, o.healthy = pair, healthy
 		}
 	}
 	var accounts []string
 	for account, shard := range home {
-		if o.sound[shard] {
+		if o.healthy[shard] {
 			accounts = append(accounts, account)
 		}
 	}
@@ -129,7 +129,7 @@ func (o *outage) prepare(ctx context.Context) {
 	o.near, err = client.New(client.Config{Addresses: endpoints(o.cluster, stay...)})
 	must(o.t, err)
 	o.t.Cleanup(func() { _ = o.near.Close() })
-	o.t.Logf("the statement is in shard %d; %v freeze, %d of %d shards keep a quorum, %d pairs of accounts", o.consumer, o.frozen, len(o.sound), len(placed), len(o.pairs))
+	o.t.Logf("the statement is in shard %d; %v freeze, %d of %d shards keep a quorum, %d pairs of accounts", o.consumer, o.frozen, len(o.healthy), len(placed), len(o.pairs))
 	if len(o.pairs) == 0 {
 		o.t.Fatal("no accounts lie in shards that keep their quorum")
 	}
@@ -176,7 +176,7 @@ func (o *outage) awaitLeaders(ctx context.Context) {
 				return err
 			}
 			for _, s := range status.GetShards() {
-				if o.sound[s.GetShard()] && (s.GetLeader() == "" || slices.Contains(o.frozen, s.GetLeader())) {
+				if o.healthy[s.GetShard()] && (s.GetLeader() == "" || slices.Contains(o.frozen, s.GetLeader())) {
 					return fmt.Errorf("%s takes %q for the leader of shard %d", node, s.GetLeader(), s.GetShard())
 				}
 			}

@@ -71,7 +71,7 @@ func (p *Ports) TakeRow(n int) (int, error) {
 
 // hold holds a port if it is free.
 func (p *Ports) hold(port int) (bool, error) {
-	dir, err := lockFolder("ports")
+	dir, err := lockDir("ports")
 	if err != nil {
 		return false, err
 	}
@@ -108,9 +108,9 @@ func outgoingPorts() (first, last int) {
 	return first, last
 }
 
-// lockFolder is where this user's lock files are: those that root has made are for
+// lockDir is where this user's lock files are: those that root has made are for
 // nobody else to write. Between users only a port that is in use is held.
-func lockFolder(name string) (string, error) {
+func lockDir(name string) (string, error) {
 	dir := filepath.Join(os.TempDir(), fmt.Sprintf("writ-chaos-%s-%d", name, os.Getuid()))
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return "", fmt.Errorf("locks of %s: %w", name, err)

@@ -219,7 +219,7 @@ func TestProcessDrain(t *testing.T) {
 				Node, State string
 				Done        bool
 			}
-			r.verb(&drained, "drain", "n2", "--wait", "30s")
+			r.action(&drained, "drain", "n2", "--wait", "30s")
 			took := time.Since(begin)
 			if drained.Node != "n2" || drained.State != "draining" || !drained.Done {
 				t.Errorf("drain says %+v", drained)
@@ -231,7 +231,7 @@ func TestProcessDrain(t *testing.T) {
 				}
 				return nil
 			}))
-			r.verb(&drained, "drain", "n2", "--undo")
+			r.action(&drained, "drain", "n2", "--undo")
 			must(t, eventually(within(t, 30*time.Second), "the node leads again", func(context.Context) error {
 				if leads() == 0 {
 					return errors.New("it leads nothing")
@@ -254,9 +254,9 @@ func TestProcessDrain(t *testing.T) {
 	moves.judge()
 }
 
-// verb runs a verb of `writ cluster` with --json and wants exit status 0 and one
+// action runs a verb of `writ cluster` with --json and wants exit status 0 and one
 // object; what it lacks of into stays as it was.
-func (r *rig) verb(into any, args ...string) {
+func (r *rig) action(into any, args ...string) {
 	r.t.Helper()
 	args = append([]string{"cluster"}, args...)
 	res, err := r.cli.Run(within(r.t, 3*time.Minute), append(args, "--json", "--addr", r.addr())...)

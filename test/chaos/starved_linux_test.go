@@ -12,7 +12,7 @@ import (
 func TestProcessStarved(t *testing.T) {
 	alone(t)
 	onlyLong(t)
-	const electionsMost = 5
+	const maxElections = 5
 	root, quota := "/sys/fs/cgroup/cpu", "cpu.cfs_quota_us"
 	if _, err := os.Stat(root); err != nil {
 		root, quota = "/sys/fs/cgroup", "cpu.max"
@@ -43,7 +43,7 @@ func TestProcessStarved(t *testing.T) {
 	set(quota, 10_000)
 	r.deposits(within(t, time.Minute), "starved-", 500)
 	set(quota, 1_000_000)
-	if after := highestTerm(); after > before+electionsMost {
+	if after := highestTerm(); after > before+maxElections {
 		t.Errorf("the highest term rose from %d to %d", before, after)
 	}
 	r.audit()

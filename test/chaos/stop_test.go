@@ -46,7 +46,7 @@ func TestProcessStopWithOpenStreams(t *testing.T) {
 			for _, other := range others(r.cluster, s.node) {
 				must(t, r.cluster.Pause(other))
 			}
-			if ready = s.flight(ctx); !ready { // its lease may have ended before the command came
+			if ready = s.flight(ctx); !ready { // its leadership may have ended before the command came
 				for _, other := range others(r.cluster, s.node) {
 					must(t, r.cluster.Resume(other))
 				}
@@ -195,7 +195,7 @@ func (s *openStreams) receive(stream writv1.EntityService_SubmitStreamClient) er
 }
 
 // flight sends one command by a call of its own, and waits until the node says that
-// its key is in flight. It says so only while it has its lease: false if that is over.
+// its key is in flight. It says so only while it has its leadership: false if that is over.
 func (s *openStreams) flight(ctx context.Context) bool {
 	s.t.Helper()
 	s.mu.Lock()

@@ -96,7 +96,7 @@ func (a *alarms) move(ctx context.Context, random *rand.Rand, first time.Time) {
 }
 
 // order spreads each entity's timers evenly over the span, from a random time on.
-func (a *alarms) order(ctx context.Context, random *rand.Rand, verb string, from time.Time) {
+func (a *alarms) order(ctx context.Context, random *rand.Rand, action string, from time.Time) {
 	a.rig.t.Helper()
 	a.first = from
 	apart := a.span.Milliseconds() / timersEach
@@ -105,8 +105,8 @@ func (a *alarms) order(ctx context.Context, random *rand.Rand, verb string, from
 		first[fmt.Sprint(i)] = from.UnixMilli() + random.Int64N(apart)
 	}
 	a.each(func(id string) error {
-		command := &wrapperspb.StringValue{Value: fmt.Sprintf("%s %d %d %d", verb, timersEach, first[id], apart)}
-		_, err := a.rig.client.Submit(ctx, "alarm", id, verb, command, client.SubmitOptions{})
+		command := &wrapperspb.StringValue{Value: fmt.Sprintf("%s %d %d %d", action, timersEach, first[id], apart)}
+		_, err := a.rig.client.Submit(ctx, "alarm", id, action, command, client.SubmitOptions{})
 		return err
 	})
 }

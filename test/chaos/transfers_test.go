@@ -73,7 +73,7 @@ func transfersUnderKills(r *rig) {
 	r.t.Helper()
 	accounts, transfers := pick(1000, 1000), pick(2000, 10000)
 	const opening = 500
-	dir := folder(r.t)
+	dir := directory(r.t)
 	random := rand.New(rand.NewPCG(seed(r.t), 1))
 	ctx := within(r.t, 10*time.Minute)
 

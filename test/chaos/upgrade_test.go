@@ -61,22 +61,22 @@ func TestProcessUpgrade(t *testing.T) {
 			r.up(node)
 		}
 	}
-	verb := func(verb, words string, code int) error {
+	action := func(action, words string, code int) error {
 		t.Helper()
-		res, err := r.cli.Run(within(t, time.Minute), "cluster", verb, "--addr", r.addr())
+		res, err := r.cli.Run(within(t, time.Minute), "cluster", action, "--addr", r.addr())
 		must(t, err)
 		if text := string(res.Stdout) + string(res.Stderr); res.Code != code || !strings.Contains(text, words) {
-			return fmt.Errorf("writ cluster %s: exit %d, %s; want exit %d, %q", verb, res.Code, text, code, words)
+			return fmt.Errorf("writ cluster %s: exit %d, %s; want exit %d, %q", action, res.Code, text, code, words)
 		}
 		return nil
 	}
 	order := func(words string, code int) {
 		t.Helper()
-		r.check("order", verb("upgrade", words, code))
+		r.check("order", action("upgrade", words, code))
 	}
 	says := func(words string) { // in the end: the node that is asked may be behind the meta group's leader
 		t.Helper()
-		r.check("status", eventually(within(t, 30*time.Second), words, func(context.Context) error { return verb("status", words, 0) }))
+		r.check("status", eventually(within(t, 30*time.Second), words, func(context.Context) error { return action("status", words, 0) }))
 	}
 
 	phase("forward", func() {

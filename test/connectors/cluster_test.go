@@ -46,7 +46,7 @@ func newCluster(tb testing.TB, tag string) *cluster {
 		addrs = append(addrs, c.Addrs(node).GRPC)
 	}
 	c.addrs = strings.Join(addrs, ",")
-	c.client, err = client.New(client.Config{Addresses: addrs, CallTimeout: patience})
+	c.client, err = client.New(client.Config{Addresses: addrs, CallTimeout: timeout})
 	must(tb, err)
 	tb.Cleanup(func() { _ = c.client.Close() })
 	must(tb, chaos.AwaitReady(within(tb), c, c.Nodes()...))

@@ -27,8 +27,8 @@ import (
 	"writ/test/servers"
 )
 
-// patience is reached only by what hangs.
-const patience = 4 * time.Minute
+// timeout is reached only by what hangs.
+const timeout = 4 * time.Minute
 
 // TestMain makes a certificate for 127.0.0.1 and trusts it, as an operator would a private CA.
 func TestMain(m *testing.M) {
@@ -83,7 +83,7 @@ func says(t *testing.T, got any, want string) {
 
 func within(tb testing.TB) context.Context {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(tb.Context(), patience)
+	ctx, cancel := context.WithTimeout(tb.Context(), timeout)
 	tb.Cleanup(cancel)
 	return ctx
 }

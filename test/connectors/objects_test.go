@@ -13,18 +13,18 @@ import (
 	"strings"
 	"testing"
 
-	"writ/internal/objects"
+	"writ/internal/backup/objectstore"
 	"writ/test/servers"
 )
 
 // What backups need of a bucket: files of several parts, and lists of several pages.
 func TestBucketOfBackups(t *testing.T) {
 	t.Parallel()
-	const folder = "a b+c/ü"
+	const directory = "a b+c/ü"
 	addr, files := servers.S3(t, "backups")
 	env := map[string]string{"AWS_ENDPOINT_URL": "http://" + addr, "AWS_ACCESS_KEY_ID": servers.User, "AWS_SECRET_ACCESS_KEY": servers.Password}
-	open := func() objects.Store {
-		store, err := objects.Open("s3://backups/"+folder+"/", func(name string) string { return env[name] })
+	open := func() objectstore.Store {
+		store, err := objectstore.Open("s3://backups/"+directory+"/", func(name string) string { return env[name] })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -55,7 +55,7 @@ func TestBucketOfBackups(t *testing.T) {
 		t.Errorf("a file that breaks off: %v", err)
 	}
 	for i := range 1001 {
-		if err := os.WriteFile(filepath.Join(files, folder, "x", fmt.Sprint(i)), []byte("x"), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(files, directory, "x", fmt.Sprint(i)), []byte("x"), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -172,12 +172,12 @@ func database(t *testing.T, next func() fate) receiver {
 func newStream(t *testing.T) (addr string, messages func() []*nats.RawStreamMsg) {
 	t.Helper()
 	addr = servers.NATS(t)
-	conn, err := nats.Connect(addr, nats.UserInfo(servers.User, servers.Password), nats.Timeout(patience))
+	conn, err := nats.Connect(addr, nats.UserInfo(servers.User, servers.Password), nats.Timeout(timeout))
 	must(t, err)
 	t.Cleanup(conn.Close)
-	js, err := conn.JetStream(nats.MaxWait(patience))
+	js, err := conn.JetStream(nats.MaxWait(timeout))
 	must(t, err)
-	_, err = js.AddStream(&nats.StreamConfig{Name: "events", Subjects: []string{"events.*"}, Duplicates: 10 * patience, MaxMsgSize: 64 << 10})
+	_, err = js.AddStream(&nats.StreamConfig{Name: "events", Subjects: []string{"events.*"}, Duplicates: 10 * timeout, MaxMsgSize: 64 << 10})
 	must(t, err)
 	return addr, func() (all []*nats.RawStreamMsg) {
 		info, err := js.StreamInfo("events")

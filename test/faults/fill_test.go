@@ -99,7 +99,7 @@ func (h *hoarding) index(node string) uint64 {
 
 // copying has the leader die while it copies its file for a follower that has lost its disk.
 func (h *hoarding) copying() {
-	ctx, cancel := context.WithTimeout(h.t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(h.t.Context(), 2*timeout)
 	defer cancel()
 	for {
 		h.lengthen(h.leader(hoard))
@@ -131,7 +131,7 @@ func (h *hoarding) filling(c faults.Case, action fault.Action) {
 	n, began, wiped := h.away, time.Now(), 1
 	behind := h.wipe(n, c.Point, action)
 	// A log that has to grow first takes a while.
-	ctx, cancel := context.WithTimeout(h.t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(h.t.Context(), 2*timeout)
 	defer cancel()
 	for h.acted(n, c.Point, action) == 0 {
 		if h.applied(ctx, n) >= behind {
@@ -203,7 +203,7 @@ func (h *hoarding) whole() {
 		case <-h.t.Context().Done():
 			return
 		}
-		if time.Since(began) > patience {
+		if time.Since(began) > timeout {
 			h.t.Fatalf("shard %d has %d voters", shardOf(hoard), h.replicas())
 		}
 	}

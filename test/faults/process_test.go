@@ -78,12 +78,12 @@ func newTownOf(t *testing.T, names []string, args ...string) *town {
 	return w
 }
 
-// patience bounds a step that hangs. On a machine with a load of ten for each processor
+// timeout bounds a step that hangs. On a machine with a load of ten for each processor
 // a cluster may elect leaders for two minutes before it gets on.
-const patience = 4 * time.Minute
+const timeout = 4 * time.Minute
 
 func (w *town) within() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(w.t.Context(), patience)
+	return context.WithTimeout(w.t.Context(), timeout)
 }
 
 func (w *town) ready() {
@@ -187,7 +187,7 @@ func (w *town) trySubmit(lines ...string) (s submitted, err error) {
 	}
 	ctx, cancel := w.within()
 	defer cancel()
-	res, err := w.cli.Run(ctx, "submit", "--addr", w.addrs(), "--file", file, "--json", "--timeout", (patience - 10*time.Second).String())
+	res, err := w.cli.Run(ctx, "submit", "--addr", w.addrs(), "--file", file, "--json", "--timeout", (timeout - 10*time.Second).String())
 	if err != nil {
 		return s, err
 	}

@@ -22,7 +22,7 @@ import (
 // hunt is a safeguard and the tests that must notice its absence.
 type hunt struct {
 	safeguard mutant.Safeguard
-	folder    string // of the package
+	directory string // of the package
 	tests     string // pattern
 }
 
@@ -35,7 +35,7 @@ var hunts = []hunt{
 	{mutant.MonotonicTime, "persistence", "TestLogTimeNeverFalls"},
 	{mutant.IndexWithContent, "persistence", "TestAFailedFlushLeavesFileAndIndexTogether"},
 	{mutant.DropAtRestore, "persistence", "TestReplace$"},
-	{mutant.CutCauses, "persistence/backup", "TestCutLacksNoCause"},
+	{mutant.CutCauses, "internal/backup", "TestCutLacksNoCause"},
 	{mutant.Sync, "persistence/replica", "TestAcknowledgedEntriesSurviveAPowerCut"},
 	{mutant.LogFloor, "persistence/replica", "TestCutAtTheBeginningStopsAtTheFloor"},
 	{mutant.TermStart, "persistence/replica", "TestALeaseBeginsBehindWhatWasCommitted"},
@@ -73,10 +73,10 @@ var worlds = []struct {
 	{mutant.Term, 6000}, // one in some hundreds
 }
 
-// patience bounds one run without a safeguard: a test that hangs then has noticed, but
+// timeout bounds one run without a safeguard: a test that hangs then has noticed, but
 // says less than one that fails. With all safeguards it must pass, on any machine.
 const (
-	patience      = 20 * time.Second
+	timeout       = 20 * time.Second
 	soundPatience = 2 * time.Minute
 )
 
@@ -90,24 +90,24 @@ func TestEverySafeguardIsMissedWhenItIsOff(t *testing.T) {
 	t.Parallel()
 	in := map[string][]hunt{}
 	for _, h := range hunts {
-		in[h.folder] = append(in[h.folder], h)
+		in[h.directory] = append(in[h.directory], h)
 	}
 	for _, s := range mutant.All() {
 		if !slices.ContainsFunc(hunts, func(h hunt) bool { return h.safeguard == s }) {
 			t.Errorf("nothing is said to notice when the %s is off", s)
 		}
 	}
-	for folder, hunts := range in {
-		t.Run(folder, func(t *testing.T) {
+	for directory, hunts := range in {
+		t.Run(directory, func(t *testing.T) {
 			t.Parallel()
-			binary := build(t, folder)
+			binary := build(t, directory)
 			var all []string
 			for _, h := range hunts {
 				all = append(all, h.tests)
 			}
 			// A test that fails in any case notices nothing.
-			if output, err := run(t, binary, folder, strings.Join(all, "|"), "", soundPatience); err != nil {
-				t.Fatalf("%s must pass with all safeguards: %v\n%s", folder, err, output)
+			if output, err := run(t, binary, directory, strings.Join(all, "|"), "", soundPatience); err != nil {
+				t.Fatalf("%s must pass with all safeguards: %v\n%s", directory, err, output)
 			}
 			for _, h := range hunts {
 				t.Run(strings.ReplaceAll(string(h.safeguard), " ", "-"), func(t *testing.T) {
@@ -122,7 +122,7 @@ func TestEverySafeguardIsMissedWhenItIsOff(t *testing.T) {
 // missed runs the tests without the safeguard: one must fail.
 func (h hunt) missed(t *testing.T, binary string) {
 	t.Helper()
-	output, err := run(t, binary, h.folder, h.tests, h.safeguard, patience)
+	output, err := run(t, binary, h.directory, h.tests, h.safeguard, timeout)
 	caught := failures(output)
 	switch {
 	case err == nil:
@@ -130,7 +130,7 @@ func (h hunt) missed(t *testing.T, binary string) {
 	case len(caught) == 0:
 		t.Errorf("no test has failed, but: %v\n%s", err, output)
 	default:
-		t.Logf("without the %s: caught by %s in %s", h.safeguard, strings.Join(caught, ", "), h.folder)
+		t.Logf("without the %s: caught by %s in %s", h.safeguard, strings.Join(caught, ", "), h.directory)
 	}
 }
 
@@ -195,23 +195,23 @@ func simulate(t *testing.T, binary string, off mutant.Safeguard, env ...string) 
 }
 
 // build makes the test binary of a package; the mutant is chosen when it runs.
-func build(t *testing.T, folder string) string {
+func build(t *testing.T, directory string) string {
 	t.Helper()
 	to := filepath.Join(t.TempDir(), "tests")
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-tags", "mutants", "-o", to, "./"+folder)
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-tags", "mutants", "-o", to, "./"+directory)
 	cmd.Dir = filepath.Join("..", "..")
 	if output, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build tests of %s: %v\n%s", folder, err, output)
+		t.Fatalf("build tests of %s: %v\n%s", directory, err, output)
 	}
 	return to
 }
 
-func run(t *testing.T, binary, folder, tests string, off mutant.Safeguard, limit time.Duration) (string, error) {
+func run(t *testing.T, binary, directory, tests string, off mutant.Safeguard, limit time.Duration) (string, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*limit)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binary, "-test.run", "^("+tests+")", "-test.timeout", limit.String(), "-test.v")
-	cmd.Dir = filepath.Join("..", "..", folder)
+	cmd.Dir = filepath.Join("..", "..", directory)
 	cmd.Env = append(os.Environ(), mutant.Variable+"="+string(off))
 	var output bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &output, &output

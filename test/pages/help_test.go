@@ -44,23 +44,23 @@ func TestPagesNameCommandsThatExist(t *testing.T) {
 	walkPages(t, func(page, text string) {
 		for _, code := range span.FindAllString(fenced.ReplaceAllString(text, ""), -1) {
 			code = strings.Trim(code, "`")
-			verb := ""
+			action := ""
 			if words := strings.Fields(code); strings.HasPrefix(code, "writ ") && !strings.HasPrefix(words[1], "-") {
-				verb = strings.Join(words[1:min(3, len(words))], " ")
-				if flags[verb] == nil {
-					verb = words[1]
+				action = strings.Join(words[1:min(3, len(words))], " ")
+				if flags[action] == nil {
+					action = words[1]
 				}
 			} else if !strings.HasPrefix(code, "writ ") && !strings.HasPrefix(code, "--") {
 				continue
 			}
 			named++
-			if flags[verb] == nil {
-				t.Errorf("%s names `%s`: the program has no subcommand %q", page, code, verb)
+			if flags[action] == nil {
+				t.Errorf("%s names `%s`: the program has no subcommand %q", page, code, action)
 				continue
 			}
 			for _, m := range flag.FindAllStringSubmatch(code, -1) {
-				if !flags[verb][m[1]] {
-					t.Errorf("%s names `%s`: there is no flag %s in the help of %q", page, code, m[1], strings.TrimSpace("writ "+verb))
+				if !flags[action][m[1]] {
+					t.Errorf("%s names `%s`: there is no flag %s in the help of %q", page, code, m[1], strings.TrimSpace("writ "+action))
 				}
 			}
 		}

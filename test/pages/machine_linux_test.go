@@ -24,12 +24,12 @@ type machine struct {
 
 // place says what a machine is made of.
 type place struct {
-	name    string
-	network []string // the beginning of a command line that enters its network
-	alone   bool     // it has a loopback of its own and nothing else
-	hosts   string   // its /etc/hosts; empty: the test's own
-	folders []string // its own folders below the root
-	path    string   // a folder that comes first in its PATH
+	name        string
+	network     []string // the beginning of a command line that enters its network
+	alone       bool     // it has a loopback of its own and nothing else
+	hosts       string   // its /etc/hosts; empty: the test's own
+	directories []string // its own folders below the root
+	path        string   // a folder that comes first in its PATH
 }
 
 // newMachine starts a machine; it ends with the test.
@@ -44,7 +44,7 @@ func newMachine(t *testing.T, program string, p place) *machine {
 		t.Fatal(err)
 	}
 	line := append(p.network, "bash", script, p.name, m.dir, program)
-	line = append(line, p.folders...)
+	line = append(line, p.directories...)
 	m.shell = exec.Command(line[0], line[1:]...)
 	m.shell.Env = readersEnv()
 	if p.path != "" {

@@ -106,7 +106,7 @@ const deposit = `writ submit --kind account --id alice --key order-1 --command w
 // clone makes a machine with a fresh copy of the tree, where the reader is.
 func (r *reader) clone(t *testing.T, p place) {
 	t.Helper()
-	r.first, p.name, p.folders = "localhost", "localhost", []string{"writ", "data"}
+	r.first, p.name, p.directories = "localhost", "localhost", []string{"writ", "data"}
 	m := newMachine(t, r.program, p)
 	r.machines[r.first] = m
 	files := exec.Command("sh", "-c", `git ls-files -z | tar -c --null -T - -f "$0"`, filepath.Join(m.dir, "clone.tar"))
@@ -147,7 +147,7 @@ func (r *reader) hosts(t *testing.T, blocks []pages.Block) {
 	}
 	for _, name := range names {
 		r.machines[name] = newMachine(t, r.program, place{
-			name: name, network: seats[name].Enter(), hosts: hosts, path: "/pages", folders: []string{"data", "home", "root", "tmp"},
+			name: name, network: seats[name].Enter(), hosts: hosts, path: "/pages", directories: []string{"data", "home", "root", "tmp"},
 		})
 	}
 }

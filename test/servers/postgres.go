@@ -21,7 +21,7 @@ type Database struct{ Addr, URL string }
 func Postgres(t T) *Database {
 	t.Helper()
 	bin := filepath.Dir(program(t, "initdb", "install the package postgresql", "/usr/lib/postgresql/*/bin"))
-	dir := folder(t)
+	dir := directory(t)
 	owner := unprivileged(t, dir)
 	command := func(name string, args ...string) *exec.Cmd {
 		cmd := exec.Command(filepath.Join(bin, name), append(args, "-D", "data")...)

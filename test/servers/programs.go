@@ -12,7 +12,7 @@ import (
 // Redis starts Redis, which asks for [Password], and gives its address.
 func Redis(t T) string {
 	t.Helper()
-	path, dir := program(t, "redis-server", "install the package redis-server"), folder(t)
+	path, dir := program(t, "redis-server", "install the package redis-server"), directory(t)
 	return start(t, "Ready to accept connections", syscall.SIGKILL, func(port string) *exec.Cmd {
 		return exec.Command(path, "--bind", "127.0.0.1", "--port", port, "--dir", dir, "--save", "", "--requirepass", Password)
 	})
@@ -21,7 +21,7 @@ func Redis(t T) string {
 // NATS starts NATS with JetStream, for [User] and [Password], and gives its address.
 func NATS(t T) string {
 	t.Helper()
-	path, dir := program(t, "nats-server", "install the package nats-server", "/usr/sbin"), folder(t)
+	path, dir := program(t, "nats-server", "install the package nats-server", "/usr/sbin"), directory(t)
 	return start(t, "Server is ready", syscall.SIGKILL, func(port string) *exec.Cmd {
 		return exec.Command(path, "-a", "127.0.0.1", "-p", port, "-js", "-sd", dir, "--user", User, "--pass", Password)
 	})
@@ -31,7 +31,7 @@ func NATS(t T) string {
 // the address, and the folder whose files are the objects of the bucket.
 func S3(t T, bucket string) (addr, objects string) {
 	t.Helper()
-	path, dir := program(t, "versitygw", `run "make tools-servers"`, "../../bin"), folder(t)
+	path, dir := program(t, "versitygw", `run "make tools-servers"`, "../../bin"), directory(t)
 	objects = filepath.Join(dir, bucket)
 	must(t, os.Mkdir(objects, 0o755))
 	addr = start(t, "listening on", syscall.SIGKILL, func(port string) *exec.Cmd {

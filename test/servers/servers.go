@@ -39,10 +39,10 @@ func must(t T, err error) {
 }
 
 // program finds a program in one of the folders, which are patterns, or else in PATH.
-func program(t T, name, install string, folders ...string) string {
+func program(t T, name, install string, directories ...string) string {
 	t.Helper()
-	for _, folder := range folders {
-		if found, _ := filepath.Glob(filepath.Join(folder, name)); len(found) > 0 {
+	for _, directory := range directories {
+		if found, _ := filepath.Glob(filepath.Join(directory, name)); len(found) > 0 {
 			return found[len(found)-1]
 		}
 	}
@@ -53,8 +53,8 @@ func program(t T, name, install string, folders ...string) string {
 	return path
 }
 
-// folder is not inside the test's own, which a server of another user could not enter.
-func folder(t T) string {
+// directory is not inside the test's own, which a server of another user could not enter.
+func directory(t T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "writ-server-")
 	must(t, err)

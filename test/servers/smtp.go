@@ -34,7 +34,7 @@ func SMTP(t T, certificate string) *Mailbox {
 	if exec.Command(python, "-c", "import aiosmtpd").Run() != nil {
 		t.Skipf("aiosmtpd is not installed: %s", install)
 	}
-	file := filepath.Join(folder(t), "mails")
+	file := filepath.Join(directory(t), "mails")
 	must(t, os.WriteFile(file, nil, 0o600))
 	return &Mailbox{start(t, "mailbox is open", syscall.SIGKILL, func(port string) *exec.Cmd {
 		return exec.Command(python, "-c", smtpScript, port, file, User, Password, certificate)

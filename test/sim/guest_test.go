@@ -32,13 +32,13 @@ func guestID(i int) string { return fmt.Sprint("g", i) }
 func guestDefinition() entity.Definer {
 	k := entity.NewKind[*wrapperspb.Int64Value](guestKind, entity.Window(guestWindow))
 	entity.Handle(k, func(c *entity.Context, s *wrapperspb.Int64Value, cmd *wrapperspb.StringValue) (*wrapperspb.Int64Value, error) {
-		verb, what, _ := strings.Cut(cmd.GetValue(), " ")
+		action, what, _ := strings.Cut(cmd.GetValue(), " ")
 		var name string
 		var after time.Duration
-		if _, err := fmt.Sscan(what, &name, &after); err != nil && (verb == "stay" || verb == "move") {
+		if _, err := fmt.Sscan(what, &name, &after); err != nil && (action == "stay" || action == "move") {
 			return nil, err
 		}
-		switch verb {
+		switch action {
 		case "stay":
 			c.SetTimer(name, entity.Timer{After: after, Command: wrapperspb.String("wake")})
 		case "move":

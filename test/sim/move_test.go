@@ -92,7 +92,7 @@ func (w *world) replace() (done bool) {
 
 func (w *world) finishMoves() {
 	for began := time.Now(); w.whole() && !w.replace(); pause(2 * beat) {
-		if time.Since(began) > patience {
+		if time.Since(began) > timeout {
 			w.fail("a move does not end")
 			return
 		}

@@ -200,9 +200,9 @@ func (n *node) crash() {
 // end ends what a process consists of.
 func (n *node) end(rt *actors.Runtime, stores []*persistence.Store, peers []*peer) {
 	for _, p := range peers {
-		if p.lease != nil {
-			p.lease.end(errEnded)
-			<-p.lease.over
+		if p.leadership != nil {
+			p.leadership.end(errEnded)
+			<-p.leadership.over
 		}
 	}
 	if err := rt.Close(context.Background()); err != nil {
@@ -289,14 +289,14 @@ func (w *world) harm(dice *rand.Rand) {
 	}
 }
 
-// appoint has a replica stand for election until it has a lease.
+// appoint has a replica stand for election until it has a leadership.
 func (w *world) appoint(n int, shard uint32) {
 	p := w.nodes[n].peer(shard)
 	for leads := false; !leads; {
 		w.elect(n, shard)
 		pause(100 * time.Millisecond)
 		answer := make(chan bool, 1)
-		p.do(func() { answer <- p.lease != nil && p.lease.term == p.leads })
+		p.do(func() { answer <- p.leadership != nil && p.leadership.term == p.leads })
 		leads = <-answer
 	}
 }

@@ -235,7 +235,7 @@ func (o *outage) run(how way) ranOutage {
 	how.end(o)
 	drained := time.Duration(0)
 	for o.backlog(sources) > 1 { // what is emitted now is on its way
-		if time.Since(back) > patience {
+		if time.Since(back) > timeout {
 			o.fail("the lanes do not drain")
 			break
 		}

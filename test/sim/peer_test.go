@@ -39,13 +39,13 @@ type peer struct {
 	over   chan struct{}
 	dice   *rand.Rand
 
-	core      *consensus.Core
-	leads     uint64   // in this term; 0: it does not
-	waiting   []func() // one for each unsynced change of the disk
-	committed []consensus.Committed
-	lagging   bool
-	arrival   [nodes]time.Time // of the last message to each
-	lease     *lease
+	core       *consensus.Core
+	leads      uint64   // in this term; 0: it does not
+	waiting    []func() // one for each unsynced change of the disk
+	committed  []consensus.Committed
+	lagging    bool
+	arrival    [nodes]time.Time // of the last message to each
+	leadership *leadership
 }
 
 // reply is the token of a request.
@@ -84,7 +84,7 @@ func (p *peer) snapshotOf(meta *recordv1.ShardMeta) consensus.Snapshot {
 
 // open starts the core from log and shard file. It is false for a replica that must not
 // serve.
-func (p *peer) open() (sound bool) {
+func (p *peer) open() (healthy bool) {
 	log, at := p.disk.current, p.snapshotOf(p.store.Meta())
 	stored := &consensus.Stored{Vote: log.vote, Snapshot: at, Installed: slices.Contains(log.installed[:], at.Index)}
 	var odd error
@@ -265,7 +265,7 @@ func (p *peer) tick() {
 	}
 }
 
-// observe begins and ends leases. What gives them out hears of a change a little later.
+// observe begins and ends leaderships. What gives them out hears of a change a little later.
 func (p *peer) observe(role consensus.Role) {
 	notice := func(most time.Duration) time.Duration {
 		if p.dice.IntN(2) == 0 {
@@ -276,7 +276,7 @@ func (p *peer) observe(role consensus.Role) {
 	if p.leads != 0 && (!role.Leads || role.Term != p.leads) {
 		p.leads = 0
 		p.world.note("n%d leads shard %d no more", p.node.number, p.shard)
-		if l := p.lease; l != nil {
+		if l := p.leadership; l != nil {
 			p.after(notice(400*time.Millisecond), func() { l.end(entity.Errorf(entity.NotExecuted, "the leadership is lost")) })
 		}
 	}
@@ -288,19 +288,19 @@ func (p *peer) observe(role consensus.Role) {
 	}
 }
 
-// begin gives out a lease for the term, after the one before has answered
+// begin gives out a leadership for the term, after the one before has answered
 // everything: the rules of leadership in persistence/replica.
 func (p *peer) begin(term uint64) {
 	if p.leads != term {
 		return
 	}
-	if old := p.lease; old != nil {
+	if old := p.leadership; old != nil {
 		old.end(entity.Errorf(entity.NotExecuted, "a later term has begun"))
 		p.world.wg.Go(func() {
 			<-old.over
 			p.do(func() {
-				if p.lease == old {
-					p.lease = nil
+				if p.leadership == old {
+					p.leadership = nil
 				}
 				p.begin(term)
 			})
@@ -328,12 +328,12 @@ func (p *peer) begin(term uint64) {
 
 func (p *peer) grant(term uint64) {
 	w := p.world
-	p.lease = newLease(p, term)
+	p.leadership = newLeadership(p, term)
 	w.note("n%d has the lease of shard %d, term %d", p.node.number, p.shard, term)
 	w.setHint(p.shard, p.node.number)
-	w.wg.Go(p.lease.run)
-	w.wg.Go(p.lease.settle)
-	p.node.rt.Lead(p.shard, p.lease)
+	w.wg.Go(p.leadership.run)
+	w.wg.Go(p.leadership.settle)
+	p.node.rt.Lead(p.shard, p.leadership)
 	for _, other := range w.nodes {
 		if rt, _ := other.process(); rt != nil {
 			rt.RoutesChanged()

@@ -24,8 +24,8 @@ import (
 )
 
 const (
-	horizon  = 8 * time.Second  // of faults, virtual
-	patience = 60 * time.Second // for what must happen once the world is calm, virtual
+	horizon = 8 * time.Second  // of faults, virtual
+	timeout = 60 * time.Second // for what must happen once the world is calm, virtual
 )
 
 var errEnded = entity.Errorf(entity.OutcomeUnknown, "the process has ended")
@@ -275,7 +275,7 @@ func (w *world) judge() {
 // rest waits until the world has settled.
 func (w *world) rest() bool {
 	for waited := time.Duration(0); !w.settled(); waited += 50 * time.Millisecond {
-		if waited > patience {
+		if waited > timeout {
 			w.fail("the world does not come to rest")
 			return false
 		}

@@ -105,7 +105,7 @@ func runForgetting(t *testing.T, dir string, silent uint32) {
 		return v.GetValue()
 	}
 	for waited := time.Duration(0); applied() == 0; waited += 50 * time.Millisecond { // the others wait behind
-		if waited > patience {
+		if waited > timeout {
 			t.Fatal("no row is applied")
 		}
 		pause(50 * time.Millisecond)

@@ -39,7 +39,7 @@ type world struct {
 	began    time.Time
 	slow     bool           // disks
 	busy     bool           // processors
-	wg       sync.WaitGroup // messages on their way, and what leases do
+	wg       sync.WaitGroup // messages on their way, and what leaderships do
 
 	mu     sync.Mutex
 	chance map[string]*rand.Rand // a stream of choices for each thing that has some

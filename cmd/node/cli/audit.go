@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
-	"writ/actors/tend"
+	adminclient "writ/internal/admin/client"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -88,7 +88,7 @@ func (r *auditReport) print(w io.Writer) error {
 	verdict, equal := "OK", fmt.Sprint(r.ReplicasEqual)
 	switch {
 	case r.OK:
-	case r.sound() && len(r.Unreachable) > 0:
+	case r.healthy() && len(r.Unreachable) > 0:
 		verdict = "INCOMPLETE"
 		equal = fmt.Sprintf("those that answered are; %s could not be asked: audit again when all nodes are up", strings.Join(r.Unreachable, ", "))
 	default:
@@ -135,17 +135,17 @@ func untilComplete(ctx context.Context, wait time.Duration, count func() (*audit
 	var first time.Time
 	for {
 		report, err := count()
-		var patience time.Duration
+		var timeout time.Duration
 		switch {
-		case err == nil && report.sound() && len(report.Unreachable) > 0:
-			patience = min(wait, redialWithin)
+		case err == nil && report.healthy() && len(report.Unreachable) > 0:
+			timeout = min(wait, redialWithin)
 		case err != nil && reasonOf(status.Convert(err)) == client.ReasonNotExecuted:
-			patience = wait
+			timeout = wait
 		}
 		if first.IsZero() {
 			first = time.Now()
 		}
-		if time.Since(first) >= patience {
+		if time.Since(first) >= timeout {
 			return report, err
 		}
 		select {
@@ -161,13 +161,13 @@ func recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Dur
 	if err := awaitQuiet(ctx, admin, wait); err != nil {
 		return nil, err
 	}
-	callsBefore, err := tend.CountCalls(ctx, admin)
+	callsBefore, err := adminclient.CountCalls(ctx, admin)
 	if err != nil {
 		return nil, err
 	}
 	r := &auditReport{ReplicasEqual: true}
 	marks, skips := map[string]uint64{}, map[string]uint64{}
-	if err := tend.EachShard(ctx, admin, func(shard uint32) error {
+	if err := adminclient.EachShard(ctx, admin, func(shard uint32) error {
 		res, err := admin.AuditShard(ctx, &nodev1.AuditShardRequest{Shard: shard, Lanes: true})
 		if res.GetLanes() == nil {
 			return cmp.Or(err, errors.New("its leader is of version 0.1 and has compared no lanes: audit with the program that the nodes run"))
@@ -181,7 +181,7 @@ func recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Dur
 	}); err != nil {
 		return nil, err
 	}
-	calls, err := tend.CountCalls(ctx, admin)
+	calls, err := adminclient.CountCalls(ctx, admin)
 	if err != nil {
 		return nil, err
 	}
@@ -197,11 +197,11 @@ func (r *auditReport) conclude() {
 	case r.Effects == 0:
 		r.Ratio = 1
 	}
-	r.OK = r.sound() && r.ReplicasEqual
+	r.OK = r.healthy() && r.ReplicasEqual
 }
 
-// sound reports that nothing that was seen contradicts the guarantee.
-func (r *auditReport) sound() bool {
+// healthy reports that nothing that was seen contradicts the guarantee.
+func (r *auditReport) healthy() bool {
 	return r.Effects == r.Keys && r.Phantoms == 0 && r.Lost == 0 && len(r.Findings) == 0
 }
 
@@ -258,7 +258,7 @@ func awaitQuiet(ctx context.Context, admin nodev1.AdminServiceClient, wait time.
 	defer tick.Stop()
 	for {
 		var pending uint64
-		err := tend.EachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l tend.Lane) error {
+		err := adminclient.EachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l adminclient.Lane) error {
 			if lane := l.Info.GetLane(); lane.GetStatus() == recordv1.Lane_ACTIVE {
 				pending += lane.GetNumbered() - lane.GetConfirmed()
 			}

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"writ/actors/entity"
-	"writ/actors/gateway"
+	"writ/internal/api/gateway"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/persistence/backup"
+	"writ/internal/backup"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -119,7 +119,7 @@ func (c *backupRunCommand) Run(ctx context.Context, std streams) error {
 	if err != nil {
 		return usage("--schedule: %v", err)
 	}
-	if c.LogEvery != 0 && (c.LogEvery < time.Second || c.LogEvery > backup.LogEveryMost) {
+	if c.LogEvery != 0 && (c.LogEvery < time.Second || c.LogEvery > backup.MaxLogEvery) {
 		return usage("--log-every is %v: it must be from 1s to 1m, since the nodes keep their logs meanwhile", c.LogEvery)
 	}
 	return c.with(ctx, std, func(archive *backup.Archive, o backup.Options) error {

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/persistence/backup"
+	"writ/internal/backup"
 )
 
 // The subcommands of backup that need no cluster.
@@ -85,7 +85,7 @@ func (c *backupVerifyCommand) Run(ctx context.Context, std streams) error {
 		return err
 	case c.JSON:
 		return printJSON(std.out, struct {
-			Sound bool `json:"sound"`
+			Healthy bool `json:"sound"`
 			backup.Summary
 			backup.Content
 		}{true, cut.Summary(), found})

@@ -160,8 +160,8 @@ func probeDisk(ctx context.Context, admin nodev1.AdminServiceClient) (diskProbe,
 	return diskProbe{time.Duration(busy.GetFdatasyncP50()), time.Duration(lone.GetFdatasyncP50())}, nil
 }
 
-// rateMost leaves a nanosecond between a client's commands.
-const rateMost = 1e9
+// maxRate leaves a nanosecond between a client's commands.
+const maxRate = 1e9
 
 func (c *benchCommand) validate() error {
 	switch {
@@ -179,8 +179,8 @@ func (c *benchCommand) validate() error {
 		return usage("--duration must be positive")
 	case c.Every < 0:
 		return usage("--every must not be negative")
-	case !(c.Rate >= 0 && c.Rate <= rateMost): // so neither is what is no number
-		return usage("--rate must be 0, for no limit, to %g a second", float64(rateMost))
+	case !(c.Rate >= 0 && c.Rate <= maxRate): // so neither is what is no number
+		return usage("--rate must be 0, for no limit, to %g a second", float64(maxRate))
 	}
 	return nil
 }
@@ -248,7 +248,7 @@ func (l *benchLoad) measure(ctx context.Context, admin nodev1.AdminServiceClient
 			return nil, err
 		}
 	}
-	used := l.config.processorTimes(ctx)
+	used := l.config.cpuTimes(ctx)
 	begin, seconds, err := l.send(ctx, cl)
 	if err != nil {
 		return nil, err
@@ -265,7 +265,7 @@ func (l *benchLoad) measure(ctx context.Context, admin nodev1.AdminServiceClient
 		DuplicatesSent: l.sentTwice.Load(), DuplicatesMismatch: l.mismatched.Load(),
 	}
 	r.AckedPerS = float64(r.Commands) / seconds
-	r.ProcessorS = 1000 * l.config.processorTimes(ctx).since(used).Seconds() / float64(max(1, l.acked.Load()))
+	r.ProcessorS = 1000 * l.config.cpuTimes(ctx).since(used).Seconds() / float64(max(1, l.acked.Load()))
 	if !readsOnly(r.Load) {
 		r.AppliedPerS = float64(l.acked.Load()) / drained.Sub(begin).Seconds()
 	}

@@ -10,13 +10,13 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// processorTimes are what processes have used since they started. Nodes may share one.
-type processorTimes map[string]time.Duration
+// cpuTimes are what processes have used since they started. Nodes may share one.
+type cpuTimes map[string]time.Duration
 
-// processorTimes asks the nodes of --addr. It is nil unless their processes are known to
+// cpuTimes asks the nodes of --addr. It is nil unless their processes are known to
 // be those of all living nodes: a part would pass for the cost of the whole.
-func (t *target) processorTimes(ctx context.Context) processorTimes {
-	times, asked := processorTimes{}, map[string]bool{}
+func (t *target) cpuTimes(ctx context.Context) cpuTimes {
+	times, asked := cpuTimes{}, map[string]bool{}
 	var members []*nodev1.MemberStatus
 	for _, at := range t.nodes(ctx) {
 		if s := t.statusOf(ctx, at); s.GetProcess() != "" {
@@ -45,7 +45,7 @@ func (t *target) statusOf(ctx context.Context, at spot) *nodev1.StatusResponse {
 }
 
 // since is 0 if processes have come or gone.
-func (p processorTimes) since(before processorTimes) (used time.Duration) {
+func (p cpuTimes) since(before cpuTimes) (used time.Duration) {
 	for process, now := range p {
 		then, ok := before[process]
 		if !ok || len(p) != len(before) {

@@ -23,8 +23,8 @@ import (
 	"writ/actors/account"
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/actors/tend"
 	"writ/cmd/node/node"
+	adminclient "writ/internal/admin/client"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
@@ -196,8 +196,8 @@ func TestMessagesThatTheProgramLacks(t *testing.T) {
 		}
 		return result{out.String(), errs.String(), cmd.ProcessState.ExitCode()}
 	}
-	shop := func(verb string, more ...string) []string {
-		return append([]string{verb, "--kind", "shop", "--id", "a"}, more...)
+	shop := func(action string, more ...string) []string {
+		return append([]string{action, "--kind", "shop", "--id", "a"}, more...)
 	}
 	const order, act = "writ.testing.v1.Order", "writ.testing.v1.Act"
 
@@ -589,7 +589,7 @@ func TestNodesThatKnowNothing(t *testing.T) {
 		}
 		defer func() { _ = conn.Close() }()
 		admin := nodev1.NewAdminServiceClient(conn)
-		if err := tend.EachShard(t.Context(), admin, func(uint32) error { return nil }); err == nil || !strings.Contains(err.Error(), what) {
+		if err := adminclient.EachShard(t.Context(), admin, func(uint32) error { return nil }); err == nil || !strings.Contains(err.Error(), what) {
 			t.Errorf("shards: %v", err)
 		}
 		if err := eachNode(t.Context(), admin, streams{io.Discard, io.Discard}, func(string) error { return nil }); err == nil || !strings.Contains(err.Error(), what) {

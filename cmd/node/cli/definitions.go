@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/actors/tend"
+	adminclient "writ/internal/admin/client"
 	"writ/internal/definitions"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -35,28 +35,28 @@ type definitionCommands[C definitionClass] struct {
 	Remove definitionsRemove[C] `cmd:"" help:"Remove one."`
 }
 
-// definitionVerb is what all of these verbs have.
-type definitionVerb[C definitionClass] struct {
+// definitionAction is what all of these verbs have.
+type definitionAction[C definitionClass] struct {
 	target `embed:""`
 	JSON   bool `name:"json" help:"Print one JSON object."`
 	of     C
 }
 
 type definitionsSet[C definitionClass] struct {
-	definitionVerb[C] `embed:""`
-	File              string `short:"f" required:"" placeholder:"FILE" help:"The definitions, {\"NAME\": {…}}; - is standard input."`
-	Yes               bool   `help:"Also make changes that have consequences. Without this, they are only described."`
+	definitionAction[C] `embed:""`
+	File                string `short:"f" required:"" placeholder:"FILE" help:"The definitions, {\"NAME\": {…}}; - is standard input."`
+	Yes                 bool   `help:"Also make changes that have consequences. Without this, they are only described."`
 }
 
 type definitionsRemove[C definitionClass] struct {
-	definitionVerb[C] `embed:""`
-	Name              string `arg:"" help:"Its name."`
-	Yes               bool   `help:"Do it. Without this, the consequences are only described."`
+	definitionAction[C] `embed:""`
+	Name                string `arg:"" help:"Its name."`
+	Yes                 bool   `help:"Do it. Without this, the consequences are only described."`
 }
 
 type definitionsShow[C definitionClass] struct {
-	definitionVerb[C] `embed:""`
-	Name              string `arg:"" help:"Its name."`
+	definitionAction[C] `embed:""`
+	Name                string `arg:"" help:"Its name."`
 }
 
 type (
@@ -65,12 +65,12 @@ type (
 )
 
 type definitionsList[C definitionClass] struct {
-	definitionVerb[C] `embed:""`
+	definitionAction[C] `embed:""`
 }
 
 type definitionsCheck[C definitionClass] struct {
-	definitionVerb[C] `embed:""`
-	Name              string `arg:"" optional:"" help:"Its name; all if left out."`
+	definitionAction[C] `embed:""`
+	Name                string `arg:"" optional:"" help:"Its name; all if left out."`
 }
 
 // Run implements the subcommand.
@@ -105,7 +105,7 @@ func (c *definitionsResume[C]) Run(ctx context.Context, std streams) error {
 	return c.change(ctx, std, &nodev1.ChangeDefinitionsRequest{Resume: []string{c.Name}})
 }
 
-func (c *definitionVerb[C]) change(ctx context.Context, std streams, req *nodev1.ChangeDefinitionsRequest) error {
+func (c *definitionAction[C]) change(ctx context.Context, std streams, req *nodev1.ChangeDefinitionsRequest) error {
 	admin, closeConn, err := c.admin(ctx)
 	if err != nil {
 		return err
@@ -127,24 +127,24 @@ func (c *definitionVerb[C]) change(ctx context.Context, std streams, req *nodev1
 	if behind := res.GetBehind(); len(behind) > 0 {
 		fmt.Fprintf(std.err, "warning: %s may go by the old definitions until the meta group reaches them\n", strings.Join(behind, ", "))
 	} else if len(req.GetSet()) > 0 {
-		list, _ := tend.Definitions(ctx, admin, c.of.class(), "", false) // the change is made, whatever comes of this
+		list, _ := adminclient.Definitions(ctx, admin, c.of.class(), "", false) // the change is made, whatever comes of this
 		printProblems(std.err, list)
 	}
 	return err
 }
 
-func (c *definitionVerb[C]) printChanges(ctx context.Context, admin nodev1.AdminServiceClient, out io.Writer, res *nodev1.ChangeDefinitionsResponse) error {
-	verb := "is"
+func (c *definitionAction[C]) printChanges(ctx context.Context, admin nodev1.AdminServiceClient, out io.Writer, res *nodev1.ChangeDefinitionsResponse) error {
+	action := "is"
 	if !res.GetDone() {
-		verb = "would be"
+		action = "would be"
 	}
 	for _, change := range res.GetChanges() {
-		fmt.Fprintf(out, "%s %s %s %s\n", definitions.Noun(c.of.class()), change.GetName(), verb, change.GetWhat())
+		fmt.Fprintf(out, "%s %s %s %s\n", definitions.Noun(c.of.class()), change.GetName(), action, change.GetWhat())
 		for _, text := range change.GetConsequences() {
 			fmt.Fprintf(out, "  %s\n", text)
 		}
 		if !res.GetDone() && len(change.GetConsequences()) > 0 && c.of.class() == nodev1.Definition_SINK {
-			b, err := tend.BacklogOf(ctx, admin, change.GetName())
+			b, err := adminclient.BacklogOf(ctx, admin, change.GetName())
 			if err != nil {
 				return err
 			}
@@ -163,15 +163,15 @@ func printProblems(out io.Writer, list []*nodev1.DefinitionInfo) {
 }
 
 // lanes are those that bear on the state of the definitions.
-func (c *definitionVerb[C]) lanes(ctx context.Context, admin nodev1.AdminServiceClient) tend.Survey {
+func (c *definitionAction[C]) lanes(ctx context.Context, admin nodev1.AdminServiceClient) adminclient.Survey {
 	if c.of.class() != nodev1.Definition_SINK {
-		return tend.Survey{}
+		return adminclient.Survey{}
 	}
 	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
 	if err != nil {
-		return tend.Survey{Missed: []string{err.Error()}}
+		return adminclient.Survey{Missed: []string{err.Error()}}
 	}
-	return tend.SurveyLanes(ctx, admin, status, nil)
+	return adminclient.SurveyLanes(ctx, admin, status, nil)
 }
 
 func hasProblems(info *nodev1.DefinitionInfo) bool { return len(info.GetProblems()) > 0 }
@@ -186,13 +186,13 @@ func (c *definitionsCheck[C]) Run(ctx context.Context, std streams) error {
 	return c.list(ctx, std, c.Name, true)
 }
 
-func (c *definitionVerb[C]) list(ctx context.Context, std streams, name string, check bool) error {
+func (c *definitionAction[C]) list(ctx context.Context, std streams, name string, check bool) error {
 	admin, closeConn, err := c.admin(ctx)
 	if err != nil {
 		return err
 	}
 	defer closeConn()
-	list, err := tend.Definitions(ctx, admin, c.of.class(), name, check)
+	list, err := adminclient.Definitions(ctx, admin, c.of.class(), name, check)
 	switch {
 	case err != nil:
 	case c.JSON:
@@ -203,7 +203,7 @@ func (c *definitionVerb[C]) list(ctx context.Context, std streams, name string, 
 		table, lanes := newTable(std.out), c.lanes(ctx, admin)
 		fmt.Fprintln(table, "NAME\tTYPE\tSTATE\tTARGET")
 		for _, info := range list {
-			err = errors.Join(err, row(table, info.GetName(), info.GetType(), tend.DefinitionState(info, lanes), info.GetTarget()))
+			err = errors.Join(err, row(table, info.GetName(), info.GetType(), adminclient.DefinitionState(info, lanes), info.GetTarget()))
 		}
 		err = errors.Join(err, table.Flush())
 		printProblems(std.out, list)
@@ -224,7 +224,7 @@ func (c *definitionsShow[C]) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	defer closeConn()
-	list, err := tend.Definitions(ctx, admin, c.of.class(), c.Name, false)
+	list, err := adminclient.Definitions(ctx, admin, c.of.class(), c.Name, false)
 	if err != nil {
 		return err
 	}
@@ -238,7 +238,7 @@ func (c *definitionsShow[C]) Run(ctx context.Context, std streams) error {
 	if err := file.Encode(map[string]json.RawMessage{c.Name: json.RawMessage(info.GetDefinition().GetJson())}); err != nil {
 		return err
 	}
-	fmt.Fprintf(std.out, "state: %s\npromise: %s\n", tend.DefinitionState(info, c.lanes(ctx, admin)), oneLine(info.GetPromise()))
+	fmt.Fprintf(std.out, "state: %s\npromise: %s\n", adminclient.DefinitionState(info, c.lanes(ctx, admin)), oneLine(info.GetPromise()))
 	printProblems(std.out, list)
 	if c.of.class() == nodev1.Definition_SINK {
 		return printSink(ctx, admin, std.out, c.Name)

@@ -21,7 +21,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/cmd/node/node"
-	"writ/internal/heap"
+	"writ/internal/platform/heap"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -60,7 +60,7 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	if c.BasePort < 1 || c.BasePort+10*c.Nodes > 65535 {
 		return usage("--base-port is %d: the ports up to %d must be valid", c.BasePort, c.BasePort+10*c.Nodes)
 	}
-	if err := c.checkFolder(); err != nil {
+	if err := c.checkDir(); err != nil {
 		return err
 	}
 	if c.Cluster == "" {
@@ -122,15 +122,15 @@ func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, ready rea
 	return c.settle(ctx, std, ready)
 }
 
-// nodesMost is the largest number of nodes that dev runs.
-const nodesMost = 5
+// maxNodes is the largest number of nodes that dev runs.
+const maxNodes = 5
 
-// checkFolder refuses a folder with the data of more nodes than are to run: without
+// checkDir refuses a folder with the data of more nodes than are to run: without
 // a majority of them nothing would ever serve.
-func (c *devCommand) checkFolder() error {
+func (c *devCommand) checkDir() error {
 	var names []string
 	held := 0
-	for i := range nodesMost {
+	for i := range maxNodes {
 		names = append(names, fmt.Sprintf("n%d", i+1))
 		if _, err := os.Stat(filepath.Join(c.Dir, names[i], "node.json")); err == nil { // the node's identity
 			held = i + 1

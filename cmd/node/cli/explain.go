@@ -3,7 +3,7 @@ package cli
 import (
 	"context"
 
-	"writ/actors/tend"
+	adminclient "writ/internal/admin/client"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -29,7 +29,7 @@ func (c *explainCommand) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	defer closeConn()
-	_, err = tend.Explain(ctx, admin, tend.Question{About: asked, Key: c.Key, Command: c.Command}, std.out)
+	_, err = adminclient.Explain(ctx, admin, adminclient.Question{About: asked, Key: c.Key, Command: c.Command}, std.out)
 	return err
 }
 
@@ -42,7 +42,7 @@ func (c *explainCommand) subject() (asked *recordv1.EventId, err error) {
 		if c.Key != "" || c.Entity != "" {
 			return nil, usage("give --event alone: it names its source")
 		}
-		if name, asked, err = tend.ParseEvent(c.Event); err != nil {
+		if name, asked, err = adminclient.ParseEvent(c.Event); err != nil {
 			return nil, usage("--event %q: %v", c.Event, err)
 		}
 	}

@@ -43,10 +43,10 @@ type sender struct {
 }
 
 const (
-	// roomMax and roomBytes bound the lines between the first that has no outcome and
-	// the last that was read: roomMax lines, or as many as have roomMax × roomBytes.
-	roomMax   = 32 << 10
-	roomBytes = 2 << 10
+	// maxReserved and reservedBytes bound the lines between the first that has no outcome and
+	// the last that was read: maxReserved lines, or as many as have maxReserved × reservedBytes.
+	maxReserved   = 32 << 10
+	reservedBytes = 2 << 10
 	// failedMax bounds the entities whose later lines are held.
 	failedMax = 1_000_000
 	// namedFor is how long after its answer a line is still waited for: what it has sent
@@ -82,7 +82,7 @@ type sending struct {
 func newSender(cl *client.Client, c *submitCommand) *sender {
 	return &sender{
 		client: cl, clients: c.Clients, timeout: c.Timeout, goOn: c.KeepGoing, answered: c.wait.over,
-		room: make(chan struct{}, roomMax), order: make(chan *sending, roomMax), ready: make(chan *sending, roomMax),
+		room: make(chan struct{}, maxReserved), order: make(chan *sending, maxReserved), ready: make(chan *sending, maxReserved),
 		last: map[[2]string]*sending{}, failed: map[uint64]position{}, seed: maphash.MakeSeed(), named: map[string][]*sending{},
 		arrivals: newArrivals(&c.target),
 	}
@@ -90,7 +90,7 @@ func newSender(cl *client.Client, c *submitCommand) *sender {
 
 // take lets a line follow those before it. It waits for room.
 func (s *sender) take(ctx context.Context, l *commandLine) error {
-	w := &sending{commandLine: l, slots: min(1+len(l.command.GetValue())/roomBytes, roomMax), done: make(chan struct{})}
+	w := &sending{commandLine: l, slots: min(1+len(l.command.GetValue())/reservedBytes, maxReserved), done: make(chan struct{})}
 	for range w.slots {
 		select {
 		case s.room <- struct{}{}:

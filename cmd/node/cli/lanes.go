@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/gateway"
-	"writ/actors/tend"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/api/gateway"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -99,8 +99,8 @@ func (c *lanesListCommand) Run(ctx context.Context, std streams) error {
 	}
 	defer closeConn()
 	table := newLaneTable(std.out, c.JSON)
-	if err := tend.EachLane(ctx, admin, &nodev1.ListLanesRequest{ParkedOnly: c.Parked, Filter: filter}, func(l tend.Lane) (err error) {
-		if table.note, err = tend.SkippedFirst(ctx, admin, l); err != nil {
+	if err := adminclient.EachLane(ctx, admin, &nodev1.ListLanesRequest{ParkedOnly: c.Parked, Filter: filter}, func(l adminclient.Lane) (err error) {
+		if table.note, err = adminclient.SkippedFirst(ctx, admin, l); err != nil {
 			return err
 		}
 		return table.add(l)
@@ -135,7 +135,7 @@ func newLaneTable(out io.Writer, json bool) *laneTable {
 	return t
 }
 
-func (t *laneTable) add(l tend.Lane) error {
+func (t *laneTable) add(l adminclient.Lane) error {
 	lane := l.Info.GetLane()
 	t.lanes++
 	t.rows += l.Waiting()

@@ -8,13 +8,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/actors/tend"
+	adminclient "writ/internal/admin/client"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// laneVerb is what the verbs that change lanes have in common. Without --yes they
+// laneAction is what the verbs that change lanes have in common. Without --yes they
 // list what they would change.
-type laneVerb struct {
+type laneAction struct {
 	target     `embed:""`
 	laneFilter `embed:""`
 	All        bool `help:"Change all lanes; needed if no filter is given."`
@@ -23,32 +23,32 @@ type laneVerb struct {
 }
 
 type lanesReplayCommand struct {
-	laneVerb `embed:""`
+	laneAction `embed:""`
 }
 
 type lanesSkipCommand struct {
-	laneVerb `embed:""`
-	Replay   bool `help:"Replay parked lanes afterwards, resume paused ones."`
+	laneAction `embed:""`
+	Replay     bool `help:"Replay parked lanes afterwards, resume paused ones."`
 }
 
 type lanesPauseCommand struct {
-	laneVerb `embed:""`
-	Because  string `default:"paused by an operator" help:"Reason that is kept with the lane."`
+	laneAction `embed:""`
+	Because    string `default:"paused by an operator" help:"Reason that is kept with the lane."`
 }
 
 type lanesResumeCommand struct {
-	laneVerb `embed:""`
+	laneAction `embed:""`
 }
 
 // Run implements the subcommand.
 func (c *lanesReplayCommand) Run(ctx context.Context, std streams) error {
-	return c.change(ctx, std, "replay", "parked", tend.Change{Verb: nodev1.ChangeLaneRequest_REPLAY})
+	return c.change(ctx, std, "replay", "parked", adminclient.Change{Action: nodev1.ChangeLaneRequest_REPLAY})
 }
 
 // Run implements the subcommand. It skips the row that is the first when the
 // lanes are listed, and never another one.
 func (c *lanesSkipCommand) Run(ctx context.Context, std streams) error {
-	return c.change(ctx, std, "skip the first row of", "parked or paused", tend.Change{Verb: nodev1.ChangeLaneRequest_SKIP, GoOn: c.Replay})
+	return c.change(ctx, std, "skip the first row of", "parked or paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_SKIP, GoOn: c.Replay})
 }
 
 // Run implements the subcommand.
@@ -56,7 +56,7 @@ func (c *lanesPauseCommand) Run(ctx context.Context, std streams) error {
 	if err := c.destination(ctx, std, &nodev1.PauseDestinationRequest{Destination: &nodev1.PausedDestination{Reason: c.Because}}); err != nil {
 		return err
 	}
-	return c.change(ctx, std, "pause", "active", tend.Change{Verb: nodev1.ChangeLaneRequest_PAUSE, Because: c.Because})
+	return c.change(ctx, std, "pause", "active", adminclient.Change{Action: nodev1.ChangeLaneRequest_PAUSE, Because: c.Because})
 }
 
 // Run implements the subcommand.
@@ -64,12 +64,12 @@ func (c *lanesResumeCommand) Run(ctx context.Context, std streams) error {
 	if err := c.destination(ctx, std, &nodev1.PauseDestinationRequest{Destination: &nodev1.PausedDestination{}, Resume: true}); err != nil {
 		return err
 	}
-	return c.change(ctx, std, "resume", "paused", tend.Change{Verb: nodev1.ChangeLaneRequest_RESUME})
+	return c.change(ctx, std, "resume", "paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_RESUME})
 }
 
 // destination pauses or resumes a destination as a whole, where the filter names one
 // and nothing else. It comes before the lanes, of which there may be ever more.
-func (c laneVerb) destination(ctx context.Context, std streams, req *nodev1.PauseDestinationRequest) error {
+func (c laneAction) destination(ctx context.Context, std streams, req *nodev1.PauseDestinationRequest) error {
 	filter, err := c.proto()
 	if err != nil {
 		return err
@@ -100,7 +100,7 @@ func (c laneVerb) destination(ctx context.Context, std streams, req *nodev1.Paus
 
 // change lists the lanes with a status that pass the filter and, with --yes,
 // changes each. One that fails does not keep the others.
-func (c laneVerb) change(ctx context.Context, std streams, what, from string, change tend.Change) error {
+func (c laneAction) change(ctx context.Context, std streams, what, from string, change adminclient.Change) error {
 	if c.empty() && !c.All {
 		return usage("say which lanes: --entity, --kind, --destination, --reason, --tenant, or --all")
 	}
@@ -113,8 +113,8 @@ func (c laneVerb) change(ctx context.Context, std streams, what, from string, ch
 		return err
 	}
 	defer closeConn()
-	var lanes []tend.Lane
-	if err := change.Lanes(ctx, admin, filter, func(l tend.Lane) { lanes = append(lanes, l) }); err != nil {
+	var lanes []adminclient.Lane
+	if err := change.Lanes(ctx, admin, filter, func(l adminclient.Lane) { lanes = append(lanes, l) }); err != nil {
 		return err
 	}
 	if len(lanes) == 0 {
@@ -130,7 +130,7 @@ func (c laneVerb) change(ctx context.Context, std streams, what, from string, ch
 		table.note = ""
 		if !c.Yes || change.SkipsOnly() {
 			// If it cannot be found out, a skip that is repeated does no harm.
-			if table.note, err = tend.SkippedFirst(ctx, admin, l); err != nil && !c.Yes {
+			if table.note, err = adminclient.SkippedFirst(ctx, admin, l); err != nil && !c.Yes {
 				return err
 			}
 		}

@@ -158,7 +158,7 @@ func parse(parser *kong.Kong, args []string) error {
 		if strings.HasPrefix(text, "unexpected argument") && slices.Contains(args, "--json") {
 			text += ": put the whole value of --json in single quotation marks"
 		}
-		return usage("%s; see \"writ %s--help\"", text, verbOf(err))
+		return usage("%s; see \"writ %s--help\"", text, actionOf(err))
 	}
 	if err := givenOnce(parsed); err != nil {
 		return err
@@ -170,8 +170,8 @@ func parse(parser *kong.Kong, args []string) error {
 // with "=", which it advises, does not help: no flag takes a negative number.
 var negative = regexp.MustCompile(`^(--[a-z-]+): expected (?:duration|u?int|float) value but got "(-[0-9][^"]*)" .*`)
 
-// verbOf is the subcommand whose arguments do not parse, followed by a space.
-func verbOf(err error) string {
+// actionOf is the subcommand whose arguments do not parse, followed by a space.
+func actionOf(err error) string {
 	parse, ok := errors.AsType[*kong.ParseError](err)
 	if !ok || parse.Context == nil || parse.Context.Selected() == nil {
 		return ""

@@ -3,7 +3,7 @@ package cli
 import (
 	"fmt"
 
-	"writ/cmd/node/scaffold"
+	"writ/internal/scaffold"
 )
 
 // newCommand writes a project to begin with.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"writ/actors/tend"
+	adminclient "writ/internal/admin/client"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -35,9 +35,9 @@ func (c *outboxListCommand) Run(ctx context.Context, std streams) error {
 	}
 	defer closeConn()
 	found := false
-	err = tend.EachShard(ctx, admin, func(shard uint32) error {
+	err = adminclient.EachShard(ctx, admin, func(shard uint32) error {
 		stream, err := admin.ListOutbox(ctx, &nodev1.ListOutboxRequest{Shard: shard, Filter: filter, Limit: c.Limit})
-		return tend.Drain(stream, err, func(r *nodev1.OutboxRow) error {
+		return adminclient.Drain(stream, err, func(r *nodev1.OutboxRow) error {
 			found = true
 			if c.JSON {
 				return printLine(std.out, r)
@@ -49,7 +49,7 @@ func (c *outboxListCommand) Run(ctx context.Context, std streams) error {
 	if err != nil || found {
 		return err
 	}
-	if err := tend.CheckKinds(ctx, admin, filter.GetSourceKind(), filter.GetDestinationKind()); err != nil || c.JSON {
+	if err := adminclient.CheckKinds(ctx, admin, filter.GetSourceKind(), filter.GetDestinationKind()); err != nil || c.JSON {
 		return err
 	}
 	text := "no event waits"

@@ -12,8 +12,8 @@ import (
 
 	"writ/actors/client"
 	"writ/cmd/node/node"
-	"writ/persistence/backup"
-	"writ/persistence/restore"
+	"writ/internal/backup"
+	"writ/internal/backup/restore"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

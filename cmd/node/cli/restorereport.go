@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"writ/persistence/restore"
+	"writ/internal/backup/restore"
 )
 
 // printRestore writes the report of a restore or a forced recovery for a person.

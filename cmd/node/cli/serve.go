@@ -14,7 +14,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"writ/cmd/node/node"
-	"writ/internal/heap"
+	"writ/internal/platform/heap"
 )
 
 // serveCommand runs one node until it is told to stop.
@@ -102,9 +102,9 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 	heap.SetFloor(uint64(c.HeapFloorMB) << 20)
 	var last time.Time
 	for {
-		anew, err := c.serve(ctx, config)
+		recreate, err := c.serve(ctx, config)
 		// To end the process would leave it to a supervisor, if there is one.
-		if !anew || ctx.Err() != nil || time.Since(last) < anewPause {
+		if !recreate || ctx.Err() != nil || time.Since(last) < recreateDelay {
 			return err
 		}
 		last = time.Now()
@@ -112,12 +112,12 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 	}
 }
 
-// anewPause is the least time between two starts in one process.
-const anewPause = time.Minute
+// recreateDelay is the least time between two starts in one process.
+const recreateDelay = time.Minute
 
 // serve runs one node until the context ends or the node fails. With anew it may be
 // started again at once, in this process.
-func (c *serveCommand) serve(ctx context.Context, config node.Config) (anew bool, err error) {
+func (c *serveCommand) serve(ctx context.Context, config node.Config) (recreate bool, err error) {
 	n, err := node.Start(ctx, config)
 	if err != nil {
 		return false, err
@@ -135,13 +135,13 @@ func (c *serveCommand) serve(ctx context.Context, config node.Config) (anew bool
 	stopCtx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
 	stopErr := n.Stop(stopCtx)
-	anew = errors.Is(err, node.ErrMemoryLost) && stopErr == nil
+	recreate = errors.Is(err, node.ErrMemoryLost) && stopErr == nil
 	if errors.Is(stopErr, node.ErrUnfinished) {
 		// Nothing is lost, so it is no failure: whoever has sent the signal goes on.
 		config.Logger.Warn("the process ends before everything is closed", slog.Any("reason", stopErr))
 		stopErr = nil
 	}
-	return anew, errors.Join(err, stopErr)
+	return recreate, errors.Join(err, stopErr)
 }
 
 // loopback turns a listening address into one that can be dialled from here.

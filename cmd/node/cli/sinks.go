@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/actors/tend"
+	adminclient "writ/internal/admin/client"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -22,15 +22,15 @@ type sinksCommand struct {
 
 // printSink tells what a sink has done, and what waits for it.
 func printSink(ctx context.Context, admin nodev1.AdminServiceClient, out io.Writer, name string) error {
-	sums, err := tend.CountCalls(ctx, admin)
+	sums, err := adminclient.CountCalls(ctx, admin)
 	if err != nil {
 		return err
 	}
-	b, err := tend.BacklogOf(ctx, admin, name)
+	b, err := adminclient.BacklogOf(ctx, admin, name)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "events: %s\nwaiting: %v\n", tend.CountsText(sums[name]), b)
+	fmt.Fprintf(out, "events: %s\nwaiting: %v\n", adminclient.CountsText(sums[name]), b)
 	if b.Reason != "" {
 		fmt.Fprintf(out, "  %s\n  \"writ lanes list --destination %s\" has the reason of each lane\n", oneLine(b.Reason), name)
 	}
@@ -61,14 +61,16 @@ func (c *sinksSettleCommand) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	defer closeConn()
-	calls, err := tend.UnknownCalls(ctx, admin, c.Name)
+	calls, err := adminclient.UnknownCalls(ctx, admin, c.Name)
 	if err != nil {
 		return err
 	}
 	if c.Event == "" {
 		return c.list(std, calls)
 	}
-	at := slices.IndexFunc(calls, func(u tend.UnknownCall) bool { return strings.EqualFold(u.GetEventId(), strings.TrimSpace(c.Event)) })
+	at := slices.IndexFunc(calls, func(u adminclient.UnknownCall) bool {
+		return strings.EqualFold(u.GetEventId(), strings.TrimSpace(c.Event))
+	})
 	if at < 0 {
 		return fmt.Errorf("no call of event %q is unknown; \"writ sinks settle %s\" lists those that are", c.Event, c.Name)
 	}
@@ -85,7 +87,7 @@ func (c *sinksSettleCommand) Run(ctx context.Context, std streams) error {
 	return nil
 }
 
-func (c *sinksSettleCommand) list(std streams, calls []tend.UnknownCall) (err error) {
+func (c *sinksSettleCommand) list(std streams, calls []adminclient.UnknownCall) (err error) {
 	if c.JSON {
 		for _, u := range calls {
 			err = errors.Join(err, printLine(std.out, u.Call))
@@ -99,7 +101,7 @@ func (c *sinksSettleCommand) list(std streams, calls []tend.UnknownCall) (err er
 	table := newTable(std.out)
 	fmt.Fprintln(table, "EVENT\tTENANT\tEMITTER\tFIRST ATTEMPT\tATTEMPTS\tREASON")
 	for _, u := range calls {
-		err = errors.Join(err, row(table, u.GetEventId(), u.Lane.Info.GetSource().GetTenant(), tend.EmitterOf(u.Call),
+		err = errors.Join(err, row(table, u.GetEventId(), u.Lane.Info.GetSource().GetTenant(), adminclient.EmitterOf(u.Call),
 			time.Unix(0, u.GetFirstAt()).UTC().Format(time.RFC3339), u.GetAttempts(), u.GetReason()))
 	}
 	err = errors.Join(err, table.Flush())

@@ -140,7 +140,7 @@ func TestAuditOfSinks(t *testing.T) {
 		}
 		var r auditReport
 		r.compareSinks(map[string]*counts{"out": tt.before}, map[string]*counts{"out": tt.after}, map[string]uint64{"out": 10}, map[string]uint64{"out": tt.skipped})
-		if r.Sinks[0].Ratio != tt.ratio || r.sound() != (tt.ratio == 1) {
+		if r.Sinks[0].Ratio != tt.ratio || r.healthy() != (tt.ratio == 1) {
 			t.Errorf("%s: %v, %q", name, r.Sinks, r.Findings)
 		}
 	}

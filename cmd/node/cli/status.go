@@ -95,8 +95,8 @@ func verdictOf(err error) verdict {
 
 // single are the subcommands about one command or entity. Their failures have a
 // status each, and are printed as an object where --json asks for one.
-func single(verb string) bool {
-	return slices.Contains([]string{"submit", "read", "outcome", "cancel", "entities"}, verb)
+func single(action string) bool {
+	return slices.Contains([]string{"submit", "read", "outcome", "cancel", "entities"}, action)
 }
 
 // wantsObject reports whether --json in these arguments asks for a result. In submit

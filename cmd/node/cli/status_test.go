@@ -15,8 +15,8 @@ func TestOneObject(t *testing.T) {
 	submit := func(key, body string, more ...string) []string {
 		return append([]string{"submit", "--addr", addr, "--kind", "account", "--id", "a", "--key", key, "--command", deposit, "--json", body, "--json"}, more...)
 	}
-	ask := func(verb, kind, key string) []string {
-		return []string{verb, "--addr", addr, "--kind", kind, "--id", "a", "--key", key, "--command", deposit, "--json"}
+	ask := func(action, kind, key string) []string {
+		return []string{action, "--addr", addr, "--kind", kind, "--id", "a", "--key", key, "--command", deposit, "--json"}
 	}
 	const good, bad = `{"amount_minor":5,"currency":"EUR"}`, `{"amount_minor":-5,"currency":"EUR"}`
 	for _, tt := range []struct {

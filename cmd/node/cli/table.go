@@ -6,7 +6,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"writ/actors/tend"
+	adminclient "writ/internal/admin/client"
 	"writ/internal/userjson"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -26,6 +26,6 @@ func row(table io.Writer, cells ...any) error {
 
 func oneLine(text string) string { return userjson.OneLine(text) }
 
-func shellWord(text string) string { return tend.ShellWord(text) }
+func shellWord(text string) string { return adminclient.ShellWord(text) }
 
-func nameOf(r *recordv1.Ref) string { return tend.NameOf(r) }
+func nameOf(r *recordv1.Ref) string { return adminclient.NameOf(r) }

@@ -20,9 +20,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/client"
-	"writ/actors/tend"
 	"writ/cmd/node/node"
-	"writ/internal/dial"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/api/dial"
 	_ "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -37,7 +37,7 @@ type target struct {
 	tenant string
 	// unary: commands share no stream.
 	unary bool
-	wait  *patience
+	wait  *timeout
 	// unanswered is told how many attempts of a call were made while no node has answered; may be nil.
 	unanswered func(attempts int)
 }
@@ -273,7 +273,7 @@ func (t *target) dial(addr string, more ...grpc.DialOption) (*grpc.ClientConn, e
 			grpc.WithTransportCredentials(creds),
 			grpc.WithNoProxy(),
 			node.OperatorPings(),
-			grpc.WithDefaultServiceConfig(tend.Retries),
+			grpc.WithDefaultServiceConfig(adminclient.Retries),
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(answerMax)),
 			grpc.WithChainUnaryInterceptor(wordsUnary(addr), bearerUnary(t.Token)),
 			grpc.WithChainStreamInterceptor(wordsStream(addr), bearerStream(t.Token)),
@@ -320,4 +320,4 @@ func printJSON(w io.Writer, v any) error {
 	return err
 }
 
-func knowsShards(s *nodev1.StatusResponse) error { return inWords(tend.KnowsShards(s), "") }
+func knowsShards(s *nodev1.StatusResponse) error { return inWords(adminclient.KnowsShards(s), "") }

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"writ/actors/tend"
+	adminclient "writ/internal/admin/client"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -57,13 +57,13 @@ func (c *timersListCommand) Run(ctx context.Context, std streams) error {
 		fmt.Fprintln(table, "SHARD\tTENANT\tENTITY\tTIMER\tDUE\tLATE\tDOES\tEVERY\tSTATUS\tFAILURES\tREASON")
 	}
 	found := false
-	if err := tend.EachShard(ctx, admin, func(shard uint32) error {
+	if err := adminclient.EachShard(ctx, admin, func(shard uint32) error {
 		if c.Shard != nil && *c.Shard != shard {
 			return nil
 		}
 		req.Shard = shard
 		stream, err := admin.ListTimers(ctx, req)
-		return tend.Drain(stream, err, func(t *nodev1.TimerInfo) error {
+		return adminclient.Drain(stream, err, func(t *nodev1.TimerInfo) error {
 			found = true
 			if c.JSON {
 				return printLine(std.out, t)
@@ -74,7 +74,7 @@ func (c *timersListCommand) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	if !found {
-		if err := tend.CheckKinds(ctx, admin, req.GetKind()); err != nil {
+		if err := adminclient.CheckKinds(ctx, admin, req.GetKind()); err != nil {
 			return err
 		}
 	}

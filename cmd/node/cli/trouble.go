@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
-	"writ/actors/gateway"
-	"writ/actors/tend"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/api/gateway"
 )
 
 // callError is the error of a call in words for a person. Everything that talks to
@@ -90,7 +90,7 @@ var (
 
 // words is the text of an answer, or of the lack of one.
 func words(message, addr string) string {
-	message = tend.Plain(message)
+	message = adminclient.Plain(message)
 	message = dialling.ReplaceAllStringFunc(message, func(text string) string {
 		found := dialling.FindStringSubmatch(text)
 		return fmt.Sprintf("no node answers at %s: %s", or(found[2], addr), found[3]) // a node's own peer has an address of its own
@@ -122,8 +122,8 @@ func speaksOther(err error) bool {
 // noticeAfter is how long a person waits before being told for what.
 const noticeAfter = 2 * time.Second
 
-// patience tells a person who waits for an answer, once, what the trouble is.
-type patience struct {
+// timeout tells a person who waits for an answer, once, what the trouble is.
+type timeout struct {
 	out io.Writer
 
 	mu   sync.Mutex
@@ -132,10 +132,10 @@ type patience struct {
 	said bool
 }
 
-func newPatience(out io.Writer) *patience { return &patience{out: out} }
+func newPatience(out io.Writer) *timeout { return &timeout{out: out} }
 
 // trouble takes the error of an attempt that will be made again.
-func (p *patience) trouble(err error) {
+func (p *timeout) trouble(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.last = err
@@ -144,7 +144,7 @@ func (p *patience) trouble(err error) {
 	}
 }
 
-func (p *patience) say() {
+func (p *timeout) say() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.due == nil { // it came too late to be stopped
@@ -156,7 +156,7 @@ func (p *patience) say() {
 
 // over ends the trouble: something was answered, or nobody waits any more. Nothing
 // is written after it.
-func (p *patience) over() {
+func (p *timeout) over() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.due != nil {

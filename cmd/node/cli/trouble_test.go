@@ -12,7 +12,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/actors/gateway"
+	"writ/internal/api/gateway"
 )
 
 // TestInWords has texts as gRPC really makes them.

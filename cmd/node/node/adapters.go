@@ -110,31 +110,31 @@ type replicas struct {
 	// dropped is told of replicas that are no more.
 	dropped func(shard uint32)
 
-	mu     sync.Mutex
-	leases map[uint32]*replica.Lease // last one handed over
+	mu          sync.Mutex
+	leaderships map[uint32]*replica.Leadership // last one handed over
 }
 
 func newReplicas(p *parts, dropped func(shard uint32)) *replicas {
-	return &replicas{parts: p, dropped: dropped, leases: map[uint32]*replica.Lease{}}
+	return &replicas{parts: p, dropped: dropped, leaderships: map[uint32]*replica.Leadership{}}
 }
 
-// lead hands a lease to the gate, each one once. A lease that comes before its
+// lead hands a leadership to the gate, each one once. A leadership that comes before its
 // gate is open is handed over by Open.
-func (r *replicas) lead(shard uint32, lease *replica.Lease) {
+func (r *replicas) lead(shard uint32, leadership *replica.Leadership) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if _, open := r.leases[shard]; open {
-		r.hand(shard, lease)
+	if _, open := r.leaderships[shard]; open {
+		r.hand(shard, leadership)
 	}
 }
 
 // hand is lead for a shard whose gate is open. The caller holds mu.
-func (r *replicas) hand(shard uint32, lease *replica.Lease) {
-	if lease == nil || r.leases[shard] == lease {
+func (r *replicas) hand(shard uint32, leadership *replica.Leadership) {
+	if leadership == nil || r.leaderships[shard] == leadership {
 		return
 	}
-	r.leases[shard] = lease
-	r.parts.runtime.Lead(shard, r.parts.meter.lease(lease, shard))
+	r.leaderships[shard] = leadership
+	r.parts.runtime.Lead(shard, r.parts.meter.leadership(leadership, shard))
 }
 
 // Open implements cluster.Replicas.
@@ -156,7 +156,7 @@ func (r *replicas) Reopen(c cluster.ReplicaConfig) (opened bool, err error) {
 		return false, nil
 	}
 	r.mu.Lock()
-	delete(r.leases, c.Shard)
+	delete(r.leaderships, c.Shard)
 	r.mu.Unlock()
 	r.parts.runtime.Drop(c.Shard)
 	if err := r.parts.host.Reopen(replica.ShardConfig(c)); err != nil {
@@ -179,8 +179,8 @@ func (r *replicas) gate(c cluster.ReplicaConfig) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.leases[c.Shard] = nil
-	r.hand(c.Shard, opened.Lease()) // read under the lock: a newer one may come through lead
+	r.leaderships[c.Shard] = nil
+	r.hand(c.Shard, opened.Leadership()) // read under the lock: a newer one may come through lead
 	return nil
 }
 
@@ -190,7 +190,7 @@ func (r *replicas) Kept(shard uint32, epoch uint64) uint64 { return r.parts.host
 // Drop implements cluster.Replicas.
 func (r *replicas) Drop(shard uint32) error {
 	r.mu.Lock()
-	delete(r.leases, shard)
+	delete(r.leaderships, shard)
 	r.mu.Unlock()
 	r.parts.runtime.Drop(shard)
 	err := r.parts.host.Drop(shard)

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/actors/gateway"
+	"writ/internal/api/gateway"
 	"writ/internal/format"
-	"writ/internal/system"
+	"writ/internal/platform/disk"
+	"writ/internal/platform/system"
 	"writ/persistence"
-	"writ/persistence/disk"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
@@ -140,8 +140,8 @@ func (a *admin) DiskProbe(ctx context.Context, req *nodev1.DiskProbeRequest) (*n
 	return &nodev1.DiskProbeResponse{FdatasyncP50: int64(p50), FdatasyncP99: int64(p99)}, nil
 }
 
-// leading returns the lease if this node leads the shard, else nil.
-func (a *admin) leading(shard uint32) (*parts, *replica.Lease, error) {
+// leading returns the leadership if this node leads the shard, else nil.
+func (a *admin) leading(shard uint32) (*parts, *replica.Leadership, error) {
 	p := a.node.parts()
 	if p == nil {
 		return nil, nil, a.node.errNotFormed()
@@ -150,7 +150,7 @@ func (a *admin) leading(shard uint32) (*parts, *replica.Lease, error) {
 		return nil, nil, entity.Errorf(entity.Invalid, "shard %d does not exist: there are %d, numbered from 0", shard, n)
 	}
 	if r := p.host.Replica(shard); r != nil {
-		return p, r.Lease(), nil
+		return p, r.Leadership(), nil
 	}
 	return p, nil, nil
 }
@@ -159,11 +159,11 @@ func (a *admin) leading(shard uint32) (*parts, *replica.Lease, error) {
 // It waits for the read barrier first, so that everything acknowledged before the
 // call is in the store.
 func (a *admin) storeIfLeading(ctx context.Context, shard uint32) (*persistence.Store, error) {
-	p, lease, err := a.leading(shard)
-	if err != nil || lease == nil {
+	p, leadership, err := a.leading(shard)
+	if err != nil || leadership == nil {
 		return nil, err
 	}
-	if err := awaitBarrier(ctx, lease); err != nil {
+	if err := awaitBarrier(ctx, leadership); err != nil {
 		return nil, err
 	}
 	return p.store(shard)
@@ -182,9 +182,9 @@ func (p *parts) errGone(shard uint32) error {
 }
 
 // awaitBarrier waits for the shard's read barrier.
-func awaitBarrier(ctx context.Context, lease *replica.Lease) error {
+func awaitBarrier(ctx context.Context, leadership *replica.Leadership) error {
 	done := make(chan error, 1)
-	lease.Barrier(func(err error) { done <- err })
+	leadership.Barrier(func(err error) { done <- err })
 	select {
 	case err := <-done:
 		return err

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
-	"writ/actors/gateway"
+	"writ/internal/api/gateway"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -6,8 +6,8 @@ import (
 	"google.golang.org/grpc"
 
 	"writ/actors/entity"
-	"writ/actors/gateway"
-	"writ/persistence/audit"
+	"writ/internal/api/gateway"
+	"writ/internal/verify"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
@@ -40,18 +40,18 @@ func (a audited) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest
 
 // AuditShard implements AdminService.
 func (a *admin) AuditShard(ctx context.Context, req *nodev1.AuditShardRequest) (*nodev1.AuditShardResponse, error) {
-	p, lease, err := a.leading(req.GetShard())
+	p, leadership, err := a.leading(req.GetShard())
 	if err != nil {
 		return nil, gateway.ToStatus(err)
 	}
-	if lease == nil {
+	if leadership == nil {
 		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.AuditShard)
 	}
 	r := p.host.Replica(req.GetShard())
 	if r == nil {
 		return nil, gateway.ToStatus(p.errGone(req.GetShard()))
 	}
-	res, err := a.node.auditor.Order(ctx, r, lease, req.GetLanes())
+	res, err := a.node.auditor.Order(ctx, r, leadership, req.GetLanes())
 	return res, gateway.ToStatus(err)
 }
 
@@ -64,16 +64,16 @@ func (a *admin) AuditLanes(req *nodev1.AuditLanesRequest, stream grpc.ServerStre
 	if store == nil {
 		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.AuditLanes)
 	}
-	return gateway.ToStatus(audit.EachEnd(store, req.GetAsDestination(), stream.Send))
+	return gateway.ToStatus(verify.EachEnd(store, req.GetAsDestination(), stream.Send))
 }
 
 // AuditFindings implements AdminService: what the background auditor knows.
 func (a *admin) AuditFindings(ctx context.Context, req *nodev1.AuditFindingsRequest) (*nodev1.AuditFindingsResponse, error) {
-	_, lease, err := a.leading(req.GetShard())
+	_, leadership, err := a.leading(req.GetShard())
 	if err != nil {
 		return nil, gateway.ToStatus(err)
 	}
-	if lease == nil {
+	if leadership == nil {
 		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.AuditFindings)
 	}
 	res := &nodev1.AuditFindingsResponse{Shard: req.GetShard(), Node: a.node.cfg.ID}
@@ -85,7 +85,7 @@ func (a *admin) AuditFindings(ctx context.Context, req *nodev1.AuditFindingsRequ
 		if !v.Finished.IsZero() {
 			res.FinishedAt = v.Finished.UnixNano()
 		}
-		for _, kind := range audit.Classes() {
+		for _, kind := range verify.Classes() {
 			res.Findings = append(res.Findings, v.Findings[kind]...)
 		}
 	}

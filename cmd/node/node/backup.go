@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc"
 
 	"writ/actors/entity"
-	"writ/actors/gateway"
+	"writ/internal/api/gateway"
+	"writ/internal/backup"
 	"writ/internal/format"
-	"writ/persistence/backup"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -21,13 +21,13 @@ import (
 // backupService brings the calls of a backup to the replicas that can answer them.
 type backupService struct {
 	nodev1.UnimplementedBackupServiceServer
-	admin *admin
-	node  *Node
-	giver *backup.Giver
+	admin        *admin
+	node         *Node
+	backupServer *backup.Server
 }
 
 func (n *Node) openBackups(metrics *prometheus.Registry) {
-	nodev1.RegisterBackupServiceServer(n.server.Registrar(), &backupService{admin: &admin{node: n}, node: n, giver: backup.NewGiver(audited{reporter{n}}.Replicas)})
+	nodev1.RegisterBackupServiceServer(n.server.Registrar(), &backupService{admin: &admin{node: n}, node: n, backupServer: backup.NewServer(audited{reporter{n}}.Replicas)})
 	metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "writ_backup_timestamp_seconds", Help: "Unix time of the cut of the cluster's last backup; 0: none is known.",
 	}, func() float64 { return time.Duration(n.currentMeta().GetBackups().GetBackup()).Seconds() }), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
@@ -94,7 +94,7 @@ func (s *backupService) NoteIndex(ctx context.Context, req *nodev1.NoteIndexRequ
 // ReadLog implements BackupService.
 func (s *backupService) ReadLog(ctx context.Context, req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
 	return atLeader(ctx, s, req.GetOf(), req, nodev1.BackupServiceClient.ReadLog, func(r *replica.Replica) (*nodev1.ReadLogResponse, error) {
-		return s.giver.ReadLog(r, req)
+		return s.backupServer.ReadLog(r, req)
 	})
 }
 
@@ -120,7 +120,7 @@ func (s *backupService) CopyShard(req *nodev1.CopyShardRequest, out grpc.ServerS
 			return nil, err
 		},
 		func(r *replica.Replica) (*struct{}, error) {
-			return nil, s.giver.CopyShard(out.Context(), r, req.GetShare(), send)
+			return nil, s.backupServer.CopyShard(out.Context(), r, req.GetShare(), send)
 		})
 	return err
 }
@@ -130,7 +130,7 @@ func (s *backupService) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest)
 	if node := cmp.Or(req.GetNode(), s.node.cfg.ID); node != s.node.cfg.ID {
 		return passOn(ctx, s, node, "itself", req, nodev1.BackupServiceClient.KeepLog)
 	}
-	s.giver.KeepLog(ctx, req)
+	s.backupServer.KeepLog(ctx, req)
 	return &nodev1.KeepLogResponse{}, nil
 }
 

@@ -7,8 +7,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"writ/actors/entity"
-	"writ/internal/caps"
-	"writ/internal/heap"
+	"writ/internal/platform/caps"
+	"writ/internal/platform/heap"
 )
 
 // Caps bound what a node uses, in bytes; 0 is no cap. At a cap the shards that it leads
@@ -49,7 +49,7 @@ func (n *Node) openCaps(registry *prometheus.Registry) {
 		}
 		gauge("writ_cap_bytes", "A cap of this node; 0 if none is set.", func() float64 { return float64(c.Max) })
 		gauge("writ_cap_used_bytes", "What counts towards a cap that is set.", func() float64 { return float64(c.Used()) })
-		gauge("writ_cap_reached", "1 while commands are refused because of a cap.", func() float64 { return truth(c.Reached()) })
+		gauge("writ_cap_reached", "1 while commands are refused because of a cap.", func() float64 { return boolToFloat(c.Reached()) })
 	}
 }
 

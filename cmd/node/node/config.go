@@ -10,8 +10,8 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
-	"writ/actors/guarantee"
 	"writ/connectors"
+	"writ/internal/admin/guarantee"
 	"writ/internal/fault"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
-	"writ/actors/guarantee"
+	"writ/internal/admin/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/actors/guarantee"
+	"writ/internal/admin/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -199,8 +199,8 @@ func (s *supervised) grpc() (list []string) {
 	return list
 }
 
-// mend has the handlers end nothing any more.
-func (s *supervised) mend() {
+// repair has the handlers end nothing any more.
+func (s *supervised) repair() {
 	s.t.Helper()
 	if err := os.WriteFile(filepath.Join(s.dir, mended), nil, 0o600); err != nil {
 		s.t.Fatal(err)
@@ -310,7 +310,7 @@ func TestWhatEndsTheProcessIsStopped(t *testing.T) {
 	if res, err := admin.ForgetCrashes(ctx, &nodev1.ForgetCrashesRequest{What: refused[0]}); err != nil || res.GetForgotten() != 1 {
 		t.Errorf("forget: %v, %v", res, err)
 	}
-	s.mend()
+	s.repair()
 	if err := s.submit(ctx, cl, "command", "exit"); err != nil {
 		t.Errorf("the command, after it was forgiven: %v", err)
 	}
@@ -383,7 +383,7 @@ func TestCrashesAreCountedTogether(t *testing.T) {
 			t.Errorf("forget on %s: %v, %v", name, res, err)
 		}
 	}
-	s.mend()
+	s.repair()
 	if err := s.submit(ctx, cl, "command", "exit"); err != nil {
 		t.Errorf("the command, after it was forgiven: %v", err)
 	}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"writ/actors/gateway"
+	"writ/internal/api/gateway"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -41,7 +41,7 @@ func (c control) NoteCrashes(ctx context.Context, req *nodev1.NoteCrashesRequest
 		return nil, c.node.errNotFormed()
 	}
 	err := p.meta.Update(ctx, func(s *nodev1.MetaState) error {
-		c.node.hands.Apply(s, req)
+		c.node.journal.Apply(s, req)
 		return nil
 	})
 	return &nodev1.NoteCrashesResponse{Version: p.meta.State().GetVersion()}, err
@@ -52,7 +52,7 @@ func (a *admin) ListCrashes(ctx context.Context, req *nodev1.ListCrashesRequest)
 	if node := req.GetNode(); node != "" && node != a.node.cfg.ID {
 		return forwardToNode(ctx, a, node, req, nodev1.AdminServiceClient.ListCrashes)
 	}
-	return &nodev1.ListCrashesResponse{Node: a.node.cfg.ID, Crashes: a.node.hands.List()}, nil
+	return &nodev1.ListCrashesResponse{Node: a.node.cfg.ID, Crashes: a.node.journal.List()}, nil
 }
 
 // ForgetCrashes implements AdminService.
@@ -60,7 +60,7 @@ func (a *admin) ForgetCrashes(ctx context.Context, req *nodev1.ForgetCrashesRequ
 	if node := req.GetNode(); node != "" && node != a.node.cfg.ID {
 		return forwardToNode(ctx, a, node, req, nodev1.AdminServiceClient.ForgetCrashes)
 	}
-	forgotten, err := a.node.hands.Forget(ctx, req.GetWhat())
+	forgotten, err := a.node.journal.Forget(ctx, req.GetWhat())
 	if err != nil {
 		return nil, gateway.ToStatus(err)
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/actors/gateway"
+	"writ/internal/api/gateway"
 	"writ/internal/definitions"
 	nodev1 "writ/proto/writ/node/v1"
 )

@@ -13,11 +13,11 @@ import (
 // Propose puts a record into the log of a shard that this node leads.
 func (n *Node) Propose(ctx context.Context, shard uint32, rec *recordv1.Record) error {
 	p := n.parts()
-	if p == nil || p.host.Replica(shard) == nil || p.host.Replica(shard).Lease() == nil {
+	if p == nil || p.host.Replica(shard) == nil || p.host.Replica(shard).Leadership() == nil {
 		return errors.New("this node does not lead the shard")
 	}
 	done := make(chan error, 1)
-	p.host.Replica(shard).Lease().Propose(rec, func(err error) { done <- err })
+	p.host.Replica(shard).Leadership().Propose(rec, func(err error) { done <- err })
 	select {
 	case err := <-done:
 		return err

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/actors/guarantee"
+	"writ/internal/admin/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )

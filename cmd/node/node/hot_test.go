@@ -25,8 +25,8 @@ const (
 	hotHandler = 2 * time.Millisecond // what a command to the hot entity takes
 	hotQueue   = 64                   // calls in progress that an entity may have
 	coolEvery  = 5 * time.Millisecond // what each of the calm clients waits between commands
-	coolMost   = 8                    // calm clients, each with its entity
-	hotMost    = 2.0                  // what p99 of others may be, times what it is alone
+	maxCool    = 8                    // calm clients, each with its entity
+	maxHot     = 2.0                  // what p99 of others may be, times what it is alone
 	hotHeap    = 64 << 20             // by how much the heap may grow
 )
 
@@ -92,8 +92,8 @@ func TestHotEntity(t *testing.T) {
 	if sent := beside.executed.Load() + beside.refused.Load(); beside.executed.Load() == 0 || beside.refused.Load() < sent/2 {
 		t.Errorf("the entity was not hot: %d of %d commands were executed", beside.executed.Load(), sent)
 	}
-	if factor > hotMost {
-		t.Errorf("others' p99 grew by a factor of %.2f, at most %.1f is promised", factor, hotMost)
+	if factor > maxHot {
+		t.Errorf("others' p99 grew by a factor of %.2f, at most %.1f is promised", factor, maxHot)
 	}
 	if grown > hotHeap {
 		t.Errorf("the heap grew by %d bytes", grown)
@@ -174,7 +174,7 @@ func (h *hot) others(round string, length time.Duration, f *figures) time.Durati
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	end := time.Now().Add(length)
-	for client := range coolMost {
+	for client := range maxCool {
 		wg.Go(func() {
 			var mine []time.Duration
 			for n := 0; time.Now().Before(end); n++ {

@@ -6,8 +6,8 @@ import (
 	"google.golang.org/grpc"
 
 	"writ/actors/entity"
-	"writ/actors/gateway"
-	"writ/actors/operator"
+	adminserver "writ/internal/admin/server"
+	"writ/internal/api/gateway"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
@@ -23,14 +23,14 @@ func (a *admin) Inspect(ctx context.Context, req *nodev1.InspectRequest) (*nodev
 		return nil, gateway.ToStatus(a.node.errNotFormed())
 	}
 	shard := sharding.Locate(a.node.table.Shards(), ref)
-	p, lease, err := a.leading(shard)
+	p, leadership, err := a.leading(shard)
 	if err != nil {
 		return nil, gateway.ToStatus(err)
 	}
-	if lease == nil {
+	if leadership == nil {
 		return forwardUnary(ctx, a, shard, req, nodev1.AdminServiceClient.Inspect)
 	}
-	if err := awaitBarrier(ctx, lease); err != nil {
+	if err := awaitBarrier(ctx, leadership); err != nil {
 		return nil, gateway.ToStatus(err)
 	}
 	store, err := p.store(shard)
@@ -38,10 +38,10 @@ func (a *admin) Inspect(ctx context.Context, req *nodev1.InspectRequest) (*nodev
 		return nil, gateway.ToStatus(err)
 	}
 	res := &nodev1.InspectResponse{
-		Shard: shard, Leader: a.node.cfg.ID, Term: lease.Term(),
-		LogTime: lease.LogTime(), ExpiredThrough: store.ExpiredThrough(), RestoredAt: p.restoredAt(),
+		Shard: shard, Leader: a.node.cfg.ID, Term: leadership.Term(),
+		LogTime: leadership.LogTime(), ExpiredThrough: store.ExpiredThrough(), RestoredAt: p.restoredAt(),
 	}
-	if err := operator.Inspect(store, a.node.registry.Kind(ref.Kind), ref, req, res); err != nil {
+	if err := adminserver.Inspect(store, a.node.registry.Kind(ref.Kind), ref, req, res); err != nil {
 		return nil, gateway.ToStatus(err)
 	}
 	// What a program of earlier days has stored is shown; nothing, of a kind that
@@ -73,7 +73,7 @@ func (a *admin) ListTimers(req *nodev1.ListTimersRequest, stream grpc.ServerStre
 	if store == nil {
 		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.ListTimers)
 	}
-	return gateway.ToStatus(operator.ListTimers(store, req, a.node.cfg.Clock().UnixNano(), stream.Send))
+	return gateway.ToStatus(adminserver.ListTimers(store, req, a.node.cfg.Clock().UnixNano(), stream.Send))
 }
 
 // ListLanes implements AdminService.
@@ -100,8 +100,8 @@ func (a *admin) ListOutbox(req *nodev1.ListOutboxRequest, stream grpc.ServerStre
 	return gateway.ToStatus(a.lanes(req.GetShard(), store).Outbox(req, stream.Send))
 }
 
-func (a *admin) lanes(shard uint32, store *persistence.Store) operator.Lanes {
-	return operator.Lanes{Store: store, Trouble: func(at persistence.LaneName) string {
+func (a *admin) lanes(shard uint32, store *persistence.Store) adminserver.Lanes {
+	return adminserver.Lanes{Store: store, Trouble: func(at persistence.LaneName) string {
 		return a.node.parts().runtime.LaneTrouble(shard, at.Source, at.Destination)
 	}}
 }

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"writ/actors/entity"
-	"writ/actors/gateway"
-	"writ/actors/operator"
+	adminserver "writ/internal/admin/server"
+	"writ/internal/api/gateway"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -13,7 +13,7 @@ import (
 )
 
 // laneOf finds the lane that an operator names, on the leader of its source's
-// shard and after a read barrier. lease is nil on any other node.
+// shard and after a read barrier. leadership is nil on any other node.
 func (a *admin) laneOf(ctx context.Context, name *nodev1.LaneName) (p *parts, shard uint32, at persistence.LaneName, lane *recordv1.Lane, err error) {
 	at = persistence.LaneName{Source: persistence.RefOf(name.GetSource()), Destination: persistence.RefOf(name.GetDestination())}
 	for _, ref := range []entity.Ref{at.Source, at.Destination} {
@@ -25,11 +25,11 @@ func (a *admin) laneOf(ctx context.Context, name *nodev1.LaneName) (p *parts, sh
 		return nil, 0, at, nil, a.node.errNotFormed()
 	}
 	shard = sharding.Locate(a.node.table.Shards(), at.Source)
-	p, lease, err := a.leading(shard)
-	if err != nil || lease == nil {
+	p, leadership, err := a.leading(shard)
+	if err != nil || leadership == nil {
 		return nil, shard, at, nil, err
 	}
-	if err := awaitBarrier(ctx, lease); err != nil {
+	if err := awaitBarrier(ctx, leadership); err != nil {
 		return nil, shard, at, nil, err
 	}
 	store, err := p.store(shard)
@@ -57,7 +57,7 @@ func (a *admin) ChangeLane(ctx context.Context, req *nodev1.ChangeLaneRequest) (
 	if err != nil {
 		return nil, gateway.ToStatus(err)
 	}
-	update, err := operator.UpdateFor(req, lane)
+	update, err := adminserver.UpdateFor(req, lane)
 	if err != nil {
 		return nil, gateway.ToStatus(err)
 	}

@@ -125,11 +125,11 @@ func TestOperatorsVerbs(t *testing.T) {
 			t.Errorf("%s: %d lanes, want %d", name, got, tt.want)
 		}
 	}
-	change := func(id string, verb nodev1.ChangeLaneRequest_Verb, sequence uint64) (*recordv1.Lane, error) {
+	change := func(id string, action nodev1.ChangeLaneRequest_Verb, sequence uint64) (*recordv1.Lane, error) {
 		res, err := patiently(t, func(ctx context.Context) (*nodev1.ChangeLaneResponse, error) {
 			return admin.ChangeLane(ctx, &nodev1.ChangeLaneRequest{
 				Lane: &nodev1.LaneName{Source: pickyRef(id), Destination: pickyRef("x-" + id)},
-				Verb: verb, Sequence: sequence, Reason: "no" + strings.Repeat("€", 500), // longer than is kept
+				Verb: action, Sequence: sequence, Reason: "no" + strings.Repeat("€", 500), // longer than is kept
 			})
 		})
 		return res.GetLane().GetLane(), err

@@ -18,7 +18,7 @@ import (
 func TestFindingsLeaveWithTheShard(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 4, func(cfg *node.Config) {
-		cfg.AuditInterval = time.Hour // no round by itself, but for one soon after a lease begins
+		cfg.AuditInterval = time.Hour // no round by itself, but for one soon after a leadership begins
 		cfg.Shards = 1                // of more, the planner moves some by itself
 	})
 	c.settle()

@@ -11,7 +11,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/actors/gateway"
+	"writ/internal/api/gateway"
 	"writ/internal/userjson"
 )
 
@@ -38,11 +38,11 @@ func DefaultLimits() Limits {
 	return Limits{Entities: actors.DefaultLimits(), Gateway: gateway.DefaultLimits(), Store: StoreLimits{Unflushed: 128 << 20}}
 }
 
-// unflushedMost is the size at which a replica gives up. Between it and the size at
+// maxUnflushed is the size at which a replica gives up. Between it and the size at
 // which commands are refused is room for what is under way by then, and for events,
 // which are not refused. Nor is a log that a replica catches up with: whatever the
 // limits, that must fit in between two flushes.
-func (l Limits) unflushedMost() int64 {
+func (l Limits) maxUnflushed() int64 {
 	return max(unflushedLeast, l.Store.Unflushed+2*int64(l.Entities.ProposalBytes))
 }
 

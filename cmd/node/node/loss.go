@@ -18,7 +18,7 @@ var ErrMemoryLost = errors.New("the node must start anew")
 // noteLoss notes a loss of memory for the next start. Other errors it returns as
 // they are.
 func (n *Node) noteLoss(err error) error {
-	loss, lost := errors.AsType[*replica.LostMemory](err)
+	loss, lost := errors.AsType[*replica.LogCorruptionError](err)
 	if !lost {
 		return err
 	}
@@ -36,11 +36,11 @@ func (n *Node) noteLoss(err error) error {
 // what is too much of it. Trouble with it keeps no node from starting.
 func (n *Node) tidyQuarantine() {
 	pruneErr := n.identity.Prune()
-	folders, listErr := n.identity.Quarantine()
+	directories, listErr := n.identity.Quarantine()
 	if err := cmp.Or(pruneErr, listErr); err != nil {
 		n.log.Warn("the quarantine could not be tidied; see to its folder in the data folder", slog.Any("error", err))
 	}
-	for _, folder := range folders {
-		n.log.Warn("damaged data was set aside; delete it when the node is ready and you have no more use for it", slog.String("folder", folder))
+	for _, directory := range directories {
+		n.log.Warn("damaged data was set aside; delete it when the node is ready and you have no more use for it", slog.String("folder", directory))
 	}
 }

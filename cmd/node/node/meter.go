@@ -21,8 +21,8 @@ type meter struct {
 	refused *prometheus.CounterVec
 	marks   prometheus.Counter
 
-	mu     sync.Mutex
-	leases map[uint32]*meteredLease // the last one of each shard
+	mu          sync.Mutex
+	leaderships map[uint32]*meteredLeadership // the last one of each shard
 }
 
 func newMeter(registry *prometheus.Registry) *meter {
@@ -45,7 +45,7 @@ func newMeter(registry *prometheus.Registry) *meter {
 		marks: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "writ_marks_refused_total", Help: "Confirmations, counted attempts and other marks of lanes that the state machine refused.",
 		}),
-		leases: map[uint32]*meteredLease{},
+		leaderships: map[uint32]*meteredLeadership{},
 	}
 	for _, check := range []string{"term", "version", "key", "lane", "applied"} {
 		m.refused.WithLabelValues(check) // 0 from the start
@@ -66,7 +66,7 @@ func (m *meter) oldestPending() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var oldest time.Duration
-	for _, l := range m.leases {
+	for _, l := range m.leaderships {
 		if since, ok := l.oldest(); ok {
 			oldest = max(oldest, time.Since(since))
 		}
@@ -74,18 +74,18 @@ func (m *meter) oldestPending() time.Duration {
 	return oldest
 }
 
-// lease wraps a lease so that its proposals are measured.
-func (m *meter) lease(l *replica.Lease, shard uint32) *meteredLease {
-	metered := &meteredLease{Lease: l, meter: m}
+// leadership wraps a leadership so that its proposals are measured.
+func (m *meter) leadership(l *replica.Leadership, shard uint32) *meteredLeadership {
+	metered := &meteredLeadership{Leadership: l, meter: m}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.leases[shard] = metered
+	m.leaderships[shard] = metered
 	return metered
 }
 
-// meteredLease is a lease whose proposals are measured.
-type meteredLease struct {
-	*replica.Lease
+// meteredLeadership is a leadership whose proposals are measured.
+type meteredLeadership struct {
+	*replica.Leadership
 	meter *meter
 
 	mu sync.Mutex
@@ -95,18 +95,18 @@ type meteredLease struct {
 }
 
 // Propose implements actors.Lease.
-func (l *meteredLease) Propose(rec *recordv1.Record, done func(error)) {
-	l.Lease.Propose(rec, l.measured(rec, done, false))
+func (l *meteredLeadership) Propose(rec *recordv1.Record, done func(error)) {
+	l.Leadership.Propose(rec, l.measured(rec, done, false))
 }
 
 // ProposeWithin implements actors.Lease. The patience of a handled event counts as
 // latency. That of a lane's mark is so long that it would say nothing of the log.
-func (l *meteredLease) ProposeWithin(patience time.Duration, rec *recordv1.Record, done func(error)) {
-	l.Lease.ProposeWithin(patience, rec, l.measured(rec, done, true))
+func (l *meteredLeadership) ProposeWithin(timeout time.Duration, rec *recordv1.Record, done func(error)) {
+	l.Leadership.ProposeWithin(timeout, rec, l.measured(rec, done, true))
 }
 
 // measured returns what takes note of a proposal's verdict.
-func (l *meteredLease) measured(rec *recordv1.Record, done func(error), patient bool) func(error) {
+func (l *meteredLeadership) measured(rec *recordv1.Record, done func(error), patient bool) func(error) {
 	began, keyed := time.Now(), rec.GetCommit().GetKey() != nil
 	_, mark := rec.GetBody().(*recordv1.Record_Lane)
 	if keyed {
@@ -126,13 +126,13 @@ func (l *meteredLease) measured(rec *recordv1.Record, done func(error), patient 
 	}
 }
 
-func (l *meteredLease) enter(at time.Time) {
+func (l *meteredLeadership) enter(at time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.pending = append(l.pending, at)
 }
 
-func (l *meteredLease) leave() {
+func (l *meteredLeadership) leave() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.pending = l.pending[1:]; len(l.pending) == 0 {
@@ -140,7 +140,7 @@ func (l *meteredLease) leave() {
 	}
 }
 
-func (l *meteredLease) oldest() (since time.Time, ok bool) {
+func (l *meteredLeadership) oldest() (since time.Time, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.pending) == 0 {

@@ -5,8 +5,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/actors/guarantee"
-	"writ/persistence/audit"
+	"writ/internal/admin/guarantee"
+	"writ/internal/verify"
 )
 
 // guaranteeCollector tells at each scrape what this node knows of the guarantee,
@@ -63,22 +63,22 @@ func (c guaranteeCollector) Collect(out chan<- prometheus.Metric) {
 		gauge(d.diskTotal, float64(total))
 	}
 	for _, pre := range n.watcher.view().GetPreconditions() {
-		gauge(d.precondition, truth(pre.GetMet()), pre.GetName())
+		gauge(d.precondition, boolToFloat(pre.GetMet()), pre.GetName())
 	}
-	found := map[audit.Class]int{}
+	found := map[verify.Class]int{}
 	for _, v := range n.auditor.Views() {
 		for kind, texts := range v.Findings {
 			found[kind] += len(texts)
 		}
 	}
-	for _, kind := range audit.Classes() {
+	for _, kind := range verify.Classes() {
 		gauge(d.findings, float64(found[kind]), string(kind))
 	}
 	p := n.parts()
 	if p == nil {
 		return
 	}
-	gauge(d.metaLeads, truth(p.meta.IsLeader()))
+	gauge(d.metaLeads, boolToFloat(p.meta.IsLeader()))
 	leaderless := 0
 	for shard := range n.table.Shards() {
 		if leader, _ := n.table.Leader(shard); leader == "" {

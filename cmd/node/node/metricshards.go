@@ -6,13 +6,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/persistence/audit"
+	"writ/internal/verify"
 	"writ/persistence/replica"
 )
 
 // shardCollector reads the local replicas at each scrape. The shard's number is
 // the only label, at most 1,024 values, but for counters of shards led here: they have
-// the lease's term as well. A leadership that comes back would else go on with the old
+// the leadership's term as well. A leadership that comes back would else go on with the old
 // series, and a rate would count once more what other leaders have counted meanwhile.
 type shardCollector struct {
 	node *Node
@@ -31,9 +31,9 @@ type shardMetric struct {
 type shardScrape struct {
 	replica *replica.Replica
 	status  replica.Status
-	audit   *audit.View // nil: not recounted yet
-	oldest  time.Time   // acceptance time of the oldest row; zero: none
-	now     time.Time   // by the wall clock, as the former
+	audit   *verify.View // nil: not recounted yet
+	oldest  time.Time    // acceptance time of the oldest row; zero: none
+	now     time.Time    // by the wall clock, as the former
 	// of the store; nil while there is none
 	counters interface {
 		GetDecided() uint64
@@ -68,7 +68,7 @@ func shardMetrics() []shardMetric {
 		return func(s *shardScrape) (float64, bool) { return read(s), true }
 	}
 	return []shardMetric{
-		metric("writ_shard_leads", "1 if this node holds the shard's lease.", gauge, false, always(func(s *shardScrape) float64 { return truth(s.replica.Lease() != nil) })),
+		metric("writ_shard_leads", "1 if this node holds the shard's lease.", gauge, false, always(func(s *shardScrape) float64 { return boolToFloat(s.replica.Leadership() != nil) })),
 		metric("writ_shard_term", "Raft term of the local replica.", gauge, false, always(func(s *shardScrape) float64 { return float64(s.status.Term) })),
 		metric("writ_shard_applied_index", "Raft index applied by the local replica.", gauge, false, always(func(s *shardScrape) float64 { return float64(s.status.AppliedIndex) })),
 		metric("writ_shard_file_bytes", "Size of the shard file.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.total) })),
@@ -98,7 +98,7 @@ func shardMetrics() []shardMetric {
 	}
 }
 
-func truth(b bool) float64 {
+func boolToFloat(b bool) float64 {
 	if b {
 		return 1
 	}
@@ -133,7 +133,7 @@ func (c shardCollector) Collect(out chan<- prometheus.Metric) {
 	if p == nil {
 		return
 	}
-	audits := map[uint32]*audit.View{}
+	audits := map[uint32]*verify.View{}
 	for _, v := range c.node.auditor.Views() {
 		if !v.Finished.IsZero() {
 			audits[v.Shard] = &v
@@ -147,15 +147,15 @@ func (c shardCollector) Collect(out chan<- prometheus.Metric) {
 			s.counters, s.unflushed = store.Meta().GetCounters(), store.UnflushedBytes()
 			s.total, s.live = store.FileBytes()
 		}
-		lease := r.Lease()
+		leadership := r.Leadership()
 		for _, m := range all {
 			labels := []string{strconv.FormatUint(uint64(r.Shard()), 10)}
 			if m.led {
-				if lease == nil {
+				if leadership == nil {
 					continue
 				}
 				if m.kind == prometheus.CounterValue {
-					labels = append(labels, strconv.FormatUint(lease.Term(), 10))
+					labels = append(labels, strconv.FormatUint(leadership.Term(), 10))
 				}
 			}
 			if value, ok := m.read(s); ok {

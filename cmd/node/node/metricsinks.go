@@ -72,8 +72,8 @@ func (m *sinkMetrics) Collect(out chan<- prometheus.Metric) {
 	for _, s := range sinks {
 		name := s.GetName()
 		gauge(m.open, float64(s.Calls), name)
-		gauge(m.ready, truth(len(s.GetProblems()) == 0), name)
-		gauge(m.paused, truth(s.GetDefinition().GetPaused()), name)
+		gauge(m.ready, boolToFloat(len(s.GetProblems()) == 0), name)
+		gauge(m.paused, boolToFloat(s.GetDefinition().GetPaused()), name)
 		gauge(m.parked, unknown[name], name, "unknown")
 		gauge(m.parked, refused[name], name, "refused")
 		for outcome := connectors.Unknown; outcome <= connectors.Trouble; outcome++ {
@@ -91,7 +91,7 @@ func (m *sinkMetrics) parkedLanes() (unknown, refused map[string]float64) {
 	unknown, refused = map[string]float64{}, map[string]float64{}
 	for _, r := range m.node.parts().host.Replicas() {
 		store := r.Store()
-		if r.Lease() == nil || store == nil {
+		if r.Leadership() == nil || store == nil {
 			continue
 		}
 		lanes, _ := store.LanesOf(persistence.StandingLanes, persistence.LaneName{}, parkedCounted) // a store tells of its own trouble

@@ -11,7 +11,7 @@ import (
 	rpccode "google.golang.org/genproto/googleapis/rpc/code"
 	"google.golang.org/grpc/codes"
 
-	"writ/actors/httpapi"
+	"writ/internal/api/httpapi"
 	writv1 "writ/proto/writ/v1"
 )
 

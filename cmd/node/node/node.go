@@ -14,21 +14,21 @@ import (
 
 	"golang.org/x/net/netutil"
 
-	"writ/actors/catalog"
-	"writ/actors/crashes"
 	"writ/actors/entity"
-	"writ/actors/gateway"
-	"writ/actors/keys"
-	"writ/actors/orders"
 	"writ/actors/sink"
 	"writ/actors/source"
 	"writ/connectors"
+	"writ/internal/admin/auditlog"
+	"writ/internal/api/gateway"
+	"writ/internal/api/query"
+	"writ/internal/crashloop"
 	"writ/internal/definitions"
 	"writ/internal/format"
-	"writ/internal/system"
-	"writ/internal/tlsnet"
-	"writ/persistence/audit"
-	"writ/persistence/disk"
+	"writ/internal/platform/disk"
+	"writ/internal/platform/system"
+	"writ/internal/security/keys"
+	"writ/internal/security/tlsnet"
+	"writ/internal/verify"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding/cluster"
@@ -44,7 +44,7 @@ type Node struct {
 	meter    *meter
 	requests *requests
 	caps     nodeCaps
-	auditor  *audit.Auditor
+	auditor  *verify.Auditor
 	watcher  *watcher
 	sinks    *sink.Set
 	sources  *source.Sources
@@ -59,18 +59,18 @@ type Node struct {
 	router    *gateway.Router
 	server    *gateway.Server
 	entities  *gateway.EntityService
-	catalog   *catalog.Catalog
+	catalog   *query.Service
 	lists     *gateway.CatalogService
 	web       web
 	listeners listeners
 	disk      *disk.Guard
-	hands     *crashes.Hands
+	journal   *crashloop.Journal
 	tracing   *tracing // nil: off
 	// credentials are the callers' tokens.
 	credentials *gateway.Credentials
 	keys        *keys.Set
 	keyWatch    *keys.Watch
-	orders      *orders.Log
+	orders      *auditlog.Log
 
 	inner     atomic.Pointer[parts] // nil until the cluster is formed
 	placed    atomic.Pointer[placement]
@@ -131,7 +131,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.disk.Run(ctx) })
 	n.wg.Go(func() { n.caps.memory.Run(ctx, n.log) })
 	n.wg.Go(func() { n.caps.disk.Run(ctx, n.log) })
-	n.wg.Go(func() { n.check(n.watchFolder(ctx)) })
+	n.wg.Go(func() { n.check(n.watchDir(ctx)) })
 	return n, nil
 }
 
@@ -147,7 +147,7 @@ func (n *Node) open() (err error) {
 		return err
 	}
 	n.tidyQuarantine()
-	if n.hands, err = crashes.Open(n.cfg.Dir, n.cfg.ID, n.cfg.Clock(), crashMeta{n}, n.log); err != nil {
+	if n.journal, err = crashloop.Open(n.cfg.Dir, n.cfg.ID, n.cfg.Clock(), crashMeta{n}, n.log); err != nil {
 		return err
 	}
 	if n.tracing, err = openTracing(n.cfg); err != nil {
@@ -267,18 +267,18 @@ func (n *Node) openGateway() (err error) {
 	n.openBackups(registry)
 	n.openSinks(registry)
 	n.openSources(registry)
-	n.auditor, n.watcher = audit.New(n.cfg.ID, audited{reporter{n}}, n.log, registry), newWatcher(n)
+	n.auditor, n.watcher = verify.New(n.cfg.ID, audited{reporter{n}}, n.log, registry), newWatcher(n)
 	writv1.RegisterCatalogServiceServer(n.server.Registrar(), n.lists)
 	writv1.RegisterGuaranteeServiceServer(n.server.Registrar(), &guaranteeService{node: n})
 	registry.MustRegister(shardCollector{n}, guaranteeCollector{n}, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "writ_crashes_in_hand", Help: "Commands, queries and events that handlers were working on when a process of this node ended, in the last 24 h before its last start, and that were not done since.",
-	}, func() float64 { return float64(n.hands.Known()) }), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	}, func() float64 { return float64(n.journal.Known()) }), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "writ_quarantined_folders", Help: "Folders of damaged data that were set aside in this node's data folder.",
 	}, func() float64 {
-		folders, _ := n.identity.Quarantine() // none can be counted on a disk that cannot be read
-		return float64(len(folders))
+		directories, _ := n.identity.Quarantine() // none can be counted on a disk that cannot be read
+		return float64(len(directories))
 	}))
-	return n.openWeb(healthHandler(n.Readiness, func() bool { return n.parts() != nil }, n.incurable, registry))
+	return n.openWeb(healthHandler(n.Readiness, func() bool { return n.parts() != nil }, n.needsRestart, registry))
 }
 
 // check ends the node if a part of it has ended with an error.

@@ -3,7 +3,7 @@ package node
 import (
 	"log/slog"
 
-	"writ/internal/system"
+	"writ/internal/platform/system"
 )
 
 // openFilesShare is what gRPC may have of the process's open files, and HTTP too. The

@@ -70,7 +70,7 @@ func (a answer) String() string {
 func (a answer) first() bool { return a.code == codes.OK && (!a.replayed || a.late) }
 
 // insist makes a call until it is answered: on any machine a leader may lose its
-// lease for a moment, or its disk hang, and then calls are UNAVAILABLE.
+// leadership for a moment, or its disk hang, and then calls are UNAVAILABLE.
 func insist(t *testing.T, call func(context.Context) answer) answer {
 	t.Helper()
 	late := false
@@ -315,7 +315,7 @@ func TestQuorumLost(t *testing.T) {
 		}
 		delete(c.nodes, name)
 	}
-	// Without a quorum: unknown if the record was proposed under a lease that then
+	// Without a quorum: unknown if the record was proposed under a leadership that then
 	// ended, else not executed; always UNAVAILABLE, always with a hint.
 	answers := make(chan answer)
 	const calls = 20
@@ -333,7 +333,7 @@ func TestQuorumLost(t *testing.T) {
 	for range calls {
 		check(<-answers)
 	}
-	// All of these may have been under leases that had not ended; later ones are not.
+	// All of these may have been under leaderships that had not ended; later ones are not.
 	eventually(t, func(ctx context.Context) (answer, error) {
 		got := submit(ctx, cl, command(t, "actor", "later", client.NewKey(), &testingv1.Act{What: "ok"}))
 		if check(got); got.reason != "NOT_EXECUTED" {

@@ -186,7 +186,7 @@ func (l *limitWorld) quietly(req *writv1.SubmitRequest) (*writv1.SubmitRequest, 
 }
 
 // writing does what may write so many entries. The auditor writes a few as well, soon
-// after a lease begins; what is to be found writes each time.
+// after a leadership begins; what is to be found writes each time.
 func (l *limitWorld) writing(most uint64, do func(*limitWorld) (*writv1.SubmitRequest, answer)) (req *writv1.SubmitRequest, got answer) {
 	l.t.Helper()
 	for range 5 {

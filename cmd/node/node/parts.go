@@ -11,10 +11,10 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/actors/guarantee"
+	"writ/internal/admin/guarantee"
 	"writ/internal/format"
-	"writ/internal/tlsnet"
-	"writ/persistence/disk"
+	"writ/internal/platform/disk"
+	"writ/internal/security/tlsnet"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
@@ -61,9 +61,9 @@ func (n *Node) form(ctx context.Context) error {
 		return n.noteLoss(err)
 	}
 	n.inner.Store(p)
-	n.wg.Go(func() { n.check(n.noteLoss(p.host.AwaitLoss(ctx))) })
+	n.wg.Go(func() { n.check(n.noteLoss(p.host.AwaitLogCorruption(ctx))) })
 	n.wg.Go(func() { n.watchMeta(ctx, p) })
-	n.wg.Go(func() { n.hands.Run(ctx) })
+	n.wg.Go(func() { n.journal.Run(ctx) })
 	p.agent.Run(ctx)
 	return nil
 }
@@ -110,7 +110,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *parts, err error) {
 	if p.runtime, err = actors.New(actors.Config{
 		HoldBack: p.holdBack, RestoredAt: p.restoredAt, Capped: p.capped, Shed: n.caps.memory.Reached, Format: n.activeFormat,
 		Node: n.cfg.ID, Registry: n.registry, Shards: n.table.Shards, Window: p.window, Clock: n.cfg.Clock, Courier: n.router, Admit: p.admit,
-		Limits: n.cfg.Limits.Entities, Freshness: p.freshness, Hands: n.hands, Sinks: n.sinks, Metrics: n.metrics, Tracer: n.tracing.port(), Logger: n.log,
+		Limits: n.cfg.Limits.Entities, Freshness: p.freshness, Hands: n.journal, Sinks: n.sinks, Metrics: n.metrics, Tracer: n.tracing.port(), Logger: n.log,
 	}); err != nil {
 		return nil, err
 	}
@@ -118,9 +118,9 @@ func (n *Node) openParts(formed cluster.Formed) (p *parts, err error) {
 	if p.host, err = replica.NewHost(replica.Config{
 		Node: n.cfg.ID, Incarnation: n.identity.Incarnation(), ClusterID: formed.ClusterID, Dir: n.cfg.Dir, HeldLog: n.identity.HeldData(),
 		Listener: n.keys.Network.Listen(n.listeners.raft, tlsnet.Raft), Dial: n.keys.Network.Dial, Resolve: n.raftAddress,
-		OnLease: func(shard uint32, lease *replica.Lease) {
-			n.gossip.Announce(membership.LeaderHint{Shard: shard, Epoch: lease.Epoch(), Term: lease.Term(), Node: n.cfg.ID})
-			replicas.lead(shard, lease)
+		OnLeadership: func(shard uint32, leadership *replica.Leadership) {
+			n.gossip.Announce(membership.LeaderHint{Shard: shard, Epoch: leadership.Epoch(), Term: leadership.Term(), Node: n.cfg.ID})
+			replicas.lead(shard, leadership)
 			n.auditor.Lead()
 			n.routesChanged()
 		},
@@ -128,8 +128,8 @@ func (n *Node) openParts(formed cluster.Formed) (p *parts, err error) {
 			n.table.observe(shard, leaderView{node: node, epoch: epoch, term: term})
 			n.routesChanged()
 		},
-		UnflushedMax: n.cfg.Limits.unflushedMost(),
-		Room:         n.disk.Room,
+		UnflushedMax: n.cfg.Limits.maxUnflushed(),
+		CheckSpace:   n.disk.CheckSpace,
 		Store:        replica.StoreConfig{Flushing: n.meter.flushing},
 		Logger:       n.log,
 	}); err != nil {
@@ -264,7 +264,7 @@ const handlersTimeout = time.Second
 // close ends the parts from the outside in.
 func (p *parts) close(ctx context.Context) error {
 	// A handler that hangs must not keep the stores from being flushed and closed;
-	// its lease ends with them.
+	// its leadership ends with them.
 	handlers, cancel := context.WithTimeout(ctx, handlersTimeout)
 	defer cancel()
 	errs := []error{p.runtime.Close(handlers)}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"writ/actors/operator"
+	adminserver "writ/internal/admin/server"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -23,14 +23,14 @@ func (p *parts) holdBack(req *nodev1.DeliverRequest) error {
 	if err := p.refuseAt(p.caps.disk); err != nil {
 		return err
 	}
-	return operator.Held(p.meta.State(), req.GetRows()[0].GetDestination())
+	return adminserver.Held(p.meta.State(), req.GetRows()[0].GetDestination())
 }
 
 // PauseDestination implements AdminService. It is a word in the meta group, not a
 // change of lanes: a storm of events opens lanes faster than they could be changed.
 func (a *admin) PauseDestination(ctx context.Context, req *nodev1.PauseDestinationRequest) (*nodev1.PauseDestinationResponse, error) {
 	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.PauseDestination, func(p *parts) (*nodev1.PauseDestinationResponse, error) {
-		err := p.meta.Update(ctx, func(s *nodev1.MetaState) error { return operator.Pause(s, req, a.findKinds) })
+		err := p.meta.Update(ctx, func(s *nodev1.MetaState) error { return adminserver.Pause(s, req, a.findKinds) })
 		return &nodev1.PauseDestinationResponse{Paused: p.meta.State().GetPaused()}, err
 	})
 }

@@ -5,7 +5,7 @@ import (
 	"context"
 
 	"writ/actors/entity"
-	"writ/persistence/audit"
+	"writ/internal/verify"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -59,7 +59,7 @@ func (c control) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest
 	if store == nil {
 		return nil, cmp.Or[error](err, entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d", c.node.cfg.ID, req.GetShard()))
 	}
-	return audit.Ends(store, req)
+	return verify.Ends(store, req)
 }
 
 // ReplicaStatus describes this node's replica of a shard. With an audit's name

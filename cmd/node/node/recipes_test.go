@@ -58,7 +58,7 @@ func TestRecipesSurviveALostAnswer(t *testing.T) {
 		r.Header.Del("Idempotency-Key")
 		behind.ServeHTTP(w, r)
 	})
-	sound := front("n3", http.Handler.ServeHTTP)
+	healthy := front("n3", http.Handler.ServeHTTP)
 	type outcome struct {
 		Executed string
 		Replayed bool
@@ -73,9 +73,9 @@ func TestRecipesSurviveALostAnswer(t *testing.T) {
 				nodes []string
 				want  outcome
 			}{
-				"lost":             {[]string{loses, broken, sound}, outcome{"yes", true}},
+				"lost":             {[]string{loses, broken, healthy}, outcome{"yes", true}},
 				"lost-and-refused": {[]string{loses, refuses}, outcome{"unknown", false}},
-				"refused":          {[]string{refuses, sound}, outcome{"no", false}},
+				"refused":          {[]string{refuses, healthy}, outcome{"no", false}},
 			} {
 				cmd := exec.CommandContext(t.Context(), program, append([]string{"../../../examples/" + script, program + key, issued}, step.nodes...)...)
 				cmd.Stderr = t.Output()

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"writ/actors/entity"
-	"writ/persistence/restore"
+	"writ/internal/backup/restore"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
 )
@@ -53,7 +53,7 @@ func (a *admin) Resume(ctx context.Context, req *nodev1.ResumeRequest) (*nodev1.
 // checkReplaced ends a node that meets the cluster which has replaced its own. If a majority
 // came back after all, both would execute the same keys.
 func (n *Node) checkReplaced() error {
-	for id, names := range n.gossip.Strangers() {
+	for id, names := range n.gossip.ForeignNodes() {
 		if cluster.Replaces(id, n.clusterID()) {
 			return fmt.Errorf("data folder %s is of cluster %s, which a forced recovery has replaced by cluster %s (%s): keep the folder, which may hold what is missing there, and start this node on an empty one",
 				n.cfg.Dir, n.clusterID(), id, strings.Join(names, ", "))

@@ -9,10 +9,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/actors/gateway"
-	"writ/actors/keys"
-	"writ/actors/orders"
+	"writ/internal/admin/auditlog"
+	"writ/internal/api/gateway"
 	"writ/internal/format"
+	"writ/internal/security/keys"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -30,7 +30,7 @@ func (n *Node) openKeys() (err error) {
 		}
 		n.pool.Renew()
 	}, n.log)
-	n.credentials, n.orders = n.keys.Credentials, orders.New(n.cfg.ID, security{node: n}.write, n.log)
+	n.credentials, n.orders = n.keys.Credentials, auditlog.New(n.cfg.ID, security{node: n}.write, n.log)
 	return err
 }
 
@@ -52,7 +52,7 @@ type security struct {
 func (s security) WhoAmI(ctx context.Context, _ *nodev1.WhoAmIRequest) (*nodev1.WhoAmIResponse, error) {
 	id, err := s.node.credentials.Authenticate(ctx)
 	res := &nodev1.WhoAmIResponse{Name: id.Name, Tenant: id.Tenant, Kinds: id.Kinds, Tenants: id.Tenants, Open: s.node.cfg.Tokens == ""}
-	for _, right := range id.Rights {
+	for _, right := range id.Permissions {
 		res.May = append(res.May, string(right))
 	}
 	return res, gateway.ToStatus(err)
@@ -120,7 +120,7 @@ func (s security) ListOrders(_ context.Context, req *nodev1.ListOrdersRequest) (
 		return nil, gateway.ToStatus(err)
 	}
 	unwritten := s.node.orders.Unwritten() // first, or an entry that moves meanwhile would be in neither
-	return orders.List(p.meta.State().GetAuditLog(), unwritten, req), nil
+	return auditlog.List(p.meta.State().GetAuditLog(), unwritten, req), nil
 }
 
 // write returns when this node's replica of the meta group has the entries.
@@ -155,7 +155,7 @@ func (c control) noteOrders(ctx context.Context, req *nodev1.NoteOrdersRequest) 
 		if state.GetAuditLog() == nil {
 			state.AuditLog = new(nodev1.AuditLog)
 		}
-		orders.Add(state.GetAuditLog(), req.GetOrders()...)
+		auditlog.Add(state.GetAuditLog(), req.GetOrders()...)
 		return nil
 	})
 	return &nodev1.NoteOrdersResponse{Version: p.meta.State().GetVersion()}, err

@@ -22,8 +22,8 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"writ/actors/client"
-	"writ/actors/gateway"
 	"writ/cmd/node/node"
+	"writ/internal/api/gateway"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -99,10 +99,10 @@ func (g guarded) method(t *testing.T, conn *grpc.ClientConn, m protoreflect.Meth
 	t.Helper()
 	name := fmt.Sprintf("/%s/%s", m.Parent().FullName(), m.Name())
 	refused := []string{"stranger"}
-	right, listed := gateway.RightOf(name)
+	right, listed := gateway.PermissionOf(name)
 	switch {
 	case !listed:
-		t.Errorf("%s is not in actors/gateway/rights.go", name)
+		t.Errorf("%s is not in internal/api/gateway/permissions.go", name)
 	case strings.HasPrefix(name, "/grpc."):
 		return
 	case m.Name() == "WhoAmI", m.Parent().Name() == "GuaranteeService": // of no entity

@@ -6,10 +6,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/actors/gateway"
-	"writ/actors/operator"
 	"writ/actors/sink"
 	"writ/connectors/all"
+	adminserver "writ/internal/admin/server"
+	"writ/internal/api/gateway"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
@@ -47,11 +47,11 @@ func (a *admin) SettleCall(ctx context.Context, req *nodev1.SettleCallRequest) (
 		return nil, gateway.ToStatus(a.node.errNotFormed())
 	}
 	shard := sharding.Locate(a.node.table.Shards(), persistence.RefOf(req.GetEntity()))
-	p, lease, err := a.leading(shard)
+	p, leadership, err := a.leading(shard)
 	if err != nil {
 		return nil, gateway.ToStatus(err)
 	}
-	if lease == nil {
+	if leadership == nil {
 		return forwardUnary(ctx, a, shard, req, nodev1.AdminServiceClient.SettleCall)
 	}
 	return &nodev1.SettleCallResponse{}, gateway.ToStatus(p.runtime.SettleCall(ctx, shard, req))
@@ -66,6 +66,6 @@ func (a *admin) CountCalls(ctx context.Context, req *nodev1.CountCallsRequest) (
 	if store == nil {
 		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.CountCalls)
 	}
-	res, err := operator.CountCalls(ctx, store, a.node.sinks)
+	res, err := adminserver.CountCalls(ctx, store, a.node.sinks)
 	return res, gateway.ToStatus(err)
 }

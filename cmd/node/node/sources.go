@@ -6,9 +6,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"writ/actors/entity"
-	"writ/actors/gateway"
-	"writ/actors/guarantee"
 	"writ/actors/source"
+	"writ/internal/admin/guarantee"
+	"writ/internal/api/gateway"
 	sourcev1 "writ/proto/writ/source/v1"
 	"writ/sharding"
 )
@@ -25,7 +25,7 @@ func (n *Node) openSources(metrics *prometheus.Registry) {
 				return false
 			}
 			r := p.host.Replica(sharding.Locate(shards, ref))
-			return r != nil && r.Lease() != nil
+			return r != nil && r.Leadership() != nil
 		},
 	})
 	metrics.MustRegister(n.sources.Collector())

@@ -112,7 +112,7 @@ func (n *Node) handOver(ctx context.Context, p *parts) {
 	defer cancel()
 	var wg sync.WaitGroup
 	for _, r := range p.host.Replicas() {
-		if r.Lease() == nil || len(r.Status().Voters) < 2 {
+		if r.Leadership() == nil || len(r.Status().Voters) < 2 {
 			continue
 		}
 		wg.Go(func() {
@@ -155,8 +155,8 @@ func (n *Node) close(ctx context.Context) error {
 	if n.tracing != nil {
 		n.tracing.close(ctx)
 	}
-	if n.hands != nil {
-		n.hands.Close() // before another process may have the folder
+	if n.journal != nil {
+		n.journal.Close() // before another process may have the folder
 	}
 	if n.identity != nil {
 		errs = append(errs, n.identity.Close())

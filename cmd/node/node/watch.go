@@ -75,8 +75,8 @@ func (n *Node) keepServing(ctx context.Context) {
 // sayHealth names no reasons: the protocol has no room for them, /readyz does.
 func (n *Node) sayHealth() (ready bool) {
 	r := n.Readiness()
-	n.server.SetServing("", !n.incurable())
-	n.server.SetServing(healthAlive, !n.incurable())
+	n.server.SetServing("", !n.needsRestart())
+	n.server.SetServing(healthAlive, !n.needsRestart())
 	n.server.SetServing(healthStart, n.parts() != nil)
 	n.server.SetServing(healthReady, r.Ready)
 	n.server.SetServing(writv1.EntityService_ServiceDesc.ServiceName, r.Ready)
@@ -105,7 +105,7 @@ func (n *Node) AwaitReady(ctx context.Context) error {
 }
 
 // allLed reports whether every shard has a known leader, and those led here
-// have their lease.
+// have their leadership.
 func (n *Node) allLed() bool {
 	p := n.parts()
 	if p == nil {
@@ -116,7 +116,7 @@ func (n *Node) allLed() bool {
 		if leader == "" {
 			return false
 		}
-		if r := p.host.Replica(shard); leader == n.cfg.ID && (r == nil || r.Lease() == nil) {
+		if r := p.host.Replica(shard); leader == n.cfg.ID && (r == nil || r.Leadership() == nil) {
 			return false
 		}
 	}
@@ -139,7 +139,7 @@ func (n *Node) unready() Readiness {
 	if reason := n.disk.Reason(); reason != "" {
 		r.Reasons["disk"] = reason
 	}
-	if reason := n.rival(); reason != "" {
+	if reason := n.splitBrain(); reason != "" {
 		r.Reasons["cluster"] = reason
 	}
 	p := n.parts()
@@ -192,18 +192,18 @@ func (n *Node) needed(p *parts) (leaders, voters []string) {
 	return append(leaders, p.meta.Leader()), serverNodes(servers)
 }
 
-// rival names another cluster under this cluster's name, "" for none. What a
+// splitBrain names another cluster under this cluster's name, "" for none. What a
 // client writes to one of them the other does not know, its idempotency keys
 // neither. Which of the two is the stray nobody can know, but one that has fewer
 // nodes must not take the other one down.
-func (n *Node) rival() string {
+func (n *Node) splitBrain() string {
 	self, own := n.gossip.Self().ClusterID, 0
 	for _, m := range n.gossip.Members() {
 		if m.Alive && m.ClusterID == self {
 			own++
 		}
 	}
-	strangers := n.gossip.Strangers()
+	strangers := n.gossip.ForeignNodes()
 	for _, id := range slices.Sorted(maps.Keys(strangers)) {
 		if names := strangers[id]; len(names) >= own && !cluster.Replaces(self, id) {
 			return fmt.Sprintf("this node belongs to cluster %s, and %s, under the same name, to cluster %s: keep one cluster, and start the nodes of the other on empty folders with --join", self, strings.Join(names, ", "), id)

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/actors/guarantee"
+	"writ/internal/admin/guarantee"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -77,7 +77,7 @@ func (w *watcher) lookAtRows(ctx context.Context) {
 	oldest := map[uint32]time.Time{}
 	for _, r := range p.host.Replicas() {
 		store := r.Store()
-		if r.Lease() == nil || store == nil {
+		if r.Leadership() == nil || store == nil {
 			continue
 		}
 		if store.Meta().GetCounters().GetRowsPending() == 0 {
@@ -138,7 +138,7 @@ func (n *Node) observeShard(p *parts, placed *nodev1.ShardPlacement) guarantee.O
 	if st.State != replica.Serving && st.State != replica.Opening {
 		s.Trouble = string(st.State) + ": " + st.Reason
 	}
-	if s.Leads = r.Lease() != nil; !s.Leads {
+	if s.Leads = r.Leadership() != nil; !s.Leads {
 		return s
 	}
 	s.Voters = len(st.Voters)

@@ -11,9 +11,9 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/actors/console"
-	"writ/actors/httpapi"
-	"writ/actors/tend"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/admin/console"
+	"writ/internal/api/httpapi"
 )
 
 // WebConfig says where commands may come in over HTTP.
@@ -70,7 +70,7 @@ type webPort struct {
 }
 
 func (n *Node) openWeb(health http.Handler) error {
-	local, err := n.server.Local(grpc.WithDefaultServiceConfig(tend.Retries))
+	local, err := n.server.Local(grpc.WithDefaultServiceConfig(adminclient.Retries))
 	if err != nil {
 		return err
 	}

@@ -160,7 +160,7 @@ func (c *Cluster) eventually(try func(context.Context, nodev1.AdminServiceClient
 	conn, err := grpc.NewClient(c.Addresses(running[0]).GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy())
 	c.must(err)
 	defer func() { _ = conn.Close() }()
-	ctx, cancel := context.WithTimeout(c.tb.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.tb.Context(), timeout)
 	defer cancel()
 	var last error // of a try that the end has not cut short
 	for {
@@ -173,7 +173,7 @@ func (c *Cluster) eventually(try func(context.Context, nodev1.AdminServiceClient
 		}
 		select {
 		case <-ctx.Done():
-			c.tb.Fatalf("gave up after %v: %v", patience, last)
+			c.tb.Fatalf("gave up after %v: %v", timeout, last)
 		case <-time.After(50 * time.Millisecond):
 		}
 	}

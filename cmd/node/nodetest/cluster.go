@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// patience is for what hangs: a busy machine takes many times as long for everything.
-	patience = 2 * time.Minute
+	// timeout is for what hangs: a busy machine takes many times as long for everything.
+	timeout = 2 * time.Minute
 	// logShown is how many bytes of each node's log a failed test prints.
 	logShown = 6 << 10
 	anyPort  = "127.0.0.1:0"
@@ -162,7 +162,7 @@ func (c *Cluster) Restart(names ...string) {
 		}
 		m.running.Store(n)
 	}
-	ctx, cancel := context.WithTimeout(c.tb.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.tb.Context(), timeout)
 	defer cancel()
 	for _, name := range names {
 		n := c.members[name].running.Load()

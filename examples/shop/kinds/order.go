@@ -12,10 +12,10 @@ import (
 
 // Bounds of an order, so that its amount cannot overflow.
 const (
-	linesMost    = 100
-	skuMost      = 64
-	quantityMost = 1000
-	priceMost    = 10_000_000
+	maxLines    = 100
+	maxSku      = 64
+	maxQuantity = 1000
+	maxPrice    = 10_000_000
 )
 
 func (s Shop) order() entity.Definer {
@@ -45,21 +45,21 @@ func (s Shop) place(c *entity.Context, o *shopv1.Order, cmd *shopv1.Place) (*sho
 
 // checkLines names every field that is wrong. The mended command may have the same key.
 func checkLines(c *entity.Context, lines []*shopv1.Line) error {
-	if len(lines) == 0 || len(lines) > linesMost {
-		return c.Invalid("lines", "must be 1 to %d", linesMost)
+	if len(lines) == 0 || len(lines) > maxLines {
+		return c.Invalid("lines", "must be 1 to %d", maxLines)
 	}
 	var errs []error
 	seen := map[string]bool{}
 	for i, line := range lines {
 		at := fmt.Sprintf("lines[%d].", i)
-		if sku := line.GetSku(); sku == "" || len(sku) > skuMost || seen[sku] {
-			errs = append(errs, c.Invalid(at+"sku", "must have 1 to %d bytes, and stand in one line only", skuMost))
+		if sku := line.GetSku(); sku == "" || len(sku) > maxSku || seen[sku] {
+			errs = append(errs, c.Invalid(at+"sku", "must have 1 to %d bytes, and stand in one line only", maxSku))
 		}
-		if n := line.GetQuantity(); n < 1 || n > quantityMost {
-			errs = append(errs, c.Invalid(at+"quantity", "must be 1 to %d", quantityMost))
+		if n := line.GetQuantity(); n < 1 || n > maxQuantity {
+			errs = append(errs, c.Invalid(at+"quantity", "must be 1 to %d", maxQuantity))
 		}
-		if n := line.GetPriceMinor(); n < 0 || n > priceMost {
-			errs = append(errs, c.Invalid(at+"price_minor", "must be 0 to %d", priceMost))
+		if n := line.GetPriceMinor(); n < 0 || n > maxPrice {
+			errs = append(errs, c.Invalid(at+"price_minor", "must be 0 to %d", maxPrice))
 		}
 		seen[line.GetSku()] = true
 	}

@@ -35,15 +35,15 @@ func alarm() entity.Definer {
 			s.Fields[name] = structpb.NewListValue(&structpb.ListValue{Values: append(before, late)})
 			return nil, nil
 		}
-		var verb string
+		var action string
 		var n int
 		var first, apart int64
-		if _, err := fmt.Sscanf(cmd.GetValue(), "%s %d %d %d", &verb, &n, &first, &apart); err != nil {
+		if _, err := fmt.Sscanf(cmd.GetValue(), "%s %d %d %d", &action, &n, &first, &apart); err != nil {
 			return nil, c.Reject(entity.OutOfRange, "MALFORMED", "set N MILLISECOND APART: %v", err)
 		}
 		for i := range n {
 			name, at := fmt.Sprint(i), time.UnixMilli(first+int64(i)*apart)
-			if verb == "move" {
+			if action == "move" {
 				c.MoveTimer(name, at)
 			} else {
 				c.SetTimer(name, entity.Timer{At: at, Command: &wrapperspb.StringValue{Value: "fire " + name}})

@@ -1,0 +1,102 @@
+package auditlog
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+const (
+	requestBytes = 400
+	hidden       = "…"
+)
+
+var (
+	secretField = regexp.MustCompile(`(^|_)(key|secret|token|password|json)s?($|_)`)
+	// The user and the query of a URL.
+	secretInURL = regexp.MustCompile(`(://)(?:\S*@)?([^\s?]*)\S*`)
+)
+
+// describe gives the fields of a request on one line. It leaves out where a secret may stand,
+// if only by mistake: bytes, texts in maps (definitions), and fields that are called so.
+func describe(request proto.Message) string {
+	if request == nil {
+		return ""
+	}
+	text := fields(request.ProtoReflect())
+	if len(text) > requestBytes {
+		return strings.ToValidUTF8(text[:requestBytes], "") + hidden
+	}
+	return text
+}
+
+func fields(m protoreflect.Message) string {
+	var all []string
+	for i := range m.Descriptor().Fields().Len() {
+		if f := m.Descriptor().Fields().Get(i); m.Has(f) || f.Name() == "shard" { // 0 is a shard too
+			all = append(all, string(f.Name())+"="+field(f, m.Get(f)))
+		}
+	}
+	return strings.Join(all, " ")
+}
+
+func field(f protoreflect.FieldDescriptor, v protoreflect.Value) string {
+	var items []string
+	switch {
+	case secretField.MatchString(string(f.Name())):
+		return hidden
+	case f.IsList():
+		for i := range min(v.List().Len(), requestBytes) {
+			items = append(items, value(f, v.List().Get(i)))
+		}
+	case f.IsMap():
+		for k, v := range v.Map().Range {
+			item := value(f.MapKey(), k.Value())
+			if f.MapValue().Kind() != protoreflect.StringKind {
+				item += "=" + value(f.MapValue(), v)
+			}
+			if items = append(items, item); len(items) == requestBytes {
+				break
+			}
+		}
+		slices.Sort(items)
+	default:
+		return value(f, v)
+	}
+	return "[" + strings.Join(items, " ") + "]"
+}
+
+func value(f protoreflect.FieldDescriptor, v protoreflect.Value) string {
+	switch v := v.Interface().(type) {
+	case []byte:
+		return hidden
+	case string:
+		return quoted(v)
+	case protoreflect.EnumNumber:
+		if named := f.Enum().Values().ByNumber(v); named != nil {
+			return string(named.Name())
+		}
+	case protoreflect.Message:
+		if ref, ok := v.Interface().(*recordv1.Ref); ok {
+			return quoted(fmt.Sprintf("%s/%s/%s", ref.GetTenant(), ref.GetKind(), ref.GetId()))
+		}
+		return "{" + fields(v) + "}"
+	}
+	return v.String()
+}
+
+// quoted cuts a text, so that a long one does not hide the fields behind it.
+func quoted(text string) string {
+	const most = 120
+	text = secretInURL.ReplaceAllString(text[:min(len(text), 4<<10)], "$1$2")
+	if len(text) > most {
+		text = strings.ToValidUTF8(text[:most], "") + hidden
+	}
+	return fmt.Sprintf("%q", text)
+}

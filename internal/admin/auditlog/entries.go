@@ -1,0 +1,77 @@
+package auditlog
+
+import (
+	"cmp"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Every change of the meta group carries its whole state, and so these bytes.
+const (
+	logBytes     = 96 << 10
+	refusedBytes = 8 << 10
+)
+
+// Add puts entries into a log, and keeps it within its bounds. To repeat it changes nothing.
+func Add(log *nodev1.AuditLog, entries ...*nodev1.Order) {
+	for _, o := range entries {
+		at, found := slices.BinarySearchFunc(log.GetOrders(), o, func(a, b *nodev1.Order) int {
+			return cmp.Or(cmp.Compare(a.GetFirst(), b.GetFirst()), cmp.Compare(a.GetNode(), b.GetNode()))
+		})
+		if !found {
+			log.Orders = slices.Insert(log.GetOrders(), at, o)
+		} else if o.GetCount() > log.GetOrders()[at].GetCount() {
+			log.Orders[at] = o
+		}
+	}
+	for dropOne(log, true, refusedBytes) || dropOne(log, false, logBytes) {
+		log.Dropped++
+	}
+}
+
+// dropOne drops an entry if the refused orders, or else the others, take more than their room.
+func dropOne(log *nodev1.AuditLog, refused bool, room int) bool {
+	counts, oldest := map[call]int{}, map[call]int{}
+	var most call
+	for i, o := range log.GetOrders() {
+		if reason := entity.Reason(o.GetOutcome()); refused != (reason == entity.Denied || reason == entity.Unauthenticated) {
+			continue
+		}
+		room -= proto.Size(o)
+		like := call{who: o.GetWho(), outcome: o.GetOutcome()}
+		if !refused {
+			like.method = o.GetMethod()
+		}
+		if counts[like]++; counts[like] == 1 {
+			oldest[like] = i
+		}
+		if counts[like] > counts[most] {
+			most = like
+		}
+	}
+	if room < 0 {
+		log.Orders = slices.Delete(log.GetOrders(), oldest[most], oldest[most]+1)
+	}
+	return room < 0
+}
+
+// List answers from a log and from entries that are not in it yet.
+func List(log *nodev1.AuditLog, unwritten []*nodev1.Order, req *nodev1.ListOrdersRequest) *nodev1.ListOrdersResponse {
+	log = &nodev1.AuditLog{Orders: slices.Clone(log.GetOrders()), Dropped: log.GetDropped()}
+	Add(log, unwritten...)
+	res := &nodev1.ListOrdersResponse{Dropped: log.GetDropped()}
+	for _, o := range slices.Backward(log.GetOrders()) {
+		switch {
+		case req.GetWho() != "" && o.GetWho() != req.GetWho():
+		case req.GetLimit() > 0 && len(res.GetOrders()) == int(req.GetLimit()):
+			res.More++
+		default:
+			res.Orders = append(res.Orders, o)
+		}
+	}
+	return res
+}

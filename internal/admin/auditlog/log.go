@@ -1,0 +1,140 @@
+package auditlog
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"math/bits"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+const (
+	// shareFor is how long an entry takes further calls, requestsMax of how many it keeps the request.
+	shareFor    = time.Minute
+	requestsMax = 8
+	// writeFor is how long an answer waits for its entry. What none waits for is written after a pause.
+	writeFor   = time.Second
+	writePause = 5 * time.Second
+)
+
+// Log is one node's part of the audit log. It is safe for concurrent use.
+type Log struct {
+	node   string
+	write  func(context.Context, []*nodev1.Order) error
+	logger *slog.Logger
+	wake   chan struct{} // one slot
+
+	mu        sync.Mutex
+	recent    map[call]*nodev1.Order // replaced, never changed: others may be reading them
+	unwritten nodev1.AuditLog
+	last      int64 // the newest entry's time
+}
+
+// call is what the calls of one entry have in common.
+type call struct{ who, from, method, outcome string }
+
+// New makes the log of a node. Write must [Add] entries to the meta group's.
+func New(node string, write func(context.Context, []*nodev1.Order) error, logger *slog.Logger) *Log {
+	return &Log{node: node, write: write, logger: logger, wake: make(chan struct{}, 1), recent: map[call]*nodev1.Order{}}
+}
+
+// Begin records an order that is about to be carried out.
+func (l *Log) Begin(who, from, method string, request proto.Message) (end func(outcome string)) {
+	text := describe(request)
+	logger := l.about(who, from, method, text)
+	logger.Info("order given")
+	return func(outcome string) {
+		logger.Info("order ended", slog.String("outcome", outcome))
+		if l.note(call{who, from, method, outcome}, from, method, text) <= requestsMax {
+			_ = l.Flush(context.Background()) // Run tries again
+		}
+	}
+}
+
+// Refused records an order that its caller may not give. However many come, they cost a few
+// lines a minute and one write in writePause. What a stranger has sent is not kept.
+func (l *Log) Refused(who, from, method string, request proto.Message, reason string) {
+	like, text := call{outcome: reason}, ""
+	if who != "" {
+		like, text = call{who: who, method: method, outcome: reason}, describe(request)
+	}
+	if count := l.note(like, from, method, text); count <= requestsMax || bits.OnesCount64(count) == 1 {
+		l.about(who, from, method, text).Warn("order refused", slog.String("outcome", reason), slog.Uint64("count", count))
+	}
+}
+
+func (l *Log) about(who, from, method, request string) *slog.Logger {
+	return l.logger.With(slog.String("who", who), slog.String("from", from), slog.String("method", method), slog.String("request", request))
+}
+
+// note returns how many calls the entry has now.
+func (l *Log) note(like call, from, method, request string) uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := time.Now().UnixNano()
+	maps.DeleteFunc(l.recent, func(_ call, o *nodev1.Order) bool { return time.Duration(now-o.GetFirst()).Abs() >= shareFor })
+	o := proto.CloneOf(l.recent[like])
+	if o == nil {
+		l.last = max(now, l.last+1)
+		o = &nodev1.Order{First: l.last, Node: l.node, Who: like.who, From: from, Method: method, Outcome: like.outcome}
+	}
+	if o.Last, o.Count = now, o.GetCount()+1; request != "" && len(o.GetRequests()) < requestsMax {
+		o.Requests = append(o.Requests, request)
+	}
+	l.recent[like] = o
+	Add(&l.unwritten, o)
+	select {
+	case l.wake <- struct{}{}:
+	default:
+	}
+	return o.GetCount()
+}
+
+// Unwritten are the entries that the meta group may lack. They must not be changed.
+func (l *Log) Unwritten() []*nodev1.Order {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.unwritten.GetOrders())
+}
+
+// Flush writes them, and waits no longer than a second.
+func (l *Log) Flush(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, writeFor)
+	defer cancel()
+	entries := l.Unwritten()
+	if len(entries) == 0 {
+		return nil
+	}
+	if err := l.write(ctx, entries); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.unwritten.Orders = slices.DeleteFunc(l.unwritten.GetOrders(), func(o *nodev1.Order) bool { return slices.Contains(entries, o) })
+	return nil
+}
+
+// Run writes what is left over, until the context ends.
+func (l *Log) Run(ctx context.Context) {
+	wake := l.wake
+	var due <-chan time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-wake:
+		case <-due:
+			if l.Flush(ctx) == nil {
+				wake, due = l.wake, nil
+				continue
+			}
+		}
+		wake, due = nil, time.After(writePause)
+	}
+}

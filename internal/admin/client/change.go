@@ -1,0 +1,71 @@
+package client
+
+import (
+	"context"
+
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Change is an operator's verb for lanes.
+type Change struct {
+	Action nodev1.ChangeLaneRequest_Verb
+	// GoOn replays or resumes a lane after a skip.
+	GoOn bool
+	// Because is kept with a paused lane.
+	Because string
+}
+
+// Lanes are those that pass the filter and would be changed: the preview.
+func (c Change) Lanes(ctx context.Context, admin nodev1.AdminServiceClient, filter *nodev1.LaneFilter, visit func(Lane)) error {
+	which := &nodev1.ListLanesRequest{ParkedOnly: c.Action != nodev1.ChangeLaneRequest_PAUSE, Drained: true, Filter: filter}
+	return EachLane(ctx, admin, which, func(l Lane) error {
+		if c.Fits(l) {
+			visit(l)
+		}
+		return nil
+	})
+}
+
+// Fits reports whether the verb is one for such a lane.
+func (c Change) Fits(l Lane) bool {
+	switch status := l.Info.GetLane().GetStatus(); c.Action {
+	case nodev1.ChangeLaneRequest_REPLAY:
+		return status == recordv1.Lane_PARKED
+	case nodev1.ChangeLaneRequest_RESUME:
+		return status == recordv1.Lane_PAUSED
+	case nodev1.ChangeLaneRequest_PAUSE:
+		return status == recordv1.Lane_ACTIVE
+	case nodev1.ChangeLaneRequest_SKIP:
+		return status != recordv1.Lane_ACTIVE && l.Waiting() > 0
+	case nodev1.ChangeLaneRequest_VERB_UNSPECIFIED:
+	}
+	return false
+}
+
+// SkipsOnly reports whether a row is skipped and its lane left to stand.
+func (c Change) SkipsOnly() bool { return c.Action == nodev1.ChangeLaneRequest_SKIP && !c.GoOn }
+
+// Apply changes a lane and keeps what it is afterwards. It skips the row that was the
+// first when the lane was listed, and never another one. The note tells what a lane that
+// looks as before does not: that this row has lost its event.
+func (c Change) Apply(ctx context.Context, admin nodev1.AdminServiceClient, l *Lane) (note string, err error) {
+	req := &nodev1.ChangeLaneRequest{Verb: c.Action, Reason: c.Because, Lane: &nodev1.LaneName{Source: l.Info.GetSource(), Destination: l.Info.GetDestination()}}
+	if c.Action == nodev1.ChangeLaneRequest_SKIP {
+		req.Sequence = l.Info.GetLane().GetConfirmed() + 1
+	}
+	res, err := admin.ChangeLane(ctx, req)
+	if err != nil {
+		return "", err
+	}
+	l.Info = res.GetLane()
+	switch {
+	case c.Action != nodev1.ChangeLaneRequest_SKIP:
+		return "", nil
+	case !c.GoOn:
+		return skippedNote(l.Info.GetLane(), req.GetSequence()), nil
+	case l.State() == Paused:
+		return Change{Action: nodev1.ChangeLaneRequest_RESUME}.Apply(ctx, admin, l)
+	}
+	return Change{Action: nodev1.ChangeLaneRequest_REPLAY}.Apply(ctx, admin, l)
+}

@@ -1,0 +1,86 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Definitions lists sinks or sources with the problems that each node has with them.
+func Definitions(ctx context.Context, admin nodev1.AdminServiceClient, class nodev1.Definition_Class, name string, check bool) ([]*nodev1.DefinitionInfo, error) {
+	own, err := admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: class, Name: name})
+	if err != nil || len(own.GetDefinitions()) == 0 {
+		return nil, err
+	}
+	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
+	if err != nil {
+		return nil, err
+	}
+	entries := status.GetMeta().GetNodes()
+	maps.DeleteFunc(entries, func(_ string, e *nodev1.NodeEntry) bool { return e.GetState() == nodev1.NodeEntry_REMOVED })
+	nodes := slices.Sorted(maps.Keys(entries))
+	views := make([]*nodev1.ListDefinitionsResponse, len(nodes))
+	var wg sync.WaitGroup
+	for i, node := range nodes {
+		wg.Go(func() { // a missing view is a problem of its own
+			views[i], _ = admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: class, Name: name, Node: node, Check: check})
+		})
+	}
+	wg.Wait()
+	for _, info := range own.GetDefinitions() {
+		having := map[string][]string{} // nodes by problem
+		for i, node := range nodes {
+			for _, problem := range problemsIn(views[i], info) {
+				having[problem] = append(having[problem], node)
+			}
+		}
+		info.Problems = nil
+		for _, problem := range slices.Sorted(maps.Keys(having)) {
+			info.Problems = append(info.Problems, "on "+strings.Join(having[problem], ", ")+": "+problem)
+		}
+	}
+	return own.GetDefinitions(), nil
+}
+
+const noAnswer = `no answer: see "writ cluster status"`
+
+func problemsIn(view *nodev1.ListDefinitionsResponse, of *nodev1.DefinitionInfo) []string {
+	if view == nil {
+		return []string{noAnswer}
+	}
+	for _, info := range view.GetDefinitions() {
+		if info.GetName() == of.GetName() && info.GetDefinition().GetRevision() == of.GetDefinition().GetRevision() {
+			return info.GetProblems()
+		}
+	}
+	return []string{"another revision of the definition is in use"}
+}
+
+// DefinitionState says how a sink or a source is. lanes is empty for sources. A sink that
+// could send is not called ready while events for it stand still.
+func DefinitionState(info *nodev1.DefinitionInfo, lanes Survey) string {
+	var words []string
+	if info.GetDefinition().GetPaused() {
+		words = append(words, "paused")
+	} else if len(info.GetProblems()) > 0 {
+		words = append(words, "not ready")
+	}
+	for _, g := range lanes.Groups() {
+		switch {
+		case g.Destination != info.GetName():
+		case g.State == Unknown:
+			words = append(words, lanes.atLeast()+count(g.Lanes, "call")+" unknown")
+		case g.State != Waiting:
+			words = append(words, lanes.atLeast()+count(g.Lanes, "lane")+" "+string(g.State))
+		}
+	}
+	if len(lanes.Missed) > 0 || lanes.Cut && len(words) == 0 {
+		words = append(words, "not all lanes seen")
+	}
+	return cmp.Or(strings.Join(words, ", "), "ready")
+}

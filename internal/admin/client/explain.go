@@ -1,0 +1,359 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"writ/internal/userjson"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Question is what is to be explained.
+type Question struct {
+	// About is an event or, without a sequence, the entity that is its source.
+	About *recordv1.EventId
+	// Key was used on that entity, with Command if that is known.
+	Key, Command string
+}
+
+// Explain walks from a command over its commit, rows, deliveries and marks to the events
+// that came of it, across nodes. It writes what it finds to out, and returns the way.
+func Explain(ctx context.Context, admin nodev1.AdminServiceClient, q Question, out io.Writer) (*Hop, error) {
+	ref := q.About.GetSource()
+	seen, err := admin.Inspect(ctx, &nodev1.InspectRequest{Entity: ref, CommandType: q.Command, Key: []byte(q.Key)})
+	if err != nil {
+		return nil, fmt.Errorf("inspect %s: %w", NameOf(ref), err)
+	}
+	x := &explainer{admin: admin, out: out, now: time.Now()}
+	first := x.causalTrace.entity(ref)
+	first.Text = fmt.Sprintf("Shard %d, led by %s.", seen.GetShard(), seen.GetLeader())
+	switch {
+	case q.Key != "":
+		x.key(ctx, ref, q.Key, seen)
+		return commandStop(q.Key, seen.GetKey(), x.decision, first), nil
+	case q.About.GetSequence() != 0:
+		if x.event(ctx, q.About, seen); x.decision != "" {
+			first.Next = []*Hop{{Role: "event", Name: fmt.Sprint("Event ", q.About.GetSequence()), Text: x.decision}}
+		}
+	default:
+		x.entity(ctx, ref, seen)
+	}
+	return first, nil
+}
+
+// explainDepth bounds the chain of events that is followed.
+const explainDepth = 8
+
+// explainer writes what it learns, a line at a time.
+type explainer struct {
+	admin       nodev1.AdminServiceClient
+	out         io.Writer
+	now         time.Time
+	causalTrace causalTrace
+	// decision is the line that says what became of the key, or of an event without a row.
+	decision string
+	// told are the ids of the calls that have been written: several paths lead to one.
+	told []string
+}
+
+func (x *explainer) decide(format string, args ...any) {
+	x.decision = fmt.Sprintf(format, args...)
+	x.say(0, "%s", x.decision)
+}
+
+// say writes a line.
+func (x *explainer) say(depth int, format string, args ...any) {
+	_, _ = fmt.Fprintln(x.out, strings.Repeat("  ", depth)+userjson.OneLine(fmt.Sprintf(format, args...)))
+}
+
+// ago is a wall clock time in words.
+func (x *explainer) ago(unixNano int64) string {
+	at := time.Unix(0, unixNano)
+	return fmt.Sprintf("%s (%v ago)", at.UTC().Format("2006-01-02T15:04:05.000Z"), x.now.Sub(at).Round(time.Millisecond))
+}
+
+// where says who has answered.
+func (x *explainer) where(ref *recordv1.Ref, seen *nodev1.InspectResponse) {
+	x.say(0, "%s of tenant %s lives in shard %d, led by %s in term %d.", NameOf(ref), ref.GetTenant(), seen.GetShard(), seen.GetLeader(), seen.GetTerm())
+}
+
+// key explains a command.
+func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen *nodev1.InspectResponse) {
+	x.where(ref, seen)
+	k, outcome := seen.GetKey().GetKey(), seen.GetKey().GetOutcome()
+	if k == nil {
+		x.decide("Nothing is stored under key %q: no command with it has been committed, or it has been forgotten.", key)
+		if through, restored := seen.GetExpiredThrough(), seen.GetRestoredAt(); restored > through {
+			x.decide("Key %q is not stored, but the cluster was restored %s: whether the former one executed it is not known.", key, x.ago(restored))
+		} else if through != 0 {
+			x.say(0, "Keys accepted up to %s have been forgotten.", x.ago(through))
+		} else {
+			x.say(0, "No key of this shard has been forgotten yet, so none was committed. It may be in flight: ask \"writ outcome\".")
+		}
+		return
+	}
+	switch outcome.GetDecision() {
+	case recordv1.Outcome_EXECUTED:
+		x.decide("Key %q: %s was executed once, accepted %s; it made version %d.", key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetVersion())
+	case recordv1.Outcome_REJECTED:
+		x.decide("Key %q: %s was rejected by rule, accepted %s: %s: %s. The state stayed, and every retry gets this answer.",
+			key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetReason(), outcome.GetMessage())
+	case recordv1.Outcome_CANCELLED:
+		x.decide("Key %q was cancelled %s: its command will never execute within the key's window.", key, x.ago(k.GetAcceptedAt()))
+	case recordv1.Outcome_DECISION_UNSPECIFIED:
+		x.decide("Key %q holds an outcome that this program does not know.", key)
+	}
+	x.say(0, "The key is remembered for at least another %v of log time.", time.Duration(max(0, k.GetExpiresAt()-seen.GetLogTime())).Round(time.Second))
+	if outcome.GetDecision() != recordv1.Outcome_EXECUTED {
+		return
+	}
+	waiting := x.rows(ctx, 1, ref, seen, func(row *recordv1.Row) bool { return emittedBy(k, outcome, row) })
+	if waiting == 0 && outcome.GetRows() == 0 {
+		x.say(0, "None of its events is waiting: it emitted none, or their destinations have confirmed them all.")
+	}
+	x.emitted(ctx, ref, seen, outcome)
+	if seen.GetCut() {
+		x.say(0, "%s has more outgoing lanes than the %d that were looked at.", NameOf(ref), len(seen.GetOutgoing()))
+	}
+	if id := traceID(outcome.GetTrace()); id != "" {
+		x.say(0, "Its trace is %s: it shows the time and attempt of each delivery.", id)
+	} else if outcome.GetRows() > 0 {
+		x.say(0, "It was not traced: only a trace shows when each event went from entity to entity.")
+	}
+}
+
+// emittedBy reports whether a command emitted a row. Its outcome names its rows by
+// lane. One that names no lanes is matched by the time of acceptance, which two
+// commands of an entity share if their clients gave both one time of issue that was
+// ahead of the leader's clock.
+func emittedBy(k *recordv1.Key, outcome *recordv1.Outcome, row *recordv1.Row) bool {
+	if len(outcome.GetEmitted()) == 0 {
+		return row.GetAcceptedAt() == k.GetAcceptedAt() && row.GetParent() == nil
+	}
+	for _, e := range outcome.GetEmitted() {
+		if e.GetKind() == row.GetDestination().GetKind() && e.GetId() == row.GetDestination().GetId() {
+			return row.GetLaneSequence() >= e.GetLaneSequence() && row.GetLaneSequence()-e.GetLaneSequence() < uint64(e.GetRows())
+		}
+	}
+	return false
+}
+
+// standsSkipped reports whether an operator has skipped the first row of a lane that
+// still stands: the reason that is stored with it is that of the event, and no longer
+// holds.
+func standsSkipped(l *nodev1.InspectedLane) bool {
+	rows := l.GetRows()
+	return l.GetLane().GetStatus() != recordv1.Lane_ACTIVE && len(rows) > 0 && rows[0].GetEvent() == nil
+}
+
+// skippedHere says how such a lane goes on.
+func skippedHere(l *nodev1.InspectedLane) string {
+	return fmt.Sprintf("event %d was skipped by an operator, and the lane stands still until \"writ lanes %s %s\"",
+		l.GetRows()[0].GetSequence(), goesOn(l.GetLane()), laneFlags(l))
+}
+
+func laneTo(seen *nodev1.InspectResponse, to *recordv1.Ref) *nodev1.InspectedLane {
+	for _, l := range seen.GetOutgoing() {
+		if NameOf(l.GetDestination()) == NameOf(to) {
+			return l
+		}
+	}
+	return nil // cut off: nothing is known of it
+}
+
+func rowsOf(e *recordv1.Emitted) string {
+	if e.GetRows() == 1 {
+		return fmt.Sprintf("Row %d", e.GetLaneSequence())
+	}
+	return fmt.Sprintf("Rows %d to %d", e.GetLaneSequence(), e.GetLaneSequence()+uint64(e.GetRows())-1)
+}
+
+// traceID is the trace of a W3C traceparent, "" if it is none.
+func traceID(traceparent string) string {
+	parts := strings.Split(traceparent, "-")
+	if len(parts) != 4 {
+		return ""
+	}
+	return parts[1]
+}
+
+// event explains one event.
+func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *nodev1.InspectResponse) {
+	source, number := asked.GetSource(), asked.GetSequence()
+	x.where(source, seen)
+	if last := seen.GetEntity().GetSourceSequence(); number > last {
+		x.decide("Event %d does not exist: %s has emitted %d.", number, NameOf(source), last)
+		return
+	}
+	var other uint64 // epoch of a row with this number that is not the one asked for
+	if x.rows(ctx, 0, source, seen, func(row *recordv1.Row) bool {
+		if row.GetSequence() != number {
+			return false
+		}
+		if asked.GetEpoch() != 0 && asked.GetEpoch() != row.GetEpoch() {
+			other = row.GetEpoch()
+			return false
+		}
+		return true
+	}) > 0 {
+		return
+	}
+	if other != 0 {
+		x.decide("Event %d that waits is of epoch %d, not %d: ask for %s#%d.%d.", number, other, asked.GetEpoch(), NameOf(source), other, number)
+		return
+	}
+	if beyond(seen, number) {
+		x.decide("Event %d comes after the first %d rows of its lane, or is in a lane that is not shown: it waits for those before it.", number, rowsShown(seen))
+		return
+	}
+	x.decide("Event %d is confirmed: its destination has applied it once, or an operator has skipped it. Its row is gone.", number)
+	if asked.GetEpoch() != 0 {
+		x.say(0, "That it was of epoch %d is not checked: only rows say.", asked.GetEpoch())
+	}
+}
+
+// beyond reports whether an event may wait in a part of the outbox that was cut off.
+func beyond(seen *nodev1.InspectResponse, number uint64) bool {
+	if seen.GetCut() {
+		return true
+	}
+	for _, l := range seen.GetOutgoing() {
+		rows := l.GetRows()
+		if n := len(rows); n > 0 && l.GetLane().GetNumbered()-l.GetLane().GetConfirmed() > uint64(n) && rows[n-1].GetSequence() < number {
+			return true
+		}
+	}
+	return false
+}
+
+func rowsShown(seen *nodev1.InspectResponse) int {
+	most := 0
+	for _, l := range seen.GetOutgoing() {
+		most = max(most, len(l.GetRows()))
+	}
+	return most
+}
+
+// entity explains where an entity stands.
+func (x *explainer) entity(ctx context.Context, ref *recordv1.Ref, seen *nodev1.InspectResponse) {
+	x.where(ref, seen)
+	e := seen.GetEntity()
+	if e == nil {
+		x.say(0, "It has never handled anything.")
+		return
+	}
+	x.say(0, "Version %d; %s decided under a key; %s emitted.", e.GetVersion(), count(e.GetDecided(), "command"), events(e.GetSourceSequence()))
+	if e.GetDeleted() {
+		x.say(0, "It is deleted; version and counters stay.")
+	}
+	x.ledger(seen.GetLedger())
+	for _, l := range seen.GetIncoming() {
+		x.say(0, "From %s it has applied %s.", NameOf(l.GetSource()), events(l.GetApplied()))
+	}
+	for _, l := range seen.GetOutgoing() {
+		lane := l.GetLane()
+		x.say(0, "To %s it has emitted %s; confirmed: %d; skipped: %d.", NameOf(l.GetDestination()), events(lane.GetNumbered()), lane.GetConfirmed(), lane.GetSkipped())
+		if stop := x.draw(ctx, ref, l.GetDestination(), l, lane.GetNumbered()); len(l.GetRows()) > 0 {
+			x.say(1, "%s", stop.why)
+		}
+	}
+	if seen.GetCutIncoming() {
+		x.say(0, "There are more lanes to it than are shown here.")
+	}
+	if seen.GetCut() {
+		x.say(0, "There are more lanes from it than are shown here.")
+	}
+}
+
+// rows explains the waiting rows that are wanted, and counts them.
+func (x *explainer) rows(ctx context.Context, depth int, source *recordv1.Ref, seen *nodev1.InspectResponse, wanted func(*recordv1.Row) bool) int {
+	n := 0
+	for _, l := range seen.GetOutgoing() {
+		var there *destinationView
+		for _, row := range l.GetRows() {
+			if !wanted(row) {
+				continue
+			}
+			n++
+			if there == nil {
+				there = x.destination(ctx, l)
+			}
+			x.say(depth, "Event %d of %s, %s, is row %d of its lane to %s, accepted %s.", row.GetSequence(), NameOf(source),
+				cmp.Or(row.GetEvent().GetType(), "skipped by an operator"), row.GetLaneSequence(), NameOf(l.GetDestination()), x.ago(row.GetAcceptedAt()))
+			x.sayWhy(depth+1, l, row, there)
+			x.drawRow(l, row, there)
+			if there.seen != nil && depth < explainDepth {
+				x.downstream(ctx, depth+1, l.GetDestination(), there.seen, row)
+			}
+		}
+	}
+	return n
+}
+
+// downstream explains the events that came of a row and still wait.
+func (x *explainer) downstream(ctx context.Context, depth int, at *recordv1.Ref, seen *nodev1.InspectResponse, row *recordv1.Row) {
+	x.rows(ctx, depth, at, seen, func(next *recordv1.Row) bool {
+		parent := next.GetParent()
+		return parent != nil && parent.GetSequence() == row.GetSequence() && parent.GetEpoch() == row.GetEpoch() &&
+			NameOf(parent.GetSource()) == NameOf(row.GetSource())
+	})
+}
+
+// destinationView is what the far end of a lane says.
+type destinationView struct {
+	seen *nodev1.InspectResponse // nil if it does not answer
+	err  error
+	// trouble is what the source has met on the way there, such as a paused sink.
+	trouble string
+}
+
+func (x *explainer) destination(ctx context.Context, l *nodev1.InspectedLane) *destinationView {
+	seen, err := x.admin.Inspect(ctx, &nodev1.InspectRequest{Entity: l.GetDestination(), Source: l.GetRows()[0].GetSource()})
+	there := &destinationView{seen: seen, err: err}
+	if l.GetLane().GetStatus() == recordv1.Lane_ACTIVE {
+		name := &nodev1.LaneName{Source: l.GetRows()[0].GetSource(), Destination: l.GetDestination()}
+		shown, _ := x.admin.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: name, Limit: 1}) // the rest holds without it
+		there.trouble = shown.GetLane().GetTrouble()
+	}
+	return there
+}
+
+// why says what a row waits for.
+func (x *explainer) why(l *nodev1.InspectedLane, row *recordv1.Row, there *destinationView) string {
+	lane, to := l.GetLane(), NameOf(l.GetDestination())
+	switch {
+	case standsSkipped(l):
+		return fmt.Sprintf("The lane waits: %s.", skippedHere(l))
+	case there.err == nil && row.GetLaneSequence() <= there.seen.GetApplied() && row.GetEvent() == nil:
+		return "The lane goes on without it; the confirmation is on its way back."
+	case there.err == nil && row.GetLaneSequence() <= there.seen.GetApplied():
+		return fmt.Sprintf("%s has applied it; the confirmation is on its way back.", to)
+	case parkedAsUnknown(lane):
+		return fmt.Sprintf("The lane is parked at row %d: %s.", lane.GetConfirmed()+1, lane.GetReason())
+	case lane.GetStatus() == recordv1.Lane_PARKED:
+		return fmt.Sprintf("The lane is parked at row %d after %s: %s. It stands still until \"writ lanes replay %[4]s\" or \"writ lanes skip %[4]s\".",
+			lane.GetConfirmed()+1, number(uint64(lane.GetAttempts()), "refused delivery", "refused deliveries"), lane.GetReason(), laneFlags(l))
+	case lane.GetStatus() == recordv1.Lane_PAUSED:
+		return fmt.Sprintf("An operator has paused the lane: %s.", lane.GetReason())
+	case there.err != nil:
+		return fmt.Sprintf("The leader of %s does not answer (%v): it is sent again until it does, which costs no attempt.", to, Plain(there.err.Error()))
+	case pendingCall(there.seen.GetLedger(), row) != nil:
+		return x.call(pendingCall(there.seen.GetLedger(), row))
+	case there.trouble != "":
+		return fmt.Sprintf("The lane waits: %s.", there.trouble)
+	case lane.GetAttempts() > 0:
+		return fmt.Sprintf("Row %d was refused (%s): %s. It is tried again; rows behind it wait.", lane.GetConfirmed()+1, count(lane.GetAttempts(), "attempt"), lane.GetReason())
+	case row.GetLaneSequence() > there.seen.GetApplied()+1:
+		return fmt.Sprintf("%s has applied the lane up to row %d: the rows between come first.", to, there.seen.GetApplied())
+	}
+	return fmt.Sprintf("It is next at %s and on its way.", to)
+}
+
+func laneFlags(l *nodev1.InspectedLane) string {
+	return Flags(Only(l.GetRows()[0].GetSource(), l.GetDestination()))
+}

@@ -1,0 +1,213 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"writ/internal/api/gateway"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Lane is a lane that passed a filter.
+type Lane struct {
+	Shard uint32
+	Info  *nodev1.LaneInfo
+}
+
+// Waiting is the number of its rows that are not confirmed.
+func (l Lane) Waiting() uint64 {
+	return l.Info.GetLane().GetNumbered() - l.Info.GetLane().GetConfirmed()
+}
+
+// State is how it is.
+func (l Lane) State() State { return stateOf(l.Info.GetLane(), l.Info.GetTrouble()) }
+
+// Reason says why its rows wait, if that is known.
+func (l Lane) Reason() string { return cmp.Or(l.Info.GetTrouble(), l.Info.GetLane().GetReason()) }
+
+// State says in a word how a lane, a call or a key is.
+type State string
+
+// The states of lanes.
+const (
+	Unknown   State = "unknown" // parked at a call that may have taken effect
+	Parked    State = "parked"
+	Paused    State = "paused"
+	Delayed   State = "delayed" // an attempt has failed, and another follows by itself
+	Waiting   State = "waiting"
+	Confirmed State = "confirmed"
+)
+
+func (s State) rank() int {
+	return slices.Index([]State{Unknown, Parked, Paused, Delayed, Waiting, Confirmed}, s)
+}
+
+func stateOf(lane *recordv1.Lane, trouble string) State {
+	switch {
+	case parkedAsUnknown(lane):
+		return Unknown
+	case lane.GetStatus() == recordv1.Lane_PARKED:
+		return Parked
+	case lane.GetStatus() == recordv1.Lane_PAUSED:
+		return Paused
+	case lane.GetNumbered() == lane.GetConfirmed():
+		return Confirmed
+	case trouble != "" || lane.GetAttempts() > 0:
+		return Delayed
+	}
+	return Waiting
+}
+
+// Only is the filter that picks one lane.
+func Only(from, to *recordv1.Ref) *nodev1.LaneFilter {
+	return &nodev1.LaneFilter{Tenant: from.GetTenant(), SourceKind: from.GetKind(), SourceId: from.GetId(), DestinationKind: to.GetKind(), DestinationId: to.GetId()}
+}
+
+// Flags is a filter as a person types it.
+func Flags(f *nodev1.LaneFilter) string {
+	var words []string
+	add := func(flag, value string) {
+		if value != "" {
+			words = append(words, flag, ShellWord(value))
+		}
+	}
+	source := "--entity"
+	if f.GetSourceId() == "" {
+		source = "--kind"
+	}
+	if f.GetSourceId() == "" || f.GetTenant() != gateway.DefaultTenant {
+		add("--tenant", f.GetTenant())
+	}
+	add(source, kindOrEntity(f.GetSourceKind(), f.GetSourceId()))
+	add("--destination", kindOrEntity(f.GetDestinationKind(), f.GetDestinationId()))
+	add("--reason", f.GetReason())
+	return cmp.Or(strings.Join(words, " "), "--all")
+}
+
+func kindOrEntity(kind, id string) string {
+	if id == "" {
+		return kind
+	}
+	return kind + "/" + id
+}
+
+// KnowsShards refuses the word of a node that belongs to no cluster yet, or not again
+// after a loss of memory: a list of no shards would look like one of which nothing is
+// to be told.
+func KnowsShards(s *nodev1.StatusResponse) error {
+	if len(s.GetMeta().GetShards()) > 0 {
+		return nil
+	}
+	return status.Errorf(codes.Unavailable, "node %s knows of no shards: name another one in --addr, or wait until it is ready (its /readyz says for what it waits)", s.GetNode())
+}
+
+// CheckKinds refuses kinds that the node does not define; "" is none. It is for
+// filters that pick nothing: what belongs to a kind that a program lacks may well
+// exist, and wait.
+func CheckKinds(ctx context.Context, admin nodev1.AdminServiceClient, kinds ...string) error {
+	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
+	if err != nil {
+		return err
+	}
+	for _, kind := range kinds {
+		if known := status.GetKinds(); kind != "" && len(known) > 0 && !slices.Contains(known, kind) && status.GetMeta().GetSinks()[kind] == nil {
+			return fmt.Errorf("nothing passes the filter, and kind %q is not registered; registered: %s", kind, strings.Join(known, ", "))
+		}
+	}
+	return nil
+}
+
+// EachLane calls visit for every lane that passes the filter of which, shard by
+// shard.
+func EachLane(ctx context.Context, admin nodev1.AdminServiceClient, which *nodev1.ListLanesRequest, visit func(Lane) error) error {
+	found := false
+	err := EachShard(ctx, admin, func(shard uint32) error {
+		which.Shard = shard
+		stream, err := admin.ListLanes(ctx, which)
+		return Drain(stream, err, func(l *nodev1.LaneInfo) error {
+			found = true
+			return visit(Lane{shard, l})
+		})
+	})
+	if err != nil || found {
+		return err
+	}
+	return CheckKinds(ctx, admin, which.GetFilter().GetSourceKind(), which.GetFilter().GetDestinationKind())
+}
+
+// EachShard visits the shards in order, up to the first error.
+func EachShard(ctx context.Context, admin nodev1.AdminServiceClient, visit func(shard uint32) error) error {
+	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
+	if err != nil {
+		return err
+	}
+	if err := KnowsShards(status); err != nil {
+		return err
+	}
+	for _, s := range status.GetMeta().GetShards() {
+		if err := visit(s.GetShard()); err != nil {
+			return fmt.Errorf("shard %d: %w", s.GetShard(), err)
+		}
+	}
+	return nil
+}
+
+// Drain visits what a stream yields. err is that of its opening.
+func Drain[M any](stream interface{ Recv() (*M, error) }, err error, visit func(*M) error) error {
+	if err != nil {
+		return err
+	}
+	for {
+		m, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if err := visit(m); err != nil {
+			return err
+		}
+	}
+}
+
+// SkippedFirst is a note on a lane that stands at a row which has lost its event:
+// its reason is that of the event, and no longer holds.
+func SkippedFirst(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (string, error) {
+	lane := l.Info.GetLane()
+	if lane.GetStatus() == recordv1.Lane_ACTIVE || lane.GetSkipped() == 0 {
+		return "", nil
+	}
+	name := &nodev1.LaneName{Source: l.Info.GetSource(), Destination: l.Info.GetDestination()}
+	res, err := admin.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: name, Limit: 1})
+	if err != nil {
+		return "", err
+	}
+	for _, row := range res.GetRows() {
+		if row.GetEvent() == nil {
+			return skippedNote(lane, row.GetLaneSequence()), nil
+		}
+	}
+	return "", nil
+}
+
+func skippedNote(lane *recordv1.Lane, row uint64) string {
+	return fmt.Sprintf("row %d skipped, %s to go on", row, goesOn(lane))
+}
+
+// goesOn is the verb that lets a standing lane go on.
+func goesOn(lane *recordv1.Lane) string {
+	if lane.GetStatus() == recordv1.Lane_PAUSED {
+		return "resume"
+	}
+	return "replay"
+}

@@ -1,0 +1,114 @@
+package client
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// Shard is how a shard is.
+type Shard struct {
+	Shard uint32 `json:"shard"`
+	// State is "well", "degraded" if it serves with less than it should have, or "down".
+	State    string   `json:"state"`
+	Why      []string `json:"why"`
+	Leader   string   `json:"leader"`
+	Term     uint64   `json:"term"`
+	Applied  uint64   `json:"applied"`
+	Replicas []string `json:"replicas"`
+}
+
+// Shards judges the shards by one node's status, and by what all nodes say of the
+// guarantee: only its own node knows that a replica is damaged.
+func Shards(cluster *nodev1.StatusResponse, g *writv1.Guarantee) (shards []Shard) {
+	for i, seen := range cluster.GetShards() {
+		s := Shard{Shard: seen.GetShard(), State: "well", Leader: seen.GetLeader(), Term: seen.GetTerm(), Applied: seen.GetAppliedIndex()}
+		for _, r := range cluster.GetMeta().GetShards()[i].GetReplicas() {
+			node := r.GetNode()
+			s.Replicas = append(s.Replicas, node)
+			if !answers(cluster, g, node) {
+				s.Why = append(s.Why, fmt.Sprintf("Node %s, which has a replica, does not answer.", node))
+			} else if seen.GetByLeader() && !slices.Contains(seen.GetVoters(), node) {
+				s.Why = append(s.Why, fmt.Sprintf("The replica on %s is being filled, and does not vote yet.", node))
+			}
+		}
+		// A cluster that has never had more nodes is as small as it was meant to be.
+		if want := min(int(cluster.GetMeta().GetReplication()), len(cluster.GetMeta().GetNodes())); len(s.Replicas) < want {
+			s.Why = append(s.Why, fmt.Sprintf("It has %d of %d replicas: add a node.", len(s.Replicas), want))
+		}
+		if s.Why = append(s.Why, findings(g, s.Shard)...); len(s.Why) > 0 {
+			s.State = "degraded"
+		}
+		if !answers(cluster, g, s.Leader) {
+			s.State, s.Leader = "down", ""
+			s.Why = slices.Insert(s.Why, 0, "It has no leader, and takes no commands until a majority of its voters elects one.")
+		}
+		shards = append(shards, s)
+	}
+	return shards
+}
+
+// findings picks one shard's out of reasons such as "n1: shard 2: this; shard 3: that".
+func findings(g *writv1.Guarantee, shard uint32) (found []string) {
+	for _, p := range g.GetPreconditions() {
+		if toldByStatus(p) {
+			continue
+		}
+		for _, reason := range p.GetReasons() {
+			node, list, _ := strings.Cut(reason, ": ")
+			for part := range strings.SplitSeq("; "+list, "; shard ") {
+				if text, ok := strings.CutPrefix(part, fmt.Sprint(shard, ": ")); ok {
+					found = append(found, fmt.Sprintf("On %s: %s.", node, text))
+				}
+			}
+		}
+	}
+	return found
+}
+
+func toldByStatus(p *writv1.Precondition) bool {
+	return p.GetName() == "leaders_known" || p.GetName() == "replicas_complete"
+}
+
+// answers does not wait for gossip, which takes seconds to give a node up.
+func answers(cluster *nodev1.StatusResponse, g *writv1.Guarantee, node string) bool {
+	return !slices.Contains(g.GetSilent(), node) &&
+		slices.ContainsFunc(cluster.GetMembers(), func(m *nodev1.MemberStatus) bool { return m.GetName() == node && m.GetAlive() })
+}
+
+// Node is how a node is.
+type Node struct {
+	Name string `json:"name"`
+	// State is "active", "draining" or "down".
+	State    string `json:"state"`
+	Zone     string `json:"zone"`
+	Replicas int    `json:"replicas"`
+	Leads    int    `json:"leads"`
+}
+
+func nodesOf(cluster *nodev1.StatusResponse, g *writv1.Guarantee, shards []Shard) (nodes []Node) {
+	entries := cluster.GetMeta().GetNodes()
+	for _, name := range slices.Sorted(maps.Keys(entries)) {
+		if entries[name].GetState() == nodev1.NodeEntry_REMOVED {
+			continue
+		}
+		n := Node{Name: name, State: strings.ToLower(entries[name].GetState().String()), Zone: entries[name].GetZone()}
+		if !answers(cluster, g, name) {
+			n.State = "down"
+		}
+		for _, s := range shards {
+			if s.Leader == name {
+				n.Leads++
+			}
+			if slices.Contains(s.Replicas, name) {
+				n.Replicas++
+			}
+		}
+		nodes = append(nodes, n)
+	}
+	return nodes
+}

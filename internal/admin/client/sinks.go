@@ -1,0 +1,116 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"writ/actors/sink"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// Backlog is what waits for a sink.
+type Backlog struct {
+	events, lanes, parked, Unknown uint64
+	Reason                         string // of one of the lanes
+}
+
+func (b Backlog) String() string {
+	return fmt.Sprintf("%s in %s, %d of them parked", events(b.events), count(b.lanes, "lane"), b.parked)
+}
+
+// BacklogOf counts the lanes to a sink.
+func BacklogOf(ctx context.Context, admin nodev1.AdminServiceClient, name string) (b Backlog, err error) {
+	err = EachLane(ctx, admin, &nodev1.ListLanesRequest{Filter: &nodev1.LaneFilter{DestinationKind: name}}, func(l Lane) error {
+		lane := l.Info.GetLane()
+		b.lanes++
+		b.events += l.Waiting()
+		b.Reason = cmp.Or(b.Reason, l.Reason())
+		if lane.GetStatus() == recordv1.Lane_PARKED {
+			b.parked++
+		}
+		if parkedAsUnknown(lane) {
+			b.Unknown++
+		}
+		return nil
+	})
+	return b, err
+}
+
+func parkedAsUnknown(lane *recordv1.Lane) bool {
+	return lane.GetStatus() == recordv1.Lane_PARKED && strings.HasPrefix(lane.GetReason(), nodev1.Refusal_UNKNOWN_EFFECT.String())
+}
+
+// CountCalls adds up the ledgers of all shards, by sink.
+func CountCalls(ctx context.Context, admin nodev1.AdminServiceClient) (map[string]*sinkv1.Counts, error) {
+	// Without sinks the walk over all marks is spared.
+	if status, err := admin.Status(ctx, &nodev1.StatusRequest{}); err != nil || len(status.GetMeta().GetSinks()) == 0 {
+		return nil, err
+	}
+	sums := map[string]*sinkv1.Counts{}
+	return sums, EachShard(ctx, admin, func(shard uint32) error {
+		res, err := admin.CountCalls(ctx, &nodev1.CountCallsRequest{Shard: shard})
+		for name, counts := range res.GetBySink() {
+			sums[name] = sink.AddCounts(sums[name], counts)
+		}
+		return err
+	})
+}
+
+// CountsText says how a sink's events have ended.
+func CountsText(c *sinkv1.Counts) string {
+	return fmt.Sprintf("%d taken, %d declined, %d discarded, %d skipped", c.GetTaken(), c.GetDeclined(), c.GetDiscarded(), c.GetSkipped())
+}
+
+// UnknownCall is a call with the lane that it has parked.
+type UnknownCall struct {
+	*sinkv1.Call
+	Lane Lane
+}
+
+// UnknownCalls also yields calls that are settled and whose lane was not replayed, so that a
+// settlement that broke off can be run again.
+func UnknownCalls(ctx context.Context, admin nodev1.AdminServiceClient, name string) (calls []UnknownCall, err error) {
+	if _, err := admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: nodev1.Definition_SINK, Name: name}); err != nil {
+		return nil, err
+	}
+	err = EachLane(ctx, admin, &nodev1.ListLanesRequest{ParkedOnly: true, Filter: &nodev1.LaneFilter{DestinationKind: name}}, func(l Lane) error {
+		if !parkedAsUnknown(l.Info.GetLane()) {
+			return nil
+		}
+		call, _, err := Calls(ctx, admin, l)
+		if call != nil {
+			calls = append(calls, UnknownCall{call, l})
+		}
+		return err
+	})
+	return calls, err
+}
+
+// EmitterOf names the entity whose event a call carries.
+func EmitterOf(call *sinkv1.Call) string { return call.GetSourceKind() + "/" + call.GetSourceId() }
+
+// Settle says what came of the call, and lets its lane go on. It is refused if the call
+// has been tried again since it was listed.
+func (u UnknownCall) Settle(ctx context.Context, admin nodev1.AdminServiceClient, verdict sinkv1.Call_State) error {
+	if _, err := admin.SettleCall(ctx, &nodev1.SettleCallRequest{
+		Entity: u.Lane.Info.GetDestination(), EventId: u.GetEventId(), Attempts: u.GetAttempts(), Verdict: verdict,
+	}); err != nil {
+		return err
+	}
+	if _, err := (Change{Action: nodev1.ChangeLaneRequest_REPLAY}).Apply(ctx, admin, &u.Lane); err != nil {
+		return fmt.Errorf("the call is settled, but its lane may still be parked; run this again: %w", err)
+	}
+	return nil
+}
+
+// Calls are the one for which a lane to a sink waits, or nil, and its latest that have ended.
+func Calls(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (pending *sinkv1.Call, ended []*sinkv1.Call, err error) {
+	seen, err := admin.Inspect(ctx, &nodev1.InspectRequest{Entity: l.Info.GetDestination()})
+	ended = slices.DeleteFunc(seen.GetLedger().GetEnded(), func(c *sinkv1.Call) bool { return EmitterOf(c) != NameOf(l.Info.GetSource()) })
+	return pendingCall(seen.GetLedger(), &recordv1.Row{Source: l.Info.GetSource()}), ended, err
+}

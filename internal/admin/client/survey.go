@@ -1,0 +1,134 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+const (
+	// surveyed bounds the standing lanes, and the others, that one shard adds to a survey.
+	surveyed = 2000
+	// shardWait is how long a survey waits for a shard.
+	shardWait = 5 * time.Second
+)
+
+// Survey is a look at the lanes that hold rows or stand still. It is wanted most when the
+// cluster is not well, so it is bounded, and does without shards that do not answer.
+type Survey struct {
+	// Lanes has the worst first.
+	Lanes []Lane
+	// Missed says which shards did not answer. Cut: there are more lanes.
+	Missed []string
+	Cut    bool
+}
+
+var errEnough = errors.New("enough lanes")
+
+// SurveyLanes asks all shards at once.
+func SurveyLanes(ctx context.Context, admin nodev1.AdminServiceClient, cluster *nodev1.StatusResponse, filter *nodev1.LaneFilter) (s Survey) {
+	var cut atomic.Bool
+	s.Lanes, s.Missed = gather(ctx, cluster, func(ctx context.Context, shard uint32) (lanes []Lane, err error) {
+		for _, standing := range []bool{true, false} { // many that travel must not hide one that stands
+			left := surveyed
+			stream, err := admin.ListLanes(ctx, &nodev1.ListLanesRequest{Shard: shard, Filter: filter, ParkedOnly: standing})
+			err = Drain(stream, err, func(info *nodev1.LaneInfo) error {
+				if left--; left < 0 {
+					return errEnough
+				}
+				if standing || info.GetLane().GetStatus() == recordv1.Lane_ACTIVE {
+					lanes = append(lanes, Lane{shard, info})
+				}
+				return nil
+			})
+			if errors.Is(err, errEnough) {
+				cut.Store(true)
+			} else if err != nil {
+				return lanes, err
+			}
+		}
+		return lanes, nil
+	})
+	s.Cut = cut.Load()
+	slices.SortStableFunc(s.Lanes, func(a, b Lane) int {
+		return cmp.Or(a.State().rank()-b.State().rank(), cmp.Compare(a.Info.GetDestination().GetKind(), b.Info.GetDestination().GetKind()),
+			cmp.Compare(a.Info.GetSource().GetId(), b.Info.GetSource().GetId()))
+	})
+	return s
+}
+
+// gather joins what all shards answer in time, and says why the others do not.
+func gather[T any](ctx context.Context, cluster *nodev1.StatusResponse, ask func(context.Context, uint32) ([]T, error)) (all []T, missed []string) {
+	ctx, cancel := context.WithTimeout(ctx, shardWait)
+	defer cancel()
+	shards := cluster.GetMeta().GetShards()
+	lists, errs := make([][]T, len(shards)), make([]error, len(shards))
+	var wg sync.WaitGroup
+	for i, s := range shards {
+		wg.Go(func() { lists[i], errs[i] = ask(ctx, s.GetShard()) })
+	}
+	wg.Wait()
+	for i, err := range errs {
+		if err != nil {
+			name, text := fmt.Sprint("shard ", shards[i].GetShard()), Plain(err.Error())
+			if !strings.Contains(text, name+" ") {
+				text = name + ": " + text
+			}
+			missed = append(missed, text)
+		}
+	}
+	return slices.Concat(lists...), missed
+}
+
+// Group is the lanes in one state to one kind.
+type Group struct {
+	State         State
+	Destination   string
+	Lanes, Events uint64
+	// Examples has the first lane for each reason.
+	Examples []Lane
+}
+
+// Groups sums the lanes up, the worst first.
+func (s Survey) Groups() (groups []*Group) {
+	var g *Group
+	known := map[string]bool{}
+	for _, l := range s.Lanes {
+		if kind := l.Info.GetDestination().GetKind(); g == nil || g.State != l.State() || g.Destination != kind {
+			g = &Group{State: l.State(), Destination: kind}
+			clear(known)
+			groups = append(groups, g)
+		}
+		if !known[l.Reason()] {
+			known[l.Reason()], g.Examples = true, append(g.Examples, l)
+		}
+		g.Lanes++
+		g.Events += l.Waiting()
+	}
+	return groups
+}
+
+// reasons names the first few.
+func (g *Group) reasons() string {
+	var list []string
+	for _, l := range g.Examples {
+		list = append(list, fmt.Sprintf("from %s: %s", NameOf(l.Info.GetSource()), l.Reason()))
+	}
+	return firstFew(list)
+}
+
+func (s Survey) atLeast() string {
+	if s.Cut {
+		return "at least "
+	}
+	return ""
+}

@@ -1,0 +1,75 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+func events(n uint64) string {
+	if n == 1 {
+		return "1 event"
+	}
+	return fmt.Sprintf("%d events", n)
+}
+
+func wait(n uint64) string {
+	if n == 1 {
+		return " waits"
+	}
+	return " wait"
+}
+
+// ShellWord quotes an argument of a command that a person is told to type.
+func ShellWord(text string) string {
+	plain := func(r rune) bool {
+		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("@%+=:,./_-", r)
+	}
+	if text != "" && strings.IndexFunc(text, func(r rune) bool { return !plain(r) }) < 0 {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+// NameOf is an entity as people write it, KIND/ID.
+func NameOf(r *recordv1.Ref) string { return r.GetKind() + "/" + r.GetId() }
+
+func count[N int | uint32 | uint64](n N, noun string) string {
+	return number(uint64(n), noun, noun+"s")
+}
+
+func number(n uint64, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return fmt.Sprintf("%d %s", n, many)
+}
+
+// ParseEvent reads KIND/ID#N, or KIND/ID#EPOCH.N as lists print it. The source is left
+// to the caller, who knows the tenant.
+func ParseEvent(text string) (source string, id *recordv1.EventId, err error) {
+	at := strings.LastIndex(text, "#")
+	if at < 0 {
+		return "", nil, errors.New("give KIND/ID#N, e.g. account/alice#3")
+	}
+	id, number := &recordv1.EventId{}, text[at+1:]
+	if epoch, rest, both := strings.Cut(number, "."); both {
+		number = rest
+		if id.Epoch, err = strconv.ParseUint(epoch, 10, 64); err != nil || id.GetEpoch() == 0 {
+			return "", nil, errors.New("epochs are numbered from 1, e.g. account/alice#1.3")
+		}
+	}
+	if id.Sequence, err = strconv.ParseUint(number, 10, 64); err != nil || id.GetSequence() == 0 {
+		return "", nil, errors.New("events of a source are numbered from 1")
+	}
+	return text[:at], id, nil
+}
+
+var grpcWrapping = regexp.MustCompile(`(max retries exhausted: failed after \d+ attempts: )?rpc error: code = \w+ desc = `)
+
+// Plain takes gRPC's own wrapping off the text of an error.
+func Plain(text string) string { return grpcWrapping.ReplaceAllString(text, "") }

@@ -1,0 +1,75 @@
+package console
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	adminclient "writ/internal/admin/client"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// caller tells the page whom it serves, and what there is to choose from.
+func (c *console) caller(ctx context.Context, _ url.Values) (any, error) {
+	who, err := c.security.WhoAmI(ctx, &nodev1.WhoAmIRequest{})
+	indexes := map[string][]string{}
+	for _, kind := range c.kinds(who) {
+		indexes[kind] = c.Registry.Kind(kind).Indexes()
+	}
+	return object{"who": message{who}, "kinds": indexes, "node": c.Node, "cluster": c.Cluster, "version": c.Version}, err
+}
+
+// kinds are those that a caller may read.
+func (c *console) kinds(who *nodev1.WhoAmIResponse) []string {
+	return slices.DeleteFunc(c.Registry.Kinds(), func(kind string) bool { return len(who.GetKinds()) > 0 && !slices.Contains(who.GetKinds(), kind) })
+}
+
+func (c *console) status(ctx context.Context) (*nodev1.StatusResponse, error) {
+	cluster, err := c.admin.Status(ctx, &nodev1.StatusRequest{})
+	if err != nil {
+		return nil, err
+	}
+	return cluster, adminclient.KnowsShards(cluster)
+}
+
+func (c *console) health(ctx context.Context) (*nodev1.StatusResponse, *writv1.Guarantee, error) {
+	cluster, err := c.status(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	g, err := writv1.NewGuaranteeServiceClient(c.Conn).Get(ctx, &writv1.GetGuaranteeRequest{})
+	return cluster, g, err
+}
+
+func (c *console) overview(ctx context.Context, _ url.Values) (any, error) {
+	cluster, g, err := c.health(ctx)
+	if err != nil {
+		return nil, err
+	}
+	o := adminclient.Look(ctx, c.admin, cluster, g)
+	ctx, cancel := context.WithTimeout(ctx, keysWait)
+	defer cancel()
+	keys, _ := c.security.Keys(ctx, &nodev1.KeysRequest{}) // nodes that do not answer have been named
+	if texts := slices.Concat(keys.GetProblems(), keys.GetUnfinished()); len(texts) > 0 && len(g.GetSilent()) == 0 {
+		o.Warnings = append(o.Warnings, adminclient.Warning{Title: "Keys, tokens or certificates need a look", Text: strings.Join(texts, "; ")})
+	}
+	return o, nil
+}
+
+const (
+	keysWait    = 3 * time.Second
+	ordersShown = 200
+)
+
+func (c *console) shards(ctx context.Context, _ url.Values) (any, error) {
+	cluster, g, err := c.health(ctx)
+	return adminclient.Shards(cluster, g), err
+}
+
+func (c *console) orders(ctx context.Context, q url.Values) (any, error) {
+	res, err := c.security.ListOrders(ctx, &nodev1.ListOrdersRequest{Limit: ordersShown, Who: q.Get("who")})
+	return message{res}, err
+}

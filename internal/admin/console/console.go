@@ -1,0 +1,115 @@
+package console
+
+import (
+	"context"
+	"embed"
+	"encoding/json"
+	"io/fs"
+	"net/http"
+	"net/url"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"writ/actors/entity"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/api/gateway"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+//go:embed page
+var page embed.FS
+
+// policy lets the page load its own files and nothing else. Trusted types without a policy
+// make the browser refuse every way of turning text into markup.
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+
+// ownHeader must come with every request for data. A foreign page cannot send it without
+// asking first, and is never given leave.
+const ownHeader = "Writ-Console"
+
+// Config holds what the console needs.
+type Config struct {
+	// Conn leads to this node's own gRPC server.
+	Conn                   grpc.ClientConnInterface
+	Registry               *entity.Registry
+	Node, Cluster, Version string
+}
+
+type console struct {
+	Config
+	admin    nodev1.AdminServiceClient
+	security nodev1.SecurityServiceClient
+	catalog  writv1.CatalogServiceClient
+}
+
+type object = map[string]any
+
+// New makes the handler of / and /console/. Who mounts it checks the host's name and
+// bounds the time of a request.
+func New(cfg Config) http.Handler {
+	c := &console{cfg, nodev1.NewAdminServiceClient(cfg.Conn), nodev1.NewSecurityServiceClient(cfg.Conn), writv1.NewCatalogServiceClient(cfg.Conn)}
+	files, _ := fs.Sub(page, "page") // the name is valid
+	mux := http.NewServeMux()
+	mux.Handle("GET /{$}", http.RedirectHandler("/console/", http.StatusFound))
+	mux.Handle("GET /console/", http.StripPrefix("/console/", http.FileServerFS(files)))
+	for name, view := range map[string]func(context.Context, url.Values) (any, error){
+		"caller": c.caller, "overview": c.overview, "shards": c.shards, "orders": c.orders,
+		"entities": c.entities, "entity": c.entity, "explain": c.explain,
+		"lanes": c.lanes, "lane": c.lane, "preview": c.preview,
+	} {
+		mux.Handle("GET /console/api/"+name, call(func(ctx context.Context, r *http.Request) (any, error) { return view(ctx, r.URL.Query()) }))
+	}
+	mux.Handle("POST /console/api/mend", http.MaxBytesHandler(call(c.repair), orderBytes))
+	guarded := http.NewCrossOriginProtection().Handler(mux)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h := w.Header()
+		h.Set("Content-Security-Policy", policy)
+		h.Set("X-Content-Type-Options", "nosniff")
+		h.Set("Cross-Origin-Resource-Policy", "same-origin")
+		h.Set("Referrer-Policy", "no-referrer")
+		h.Set("Cache-Control", "no-store")
+		guarded.ServeHTTP(w, r)
+	})
+}
+
+// call answers with JSON. Its context carries the caller's token.
+type call func(context.Context, *http.Request) (any, error)
+
+func (c call) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	answer, err := c.run(r)
+	w.Header().Set("Content-Type", "application/json")
+	if err != nil {
+		w.WriteHeader(statusOf(err))
+		answer = object{"detail": adminclient.Plain(err.Error())}
+	}
+	_ = json.NewEncoder(w).Encode(answer) // the browser may be gone
+}
+
+func (c call) run(r *http.Request) (any, error) {
+	if r.Header.Get(ownHeader) == "" {
+		return nil, status.Error(codes.PermissionDenied, "only the console's own page may ask this: programs use gRPC or /v1/")
+	}
+	return c(metadata.NewOutgoingContext(r.Context(), metadata.MD{"authorization": r.Header.Values("Authorization"), gateway.FromHeader: {r.RemoteAddr}}), r)
+}
+
+func statusOf(err error) int {
+	switch status.Code(err) {
+	case codes.Unauthenticated:
+		return http.StatusUnauthorized
+	case codes.PermissionDenied:
+		return http.StatusForbidden
+	case codes.InvalidArgument, codes.FailedPrecondition, codes.NotFound:
+		return http.StatusBadRequest
+	default:
+		return http.StatusServiceUnavailable
+	}
+}
+
+func invalid(format string, args ...any) error {
+	return status.Errorf(codes.InvalidArgument, format, args...)
+}

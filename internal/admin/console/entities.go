@@ -1,0 +1,99 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"net/url"
+	"strings"
+
+	"google.golang.org/grpc/metadata"
+
+	adminclient "writ/internal/admin/client"
+	"writ/internal/api/gateway"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// Entities on a page: of one kind, and of each when all kinds are searched.
+const (
+	entitiesShown = 50
+	samplesShown  = 5
+	historyShown  = 100
+)
+
+func refOf(q url.Values, name string) (*recordv1.Ref, error) {
+	kind, id, _ := strings.Cut(name, "/")
+	if kind == "" || id == "" {
+		return nil, invalid("%q names no entity: give KIND/ID, e.g. account/alice", name)
+	}
+	return &recordv1.Ref{Tenant: cmp.Or(q.Get("tenant"), gateway.DefaultTenant), Kind: kind, Id: id}, nil
+}
+
+func ofTenant(ctx context.Context, q url.Values) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, gateway.TenantHeader, url.PathEscape(cmp.Or(q.Get("tenant"), gateway.DefaultTenant)))
+}
+
+func entityJSON(e *writv1.Entity, most int) object {
+	return object{"id": e.GetId(), "version": e.GetVersion(), "deleted": e.GetDeleted(), "state": payload(e.GetState().GetTypeUrl(), e.GetState().GetValue(), most)}
+}
+
+func (c *console) entities(ctx context.Context, q url.Values) (any, error) {
+	kinds, size := []string{q.Get("kind")}, uint32(entitiesShown)
+	if q.Get("kind") == "" {
+		who, err := c.security.WhoAmI(ctx, &nodev1.WhoAmIRequest{})
+		if err != nil {
+			return nil, err
+		}
+		kinds, size = c.kinds(who), samplesShown
+	}
+	found := []object{}
+	for _, kind := range kinds {
+		which := &writv1.Selection{Kind: kind, Prefix: q.Get("prefix"), Index: q.Get("index"), Deleted: q.Has("deleted")}
+		if q.Has("value") {
+			which.Value = new(q.Get("value"))
+		}
+		res, err := c.catalog.List(ofTenant(ctx, q), &writv1.ListRequest{Selection: which, States: true, PageSize: size, PageToken: q.Get("page")})
+		if err != nil {
+			return nil, err
+		}
+		list := []object{}
+		for _, e := range res.GetEntities() {
+			list = append(list, entityJSON(e, shortBytes))
+		}
+		found = append(found, object{"kind": kind, "entities": list, "next": res.GetNextPageToken()})
+	}
+	return found, nil
+}
+
+func (c *console) entity(ctx context.Context, q url.Values) (any, error) {
+	ref, err := refOf(q, q.Get("entity"))
+	if err != nil {
+		return nil, err
+	}
+	res, err := c.catalog.Show(ofTenant(ctx, q), &writv1.ShowRequest{Entity: &writv1.EntityRef{Kind: ref.GetKind(), Id: ref.GetId()}, Limit: historyShown})
+	if err != nil {
+		return nil, err
+	}
+	answer := entityJSON(res.GetEntity(), wholeBytes)
+	res.Entity, answer["history"] = nil, message{res}
+	return answer, nil
+}
+
+func (c *console) explain(ctx context.Context, q url.Values) (_ any, err error) {
+	name, about := q.Get("entity"), &recordv1.EventId{}
+	if q.Has("event") {
+		if q.Has("key") {
+			return nil, invalid("give a key or an event's number, not both")
+		}
+		if name, about, err = adminclient.ParseEvent(name + "#" + q.Get("event")); err != nil {
+			return nil, invalid("event %q: %v", q.Get("event"), err)
+		}
+	}
+	if about.Source, err = refOf(q, name); err != nil {
+		return nil, err
+	}
+	var text strings.Builder
+	way, err := adminclient.Explain(ctx, c.admin, adminclient.Question{About: about, Key: q.Get("key"), Command: q.Get("command")}, &text)
+	return object{"way": way, "text": text.String()}, err
+}

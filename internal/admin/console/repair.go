@@ -1,0 +1,95 @@
+package console
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	adminclient "writ/internal/admin/client"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+const orderBytes = 1 << 20
+
+// order names exactly what a preview has shown: a lane that has parked since, or an event
+// that has become the first since, is not touched.
+type order struct {
+	Action string     `json:"verb"`
+	Lanes  []seenLane `json:"lanes,omitempty"`
+	// To settle.
+	Event    string            `json:"event,omitempty"`
+	Attempts uint32            `json:"attempts,omitempty"`
+	Verdict  sinkv1.Call_State `json:"verdict,omitempty"`
+	// To resume as a whole.
+	Destination *nodev1.PausedDestination `json:"destination,omitempty"`
+	Class       nodev1.Definition_Class   `json:"class,omitempty"`
+	Name        string                    `json:"name,omitempty"`
+}
+
+type seenLane struct {
+	From      *recordv1.Ref `json:"from"`
+	To        *recordv1.Ref `json:"to"`
+	Confirmed uint64        `json:"confirmed,string"`
+}
+
+func seenOf(l adminclient.Lane) seenLane {
+	return seenLane{l.Info.GetSource(), l.Info.GetDestination(), l.Info.GetLane().GetConfirmed()}
+}
+
+func changeOf(action string) adminclient.Change {
+	return adminclient.Change{GoOn: true, Action: map[string]nodev1.ChangeLaneRequest_Verb{
+		"replay": nodev1.ChangeLaneRequest_REPLAY, "skip": nodev1.ChangeLaneRequest_SKIP, "resume": nodev1.ChangeLaneRequest_RESUME,
+	}[action]}
+}
+
+// repair carries an order out. It is the only request that changes anything.
+func (c *console) repair(ctx context.Context, r *http.Request) (any, error) {
+	who, err := c.security.WhoAmI(ctx, &nodev1.WhoAmIRequest{})
+	if err != nil {
+		return nil, err
+	}
+	// The guard would let everybody through. But a port that was opened for commands must
+	// not thereby take orders.
+	if who.GetOpen() {
+		return nil, status.Error(codes.PermissionDenied, "the console is read-only on a node without tokens: use the command line, or start the node with --tokens")
+	}
+	var o order
+	if err := json.NewDecoder(r.Body).Decode(&o); err != nil {
+		return nil, invalid("the order cannot be read: %v", err)
+	}
+	switch {
+	case o.Name != "":
+		_, err = c.admin.ChangeDefinitions(ctx, &nodev1.ChangeDefinitionsRequest{Class: o.Class, Resume: []string{o.Name}})
+	case o.Destination != nil:
+		_, err = c.admin.PauseDestination(ctx, &nodev1.PauseDestinationRequest{Destination: o.Destination, Resume: true})
+	case len(o.Lanes) == 0:
+		err = invalid("the order names nothing")
+	}
+	if err != nil {
+		return nil, err
+	}
+	failed := []string{}
+	for _, seen := range o.Lanes {
+		if err := c.repairLane(ctx, o, seen); status.Code(err) == codes.PermissionDenied {
+			return nil, err
+		} else if err != nil { // one does not keep the others
+			failed = append(failed, fmt.Sprintf("%s to %s: %s", adminclient.NameOf(seen.From), adminclient.NameOf(seen.To), adminclient.Plain(err.Error())))
+		}
+	}
+	return object{"done": len(o.Lanes) - len(failed), "failed": failed}, nil
+}
+
+func (c *console) repairLane(ctx context.Context, o order, seen seenLane) error {
+	l := adminclient.Lane{Info: &nodev1.LaneInfo{Source: seen.From, Destination: seen.To, Lane: &recordv1.Lane{Confirmed: seen.Confirmed}}}
+	if o.Action == "settle" {
+		return adminclient.UnknownCall{Call: &sinkv1.Call{EventId: o.Event, Attempts: o.Attempts}, Lane: l}.Settle(ctx, c.admin, o.Verdict)
+	}
+	_, err := changeOf(o.Action).Apply(ctx, c.admin, &l)
+	return err
+}

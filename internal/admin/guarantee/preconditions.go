@@ -1,0 +1,195 @@
+package guarantee
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"writ/actors/sink"
+	"writ/internal/verify"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// clause is one of the five clauses of the guarantee.
+type clause string
+
+const (
+	clauseScope       clause = "scope"
+	clauseWindow      clause = "window"
+	clauseReplay      clause = "replay"
+	clauseDegradation clause = "degradation"
+	clauseBoundary    clause = "boundary"
+)
+
+// promises are the clauses in their order, in short; docs/guarantee.md has them in
+// full.
+func promises() []struct {
+	clause clause
+	text   string
+} {
+	return []struct {
+		clause clause
+		text   string
+	}{
+		{clauseScope, "one execution per (tenant, kind, id, command type, idempotency key)"},
+		{clauseWindow, "a key is remembered for at least its window, counted in log time from its acceptance"},
+		{clauseReplay, "the first outcome, verbatim and flagged; the same key with another payload is refused"},
+		{clauseDegradation, "fail closed: what cannot be kept is refused, nothing is executed on a guess; held means that nothing is degraded now"},
+		{clauseBoundary, "events between entities are applied once, for ever; effects outside are made by sinks alone, each with the promise of its receiver, and an unknown outcome is never guessed"},
+	}
+}
+
+// Observation is all that preconditions are judged by: what one node sees at one
+// moment.
+type Observation struct {
+	Meta      string // why the meta group does not answer, "" if it does
+	Contract  *nodev1.Contract
+	Drift     error
+	Windows   map[string]time.Duration // by kind
+	Shards    []ObservedShard
+	Disk      string // why the disk is no good
+	Audits    []verify.View
+	Sinks     []sink.Status
+	Replicate int // replicas that each shard should have
+}
+
+// ObservedShard is one shard as this node sees it.
+type ObservedShard struct {
+	Shard  uint32
+	Leader string
+	// Leads: the leadership is here. Then live and voters are known.
+	Leads        bool
+	Live, Voters int
+	// Dead are the nodes of the placement that gossip does not have alive.
+	Dead []string
+	// Trouble of the local replica, "" if there is none or no replica.
+	Trouble string
+}
+
+// precondition is one thing that a clause rests on.
+type precondition struct {
+	name   string
+	clause clause
+	about  string
+	// own: what it is judged by is known to one node alone, of its replicas and disk,
+	// or of the shards that it leads. What is known to all need not be told by each.
+	own bool
+	// unmet says why it is not met, "" if it is.
+	unmet func(Observation) string
+}
+
+// preconditions are all of them. Their names are labels and stand in alerts.
+func preconditions() []precondition {
+	return []precondition{
+		{"effects_match_keys", clauseScope, "the auditor's recount finds as many effects as keys, and no contradiction in the stores", true, found(verify.Recount)},
+		{"window_agreed", clauseWindow, "this node's settings equal the contract's", true, windowAgreed},
+		{"window_covers_retries", clauseWindow, "no kind's window is shorter than the time for which clients may retry", false, windowCovers},
+		{"replicas_equal", clauseReplay, "all replicas of a shard have the same content at one index, so that any of them would replay the same", true, found(verify.Replicas)},
+		{"leaders_known", clauseDegradation, "every shard has a leader", false, leadersKnown},
+		{"meta_group", clauseDegradation, "the meta group answers", false, func(o Observation) string { return o.Meta }},
+		{"replicas_complete", clauseDegradation, "every shard has all its voters, and they are alive", true, replicasComplete},
+		{"storage_sound", clauseDegradation, "no replica is in quarantine or has failed", true, storageHealthy},
+		{"disk_space", clauseDegradation, "the data disk has room", true, func(o Observation) string { return o.Disk }},
+		{"sinks_ready", clauseDegradation, "the node has the connector and the secrets of every sink", true, sinksReady},
+		{"lanes_agree", clauseBoundary, "both ends of every lane agree: nothing is applied that was not sent, nothing confirmed that was not applied", true, found(verify.Phantom, verify.Lost)},
+	}
+}
+
+// reasonsShown bounds what a reason lists.
+const reasonsShown = 5
+
+func list(reasons []string) string {
+	if over := len(reasons) - reasonsShown; over > 0 {
+		reasons = append(slices.Clip(reasons[:reasonsShown]), fmt.Sprintf("and %d more", over))
+	}
+	return strings.Join(reasons, "; ")
+}
+
+// found is unmet while the auditor knows of such findings.
+func found(kinds ...verify.Class) func(Observation) string {
+	return func(o Observation) string {
+		var reasons []string
+		for _, v := range o.Audits {
+			for _, kind := range kinds {
+				for _, f := range v.Findings[kind] {
+					reasons = append(reasons, fmt.Sprintf("shard %d: %s", v.Shard, f))
+				}
+			}
+		}
+		slices.Sort(reasons)
+		return list(reasons)
+	}
+}
+
+func windowAgreed(o Observation) string {
+	switch {
+	case o.Contract == nil:
+		return "the contract is not known yet"
+	case o.Drift != nil:
+		return o.Drift.Error()
+	}
+	return ""
+}
+
+func windowCovers(o Observation) string {
+	if o.Contract == nil {
+		return "the contract is not known yet"
+	}
+	var reasons []string
+	horizon := time.Duration(o.Contract.GetRetryHorizon())
+	for kind, window := range o.Windows {
+		if window < horizon {
+			reasons = append(reasons, fmt.Sprintf("keys of kind %s are remembered for %v, clients may retry for %v", kind, window, horizon))
+		}
+	}
+	slices.Sort(reasons)
+	return list(reasons)
+}
+
+func leadersKnown(o Observation) string {
+	if len(o.Shards) == 0 {
+		return "no shards are placed yet"
+	}
+	var reasons []string
+	for _, s := range o.Shards {
+		if s.Leader == "" {
+			reasons = append(reasons, fmt.Sprintf("shard %d has no leader", s.Shard))
+		}
+	}
+	return list(reasons)
+}
+
+func replicasComplete(o Observation) string {
+	var reasons []string
+	for _, s := range o.Shards {
+		switch {
+		case s.Leads && s.Live < o.Replicate:
+			reasons = append(reasons, fmt.Sprintf("shard %d: %d of %d voters are alive, %d are wanted", s.Shard, s.Live, s.Voters, o.Replicate))
+		case s.Leads:
+		case len(s.Dead) > 0: // the leader knows better, if there is one
+			reasons = append(reasons, fmt.Sprintf("shard %d: not alive: %s", s.Shard, strings.Join(s.Dead, ", ")))
+		}
+	}
+	return list(reasons)
+}
+
+func storageHealthy(o Observation) string {
+	var reasons []string
+	for _, s := range o.Shards {
+		if s.Trouble != "" {
+			reasons = append(reasons, fmt.Sprintf("shard %d: %s", s.Shard, s.Trouble))
+		}
+	}
+	return list(reasons)
+}
+
+func sinksReady(o Observation) string {
+	var reasons []string
+	for _, s := range o.Sinks {
+		for _, problem := range s.GetProblems() {
+			reasons = append(reasons, fmt.Sprintf("sink %s: %s", s.GetName(), problem))
+		}
+	}
+	return list(reasons)
+}

@@ -1,0 +1,46 @@
+package server
+
+import (
+	"writ/actors/entity"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// UpdateFor makes the record of an operator's verb; nil if nothing is to be done.
+func UpdateFor(req *nodev1.ChangeLaneRequest, lane *recordv1.Lane) (*recordv1.LaneUpdate, error) {
+	resume := &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Resume{Resume: true}}
+	status := lane.GetStatus()
+	switch action := req.GetVerb(); {
+	case action == nodev1.ChangeLaneRequest_SKIP:
+		return skipFor(req.GetSequence(), lane)
+	case action == nodev1.ChangeLaneRequest_REPLAY && status == recordv1.Lane_PAUSED:
+		return nil, entity.Errorf(entity.Invalid, "the lane is paused (%s): resume it", lane.GetReason())
+	case action == nodev1.ChangeLaneRequest_RESUME && status == recordv1.Lane_PARKED:
+		return nil, entity.Errorf(entity.Invalid, "the lane is parked (%s): replay it, or skip its first row", lane.GetReason())
+	case action == nodev1.ChangeLaneRequest_PAUSE && status == recordv1.Lane_PARKED:
+		return nil, entity.Errorf(entity.Invalid, "the lane is parked (%s) and stands still already", lane.GetReason())
+	case action == nodev1.ChangeLaneRequest_PAUSE && status == recordv1.Lane_PAUSED:
+		return nil, nil
+	case action == nodev1.ChangeLaneRequest_PAUSE:
+		return &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Pause{Pause: &recordv1.Pause{Reason: cut(req.GetReason(), maxReason)}}}, nil
+	case action == nodev1.ChangeLaneRequest_REPLAY || action == nodev1.ChangeLaneRequest_RESUME:
+		if status == recordv1.Lane_ACTIVE {
+			return nil, nil
+		}
+		return resume, nil
+	}
+	return nil, entity.Errorf(entity.Invalid, "say what to do with the lane")
+}
+
+// skipFor lets the first row of a standing lane be skipped. Whether it has taken
+// effect already its destination says, when the skip comes there.
+func skipFor(sequence uint64, lane *recordv1.Lane) (*recordv1.LaneUpdate, error) {
+	first := lane.GetConfirmed() + 1
+	switch {
+	case lane.GetStatus() == recordv1.Lane_ACTIVE:
+		return nil, entity.Errorf(entity.Invalid, "the lane is active, its rows are on their way: pause it first")
+	case sequence != first || first > lane.GetNumbered():
+		return nil, entity.Errorf(entity.Invalid, "row %d is not the first of the lane: it is confirmed up to %d of %d", sequence, lane.GetConfirmed(), lane.GetNumbered())
+	}
+	return &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Skip{Skip: sequence}}, nil
+}

@@ -1,0 +1,42 @@
+package server
+
+import (
+	"context"
+
+	"writ/actors/entity"
+	"writ/actors/sink"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// CountCalls adds up a store's ledgers. It finds them by their marks: one without any has
+// counted nothing.
+func CountCalls(ctx context.Context, store *persistence.Store, sinks *sink.Set) (*nodev1.CountCallsResponse, error) {
+	res := &nodev1.CountCallsResponse{BySink: map[string]*sinkv1.Counts{}}
+	for at := (persistence.LaneName{}); ctx.Err() == nil; {
+		marks, err := store.MarksAfter(at, pageRows)
+		if err != nil || len(marks) == 0 {
+			return res, err
+		}
+		for _, m := range marks {
+			if to := m.Destination; to != at.Destination && sinks.MayBe(to.Kind) {
+				ledger, err := ledgerIn(store, to)
+				if err != nil {
+					return nil, err
+				}
+				res.BySink[to.Kind] = sink.AddCounts(res.GetBySink()[to.Kind], ledger.GetCounts())
+			}
+			at = m.LaneName
+		}
+	}
+	return nil, ctx.Err()
+}
+
+func ledgerIn(store *persistence.Store, ref entity.Ref) (*sinkv1.Ledger, error) {
+	rec, err := store.Entity(ref)
+	if err != nil {
+		return nil, err
+	}
+	return sink.LedgerOf(rec)
+}

@@ -1,0 +1,126 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	writv1 "writ/proto/writ/v1"
+)
+
+// Catalog tells what a tenant has. Its errors are *[entity.Error] or the context's.
+type Catalog interface {
+	List(ctx context.Context, tenant string, req *writv1.ListRequest) (*writv1.ListResponse, error)
+	Count(ctx context.Context, tenant string, req *writv1.CountRequest) (*writv1.CountResponse, error)
+	Show(ctx context.Context, tenant string, req *writv1.ShowRequest) (*writv1.ShowResponse, error)
+	Watch(ctx context.Context, tenant string, req *writv1.WatchRequest, send func(*writv1.WatchResponse) error) error
+}
+
+// CatalogService is the clients' door to a [Catalog]. It is safe for concurrent use.
+type CatalogService struct {
+	writv1.UnimplementedCatalogServiceServer
+	api     *EntityService
+	catalog Catalog
+	// Streams stay for long. They keep out neither commands nor lists.
+	lists, streams *admission
+}
+
+// answerBytes is what a list or the stream of a kind counts as: their answers take the
+// memory, not their requests.
+const answerBytes = 1 << 20
+
+// NewCatalogService makes the service, with the credentials and limits of the other.
+func NewCatalogService(api *EntityService, catalog Catalog) *CatalogService {
+	return &CatalogService{api: api, catalog: catalog, lists: newAdmission("lists", api.limits), streams: newLastingAdmission("streams of changes", api.limits)}
+}
+
+// List returns one page.
+func (s *CatalogService) List(ctx context.Context, req *writv1.ListRequest) (*writv1.ListResponse, error) {
+	return find(ctx, s, req, req.GetSelection(), s.catalog.List)
+}
+
+// Count tells how many entities a selection has.
+func (s *CatalogService) Count(ctx context.Context, req *writv1.CountRequest) (*writv1.CountResponse, error) {
+	return find(ctx, s, req, req.GetSelection(), s.catalog.Count)
+}
+
+// Show returns one entity with its history.
+func (s *CatalogService) Show(ctx context.Context, req *writv1.ShowRequest) (*writv1.ShowResponse, error) {
+	return find(ctx, s, req, req.GetEntity(), s.catalog.Show)
+}
+
+// subject is the part of a request that says what it is about.
+type subject interface {
+	proto.Message
+	GetKind() string
+}
+
+type question interface {
+	proto.Message
+	GetConsistency() writv1.Consistency
+}
+
+func find[Req question, Res any](ctx context.Context, s *CatalogService, req Req, of subject, answer func(context.Context, string, Req) (*Res, error)) (*Res, error) {
+	tenant, err := s.check(ctx, req, of)
+	if err = cmp.Or(err, knownConsistency(req.GetConsistency())); err != nil {
+		return nil, s.api.status(err)
+	}
+	leave, err := s.lists.take(min(answerBytes, s.lists.bytesMax), 0)
+	if err != nil {
+		return nil, s.api.status(err)
+	}
+	defer leave()
+	res, err := answer(ctx, tenant, req)
+	if err != nil {
+		return nil, s.api.status(err)
+	}
+	return res, nil
+}
+
+// check finds out who asks, and whether the names are sound.
+func (s *CatalogService) check(ctx context.Context, req proto.Message, of subject) (tenant string, err error) {
+	id, err := s.api.credentials.Allow(ctx, Read, of.GetKind())
+	if err != nil {
+		return "", err
+	}
+	_, err = s.api.validator.registry.Find(of.GetKind())
+	if ref, one := of.(*writv1.EntityRef); one {
+		_, err = s.api.validator.entity(ref)
+	}
+	if err != nil {
+		return "", err
+	}
+	return id.Tenant, noUnknownAround(req, of)
+}
+
+// Watch sends changes until the caller leaves.
+func (s *CatalogService) Watch(req *writv1.WatchRequest, stream writv1.CatalogService_WatchServer) error {
+	return ToStatus(s.Changes(stream.Context(), req, stream.Send))
+}
+
+// Changes is Watch for any kind of stream. Its error is an *[entity.Error], the context's, or
+// that of send.
+func (s *CatalogService) Changes(ctx context.Context, req *writv1.WatchRequest, send func(*writv1.WatchResponse) error) error {
+	of, size := subject(&writv1.Selection{Kind: req.GetKind()}), min(answerBytes, s.streams.bytesMax)
+	if req.GetId() != "" {
+		of, size = &writv1.EntityRef{Kind: req.GetKind(), Id: req.GetId()}, 0
+	}
+	tenant, err := s.check(ctx, req, of)
+	if err != nil {
+		return err
+	}
+	leave, err := s.streams.take(size, 0)
+	if err != nil {
+		return err
+	}
+	defer leave()
+	return s.catalog.Watch(ctx, tenant, req, func(batch *writv1.WatchResponse) error {
+		// A stream must not outlast the right to it.
+		if now, err := s.check(ctx, req, of); now != tenant {
+			return cmp.Or[error](err, entity.Errorf(entity.Denied, "the token belongs to another tenant now"))
+		}
+		return send(batch)
+	})
+}

@@ -1,0 +1,171 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"net"
+	"runtime/debug"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/security/tlsnet"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+const (
+	// HopHeader marks an operator's call that a node has passed on. That node has recorded it.
+	HopHeader = "writ-forwarded"
+	// FromHeader is the address of the caller for whom a part of this process calls.
+	FromHeader = "writ-from"
+	// inProcess is the network of such calls.
+	inProcess = "pipe"
+)
+
+// Orders is the audit log. Who is "" for a caller without a known token; a request may be nil.
+type Orders interface {
+	Begin(who, from, method string, request proto.Message) (end func(outcome string))
+	Refused(who, from, method string, request proto.Message, reason string)
+}
+
+// guard stands before every handler: it admits callers by the table of rights, records
+// orders, and answers for handlers that panic.
+type guard struct {
+	credentials *Credentials
+	secret      *NodeSecret
+	orders      Orders
+	log         *slog.Logger
+}
+
+func (g guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (resp any, err error) {
+	request, _ := req.(proto.Message)
+	end, err := g.admit(ctx, info.FullMethod, request)
+	if err != nil {
+		return nil, ToStatus(err)
+	}
+	defer g.finish(info.FullMethod, end, &err)
+	return handler(ctx, req)
+}
+
+func (g guard) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
+	end, err := g.admit(stream.Context(), info.FullMethod, nil)
+	if err != nil {
+		return ToStatus(err)
+	}
+	defer g.finish(info.FullMethod, end, &err)
+	right := permissions[info.FullMethod]
+	// A stream of commands checks each of them: to end it would make outcomes unknown.
+	if right == Anybody || right == Nodes || right == Write || g.credentials.table.Load() == nil {
+		return handler(srv, stream)
+	}
+	ctx, cancel := context.WithCancel(stream.Context())
+	defer cancel()
+	withdrawn := make(chan error, 1)
+	go func() {
+		withdrawn <- g.credentials.awaitLoss(ctx, right)
+		cancel()
+	}()
+	err = handler(srv, guardedStream{stream, ctx})
+	cancel()
+	return cmp.Or(ToStatus(<-withdrawn), err)
+}
+
+// admit checks a call. For an order it returns what records the outcome.
+func (g guard) admit(ctx context.Context, method string, request proto.Message) (end func(string), err error) {
+	right, listed := permissions[method]
+	switch {
+	case !listed:
+		return nil, entity.Errorf(entity.Denied, "nobody may call %s: it is not in the gateway's table of rights", method)
+	case right == Nodes:
+		return nil, g.node(ctx)
+	case right == Anybody, strings.HasPrefix(method, "/writ.v1.EntityService/"): // which checks by itself, with the kind
+		return nil, nil
+	}
+	id, err := g.credentials.bearer(ctx)
+	if err == nil {
+		err = id.allow(right)
+	}
+	if !right.Orders() || g.orders == nil || len(metadata.ValueFromIncomingContext(ctx, HopHeader)) > 0 && g.node(ctx) == nil {
+		return nil, err
+	}
+	method = method[strings.LastIndexByte(method, '/')+1:]
+	if err != nil {
+		g.orders.Refused(id.Name, origin(ctx), method, request, string(entity.ReasonOf(err)))
+		return nil, err
+	}
+	noted, _ := request.(*nodev1.NoteBackupRequest) // an increment may copy no shard
+
+	if right == OrderBackup && method != "CopyShard" && noted.GetTimes().GetBackup() == 0 { // the steps around a copy come every second, and must be quick
+		return nil, nil
+	}
+	return g.orders.Begin(id.Name, origin(ctx), method, request), nil
+}
+
+// finish must be deferred.
+func (g guard) finish(method string, end func(string), err *error) {
+	if p := recover(); p != nil {
+		*err = ToStatus(recovered(g.log, method, p))
+	}
+	switch st := status.Convert(*err); {
+	case end == nil:
+	case st.Code() == codes.OK:
+		end("OK")
+	default: // never the message, which may quote the request
+		end(cmp.Or(infoIn(st.Proto()).GetReason(), string(entity.OutcomeUnknown)))
+	}
+}
+
+// node refuses all but the nodes of this cluster.
+func (g guard) node(ctx context.Context) error {
+	if p, ok := peer.FromContext(ctx); ok && (p.Addr.Network() == inProcess || tlsnet.IsClient(p.Addr)) {
+		return entity.Errorf(entity.Denied, "only nodes of this cluster may call this service, and the caller has shown no certificate of a node")
+	}
+	return g.secret.check(ctx)
+}
+
+// origin is the caller's IP address.
+func origin(ctx context.Context) string {
+	p, ok := peer.FromContext(ctx)
+	if !ok {
+		return ""
+	}
+	address := p.Addr.String()
+	if from := metadata.ValueFromIncomingContext(ctx, FromHeader); len(from) == 1 && p.Addr.Network() == inProcess {
+		address = from[0]
+	}
+	host, _, _ := net.SplitHostPort(address)
+	return cmp.Or(host, address)
+}
+
+// guardedStream carries nothing once its context has ended.
+type guardedStream struct {
+	grpc.ServerStream
+	ctx context.Context //nolint:containedctx // that of the stream
+}
+
+func (s guardedStream) Context() context.Context { return s.ctx }
+
+func (s guardedStream) SendMsg(m any) error {
+	if err := s.ctx.Err(); err != nil {
+		return ToStatus(err)
+	}
+	return s.ServerStream.SendMsg(m)
+}
+
+func (s guardedStream) RecvMsg(m any) error {
+	return cmp.Or(s.ServerStream.RecvMsg(m), ToStatus(s.ctx.Err()))
+}
+
+// recovered is the answer for a handler that panicked. Nobody knows how far it
+// had come, so the outcome is unknown.
+func recovered(log *slog.Logger, method string, p any) error {
+	log.Error("call panicked", slog.String("method", method), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
+	return entity.Errorf(entity.OutcomeUnknown, "unexpected trouble in the node, see its log: retry with the same key")
+}

@@ -1,0 +1,161 @@
+package gateway
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"writ/actors/entity"
+)
+
+// DefaultTenant is the tenant of callers of a node without a token table, unless they name another.
+const DefaultTenant = "default"
+
+const (
+	tenantBytes = 64
+	allTenants  = "*"
+)
+
+// Identity is who calls. Its lists must not be changed.
+type Identity struct {
+	// Name stands for the token in the audit log.
+	Name string `json:"name"`
+	// Tenant is that of the call: the token's own, or the one that the caller has named.
+	Tenant string `json:"tenant"`
+	// Permissions has also those that others include.
+	Permissions []Permission `json:"may"`
+	// Kinds are all that it may call; nil: every one.
+	Kinds []string `json:"kinds"`
+	// Tenants are those that it may name besides its own.
+	Tenants []string `json:"tenants"`
+
+	own string // the token's tenant
+}
+
+// May reports whether the caller has a right.
+func (id Identity) May(right Permission) bool { return slices.Contains(id.Permissions, right) }
+
+// MayKind reports whether the caller may see entities of a kind.
+func (id Identity) MayKind(kind string) bool {
+	return id.Kinds == nil || slices.Contains(id.Kinds, kind)
+}
+
+// Allow refuses with DENIED unless the caller may do this to entities of a kind, in its Tenant.
+func (id Identity) Allow(right Permission, kind string) error {
+	if !id.MayKind(kind) {
+		return entity.Errorf(entity.Denied, "the token may not call the kind %q: its \"kinds\" in the token table are %s", short(kind, 64), strings.Join(id.Kinds, ", "))
+	}
+	return id.allow(right)
+}
+
+func (id Identity) allow(right Permission) error {
+	switch {
+	case !id.May(right) && right.operators():
+		return entity.Errorf(entity.Denied, "this call is for operators: use a token whose entry in the token table says \"admin\": true, or has %q under \"may\"", right)
+	case !id.May(right):
+		return entity.Errorf(entity.Denied, "the token may not send or cancel commands: use one that has %q under \"may\" in the token table", right)
+	case right == Write && !id.actsForTenant():
+		return id.errTenant()
+	}
+	return nil
+}
+
+func (id Identity) actsForTenant() bool {
+	return id.Tenant == id.own || slices.Contains(id.Tenants, allTenants) || slices.Contains(id.Tenants, id.Tenant)
+}
+
+func (id Identity) errTenant() error {
+	return entity.Errorf(entity.Denied, "the token may not act for the tenant %q: add that to its \"tenants\" in the token table", id.Tenant)
+}
+
+// naming is the caller in a tenant that it names. Operators see all tenants anyway, so they may
+// read in each; whether they may write there, allow decides.
+func (id Identity) naming(tenant string) (Identity, error) {
+	if err := checkTenant(tenant); err != nil {
+		return Identity{}, entity.Errorf(entity.Invalid, "%v", err)
+	}
+	if tenant != id.own && (tenant == allTenants || strings.ContainsFunc(tenant, unicode.IsControl)) {
+		return Identity{}, entity.Errorf(entity.Invalid, "the tenant %q cannot be named: name one tenant, without control characters", tenant)
+	}
+	if id.Tenant = tenant; !id.actsForTenant() && !id.May(View) {
+		return Identity{}, id.errTenant()
+	}
+	return id, nil
+}
+
+func checkTenant(tenant string) error {
+	if tenant == "" || len(tenant) > tenantBytes || !utf8.ValidString(tenant) {
+		return fmt.Errorf("the tenant must be 1 to %d bytes of UTF-8", tenantBytes)
+	}
+	if strings.TrimSpace(tenant) != tenant { // another tenant, with nothing in it
+		return fmt.Errorf("the tenant %q begins or ends with a space: remove it", tenant)
+	}
+	return nil
+}
+
+// parseIdentity reads a value of the token table: a tenant, or an object.
+func parseIdentity(value []byte) (Identity, error) {
+	var entry struct {
+		Identity
+		Admin bool `json:"admin"`
+	}
+	dec := json.NewDecoder(bytes.NewReader(value))
+	dec.DisallowUnknownFields()
+	if json.Unmarshal(value, &entry.Tenant) != nil && dec.Decode(&entry) != nil {
+		return Identity{}, errors.New(`the value must be a tenant, or an object with "tenant" and perhaps "name", "admin": true, and the lists "may", "kinds" and "tenants"`)
+	}
+	id := entry.Identity
+	switch {
+	case entry.Admin && id.Permissions != nil:
+		return Identity{}, errors.New(`"admin" gives all rights: leave it out, or "may"`)
+	case entry.Admin:
+		id.Permissions = tokenPermissions()
+	case id.Permissions == nil:
+		id.Permissions = []Permission{Write}
+	}
+	var err error
+	id.Permissions, err = withIncluded(id.Permissions)
+	id.own = id.Tenant
+	slices.Sort(id.Kinds) // nodes compare their tables
+	slices.Sort(id.Tenants)
+	return id, cmp.Or(err, id.check())
+}
+
+func withIncluded(given []Permission) ([]Permission, error) {
+	if len(given) == 0 {
+		return nil, fmt.Errorf(`"may" is empty: remove the token, or give it some of %q`, tokenPermissions())
+	}
+	for _, right := range given {
+		if !slices.Contains(tokenPermissions(), right) {
+			return nil, fmt.Errorf("there is no right %.32q: there are %q", right, tokenPermissions())
+		}
+	}
+	if slices.ContainsFunc(given, Permission.operators) {
+		given = append(given, View)
+	}
+	return slices.DeleteFunc(tokenPermissions(), func(r Permission) bool { return r != Read && !slices.Contains(given, r) }), nil
+}
+
+// check refuses an entry that seems to limit its token and would not.
+func (id Identity) check() error {
+	switch {
+	case len(id.Name) > tenantBytes:
+		return fmt.Errorf("the name must be at most %d bytes", tenantBytes)
+	case id.Kinds != nil && len(id.Kinds) == 0, slices.ContainsFunc(id.Kinds, func(k string) bool { return k == "" || strings.ContainsAny(k, "*, ") }):
+		return errors.New(`"kinds" must name kinds, as in ["order", "stock"]: leave it out to allow all`)
+	case id.May(View) && (id.Kinds != nil || len(id.Tenants) > 0 && !slices.Contains(id.Tenants, allTenants)):
+		return errors.New(`operators' rights hold for all kinds and tenants, whatever "kinds" and "tenants" list: make two tokens`)
+	}
+	for _, tenant := range id.Tenants {
+		if err := checkTenant(tenant); err != nil {
+			return fmt.Errorf(`"tenants": %w`, err)
+		}
+	}
+	return checkTenant(id.Tenant)
+}

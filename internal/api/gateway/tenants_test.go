@@ -1,0 +1,17 @@
+package gateway_test
+
+import (
+	"slices"
+	"testing"
+
+	"writ/internal/api/gateway"
+)
+
+func TestTenantsThatLookAlike(t *testing.T) {
+	t.Parallel()
+	c, err := gateway.ParseCredentials([]byte(`{"a": "shop", "b": "SHOP", "c": "shop.", "d": "ｓｈｏｐ", "e": "shop2", "f": "shop2"}`))
+	must(t, err)
+	if got, want := c.LookAlikes(), []string{"SHOP", "shop", "shop.", "ｓｈｏｐ"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -1,0 +1,183 @@
+package httpapi
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"math"
+	"net/http"
+	"strconv"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"writ/actors/entity"
+	"writ/internal/api/gateway"
+	writv1 "writ/proto/writ/v1"
+)
+
+const (
+	replayedHeader = "Idempotency-Replayed"
+	plainJSON      = "application/json"
+	problemJSON    = "application/problem+json"
+)
+
+type object = map[string]any
+
+// outcome is the body of every answer about a command. With title and status it is a
+// problem of RFC 9457.
+type outcome struct {
+	Title      string            `json:"title,omitempty"`
+	Status     int               `json:"status,omitempty"`
+	State      string            `json:"state,omitempty"`
+	Executed   string            `json:"executed"` // yes, no or unknown
+	Replayed   bool              `json:"replayed"`
+	Rejected   bool              `json:"rejected,omitempty"`
+	Reason     string            `json:"reason,omitempty"`
+	Detail     string            `json:"detail,omitempty"`
+	Metadata   map[string]string `json:"metadata,omitempty"`
+	Reply      any               `json:"reply,omitempty"`
+	Version    uint64            `json:"version,omitempty"`
+	AcceptedAt time.Time         `json:"accepted_at,omitzero"`
+}
+
+func outcomeOf(res *writv1.SubmitResponse) outcome {
+	o := outcome{Executed: "yes", Replayed: res.GetReplayed(), Reply: messageJSON(res.GetReply()), Version: res.GetVersion()}
+	if at := res.GetAcceptedAt(); at != nil {
+		o.AcceptedAt = at.AsTime()
+	}
+	if r := gateway.RejectionOf(res); r != nil {
+		o.Executed, o.Rejected, o.Reason, o.Detail, o.Metadata = "no", true, r.Reason, r.Message, r.Details()
+	}
+	return o
+}
+
+// messageJSON cannot fail, for the command has been executed: a message that this node
+// cannot show goes out as its bytes.
+func messageJSON(packed *anypb.Any) any {
+	if packed == nil {
+		return nil
+	}
+	if m, err := packed.UnmarshalNew(); err == nil {
+		if text, err := (protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}).Marshal(m); err == nil {
+			return json.RawMessage(text)
+		}
+	}
+	return object{"@type": packed.GetTypeUrl(), "value": packed.GetValue()}
+}
+
+// rejectionStatus avoids 409 and 422, which say something about the key: clients retry a
+// 409. For a valid request that has failed, 402 is the custom of payment APIs.
+func rejectionStatus(code entity.Code) int {
+	switch code {
+	case entity.NotFound:
+		return http.StatusNotFound
+	case entity.PermissionDenied:
+		return http.StatusForbidden
+	case entity.AlreadyExists, entity.FailedPrecondition, entity.OutOfRange:
+	}
+	return http.StatusPaymentRequired
+}
+
+// statusOf is the table of answers without an outcome.
+func statusOf(reason entity.Reason) (status int, executed string) {
+	switch reason {
+	case entity.Invalid:
+		return http.StatusBadRequest, "no"
+	case entity.Unauthenticated:
+		return http.StatusUnauthorized, "no"
+	case entity.Denied:
+		return http.StatusForbidden, "no"
+	case entity.InFlight:
+		return http.StatusConflict, "unknown"
+	case entity.NotYet: // not 503, for which a proxy takes the node out of service
+		return http.StatusConflict, "no"
+	case entity.Cancelled:
+		return http.StatusGone, "no"
+	case entity.Expired:
+		return http.StatusGone, "unknown"
+	case entity.VersionMismatch:
+		return http.StatusPreconditionFailed, "no"
+	case entity.TooLarge:
+		return http.StatusRequestEntityTooLarge, "no"
+	case entity.KeyReused:
+		return http.StatusUnprocessableEntity, "no"
+	case entity.Overloaded:
+		return http.StatusTooManyRequests, "no"
+	case entity.HandlerPanic:
+		return http.StatusInternalServerError, "no"
+	case entity.NotExecuted:
+		return http.StatusServiceUnavailable, "no"
+	case entity.OutcomeUnknown:
+	}
+	return http.StatusGatewayTimeout, "unknown"
+}
+
+// statusError is a refusal for which HTTP has a more exact status than its reason has.
+type statusError struct {
+	status int
+	error
+}
+
+func (e *statusError) Unwrap() error { return e.error }
+
+func invalid(status int, format string, args ...any) error {
+	return &statusError{status, entity.Errorf(entity.Invalid, format, args...)}
+}
+
+// unansweredError is the refusal of a question about a key. In the answer to that, "executed"
+// speaks of the key's command: after a "no" its sender would feel free to use a new key.
+type unansweredError struct{ error }
+
+func (e unansweredError) Unwrap() error { return e.error }
+
+func refusalOf(r *http.Request, err error) error {
+	_, path := splitPath(r)
+	if rt, _, _ := findRoute(path); rt.keyed && !rt.body {
+		return unansweredError{err}
+	}
+	return err
+}
+
+func refuse(w http.ResponseWriter, err error) {
+	// By way of the gateway's table, which bounds texts and knows when a retry helps.
+	e, ok := errors.AsType[*entity.Error](gateway.FromStatus(context.Background(), gateway.ToStatus(err), true))
+	if !ok || entity.ReasonOf(err) == "" {
+		e = entity.Errorf(entity.OutcomeUnknown, "the call ended before its outcome was known: retry with the same key")
+	}
+	status, executed := statusOf(e.Reason)
+	if exact, ok := errors.AsType[*statusError](err); ok {
+		status = exact.status
+	}
+	if _, ok := errors.AsType[unansweredError](err); ok {
+		executed = "unknown"
+	}
+	if e.RetryAfter > 0 {
+		w.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(e.RetryAfter.Seconds()))))
+	}
+	writeProblem(w, status, outcome{Executed: executed, Reason: string(e.Reason), Detail: e.Message, Metadata: e.Details})
+}
+
+func writeProblem(w http.ResponseWriter, status int, o outcome) {
+	o.Title, o.Status = http.StatusText(status), status
+	write(w, status, o)
+}
+
+func write(w http.ResponseWriter, status int, v any) {
+	body, err := json.Marshal(v)
+	if err != nil {
+		refuse(w, err)
+		return
+	}
+	h := w.Header()
+	h.Set("Content-Type", plainJSON)
+	if status != http.StatusOK {
+		h.Set("Content-Type", problemJSON)
+	}
+	h.Set("Content-Length", strconv.Itoa(len(body)+1))
+	h.Set("Cache-Control", "no-store")
+	h.Set("X-Content-Type-Options", "nosniff")
+	w.WriteHeader(status)
+	_, _ = w.Write(append(body, '\n')) // the client may be gone
+}

@@ -1,0 +1,149 @@
+// Package httpapi serves the client API as HTTP and JSON, and receives webhooks. It only
+// translates: tokens, limits, admission and outcomes are those of [gateway.EntityService].
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/api/gateway"
+)
+
+const (
+	// callTimeout bounds a call, since HTTP tells no deadline; and also the sending of its
+	// body and of its answer.
+	callTimeout = 30 * time.Second
+	// idleTimeout is longer than that of the usual proxies: the side that sends must close first.
+	idleTimeout = 11 * time.Minute
+	headerBytes = 64 << 10
+)
+
+// Config holds what an [API] needs.
+type Config struct {
+	Service  *gateway.EntityService
+	Catalog  *gateway.CatalogService
+	Registry *entity.Registry
+	Limits   gateway.Limits
+	Browsers Browsers
+	// Console serves / and /console/; it may be nil.
+	Console http.Handler
+	// Version is the program's.
+	Version string
+}
+
+// API answers requests on any number of ports. It is safe for concurrent use.
+type API struct {
+	cfg         Config
+	connections atomic.Int64
+
+	mu       sync.Mutex
+	stopping bool // no call is added to calls once it is set
+	calls    sync.WaitGroup
+}
+
+// New makes the API.
+func New(cfg Config) *API { return &API{cfg: cfg} }
+
+// Port says what one port serves.
+type Port struct {
+	// Commands is the client API, under /v1/.
+	Commands bool
+	// Webhooks takes what comes under /in/; it may be nil.
+	Webhooks Receiver
+	// Other gets all other paths; it may be nil.
+	Other http.Handler
+}
+
+// Server makes the server of a port. It uses no ServeMux, which tidies paths: of
+// /v1/account//Deposit, whose id is missing, it would make a read of the account "Deposit".
+func (a *API) Server(p Port) *http.Server {
+	handle := func(w http.ResponseWriter, r *http.Request) {
+		first, rest := splitPath(r)
+		switch {
+		case first == "v1" && p.Commands:
+			a.serve(w, r, func(r *http.Request) error { return a.client(w, r, rest) })
+		case first == "v1":
+			refuse(w, refusalOf(r, invalid(http.StatusNotFound, "this port does not serve the HTTP API: start the node with --http-api on, or use the address given there")))
+		case (first == "console" || r.URL.Path == "/" && p.Commands) && a.cfg.Console != nil:
+			a.console(w, r, p)
+		case first == "in" && p.Webhooks != nil:
+			a.serve(w, r, func(r *http.Request) error { return a.webhook(w, r, p.Webhooks, rest) })
+		case p.Other != nil:
+			p.Other.ServeHTTP(w, r)
+		default:
+			refuse(w, invalid(http.StatusNotFound, "there is nothing at this path"))
+		}
+	}
+	return &http.Server{
+		Handler: http.HandlerFunc(handle), ConnState: a.count,
+		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: idleTimeout, MaxHeaderBytes: headerBytes,
+	}
+}
+
+// splitPath cuts the path as it was sent. EscapedPath alone makes a "/" of %2F if the path
+// also has a character that Go would have escaped, such as "|".
+func splitPath(r *http.Request) (first, rest string) {
+	first, rest, _ = strings.Cut(strings.TrimPrefix(cmp.Or(r.URL.RawPath, r.URL.EscapedPath()), "/"), "/")
+	return first, rest
+}
+
+func (a *API) count(_ net.Conn, state http.ConnState) {
+	switch state {
+	case http.StateNew:
+		a.connections.Add(1)
+	case http.StateClosed, http.StateHijacked:
+		a.connections.Add(-1)
+	case http.StateActive, http.StateIdle:
+	}
+}
+
+func (a *API) serve(w http.ResponseWriter, r *http.Request, call func(*http.Request) error) {
+	// Not the server's own timeouts: they would cut off profiles on the same port. The
+	// server resets these for the next request.
+	control := http.NewResponseController(w)
+	_ = control.SetReadDeadline(time.Now().Add(callTimeout + time.Second))
+	_ = control.SetWriteDeadline(time.Now().Add(2 * callTimeout))
+	if err := a.enter(); err != nil {
+		w.Header().Set("Connection", "close")
+		refuse(w, refusalOf(r, err))
+		return
+	}
+	defer a.calls.Done()
+	ctx, cancel := context.WithTimeout(r.Context(), callTimeout)
+	defer cancel()
+	if err := call(r.WithContext(ctx)); err != nil {
+		refuse(w, refusalOf(r, err))
+	}
+	_ = control.Flush() // before Drain returns and the port is closed
+}
+
+// enter turns surplus connections away. The listener does not: health checks share it.
+func (a *API) enter() error {
+	if open, most := a.connections.Load(), int64(a.cfg.Limits.Connections); open > most {
+		return entity.Overload("gateway.Connections", most, "%d HTTP connections are open on this node", open).Retry(time.Second)
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.stopping {
+		return entity.Errorf(entity.NotExecuted, "the node is stopping: retry with the same key, at another node").Retry(time.Second)
+	}
+	a.calls.Add(1)
+	return nil
+}
+
+// Drain refuses new calls and waits for those in progress. When ctx ends first it calls
+// breakOff, which must close the servers. It returns when no call runs any more.
+func (a *API) Drain(ctx context.Context, breakOff func()) {
+	a.mu.Lock()
+	a.stopping = true
+	a.mu.Unlock()
+	defer context.AfterFunc(ctx, breakOff)()
+	a.calls.Wait()
+}

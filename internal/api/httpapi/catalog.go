@@ -1,0 +1,209 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"writ/actors/entity"
+	"writ/internal/api/gateway"
+	"writ/internal/catalogjson"
+	writv1 "writ/proto/writ/v1"
+)
+
+// kindRoute is a GET of /v1/{kind} and a suffix. A kind has no colon in its name, whereas any
+// word behind a slash could be an id.
+type kindRoute struct {
+	name, suffix, summary string
+	parameters            []string
+	serve                 func(*API, http.ResponseWriter, *http.Request, search) error
+}
+
+func kindRoutes() []kindRoute {
+	selection := []string{"prefix", "index", "value", "from", "to", "deleted", "partial", "stale"}
+	return []kindRoute{
+		{"list", "", "List entities, by pages", slices.Concat(selection, []string{"states", "page_size", "page_token"}), (*API).list},
+		{"count", ":count", "Count entities", selection, (*API).countEntities},
+		{"show", ":show", "Show an entity and what it did lately", []string{"id", "limit", "stale"}, (*API).show},
+		{"watch", ":watch", "Follow changes, as server-sent events", []string{"id", "cursor", "existing"}, (*API).watch},
+	}
+}
+
+// kindParameter is the type of a parameter, and what it means.
+func kindParameter(name string) (typ, text string) {
+	p := map[string][2]string{
+		"prefix":     {"string", "The id begins with this."},
+		"index":      {"string", "An index of the kind."},
+		"value":      {"string", "The value in the index is this one."},
+		"from":       {"string", "The value in the index is at least this."},
+		"to":         {"string", "The value in the index is less than this."},
+		"deleted":    {"boolean", "Deleted entities too."},
+		"partial":    {"boolean", "Answer although the index lacks entities."},
+		"stale":      {"boolean", "Let any replica answer."},
+		"states":     {"boolean", "With the entities' states."},
+		"page_size":  {"integer", "At most so many: 100 unless given, never more than 10,000."},
+		"page_token": {"string", "next_page_token of the page before; the last page has none."},
+		"id":         {"string", "The id of one entity."},
+		"limit":      {"integer", "The length of each list: 20 unless given, never more than 1,000."},
+		"cursor":     {"string", "Go on behind the event with this cursor. The header Last-Event-ID goes before it."},
+		"existing":   {"boolean", "Without a cursor: begin with all that is there."},
+	}[name]
+	return p[0], p[1]
+}
+
+// search is a request whose parameters are checked.
+type search struct {
+	kind string
+	url.Values
+}
+
+func (a *API) ofKind(w http.ResponseWriter, r *http.Request, path string) error {
+	path, _ = url.PathUnescape(path) // the server has checked the escapes
+	kind, _, _ := strings.Cut(path, ":")
+	all := kindRoutes()
+	i := slices.IndexFunc(all, func(rt kindRoute) bool { return kind+rt.suffix == path })
+	if i < 0 {
+		return invalid(http.StatusNotFound, "there is nothing at this path: a kind may be followed by :count, :show or :watch")
+	}
+	if _, err := a.cfg.Registry.Find(kind); err != nil {
+		return &statusError{http.StatusNotFound, err}
+	}
+	values, err := checkedParameters(r.URL.RawQuery, all[i].parameters, checkKindParameter)
+	if err != nil {
+		return err
+	}
+	return all[i].serve(a, w, r, search{kind, values})
+}
+
+func checkKindParameter(name, text string) error {
+	_, noFlag := strconv.ParseBool(text)
+	_, noNumber := strconv.ParseUint(text, 10, 32)
+	switch typ, _ := kindParameter(name); {
+	case typ == "boolean" && noFlag != nil:
+		return errors.New("write true or false")
+	case typ == "integer" && noNumber != nil:
+		return errors.New("write a whole number")
+	case !utf8.ValidString(text):
+		return errors.New("it is not UTF-8")
+	case name == "id" && text == "":
+		return errors.New("it is empty")
+	}
+	return nil
+}
+
+func (s search) flag(name string) bool {
+	set, _ := strconv.ParseBool(s.Get(name))
+	return set
+}
+
+func (s search) number(name string) uint32 {
+	n, _ := strconv.ParseUint(s.Get(name), 10, 32)
+	return uint32(n)
+}
+
+func (s search) consistency() writv1.Consistency {
+	if s.flag("stale") {
+		return writv1.Consistency_STALE
+	}
+	return writv1.Consistency_LINEARIZABLE
+}
+
+func (s search) selection() *writv1.Selection {
+	sel := &writv1.Selection{
+		Kind: s.kind, Prefix: s.Get("prefix"), Index: s.Get("index"), From: s.Get("from"), To: s.Get("to"), Deleted: s.flag("deleted"), Partial: s.flag("partial"),
+	}
+	if s.Has("value") {
+		sel.Value = new(s.Get("value"))
+	}
+	return sel
+}
+
+func entitiesJSON(list []*writv1.Entity) []catalogjson.Entity {
+	entities := make([]catalogjson.Entity, len(list))
+	for i, e := range list {
+		entities[i] = catalogjson.Entity{ID: e.GetId(), Version: e.GetVersion(), Deleted: e.GetDeleted(), IndexValue: e.GetIndexValue(), State: messageJSON(e.GetState())}
+	}
+	return entities
+}
+
+func (a *API) list(w http.ResponseWriter, r *http.Request, s search) error {
+	res, err := a.cfg.Catalog.List(r.Context(), &writv1.ListRequest{
+		Selection: s.selection(), Consistency: s.consistency(), States: s.flag("states"), PageSize: s.number("page_size"), PageToken: s.Get("page_token"),
+	})
+	return found(w, r, err, catalogjson.Page{
+		Entities: entitiesJSON(res.GetEntities()), Next: res.GetNextPageToken(), Age: res.GetAge().AsDuration().Seconds(), Unindexed: res.GetUnindexed(),
+	})
+}
+
+func (a *API) countEntities(w http.ResponseWriter, r *http.Request, s search) error {
+	res, err := a.cfg.Catalog.Count(r.Context(), &writv1.CountRequest{Selection: s.selection(), Consistency: s.consistency()})
+	return found(w, r, err, catalogjson.Count{Count: res.GetCount(), Age: res.GetAge().AsDuration().Seconds(), Unindexed: res.GetUnindexed()})
+}
+
+func (a *API) show(w http.ResponseWriter, r *http.Request, s search) error {
+	res, err := a.cfg.Catalog.Show(r.Context(), &writv1.ShowRequest{
+		Entity: &writv1.EntityRef{Kind: s.kind, Id: s.Get("id")}, Consistency: s.consistency(), Limit: s.number("limit"),
+	})
+	return found(w, r, err, catalogjson.HistoryOf(res, messageJSON(res.GetEntity().GetState())))
+}
+
+func found(w http.ResponseWriter, r *http.Request, err error, answer any) error {
+	switch {
+	case err == nil:
+		write(w, http.StatusOK, answer)
+	case r.Context().Err() != nil:
+		return entity.Errorf(entity.NotExecuted, "no answer came within %v: retry, or ask for less", callTimeout)
+	}
+	return gateway.FromStatus(r.Context(), err, true)
+}
+
+const eventStream = "text/event-stream"
+
+// watch sends each batch as an event whose id is its cursor, so that a browser goes on by itself.
+func (a *API) watch(w http.ResponseWriter, r *http.Request, s search) error {
+	// A stream outlasts callTimeout. After that, the next write finds out that its client has left.
+	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
+	defer cancel()
+	defer context.AfterFunc(r.Context(), func() {
+		if errors.Is(r.Context().Err(), context.Canceled) {
+			cancel()
+		}
+	})()
+	control, begun := http.NewResponseController(w), false
+	event := func(head string, data any) error {
+		if !begun {
+			_ = control.SetReadDeadline(time.Time{})
+			w.Header().Set("Content-Type", eventStream)
+			w.Header().Set("Cache-Control", "no-store")
+			w.Header().Set("X-Content-Type-Options", "nosniff")
+			w.Header().Set("X-Accel-Buffering", "no") // else nginx holds events back
+			begun = true
+		}
+		_ = control.SetWriteDeadline(time.Now().Add(callTimeout))
+		text, err := json.Marshal(data)
+		if err == nil {
+			_, err = fmt.Fprintf(w, "%s\ndata: %s\n\n", head, text)
+		}
+		return cmp.Or(err, control.Flush())
+	}
+	req := &writv1.WatchRequest{Kind: s.kind, Id: s.Get("id"), Cursor: cmp.Or(r.Header.Get("Last-Event-ID"), s.Get("cursor")), Existing: s.flag("existing")}
+	err := a.cfg.Catalog.Changes(ctx, req, func(batch *writv1.WatchResponse) error {
+		return event("id: "+batch.GetCursor(), catalogjson.Changes{Entities: entitiesJSON(batch.GetEntities()), Cursor: batch.GetCursor(), CaughtUp: batch.GetCaughtUp()})
+	})
+	if !begun {
+		return err
+	}
+	if e, ok := errors.AsType[*entity.Error](err); ok {
+		_ = event("event: end", object{"reason": e.Reason, "detail": e.Message}) // the client may be gone
+	}
+	return nil
+}

@@ -1,0 +1,207 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"writ/actors/entity"
+	"writ/internal/api/gateway"
+	"writ/internal/commandjson"
+	writv1 "writ/proto/writ/v1"
+)
+
+// route is one call of the API. Requests and the description are served from the same table.
+type route struct {
+	name, summary string
+	// path follows /v1/{kind}/{id}; * stands for the name of a command or query.
+	method, path string
+	parameters   []string
+	// keyed: the name is a command's. body: the request holds that message.
+	keyed, body bool
+	serve       func(*API, http.ResponseWriter, *http.Request, *call) error
+}
+
+func routes() []route {
+	read, issued := []string{"min_version", "stale"}, []string{"issued_at"}
+	return []route{
+		{"read", "Read the state", http.MethodGet, "", read, false, false, (*API).read},
+		{"query", "Ask a query", http.MethodPost, "/*/query", read, false, true, (*API).read},
+		{"submit", "Send a command, once for each key", http.MethodPost, "/*", []string{"issued_at", "if_version", "no_wait"}, true, true, (*API).submit},
+		{"outcome", "Ask what became of a key", http.MethodGet, "/*/outcome", issued, true, false, (*API).outcome},
+		{"cancel", "Make sure that a key is never executed", http.MethodPost, "/*/cancel", issued, true, false, (*API).cancel},
+	}
+}
+
+// messages are the names that may stand in the path, and their handlers.
+func (rt route) messages(def *entity.Definition) (names []string, find func(string) *entity.Handler) {
+	if rt.keyed {
+		return def.Commands(), def.Command
+	}
+	return def.Queries(), def.Query
+}
+
+// call is a request that is checked, but for its body.
+type call struct {
+	options
+	caller  gateway.Identity
+	key     string
+	entity  *writv1.EntityRef
+	handler *entity.Handler // nil for a read of the state
+}
+
+const paths = "commands go to POST /v1/{kind}/{id}/{command}, reads to GET /v1/{kind}/{id}, with a / in an id written as %2F; GET /v1/openapi.json lists all calls"
+
+// client serves a request whose path, behind /v1/, is still escaped.
+func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error {
+	if err := a.cfg.Browsers.admit(w, r); err != nil {
+		return err
+	}
+	if r.Method == http.MethodOptions { // a browser asks first, without the token
+		w.WriteHeader(http.StatusNoContent)
+		return nil
+	}
+	ctx, id, err := a.cfg.Service.Authenticate(r.Context(), r.Header.Values)
+	if err != nil {
+		w.Header().Set("WWW-Authenticate", "Bearer")
+		return err
+	}
+	if path == "openapi.json" && r.Method == http.MethodGet {
+		write(w, http.StatusOK, a.describe())
+		return nil
+	}
+	if r.Method == http.MethodGet && path != "" && !strings.Contains(path, "/") {
+		return a.ofKind(w, r.WithContext(ctx), path)
+	}
+	rt, parts, found := findRoute(path)
+	if !found {
+		return invalid(http.StatusNotFound, "there is nothing at this path: %s", paths)
+	}
+	if r.Method != rt.method {
+		w.Header().Set("Allow", rt.method)
+		return invalid(http.StatusMethodNotAllowed, "this path takes %s: %s", rt.method, paths)
+	}
+	c, err := a.check(r, rt, parts)
+	if err != nil {
+		return err
+	}
+	c.caller = id
+	return rt.serve(a, w, r.WithContext(ctx), c)
+}
+
+// findRoute gives the route of a path and its parts: kind, id and what follows.
+func findRoute(path string) (route, []string, bool) {
+	parts, shape := strings.Split(path, "/"), ""
+	for i, part := range parts {
+		parts[i], _ = url.PathUnescape(part) // the server has checked the escapes
+	}
+	if len(parts) > 2 {
+		shape = strings.Join(append([]string{"/*"}, parts[3:]...), "/")
+	}
+	all := routes()
+	i := slices.IndexFunc(all, func(rt route) bool { return rt.path == shape })
+	if len(parts) < 2 || i < 0 {
+		return route{}, nil, false
+	}
+	return all[i], parts, true
+}
+
+func (a *API) check(r *http.Request, rt route, parts []string) (*call, error) {
+	c := &call{entity: &writv1.EntityRef{Kind: parts[0], Id: parts[1]}}
+	def, err := a.cfg.Registry.Find(parts[0])
+	if err != nil {
+		return nil, &statusError{http.StatusNotFound, err}
+	}
+	if r.Header.Get("If-Match") != "" { // to ignore it would execute what was meant as conditional
+		return nil, entity.Errorf(entity.Invalid, "If-Match is not used here: give the parameter if_version")
+	}
+	if c.options, err = optionsOf(r.URL.RawQuery, rt.parameters); err != nil || len(parts) == 2 {
+		return c, err
+	}
+	names, find := rt.messages(def)
+	name, err := commandjson.FullName(parts[2], names)
+	if err != nil {
+		return nil, invalid(http.StatusNotFound, "%v", err)
+	}
+	if c.handler = find(name); rt.keyed {
+		c.key, err = keyOf(r.Header, c.handler.AtLeastOnce)
+	}
+	return c, err
+}
+
+func (a *API) submit(w http.ResponseWriter, r *http.Request, c *call) error {
+	if err := c.caller.Allow(gateway.Write, c.entity.GetKind()); err != nil {
+		return err
+	}
+	command, err := a.message(r, c.handler)
+	if err != nil {
+		return err
+	}
+	res, err := a.cfg.Service.SubmitAs(r.Context(), c.caller.Tenant, &writv1.SubmitRequest{
+		Entity: c.entity, IdempotencyKey: c.key, Command: command, IssuedAt: c.issuedAt, IfVersion: c.ifVersion, NoWait: c.noWait,
+	})
+	if err != nil {
+		return err
+	}
+	if res.GetReplayed() {
+		w.Header().Set(replayedHeader, "true")
+	}
+	if rejection := gateway.RejectionOf(res); rejection != nil {
+		writeProblem(w, rejectionStatus(rejection.Code), outcomeOf(res))
+		return nil
+	}
+	write(w, http.StatusOK, outcomeOf(res))
+	return nil
+}
+
+func (a *API) read(w http.ResponseWriter, r *http.Request, c *call) (err error) {
+	req, field := &writv1.ReadRequest{Entity: c.entity, MinVersion: c.minVersion}, "state"
+	if c.stale {
+		req.Consistency = writv1.Consistency_STALE
+	}
+	if c.handler != nil {
+		if req.Query, err = a.message(r, c.handler); err != nil {
+			return err
+		}
+		field = "reply"
+	}
+	res, err := a.cfg.Service.Read(r.Context(), req)
+	if err != nil {
+		return gateway.FromStatus(r.Context(), err, true)
+	}
+	answer := object{field: messageJSON(res.GetState()), "version": res.GetVersion()}
+	if c.stale {
+		answer["log_index"], answer["age_seconds"] = res.GetLogIndex(), res.GetAge().AsDuration().Seconds()
+	}
+	write(w, http.StatusOK, answer)
+	return nil
+}
+
+func (a *API) outcome(w http.ResponseWriter, r *http.Request, c *call) error {
+	return c.ask(r.Context(), w, a.cfg.Service.Outcome)
+}
+
+func (a *API) cancel(w http.ResponseWriter, r *http.Request, c *call) error {
+	return c.ask(r.Context(), w, a.cfg.Service.Cancel)
+}
+
+func (c *call) ask(ctx context.Context, w http.ResponseWriter, ask func(context.Context, *writv1.OutcomeRequest) (*writv1.OutcomeResponse, error)) error {
+	res, err := ask(ctx, &writv1.OutcomeRequest{
+		Entity: c.entity, IdempotencyKey: c.key, CommandType: string(c.handler.Type.Descriptor().FullName()), IssuedAt: c.issuedAt,
+	})
+	if err != nil {
+		return gateway.FromStatus(ctx, err, true)
+	}
+	answer := outcome{Executed: "unknown"} // a command with the key may still be on its way
+	switch {
+	case res.GetState() == writv1.OutcomeResponse_CANCELLED:
+		answer.Executed = "no"
+	case res.GetOutcome() != nil:
+		answer = outcomeOf(res.GetOutcome())
+	}
+	answer.State = res.GetState().String()
+	write(w, http.StatusOK, answer)
+	return nil
+}

@@ -1,0 +1,245 @@
+package mux
+
+import (
+	"context"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	writv1 "writ/proto/writ/v1"
+)
+
+// stream is one gRPC stream with a reader and a writer. Callers never touch the
+// connection, so a node that does not read keeps none of them beyond its deadline; and
+// the reader never waits for a caller.
+type stream[Req proto.Message, Resp Response] struct {
+	cfg  *Config[Req, Resp]
+	wire grpc.ClientStream
+	tags atomic.Uint64
+	room atomic.Int64 // bytes that may still be sent
+
+	mu   sync.Mutex
+	work sync.Cond // wakes the writer
+	// waiting are the calls that somebody waits for, at most window. Whoever takes a
+	// call out decides its result.
+	waiting map[uint64]*call[Resp]
+	window  int
+	// queue[head:] is what the writer has yet to send.
+	queue []*call[Resp]
+	head  int
+	// retired: no call is added, and the stream ends once none waits.
+	retired bool
+	// finish ends the stream, whatever the other side does.
+	finish func()
+}
+
+// call is a message on its way. Its fields are guarded by stream.mu until done is closed.
+type call[Resp any] struct {
+	// message is nil once the writer has taken it, or it was withdrawn.
+	message any
+	// sendStatus becomes Sent before the first byte is written, and never after a withdrawal.
+	sendStatus SendStatus
+	resp       Resp
+	err        error
+	done       chan struct{}
+}
+
+func newStream[Req proto.Message, Resp Response](cfg *Config[Req, Resp]) *stream[Req, Resp] {
+	s := &stream[Req, Resp]{cfg: cfg, waiting: map[uint64]*call[Resp]{}}
+	s.work.L = &s.mu
+	return s
+}
+
+// run is the life of the stream. It reports whether the node has accepted the stream, and
+// it has not ended before its time.
+func (s *stream[Req, Resp]) run(accepted func()) (orderly bool) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	defer cancel()
+	s.finish = sync.OnceFunc(func() { time.AfterFunc(linger, cancel) })
+	defer time.AfterFunc(lifetime, s.retire).Stop()
+	if !s.greet(ctx) {
+		return false
+	}
+	writer.Go(s.write)
+	accepted()
+	for {
+		resp := s.cfg.New()
+		if err := s.wire.RecvMsg(resp); err != nil {
+			return s.fail(err)
+		}
+		if notice := resp.GetNotice(); notice != nil {
+			s.note(notice)
+			continue
+		}
+		s.mu.Lock()
+		s.settle(resp.GetTag(), resp, nil)
+		s.mu.Unlock()
+	}
+}
+
+// greet opens the stream. A node that shares none answers hello as a malformed command.
+func (s *stream[Req, Resp]) greet(ctx context.Context) bool {
+	var err error
+	if s.wire, err = s.cfg.Open(ctx); err != nil {
+		return false
+	}
+	resp := s.cfg.New()
+	if s.wire.SendMsg(s.control(0, &writv1.StreamControl{Hello: true})) != nil || s.wire.RecvMsg(resp) != nil {
+		return false
+	}
+	s.room.Store(math.MaxInt64)
+	// Proxies add these headers, and a node sends none of them.
+	if header, _ := s.wire.Header(); len(header["server"])+len(header["date"])+len(header["via"]) > 0 {
+		s.room.Store(proxyBytes)
+	}
+	s.note(resp.GetNotice())
+	s.window = int(resp.GetNotice().GetWindow())
+	return s.window > 0
+}
+
+func (s *stream[Req, Resp]) control(tag uint64, control *writv1.StreamControl) proto.Message {
+	var none Req
+	return s.cfg.Wrap(none, tag, control)
+}
+
+func (s *stream[Req, Resp]) note(notice *writv1.StreamNotice) {
+	if notice.GetClosing() {
+		s.retire()
+	}
+	if notice.GetRoutes() != nil && s.cfg.Routes != nil {
+		s.cfg.Routes(notice.GetRoutes())
+	}
+}
+
+func (s *stream[Req, Resp]) call(ctx context.Context, req Req) (none Resp, _ SendStatus, _ error) {
+	tag, control := s.tags.Add(1), &writv1.StreamControl{}
+	if deadline, ok := ctx.Deadline(); ok {
+		if control.TimeoutNanos = int64(time.Until(deadline)); control.TimeoutNanos <= 0 {
+			return none, Declined, nil
+		}
+	}
+	// Encoded here: in the writer, a request that cannot be encoded would end the stream.
+	message := new(grpc.PreparedMsg)
+	c := &call[Resp]{message: message, done: make(chan struct{})}
+	if message.Encode(s.wire, s.cfg.Wrap(req, tag, control)) != nil || !s.add(tag, c) {
+		return none, Declined, nil
+	}
+	select {
+	case <-c.done:
+	case <-ctx.Done():
+		s.abandon(tag, status.FromContextError(ctx.Err()).Err())
+	}
+	if c.sendStatus == Declined {
+		return none, Declined, nil
+	}
+	return c.resp, Sent, c.err
+}
+
+func (s *stream[Req, Resp]) add(tag uint64, c *call[Resp]) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.retired || len(s.waiting) >= s.window {
+		return false
+	}
+	s.waiting[tag] = c
+	s.enqueue(c)
+	return true
+}
+
+// abandon ends a call, unless it has its result, and tells the node if that may have it.
+func (s *stream[Req, Resp]) abandon(tag uint64, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c := s.waiting[tag]; c != nil && c.sendStatus == Sent {
+		s.enqueue(&call[Resp]{message: s.control(tag, &writv1.StreamControl{Abandon: true})})
+	}
+	var none Resp
+	s.settle(tag, none, err)
+}
+
+// enqueue needs s.mu.
+func (s *stream[Req, Resp]) enqueue(c *call[Resp]) {
+	s.queue = append(s.queue, c)
+	s.work.Signal()
+}
+
+// settle gives a call its result, and withdraws it if it is not sent yet. It needs s.mu.
+func (s *stream[Req, Resp]) settle(tag uint64, resp Resp, err error) {
+	if c := s.waiting[tag]; c != nil {
+		delete(s.waiting, tag)
+		c.message, c.resp, c.err = nil, resp, err
+		close(c.done)
+		s.endIfDrained()
+	}
+}
+
+func (s *stream[Req, Resp]) retire() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.retired = true
+	s.endIfDrained()
+}
+
+func (s *stream[Req, Resp]) drained() bool { return s.retired && len(s.waiting) == 0 }
+
+func (s *stream[Req, Resp]) endIfDrained() {
+	if s.drained() {
+		s.work.Signal()
+		s.finish()
+	}
+}
+
+// fail ends all calls. The stream's own status is about none of them: passed on, it could
+// say "not executed" of a command that was.
+func (s *stream[Req, Resp]) fail(cause error) (orderly bool) {
+	err := status.Error(codes.Unavailable, "the stream ended before the answer: "+status.Convert(cause).Message())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	orderly = s.drained()
+	s.retired = true
+	var none Resp
+	for tag := range s.waiting {
+		s.settle(tag, none, err)
+	}
+	s.work.Signal()
+	return orderly
+}
+
+func (s *stream[Req, Resp]) write() {
+	for message := s.take(); message != nil; message = s.take() {
+		if s.wire.SendMsg(message) != nil {
+			return // the reader learns why
+		}
+	}
+	_ = s.wire.CloseSend() // never fails
+}
+
+// take waits for the next message; nil: there will be none.
+func (s *stream[Req, Resp]) take() (message any) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for {
+		for s.head < len(s.queue) {
+			c := s.queue[s.head]
+			s.queue[s.head] = nil
+			s.head++
+			if c.message != nil {
+				message, c.message, c.sendStatus = c.message, nil, Sent
+				return message
+			}
+		}
+		s.queue, s.head = s.queue[:0], 0
+		if s.drained() {
+			return nil
+		}
+		s.work.Wait()
+	}
+}

@@ -1,0 +1,248 @@
+package query
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/format"
+	"writ/persistence"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+const (
+	lookEvery  = time.Minute
+	buildAgain = time.Second
+	// keepRemoved is how long a leader keeps an index that its program lacks: during a
+	// deployment it is the program that is out of date.
+	keepRemoved = 10 * time.Minute
+	// sampleSize is how many entities of a kind a new leader tries its functions on.
+	sampleSize = 32
+	// What it costs to run the functions on an entity, and to store their values.
+	indexCost   = 2 * time.Microsecond
+	reindexCost = 20 * time.Microsecond
+)
+
+// Poke tells Run that there may be work: a new leadership, or a new format.
+func (c *Service) Poke() {
+	select {
+	case c.poked <- struct{}{}:
+	default:
+	}
+}
+
+// Run brings the indexes of the shards led here in line with the program, until the context
+// ends. It keeps no progress: the census tells every leader what is left to do.
+func (c *Service) Run(ctx context.Context) {
+	builders := map[uint32]*builder{}
+	for ctx.Err() == nil {
+		next := lookEvery
+		for shard := range c.cfg.Shards() {
+			r := c.cfg.Replica(shard)
+			if r.Leadership == nil || c.cfg.Format() < format.Catalog {
+				delete(builders, shard)
+				continue
+			}
+			if b := builders[shard]; b == nil || b.Leadership != r.Leadership {
+				builders[shard] = &builder{Service: c, Replica: r, shard: shard, began: time.Now()}
+			}
+			if err := builders[shard].build(ctx); err != nil {
+				c.cfg.Logger.Debug("indexing is put off", slog.Uint64("shard", uint64(shard)), slog.Any("error", err))
+				next = buildAgain
+			}
+		}
+		select {
+		case <-c.poked:
+		case <-time.After(next):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// builder tends the indexes of one shard under one leadership.
+type builder struct {
+	*Service
+	Replica
+	shard uint32
+	began time.Time
+	// changed are the kinds whose functions give other values than are stored.
+	changed map[string]bool
+	// tried: this program has had its go at those, and at what has failed before.
+	tried bool
+}
+
+// arrears compares a census with the indexes that a kind has now.
+func arrears(def *entity.Definition, n persistence.IndexStats) (missing, failed, removed bool) {
+	others := len(n.Indexed) + len(n.Failed)
+	for _, name := range def.Indexes() {
+		revision, _ := def.IndexRevision(name)
+		i := persistence.Index{Name: name, Revision: revision}
+		missing = missing || n.Indexed[i]+n.Failed[i] < n.Live
+		failed = failed || n.Failed[i] > 0
+		others -= int(min(n.Indexed[i], 1) + min(n.Failed[i], 1))
+	}
+	return missing, failed, others > 0
+}
+
+func (b *builder) build(ctx context.Context) (err error) {
+	if b.changed == nil {
+		if b.changed, err = b.sample(); err != nil {
+			return err
+		}
+	}
+	for n := range b.Store.AllIndexStats {
+		def := b.cfg.Registry.Kind(n.Kind)
+		if def == nil {
+			continue
+		}
+		missing, failed, removed := arrears(def, n)
+		if missing || !b.tried && (failed || b.changed[n.Kind]) || removed && time.Since(b.began) >= keepRemoved {
+			if err := b.pass(ctx, def, n.Tenant); err != nil {
+				return err
+			}
+		}
+	}
+	b.tried = true
+	return nil
+}
+
+// sample finds most functions that were changed without a new revision.
+func (b *builder) sample() (map[string]bool, error) {
+	changed, sampled := map[string]bool{}, map[string]int64{}
+	for n := range b.Store.AllIndexStats {
+		def := b.cfg.Registry.Kind(n.Kind)
+		if def == nil || len(n.Indexed) == 0 || changed[n.Kind] || sampled[n.Kind] >= sampleSize {
+			continue
+		}
+		if missing, failed, removed := arrears(def, n); missing || failed || removed {
+			continue
+		}
+		sampled[n.Kind] += n.Live
+		w := walk{def: def, tenant: n.Tenant}
+		records, err := w.next(b.Store, sampleSize)
+		if err != nil {
+			return nil, err
+		}
+		if changed[n.Kind] = len(records) > 0; changed[n.Kind] {
+			b.cfg.Logger.Warn("an index function gives other values than before, and queries may miss entities: give it a new entity.Revision",
+				slog.Uint64("shard", uint64(b.shard)), slog.String("kind", n.Kind))
+		}
+	}
+	return changed, nil
+}
+
+// pass goes through the entities of one kind and tenant.
+func (b *builder) pass(ctx context.Context, def *entity.Definition, tenant string) error {
+	if err := b.numbered(ctx); err != nil {
+		return err
+	}
+	w, written := walk{def: def, tenant: tenant}, 0
+	for more := true; more; more = w.step.More {
+		records, err := w.next(b.Store, maxPage)
+		if err == nil {
+			err = b.propose(ctx, records)
+		}
+		if err == nil {
+			err = b.building.Throttle(ctx, time.Duration(w.step.Looked)*indexCost+time.Duration(len(records))*reindexCost)
+		}
+		if err != nil {
+			return err
+		}
+		written += len(records)
+	}
+	log := b.cfg.Logger.With(slog.Uint64("shard", uint64(b.shard)), slog.String("tenant", tenant), slog.String("kind", def.Name()))
+	log.Info("indexed", slog.Int("entities", written))
+	if w.failed > 0 {
+		log.Error("an index lacks entities", slog.Int("entities", w.failed), slog.Any("first", w.failures))
+	}
+	return nil
+}
+
+// propose writes records. One that a command has overtaken is refused, and not needed: the
+// command brings values of its own.
+func (b *builder) propose(ctx context.Context, records []*recordv1.Record) error {
+	if b.cfg.Admit != nil {
+		if err := b.cfg.Admit(b.shard); err != nil {
+			return err
+		}
+	}
+	verdicts := make(chan error, len(records))
+	for _, rec := range records {
+		b.Leadership.Propose(rec, func(err error) { verdicts <- err })
+	}
+	for range records {
+		select {
+		case err := <-verdicts:
+			if err != nil && persistence.Refused(err) != "version" {
+				return err
+			}
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// walk runs a kind's index functions on one entity after the other.
+type walk struct {
+	def    *entity.Definition
+	tenant string
+	step   persistence.Step
+	// failures are the first few of those that have failed, by id.
+	failures []string
+	failed   int
+}
+
+// next makes records for those of the next entities whose stored values are not the right ones.
+func (w *walk) next(store *persistence.Store, most int) (records []*recordv1.Record, err error) {
+	p := partialResult{most: most, maxBytes: 1 << 20, states: true}
+	var stored []persistence.Selected
+	w.step, err = store.Select(persistence.Selection{Tenant: w.tenant, Kind: w.def.Name()}, w.step.Last, func(e persistence.Selected) bool {
+		stored = append(stored, persistence.Selected{Changed: e.Changed, Indexed: bytes.Clone(e.Indexed)})
+		return p.take(e)
+	})
+	for i, e := range p.entities {
+		state, unread := stateOf(w.def, e)
+		indexed, failure := w.def.Indexed(state)
+		if unread != nil {
+			indexed, failure = keepStored(w.def, stored[i].Indexed, unread)
+		}
+		if failure != nil {
+			if w.failed++; w.failed <= 10 {
+				w.failures = append(w.failures, e.GetId()+": "+failure.Error())
+			}
+		}
+		if !bytes.Equal(indexed, stored[i].Indexed) {
+			records = append(records, &recordv1.Record{Body: &recordv1.Record_Reindex{Reindex: &recordv1.Reindex{
+				Entity: &recordv1.Ref{Tenant: w.tenant, Kind: w.def.Name(), Id: e.GetId()}, Changed: stored[i].Changed, Indexed: indexed,
+			}}})
+		}
+	}
+	return records, err
+}
+
+// keepStored gives the index values of a state that this program cannot read. A newer one may
+// have written it, with values that are right: to call these failed would end all queries in
+// the middle of a deployment. The failure is unread if an index has no value.
+func keepStored(def *entity.Definition, stored []byte, unread error) (indexed []byte, failure error) {
+	var had, kept recordv1.Indexed
+	_ = proto.Unmarshal(stored, &had) // the store has checked it
+	for _, name := range def.Indexes() {
+		revision, _ := def.IndexRevision(name)
+		v := &recordv1.IndexValue{Name: name, Revision: revision, Failed: true}
+		if i := slices.IndexFunc(had.GetValues(), func(h *recordv1.IndexValue) bool { return h.GetName() == name && h.GetRevision() == revision }); i >= 0 {
+			v = had.GetValues()[i]
+		}
+		if kept.Values = append(kept.Values, v); v.GetFailed() {
+			failure = unread
+		}
+	}
+	indexed, err := proto.Marshal(&kept)
+	return indexed, cmp.Or(err, failure)
+}

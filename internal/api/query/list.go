@@ -1,0 +1,183 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"writ/actors/entity"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+const (
+	pageDefault = 100
+	maxPage     = 10_000
+	// maxId is what a store could hold, whatever the limits say.
+	maxId = 32 << 10
+)
+
+// List returns one page.
+func (c *Service) List(ctx context.Context, tenant string, req *writv1.ListRequest) (*writv1.ListResponse, error) {
+	shards, err := c.shards()
+	if err != nil {
+		return nil, err
+	}
+	sel, size := req.GetSelection(), min(cmp.Or(req.GetPageSize(), pageDefault), maxPage)
+	// Hashes spread entities evenly: with three deviations to spare, few pages come out short.
+	mean := float64(size) / float64(shards)
+	list := &nodev1.SearchList{
+		Selection: sel, After: &nodev1.ListPlace{}, States: req.GetStates(),
+		Limit: min(size, uint32(mean+3*math.Sqrt(mean))+3), Bytes: uint32(c.bytes) / shards,
+	}
+	scope := scopeOf("list", tenant, sel.GetKind(), sel.GetPrefix(), sel.GetIndex(), sel.GetValue(), sel.GetFrom(), sel.GetTo())
+	if token := req.GetPageToken(); token != "" && !scope.read(token, list.GetAfter()) {
+		return nil, entity.Errorf(entity.Invalid, "the page token is damaged or of another list: give it whole, with the same selection")
+	}
+	parts, all, err := c.gather(ctx, tenant, shards, req.GetConsistency(), list)
+	if err != nil {
+		return nil, err
+	}
+	entities, last := merge(parts, int(size), c.bytes)
+	res := &writv1.ListResponse{Entities: entities, Age: all.GetAge(), Unindexed: all.GetUnindexed()}
+	if last != nil {
+		res.NextPageToken, err = scope.token(last)
+	}
+	return res, err
+}
+
+// Count tells how many entities a selection has.
+func (c *Service) Count(ctx context.Context, tenant string, req *writv1.CountRequest) (*writv1.CountResponse, error) {
+	shards, err := c.shards()
+	if err != nil {
+		return nil, err
+	}
+	_, all, err := c.gather(ctx, tenant, shards, req.GetConsistency(), &nodev1.SearchList{Selection: req.GetSelection()})
+	return all, err
+}
+
+// gather asks all shards, and adds up what they say.
+func (c *Service) gather(ctx context.Context, tenant string, shards uint32, consistency writv1.Consistency, list *nodev1.SearchList) (
+	parts []*nodev1.SearchResponse, all *writv1.CountResponse, err error,
+) {
+	if list.Revision, err = c.checkSelection(list.GetSelection()); err != nil {
+		return nil, nil, err
+	}
+	if list.Selection = proto.CloneOf(list.GetSelection()); list.Selection.Value != nil {
+		list.Selection.Value = new(entity.IndexValue(list.GetSelection().GetValue()))
+	}
+	parts = make([]*nodev1.SearchResponse, shards)
+	if err := together(ctx, shards, func(ctx context.Context, shard uint32) (err error) {
+		parts[shard], err = c.part(ctx, &nodev1.SearchRequest{
+			Shard: shard, Tenant: tenant, Leader: consistency != writv1.Consistency_STALE, Call: &nodev1.SearchRequest_List{List: proto.CloneOf(list)},
+		})
+		return err
+	}); err != nil {
+		return nil, nil, err
+	}
+	var failed uint64
+	var age int64
+	all = &writv1.CountResponse{}
+	for _, p := range parts {
+		all.Count += p.GetCount()
+		all.Unindexed += p.GetUnindexed()
+		failed, age = failed+p.GetFailed(), max(age, p.GetAgeNanos())
+	}
+	if all.GetUnindexed() > 0 && !list.GetSelection().GetPartial() {
+		return nil, nil, incomplete(list.GetSelection(), all.GetUnindexed(), failed)
+	}
+	all.Age = durationpb.New(time.Duration(age))
+	return parts, all, nil
+}
+
+// part is one shard's answer. For a count it takes as many pieces as there are.
+func (c *Service) part(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
+	var before *nodev1.SearchResponse
+	for {
+		res, err := c.ask(ctx, req)
+		if err != nil {
+			return nil, err
+		}
+		res.Count += before.GetCount()
+		res.Unindexed, res.AgeNanos = max(res.GetUnindexed(), before.GetUnindexed()), max(res.GetAgeNanos(), before.GetAgeNanos())
+		if req.GetList().GetLimit() > 0 || res.GetLast() == nil {
+			return res, nil
+		}
+		before, req.GetList().After = res, res.GetLast()
+	}
+}
+
+func incomplete(sel *writv1.Selection, unindexed, failed uint64) error {
+	e := entity.Errorf(entity.NotExecuted, "index %q of kind %q is being built and still lacks %d entities: see that all nodes declare it and retry, or ask for a partial answer",
+		sel.GetIndex(), sel.GetKind(), unindexed).Retry(250 * time.Millisecond)
+	if failed > 0 {
+		e = entity.Errorf(entity.HandlerPanic, "the function of index %q of kind %q has failed for %d entities, see the nodes' logs: mend it, or ask for a partial answer",
+			sel.GetIndex(), sel.GetKind(), failed)
+	}
+	return e.With("unindexed", strconv.FormatUint(unindexed, 10))
+}
+
+// checkSelection refuses what would look like an answer and be none. It gives the index's revision.
+func (c *Service) checkSelection(sel *writv1.Selection) (uint32, error) {
+	def, err := c.cfg.Registry.Find(sel.GetKind())
+	if err != nil {
+		return 0, err
+	}
+	var wrong string
+	switch exact, ranged := sel.Value != nil, sel.GetFrom() != "" || sel.GetTo() != ""; {
+	case len(sel.GetPrefix()) > maxId:
+		wrong = "the prefix is longer than any id"
+	case sel.GetIndex() == "" && (exact || ranged):
+		wrong = "value, from and to are for an index: name one"
+	case sel.GetIndex() == "":
+		return 0, nil
+	case exact && ranged:
+		wrong = "give either a value, or from and to"
+	case exact && sel.GetValue() == "":
+		wrong = "the value is empty, and an index leaves such entities out: give one, or ask for any value"
+	case sel.GetDeleted():
+		wrong = "deleted entities are in no index: list them without one"
+	case max(len(sel.GetFrom()), len(sel.GetTo())) > entity.IndexOrderBytes:
+		wrong = "from and to have at most " + strconv.Itoa(entity.IndexOrderBytes) + " bytes"
+	case sel.GetTo() != "" && sel.GetFrom() > sel.GetTo():
+		wrong = "from lies behind to: values are compared as text, so write numbers with leading zeros"
+	default:
+		return def.IndexRevision(sel.GetIndex())
+	}
+	return 0, entity.Errorf(entity.Invalid, "%s", wrong)
+}
+
+// merge makes a page of the shards' parts. It ends where the first shard that has more has
+// stopped: behind that place, entities of this shard would be missing.
+func merge(parts []*nodev1.SearchResponse, size, bytes int) (page []*writv1.Entity, last *nodev1.ListPlace) {
+	for _, p := range parts {
+		page = append(page, p.GetEntities()...)
+		if p.GetLast() != nil && (last == nil || placeOf(p.GetLast()).Compare(placeOf(last)) < 0) {
+			last = p.GetLast()
+		}
+	}
+	at := func(e *writv1.Entity) persistence.Place {
+		return persistence.Place{Value: e.GetIndexValue(), ID: e.GetId()}
+	}
+	slices.SortFunc(page, func(a, b *writv1.Entity) int { return at(a).Compare(at(b)) })
+	for i, e := range page {
+		if last != nil && at(e).Compare(placeOf(last)) > 0 {
+			return page[:i], last
+		}
+		if bytes -= sizeOf(e); i == size || i > 0 && bytes < 0 {
+			return page[:i], &nodev1.ListPlace{Value: page[i-1].GetIndexValue(), Id: page[i-1].GetId()}
+		}
+	}
+	return page, last
+}
+
+func placeOf(p *nodev1.ListPlace) persistence.Place {
+	return persistence.Place{Value: p.GetValue(), ID: p.GetId()}
+}

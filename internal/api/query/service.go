@@ -1,0 +1,136 @@
+package query
+
+import (
+	"context"
+	"log/slog"
+	"runtime"
+	"sync"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/format"
+	"writ/internal/platform/pace"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Leadership is the right to lead a shard.
+type Leadership interface {
+	Propose(rec *recordv1.Record, done func(error))
+	Barrier(done func(error))
+}
+
+// Replica is a node's replica of a shard at one moment.
+type Replica struct {
+	// Store is nil if the node has none that serves.
+	Store *persistence.Store
+	// Leadership is nil unless it leads.
+	Leadership Leadership
+	// Age is the time since it has heard its leader; Adrift, that it knows of none.
+	Age    time.Duration
+	Adrift bool
+}
+
+// Search answers a question to one shard.
+type Search = func(context.Context, *nodev1.SearchRequest) (*nodev1.SearchResponse, error)
+
+// Config holds what a [Service] needs.
+type Config struct {
+	Registry  *entity.Registry
+	ClusterID func() string
+	// Shards is 0 until the cluster has formed.
+	Shards func() uint32
+	// Format is the active one.
+	Format  func() uint32
+	Replica func(shard uint32) Replica
+	// Route carries a question to a node that can answer it. Nil: all shards are here.
+	Route func(ctx context.Context, req *nodev1.SearchRequest, local Search) (*nodev1.SearchResponse, error)
+	// Admit refuses while a shard should not be written to. It may be nil.
+	Admit func(shard uint32) error
+	// Message is the largest message that the node sends, bytes; 0: any.
+	Message int
+	Logger  *slog.Logger
+}
+
+// Service is one node's part. It is safe for concurrent use. Its callers have checked the
+// names in their requests; errors are an *[entity.Error] or the context's.
+type Service struct {
+	cfg Config
+	// bytes bound a page or a batch, unless one entity is larger.
+	bytes             int
+	reading, building *pace.Pacer
+	poked             chan struct{}
+	serving           context.Context //nolint:containedctx // it is what Stop ends
+	stop              context.CancelFunc
+}
+
+// The shares of a busy node's processors that long reads get, and the building of indexes.
+const (
+	readingShare  = 0.01
+	buildingShare = 0.03
+)
+
+// New makes a catalog.
+func New(cfg Config) *Service {
+	c := &Service{cfg: cfg, bytes: 1 << 20, poked: make(chan struct{}, 1)}
+	if cfg.Message > 0 {
+		c.bytes = min(c.bytes, cfg.Message/4)
+	}
+	processors := float64(runtime.GOMAXPROCS(0))
+	c.reading, c.building = pace.New(readingShare*processors, c.applied), pace.New(buildingShare*processors, c.applied)
+	c.serving, c.stop = context.WithCancel(context.Background())
+	return c
+}
+
+// Stop ends all streams and waits, for which a stopping node would wait in vain.
+func (c *Service) Stop() { c.stop() }
+
+func errStopping() error {
+	return entity.Errorf(entity.NotExecuted, "the node is stopping: go on at another one")
+}
+
+// applied counts the changes of all replicas here.
+func (c *Service) applied() (changes uint64) {
+	for shard := range c.cfg.Shards() {
+		if r := c.cfg.Replica(shard); r.Store != nil {
+			changes += r.Store.ChangeNumber()
+		}
+	}
+	return changes
+}
+
+// shards is their number, if the cluster can be asked.
+func (c *Service) shards() (uint32, error) {
+	n := c.cfg.Shards()
+	if n == 0 {
+		return 0, entity.Errorf(entity.NotExecuted, `this node does not know the shards yet: "writ health" says what it waits for`)
+	}
+	if active := c.cfg.Format(); active < format.Catalog {
+		return 0, entity.Errorf(entity.Invalid, `lists and streams of changes need format %d, and the cluster writes format %d: run "writ cluster upgrade" once all nodes have this version`, format.Catalog, active)
+	}
+	return n, nil
+}
+
+func (c *Service) ask(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
+	if req.ClusterId = c.cfg.ClusterID(); c.cfg.Route == nil {
+		return c.Search(ctx, req)
+	}
+	return c.cfg.Route(ctx, req, c.Search)
+}
+
+// together does n things at once, until the first one fails.
+func together(ctx context.Context, n uint32, do func(context.Context, uint32) error) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	var wg sync.WaitGroup
+	for i := range n {
+		wg.Go(func() {
+			if err := do(ctx, i); err != nil {
+				fail(err)
+			}
+		})
+	}
+	wg.Wait()
+	return context.Cause(ctx)
+}

@@ -1,0 +1,205 @@
+package query
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"writ/actors/entity"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	writv1 "writ/proto/writ/v1"
+	"writ/sharding"
+)
+
+const (
+	showDefault = 20
+	maxShow     = 1000
+	// maxKeys bounds the keys among which the latest are sought: they are not stored by time.
+	maxKeys = 200_000
+)
+
+// Show returns one entity and what is stored of its past.
+func (c *Service) Show(ctx context.Context, tenant string, req *writv1.ShowRequest) (*writv1.ShowResponse, error) {
+	shards, err := c.shards()
+	if err != nil {
+		return nil, err
+	}
+	res, err := c.ask(ctx, &nodev1.SearchRequest{
+		Shard: sharding.Locate(shards, refOf(tenant, req.GetEntity())), Tenant: tenant,
+		Leader: req.GetConsistency() != writv1.Consistency_STALE, Call: &nodev1.SearchRequest_Show{Show: req},
+	})
+	if err != nil {
+		return nil, err
+	}
+	res.Show.Age = durationpb.New(time.Duration(res.GetAgeNanos()))
+	return res.GetShow(), nil
+}
+
+func refOf(tenant string, e *writv1.EntityRef) entity.Ref {
+	return entity.Ref{Tenant: tenant, Kind: e.GetKind(), ID: e.GetId()}
+}
+
+// history collects the answer to a Show. Why a lane or a timer has failed is left out: those
+// texts are for operators.
+type history struct {
+	*writv1.ShowResponse
+	store  *persistence.Store
+	ref    entity.Ref
+	limit  int
+	looked int
+}
+
+func (c *Service) searchShow(ctx context.Context, store *persistence.Store, tenant string, req *writv1.ShowRequest) (*nodev1.SearchResponse, error) {
+	h := history{ShowResponse: &writv1.ShowResponse{}, store: store, ref: refOf(tenant, req.GetEntity()), limit: int(min(cmp.Or(req.GetLimit(), showDefault), maxShow))}
+	if err := errors.Join(h.record(), h.commands(), h.outgoing(), h.incoming(), h.timers()); err != nil {
+		return nil, err
+	}
+	c.upgraded(h.ref.Kind, []*writv1.Entity{h.GetEntity()})
+	return &nodev1.SearchResponse{Show: h.ShowResponse}, c.rest(ctx, &partialResult{looked: h.looked})
+}
+
+// limited cuts a list at the limit, and says so.
+func limited[T any](h *history, name string, list []T) []T {
+	if len(list) <= h.limit {
+		return list
+	}
+	h.More = append(h.More, name)
+	return list[:h.limit]
+}
+
+func (h *history) record() error {
+	rec, err := h.store.Entity(h.ref)
+	if err != nil {
+		return err
+	}
+	h.Entity = &writv1.Entity{Id: h.ref.ID, Version: rec.GetVersion(), Deleted: rec.GetDeleted()}
+	if state := rec.GetState(); state != nil {
+		h.Entity.State = &anypb.Any{TypeUrl: typePrefix + state.GetType(), Value: state.GetData()}
+	}
+	indexed := &recordv1.Indexed{}
+	err = proto.Unmarshal(rec.GetIndexed(), indexed)
+	h.Indexes = map[string]string{}
+	for _, v := range indexed.GetValues() {
+		if !v.GetFailed() {
+			h.Indexes[v.GetName()] = v.GetValue()
+		}
+	}
+	return err
+}
+
+func (h *history) commands() error {
+	type key struct {
+		version uint64
+		encoded []byte
+	}
+	// Up to twice as many as are wanted are kept, so that they are sorted only now and then.
+	var latest []key
+	var floor uint64
+	thin := func() {
+		slices.SortFunc(latest, func(a, b key) int { return cmp.Compare(b.version, a.version) })
+		if len(latest) > h.limit {
+			latest, floor = latest[:h.limit+1], latest[h.limit].version
+		}
+	}
+	if err := h.store.KeysOf(h.ref, func(version uint64, encoded []byte) bool {
+		if version >= floor && version <= h.GetEntity().GetVersion() {
+			if latest = append(latest, key{version, bytes.Clone(encoded)}); len(latest) > 2*h.limit {
+				thin()
+			}
+		}
+		h.looked++
+		h.CommandsSampled = h.looked > maxKeys
+		return !h.GetCommandsSampled()
+	}, func() bool { return len(latest) > h.limit }); err != nil {
+		return err
+	}
+	thin()
+	for _, k := range limited(h, "commands", latest) {
+		name := &recordv1.Key{}
+		if err := proto.Unmarshal(k.encoded, name); err != nil {
+			return err
+		}
+		rec, err := h.store.Key(h.ref, name.GetCommandType(), name.GetKey())
+		if err != nil {
+			return err
+		}
+		if rec != nil { // else it was forgotten just now
+			h.Commands = append(h.Commands, commandOf(rec.GetKey(), rec.GetOutcome()))
+		}
+	}
+	return nil
+}
+
+func commandOf(key *recordv1.Key, outcome *recordv1.Outcome) *writv1.ShowResponse_Command {
+	c := &writv1.ShowResponse_Command{
+		Version: outcome.GetVersion(), Type: key.GetCommandType(), AcceptedAt: timestamppb.New(time.Unix(0, key.GetAcceptedAt())),
+		State:  writv1.OutcomeResponse_State(writv1.OutcomeResponse_State_value[outcome.GetDecision().String()]),
+		Reason: outcome.GetReason(), Events: outcome.GetRows(),
+	}
+	if utf8.Valid(key.GetKey()) {
+		c.Key = string(key.GetKey())
+	} else {
+		c.KeyBytes = key.GetKey()
+	}
+	return c
+}
+
+// outgoing has the lanes in which events wait first.
+func (h *history) outgoing() error {
+	var lanes []persistence.LaneState
+	for _, waiting := range []bool{true, false} {
+		found, err := h.store.LanesFrom(persistence.LaneName{Source: h.ref}, waiting, h.limit+1)
+		if err != nil {
+			return err
+		}
+		lanes = append(lanes, slices.DeleteFunc(found, func(l persistence.LaneState) bool {
+			return slices.ContainsFunc(lanes, func(known persistence.LaneState) bool { return known.Destination == l.Destination })
+		})...)
+	}
+	for _, l := range limited(h, "outgoing", lanes) {
+		lane := &writv1.ShowResponse_Lane{
+			Entity: &writv1.EntityRef{Kind: l.Destination.Kind, Id: l.Destination.ID},
+			Events: l.Lane.GetNumbered(), Waiting: l.Lane.GetNumbered() - l.Lane.GetConfirmed(), Status: l.Lane.GetStatus().String(),
+		}
+		rows, err := h.store.Rows(h.ref, l.Destination, 0, 1, 0)
+		if err != nil {
+			return err
+		}
+		if len(rows) > 0 {
+			lane.NextType = rows[0].GetEvent().GetType()
+		}
+		h.Outgoing = append(h.Outgoing, lane)
+	}
+	return nil
+}
+
+func (h *history) incoming() error {
+	marks, err := h.store.MarksOf(h.ref, h.limit+1)
+	for _, m := range limited(h, "incoming", marks) {
+		h.Incoming = append(h.Incoming, &writv1.ShowResponse_Lane{Entity: &writv1.EntityRef{Kind: m.Source.Kind, Id: m.Source.ID}, Events: m.Mark.GetLaneSequence()})
+	}
+	return err
+}
+
+func (h *history) timers() error {
+	err := h.store.TimersAfter(h.ref, "", h.limit+1, func(_ string, _ entity.Ref, name string, t *recordv1.Timer) {
+		timer := &writv1.ShowResponse_Timer{Name: name, Type: t.GetMessage().GetType(), Due: timestamppb.New(time.Unix(0, t.GetDue())), Parked: t.GetNext() == 0}
+		if t.GetEvery() > 0 {
+			timer.Every = durationpb.New(time.Duration(t.GetEvery()))
+		}
+		h.Timers = append(h.Timers, timer)
+	})
+	h.Timers = limited(h, "timers", h.GetTimers())
+	return err
+}

@@ -1,0 +1,32 @@
+package query
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+)
+
+// scope is the question that a page token or a cursor belongs to. A token ends in a checksum
+// over itself and its scope: one that was cut short, or is of another question, would skip
+// entities without a word. It is no secret and gives no rights.
+type scope uint32
+
+func scopeOf(parts ...string) scope { return scope(crc32.ChecksumIEEE(fmt.Appendf(nil, "%q", parts))) }
+
+func (s scope) sum(b []byte) uint32 { return crc32.Update(uint32(s), crc32.IEEETable, b) }
+
+func (s scope) token(m proto.Message) (string, error) {
+	b, err := proto.Marshal(m)
+	return base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint32(b, s.sum(b))), err
+}
+
+// read reports whether the token is one of this scope.
+func (s scope) read(token string, to proto.Message) bool {
+	b, err := base64.RawURLEncoding.DecodeString(strings.Trim(token, "\ufeff \t\r\n"))
+	end := len(b) - crc32.Size
+	return err == nil && end >= 0 && binary.BigEndian.Uint32(b[end:]) == s.sum(b[:end]) && proto.Unmarshal(b[:end], to) == nil
+}

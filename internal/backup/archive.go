@@ -1,0 +1,135 @@
+package backup
+
+import (
+	"bufio"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"os"
+
+	"github.com/klauspost/compress/zstd"
+	"google.golang.org/protobuf/encoding/protodelim"
+
+	"writ/internal/backup/objectstore"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Place says where the backups of one cluster are.
+type Place struct {
+	// URL is a folder, or s3://BUCKET/FOLDER with AWS's usual variables.
+	URL string
+	// KeyFile has keys as [NewKey] writes them; "": no encryption.
+	KeyFile string
+}
+
+// Archive is the backups at a place. Several goroutines and processes may use one.
+type Archive struct {
+	url   string
+	store objectstore.Store
+	keys  keys
+}
+
+// Open reads the keys. It does not touch the place, which need not exist yet.
+func Open(_ context.Context, p Place) (*Archive, error) {
+	store, err := objectstore.Open(p.URL, os.Getenv)
+	if err != nil {
+		return nil, err
+	}
+	k, err := readKeys(p.KeyFile)
+	return &Archive{p.URL, store, k}, err
+}
+
+// summer measures a file as it is stored.
+type summer struct {
+	hash  hash.Hash
+	bytes int64
+}
+
+func (s *summer) Write(p []byte) (int, error) {
+	s.bytes += int64(len(p))
+	return s.hash.Write(p)
+}
+
+func (s *summer) file(name string) File {
+	return File{name, s.bytes, fmt.Sprintf("%x", s.hash.Sum(nil))}
+}
+
+func writing(content []byte) func(io.Writer) error {
+	return func(w io.Writer) error {
+		_, err := w.Write(content)
+		return err
+	}
+}
+
+// put stores the frames that fill writes, under a new name in a backup's folder.
+func (a *Archive) put(ctx context.Context, backup, what string, fill func(io.Writer) error) (File, error) {
+	name := fmt.Sprintf("%s/%s-%s.zst", backup, what, rand.Text()[:12])
+	if a.keys.public != "" {
+		name += encrypted
+	}
+	sum := &summer{hash: sha256.New()}
+	err := a.store.Put(ctx, name, func(w io.Writer) error { return a.keys.encrypt(io.MultiWriter(w, sum), fill) })
+	return sum.file(name), err
+}
+
+// get gives read the plain content of a file. What it has read counts only without an error.
+func (a *Archive) get(ctx context.Context, f File, read func(io.Reader) error) error {
+	stored, err := a.store.Get(ctx, f.Name)
+	if err != nil {
+		return fmt.Errorf("%s: %w", f.Name, err)
+	}
+	defer stored.Close()
+	sum := &summer{hash: sha256.New()}
+	frames, err := a.keys.decrypt(f.Name, io.TeeReader(stored, sum))
+	if err == nil {
+		err = decompress(frames, read)
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	// Damage explains whatever else went wrong.
+	if _, unread := io.Copy(sum, stored); unread != nil {
+		err = unread
+	} else if sum.file(f.Name) != f {
+		err = fmt.Errorf("%w: its checksum is wrong (%d bytes of %d)", errDamaged, sum.bytes, f.Bytes)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", f.Name, err)
+	}
+	return nil
+}
+
+func decompress(frames io.Reader, read func(io.Reader) error) error {
+	plain, err := zstd.NewReader(frames, zstd.WithDecoderConcurrency(1))
+	if err != nil {
+		return err
+	}
+	defer plain.Close()
+	return read(plain)
+}
+
+// maxEntry is above any entry, and keeps a damaged length from taking all memory.
+const maxEntry = 1 << 30
+
+// entries makes a reader of a log's plain content.
+func entries(visit func(*nodev1.LogEntry) error) func(io.Reader) error {
+	return func(plain io.Reader) error {
+		for r := bufio.NewReader(plain); ; {
+			e := &nodev1.LogEntry{}
+			err := protodelim.UnmarshalOptions{MaxSize: maxEntry}.UnmarshalFrom(r, e)
+			if errors.Is(err, io.EOF) {
+				return nil
+			}
+			if err == nil {
+				err = visit(e)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+}

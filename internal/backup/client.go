@@ -1,0 +1,333 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"writ/internal/format"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+const (
+	// callFor bounds one call, and patience the attempts at one step: it outlasts elections,
+	// and the time until a node has room for its next copy.
+	callFor = 10 * time.Second
+	timeout = 2 * time.Minute
+	// maxSetbacks ends a step that fails late each time.
+	maxSetbacks = 5
+	// keepEvery is far below keepFor, and short enough for the nodes to know their load.
+	keepEvery = 2 * time.Second
+)
+
+// gapError says that a shard's log does not go on where the archive ends.
+type gapError struct {
+	shard uint32
+	index uint64
+}
+
+func (e *gapError) Error() string {
+	return fmt.Sprintf("the cluster no longer has entry %d of shard %d", e.index, e.shard)
+}
+
+// client moves a cut forward along the cluster's logs. Between two cuts the index of a shard
+// is how far the archive has it. It belongs to one goroutine.
+type client struct {
+	Options
+	archive *Archive
+	cut     *Cut
+	holder  string
+	wanted  atomic.Pointer[wanted]
+}
+
+// wanted is what the nodes are to keep.
+type wanted struct {
+	nodes map[string]*nodev1.NodeEntry
+	first []uint64
+}
+
+func (a *Archive) newClient(o Options, from Cut) *client {
+	from.Shards, from.Logs = slices.Clone(from.Shards), slices.Clone(from.Logs)
+	t := &client{Options: o, archive: a, cut: &from, holder: rand.Text()}
+	t.want()
+	return t
+}
+
+func (t *client) want() {
+	w := &wanted{nodes: t.cut.Meta.GetNodes()}
+	for _, s := range t.cut.Shards {
+		w.first = append(w.first, s.Index)
+	}
+	t.wanted.Store(w)
+}
+
+// keep asks all nodes to keep their logs. One that does not hear it costs a copy at worst.
+func (t *client) keep(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, keepEvery)
+	defer cancel()
+	var wg sync.WaitGroup
+	w := t.wanted.Load()
+	for name, node := range w.nodes {
+		if node.GetState() != nodev1.NodeEntry_REMOVED {
+			wg.Go(func() {
+				_, _ = t.Cluster.KeepLog(ctx, &nodev1.KeepLogRequest{Node: name, Holder: t.holder, First: w.first})
+			})
+		}
+	}
+	wg.Wait()
+}
+
+// repeat calls do at once and then after each pause, until stop, which waits for it.
+func repeat(ctx context.Context, pause time.Duration, do func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for do(ctx); wait(ctx, pause); {
+			do(ctx)
+		}
+	})
+	return func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+// wait reports whether the context has outlasted the time.
+func wait(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
+}
+
+// insist repeats a step that has met passing trouble of the cluster. Its patience begins with
+// the first failure, which may come hours into a copy, and anew after an attempt that has
+// outlasted all time-outs: that one was at work, and has met other trouble.
+func (o Options) insist(ctx context.Context, step func() error) error {
+	pauses := backoff.ExponentialBackOff{InitialInterval: 50 * time.Millisecond, Multiplier: 2, MaxInterval: time.Second}
+	var since time.Time
+	for told, setbacks := false, 0; ; {
+		began := time.Now()
+		err := step()
+		switch code := status.Code(err); {
+		case code == codes.Unimplemented:
+			return errors.New("a node runs a version without backups: start this version on all nodes first")
+		case code != codes.Unavailable && code != codes.DeadlineExceeded && code != codes.Canceled && !errors.Is(err, errUnproven):
+			return err
+		case since.IsZero():
+			since = time.Now()
+		case time.Since(began) > 2*callFor && setbacks < maxSetbacks:
+			since, told, setbacks = time.Now(), false, setbacks+1
+		case time.Since(since) > timeout:
+			return err
+		case time.Since(since) > callFor/2 && !told:
+			told = true
+			o.Remark(fmt.Sprintf("trying for up to %v: %v", timeout, err))
+		}
+		if !wait(ctx, pauses.NextBackOff()) {
+			return ctx.Err()
+		}
+	}
+}
+
+// readMeta gives the meta state in a version or a later one.
+func (o Options) readMeta(ctx context.Context, version uint64) (meta *nodev1.MetaState, err error) {
+	err = o.insist(ctx, func() error {
+		ctx, cancel := context.WithTimeout(ctx, callFor)
+		defer cancel()
+		res, err := o.Cluster.ReadMeta(ctx, &nodev1.ReadMetaRequest{})
+		if meta = res.GetMeta(); err == nil && (meta.GetVersion() < version || len(meta.GetShards()) == 0) {
+			return status.Error(codes.Unavailable, "the leader of the meta group is behind")
+		}
+		return err
+	})
+	if meta.GetActiveFormat() > format.Max {
+		err = fmt.Errorf("the cluster writes format %d and this program reads formats up to %d: use the version of the nodes", meta.GetActiveFormat(), format.Max)
+	}
+	return meta, err
+}
+
+func (t *client) history(shard uint32) *nodev1.ShardHistory {
+	return &nodev1.ShardHistory{ClusterId: t.cut.Cluster, Shard: shard, Epoch: t.cut.Shards[shard].Epoch}
+}
+
+// note has all shards note their index.
+func (t *client) note(ctx context.Context) ([]*nodev1.NoteIndexResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, callFor)
+	defer cancel()
+	noted, errs := make([]*nodev1.NoteIndexResponse, len(t.cut.Shards)), make([]error, len(t.cut.Shards))
+	var wg sync.WaitGroup
+	for i := range noted {
+		wg.Go(func() {
+			noted[i], errs[i] = t.Cluster.NoteIndex(ctx, &nodev1.NoteIndexRequest{Of: t.history(uint32(i))})
+		})
+	}
+	wg.Wait()
+	return noted, cmp.Or(errs...)
+}
+
+// readLog writes the frames of a shard's entries.
+func (t *client) readLog(ctx context.Context, shard uint32, first, last uint64, w io.Writer) (written int64, err error) {
+	for first <= last && err == nil {
+		err = t.insist(ctx, func() error {
+			ctx, cancel := context.WithTimeout(ctx, callFor)
+			defer cancel()
+			res, err := t.Cluster.ReadLog(ctx, &nodev1.ReadLogRequest{Of: t.history(shard), First: first, Last: last})
+			if err != nil {
+				return err
+			}
+			if res.GetGone() {
+				return &gapError{shard, first}
+			}
+			n, err := w.Write(res.GetFrame())
+			first, written = res.GetLast()+1, written+int64(n)
+			return err
+		})
+	}
+	return written, err
+}
+
+// visit shows a few entries.
+func (t *client) visit(ctx context.Context, shard uint32, first, last uint64, visit func(*nodev1.LogEntry) error) error {
+	var frames bytes.Buffer
+	if _, err := t.readLog(ctx, shard, first, last, &frames); err != nil {
+		return err
+	}
+	return decompress(&frames, entries(visit))
+}
+
+func sumOf(e *nodev1.LogEntry) []byte {
+	sum := sha256.Sum256(e.GetData())
+	return sum[:12]
+}
+
+// continues fails with a gap unless the shard's log has the entry at which an earlier cut ends.
+func (t *client) continues(ctx context.Context, s ShardCut) error {
+	return t.visit(ctx, s.Shard, s.Index, s.Index, func(e *nodev1.LogEntry) error {
+		if !bytes.Equal(sumOf(e), s.Entry) {
+			return &gapError{s.Shard, s.Index}
+		}
+		return nil
+	})
+}
+
+// fetch archives the entries up to the given indexes, in one file, for all shards whose copy
+// has begun. After an error the cut is as before.
+func (t *client) fetch(ctx context.Context, to []uint64) (err error) {
+	var l Log
+	shards := slices.Clone(t.cut.Shards)
+	for i, s := range shards {
+		if s.Index > to[i] { // the log has gone back
+			return &gapError{s.Shard, s.Index}
+		}
+		if s.Index > 0 && s.Index < to[i] {
+			l.Shards = append(l.Shards, s.Shard)
+		}
+	}
+	if len(l.Shards) == 0 {
+		return nil
+	}
+	if l.File, err = t.archive.put(ctx, t.cut.Backup, "log", func(w io.Writer) error {
+		for _, i := range l.Shards {
+			n, err := t.readLog(ctx, i, shards[i].Index+1, to[i], w)
+			if err != nil {
+				return err
+			}
+			shards[i].Index, shards[i].LogBytes = to[i], shards[i].LogBytes+n
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	t.cut.Shards, t.cut.Logs = shards, append(t.cut.Logs, l)
+	t.want()
+	return nil
+}
+
+// advance takes a cut of now, and archives all that it needs but its manifest.
+func (t *client) advance(ctx context.Context) error {
+	var to []uint64
+	var version uint64
+	if err := t.insist(ctx, func() (err error) {
+		to, version, err = t.find(ctx)
+		return err
+	}); err != nil {
+		return err
+	}
+	// No entry of the cut may rest on a sink or a format that its meta state does not have.
+	meta, err := t.readMeta(ctx, version)
+	if err != nil {
+		return err
+	}
+	if t.cut.MetaFile.Name == "" || !proto.Equal(meta, t.cut.Meta) {
+		encoded, err := proto.Marshal(meta)
+		if err == nil {
+			t.cut.MetaFile, err = t.archive.put(ctx, t.cut.Backup, "meta", writing(compress(encoded)))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	t.cut.Meta, t.cut.Format = meta, max(format.Backups, meta.GetActiveFormat())
+	return t.fetch(ctx, to)
+}
+
+// find is one attempt at a cut, as cut.go describes it. It fills in times and checksums.
+func (t *client) find(ctx context.Context) (to []uint64, metaVersion uint64, err error) {
+	noted := make([][notes]uint64, len(t.cut.Shards))
+	t.cut.Time = time.Now().UTC()
+	for n := range notes {
+		all, err := t.note(ctx)
+		if err != nil {
+			return nil, 0, err
+		}
+		for i, res := range all {
+			noted[i][n], metaVersion = res.GetIndex(), max(metaVersion, res.GetMetaVersion())
+			if n == noteLeast {
+				t.cut.Shards[i].HashIndex, t.cut.Shards[i].Hash = res.GetIndex(), res.GetHash()
+			}
+		}
+	}
+	t.cut.Until = time.Now().UTC().Truncate(time.Millisecond).Add(time.Millisecond)
+	c, sums := newCauses(), map[position][]byte{}
+	for i, n := range noted {
+		if err := t.visit(ctx, uint32(i), n[noteSettled], n[noteSeen], func(e *nodev1.LogEntry) error {
+			sums[position{e.GetShard(), e.GetIndex()}] = sumOf(e)
+			return c.add(e)
+		}); err != nil {
+			return nil, 0, err
+		}
+	}
+	to, err = c.cut(noted)
+	for i, index := range to {
+		t.cut.Shards[i].Entry = sums[position{uint32(i), index}]
+	}
+	return to, metaVersion, err
+}
+
+// announce tells the cluster what the archive has. The cut is good without that.
+func (t *client) announce(ctx context.Context, times *nodev1.BackupTimes) {
+	ctx, cancel := context.WithTimeout(ctx, callFor)
+	defer cancel()
+	if err := t.insist(ctx, func() error {
+		_, err := t.Cluster.NoteBackup(ctx, &nodev1.NoteBackupRequest{ClusterId: t.cut.Cluster, Times: times})
+		return err
+	}); err != nil && !errors.Is(err, context.Canceled) {
+		t.Remark(fmt.Sprintf("%s is complete, but the cluster's metrics may not show it: %v", t.cut.ID, err))
+	}
+}

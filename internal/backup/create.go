@@ -1,0 +1,274 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"slices"
+	"time"
+
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+const (
+	// shareDefault leaves room, within a tenth of two processors, for the log and for the
+	// receiver of the copies.
+	shareDefault = 10
+	// fetchEvery is how much log gathers on the nodes while files are copied.
+	fetchEvery = 15 * time.Second
+	// A shard is copied anew when its log is larger than its file and than logBytesFew, or
+	// spread over more than maxLogs files: a restore would take longer and longer.
+	logBytesFew = 1 << 20
+	maxLogs     = 1000
+	// maxGaps is how often one backup copies a shard again.
+	maxGaps = 3
+)
+
+// Options say how backups are made. Only Cluster must be set.
+type Options struct {
+	Cluster nodev1.BackupServiceClient
+	// Full takes nothing over from earlier backups.
+	Full bool
+	// Share is the percentage of one processor that copying takes on a busy node; 10 if 0.
+	Share uint32
+	// Progress is called often; Remark with what an operator should know, from any goroutine.
+	Progress func(Progress)
+	Remark   func(string)
+}
+
+// Progress is how far a step has come.
+type Progress struct {
+	Step  string
+	Done  float64
+	Total int
+}
+
+func (o Options) withDefaults() Options {
+	o.Share = cmp.Or(o.Share, shareDefault)
+	if o.Progress == nil {
+		o.Progress = func(Progress) {}
+	}
+	if o.Remark == nil {
+		o.Remark = func(string) {}
+	}
+	return o
+}
+
+// Create makes a backup. Its cut is taken at the end, when all files are copied.
+func (a *Archive) Create(ctx context.Context, o Options) (*Cut, error) {
+	o = o.withDefaults()
+	meta, err := o.readMeta(ctx, 0)
+	if err != nil {
+		return nil, err
+	}
+	id := newID(time.Now())
+	end, err := a.begin(ctx, id)
+	if err != nil {
+		return nil, fmt.Errorf("write to %q: %w", a.url, err)
+	}
+	defer end()
+	_, before, err := a.newest(ctx, o, meta)
+	if err != nil {
+		return nil, err
+	}
+	from := Cut{ID: id, Backup: id, Cluster: meta.GetClusterId(), Key: a.keys.public, Meta: meta}
+	if before != nil && !o.Full {
+		from.Shards, from.Logs = before.Shards, before.Logs
+	} else {
+		for _, s := range meta.GetShards() {
+			from.Shards = append(from.Shards, ShardCut{Shard: s.GetShard(), Epoch: s.GetEpoch()})
+		}
+	}
+	c := &creation{client: a.newClient(o, from), fetched: time.Now(), gaps: map[uint32]int{}}
+	defer repeat(ctx, keepEvery, c.keep)()
+	for _, step := range []func(context.Context) error{c.takeOver, c.complete, c.check} {
+		if err := step(ctx); err != nil {
+			a.discard(ctx, id)
+			return nil, err
+		}
+	}
+	// Nothing is discarded from here on: the manifest may arrive in spite of an error.
+	if err := a.writeManifest(ctx, c.cut); err != nil {
+		return nil, err
+	}
+	c.announce(ctx, &nodev1.BackupTimes{Backup: c.cut.Time.UnixNano()})
+	return c.cut, nil
+}
+
+// begin says in the archive that a backup runs, until end. See Prune.
+func (a *Archive) begin(ctx context.Context, id string) (end func(), err error) {
+	name := id + "/running"
+	say := func(ctx context.Context) error { return a.store.Put(ctx, name, writing([]byte(id+"\n"))) }
+	if err := say(ctx); err != nil {
+		return nil, err
+	}
+	stop := repeat(ctx, 0, func(ctx context.Context) {
+		if wait(ctx, deadAfter/10) {
+			_ = say(ctx) // check finds out if it has done harm
+		}
+	})
+	return func() {
+		stop()
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callFor)
+		defer cancel()
+		_ = a.store.Remove(ctx, name) // else it grows old
+	}, nil
+}
+
+// discard removes what a failed backup has written, or attempt after attempt would fill the
+// archive. What it cannot remove is left to Prune.
+func (a *Archive) discard(ctx context.Context, id string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callFor)
+	defer cancel()
+	files, _ := a.store.List(ctx)
+	for _, f := range files {
+		if path.Dir(f.Name) == id && ownName.MatchString(f.Name) {
+			_ = a.store.Remove(ctx, f.Name)
+		}
+	}
+}
+
+// newest gives the archive's last cut if the cluster can build on it, else nil. It refuses an
+// archive that is not meant for what would be written.
+func (a *Archive) newest(ctx context.Context, o Options, meta *nodev1.MetaState) (*Listing, *Cut, error) {
+	l, err := a.List(ctx)
+	if err != nil || len(l.Backups) == 0 {
+		return l, nil, err
+	}
+	switch last := l.Backups[len(l.Backups)-1]; {
+	case last.Cluster != meta.GetClusterId():
+		return nil, nil, fmt.Errorf("%q holds backups of cluster %q, and this is %q: give each cluster, also a restored one, a folder of its own", a.url, last.Cluster, meta.GetClusterId())
+	case last.Key != "" && a.keys.public == "":
+		return nil, nil, fmt.Errorf("the backups in %q are encrypted: give --key-file, or another folder for plain ones", a.url)
+	}
+	// Not a later point of an older backup: the newer one may have been made to replace its files.
+	var m moment
+	for _, at := range l.cuts {
+		if at.backup == l.Backups[len(l.Backups)-1].ID {
+			m = at
+		}
+	}
+	c, err := a.resolve(ctx, l, m.backup, m.id)
+	switch {
+	case errors.Is(err, errDamaged), errors.Is(err, fs.ErrNotExist):
+		o.Remark(fmt.Sprintf("all shards are copied anew: %v", err))
+	case err != nil:
+		return nil, nil, err
+	case len(l.missing(c)) > 0:
+		o.Remark(fmt.Sprintf("all shards are copied anew: %s is missing or of another size", l.missing(c)[0]))
+	case c.Key == a.keys.public && slices.EqualFunc(c.Shards, meta.GetShards(), func(s ShardCut, p *nodev1.ShardPlacement) bool { return s.Epoch == p.GetEpoch() }):
+		return l, c, nil
+	}
+	return l, nil, nil
+}
+
+// creation is a backup that is being made.
+type creation struct {
+	*client
+	fetched time.Time
+	gaps    map[uint32]int
+}
+
+// takeOver keeps of the cut before those shards that their logs continue at little cost.
+func (c *creation) takeOver(ctx context.Context) error {
+	spread := len(c.cut.Logs) > maxLogs
+	for _, s := range c.cut.Shards {
+		if s.Index == 0 || s.LogBytes > max(s.File.Bytes, logBytesFew) || spread && s.LogBytes > 0 {
+			c.cut.forget(s.Shard)
+			continue
+		}
+		err := c.continues(ctx, s)
+		if _, gap := errors.AsType[*gapError](err); gap {
+			c.cut.forget(s.Shard)
+		} else if err != nil {
+			return err
+		}
+	}
+	c.want()
+	return nil
+}
+
+// complete copies the shards that have no file, and takes the cut.
+func (c *creation) complete(ctx context.Context) (err error) {
+	for {
+		if i := slices.IndexFunc(c.cut.Shards, func(s ShardCut) bool { return s.File.Name == "" }); i >= 0 {
+			err = c.insist(ctx, func() error { return c.copy(ctx, uint32(i)) })
+		} else if err = c.advance(ctx); err == nil {
+			return nil
+		}
+		if gap, ok := errors.AsType[*gapError](err); ok && c.gaps[gap.shard] < maxGaps {
+			c.Remark(fmt.Sprintf("%v: the shard is copied again", gap))
+			c.gaps[gap.shard]++
+			c.cut.forget(gap.shard)
+		} else if err != nil {
+			return err
+		}
+	}
+}
+
+func (c *creation) copy(ctx context.Context, shard uint32) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := c.Cluster.CopyShard(ctx, &nodev1.CopyShardRequest{Of: c.history(shard), Share: c.Share})
+	if err != nil {
+		return err
+	}
+	file, err := c.archive.put(ctx, c.cut.Backup, fmt.Sprintf("shard-%04d", shard), func(w io.Writer) error {
+		for {
+			piece, err := stream.Recv()
+			if errors.Is(err, io.EOF) {
+				return nil
+			}
+			if err != nil {
+				return err
+			}
+			if s := &c.cut.Shards[shard]; s.Index == 0 {
+				s.Index = piece.GetIndex()
+				c.want()
+			}
+			if _, err := w.Write(piece.GetFrame()); err != nil {
+				return err
+			}
+			c.Progress(Progress{"copying shards", float64(shard) + float64(piece.GetSent())/float64(piece.GetSize()), len(c.cut.Shards)})
+			if err := c.keepUp(ctx); err != nil {
+				return err
+			}
+		}
+	})
+	if err != nil {
+		c.cut.forget(shard)
+		return err
+	}
+	c.cut.Shards[shard].File = file
+	return nil
+}
+
+// keepUp fetches the logs now and then, so that the copies may take any time.
+func (c *creation) keepUp(ctx context.Context) error {
+	if time.Since(c.fetched) < fetchEvery {
+		return nil
+	}
+	defer func() { c.fetched = time.Now() }()
+	noted, _ := c.note(ctx) // a shard without a leader has its turn next time
+	to := make([]uint64, len(noted))
+	for i, res := range noted {
+		to[i] = max(res.GetIndex(), c.cut.Shards[i].Index)
+	}
+	return c.fetch(ctx, to)
+}
+
+// check looks whether the archive has all of the backup.
+func (c *creation) check(ctx context.Context) error {
+	l, err := c.archive.List(ctx)
+	if err != nil {
+		return err
+	}
+	if missing := l.missing(c.cut); len(missing) > 0 {
+		return fmt.Errorf("%s was removed while the backup was made: make it again", missing[0])
+	}
+	return nil
+}

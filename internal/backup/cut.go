@@ -1,0 +1,127 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/format"
+	"writ/internal/mutant"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// A cut is found in the logs; nothing pauses for it. Shards depend on each other only through
+// lanes, and a cause is always committed before its effect is proposed:
+//
+//	a row is numbered → a sink's ledger names it, or it is applied → it is confirmed or skipped
+//
+// All shards note their index four times, each behind a read barrier, and no shard before all
+// have made the note before. So what stands up to one note has its causes up to the next.
+// The cut begins at the second notes and takes in causes until none is missing.
+//
+//	up to note 1  needs no look: its causes are in the cut from the start
+//	up to note 3  the cut ends here at the latest, since the state of all shards at one
+//	              instant between notes 2 and 3 lacks no cause
+//	up to note 4  all causes of that are found here
+//
+// The log also has records that Apply refused. They count like the others, which can only
+// make the cut larger. If it passes a third note, it is not proven, and is taken anew.
+const (
+	noteSettled = iota
+	noteLeast
+	maxNote
+	noteSeen
+	notes
+)
+
+var errUnproven = errors.New("no consistent cut was found among the entries at hand")
+
+// step is something that happens to one row.
+type step struct {
+	source, destination entity.Ref
+	sequence            uint64
+	applied             bool // false: numbered
+}
+
+// position names an entry.
+type position struct {
+	shard uint32
+	index uint64
+}
+
+// causes is what the entries behind the first notes do and need.
+type causes struct {
+	done  map[step]position // the last entry that may have done it
+	needs map[position][]step
+}
+
+func newCauses() *causes { return &causes{map[step]position{}, map[position][]step{}} }
+
+// add takes in an entry; those of a shard must come in order.
+func (c *causes) add(e *nodev1.LogEntry) error {
+	at, entry := position{e.GetShard(), e.GetIndex()}, &recordv1.Entry{}
+	if err := errors.Join(proto.Unmarshal(e.GetData(), entry), format.Check("the log", entry.GetFormat())); err != nil {
+		return fmt.Errorf("entry %d of shard %d: %w", at.index, at.shard, err)
+	}
+	ref := persistence.RefOf
+	need := func(s step) { c.needs[at] = append(c.needs[at], s) }
+	for _, record := range entry.GetRecords() {
+		if lane := record.GetLane(); lane != nil {
+			need(step{ref(lane.GetSource()), ref(lane.GetDestination()), max(lane.GetConfirm(), lane.GetSkip()), true})
+		}
+		commit := record.GetCommit()
+		self := ref(commit.GetEntity())
+		for _, row := range commit.GetRows() {
+			c.done[step{self, ref(row.GetDestination()), row.GetLaneSequence(), false}] = at
+		}
+		for _, mark := range commit.GetApplied() {
+			need(step{ref(mark.GetSource()), self, mark.GetLaneSequence(), false})
+			c.done[step{ref(mark.GetSource()), self, mark.GetLaneSequence(), true}] = at
+		}
+		for _, m := range commit.GetMutations() {
+			ledger := &sinkv1.Ledger{}
+			if m.GetValue().GetType() != string(proto.MessageName(ledger)) {
+				continue
+			}
+			if err := proto.Unmarshal(m.GetValue().GetData(), ledger); err != nil {
+				return fmt.Errorf("the ledger of %v: %w", self, err)
+			}
+			for _, call := range append(ledger.GetPending(), ledger.GetEnded()...) {
+				need(step{entity.Ref{Tenant: self.Tenant, Kind: call.GetSourceKind(), ID: call.GetSourceId()}, self, call.GetLaneSequence(), false})
+			}
+		}
+	}
+	return nil
+}
+
+// cut gives the least indexes from the second notes on that lack no cause.
+func (c *causes) cut(noted [][notes]uint64) ([]uint64, error) {
+	cut := make([]uint64, len(noted))
+	var unread []position
+	extend := func(to position) {
+		for cut[to.shard] < to.index {
+			cut[to.shard]++
+			unread = append(unread, position{to.shard, cut[to.shard]})
+		}
+	}
+	for shard, n := range noted {
+		cut[shard] = n[noteSettled]
+		extend(position{uint32(shard), n[noteLeast]})
+	}
+	for ; len(unread) > 0 && !mutant.Off(mutant.CutCauses); unread = unread[1:] {
+		if unread[0].index > noted[unread[0].shard][maxNote] {
+			return nil, errUnproven
+		}
+		for _, s := range c.needs[unread[0]] {
+			if cause, ok := c.done[s]; ok {
+				extend(cause)
+			}
+		}
+	}
+	return cut, nil
+}

@@ -1,0 +1,191 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"writ/internal/backup/objectstore"
+)
+
+const (
+	// MaxLogEvery is the longest time between two points. Twice as much without one is a gap.
+	MaxLogEvery = time.Minute
+	gapLeast    = 2 * MaxLogEvery
+	// deadAfter is the age of a file "running" from which on nobody is taken to renew it.
+	deadAfter = 15 * time.Minute
+	// TimeLayout shows a time exactly enough to name a cut.
+	TimeLayout = "2006-01-02T15:04:05.000Z07:00"
+)
+
+// Listing is what an archive holds.
+type Listing struct {
+	// Backups are the finished ones, oldest first.
+	Backups []*Listed `json:"backups"`
+	// Running backups have shown life lately.
+	Running []string `json:"running"`
+	// Damaged has a line for each backup whose manifest cannot be read.
+	Damaged []string `json:"damaged"`
+
+	files map[string]objectstore.Info
+	cuts  []moment // oldest first
+}
+
+// Listed is a backup and the log that was archived behind it.
+type Listed struct {
+	Summary
+	// Missing files are needed and not there, or of another size.
+	Missing []string `json:"missing,omitempty"`
+	// Log has the times that can be restored; between two spans lies a gap.
+	Log []Span `json:"log,omitempty"`
+
+	cut *Cut
+}
+
+// Span is a row of points without a gap.
+type Span struct {
+	From   time.Time `json:"from"`
+	To     time.Time `json:"to"`
+	Points int       `json:"points"`
+}
+
+// Summary is what people want to know of a cut.
+type Summary struct {
+	ID      string    `json:"id"`
+	Cluster string    `json:"cluster"`
+	Time    time.Time `json:"time"`
+	Until   time.Time `json:"until"`
+	Key     string    `json:"key,omitempty"`
+	Shards  int       `json:"shards"`
+	// Copied shards and NewBytes were not taken over from an earlier backup.
+	Copied   int   `json:"copied"`
+	Bytes    int64 `json:"bytes"`
+	NewBytes int64 `json:"new_bytes"`
+}
+
+// Summary sums the cut up.
+func (c *Cut) Summary() Summary {
+	s := Summary{ID: c.ID, Cluster: c.Cluster, Time: c.Time, Until: c.Until, Key: c.Key, Shards: len(c.Shards)}
+	for _, f := range c.Files() {
+		if s.Bytes += f.Bytes; path.Dir(f.Name) == c.Backup {
+			s.NewBytes += f.Bytes
+		}
+		if strings.HasPrefix(f.Name, c.Backup+"/shard-") {
+			s.Copied++
+		}
+	}
+	return s
+}
+
+// moment is a cut that has not been read.
+type moment struct {
+	backup, id string
+	until      time.Time
+}
+
+// List reads the manifests of all backups, and needs no key.
+func (a *Archive) List(ctx context.Context) (*Listing, error) {
+	files, err := a.store.List(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("list %q: %w", a.url, err)
+	}
+	files = slices.DeleteFunc(files, func(f objectstore.Info) bool { return !ownName.MatchString(f.Name) })
+	slices.SortFunc(files, func(a, b objectstore.Info) int { return strings.Compare(a.Name, b.Name) })
+	l := &Listing{Backups: []*Listed{}, Running: []string{}, Damaged: []string{}, files: map[string]objectstore.Info{}}
+	last := &Listed{} // a backup's name sorts before those of its points
+	for _, f := range files {
+		l.files[f.Name] = f
+		switch m := manifestName.FindStringSubmatch(f.Name); {
+		case path.Base(f.Name) == "running" && time.Since(f.Modified) < deadAfter:
+			l.Running = append(l.Running, path.Dir(f.Name))
+		case m == nil:
+		case m[2] == "":
+			switch c, err := a.readManifest(ctx, m[1], m[1]); {
+			case err == nil:
+				last = &Listed{Summary: c.Summary(), cut: c}
+				l.Backups, l.cuts = append(l.Backups, last), append(l.cuts, moment{c.ID, c.ID, c.Until})
+			case errors.Is(err, errDamaged):
+				l.Damaged = append(l.Damaged, err.Error())
+			case !errors.Is(err, fs.ErrNotExist): // else it was pruned just now
+				return nil, err
+			}
+		case m[1] == last.ID:
+			if until, err := time.Parse(idTime, m[2][:len(idTime)]); err == nil {
+				last.addPoint(until)
+				l.cuts = append(l.cuts, moment{m[1], m[2], until})
+			}
+		}
+	}
+	for _, b := range l.Backups {
+		b.Missing = l.missing(b.cut)
+	}
+	slices.SortStableFunc(l.Backups, func(a, b *Listed) int { return a.Until.Compare(b.Until) })
+	slices.SortStableFunc(l.cuts, func(a, b moment) int { return a.until.Compare(b.until) })
+	return l, nil
+}
+
+// Empty reports that no backup was even begun here.
+func (l *Listing) Empty() bool { return len(l.files) == 0 }
+
+func (b *Listed) addPoint(at time.Time) {
+	if len(b.Log) == 0 || at.Sub(b.Log[len(b.Log)-1].To) > gapLeast {
+		b.Log = append(b.Log, Span{From: at})
+	}
+	span := &b.Log[len(b.Log)-1]
+	span.To = at
+	span.Points++
+}
+
+func (l *Listing) missing(c *Cut) (names []string) {
+	for _, f := range c.Files() {
+		if there, ok := l.files[f.Name]; !ok || there.Size != f.Bytes {
+			names = append(names, f.Name)
+		}
+	}
+	return names
+}
+
+// Point chooses a cut: by its ID, else the last one that holds nothing from after Time, else
+// the newest.
+type Point struct {
+	ID   string
+	Time time.Time
+}
+
+// find refuses to pass off an older state for the one that was asked for.
+func (l *Listing) find(p Point) (moment, error) {
+	id := strings.ToUpper(strings.Trim(p.ID, " /"))
+	if i := slices.IndexFunc(l.cuts, func(m moment) bool { return m.id == id }); i >= 0 {
+		return l.cuts[i], nil
+	}
+	for _, line := range l.Damaged { // each begins with its backup's id
+		if id != "" && strings.HasPrefix(line, id) || p == (Point{}) && (len(l.cuts) == 0 || line > l.cuts[len(l.cuts)-1].backup) {
+			return moment{}, fmt.Errorf("%s; name another one with --backup", line)
+		}
+	}
+	switch {
+	case len(l.cuts) == 0:
+		return moment{}, errors.New("there is no finished backup: name the place that \"writ backup create --to\" was given")
+	case id != "":
+		return moment{}, fmt.Errorf("there is no backup %q: see \"writ backup list\"", p.ID)
+	case p.Time.IsZero():
+		return l.cuts[len(l.cuts)-1], nil
+	}
+	next := "none follows"
+	for _, m := range slices.Backward(l.cuts) {
+		switch age := p.Time.Sub(m.until); {
+		case age < 0:
+			next = "the next is at " + m.until.Format(TimeLayout)
+		case age > gapLeast:
+			return moment{}, fmt.Errorf("%s is in a gap of the archived log: the cut before is at %s, and %s; give --at such a time", p.Time.UTC().Format(TimeLayout), m.until.Format(TimeLayout), next)
+		default:
+			return m, nil
+		}
+	}
+	return moment{}, fmt.Errorf("nothing is kept from before %s", l.cuts[0].until.Format(TimeLayout))
+}

@@ -1,0 +1,243 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"sync"
+	"time"
+
+	"writ/internal/backup/objectstore"
+	"writ/internal/format"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Cut is a state of a cluster that can be restored. As JSON it is a manifest, which is a disk
+// format.
+type Cut struct {
+	Format uint32 `json:"format"`
+	// ID names it, and Backup the backup that it is or follows. After is the cut before a point.
+	ID      string `json:"id"`
+	Backup  string `json:"backup"`
+	After   string `json:"after,omitempty"`
+	Cluster string `json:"cluster"`
+	// It holds every command that was answered before Time, and none that was sent after
+	// Until, by the clock of the program that took it.
+	Time  time.Time `json:"time"`
+	Until time.Time `json:"until"`
+	// Key is the public half of the key that it is encrypted with.
+	Key      string     `json:"key,omitempty"`
+	Shards   []ShardCut `json:"shards"`
+	Logs     []Log      `json:"logs,omitempty"`
+	MetaFile File       `json:"meta"`
+	// Meta is the content of MetaFile. Create and Materialise set it.
+	Meta *nodev1.MetaState `json:"-"`
+}
+
+// ShardCut is one shard's part of a cut.
+type ShardCut struct {
+	Shard uint32 `json:"shard"`
+	Epoch uint64 `json:"epoch"`
+	Index uint64 `json:"index"`
+	// Entry is the checksum of the entry at Index. A log with another one there has another
+	// history, as after an old data folder was put back, and does not continue this cut.
+	Entry []byte `json:"entry"`
+	// Hash is the leader's state hash at HashIndex, which is Index or shortly before it.
+	HashIndex uint64 `json:"hash_index"`
+	Hash      []byte `json:"hash"`
+	File      File   `json:"file,omitzero"`
+	// LogBytes is what its entries behind the file take in the archive.
+	LogBytes int64 `json:"log_bytes"`
+}
+
+// File is a file of the archive, as it is stored.
+type File struct {
+	Name   string `json:"name"`
+	Bytes  int64  `json:"bytes"`
+	SHA256 string `json:"sha256"`
+}
+
+// Log is a file of entries, and the shards for which they count.
+type Log struct {
+	File
+	Shards []uint32 `json:"shards"`
+}
+
+// Files are all that the cut names.
+func (c *Cut) Files() []File {
+	files := []File{c.MetaFile}
+	for _, s := range c.Shards {
+		if s.File.Name != "" {
+			files = append(files, s.File)
+		}
+	}
+	for _, l := range c.Logs {
+		files = append(files, l.File)
+	}
+	return files
+}
+
+// forget takes a shard's file and entries out of the cut.
+func (c *Cut) forget(shard uint32) {
+	c.Shards[shard] = ShardCut{Shard: shard, Epoch: c.Shards[shard].Epoch}
+	var logs []Log
+	for _, l := range c.Logs {
+		if l.Shards = slices.DeleteFunc(slices.Clone(l.Shards), func(s uint32) bool { return s == shard }); len(l.Shards) > 0 {
+			logs = append(logs, l)
+		}
+	}
+	c.Logs = logs
+}
+
+const (
+	idTime    = "20060102T150405.000Z"
+	idPattern = `\d{8}T\d{6}\.\d{3}Z-[A-Z2-7]{4}`
+	// maxManifest bounds what is read into memory.
+	maxManifest = 64 << 20
+)
+
+// The names of an archive's files. Any other is somebody else's.
+var (
+	manifestName = regexp.MustCompile(`^(` + idPattern + `)/(?:backup|point-(` + idPattern + `))\.json$`)
+	ownName      = regexp.MustCompile(`^` + idPattern + `/(running|(backup|point-` + idPattern + `)\.json|(shard-\d+|log|meta)-[A-Z2-7]{12}\.zst(\.age)?)(` + regexp.QuoteMeta(objectstore.Unfinished) + `)?$`)
+)
+
+// newID names a backup by its beginning, and a point by its Until.
+func newID(at time.Time) string { return at.UTC().Format(idTime) + "-" + rand.Text()[:4] }
+
+func manifestOf(backup, id string) string {
+	if id == backup {
+		return backup + "/backup.json"
+	}
+	return backup + "/point-" + id + ".json"
+}
+
+// sealed is a manifest with its checksum.
+type sealed struct {
+	SHA256 string          `json:"sha256"`
+	Cut    json.RawMessage `json:"cut"`
+}
+
+func seal(c *Cut) ([]byte, error) {
+	text, err := json.Marshal(c)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(sealed{fmt.Sprintf("%x", sha256.Sum256(text)), text})
+}
+
+// errDamaged is wrapped by what reading again does not mend.
+var errDamaged = errors.New("it is damaged")
+
+func unseal(text []byte) (*Cut, error) {
+	var s sealed
+	var compact bytes.Buffer
+	if json.Unmarshal(text, &s) != nil || json.Compact(&compact, s.Cut) != nil || s.SHA256 != fmt.Sprintf("%x", sha256.Sum256(compact.Bytes())) {
+		return nil, fmt.Errorf("%w: its checksum is wrong", errDamaged)
+	}
+	c := &Cut{}
+	healthy := json.Unmarshal(s.Cut, c) == nil && len(c.Shards) > 0 && (c.After == "") == (c.ID == c.Backup)
+	if c.Format > format.Max {
+		return nil, fmt.Errorf("it is of format %d and this program reads formats up to %d: use a newer version", c.Format, format.Max)
+	}
+	healthy = healthy && (c.After == "" || manifestName.MatchString(manifestOf(c.Backup, c.After)))
+	for i, s := range c.Shards {
+		healthy = healthy && int(s.Shard) == i && (s.File.Name != "" || c.After != "")
+	}
+	for _, l := range c.Logs {
+		healthy = healthy && len(l.Shards) > 0 && int(slices.Max(l.Shards)) < len(c.Shards)
+	}
+	for _, f := range c.Files() {
+		healthy = healthy && ownName.MatchString(f.Name)
+	}
+	if !healthy {
+		return nil, fmt.Errorf("%w: it makes no sense", errDamaged)
+	}
+	return c, nil
+}
+
+func (a *Archive) writeManifest(ctx context.Context, c *Cut) error {
+	text, err := seal(c)
+	if err != nil {
+		return err
+	}
+	return a.store.Put(ctx, manifestOf(c.Backup, c.ID), writing(text))
+}
+
+func (a *Archive) readManifest(ctx context.Context, backup, id string) (c *Cut, err error) {
+	name := manifestOf(backup, id)
+	r, err := a.store.Get(ctx, name)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	defer r.Close()
+	text, err := io.ReadAll(io.LimitReader(r, maxManifest))
+	if err == nil {
+		c, err = unseal(text)
+	}
+	if err == nil && (c.Backup != backup || c.ID != id) {
+		err = fmt.Errorf("%w: it was written as %q", errDamaged, manifestOf(c.Backup, c.ID))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return c, nil
+}
+
+// readAtOnce manifests are asked for together: a day has thousands, and a bucket is far away.
+const readAtOnce = 32
+
+// backwards makes a reader of a backup's manifests that fetches those before one along with it.
+func (a *Archive) backwards(ctx context.Context, l *Listing, backup string) func(id string) (*Cut, error) {
+	cuts := slices.DeleteFunc(slices.Clone(l.cuts), func(m moment) bool { return m.backup != backup })
+	var ahead sync.Map
+	return func(id string) (*Cut, error) {
+		if c, ok := ahead.LoadAndDelete(id); ok {
+			return c.(*Cut), nil
+		}
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		end := max(0, slices.IndexFunc(cuts, func(m moment) bool { return m.id == id }))
+		for _, m := range cuts[max(0, end+1-readAtOnce):end] {
+			wg.Go(func() {
+				if c, err := a.readManifest(ctx, backup, m.id); err == nil { // else again, if it is needed
+					ahead.Store(m.id, c)
+				}
+			})
+		}
+		return a.readManifest(ctx, backup, id)
+	}
+}
+
+// resolve reads a cut with all that it needs of those before it.
+func (a *Archive) resolve(ctx context.Context, l *Listing, backup, id string) (*Cut, error) {
+	read := a.backwards(ctx, l, backup)
+	c, err := read(id)
+	if err != nil {
+		return nil, err
+	}
+	logs, seen := [][]Log{c.Logs}, map[string]bool{}
+	for at := c; at.After != ""; {
+		seen[at.ID] = true
+		if at, err = read(at.After); err != nil {
+			return nil, fmt.Errorf("the archived log before %s has a gap: %w", id, err)
+		}
+		if seen[at.ID] || len(at.Shards) != len(c.Shards) {
+			return nil, fmt.Errorf("%s: %w: it does not follow %s", id, errDamaged, at.ID)
+		}
+		logs = append(logs, at.Logs)
+		for i, s := range at.Shards {
+			c.Shards[i].File = s.File
+		}
+	}
+	slices.Reverse(logs)
+	c.Logs = slices.Concat(logs...)
+	return c, nil
+}

@@ -1,0 +1,228 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/internal/platform/durable"
+	"writ/internal/verify"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
+)
+
+// maxUnflushed bounds the memory of all stores while the log is applied.
+const maxUnflushed = 128 << 20
+
+// ShardPath is where Materialise puts a shard's file.
+func ShardPath(dir string, shard uint32) string {
+	return filepath.Join(dir, fmt.Sprintf("shard-%04d.db", shard))
+}
+
+// Materialise writes the shard files of a cut into a folder, and checks that they are what the
+// cluster had: by checksums and the leaders' state hashes. It does not recount them, or no
+// backup of a cluster that failed its audit could be restored. After an error the folder is
+// the caller's to clear.
+func (a *Archive) Materialise(ctx context.Context, p Point, dir string, tell func(Progress)) (*Cut, error) {
+	c, _, err := a.unpack(ctx, p, dir, tell, false)
+	return c, err
+}
+
+// Content is what a recount of a cut has found.
+type Content struct {
+	Entities uint64 `json:"entities"`
+	Keys     uint64 `json:"keys"`
+	Lanes    uint64 `json:"lanes"`
+	// Pending events are not confirmed yet.
+	Pending uint64 `json:"pending"`
+}
+
+// Verify is Materialise with a recount, and a look at both ends of every lane.
+func (a *Archive) Verify(ctx context.Context, p Point, dir string, tell func(Progress)) (*Cut, Content, error) {
+	return a.unpack(ctx, p, dir, tell, true)
+}
+
+func (a *Archive) unpack(ctx context.Context, p Point, dir string, tell func(Progress), recount bool) (*Cut, Content, error) {
+	l, err := a.List(ctx)
+	if err != nil {
+		return nil, Content{}, err
+	}
+	m, err := l.find(p)
+	if err != nil {
+		return nil, Content{}, fmt.Errorf("%q: %w", a.url, err)
+	}
+	c, err := a.resolve(ctx, l, m.backup, m.id)
+	if err != nil {
+		return nil, Content{}, err
+	}
+	if c.Key != "" && a.keys.secret[c.Key] == nil {
+		how := "encrypted"
+		if len(a.keys.secret) > 0 {
+			how = "encrypted with another key"
+		}
+		return nil, Content{}, fmt.Errorf("backup %s is %s: give --key-file with the secret key of %q", c.ID, how, c.Key)
+	}
+	if missing := l.missing(c); len(missing) > 0 {
+		return nil, Content{}, fmt.Errorf("backup %s needs files that are missing or of another size: %s", c.ID, strings.Join(missing, ", "))
+	}
+	r := &rebuild{archive: a, cut: c, tell: tell}
+	if err = r.fill(ctx, dir); err == nil && recount {
+		err = r.check(ctx)
+	}
+	for _, store := range r.stores {
+		err = errors.Join(err, store.Close())
+	}
+	if err != nil {
+		return nil, Content{}, fmt.Errorf("backup %s: %w", c.ID, err)
+	}
+	return c, r.content, nil
+}
+
+// rebuild brings the shards of a cut to its indexes.
+type rebuild struct {
+	archive *Archive
+	cut     *Cut
+	tell    func(Progress)
+	stores  []*persistence.Store
+	reached []uint64
+	content Content
+}
+
+func (r *rebuild) fill(ctx context.Context, dir string) error {
+	if err := durable.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	r.cut.Meta = &nodev1.MetaState{}
+	if err := r.archive.get(ctx, r.cut.MetaFile, func(plain io.Reader) error {
+		encoded, err := io.ReadAll(plain)
+		return errors.Join(err, proto.Unmarshal(encoded, r.cut.Meta))
+	}); err != nil {
+		return err
+	}
+	for i, s := range r.cut.Shards {
+		r.tell(Progress{"reading shards", float64(i), len(r.cut.Shards)})
+		if err := r.open(ctx, s, ShardPath(dir, s.Shard)); err != nil {
+			return err
+		}
+	}
+	for i, l := range r.cut.Logs {
+		r.tell(Progress{"applying logs", float64(i), len(r.cut.Logs)})
+		if err := r.archive.get(ctx, l.File, entries(func(e *nodev1.LogEntry) error {
+			if !slices.Contains(l.Shards, e.GetShard()) {
+				return nil
+			}
+			return r.apply(ctx, e)
+		})); err != nil {
+			return err
+		}
+	}
+	for i, s := range r.cut.Shards {
+		if r.reached[i] != s.Index {
+			return fmt.Errorf("shard %d ends at entry %d, the cut is at %d", i, r.reached[i], s.Index)
+		}
+	}
+	return nil
+}
+
+func (r *rebuild) open(ctx context.Context, s ShardCut, path string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, func() { _ = f.Close() })() // ends a long copy
+	err = r.archive.get(ctx, s.File, func(plain io.Reader) error {
+		_, err := io.Copy(f, plain)
+		return errors.Join(err, f.Sync())
+	})
+	if err = errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	head, err := persistence.Peek(path)
+	if err != nil {
+		return err
+	}
+	store, err := persistence.Open(persistence.Config{
+		Path: path, ClusterID: r.cut.Cluster, Shard: s.Shard, Epoch: s.Epoch,
+		Range: sharding.Range{First: head.GetRangeFirst(), Last: head.GetRangeLast()}, Generation: head.GetReplicaGeneration(),
+	})
+	if err != nil {
+		return err
+	}
+	r.stores, r.reached = append(r.stores, store), append(r.reached, head.GetIndex())
+	return r.compare(s.Shard)
+}
+
+func (r *rebuild) apply(ctx context.Context, e *nodev1.LogEntry) error {
+	shard := e.GetShard()
+	if e.GetIndex() != r.reached[shard]+1 {
+		return fmt.Errorf("shard %d: entry %d follows entry %d", shard, e.GetIndex(), r.reached[shard])
+	}
+	r.reached[shard]++
+	if len(e.GetData()) == 0 {
+		return nil
+	}
+	store := r.stores[shard]
+	_, err := store.Apply(e.GetIndex(), e.GetTerm(), e.GetData())
+	if err == nil && store.UnflushedBytes() > int64(maxUnflushed/len(r.stores)) {
+		err = store.WaitFlushed(ctx, e.GetIndex())
+	}
+	return errors.Join(err, ctx.Err(), r.compare(shard))
+}
+
+// compare looks whether a shard has what its leader had, if it stands where that was noted.
+func (r *rebuild) compare(shard uint32) error {
+	if s := r.cut.Shards[shard]; r.reached[shard] == s.HashIndex {
+		if _, hash := r.stores[shard].StateHash(); !bytes.Equal(hash, s.Hash) {
+			return fmt.Errorf("shard %d has the state hash %x at entry %d, its leader had %x", shard, hash, s.HashIndex, s.Hash)
+		}
+	}
+	return nil
+}
+
+func (r *rebuild) check(ctx context.Context) error {
+	for i, store := range r.stores {
+		r.tell(Progress{"checking shards", float64(i), len(r.stores)})
+		found, err := store.Audit(ctx)
+		if err != nil {
+			return err
+		}
+		if len(found.Findings) > 0 {
+			return fmt.Errorf("shard %d: %s", i, strings.Join(found.Findings, "; "))
+		}
+		r.content.Entities += found.Entities
+		r.content.Keys += found.KeysLive
+		r.content.Pending += found.Pending
+		if err := errors.Join(verify.EachEnd(store, false, r.checkSource), verify.EachEnd(store, true, r.checkDestination)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *rebuild) checkSource(end *nodev1.AuditLane) error {
+	r.content.Lanes++
+	from, to := persistence.RefOf(end.GetSource()), persistence.RefOf(end.GetDestination())
+	mark, err := r.stores[sharding.Locate(uint32(len(r.stores)), to)].Applied(to, from)
+	if err == nil && end.GetConfirmed() > mark.GetLaneSequence() {
+		err = fmt.Errorf("lane %q → %q is confirmed up to %d, but applied only up to %d", from, to, end.GetConfirmed(), mark.GetLaneSequence())
+	}
+	return err
+}
+
+func (r *rebuild) checkDestination(end *nodev1.AuditLane) error {
+	from, to := persistence.RefOf(end.GetSource()), persistence.RefOf(end.GetDestination())
+	lane, err := r.stores[sharding.Locate(uint32(len(r.stores)), from)].Lane(from, to)
+	if err == nil && end.GetApplied() > lane.GetNumbered() {
+		err = fmt.Errorf("lane %q → %q is applied up to %d, but numbered only up to %d", from, to, end.GetApplied(), lane.GetNumbered())
+	}
+	return err
+}

@@ -1,0 +1,279 @@
+package objectstore
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"writ/internal/sigv4"
+)
+
+const (
+	// partBytes is what one request carries. Parts grow by as much after each partsAlike,
+	// since S3 takes 10,000 for a file: so it may have 4 TB.
+	partBytes  = 8 << 20
+	partsAlike = 100
+	// A request that may succeed later is tried again, with pauses that double.
+	attempts   = 6
+	firstPause = 200 * time.Millisecond
+	requestFor = 5 * time.Minute
+)
+
+var bucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]+[a-z0-9]$`)
+
+// bucket is a Store in S3. Every request is short, so that it can be repeated.
+type bucket struct {
+	url, prefix string
+	signer      sigv4.Signer
+	client      http.Client
+}
+
+func openBucket(place string, env func(string) string) (Store, error) {
+	name, prefix, _ := strings.Cut(strings.TrimRight(place, "/"), "/")
+	if !bucketName.MatchString(name) || prefix == "." || prefix != "" && !fs.ValidPath(prefix) {
+		return nil, fmt.Errorf("%q: write s3://BUCKET/FOLDER, the bucket in lower case; the address of an S3 server belongs into AWS_ENDPOINT_URL", "s3://"+place)
+	}
+	b := &bucket{prefix: strings.TrimPrefix(prefix+"/", "/"), signer: sigv4.Signer{
+		Region:    cmp.Or(env("AWS_REGION"), env("AWS_DEFAULT_REGION"), "us-east-1"),
+		AccessKey: env("AWS_ACCESS_KEY_ID"), SecretKey: env("AWS_SECRET_ACCESS_KEY"), SessionToken: env("AWS_SESSION_TOKEN"),
+	}}
+	if b.signer.AccessKey == "" || b.signer.SecretKey == "" {
+		return nil, errors.New("a bucket needs the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+	}
+	endpoint := cmp.Or(env("AWS_ENDPOINT_URL_S3"), env("AWS_ENDPOINT_URL"), "https://s3."+b.signer.Region+".amazonaws.com")
+	if u, err := url.Parse(endpoint); err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Scheme != "http" && u.Scheme != "https" {
+		return nil, errors.New("AWS_ENDPOINT_URL must be like https://HOST:PORT, and AWS_REGION like eu-west-1")
+	}
+	b.url = strings.TrimRight(endpoint, "/") + "/" + name
+	b.client = http.Client{Timeout: requestFor, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	return b, nil
+}
+
+// request is about a file, or without a name about the bucket.
+type request struct {
+	method, name string
+	query        url.Values
+	span         string // the header Range
+	body         []byte
+	answer       any // what the XML of the reply is read into
+}
+
+type reply struct {
+	header http.Header
+	body   []byte
+}
+
+// refusal is an error in S3's words.
+type refusal struct {
+	XMLName       xml.Name `xml:"Error"`
+	Code, Message string
+	status        int
+}
+
+func (r *refusal) Error() string {
+	return fmt.Sprintf("the bucket answers %d %.300q", r.status, r.Code+": "+r.Message)
+}
+
+func (r *refusal) Is(target error) bool { return target == fs.ErrNotExist && r.Code == "NoSuchKey" }
+
+func (r *refusal) final() bool {
+	return r.status >= 300 && r.status < 500 && r.status != http.StatusTooManyRequests && r.Code != "RequestTimeout"
+}
+
+func (b *bucket) call(ctx context.Context, r request) (reply, error) {
+	for attempt := 0; ; attempt++ {
+		got, err := b.try(ctx, r)
+		if refused, ok := errors.AsType[*refusal](err); err == nil || ok && refused.final() || attempt == attempts-1 {
+			return got, err
+		}
+		select {
+		case <-time.After(firstPause << attempt):
+		case <-ctx.Done():
+			return got, ctx.Err()
+		}
+	}
+}
+
+func (b *bucket) try(ctx context.Context, r request) (reply, error) {
+	address := b.url
+	if r.name != "" {
+		address += "/" + strings.NewReplacer("+", "%20", "%2F", "/").Replace(url.QueryEscape(b.prefix+r.name))
+	}
+	req, err := http.NewRequestWithContext(ctx, r.method, address, bytes.NewReader(r.body))
+	if err != nil {
+		return reply{}, err
+	}
+	req.URL.RawQuery = strings.ReplaceAll(r.query.Encode(), "+", "%20")
+	if r.span != "" {
+		req.Header.Set("Range", r.span)
+	}
+	b.signer.Sign(req, r.body, time.Now())
+	res, err := b.client.Do(req)
+	if err != nil {
+		return reply{}, err
+	}
+	defer res.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(res.Body, partBytes))
+	if err != nil {
+		return reply{}, err
+	}
+	// The end of an upload can fail behind a status of 200.
+	if failed := res.StatusCode >= 300; failed || r.method == http.MethodPost {
+		if refused := (&refusal{status: res.StatusCode}); xml.Unmarshal(body, refused) == nil || failed {
+			return reply{}, refused
+		}
+	}
+	if r.answer != nil {
+		err = xml.Unmarshal(body, r.answer)
+	}
+	return reply{res.Header, body}, err
+}
+
+func (b *bucket) Put(ctx context.Context, name string, fill func(io.Writer) error) error {
+	u := &upload{call: func(r request) (reply, error) {
+		r.name = name
+		return b.call(ctx, r)
+	}}
+	err := fill(u)
+	if err == nil {
+		err = u.finish()
+	}
+	if err != nil && u.id != "" { // parts cost money, and no list of files shows them
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+		defer cancel()
+		_, _ = b.call(ctx, request{method: http.MethodDelete, name: name, query: url.Values{"uploadId": {u.id}}})
+	}
+	return err
+}
+
+// upload sends a small file in one request, and a large one in parts.
+type upload struct {
+	call    func(request) (reply, error)
+	id      string
+	parts   []part
+	pending []byte
+}
+
+type part struct {
+	PartNumber int
+	ETag       string
+}
+
+func (u *upload) Write(p []byte) (int, error) {
+	u.pending = append(u.pending, p...)
+	for {
+		size := partBytes * (1 + len(u.parts)/partsAlike)
+		if len(u.pending) <= size {
+			return len(p), nil
+		}
+		if err := u.send(size); err != nil {
+			return 0, err
+		}
+	}
+}
+
+func (u *upload) send(size int) error {
+	if u.id == "" {
+		var begun struct {
+			ID string `xml:"UploadId"`
+		}
+		if _, err := u.call(request{method: http.MethodPost, query: url.Values{"uploads": {""}}, answer: &begun}); err != nil {
+			return err
+		}
+		u.id = begun.ID
+	}
+	n := len(u.parts) + 1
+	got, err := u.call(request{method: http.MethodPut, query: url.Values{"uploadId": {u.id}, "partNumber": {strconv.Itoa(n)}}, body: u.pending[:size]})
+	u.parts, u.pending = append(u.parts, part{n, got.header.Get("ETag")}), u.pending[size:]
+	return err
+}
+
+func (u *upload) finish() error {
+	if u.id == "" {
+		_, err := u.call(request{method: http.MethodPut, body: u.pending})
+		return err
+	}
+	if err := u.send(len(u.pending)); err != nil {
+		return err
+	}
+	body, err := xml.Marshal(struct {
+		XMLName xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ CompleteMultipartUpload"`
+		Part    []part
+	}{Part: u.parts})
+	if err == nil {
+		_, err = u.call(request{method: http.MethodPost, query: url.Values{"uploadId": {u.id}}, body: body})
+	}
+	return err
+}
+
+func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	d := &download{call: func(span string) (reply, error) {
+		return b.call(ctx, request{method: http.MethodGet, name: name, span: span})
+	}}
+	return io.NopCloser(d), d.next()
+}
+
+// download reads a file part by part.
+type download struct {
+	call func(span string) (reply, error)
+	part bytes.Reader
+	at   int64
+	more bool
+}
+
+func (d *download) next() error {
+	got, err := d.call(fmt.Sprintf("bytes=%d-%d", d.at, d.at+partBytes-1))
+	if refused, ok := errors.AsType[*refusal](err); err != nil && (!ok || refused.status != http.StatusRequestedRangeNotSatisfiable) {
+		return err
+	}
+	d.part.Reset(got.body)
+	d.at += int64(len(got.body))
+	d.more = len(got.body) == partBytes && got.header.Get("Content-Range") != ""
+	return nil
+}
+
+func (d *download) Read(p []byte) (int, error) {
+	if d.part.Len() == 0 && d.more {
+		if err := d.next(); err != nil {
+			return 0, err
+		}
+	}
+	return d.part.Read(p)
+}
+
+func (b *bucket) List(ctx context.Context) (all []Info, err error) {
+	for query := (url.Values{"list-type": {"2"}, "prefix": {b.prefix}}); ; {
+		var page struct {
+			XMLName               xml.Name `xml:"ListBucketResult"`
+			Contents              []Info
+			NextContinuationToken string
+		}
+		if _, err := b.call(ctx, request{method: http.MethodGet, query: query, answer: &page}); err != nil {
+			return nil, err
+		}
+		for _, file := range page.Contents {
+			file.Name = strings.TrimPrefix(file.Name, b.prefix)
+			all = append(all, file)
+		}
+		if page.NextContinuationToken == "" {
+			return all, nil
+		}
+		query.Set("continuation-token", page.NextContinuationToken)
+	}
+}
+
+func (b *bucket) Remove(ctx context.Context, name string) error {
+	_, err := b.call(ctx, request{method: http.MethodDelete, name: name})
+	return unlessGone(err)
+}

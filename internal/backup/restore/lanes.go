@@ -1,0 +1,53 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"writ/actors/entity"
+	"writ/internal/verify"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
+)
+
+// stores are all shards, by number.
+type stores []persistence.Orphan
+
+func (all stores) of(ref entity.Ref) persistence.Orphan {
+	return all[sharding.Locate(uint32(len(all)), ref)]
+}
+
+// reconcile brings about confirmed ≤ applied ≤ numbered for the ends of lanes in one store.
+// The end that is behind moves on, never the other one back: so no number of a lane names two
+// events, and no new event is taken for one that was applied.
+func (all stores) reconcile(ctx context.Context, store persistence.Orphan, r *Report) error {
+	err := verify.EachEnd(store.Store, true, func(end *nodev1.AuditLane) error {
+		name := nameOf(end)
+		lane, err := all.of(name.Source).Lane(name.Source, name.Destination)
+		if err != nil || end.GetApplied() <= lane.GetNumbered() {
+			return cmp.Or(err, ctx.Err())
+		}
+		r.addLane(name, AtSource, lane.GetNumbered()+1, end.GetApplied())
+		return all.of(name.Source).RaiseLane(name, end.GetApplied())
+	})
+	if err != nil {
+		return err
+	}
+	return verify.EachEnd(store.Store, false, func(end *nodev1.AuditLane) error {
+		name := nameOf(end)
+		mark, err := all.of(name.Destination).Applied(name.Destination, name.Source)
+		applied, confirmed := mark.GetLaneSequence(), end.GetConfirmed()
+		r.addWaiting(name.Destination.Kind, end.GetNumbered()-min(max(applied, confirmed), end.GetNumbered()))
+		if err != nil || confirmed <= applied {
+			return cmp.Or(err, ctx.Err())
+		}
+		r.addLane(name, AtDestination, applied+1, confirmed)
+		return errors.Join(all.of(name.Destination).RaiseMark(name, confirmed), store.CountSkipped(name, confirmed-applied))
+	})
+}
+
+func nameOf(end *nodev1.AuditLane) persistence.LaneName {
+	return persistence.LaneName{Source: persistence.RefOf(end.GetSource()), Destination: persistence.RefOf(end.GetDestination())}
+}

@@ -1,0 +1,173 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"writ/persistence"
+	"writ/persistence/replica"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding/cluster"
+)
+
+// Source puts what is left of a cluster into an empty folder.
+type Source func(ctx context.Context, work string) (*Material, error)
+
+// Or takes from another source the shards, and the meta state, of which that has more.
+func (s Source) Or(other Source) Source {
+	return func(ctx context.Context, work string) (*Material, error) {
+		m, err := s(ctx, work)
+		if err != nil {
+			return nil, err
+		}
+		spare, err := other(ctx, work)
+		if err != nil {
+			return nil, err
+		}
+		if a, b := m.Meta.GetClusterId(), spare.Meta.GetClusterId(); a != b {
+			return nil, fmt.Errorf("the folders are of cluster %s, and the backup is of cluster %s", a, b)
+		}
+		if spare.Meta.GetVersion() > m.Meta.GetVersion() {
+			m.Meta = spare.Meta
+		}
+		for i, shard := range m.Shards {
+			ours, err := persistence.Peek(shard.File)
+			if err != nil {
+				return nil, err
+			}
+			theirs, err := persistence.Peek(spare.Shards[i].File)
+			if err != nil {
+				return nil, err
+			}
+			if shard.From == "" || theirs.GetIndex() > ours.GetIndex() {
+				m.Shards[i] = spare.Shards[i]
+			}
+		}
+		return m, nil
+	}
+}
+
+// Material is what a new cluster is made of.
+type Material struct {
+	Meta *nodev1.MetaState
+	// Shards are in the order of their numbers.
+	Shards []Shard
+	// Cut is the time of a consistent cut. Zero: there is none, and the recovery is forced.
+	Cut time.Time
+	// Damage says what could not be used.
+	Damage []string
+}
+
+// Shard is a closed shard file, and where it has come from: "" if nothing was left of it.
+type Shard struct{ File, From string }
+
+// Config names the first node of the new cluster.
+type Config struct {
+	Node, Dir string
+	// Preview only reports. It needs the room in Dir all the same.
+	Preview bool
+	// EmptyShards allows shards of which nothing is left.
+	EmptyShards bool
+}
+
+// ReportFile keeps the report in the data folder.
+const ReportFile = "RESTORE.json"
+
+// Run fills a data folder. After an error or a crash no node starts on it, and Run may be
+// called again.
+func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
+	directory, err := cluster.BeginRestore(c.Dir, c.Node)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if c.Preview {
+			err = errors.Join(err, directory.Withdraw())
+		}
+		err = errors.Join(err, directory.Close())
+	}()
+	m, err := source(ctx, directory.Work)
+	if err != nil {
+		return nil, err
+	}
+	r, err := examine(ctx, m)
+	if err != nil || c.Preview {
+		return r, err
+	}
+	var files []string
+	for i, s := range m.Shards {
+		if s.From == "" && !c.EmptyShards {
+			return nil, fmt.Errorf("nothing is left of shard %d: name a folder that has it, take it from a backup with --fill-from, or add --empty-shards to go on without its entities", i)
+		}
+		files = append(files, s.File)
+	}
+	r.RestoredAt = time.Now().UTC()
+	state, err := successor(m, directory.Self, r.RestoredAt)
+	if err != nil {
+		return nil, err
+	}
+	r.Done, r.Node, r.ClusterID, r.Epoch = true, c.Node, state.GetClusterId(), Latest(state).GetEpoch()
+	if err := replica.Seed(c.Dir, directory.Self, state, files); err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(r.save(filepath.Join(c.Dir, ReportFile)), ctx.Err()); err != nil {
+		return nil, err
+	}
+	<-time.After(time.Until(r.RestoredAt.Truncate(time.Second).Add(time.Second))) // the next restore gets a higher epoch
+	return r, directory.Finish(r.ClusterID, state.GetActiveFormat())
+}
+
+// examine makes the ends of all lanes agree, recounts the files and describes them.
+func examine(ctx context.Context, m *Material) (r *Report, err error) {
+	places := m.Meta.GetShards()
+	if len(places) == 0 || len(places) != len(m.Shards) {
+		return nil, fmt.Errorf("the cluster had %d shards, and there are files of %d", len(places), len(m.Shards))
+	}
+	var all stores
+	defer func() {
+		for _, store := range all {
+			err = errors.Join(err, store.Close())
+		}
+	}()
+	for i, s := range m.Shards {
+		store, err := persistence.OpenOrphan(s.File)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, store)
+		if head := store.Meta(); head.GetClusterId() != m.Meta.GetClusterId() || int(head.GetShard()) != i {
+			return nil, fmt.Errorf("the file for shard %d of cluster %s is that of shard %d of cluster %s", i, m.Meta.GetClusterId(), head.GetShard(), head.GetClusterId())
+		}
+	}
+	r = newReport(m)
+	for _, store := range all {
+		if err := all.reconcile(ctx, store, r); err != nil {
+			return nil, err
+		}
+	}
+	if !r.Forced && len(r.Lanes) > 0 {
+		return nil, fmt.Errorf("the backup is no consistent cut: the ends of %d lanes disagree, such as %v; restore another one", len(r.Lanes), r.Lanes[0])
+	}
+	for i, store := range all {
+		if err := r.addShard(ctx, store, m.Shards[i].From); err != nil {
+			return nil, fmt.Errorf("shard %d: %w", i, err)
+		}
+	}
+	return r, nil
+}
+
+func (r *Report) save(path string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o640)
+	if err != nil {
+		return err
+	}
+	e := json.NewEncoder(f)
+	e.SetIndent("", "  ")
+	return errors.Join(e.Encode(r), f.Sync(), f.Close())
+}

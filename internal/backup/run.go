@@ -1,0 +1,162 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+	"time"
+
+	"github.com/robfig/cron/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+const (
+	// announceEvery keeps points from filling the log of the meta group.
+	announceEvery = time.Minute
+	// The pauses after backups that failed.
+	againLeast, maxAgain = 5 * time.Second, 10 * time.Minute
+)
+
+// Schedule gives the time of the backup that follows one.
+type Schedule func(last time.Time) time.Time
+
+// ParseSchedule reads a duration, or a line of cron, which is in UTC.
+func ParseSchedule(text string) (Schedule, error) {
+	text = strings.ToLower(strings.TrimSpace(text))
+	if d, err := time.ParseDuration(text); err == nil && d >= time.Second {
+		return func(last time.Time) time.Time { return last.Add(d) }, nil
+	}
+	s, err := cron.ParseStandard("TZ=UTC " + text)
+	if err != nil || strings.HasPrefix(text, "@every") || s.Next(time.Now()).IsZero() {
+		return nil, fmt.Errorf("%q is no schedule: write a duration from 1s on, as 6h, or the five fields of cron for a time in UTC that comes, as '30 2 * * *'", text)
+	}
+	return s.Next, nil
+}
+
+// Plan says what Run does.
+type Plan struct {
+	Schedule Schedule
+	// LogEvery is the time between two points; 0: the log is not archived.
+	LogEvery time.Duration
+	// Made is called after each backup: the time to prune.
+	Made func(*Cut)
+}
+
+// Run makes backups and archives the log between them, until the context ends. The schedule
+// counts from the archive's newest backup, so a restart neither loses one nor adds one. It fails
+// if the start does, or the cluster refuses it; other trouble is remarked on and outlasted.
+func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
+	o = o.withDefaults()
+	meta, err := o.readMeta(ctx, 0)
+	if err != nil {
+		return err
+	}
+	l, last, err := a.newest(ctx, o, meta)
+	if err != nil {
+		return err
+	}
+	var due time.Time
+	var broken <-chan error
+	stop := func() {}
+	defer func() { stop() }()
+	if last != nil {
+		last.Meta, last.MetaFile = meta, File{}
+		due = p.Schedule(l.Backups[len(l.Backups)-1].Until)
+		broken, stop = a.follow(ctx, o, last, p.LogEvery)
+	}
+	for again := againLeast; ; {
+		if time.Until(due) > 0 {
+			o.Remark("the next backup is due at " + due.UTC().Format(time.RFC3339))
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(time.Until(due)):
+		case err := <-broken:
+			o.Remark(fmt.Sprintf("%v; a new backup ends the gap", err))
+		}
+		switch made, err := a.Create(ctx, o); { // points go on meanwhile
+		case ctx.Err() != nil:
+			return nil
+		case err != nil && last == nil, refused(err):
+			return err
+		case err != nil:
+			o.Remark(fmt.Sprintf("the backup has failed: %v", err))
+			due, again = time.Now().Add(again), min(2*again, maxAgain)
+		default:
+			stop()
+			broken, stop = a.follow(ctx, o, made, p.LogEvery)
+			last, due, again = made, p.Schedule(made.Until), againLeast
+			p.Made(made)
+		}
+	}
+}
+
+// refused reports what waiting does not mend: it takes a start with another token or place.
+func refused(err error) bool {
+	code := status.Code(err)
+	return code == codes.Unauthenticated || code == codes.PermissionDenied || code == codes.InvalidArgument
+}
+
+// follow adds points behind a cut until stop, or until it tells why no more can follow.
+func (a *Archive) follow(ctx context.Context, o Options, from *Cut, every time.Duration) (_ <-chan error, stop func()) {
+	if every == 0 {
+		return nil, func() {}
+	}
+	broken := make(chan error, 1)
+	t := a.newClient(o, *from)
+	ctx, cancel := context.WithCancel(ctx)
+	var announced time.Time
+	stopKeeping := repeat(ctx, keepEvery, t.keep)
+	stopPoints := repeat(ctx, every, func(ctx context.Context) {
+		err := t.point(ctx)
+		switch _, gap := errors.AsType[*gapError](err); {
+		case ctx.Err() != nil:
+		case gap, refused(err), errors.Is(err, fs.ErrNotExist), errors.Is(err, errDamaged):
+			broken <- fmt.Errorf("the archived log has a gap from %s on: %w", t.cut.Until.Format(TimeLayout), err)
+			cancel()
+		case err != nil:
+			o.Remark(fmt.Sprintf("the log is archived only up to %s: %v", t.cut.Until.Format(TimeLayout), err))
+		case time.Since(announced) > announceEvery:
+			announced = time.Now()
+			t.announce(ctx, &nodev1.BackupTimes{Log: t.cut.Time.UnixNano()})
+		}
+	})
+	return broken, func() {
+		cancel()
+		stopPoints()
+		stopKeeping()
+	}
+}
+
+// point archives a cut of now as what it adds to the one before, which stays after an error.
+func (t *client) point(ctx context.Context) error {
+	// Another program may have pruned the backup, without which points are worth nothing.
+	if _, err := t.archive.readManifest(ctx, t.cut.Backup, t.cut.Backup); err != nil {
+		return err
+	}
+	next := t.archive.newClient(t.Options, *t.cut)
+	next.cut.After, next.cut.Logs = t.cut.ID, nil
+	if err := next.advance(ctx); err != nil {
+		return err
+	}
+	// Only now: advance may have waited for a cluster that came back with an older folder.
+	for i, s := range t.cut.Shards {
+		if err := t.continues(ctx, s); err != nil {
+			return err
+		}
+		next.cut.Shards[i].File = File{}
+	}
+	next.cut.ID = newID(next.cut.Until)
+	if err := t.archive.writeManifest(ctx, next.cut); err != nil {
+		return err
+	}
+	t.cut = next.cut
+	t.want()
+	return nil
+}

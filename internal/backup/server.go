@@ -1,0 +1,119 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+	"google.golang.org/protobuf/encoding/protodelim"
+
+	"writ/internal/platform/pace"
+	"writ/persistence/consensus"
+	"writ/persistence/replica"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+const (
+	// frameBytes is how much is compressed and sent at once.
+	frameBytes = 512 << 10
+	// keepFor is how long a node keeps its log for a backup that says nothing.
+	keepFor = time.Minute
+	// maxRest is the longest silence of a copy: its receiver has logs to fetch meanwhile.
+	maxRest = 500 * time.Millisecond
+)
+
+// compress makes one frame. Frames in a row are a valid file, so what a node has compressed
+// reaches the archive as it is, under the node's checksum.
+func compress(plain []byte) []byte { return encoder().EncodeAll(plain, nil) }
+
+var encoder = sync.OnceValue(func() *zstd.Encoder { //nolint:gochecknoglobals // its tables are large
+	e, _ := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(frameBytes)) // the options are valid
+	return e
+})
+
+// Server is a node's part in backups. It is safe for concurrent use.
+type Server struct {
+	replicas func() []*replica.Replica
+	pacer    *pace.Pacer
+}
+
+// NewServer makes the giver of a node's replicas.
+func NewServer(replicas func() []*replica.Replica) *Server {
+	return &Server{replicas, pace.New(1, func() (changes uint64) {
+		for _, r := range replicas() {
+			if store := r.Store(); store != nil {
+				changes += store.Meta().GetCounters().GetChanges()
+			}
+		}
+		return changes
+	})}
+}
+
+// KeepLog keeps the logs of followers too: any of them may lead when the entries are read.
+func (g *Server) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest) {
+	for _, r := range g.replicas() {
+		first := uint64(0)
+		if int(r.Shard()) < len(req.GetFirst()) {
+			first = req.GetFirst()[r.Shard()]
+		}
+		r.KeepLog(req.GetHolder(), first, keepFor)
+	}
+	_ = g.pacer.Throttle(ctx, 0) // so that it knows the load when this node's turn comes
+}
+
+// CopyShard sends a shard's file, and rests for the work that this takes.
+func (g *Server) CopyShard(ctx context.Context, r *replica.Replica, share uint32, send func(*nodev1.CopyShardResponse) error) error {
+	began := time.Now()
+	file, index, size, err := r.Copy()
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if index == 0 { // to the receiver that is a copy which has not begun
+		return errors.New("nothing has reached the shard file yet")
+	}
+	percent := time.Duration(min(max(share, 1), 100))
+	plain := make([]byte, frameBytes)
+	for sent := int64(0); sent < size; began = time.Now() {
+		n, err := io.ReadFull(file, plain[:min(frameBytes, size-sent)])
+		if err != nil {
+			return err
+		}
+		sent += int64(n)
+		frame := compress(plain[:n])
+		for owed := time.Since(began) * (100 - percent) / percent; owed >= 0; owed, frame = owed-maxRest, nil {
+			if err := send(&nodev1.CopyShardResponse{Index: index, Size: size, Sent: sent, Frame: frame}); err != nil {
+				return err
+			}
+			if err := g.pacer.Throttle(ctx, min(owed, maxRest)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// ReadLog does not rest: the log must be read as fast as it is written.
+func (g *Server) ReadLog(r *replica.Replica, req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
+	entries, err := r.Entries(req.GetFirst(), req.GetLast(), frameBytes)
+	if errors.Is(err, replica.ErrNotInLog) {
+		return &nodev1.ReadLogResponse{Gone: true}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	var plain bytes.Buffer
+	for _, e := range entries {
+		if e.Kind != consensus.KindCommand {
+			e.Data = nil
+		}
+		if _, err := protodelim.MarshalTo(&plain, &nodev1.LogEntry{Shard: r.Shard(), Index: e.Index, Term: e.Term, Data: e.Data}); err != nil {
+			return nil, err
+		}
+	}
+	return &nodev1.ReadLogResponse{Frame: compress(plain.Bytes()), Last: entries[len(entries)-1].Index}, nil
+}

@@ -1,3 +1,0 @@
-// Package objects keeps files that are written once, in a folder or an S3 bucket. Their
-// names have the form FOLDER/FILE. A file appears whole and durable, or not at all.
-package objects

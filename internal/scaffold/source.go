@@ -1,0 +1,96 @@
+package scaffold
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"runtime/debug"
+	"strconv"
+	"strings"
+)
+
+const ownPackage = "/internal/scaffold"
+
+var (
+	moduleLine = regexp.MustCompile(`(?m)^module (\S+)\s*`)
+	revision   = regexp.MustCompile(`^\w[\w.+-]*$`)
+)
+
+// source is where a project gets Writ from.
+type source struct {
+	module, version string
+	replacement     string // may be empty
+	// Of a clone: its go.mod without the module's name, and its go.sum. With them the
+	// project builds at once, with the versions that Writ is tested with.
+	requirements, sums string
+}
+
+// ownModule is "writ", or the path under which this source was released.
+func ownModule() string { return strings.TrimSuffix(reflect.TypeFor[source]().PkgPath(), ownPackage) }
+
+func findSource(said string) (source, error) {
+	if said == "" {
+		return ownSource()
+	}
+	if s, ok := clone(said); ok {
+		return s, nil
+	}
+	path, version, _ := strings.Cut(said, "@")
+	if !modulePath.MatchString(path) || !revision.MatchString(version) {
+		return source{}, fmt.Errorf("--writ %q is neither the folder of a clone of Writ nor a module with its version, such as example.com/team/writ.git@v0.1.0", said)
+	}
+	return remote(path, version), nil
+}
+
+func remote(path, version string) source {
+	s := source{module: ownModule(), version: version, requirements: "go 1.26.0\n"}
+	if path != s.module {
+		s.version, s.replacement = "v0.0.0", path+" "+version
+	}
+	return s
+}
+
+// ownSource is the release that Go has fetched this program from, or else the clone that
+// the user or the program is in.
+func ownSource() (source, error) {
+	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Path == ownModule() && info.Main.Sum != "" {
+		return remote(info.Main.Path, info.Main.Version), nil
+	}
+	// What is not known is not searched.
+	here, _ := os.Getwd()
+	program, _ := os.Executable()
+	for _, dir := range []string{here, program} {
+		for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+			if s, ok := clone(dir); ok {
+				return s, nil
+			}
+		}
+	}
+	return source{}, errors.New("say where the project gets Writ from: --writ FOLDER for a clone, or --writ HOST/PATH@VERSION")
+}
+
+func clone(dir string) (s source, ok bool) {
+	dir, errDir := filepath.Abs(dir)
+	_, errOwn := os.Stat(filepath.Join(dir, ownPackage))
+	mod, errMod := os.ReadFile(filepath.Join(dir, "go.mod"))
+	sums, errSums := os.ReadFile(filepath.Join(dir, "go.sum"))
+	name := moduleLine.FindSubmatch(mod)
+	if errors.Join(errDir, errOwn, errMod, errSums) != nil || name == nil {
+		return source{}, false
+	}
+	return source{
+		module: string(name[1]), version: "v0.0.0", replacement: strconv.Quote(dir),
+		requirements: moduleLine.ReplaceAllString(string(mod), ""), sums: string(sums),
+	}, true
+}
+
+func (s source) goMod(module string) string {
+	text := fmt.Sprintf("module %s\n\n%s\nrequire %s %s\n\ntool %[3]s/cmd/protogen\n", module, s.requirements, s.module, s.version)
+	if s.replacement != "" {
+		text += fmt.Sprintf("\nreplace %s => %s\n", s.module, s.replacement)
+	}
+	return text
+}

@@ -1,0 +1,234 @@
+package verify
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"writ/actors/entity"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// The auditor's walk over lanes. A lane has its two ends in two shards that no
+// single index joins. The order of the looks makes the comparison sound while
+// events travel: what this end says is read first, and the other end is asked
+// after a barrier. So
+//
+//	confirmed (here, first) ≤ applied (there, later): else events were lost
+//	applied (here, first) ≤ numbered (there, later): else events are phantoms
+
+// findingsMax bounds what is kept about the lanes of one shard.
+const findingsMax = 1000
+
+// lookupMax bounds the lanes of one look-up.
+const lookupMax = 1000
+
+// lookupTimeout is how long an ordered pass asks again: for an election, or a new connection.
+const lookupTimeout = 3 * time.Second
+
+// step compares the next slice of lanes on both sides; a walk that is over begins anew.
+func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
+	s := p.known
+	if w.over() {
+		*w = laneWalk{hash: s.hash, sources: &persistence.LaneName{}, marks: &persistence.LaneName{}}
+	}
+	var lanes []persistence.LaneState
+	var marks []persistence.MarkState
+	began := time.Now()
+	if w.sources != nil {
+		lanes, err = p.store.LanesOf(persistence.EveryLane, *w.sources, laneSlice)
+	}
+	if w.marks != nil && err == nil {
+		marks, err = p.store.MarksAfter(*w.marks, laneSlice)
+	}
+	if p.worked += time.Since(began); err != nil {
+		return err
+	}
+	here := map[laneEnd]uint64{}
+	for _, l := range lanes {
+		here[laneEnd{l.LaneName, Lost}] = l.Lane.GetConfirmed()
+		if p.ordered != nil && l.Lane.GetStatus() == recordv1.Lane_PAUSED {
+			p.ordered.Paused++
+		}
+	}
+	for _, m := range marks {
+		here[laneEnd{m.LaneName, Phantom}] = m.Mark.GetLaneSequence()
+	}
+	if p.ordered == nil { // ends that disagreed are not left until the walk comes by again
+		for end := range s.lanes {
+			side, err := endOf(p.store, end.LaneName, end.class == Phantom)
+			if err != nil {
+				return err
+			}
+			here[end] = max(side.GetApplied(), side.GetConfirmed()) // an end has one of the two
+		}
+	}
+	if err := p.compare(ctx, here); err != nil {
+		if p.ordered != nil {
+			return err
+		}
+		w.hash = "" // the next walk will tell
+	}
+	w.sources, w.marks = nil, nil
+	if len(lanes) == laneSlice {
+		w.sources = &lanes[laneSlice-1].LaneName
+	}
+	if len(marks) == laneSlice {
+		w.marks = &marks[laneSlice-1].LaneName
+	}
+	if w.over() && w.hash == s.hash && len(s.recount)+len(s.replicas)+len(s.lanes) == 0 {
+		s.healthyHash, s.healthyAt = s.hash, time.Now()
+	}
+	return nil
+}
+
+// compare asks the other ends of lanes for the number that must not be below the one here. A
+// shard that does not answer keeps no other from being asked.
+func (p *pass) compare(ctx context.Context, here map[laneEnd]uint64) (failed error) {
+	type question struct {
+		shard uint32
+		class Class
+	}
+	asked := map[question][]persistence.LaneName{}
+	for end := range here {
+		other := end.Destination
+		if end.class == Phantom {
+			other = end.Source
+		}
+		q := question{p.cluster.Locate(other), end.class}
+		asked[q] = append(asked[q], end.LaneName)
+	}
+	for q, all := range asked {
+		for names := range slices.Chunk(all, lookupMax) {
+			there, err := p.Lookup(ctx, q.shard, q.class == Lost, names...)
+			for began := time.Now(); err != nil && p.ordered != nil && failed == nil && ctx.Err() == nil && time.Since(began) < lookupTimeout; {
+				<-time.After(lookupTimeout / 30)
+				there, err = p.Lookup(ctx, q.shard, q.class == Lost, names...)
+			}
+			if err != nil {
+				failed = entity.Errorf(entity.NotExecuted, "the lanes of shard %d could not be read: %v", q.shard, err)
+				break
+			}
+			for i, name := range names {
+				end := laneEnd{name, q.class}
+				p.judge(end, here[end], there[i])
+			}
+		}
+	}
+	return failed
+}
+
+// judge keeps, or takes back, what is found about one end of a lane.
+func (p *pass) judge(end laneEnd, here uint64, other *nodev1.AuditLane) {
+	there, text := other.GetApplied(), "lost: lane %s confirmed up to %d, but applied only up to %d"
+	if end.class == Phantom {
+		there, text = other.GetNumbered(), "phantom: lane %s applied up to %d, but only %d rows were numbered"
+	}
+	now := laneFinding{events: excess(here, there)}
+	if from, to := end.Source, end.Destination; now.events > 0 {
+		now.text = fmt.Sprintf(text, fmt.Sprintf("%s: %s/%q → %s/%q", from.Tenant, from.Kind, from.ID, to.Kind, to.ID), here, there)
+	}
+	if sum := p.ordered; sum != nil {
+		if end.class == Phantom {
+			sum.Phantoms += now.events
+			sum.Marked[end.Destination.Kind] += here
+			sum.Skipped[end.Destination.Kind] += other.GetSkipped()
+		} else {
+			sum.Lost += now.events
+		}
+		if now.events > 0 && len(sum.GetFindings()) < findingsMax {
+			sum.Findings = append(sum.Findings, now.text)
+		} else if now.events > 0 {
+			sum.Unlisted++
+		}
+	}
+	p.metrics.lanes.Inc()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s, before := p.known, p.known.lanes[end]
+	s.lanesChecked++
+	if end.class == Phantom {
+		p.metrics.phantoms.Add(float64(excess(now.events, before.events)))
+	}
+	switch {
+	case now.events == 0:
+		delete(s.lanes, end)
+	case now != before && (before.events > 0 || len(s.lanes) < findingsMax):
+		p.count(p.replica.Shard(), end.class, now.text)
+		s.lanes[end] = now
+	}
+}
+
+// Lookup asks the leader of a shard about its ends of some lanes.
+func (a *Auditor) Lookup(ctx context.Context, shard uint32, asDestination bool, names ...persistence.LaneName) ([]*nodev1.AuditLane, error) {
+	req := &nodev1.LookupLanesRequest{Shard: shard, AsDestination: asDestination}
+	for _, at := range names {
+		req.Lanes = append(req.Lanes, &nodev1.LaneName{Source: persistence.ProtoRef(at.Source), Destination: persistence.ProtoRef(at.Destination)})
+	}
+	res, err := a.cluster.LookupLanes(ctx, req)
+	if err == nil && len(res.GetLanes()) != len(names) {
+		err = fmt.Errorf("%d lanes were asked for, %d answered", len(names), len(res.GetLanes()))
+	}
+	return res.GetLanes(), err
+}
+
+// Ends answers a look-up.
+func Ends(store *persistence.Store, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
+	if len(req.GetLanes()) > lookupMax {
+		return nil, entity.Errorf(entity.Invalid, "%d lanes are asked for, the limit is %d", len(req.GetLanes()), lookupMax)
+	}
+	res := &nodev1.LookupLanesResponse{}
+	for _, name := range req.GetLanes() {
+		lane, err := endOf(store, persistence.LaneName{Source: persistence.RefOf(name.GetSource()), Destination: persistence.RefOf(name.GetDestination())}, req.GetAsDestination())
+		if err != nil {
+			return nil, err
+		}
+		res.Lanes = append(res.Lanes, lane)
+	}
+	return res, nil
+}
+
+// EachEnd visits all of a store's ends of lanes on one side.
+func EachEnd(store *persistence.Store, asDestination bool, visit func(*nodev1.AuditLane) error) (err error) {
+	for at := (persistence.LaneName{}); ; {
+		var page []*nodev1.AuditLane
+		var lanes []persistence.LaneState
+		var marks []persistence.MarkState
+		if asDestination {
+			marks, err = store.MarksAfter(at, lookupMax)
+		} else {
+			lanes, err = store.LanesOf(persistence.EveryLane, at, lookupMax)
+		}
+		for _, m := range marks {
+			at, page = m.LaneName, append(page, describe(m.LaneName, nil, m.Mark))
+		}
+		for _, l := range lanes {
+			at, page = l.LaneName, append(page, describe(l.LaneName, l.Lane, nil))
+		}
+		for i := 0; i < len(page) && err == nil; i++ {
+			err = visit(page[i])
+		}
+		if err != nil || len(page) == 0 {
+			return err
+		}
+	}
+}
+
+func endOf(store *persistence.Store, at persistence.LaneName, asDestination bool) (*nodev1.AuditLane, error) {
+	if asDestination {
+		mark, err := store.Applied(at.Destination, at.Source)
+		return describe(at, nil, mark), err
+	}
+	lane, err := store.Lane(at.Source, at.Destination)
+	return describe(at, lane, nil), err
+}
+
+func describe(at persistence.LaneName, lane *recordv1.Lane, mark *recordv1.Applied) *nodev1.AuditLane {
+	return &nodev1.AuditLane{
+		Source: persistence.ProtoRef(at.Source), Destination: persistence.ProtoRef(at.Destination), Applied: mark.GetLaneSequence(),
+		Numbered: lane.GetNumbered(), Confirmed: lane.GetConfirmed(), Skipped: lane.GetSkipped(), Pending: lane.GetNumbered() - lane.GetConfirmed(),
+	}
+}

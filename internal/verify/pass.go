@@ -1,0 +1,166 @@
+package verify
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"time"
+
+	"writ/actors/entity"
+	"writ/persistence"
+	"writ/persistence/replica"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// pass is one look at one shard.
+type pass struct {
+	*Auditor
+	replica    *replica.Replica
+	leadership *replica.Leadership
+	store      *persistence.Store
+	known      *shardAudit
+	ordered    *nodev1.LaneComparison // nil in the background
+	worked     time.Duration          // reading the store
+}
+
+// inTurn does the pass's work when no other one is at its shard.
+func (p *pass) inTurn(ctx context.Context, work func() error) error {
+	if p.store = p.replica.Store(); p.store == nil {
+		return entity.Errorf(entity.NotExecuted, "shard %d is not open on node %s any more", p.replica.Shard(), p.node)
+	}
+	p.known = p.state(p.replica.Shard(), p.leadership.Term())
+	select {
+	case p.known.turn <- struct{}{}:
+		defer func() { <-p.known.turn }()
+		return work()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// background does what is due.
+func (p *pass) background(ctx context.Context, reports map[string][]*nodev1.ShardStatus) error {
+	s := p.known
+	_, hash := p.store.StateHash()
+	switch now := string(hash); {
+	// A replica that differed may have been mended, which changes nothing here.
+	case now != s.hash || len(s.replicas) > 0 || time.Since(s.finished) >= auditAgain || p.otherContent(ctx, reports):
+		if _, err := p.recount(ctx); err != nil {
+			return err
+		}
+	case now == s.healthyHash && len(s.lanes) == 0 && time.Since(s.healthyAt) < auditAgain:
+		return nil
+	}
+	return p.step(ctx, &s.walk)
+}
+
+// otherContent looks, without an entry in the log, whether a replica has other
+// content than this one: a node may have come back with a file that was changed
+// while it was away. It is a reason to recount, not a finding. Each node is asked once a round.
+func (p *pass) otherContent(ctx context.Context, reports map[string][]*nodev1.ShardStatus) bool {
+	st := p.replica.Status()
+	index, hash := p.store.StateHash()
+	for _, other := range slices.Concat(st.Voters, st.Learners) {
+		if _, asked := reports[other.Node]; !asked && other.Node != p.node && p.cluster.Alive(other.Node) {
+			ctx, cancel := context.WithTimeout(ctx, reportWait)
+			reports[other.Node], _ = p.cluster.Shards(ctx, other.Node) // no answer proves nothing
+			cancel()
+		}
+		for _, s := range reports[other.Node] {
+			if s.GetShard() == p.replica.Shard() && s.GetHashIndex() == index && len(s.GetHash()) > 0 && !bytes.Equal(s.GetHash(), hash) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// recount recounts the shard and compares its replicas, at one index. After it the store has
+// all that was acknowledged before.
+func (p *pass) recount(ctx context.Context) (*nodev1.AuditShardResponse, error) {
+	// A name of its own each time: else replicas that are behind would answer with an
+	// earlier checkpoint, and equal ones would seem to differ.
+	id := rand.Text()
+	if err := p.leadership.Checkpoint(ctx, id); err != nil {
+		return nil, err
+	}
+	began := time.Now()
+	found, err := p.store.Audit(ctx)
+	if p.worked += time.Since(began); err != nil {
+		return nil, err
+	}
+	res := &nodev1.AuditShardResponse{
+		Shard: p.replica.Shard(), Index: found.Index, Entities: found.Entities,
+		KeysLive: found.KeysLive, KeysExpired: found.KeysExpired, Effects: found.Effects,
+		RowsNumbered: found.Numbered, RowsPending: found.Pending, RowsSkipped: found.Skipped,
+		LanesParked: found.Parked, Applied: found.Applied,
+		Findings: slices.Concat(found.Differences, found.Findings), // the first tell of the past, and are not kept here
+	}
+	s, differ := p.known, p.compareReplicas(ctx, id, res)
+	keys := found.KeysLive + found.KeysExpired
+	recount := found.Findings
+	if found.Effects != keys {
+		recount = append(recount, fmt.Sprintf("effects %d, keys %d", found.Effects, keys))
+	}
+	p.metrics.rounds.Inc()
+	for _, finding := range recount {
+		if !slices.Contains(s.recount, finding) {
+			p.count(res.GetShard(), Recount, finding)
+		}
+	}
+	for node, finding := range differ {
+		if s.replicas[node] == "" { // its text names the index, which is another one each time
+			p.count(res.GetShard(), Replicas, finding)
+		}
+	}
+	if over := excess(found.Effects, keys); over > excess(s.effects, s.keys) {
+		p.metrics.phantoms.Add(float64(over - excess(s.effects, s.keys)))
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s.index, s.finished, s.hash = found.Index, time.Now(), string(found.Hash)
+	s.effects, s.keys, s.recount, s.replicas = found.Effects, keys, recount, differ
+	return res, nil
+}
+
+func excess(a, b uint64) uint64 { return max(a, b) - b }
+
+// compareReplicas lists each replica's hash at a checkpoint, and names those that differ from
+// this one, by their node. One that does not answer proves nothing: what was found of it stands.
+func (p *pass) compareReplicas(ctx context.Context, checkpoint string, res *nodev1.AuditShardResponse) map[string]string {
+	st, own, differ := p.replica.Status(), p.hashOf(ctx, p.node, checkpoint), map[string]string{}
+	res.ReplicasEqual = own.GetError() == ""
+	for _, other := range slices.Concat(st.Voters, st.Learners) {
+		h := own
+		if other.Node != p.node {
+			h = p.hashOf(ctx, other.Node, checkpoint)
+		}
+		res.Replicas = append(res.Replicas, h)
+		switch {
+		case h.GetError() != "" || h.GetIndex() != own.GetIndex():
+			res.ReplicasEqual = false
+			if finding := p.known.replicas[other.Node]; finding != "" {
+				differ[other.Node] = finding
+			}
+		case !bytes.Equal(h.GetHash(), own.GetHash()):
+			res.ReplicasEqual = false
+			differ[other.Node] = fmt.Sprintf("the replica on %s differs at index %d: %x there, %x here", other.Node, h.GetIndex(), h.GetHash(), own.GetHash())
+		}
+	}
+	return differ
+}
+
+func (p *pass) hashOf(ctx context.Context, node, checkpoint string) *nodev1.ReplicaHash {
+	if p.ordered == nil && !p.cluster.Alive(node) {
+		return &nodev1.ReplicaHash{Node: node, Error: "not alive"}
+	}
+	ctx, cancel := context.WithTimeout(ctx, hashWait)
+	defer cancel()
+	st, err := p.cluster.ReplicaStatus(ctx, node, &nodev1.ReplicaStatusRequest{Shard: p.replica.Shard(), Audit: checkpoint})
+	if err != nil {
+		return &nodev1.ReplicaHash{Node: node, Error: err.Error()}
+	}
+	return &nodev1.ReplicaHash{Node: node, Index: st.GetCheckpointIndex(), Hash: st.GetHash()}
+}

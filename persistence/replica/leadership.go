@@ -1,0 +1,173 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/fault"
+	"writ/internal/mutant"
+	"writ/persistence/consensus"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Why leaderships end: the causes of their contexts.
+var (
+	errLost       = errors.New("leadership is lost")
+	errSuperseded = errors.New("a later term has begun")
+	errStopped    = errors.New("the replica stops")
+	errFailed     = errors.New("the replica has failed")
+	errSuspended  = errors.New("this replica is suspended: its disk does not answer")
+)
+
+// Leadership is the right to lead a shard under one (epoch, term). It begins when a
+// TermStart record has been applied and ends with the first sign that it may no
+// longer hold; it never comes back. It is safe for concurrent use.
+type Leadership struct {
+	shard       uint32
+	epoch, term uint64
+	logTime     int64 // committed log time at began
+	began       time.Time
+	ctx         context.Context //nolint:containedctx // it is the leadership: see Context
+	end         context.CancelCauseFunc
+	format      func() uint32 // active format: what entries are written in
+	batcher     *batcher
+}
+
+// newLeadership begins a leadership and the goroutines that carry its proposals.
+func newLeadership(ctx context.Context, shared *rounds, shard uint32, epoch, term uint64, logTime int64, active func() uint32, submit func(term uint64, entry []byte) *request) *Leadership {
+	l := &Leadership{shard: shard, epoch: epoch, term: term, logTime: logTime, format: active, began: time.Now()}
+	l.ctx, l.end = context.WithCancelCause(ctx)
+	l.batcher = newBatcher(l, shared, submit)
+	return l
+}
+
+// Context ends when the leadership ends; its cause says why.
+func (l *Leadership) Context() context.Context { return l.ctx }
+
+// Epoch and Term are the fencing token of everything done under the leadership.
+func (l *Leadership) Epoch() uint64 { return l.epoch }
+
+// Term is the second half of the fencing token.
+func (l *Leadership) Term() uint64 { return l.term }
+
+// LogTime is the log time now, nanoseconds: the committed log time at the
+// beginning of the leadership plus what the monotonic clock has measured since.
+func (l *Leadership) LogTime() int64 { return l.logTime + int64(time.Since(l.began)) }
+
+// Propose queues a record for the shard's next log entry; it fills in epoch and
+// term and keeps no reference to it. It never blocks.
+//
+// done is called exactly once, in the order of Propose and Barrier calls, from
+// one goroutine of the leadership; it must not block. Its error is nil (committed and
+// applied), or an *entity.Error: NotExecuted and Overloaded (it never will be), or
+// OutcomeUnknown.
+func (l *Leadership) Propose(rec *recordv1.Record, done func(error)) {
+	rec.Epoch = l.epoch
+	rec.Term = l.term
+	l.batcher.add(rec, done, 0)
+}
+
+// ProposeWithin is Propose for a record that can wait: it rides with the shard's
+// next entry, and gets one of its own only if none comes within the given time.
+func (l *Leadership) ProposeWithin(timeout time.Duration, rec *recordv1.Record, done func(error)) {
+	rec.Epoch = l.epoch
+	rec.Term = l.term
+	l.batcher.add(rec, done, timeout)
+}
+
+// Barrier calls done, in order with Propose, once everything that was committed
+// before the call is applied here and the leadership is proven to have held after it:
+// what is then read from the store is linearizable. It writes nothing: the proof
+// is the entry of records that wait with it, or else a round of heartbeats.
+// The errors are those of Propose.
+func (l *Leadership) Barrier(done func(error)) { l.batcher.add(nil, done, 0) }
+
+// Checkpoint makes every replica remember its state hash at one index under the
+// audit's name. It waits until this replica has applied it.
+func (l *Leadership) Checkpoint(ctx context.Context, audit string) error {
+	result := make(chan error, 1)
+	l.Propose(&recordv1.Record{Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{Audit: audit}}},
+		func(err error) { result <- err })
+	select {
+	case err := <-result:
+		return wrap("checkpoint", err)
+	case <-ctx.Done():
+		return fmt.Errorf("checkpoint: %w", ctx.Err())
+	}
+}
+
+// Load is the number of records, and their bytes, in the queue and in flight: what
+// admission looks at.
+func (l *Leadership) Load() (records, bytes int) { return l.batcher.load() }
+
+// retryTermStart is the pause before a TermStart is proposed again.
+const retryTermStart = 50 * time.Millisecond
+
+// runLeaderships hands out one leadership after the other until the replica stops. The next begins
+// only when every callback of the one before has been called.
+func (r *Replica) runLeaderships() {
+	for {
+		role, ok := r.awaitRole(r.ctx, func(now consensus.Role) bool { return now.Leads && !now.HandsOver })
+		if !ok {
+			return
+		}
+		if err := r.startTerm(role.Term); err != nil {
+			r.logger.Debug("term start", slog.Any("error", err))
+			pause(r.ctx, retryTermStart)
+			continue
+		}
+		r.lead(role.Term)
+	}
+}
+
+// lead is the life of one leadership.
+func (r *Replica) lead(term uint64) {
+	l := newLeadership(r.ctx, &r.host.loop.rounds, r.key.shard, r.key.epoch, term, r.store.Meta().GetLogTime(), r.host.ActiveFormat, r.submit)
+	defer l.batcher.close()
+	defer l.end(errLost)
+	deposed := func(now consensus.Role) bool { return !now.Leads || now.Term != term }
+	// The view shows a later term before the applier gets an entry of it: so either this
+	// sees it, or supersede sees the leadership.
+	if r.leadership.Store(l); deposed(r.view().Role) {
+		return
+	}
+	r.logger.Info("leading", slog.Uint64("epoch", l.epoch), slog.Uint64("term", term))
+	r.host.config.OnLeadership(r.key.shard, l)
+	r.awaitRole(l.ctx, deposed)
+	_ = fault.Point(fault.LeaseLoss)
+}
+
+// startTerm proposes a TermStart and waits until it is applied.
+func (r *Replica) startTerm(term uint64) error {
+	if mutant.Off(mutant.TermStart) {
+		return nil
+	}
+	hashIndex, hash := r.store.StateHash()
+	rec := &recordv1.Record{Epoch: r.key.epoch, Body: &recordv1.Record_TermStart{TermStart: &recordv1.TermStart{
+		Node: r.self.Node, HashIndex: hashIndex, Hash: hash,
+	}}}
+	entry, err := encodeEntry(r.host.ActiveFormat(), r.store.Meta().GetLogTime(), rec)
+	if err != nil {
+		return err
+	}
+	start := r.submit(term, entry)
+	if err := r.await(r.ctx, start); err != nil {
+		return err
+	}
+	return wrap("term start was refused", errors.Join(start.results...))
+}
+
+// answerTo classes what became of a proposed entry, and whether leadership is gone.
+func answerTo(err error) (e *entity.Error, lost bool) {
+	switch {
+	case errors.Is(err, consensus.ErrNotLeader):
+		return entity.Errorf(entity.NotExecuted, "not proposed: %v", err), true
+	case errors.Is(err, consensus.ErrBusy):
+		return entity.Errorf(entity.NotExecuted, "not proposed: %v", err), false
+	}
+	return entity.Errorf(entity.OutcomeUnknown, "proposed, fate unknown: %v", err), true
+}

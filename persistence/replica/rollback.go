@@ -1,0 +1,147 @@
+package replica
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"writ/internal/format"
+	"writ/persistence/consensus"
+)
+
+// rollbackDetector finds out that a data folder is an older copy of itself.
+//
+// A node stamps its log as it writes, and tells its peers of a stamp once that is synced, so
+// no crash takes back what they have heard. They keep it in their own logs, and say it back
+// at the head of every connection. A node that is told a stamp which it has not made stops
+// before it reads a request for its vote, or anything else, from that peer.
+//
+// Stamps are times, so that a copy which runs for a while does not make the forgotten ones
+// again. They rise whatever the clock does: a wrong clock raises no false alarm.
+type rollbackDetector struct {
+	host *Host
+
+	mu      sync.Mutex
+	stamps  stamps
+	synced  uint64          // the newest stamp that is on disk
+	stamped time.Time       // when this process made its last one
+	unsaved bool            // stamps has changed since it was staged
+	cleared map[string]bool // peers whose memory of this node was compared
+}
+
+// stamps is stored as JSON under stableStamps. This is a disk format.
+type stamps struct {
+	Last uint64
+	// Breaks are the last stamp of a process and the first of the next: none lies between.
+	Breaks [][2]uint64
+	Peers  map[string]peerStamp
+}
+
+type peerStamp struct {
+	Incarnation string
+	Stamp       uint64
+}
+
+const (
+	stableStamps = "writ/stamps"
+	// stampShard marks an envelope that has the sender's and the receiver's stamp in the
+	// place of their generations.
+	stampShard = metaShard - 1
+	// stampEvery lies between two stamps, unless the node votes.
+	stampEvery = 100 * time.Millisecond
+	breaksKept = 16
+)
+
+// load reads the stamps of an opened log.
+func (w *rollbackDetector) load(h *Host, log *nodeLog) error {
+	w.host, w.cleared, w.stamps.Peers = h, map[string]bool{}, map[string]peerStamp{}
+	if stored := (&groupLog{node: log, key: ownerKey()}).value(stableStamps); stored != nil {
+		if err := json.Unmarshal(stored, &w.stamps); err != nil {
+			return quarantineErrorf("the stamps of the log cannot be read: %v", err)
+		}
+	}
+	w.synced = w.stamps.Last
+	return nil
+}
+
+// commit commits a batch of the log's writer, with the stamps if they have changed.
+func (w *rollbackDetector) commit(b *pebble.Batch, writes []groupWrite) {
+	last := w.stage(b, slices.ContainsFunc(writes, func(w groupWrite) bool { return w.Vote != nil }))
+	w.host.log.commit(b)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.synced = last
+}
+
+func (w *rollbackDetector) stage(b *pebble.Batch, votes bool) (last uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	s := &w.stamps
+	// A stamp tells that the format is active sooner than the meta group does after a start.
+	if (votes || time.Since(w.stamped) >= stampEvery) && (s.Last > 0 || w.host.ActiveFormat() >= format.Backups) {
+		now := time.Now()
+		next := max(s.Last+1, uint64(max(now.UnixMilli(), 0)))
+		if w.stamped.IsZero() {
+			s.Breaks = append(s.Breaks[max(0, len(s.Breaks)+1-breaksKept):], [2]uint64{s.Last, next})
+		}
+		s.Last, w.stamped, w.unsaved = next, now, true
+	}
+	if w.unsaved {
+		encoded, _ := json.Marshal(s) //nolint:errchkjson // numbers and names
+		(&groupLog{node: w.host.log, key: ownerKey()}).set(b, stableStamps, encoded)
+		w.unsaved = false
+	}
+	return s.Last
+}
+
+// stampsSaid is what a connection has said so far.
+type stampsSaid struct {
+	opened bool
+	stamp  uint64
+}
+
+// tell appends a packet with the stamps, if a connection has not said them yet.
+func (w *rollbackDetector) tell(b []byte, to route, before *stampsSaid) []byte {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := stampsSaid{opened: true}
+	if w.cleared[to.node] { // else a copy would overwrite the memory that convicts it
+		now.stamp = w.synced
+	}
+	peer := w.stamps.Peers[to.node]
+	if peer.Incarnation != to.incarnation {
+		peer.Stamp = 0
+	}
+	if w.synced == 0 || now == *before {
+		return b
+	}
+	*before = now
+	return appendPacket(b, envelope{shard: stampShard, Message: consensus.Message{
+		From: Server{Generation: now.stamp}, To: Server{Generation: peer.Stamp},
+	}}.encode)
+}
+
+// hear takes in an envelope if it has stamps. After an error the log has failed.
+func (w *rollbackDetector) hear(e envelope) error {
+	if e.shard != stampShard || w.host == nil || w.host.log == nil {
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	own := e.To.Generation
+	if own > w.stamps.Last || slices.ContainsFunc(w.stamps.Breaks, func(b [2]uint64) bool { return b[0] < own && own < b[1] }) {
+		err := fmt.Errorf("%w: data folder %s is an older copy, or its log has lost its end: node %s remembers that node %s wrote to it at %s, and the folder does not",
+			errDamaged, w.host.config.Dir, e.From.Node, e.To.Node, time.UnixMilli(int64(own)).UTC().Format(time.RFC3339Nano))
+		w.host.log.fail(err)
+		return err
+	}
+	w.cleared[e.From.Node] = true
+	if known := w.stamps.Peers[e.From.Node]; e.From.Generation > known.Stamp || e.From.Generation > 0 && known.Incarnation != e.From.Incarnation {
+		w.stamps.Peers[e.From.Node], w.unsaved = peerStamp{e.From.Incarnation, e.From.Generation}, true
+	}
+	return nil
+}
