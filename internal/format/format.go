@@ -34,7 +34,7 @@ const (
 	Orders uint32 = 3
 
 	// current is the format of this version.
-	current uint32 = 3
+	current uint32 = 4
 	// Max is the newest format that this program reads.
 	Max = current + next
 	// Note is the first format with recordv1.Note.
