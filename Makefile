@@ -291,5 +291,5 @@ clean: ## Remove build results; tools and data stay
 	rm -rf dist coverage.out
 
 .PHONY: purge
-purge: clean ## Remove dist/, data/, and the containers, volumes, networks, images and temporary folders of Writ; tools stay
+purge: clean ## Remove dist/, data/, and the containers, volumes, networks, images and temporary directories of Writ; tools stay
 	@scripts/purge '$(IMAGE)'

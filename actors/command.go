@@ -244,7 +244,7 @@ func (a *activation) issued(at time.Time) error {
 		return nil
 	}
 	if most := a.rt.cfg.ahead(); ahead > most {
-		return entity.Errorf(entity.Invalid, "issued_at lies %v ahead of the clock of node %s, more than %v: set the clock that is wrong, the client's or the node's, and issue the command anew",
+		return entity.Errorf(entity.Invalid, "issued_at lies %v ahead of the clock of node %s, more than %v: set the clock that is wrong, the client's or the node's, and issue the command again",
 			ahead.Round(time.Millisecond), a.rt.cfg.Node, most)
 	}
 	return nil

@@ -298,7 +298,7 @@ func TestHandlerFails(t *testing.T) {
 }
 
 // A panic is answered as soon as what is in flight before it has committed: only then
-// is it known that nothing is stored. What comes after it runs on state read anew.
+// is it known that nothing is stored. What comes after it runs on state read again.
 func TestPanicAmongOthers(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{kinds: []entity.Definer{kind("counter", hooks{command: func(*entity.Context, *num, string) error {

@@ -256,7 +256,7 @@ func (a *activation) apply(s *source, row *recordv1.Row, span trace.Span) (*node
 
 // derived is the origin of what a row's handler emits. The ids of those events
 // come from the entity's own counters and are stored with them: a row is applied
-// once, so no redelivery makes them anew.
+// once, so no redelivery makes them again.
 func derived(row *recordv1.Row) origin {
 	return origin{
 		acceptedAt: row.GetAcceptedAt(),

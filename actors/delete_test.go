@@ -77,7 +77,7 @@ func TestDelete(t *testing.T) {
 	}
 }
 
-// Rows to an entity that was deleted begin it anew, and none is applied twice.
+// Rows to an entity that was deleted begin it again, and none is applied twice.
 func TestEventsToDeleted(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{shards: 2, kinds: []entity.Definer{emitter("a"), deletable("gone")}})

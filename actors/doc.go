@@ -39,7 +39,7 @@
 //
 // A handler that panics, or that returns an error that its context has not made, or
 // whose result is not valid, costs its caller HANDLER_PANIC; nothing is stored, as
-// a barrier confirms, and the next command runs on state read anew. The same handler called
+// a barrier confirms, and the next command runs on state read again. The same handler called
 // for an event refuses the row, which its source counts. A record whose fate is
 // unknown is OUTCOME_UNKNOWN; the same key tells later what became of it.
 //

@@ -113,7 +113,7 @@ func (a *activation) laneChanged(change *laneChange) {
 	}
 }
 
-// changed takes in the verdict of an operator's change, and begins the lane anew.
+// changed takes in the verdict of an operator's change, and begins the lane again.
 func (r *relay) changed(l *lane, err error) {
 	change := shift(&l.changes)
 	change.err = err

@@ -146,7 +146,7 @@ func (a *activation) endRelay(now bool) {
 
 // relayEnded takes note that the relay is gone.
 func (a *activation) relayEnded() {
-	if !a.out.stops { // read everything anew, but not at once
+	if !a.out.stops { // read everything again, but not at once
 		a.out.fails = true
 		a.breakOff()
 	}

@@ -111,7 +111,7 @@ func (p *poisoned) drain(n int, bad bool) time.Duration {
 
 // A lane that is refused, one whose destination nobody can reach and one to a kind
 // that nobody has cost the good lanes of the same source no throughput; they are
-// parked, or wait, with their reason, and go on in order when the cause is mended.
+// parked, or wait, with their reason, and go on in order when the cause is fixed.
 // Virtual time tells whether the good lanes wait for anything, on any machine.
 //
 // With WRIT_LONG=1 it measures the work as well, on a quiet machine: runs come in pairs,
@@ -147,7 +147,7 @@ func TestPoisonCostsOthersNothing(t *testing.T) {
 	})
 }
 
-// repair mends the cause: what the bad lanes have is handled, in order.
+// repair fixes the cause: what the bad lanes have is handled, in order.
 func (p *poisoned) repair(t *testing.T) {
 	t.Helper()
 	for to, reason := range map[string]string{"refuses": "BROKEN: row 1", "missing": "UNKNOWN_KIND"} {

@@ -38,7 +38,7 @@ type relay struct {
 const lanesKept = 64
 
 // Receive takes one message. If the store or this package's own code fails, the relay
-// ends and takes the activation along: the next ones read everything anew.
+// ends and takes the activation along: the next ones read everything again.
 func (r *relay) Receive(c actor.Context) {
 	defer func() {
 		if p := recover(); p != nil {

@@ -104,7 +104,7 @@ func (r *Runtime) props(producer actor.Producer) *actor.Props {
 }
 
 // stopAlways is the supervision of every child: what failed is stopped and
-// started anew from the store, never restarted with what it had in memory.
+// started again from the store, never restarted with what it had in memory.
 func stopAlways() actor.SupervisorStrategy {
 	return actor.NewOneForOneStrategy(0, 0, func(any) actor.Directive { return actor.StopDirective })
 }

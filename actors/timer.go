@@ -446,7 +446,7 @@ func (a *activation) unknownTimer(c *call, fired *firedTimer, now time.Time, lat
 
 // concludeTimer proposes the commit of a timer that was done. A decision that a
 // handler made brings its changes of timers along; any other has its timer set
-// anew, or removed.
+// again, or removed.
 func (a *activation) concludeTimer(c *call, d *decision, commit *recordv1.Commit, late int64, as Counter) {
 	if d.changes == nil {
 		if err := a.composeTimers(commit, d, origin{}); err != nil {

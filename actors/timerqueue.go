@@ -39,7 +39,7 @@ type timers struct {
 	position string
 	later    int64 // earliest time that the pass has left over
 	// firing: true if a pass has met the timer again meanwhile. It may have been
-	// moved, or set anew, and its time is then known to nobody else.
+	// moved, or set again, and its time is then known to nobody else.
 	firing map[timerID]bool
 	// fires: how many of an entity's timers are firing. slow: entities whose timers
 	// take up the room and do not get on; true if a pass has passed over one.

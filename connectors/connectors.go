@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Open makes a connector from its settings, a JSON object, or says what to mend in them.
+// Open makes a connector from its settings, a JSON object, or says what to fix in them.
 // It neither connects nor reads a secret, so it also serves to check a definition.
 type Open func(settings []byte, secrets Secrets) (Connector, error)
 

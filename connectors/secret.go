@@ -24,7 +24,7 @@ var secretForm = regexp.MustCompile(`^secret:([A-Za-z0-9_][A-Za-z0-9._-]*)$`)
 func (s *Secret) UnmarshalText(text []byte) error {
 	match := secretForm.FindSubmatch(text)
 	if match == nil {
-		return errors.New(`write "secret:NAME", and put the value into the file NAME in each node's folder of secrets; NAME has letters, digits, ".", "_" and "-"`)
+		return errors.New(`write "secret:NAME", and put the value into the file NAME in each node's directory of secrets; NAME has letters, digits, ".", "_" and "-"`)
 	}
 	*s = Secret(match[1])
 	return nil

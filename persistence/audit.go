@@ -42,7 +42,7 @@ type Audit struct {
 	// Findings are contradictions in words; empty if the shard is sound.
 	Findings []string
 	// Differences from replicas that became leaders, as they were noticed since the
-	// store was opened. Such a replica may have been mended since.
+	// store was opened. Such a replica may have been fixed since.
 	Differences []string
 }
 

@@ -15,7 +15,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-var update = flag.Bool("update", false, "write the files under testdata anew")
+var update = flag.Bool("update", false, "write the files under testdata again")
 
 // goldenLog has something in every bucket and a generation forgotten.
 func goldenLog(t *testing.T, s *shard) {
@@ -43,7 +43,7 @@ func goldenLog(t *testing.T, s *shard) {
 }
 
 // Files of every released format are read for ever. With -update the current
-// code writes the file anew: that is right only before the format is released.
+// code writes the file again: that is right only before the format is released.
 func TestFormat1IsReadForEver(t *testing.T) {
 	t.Parallel()
 	if binary.NativeEndian.Uint16([]byte{1, 0}) != 1 {

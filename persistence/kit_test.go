@@ -23,7 +23,7 @@ const (
 	window = int64(10 * time.Minute)
 )
 
-// config is a store of its own in a fresh folder; it is flushed when asked only.
+// config is a store of its own in a fresh directory; it is flushed when asked only.
 func config(tb testing.TB) persistence.Config {
 	tb.Helper()
 	return persistence.Config{

@@ -36,7 +36,7 @@ type changeWait struct {
 	number  uint64 // of the change that has ended it, if one has
 }
 
-// reset begins anew behind a change number.
+// reset begins again behind a change number.
 func (r *recent) reset(number uint64) {
 	r.wakeAll()
 	*r = recent{first: number + 1, waits: map[string]*changeWait{}}

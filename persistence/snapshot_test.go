@@ -45,7 +45,7 @@ func TestCopyIsTheFlushedState(t *testing.T) {
 		t.Error(diff)
 	}
 	if _, _, err := s.CopyFile(filepath.Join(t.TempDir(), "nowhere")); err == nil {
-		t.Error("copied into a folder that does not exist")
+		t.Error("copied into a directory that does not exist")
 	}
 }
 

@@ -43,7 +43,7 @@ type Store struct {
 	recent      recent
 	state       state
 	audits      audits
-	news        chan struct{} // closed, and made anew, when waiters should look again
+	news        chan struct{} // closed, and made again, when waiters should look again
 
 	kick    chan struct{}        // asks for a flush; capacity 1
 	replace chan *replaceRequest // handed to the flusher

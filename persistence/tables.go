@@ -45,7 +45,7 @@ func (s *Store) CountEntries(ref entity.Ref, most int) (n int, err error) {
 
 // PinEntity is an entity's record and its tables at one moment, while Apply goes on. The
 // tables can be read until ctx ends, which must be soon: until then the file cannot be
-// mapped anew or closed. The release does not wait for the reader, which may be a handler
+// mapped again or closed. The release does not wait for the reader, which may be a handler
 // that hangs.
 func (s *Store) PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.EntityRecord, entity.Entries, error) {
 	c, err := s.scan(ctx)

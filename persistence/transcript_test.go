@@ -19,7 +19,7 @@ import (
 
 // A transcript is a script of blocks. A block is some commands, a line "----"
 // and the full reaction; an empty line ends it. With -update the reactions are
-// written anew.
+// written again.
 //
 //	entry [index=N] [term=N] [time=D]   one entry; its records follow, indented
 //	  commit E base=N [state=X|-] [key=K] [expires=D] [type=T] [row=E:lane:sequence]…

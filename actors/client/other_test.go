@@ -35,7 +35,7 @@ func web(t *testing.T, http2 bool, status int, contentType string) (address stri
 	return s.Listener.Addr().String(), func() int { return len(calls) }
 }
 
-// What no waiting mends ends a call at once, and is called what it is.
+// What no waiting fixes ends a call at once, and is called what it is.
 func TestAnswersOfOthers(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {

@@ -21,7 +21,7 @@ import (
 const FingerprintAlgorithm = 1
 
 // anyDepth bounds how deep a message in a google.protobuf.Any is looked into:
-// each level is decoded anew, so without a bound a small message could cost much.
+// each level is decoded again, so without a bound a small message could cost much.
 const anyDepth = 16
 
 const anyName protoreflect.FullName = "google.protobuf.Any"

@@ -53,7 +53,7 @@ func Index[S proto.Message](k *Kind[S], name string, value func(S) string, optio
 type IndexOption func(*index)
 
 // Revision numbers the function of an index; without it the number is 0. With another number
-// the index is built anew, and no query sees values of the old function.
+// the index is built again, and no query sees values of the old function.
 func Revision(n uint32) IndexOption { return func(i *index) { i.revision = n } }
 
 type index struct {

@@ -41,7 +41,7 @@ func (e *FieldError) Error() string { return e.Field + ": " + e.Problem }
 const FieldDetail = "field."
 
 // Invalid returns the error by which a handler refuses a malformed command or query; join
-// several with [errors.Join]. Nothing is stored, so the mended command may have the same
+// several with [errors.Join]. Nothing is stored, so the fixed command may have the same
 // key. A key that is stored is replayed without the handler, however strict that has become.
 //
 // Judge the message alone by it, and use [Context.Reject] for what depends on state or

@@ -19,7 +19,7 @@ import (
 // restarts do not shift it. At only places these times; it does not delay the first.
 //
 // The program of the node that leads decides. A changed schedule replaces the stored one, one
-// that is gone never fires again, and one that was parked starts anew with the next leader.
+// that is gone never fires again, and one that was parked starts again with the next leader.
 // Handlers cannot change it, and it outlives [Context.Delete].
 //
 // Clients can send the command too. To forbid that, reject it if [Context.Due] is zero.

@@ -56,7 +56,7 @@ func (c *Context) SetTimer(name string, t Timer) {
 }
 
 // MoveTimer gives a timer another time. It does nothing if there is no timer of that
-// name. A timer that was parked because it failed starts anew.
+// name. A timer that was parked because it failed starts again.
 func (c *Context) MoveTimer(name string, at time.Time) {
 	c.timers = append(c.timers, TimerChange{Name: name, MoveTo: at})
 }

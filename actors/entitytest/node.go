@@ -55,7 +55,7 @@ func (w *World) start() error {
 	return w.lead(n)
 }
 
-// lead begins a term, in which the runtime reads everything anew.
+// lead begins a term, in which the runtime reads everything again.
 func (w *World) lead(n node) error {
 	n.leadership = &leadership{world: w, term: w.index.Load() + 1}
 	n.leadership.life, n.leadership.cancel = context.WithCancel(context.Background())

@@ -14,7 +14,7 @@ const (
 	pauseLongest = 5 * time.Minute
 	// retryAfterMax bounds what a receiver can ask for: its header may be a mistake.
 	retryAfterMax = time.Hour
-	// askAgain bounds a lane's sleep during a pause, so that it soon meets a mended
+	// askAgain bounds a lane's sleep during a pause, so that it soon meets a fixed
 	// definition. To ask costs neither a call nor a commit.
 	askAgain = 15 * time.Second
 	// After failuresMax failures in a row a node tries a sink only once in probeEvery.

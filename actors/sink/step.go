@@ -139,7 +139,7 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row) Step {
 		d.end(call, sinkv1.Call_REFUSED) // a replay has the whole time again
 		return Step{Ledger: d.Ledger, Refusal: refusal(nodev1.Refusal_UNDELIVERABLE, "it was tried for %v: %s", limit, call.GetReason())}
 	}
-	// A definition that has changed may have mended the cause. A wait that is longer than
+	// A definition that has changed may have fixed the cause. A wait that is longer than
 	// any pause comes of another leader's clock.
 	if wait := time.Duration(call.GetNotBefore() - now); wait > 0 && wait <= retryAfterMax && call.GetRevision() == k.stored.GetRevision() {
 		return Step{Trouble: k.retry(wait, call)}

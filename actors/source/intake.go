@@ -96,7 +96,7 @@ func pageOf(source string, problem uint64) string {
 }
 
 // execute runs a carried command at its entity. A rejection or an invalid field goes
-// back to the intake. What a new program could mend parks the lane instead, as for any event.
+// back to the intake. What a new program could fix parks the lane instead, as for any event.
 func execute(def *entity.Definition, c *entity.Context, state, event proto.Message) error {
 	carried := event.(*sourcev1.Command)
 	if c.Source().Kind != intakeKind {

@@ -1,10 +1,10 @@
-// Command protogen writes Go code beside each .proto file below a folder, with nothing but
+// Command protogen writes Go code beside each .proto file below a directory, with nothing but
 // Go installed. Projects of "writ new" run it by "go generate":
 //
 //	go tool protogen proto
 //
-// A file's Go package is its folder, so it needs no option go_package. It may import other
-// files by their paths below the folder, Google's well-known types, writ/sink/v1/sink.proto
+// A file's Go package is its directory, so it needs no option go_package. It may import other
+// files by their paths below the directory, Google's well-known types, writ/sink/v1/sink.proto
 // and writ/account/v1/account.proto. Nothing is written unless all files are sound.
 package main
 
@@ -57,7 +57,7 @@ func run(dir string) error {
 	return err
 }
 
-// importPath is that of a folder, which need not hold Go code.
+// importPath is that of a directory, which need not hold Go code.
 func importPath(dir string) (string, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {

@@ -89,6 +89,6 @@ func TestReader(t *testing.T) {
 	}
 	ok(cluster.CreateTopic("in", 1, nil))
 	if err := reader.Read(ctx, positions, none); !strings.Contains(fmt.Sprint(err), "not the one") {
-		t.Errorf("a topic that was made anew: %v", err)
+		t.Errorf("a topic that was made again: %v", err)
 	}
 }

@@ -67,7 +67,7 @@ func (p *publisher) Promise() connectors.Promise {
 	}
 }
 
-// dial makes a connection that does not mend itself: it would send what it had buffered.
+// dial makes a connection that does not fix itself: it would send what it had buffered.
 func (p *publisher) dial() (*nats.Conn, error) {
 	secret, err := cmp.Or(p.Password, p.Token, p.Credentials).Read(p.secrets)
 	if err != nil {

@@ -155,7 +155,7 @@ func rollback(ctx context.Context, conn *pgconn.PgConn) {
 }
 
 // failure is a refusal if the event is to blame, and otherwise has the given outcome. A
-// missing table or right is no refusal: once it is mended, no lane should need a replay.
+// missing table or right is no refusal: once it is fixed, no lane should need a replay.
 func failure(err error, otherwise connectors.Outcome) connectors.Result {
 	state := sqlState(err)
 	switch state[:min(len(state), 2)] {

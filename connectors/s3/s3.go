@@ -49,7 +49,7 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 	case err != nil:
 		return nil, err
 	case strings.Contains(b.URL, "?") || strings.Count(u.Path, "/") > 1:
-		return nil, errors.New(`"url" ends with the bucket: a folder in it belongs into "object"`)
+		return nil, errors.New(`"url" ends with the bucket: a directory in it belongs into "object"`)
 	case b.Region == "" || connectors.Escape(b.Region, "") != b.Region:
 		return nil, errors.New(`"region": write its code, such as "eu-west-1"`)
 	case !fs.ValidPath(b.Object.Fill("x")):
@@ -73,7 +73,7 @@ func (b *bucket) Send(ctx context.Context, events []connectors.Event) []connecto
 	return connectors.OneByOne(ctx, events, func(e *connectors.Event) connectors.Result { return b.put(ctx, e) })
 }
 
-// segment keeps a value from naming a folder.
+// segment keeps a value from naming a directory.
 func segment(value string) string {
 	if strings.Trim(value, ".") == "" {
 		return connectors.Escape(value, "")

@@ -32,7 +32,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: Precondition {{ $labels.precondition }} has not been met for a quarter of an hour
-          description: The cluster has not mended it by itself. Run "writ contract show"; it names the node and the reason.
+          description: The cluster has not fixed it by itself. Run "writ contract show"; it names the node and the reason.
       - alert: WritKeyPendingTooLong
         expr: max by (instance) (writ_idempotency_oldest_pending_age_seconds) > 120
         labels: {severity: page}

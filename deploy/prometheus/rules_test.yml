@@ -28,7 +28,7 @@ tests:
           - exp_labels: {severity: page, precondition: replicas_complete}
             exp_annotations:
               summary: Precondition replicas_complete has not been met for a quarter of an hour
-              description: The cluster has not mended it by itself. Run "writ contract show"; it names the node and the reason.
+              description: The cluster has not fixed it by itself. Run "writ contract show"; it names the node and the reason.
   - name: a precondition that one node sees broken is told within 15 s and ends with it
     interval: 5s
     input_series:
@@ -187,7 +187,7 @@ tests:
       - {series: 'writ_effects_total{instance="n1",shard="0",term="4"}', values: '_ _ _ _ _ _ _ _ 1400 1450 1500 1550 1600'}
     promql_expr_test:
       - {expr: 'sum(rate(writ_effects_total[1m])) < bool 10.5', eval_time: 1m, exp_samples: [{labels: '{}', value: 1}]}
-  - name: one sink needs a person in every way, the other in none
+  - name: one sink needs attention in every way, the other in none
     interval: 1m
     input_series:
       - {series: 'writ_sink_parked_lanes{cause="unknown",sink="bad"}', values: '1x70'}
@@ -238,7 +238,7 @@ tests:
             exp_annotations:
               summary: Sink bad has been paused for an hour
               description: Its events wait, and an entity whose outbox is full refuses commands. Run "writ sinks resume bad".
-  - name: sources that need a person
+  - name: sources that need attention
     interval: 1m
     input_series:
       - {series: 'writ_source_failing{source="in"}', values: '0 1x10'}

@@ -20,7 +20,7 @@ import (
 
 // Place says where the backups of one cluster are.
 type Place struct {
-	// URL is a folder, or s3://BUCKET/FOLDER with AWS's usual variables.
+	// URL is a directory, or s3://BUCKET/FOLDER with AWS's usual variables.
 	URL string
 	// KeyFile has keys as [NewKey] writes them; "": no encryption.
 	KeyFile string
@@ -65,7 +65,7 @@ func writing(content []byte) func(io.Writer) error {
 	}
 }
 
-// put stores the frames that fill writes, under a new name in a backup's folder.
+// put stores the frames that fill writes, under a new name in a backup's directory.
 func (a *Archive) put(ctx context.Context, backup, what string, fill func(io.Writer) error) (File, error) {
 	name := fmt.Sprintf("%s/%s-%s.zst", backup, what, rand.Text()[:12])
 	if a.keys.public != "" {

@@ -116,7 +116,7 @@ func wait(ctx context.Context, d time.Duration) bool {
 }
 
 // insist repeats a step that has met passing trouble of the cluster. Its patience begins with
-// the first failure, which may come hours into a copy, and anew after an attempt that has
+// the first failure, which may come hours into a copy, and again after an attempt that has
 // outlasted all time-outs: that one was at work, and has met other trouble.
 func (o Options) insist(ctx context.Context, step func() error) error {
 	pauses := backoff.ExponentialBackOff{InitialInterval: 50 * time.Millisecond, Multiplier: 2, MaxInterval: time.Second}

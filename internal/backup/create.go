@@ -20,7 +20,7 @@ const (
 	shareDefault = 10
 	// fetchEvery is how much log gathers on the nodes while files are copied.
 	fetchEvery = 15 * time.Second
-	// A shard is copied anew when its log is larger than its file and than logBytesFew, or
+	// A shard is copied again when its log is larger than its file and than logBytesFew, or
 	// spread over more than maxLogs files: a restore would take longer and longer.
 	logBytesFew = 1 << 20
 	maxLogs     = 1000
@@ -141,9 +141,9 @@ func (a *Archive) newest(ctx context.Context, o Options, meta *nodev1.MetaState)
 	}
 	switch last := l.Backups[len(l.Backups)-1]; {
 	case last.Cluster != meta.GetClusterId():
-		return nil, nil, fmt.Errorf("%q holds backups of cluster %q, and this is %q: give each cluster, also a restored one, a folder of its own", a.url, last.Cluster, meta.GetClusterId())
+		return nil, nil, fmt.Errorf("%q holds backups of cluster %q, and this is %q: give each cluster, also a restored one, a directory of its own", a.url, last.Cluster, meta.GetClusterId())
 	case last.Key != "" && a.keys.public == "":
-		return nil, nil, fmt.Errorf("the backups in %q are encrypted: give --key-file, or another folder for plain ones", a.url)
+		return nil, nil, fmt.Errorf("the backups in %q are encrypted: give --key-file, or another directory for plain ones", a.url)
 	}
 	// Not a later point of an older backup: the newer one may have been made to replace its files.
 	var m moment
@@ -155,11 +155,11 @@ func (a *Archive) newest(ctx context.Context, o Options, meta *nodev1.MetaState)
 	c, err := a.resolve(ctx, l, m.backup, m.id)
 	switch {
 	case errors.Is(err, errDamaged), errors.Is(err, fs.ErrNotExist):
-		o.Remark(fmt.Sprintf("all shards are copied anew: %v", err))
+		o.Remark(fmt.Sprintf("all shards are copied again: %v", err))
 	case err != nil:
 		return nil, nil, err
 	case len(l.missing(c)) > 0:
-		o.Remark(fmt.Sprintf("all shards are copied anew: %s is missing or of another size", l.missing(c)[0]))
+		o.Remark(fmt.Sprintf("all shards are copied again: %s is missing or of another size", l.missing(c)[0]))
 	case c.Key == a.keys.public && slices.EqualFunc(c.Shards, meta.GetShards(), func(s ShardCut, p *nodev1.ShardPlacement) bool { return s.Epoch == p.GetEpoch() }):
 		return l, c, nil
 	}

@@ -30,7 +30,7 @@ import (
 //	up to note 4  all causes of that are found here
 //
 // The log also has records that Apply refused. They count like the others, which can only
-// make the cut larger. If it passes a third note, it is not proven, and is taken anew.
+// make the cut larger. If it passes a third note, it is not proven, and is taken again.
 const (
 	noteSettled = iota
 	noteLeast

@@ -1,4 +1,4 @@
-// Package backup keeps copies of a running cluster in an archive: a folder or a bucket.
+// Package backup keeps copies of a running cluster in an archive: a directory or a bucket.
 //
 // A cut is one log index for each shard, such that no shard knows of something that another
 // has not done yet (cut.go). The archive holds each shard as a copy of its file and the log

@@ -47,7 +47,7 @@ type ShardCut struct {
 	Epoch uint64 `json:"epoch"`
 	Index uint64 `json:"index"`
 	// Entry is the checksum of the entry at Index. A log with another one there has another
-	// history, as after an old data folder was put back, and does not continue this cut.
+	// history, as after an old data directory was put back, and does not continue this cut.
 	Entry []byte `json:"entry"`
 	// Hash is the leader's state hash at HashIndex, which is Index or shortly before it.
 	HashIndex uint64 `json:"hash_index"`

@@ -28,9 +28,9 @@ func ShardPath(dir string, shard uint32) string {
 	return filepath.Join(dir, fmt.Sprintf("shard-%04d.db", shard))
 }
 
-// Materialise writes the shard files of a cut into a folder, and checks that they are what the
+// Materialise writes the shard files of a cut into a directory, and checks that they are what the
 // cluster had: by checksums and the leaders' state hashes. It does not recount them, or no
-// backup of a cluster that failed its audit could be restored. After an error the folder is
+// backup of a cluster that failed its audit could be restored. After an error the directory is
 // the caller's to clear.
 func (a *Archive) Materialise(ctx context.Context, p Point, dir string, tell func(Progress)) (*Cut, error) {
 	c, _, err := a.unpack(ctx, p, dir, tell, false)

@@ -48,7 +48,7 @@ func (a *Archive) Prune(ctx context.Context, r Retention) (*Pruned, error) {
 		return nil, err
 	}
 	if slices.ContainsFunc(before.Backups, func(b *Listed) bool { return b.Cluster != before.Backups[0].Cluster }) {
-		return nil, fmt.Errorf("%q holds backups of several clusters, so nothing is removed: give each its own folder", a.url)
+		return nil, fmt.Errorf("%q holds backups of several clusters, so nothing is removed: give each its own directory", a.url)
 	}
 	p := &Pruned{Removed: r.Expired(before)}
 	for _, id := range p.Removed {
@@ -56,7 +56,7 @@ func (a *Archive) Prune(ctx context.Context, r Retention) (*Pruned, error) {
 			return nil, err
 		}
 	}
-	needed := map[string]bool{} // files, and whole folders
+	needed := map[string]bool{} // files, and whole directories
 	// A list is not taken in one instant: of a backup that ends meanwhile it may show neither
 	// that it runs nor its manifest. The next list has the manifest.
 	for range 2 {
@@ -68,7 +68,7 @@ func (a *Archive) Prune(ctx context.Context, r Retention) (*Pruned, error) {
 			p.Deferred = fmt.Sprintf("backup %s is running, or died less than %v ago", l.Running[0], deadAfter)
 			return p, nil
 		case len(l.Damaged) > 0:
-			p.Deferred = l.Damaged[0] + "; mend or remove that file"
+			p.Deferred = l.Damaged[0] + "; fix or remove that file"
 			return p, nil
 		}
 		for _, b := range l.Backups {

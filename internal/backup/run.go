@@ -145,7 +145,7 @@ func (t *client) point(ctx context.Context) error {
 	if err := next.advance(ctx); err != nil {
 		return err
 	}
-	// Only now: advance may have waited for a cluster that came back with an older folder.
+	// Only now: advance may have waited for a cluster that came back with an older directory.
 	for i, s := range t.cut.Shards {
 		if err := t.continues(ctx, s); err != nil {
 			return err

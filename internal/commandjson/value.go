@@ -56,7 +56,7 @@ func (v *Value) Get(name string) *Value {
 }
 
 // Parse reads one object. encoding/json alone would take the last of two equal
-// names and mend text that is no UTF-8: then two keys could become one.
+// names and fix text that is no UTF-8: then two keys could become one.
 func Parse(text []byte) (*Value, error) {
 	if !utf8.Valid(text) {
 		return nil, errors.New("it is not UTF-8, so that letters would get lost: save the file as UTF-8")
@@ -82,7 +82,7 @@ func Parse(text []byte) (*Value, error) {
 func Body(body []byte) (*Value, error) {
 	text, marked := bytes.CutPrefix(body, []byte("\ufeff"))
 	if !marked && !utf8.Valid(body) {
-		// The decoder mends what is broken; Parse refuses that as it came.
+		// The decoder fixes what is broken; Parse refuses that as it came.
 		if decoded, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), body); err == nil && !bytes.ContainsRune(decoded, utf8.RuneError) {
 			text = decoded
 		}
@@ -155,7 +155,7 @@ func readJSON(text []byte, tokens *json.Decoder, depth int) (v Value, err error)
 	return v, err
 }
 
-// explainJSON says what to mend in a text that is not JSON.
+// explainJSON says what to fix in a text that is not JSON.
 func explainJSON(text []byte, err error) error {
 	what, at := userjson.Explain(text, err)
 	if at < 0 {

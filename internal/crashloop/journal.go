@@ -38,7 +38,7 @@ type Journal struct {
 	saving  sync.Mutex // held while the file is written
 	mu      sync.Mutex
 
-	closed  bool // under saving: the folder may be another process's
+	closed  bool // under saving: the directory may be another process's
 	free    []int
 	crashes map[string]*crashCount // this node's own; they rise in Open alone
 	unsaved bool
@@ -72,7 +72,7 @@ const (
 	crashesKept = 24 * time.Hour
 )
 
-// Open opens the files in a node's folder, counts what was in hand when the
+// Open opens the files in a node's directory, counts what was in hand when the
 // last process ended, and says so in the log.
 func Open(dir, node string, now time.Time, meta Meta, log *slog.Logger) (*Journal, error) {
 	h := &Journal{
@@ -95,7 +95,7 @@ func Open(dir, node string, now time.Time, meta Meta, log *slog.Logger) (*Journa
 		return nil, fmt.Errorf("make room for the crash marker: %w", err)
 	}
 	if h.data, err = system.Map(f, journalSlots*slotSize); err != nil {
-		return nil, fmt.Errorf("the file system of %s cannot map files into memory: put the data folder on a local disk or volume: %w", dir, err)
+		return nil, fmt.Errorf("the file system of %s cannot map files into memory: put the data directory on a local disk or volume: %w", dir, err)
 	}
 	h.load()
 	for slot := range journalSlots {
@@ -196,7 +196,7 @@ func (h *Journal) load() {
 		err = json.Unmarshal(text, &h.crashes)
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		h.log.Warn("the crash counts cannot be read: counting begins anew", slog.Any("error", err))
+		h.log.Warn("the crash counts cannot be read: counting begins again", slog.Any("error", err))
 	}
 	if h.crashes == nil {
 		h.crashes = map[string]*crashCount{}

@@ -88,7 +88,7 @@ func (g *group) Note(_ context.Context, req *nodev1.NoteCrashesRequest) error {
 	return nil
 }
 
-// start begins a process of the node that has the folder.
+// start begins a process of the node that has the directory.
 func (g *group) start(t *testing.T, dir string) *Journal {
 	t.Helper()
 	h, err := Open(dir, dir, time.Now(), g, slog.New(slog.DiscardHandler))

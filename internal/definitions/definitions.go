@@ -23,7 +23,7 @@ import (
 // Class understands the definitions of sinks, or those of sources.
 type Class interface {
 	// Describe gives type, target, promise and secrets of a definition, or says what to
-	// mend in it. It does no I/O.
+	// fix in it. It does no I/O.
 	Describe(name, text string, s *nodev1.MetaState) (*nodev1.DefinitionInfo, error)
 	// Check reaches the system outside from this node, without any effect there.
 	Check(ctx context.Context, name string) error
@@ -76,7 +76,7 @@ func decode(file []byte, into any) error {
 }
 
 // canonical sorts the names and drops the spaces, so that a file that was only laid out
-// anew changes nothing.
+// again changes nothing.
 func canonical(text string) (string, error) {
 	var value any
 	if err := decode([]byte(text), &value); err != nil {

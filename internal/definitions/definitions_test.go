@@ -41,8 +41,8 @@ func TestSecrets(t *testing.T) {
 				t.Errorf("%q is read as %q, %v", file, got, err)
 			}
 		}
-		if _, err := definitions.Secrets(filepath.Join(dir, "inner"))("../key"); err == nil || !strings.Contains(err.Error(), "without a folder") {
-			t.Errorf("a file outside the folder: %v", err)
+		if _, err := definitions.Secrets(filepath.Join(dir, "inner"))("../key"); err == nil || !strings.Contains(err.Error(), "without a directory") {
+			t.Errorf("a file outside the directory: %v", err)
 		}
 	})
 }

@@ -46,7 +46,7 @@ func Secrets(dir string) func(name string) (string, error) {
 
 func readSecret(dir, name string) (string, error) {
 	if !filepath.IsLocal(name) || filepath.Base(name) != name {
-		return "", errors.New("its name must be that of a file, without a folder")
+		return "", errors.New("its name must be that of a file, without a directory")
 	}
 	if dir == "" {
 		return "", fmt.Errorf("%w: start the node with --secrets DIR", fs.ErrNotExist)

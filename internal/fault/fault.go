@@ -61,7 +61,7 @@ const (
 	Receive Name = "receive"
 	// Restore: a received file is stamped and about to take the shard file's place.
 	Restore Name = "restore"
-	// Restored: it has taken the place, and the folder is not synced.
+	// Restored: it has taken the place, and the directory is not synced.
 	Restored Name = "restored"
 	// Expiry: forgotten keys are being dropped from the shard file.
 	Expiry Name = "expiry"

@@ -30,7 +30,7 @@ type armed struct {
 	delay  time.Duration
 	hit    int           // hits to come, the last of which acts
 	said   bool          // that it acts
-	over   chan struct{} // closed when the point is disarmed or armed anew
+	over   chan struct{} // closed when the point is disarmed or armed again
 }
 
 // board is what is armed in this process.

@@ -37,7 +37,7 @@ type Project struct {
 }
 
 // Plan checks what the user has asked for, and changes nothing. The project is named after
-// its folder. Writ is a clone's folder or PATH@VERSION; it and module may be empty.
+// its directory. Writ is a clone's directory or PATH@VERSION; it and module may be empty.
 func Plan(dir, module, writ string) (*Project, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -85,7 +85,7 @@ func (p *Project) Write() error {
 			return err
 		}
 		if err := os.WriteFile(path, []byte(p.texts[name]), 0o644); err != nil {
-			return fmt.Errorf("%w; the project is not complete: empty its folder before you try again", err)
+			return fmt.Errorf("%w; the project is not complete: empty its directory before you try again", err)
 		}
 	}
 	return nil

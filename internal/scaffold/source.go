@@ -40,7 +40,7 @@ func findSource(said string) (source, error) {
 	}
 	path, version, _ := strings.Cut(said, "@")
 	if !modulePath.MatchString(path) || !revision.MatchString(version) {
-		return source{}, fmt.Errorf("--writ %q is neither the folder of a clone of Writ nor a module with its version, such as example.com/team/writ.git@v0.1.0", said)
+		return source{}, fmt.Errorf("--writ %q is neither the directory of a clone of Writ nor a module with its version, such as example.com/team/writ.git@v0.1.0", said)
 	}
 	return remote(path, version), nil
 }

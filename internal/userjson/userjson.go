@@ -1,4 +1,4 @@
-// Package userjson reads JSON files as people save them, and says what to mend in those
+// Package userjson reads JSON files as people save them, and says what to fix in those
 // that are none.
 package userjson
 
@@ -74,7 +74,7 @@ func Twice(text []byte) string {
 	return twice
 }
 
-// Explain says what to mend in a text that is not JSON, from the error of encoding/json,
+// Explain says what to fix in a text that is not JSON, from the error of encoding/json,
 // and where: the byte that does not fit, or -1 if it is not one alone.
 func Explain(text []byte, err error) (what string, at int) {
 	const short = "it ends too early: a } or a quotation mark is missing, or a part of the line"

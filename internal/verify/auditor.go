@@ -170,7 +170,7 @@ func (a *Auditor) Run(ctx context.Context, interval time.Duration) {
 }
 
 // Lead tells that this node leads a shard now. What the leader before had found is
-// to be known here soon: else an alarm would end although nothing has been mended.
+// to be known here soon: else an alarm would end although nothing has been fixed.
 func (a *Auditor) Lead() {
 	select {
 	case a.leads <- struct{}{}:
@@ -233,7 +233,7 @@ func (a *Auditor) keepLed(replicas []*replica.Replica) {
 	maps.DeleteFunc(a.shards, func(shard uint32, _ *shardAudit) bool { return !led[shard] })
 }
 
-// state is the audit of a shard in a term; what an earlier term found starts anew.
+// state is the audit of a shard in a term; what an earlier term found starts again.
 func (a *Auditor) state(shard uint32, term uint64) *shardAudit {
 	a.mu.Lock()
 	defer a.mu.Unlock()

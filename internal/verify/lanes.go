@@ -29,7 +29,7 @@ const lookupMax = 1000
 // lookupTimeout is how long an ordered pass asks again: for an election, or a new connection.
 const lookupTimeout = 3 * time.Second
 
-// step compares the next slice of lanes on both sides; a walk that is over begins anew.
+// step compares the next slice of lanes on both sides; a walk that is over begins again.
 func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 	s := p.known
 	if w.over() {

@@ -45,7 +45,7 @@ func (p *pass) background(ctx context.Context, reports map[string][]*nodev1.Shar
 	s := p.known
 	_, hash := p.store.StateHash()
 	switch now := string(hash); {
-	// A replica that differed may have been mended, which changes nothing here.
+	// A replica that differed may have been fixed, which changes nothing here.
 	case now != s.hash || len(s.replicas) > 0 || time.Since(s.finished) >= auditAgain || p.otherContent(ctx, reports):
 		if _, err := p.recount(ctx); err != nil {
 			return err

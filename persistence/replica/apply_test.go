@@ -9,7 +9,7 @@ import (
 )
 
 // The core counts on a snapshot that it has taken. If that cannot be swapped in the replica
-// fails, and is well again once it is opened anew.
+// fails, and is well again once it is opened again.
 func TestFailedSwapFailsTheReplica(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, nil)
@@ -26,7 +26,7 @@ func TestFailedSwapFailsTheReplica(t *testing.T) {
 		t.Errorf("the replica stands as %s: %s", s.State, s.Reason)
 	}
 	if s := c.reopen("a").Status(); s.State != Serving {
-		t.Errorf("opened anew it stands as %s: %s", s.State, s.Reason)
+		t.Errorf("opened again it stands as %s: %s", s.State, s.Reason)
 	}
 	c.wantEverywhere(0, "e", "x")
 }

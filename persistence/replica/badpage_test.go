@@ -8,7 +8,7 @@ import (
 )
 
 // A leader that meets a damaged page in its file while it reads does not lead on. It says
-// why, and whoever opens it anew finds that it has to be replaced.
+// why, and whoever opens it again finds that it has to be replaced.
 func TestLeaderThatReadsADamagedPageStepsDown(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, func(config *Config) { config.Store.FlushInterval = time.Hour }) // a flush would find it too
@@ -47,6 +47,6 @@ func TestLeaderThatReadsADamagedPageStepsDown(t *testing.T) {
 	c.leadership(0, l.Term()+1)
 	c.write(0, "e", 1, "y")
 	if s := c.reopen(node).Status(); s.State != Quarantined || !strings.Contains(s.Reason, r.path()) {
-		t.Errorf("opened anew it stands as %s (%s)", s.State, s.Reason)
+		t.Errorf("opened again it stands as %s (%s)", s.State, s.Reason)
 	}
 }

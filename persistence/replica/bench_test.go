@@ -16,7 +16,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// The benchmarks write to the folder of temporary files: set TMPDIR to a real
+// The benchmarks write to the directory of temporary files: set TMPDIR to a real
 // disk. On two cores, several nodes in one process share them.
 
 // BenchmarkFdatasync is the floor under every commit.
@@ -105,7 +105,7 @@ func submit(b *testing.B, c *cluster, shards uint32, clients int) {
 	reportQuantiles(b, slices.Concat(took...))
 }
 
-// BenchmarkIdle reports the processor time of 27 idle replicas, nine groups on
+// BenchmarkIdle reports the CPU time of 27 idle replicas, nine groups on
 // three nodes, in percent of one core.
 func BenchmarkIdle(b *testing.B) {
 	c := newCluster(b, 3, benchTiming)

@@ -22,7 +22,7 @@ type Config struct {
 	Dir string
 	// HeldLog says that Dir has had a log before: NewHost refuses it if the log is
 	// gone, and with it what this node has voted and acknowledged. Without this a
-	// node whose log is lost would vote and acknowledge anew.
+	// node whose log is lost would vote and acknowledge again.
 	HeldLog bool
 	// Listener takes the connections of all groups. The host closes it.
 	Listener net.Listener

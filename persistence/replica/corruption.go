@@ -23,7 +23,7 @@ import (
 type LogCorruptionError struct { //nolint:errname // it is a finding
 	Reason string
 	// InUse: the log store was open when it met the damage, and goroutines inside it
-	// may go on writing to its folder for as long as this process lives.
+	// may go on writing to its directory for as long as this process lives.
 	InUse bool
 }
 
@@ -51,13 +51,13 @@ func (p *panicked) Unwrap() error {
 // damaged one costs a replica of every shard.
 func corrupt(err error) bool {
 	if _, trouble := errors.AsType[syscall.Errno](err); trouble || errors.Is(err, os.ErrNotExist) {
-		return false // the system cannot read it now, or the folder was moved away
+		return false // the system cannot read it now, or the directory was moved away
 	}
 	return pebble.IsCorruptionError(err) || errors.Is(err, errDamaged) || errors.Is(err, errEntry)
 }
 
 // damaged is corrupt for what happens while log and meta group are opened, in a
-// folder that is there. Then it is damage, too, if a part is missing, or all that
+// directory that is there. Then it is damage, too, if a part is missing, or all that
 // tells which parts there are, and if the content makes the libraries panic.
 func damaged(err error) bool {
 	if err == nil || errors.Is(err, errLocked) || isNewer(err) {

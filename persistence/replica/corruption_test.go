@@ -130,7 +130,7 @@ func TestDamageToLogOrMetaIsALossOfMemory(t *testing.T) {
 		{"snapshot's state gone", "meta/*/*/*/state.bin", os.Remove},
 		{"snapshot's description of no length", "meta/*/*/*/meta.json", empty},
 		{"meta replica gone", "meta/1", func(path string) error { return os.Rename(path, path+"-misplaced") }},
-		{"log folder gone", "log", os.RemoveAll}, // with HeldLog it is refused before
+		{"log directory gone", "log", os.RemoveAll}, // with HeldLog it is refused before
 	} {
 		t.Run(damage.name, func(t *testing.T) {
 			c.dirs["a"] = filepath.Join(t.TempDir(), "a")
@@ -163,11 +163,11 @@ func TestDamageToLogOrMetaIsALossOfMemory(t *testing.T) {
 	}
 	c.dirs["a"] = healthy
 	if m, err := c.start("a").OpenMeta(MetaConfig{Generation: 1}); err != nil || m.State().GetNodes()["n"].GetZone() != "79" {
-		t.Errorf("the sound folder: %v", err)
+		t.Errorf("the sound directory: %v", err)
 	}
 }
 
-// A meta folder with nothing in it may be a disk that is not mounted.
+// A meta directory with nothing in it may be a disk that is not mounted.
 func TestMissingMetaFolderIsRefused(t *testing.T) {
 	t.Parallel()
 	for _, gone := range []string{"meta", "meta/*"} {
@@ -183,7 +183,7 @@ func TestMissingMetaFolderIsRefused(t *testing.T) {
 		_, err = c.start("a").OpenMeta(MetaConfig{Generation: 1, Bootstrap: c.servers(1)})
 		if loss := new(LogCorruptionError); err == nil || errors.As(err, &loss) || !strings.Contains(err.Error(), "the disk may not be mounted") ||
 			!strings.Contains(err.Error(), filepath.Join(c.dirs["a"], metaDir)+" ") {
-			t.Errorf("without %s: %v, want a refusal that names the folder", gone, err)
+			t.Errorf("without %s: %v, want a refusal that names the directory", gone, err)
 		}
 		if err := errors.Join(c.stop("a"), os.Rename(aside, paths[0])); err != nil {
 			t.Fatal(err)
@@ -383,7 +383,7 @@ func TestForeignMetaReplicaIsRefusedByName(t *testing.T) {
 	}
 }
 
-// A folder that is sound in itself but older than what its node has acknowledged is found
+// A directory that is sound in itself but older than what its node has acknowledged is found
 // out by the leader that remembers.
 func TestOlderCopyOfAFolderIsALossOfMemory(t *testing.T) {
 	t.Parallel()

@@ -174,14 +174,14 @@ func TestOverflowFailsTheReplica(t *testing.T) {
 		t.Errorf("the replica stands as %s", s.State)
 	}
 
-	// Opened anew, in the same process, it has what was acknowledged.
+	// Opened again, in the same process, it has what was acknowledged.
 	again := c.reopen("a")
 	if s := again.Status(); s.State != Serving {
-		t.Fatalf("opened anew it stands as %s: %s", s.State, s.Reason)
+		t.Fatalf("opened again it stands as %s: %s", s.State, s.Reason)
 	}
 	c.wantEverywhere(0, "e0", string(make([]byte, 100<<10)))
 	if err := c.host("a").Reopen(shardConfig(0, 1, nil)); err != nil || c.host("a").Replica(0) != again {
-		t.Errorf("a serving replica was opened anew: %v", err)
+		t.Errorf("a serving replica was opened again: %v", err)
 	}
 }
 
@@ -251,7 +251,7 @@ func TestHangingLogDiskMovesLeadershipAndComesBack(t *testing.T) {
 }
 
 // A replica that fails while a write hangs ends when that has ended, and can be opened
-// anew then, not before.
+// again then, not before.
 func TestReplicaThatEndsLateIsOpenedAnew(t *testing.T) {
 	t.Parallel()
 	var disk breakable
@@ -267,12 +267,12 @@ func TestReplicaThatEndsLateIsOpenedAnew(t *testing.T) {
 	r.fail(errors.New("the file is damaged"))
 	_ = r.close() // gives up waiting
 	if err := c.host("a").Reopen(shardConfig(0, 1, nil)); err == nil || r.ended.Load() {
-		t.Errorf("opened anew while the old one writes: %v", err)
+		t.Errorf("opened again while the old one writes: %v", err)
 	}
 	disk.hang.Store(nil)
 	close(hang)
 	if s := c.reopen("a").Status(); s.State != Serving {
-		t.Errorf("opened anew it stands as %s: %s", s.State, s.Reason)
+		t.Errorf("opened again it stands as %s: %s", s.State, s.Reason)
 	}
 	c.write(0, "f", 0, "z")
 	c.wantEverywhere(0, "f", "z")
@@ -429,7 +429,7 @@ func TestHangingFlushMovesLeadershipAndComesBack(t *testing.T) {
 }
 
 // Without its log, and without the files that would tell of it, a replica looks as
-// if it had never lived: it would vote and acknowledge anew.
+// if it had never lived: it would vote and acknowledge again.
 func TestFolderThatLostItsLogIsRefused(t *testing.T) {
 	t.Parallel()
 	for _, loss := range []struct {
@@ -459,11 +459,11 @@ func TestFolderThatLostItsLogIsRefused(t *testing.T) {
 				_ = h.Close(t.Context())
 				t.Fatal("it is opened as if it had never held anything")
 			}
-			if !strings.Contains(err.Error(), "clear the whole data folder") || !strings.Contains(err.Error(), c.dirs["a"]) {
+			if !strings.Contains(err.Error(), "clear the whole data directory") || !strings.Contains(err.Error(), c.dirs["a"]) {
 				t.Errorf("it says %v", err)
 			}
 			if _, err := os.Stat(filepath.Join(c.dirs["a"], shardsDir)); loss.name == "everything gone" && err == nil {
-				t.Error("a refused folder was written to")
+				t.Error("a refused directory was written to")
 			}
 		})
 	}

@@ -2,7 +2,7 @@
 // that the node holds a replica of, and the meta group.
 //
 // A [Host] owns what the groups of a node share: one loop, one log store (a pebble
-// database), the connections to other nodes, and the folder of shard files. A
+// database), the connections to other nodes, and the directory of shard files. A
 // [Replica] is one shard's group: its state machine is a persistence.Store, and its
 // snapshot is the shard file itself. A [Leadership] is the right to lead a shard, and
 // [Meta] is the meta group. What Raft decides is in package consensus; this package
@@ -29,8 +29,8 @@
 //     has voted with before. Whatever looks like lost or damaged memory puts the
 //     replica in quarantine: it answers nobody, and is replaced by a replica
 //     with a new generation. What is lost or damaged of the shared log, or of the
-//     meta replica, is lost for the whole node: [LogCorruptionError]. A folder that has no
-//     log or no meta folder any more is refused: their disks may not be mounted.
+//     meta replica, is lost for the whole node: [LogCorruptionError]. A directory that has no
+//     log or no meta directory any more is refused: their disks may not be mounted.
 //   - A leadership has one term for its whole life: the term of the log entry that
 //     carried its TermStart. Apply refuses its records under any other term.
 //   - Raft messages reach exactly the replica they are meant for: every

@@ -85,7 +85,7 @@ func TestANewerEntryStopsItsReplicaOnly(t *testing.T) {
 		eventually(t, "the end of the replica after a restart", stopped)
 		before := c.host(name).Replica(0)
 		if err := c.host(name).Reopen(shardConfig(0, 1, nil)); err != nil || c.host(name).Replica(0) != before {
-			t.Errorf("it was opened anew for nothing: %v", err)
+			t.Errorf("it was opened again for nothing: %v", err)
 		}
 		c.wantEverywhere(1, "a", "w")
 	}

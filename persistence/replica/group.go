@@ -53,7 +53,7 @@ type group struct {
 	ctx     context.Context //nolint:containedctx // the group's life: ends when it stops or fails
 	cancel  context.CancelCauseFunc
 	// busy counts all who may touch the group's log or files. Nobody joins after the end
-	// of ctx (see enter), so once it is zero then, the replica may be opened anew.
+	// of ctx (see enter), so once it is zero then, the replica may be opened again.
 	busy  sync.WaitGroup
 	ended atomic.Bool // it is so
 

@@ -32,7 +32,7 @@ func takeEntry(t *testing.T, l *groupLog, index uint64) (giveBack func()) {
 }
 
 // A leader whose log cannot be read as it sends it to its followers fails, and all of
-// it ends: it can be opened anew.
+// it ends: it can be opened again.
 func TestReplicaThatCannotReadItsLogIsOpenedAnew(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 2, nil)
@@ -46,7 +46,7 @@ func TestReplicaThatCannotReadItsLogIsOpenedAnew(t *testing.T) {
 	eventually(t, "the failure", func() bool { return strings.Contains(r.Status().Reason, "no entry 1") })
 	giveBack()
 	if s := c.reopen("a").Status(); s.State != Serving {
-		t.Errorf("opened anew it stands as %s: %s", s.State, s.Reason)
+		t.Errorf("opened again it stands as %s: %s", s.State, s.Reason)
 	}
 	c.onLeader("the learner", func(r *Replica) error { return r.AddLearner(t.Context(), c.server("b", 2)) })
 	c.write(0, "e", 1, "z")

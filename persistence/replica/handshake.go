@@ -61,7 +61,7 @@ func (h hello) marshal() []byte {
 
 var (
 	errHello     = errors.New("handshake cannot be read")
-	errOlderPeer = errors.New("nodes of two versions that cannot replicate with each other are running: stop those of the older version and start the newer one on their data folders")
+	errOlderPeer = errors.New("nodes of two versions that cannot replicate with each other are running: stop those of the older version and start the newer one on their data directories")
 )
 
 func parseHello(b []byte) (h hello, err error) {

@@ -14,7 +14,7 @@ import (
 	"writ/internal/platform/durable"
 )
 
-// Folders under Config.Dir, and the pattern of half-received files.
+// Directories under Config.Dir, and the pattern of half-received files.
 const (
 	logDir          = "log"
 	shardsDir       = "shards"
@@ -92,20 +92,20 @@ func NewHost(c Config) (*Host, error) {
 	return h, nil
 }
 
-// orClear is the way out if what is missing in a data folder does not come back.
-const orClear = "or clear the whole data folder (never in a cluster of one node) to let the node join anew, to be filled by the others"
+// orClear is the way out if what is missing in a data directory does not come back.
+const orClear = "or clear the whole data directory (never in a cluster of one node) to let the node join again, to be filled by the others"
 
-// checkHeld refuses a folder that has lost its log, before anything is made anew
+// checkHeld refuses a directory that has lost its log, before anything is made again
 // in it: who brings the log back needs its place empty.
 func (h *Host) checkHeld() error {
 	dir := filepath.Join(h.config.Dir, logDir)
 	if !h.config.HeldLog || logExists(dir, h.config.fs) || hasLogFiles(dir) {
 		return nil
 	}
-	return fmt.Errorf("data folder %s has held data, but its log (%s) is gone, and with it what this node has voted and acknowledged: the disk may not be mounted; bring the folder %s back as it was last, %s", h.config.Dir, dir, logDir, orClear)
+	return fmt.Errorf("data directory %s has held data, but its log (%s) is gone, and with it what this node has voted and acknowledged: the disk may not be mounted; bring the directory %s back as it was last, %s", h.config.Dir, dir, logDir, orClear)
 }
 
-// prepareDir makes the folders and removes what was left half-received.
+// prepareDir makes the directories and removes what was left half-received.
 func (h *Host) prepareDir() error {
 	if err := os.RemoveAll(h.tempDir()); err != nil {
 		return err
@@ -164,7 +164,7 @@ func (h *Host) Open(c ShardConfig) error {
 }
 
 // Reopenable reports whether a replica has failed and may be well if it is opened
-// anew. A failed shared log takes a new process, and what a newer program has
+// again. A failed shared log takes a new process, and what a newer program has
 // written a newer program.
 func (h *Host) Reopenable(shard uint32) bool {
 	r := h.Replica(shard)
@@ -176,7 +176,7 @@ func (h *Host) Reopenable(shard uint32) bool {
 	return state == Failed && (failure == nil || !isNewer(*failure))
 }
 
-// Reopen opens a failed replica anew from its file and its log, as a new process
+// Reopen opens a failed replica again from its file and its log, as a new process
 // would.
 func (h *Host) Reopen(c ShardConfig) error {
 	r := h.Replica(c.Shard)

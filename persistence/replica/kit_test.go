@@ -229,7 +229,7 @@ func (c *cluster) moveTo(node string) (l *Leadership) {
 	return l
 }
 
-// reopen opens shard 0's failed replica anew. How soon the old one ends is up to the
+// reopen opens shard 0's failed replica again. How soon the old one ends is up to the
 // disk.
 func (c *cluster) reopen(node string) *Replica {
 	c.t.Helper()

@@ -126,7 +126,7 @@ func TestLateSnapshotOfAShardIsNotInstalled(t *testing.T) {
 	}
 	c.start("b")
 	if s := c.open("b", shardConfig(0, 2, nil)).Status(); s.State != Serving {
-		t.Errorf("opened anew b stands as %s: %s", s.State, s.Reason)
+		t.Errorf("opened again b stands as %s: %s", s.State, s.Reason)
 	}
 	c.wantEqualHashes(0, "late")
 }
@@ -169,7 +169,7 @@ func TestLateSnapshotOfTheMetaGroupIsNotInstalled(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := c.start("b").OpenMeta(MetaConfig{Generation: 1}); err != nil {
-		t.Errorf("opened anew: %v", err)
+		t.Errorf("opened again: %v", err)
 	}
 }
 

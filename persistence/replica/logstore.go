@@ -148,7 +148,7 @@ func logExists(dir string, fs vfs.FS) bool {
 }
 
 // hasLogFiles reports whether dir holds parts of a log store, though they may not
-// make one: a store whose markers are gone is damaged, an empty folder is that of a
+// make one: a store whose markers are gone is damaged, an empty directory is that of a
 // disk which is not there.
 func hasLogFiles(dir string) bool {
 	for _, pattern := range []string{"MANIFEST-*", "*.sst", "*.log"} {

@@ -100,7 +100,7 @@ func (m *Meta) open(bootstrap []Server) error {
 	return nil
 }
 
-// openDir looks for the replica's folder. Like a shard's file it must be there exactly
+// openDir looks for the replica's directory. Like a shard's file it must be there exactly
 // if the log remembers the replica.
 func (m *Meta) openDir(dir string) error {
 	_, statErr := os.Stat(dir)
@@ -115,9 +115,9 @@ func (m *Meta) openDir(dir string) error {
 	return durable.MkdirAll(m.dir, 0o750)
 }
 
-// missing is what to say of a replica's folder that is not there though the log
+// missing is what to say of a replica's directory that is not there though the log
 // remembers the replica. If there is nothing beside it either, it is not damage: the
-// folder above may be a disk that is not mounted, and its content sound.
+// directory above may be a disk that is not mounted, and its content sound.
 func missing(dir string) error {
 	above := filepath.Dir(dir)
 	beside, err := os.ReadDir(above)
@@ -125,9 +125,9 @@ func missing(dir string) error {
 	case err != nil && !errors.Is(err, os.ErrNotExist):
 		return err
 	case len(beside) > 0:
-		return quarantineErrorf("the folder %s is missing, though its log is there", dir)
+		return quarantineErrorf("the directory %s is missing, though its log is there", dir)
 	}
-	return fmt.Errorf("the log remembers this node's replica of the meta group, but its folder %s is missing or empty: the disk may not be mounted; bring the folder back as it was last, %s", above, orClear)
+	return fmt.Errorf("the log remembers this node's replica of the meta group, but its directory %s is missing or empty: the disk may not be mounted; bring the directory back as it was last, %s", above, orClear)
 }
 
 // ActiveFormat is the active format of a state.

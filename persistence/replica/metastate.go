@@ -96,7 +96,7 @@ func (m *Meta) install(path string, at consensus.Snapshot) error {
 	return nil
 }
 
-// A snapshot of the meta group is a folder named TERM-INDEX-MILLISECONDS with two files.
+// A snapshot of the meta group is a directory named TERM-INDEX-MILLISECONDS with two files.
 // This is a disk format.
 const (
 	metaSnapshots = 2 // that are kept
@@ -159,7 +159,7 @@ func writeSynced(path string, content []byte) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// listSnapshots gives the folders of all snapshots, the newest first.
+// listSnapshots gives the directories of all snapshots, the newest first.
 func (m *Meta) listSnapshots() (dirs []string, err error) {
 	entries, err := os.ReadDir(m.dir)
 	indexes := map[string]uint64{}
@@ -220,7 +220,7 @@ func (m *Meta) readState(path string, sum []byte) (*nodev1.MetaState, error) {
 		return nil, err
 	}
 	if own := m.host.config.ClusterID; cmp.Or(s.GetClusterId(), own) != own {
-		return nil, fmt.Errorf("it belongs to cluster %s, and this node to %s: bring this node's own folder back", s.GetClusterId(), own)
+		return nil, fmt.Errorf("it belongs to cluster %s, and this node to %s: bring this node's own directory back", s.GetClusterId(), own)
 	}
 	return s, formatOf(s)
 }

@@ -69,7 +69,7 @@ func TestAnsweredRecordsSurviveAPowerCutOfAllNodes(t *testing.T) {
 		for dir := c.dirs[name]; dir != "/"; dir = filepath.Dir(dir) {
 			_ = disk.MkdirAll(dir, 0o750)
 			if above, err := disk.OpenDir(filepath.Dir(dir)); err != nil || errors.Join(above.Sync(), above.Close()) != nil {
-				t.Fatalf("sync the folder above %s: %v", dir, err)
+				t.Fatalf("sync the directory above %s: %v", dir, err)
 			}
 		}
 	}

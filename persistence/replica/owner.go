@@ -12,8 +12,8 @@ const (
 	// stableOwner is the name of the value there.
 	stableOwner = "writ/owner"
 	// takenOver ends that value. A program with the first replication protocol finds an
-	// owner that is not its own, refuses the folder and prints this. It is a disk format.
-	takenOver = " under a newer version of the program (replication protocol 2: start that version, or restore the copies of all data folders from before the upgrade)"
+	// owner that is not its own, refuses the directory and prints this. It is a disk format.
+	takenOver = " under a newer version of the program (replication protocol 2: start that version, or restore the copies of all data directories from before the upgrade)"
 	// takeOverBytes is the room that a log needs for the first elections.
 	takeOverBytes = logMemTableBytes
 )
@@ -37,11 +37,11 @@ func (h *Host) checkOwner(log *nodeLog, dir string) (claim func(), err error) {
 		return write, nil
 	case self:
 		if err := h.config.CheckSpace(takeOverBytes); err != nil {
-			return nil, fmt.Errorf("data folder %s is of an older version of the program, and there is no room to take it over: %s; make room, or start the older version again", h.config.Dir, err.Error())
+			return nil, fmt.Errorf("data directory %s is of an older version of the program, and there is no room to take it over: %s; make room, or start the older version again", h.config.Dir, err.Error())
 		}
 		return func() {
 			write()
-			h.logger.Info("the data folder of an older version is taken over: that version cannot open it any more")
+			h.logger.Info("the data directory of an older version is taken over: that version cannot open it any more")
 		}, nil
 	default:
 		return nil, fmt.Errorf("the log in %s belongs to %s, and this is %s: bring this node's own log back", dir, strings.TrimSuffix(owner, takenOver), self)

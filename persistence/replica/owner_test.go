@@ -10,7 +10,7 @@ import (
 	"writ/persistence/consensus"
 )
 
-// testdata/protocol1.zip holds the folders of four nodes as this package left them in
+// testdata/protocol1.zip holds the directories of four nodes as this package left them in
 // version 0.1, with shard files as of a crash. The meta group and shard 0 have one history:
 //
 //  1. a, b and c vote. 100 values are written, and all logs are trimmed.

@@ -18,7 +18,7 @@ import (
 type State string
 
 // The states of a replica. A quarantined one answers nobody until it is dropped; a
-// failed one answers nobody until it is opened anew.
+// failed one answers nobody until it is opened again.
 // Suspended is a serving replica whose disk hangs: it does not lead until its disk
 // answers.
 const (

@@ -13,7 +13,7 @@ import (
 	"writ/persistence/consensus"
 )
 
-// rollbackDetector finds out that a data folder is an older copy of itself.
+// rollbackDetector finds out that a data directory is an older copy of itself.
 //
 // A node stamps its log as it writes, and tells its peers of a stamp once that is synced, so
 // no crash takes back what they have heard. They keep it in their own logs, and say it back
@@ -134,7 +134,7 @@ func (w *rollbackDetector) hear(e envelope) error {
 	defer w.mu.Unlock()
 	own := e.To.Generation
 	if own > w.stamps.Last || slices.ContainsFunc(w.stamps.Breaks, func(b [2]uint64) bool { return b[0] < own && own < b[1] }) {
-		err := fmt.Errorf("%w: data folder %s is an older copy, or its log has lost its end: node %s remembers that node %s wrote to it at %s, and the folder does not",
+		err := fmt.Errorf("%w: data directory %s is an older copy, or its log has lost its end: node %s remembers that node %s wrote to it at %s, and the directory does not",
 			errDamaged, w.host.config.Dir, e.From.Node, e.To.Node, time.UnixMilli(int64(own)).UTC().Format(time.RFC3339Nano))
 		w.host.log.fail(err)
 		return err

@@ -23,7 +23,7 @@ func (e End) After(other End) bool {
 	return cmp.Or(cmp.Compare(e.Term, other.Term), cmp.Compare(e.Index, other.Index)) > 0
 }
 
-// Remains is what a node's folder holds.
+// Remains is what a node's directory holds.
 type Remains struct {
 	// Meta is nil if it cannot be read.
 	Meta    *nodev1.MetaState
@@ -40,8 +40,8 @@ type ShardRemains struct {
 	End   End
 }
 
-// Salvage reads the folder of a node that does not run, and changes nothing in it: it works
-// on copies in an empty folder. Logs are applied to their ends. How far they were committed
+// Salvage reads the directory of a node that does not run, and changes nothing in it: it works
+// on copies in an empty directory. Logs are applied to their ends. How far they were committed
 // is not stored, and the last entry may be one that a client has had its answer to.
 func Salvage(ctx context.Context, dir, work, clusterID string, metaGeneration uint64) (r *Remains, err error) {
 	r = &Remains{}

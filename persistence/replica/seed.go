@@ -13,7 +13,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// idleHost is a host that runs nothing, for work on a folder whose node does not run.
+// idleHost is a host that runs nothing, for work on a directory whose node does not run.
 func idleHost(c Config) *Host { return &Host{config: c, logger: slog.New(slog.DiscardHandler)} }
 
 // idleMeta is its replica of the meta group.
@@ -23,9 +23,9 @@ func (h *Host) idleMeta(generation uint64) *Meta {
 	return m
 }
 
-// Seed makes an empty folder that of the only node of a cluster, as if every group had
+// Seed makes an empty directory that of the only node of a cluster, as if every group had
 // just installed a snapshot. self is the node's replica of the meta group, and state places
-// every shard on it. The files, by shard, are moved into the folder.
+// every shard on it. The files, by shard, are moved into the directory.
 func Seed(dir string, self Server, state *nodev1.MetaState, files []string) error {
 	h := idleHost(Config{Dir: dir, Node: self.Node, Incarnation: self.Incarnation, ClusterID: state.GetClusterId()})
 	if err := h.prepareDir(); err != nil {

@@ -51,9 +51,9 @@ type fakeReplica struct {
 	server  Server
 	broken  bool
 	failed  bool
-	hard    int  // how often opening it anew does not help
+	hard    int  // how often opening it again does not help
 	opened  int  // how often that was tried
-	newer   bool // opening it anew cannot help
+	newer   bool // opening it again cannot help
 	applied uint64
 	config  ReplicaConfig
 }

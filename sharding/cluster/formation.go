@@ -78,7 +78,7 @@ func NewFormation(c FormationConfig) (*Formation, error) {
 	}
 	f := &Formation{config: c, list: list, listHash: hashList(list), notice: newNotice(c.Logger)}
 	if r := c.Identity.snapshot(); !r.Member && r.ClusterID != "" && r.ListHash != f.listHash {
-		return nil, fmt.Errorf("initial nodes: node %s has promised itself to cluster %s with another list than %s: give it that list again, or clear its data folder",
+		return nil, fmt.Errorf("initial nodes: node %s has promised itself to cluster %s with another list than %s: give it that list again, or clear its data directory",
 			r.Name, r.ClusterID, strings.Join(list, ","))
 	}
 	return f, nil

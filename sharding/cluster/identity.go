@@ -17,8 +17,8 @@ import (
 	"writ/internal/platform/durable"
 )
 
-// Identity is who a node is, kept in its data folder: its name, the incarnation
-// drawn when the folder was first used, and the cluster that it has promised
+// Identity is who a node is, kept in its data directory: its name, the incarnation
+// drawn when the directory was first used, and the cluster that it has promised
 // itself to. A node with another disk is another incarnation.
 //
 // It begins free, is promised to one cluster or joins one, and is then a member
@@ -49,7 +49,7 @@ type identityRecord struct {
 	Member      bool     `json:"member,omitempty"`
 	Bootstrap   []Server `json:"bootstrap,omitempty"`
 	// ActiveFormat is the newest active format that the node has known: there may
-	// be data of this format in the folder.
+	// be data of this format in the directory.
 	ActiveFormat uint32 `json:"active_format,omitempty"`
 	HeldData     bool   `json:"held_data,omitempty"`
 	Loss         *loss  `json:"loss,omitempty"` // never changed, only replaced
@@ -61,9 +61,9 @@ const (
 	identityFormat = 1
 )
 
-// OpenIdentity takes the data folder for this process, creating it if there is
-// none, and reads the identity in it, drawing one if the folder is empty. It
-// refuses a folder that another process uses, that belongs to a node of another
+// OpenIdentity takes the data directory for this process, creating it if there is
+// none, and reads the identity in it, drawing one if the directory is empty. It
+// refuses a directory that another process uses, that belongs to a node of another
 // name or that a newer program has written, that cannot be written, or that holds
 // data and no identity.
 func OpenIdentity(dir, name string) (*Identity, error) {
@@ -86,7 +86,7 @@ func lockDir(dir string) (*Identity, error) {
 	case err != nil:
 		return nil, dirError(dir, err)
 	case !locked:
-		return nil, fmt.Errorf("data folder %s is in use by another process: one folder, one process", dir)
+		return nil, fmt.Errorf("data directory %s is in use by another process: one directory, one process", dir)
 	}
 	return &Identity{dir: dir, lock: lock}, nil
 }
@@ -102,9 +102,9 @@ func (id *Identity) load(name string) error {
 	case err != nil:
 		return err
 	case record.Name != name:
-		return fmt.Errorf("data folder %s belongs to node %q and this node is %q: give each node a folder of its own", id.dir, record.Name, name)
+		return fmt.Errorf("data directory %s belongs to node %q and this node is %q: give each node a directory of its own", id.dir, record.Name, name)
 	}
-	if err := format.Check("data folder "+id.dir, record.ActiveFormat); err != nil {
+	if err := format.Check("data directory "+id.dir, record.ActiveFormat); err != nil {
 		return err
 	}
 	id.record = record
@@ -122,7 +122,7 @@ func (id *Identity) create(name string) error {
 		case err != nil:
 			return dirError(id.dir, err)
 		default:
-			return fmt.Errorf("data folder %s holds data (%s) but no %s: bring that file back, or clear the folder to let the node join anew", id.dir, data, identityFile)
+			return fmt.Errorf("data directory %s holds data (%s) but no %s: bring that file back, or clear the directory to let the node join again", id.dir, data, identityFile)
 		}
 	}
 	incarnation, err := randomHex()
@@ -143,16 +143,16 @@ func randomHex() (string, error) {
 // Name is the node's name.
 func (id *Identity) Name() string { return id.snapshot().Name }
 
-// Incarnation names this data folder: 16 hex digits.
+// Incarnation names this data directory: 16 hex digits.
 func (id *Identity) Incarnation() string { return id.snapshot().Incarnation }
 
 // UseClusterName notes the name of the cluster that the node was told to belong
-// to. Once the node is promised to a cluster another name is refused: the folder
+// to. Once the node is promised to a cluster another name is refused: the directory
 // holds that cluster's data, which would be served under the wrong name.
 func (id *Identity) UseClusterName(name string) error {
 	return id.change(func(r *identityRecord) error {
 		if r.ClusterID != "" && r.ClusterName != "" && r.ClusterName != name {
-			return fmt.Errorf("data folder %s belongs to cluster %q and this node is of cluster %q: give each cluster folders of its own", id.dir, r.ClusterName, name)
+			return fmt.Errorf("data directory %s belongs to cluster %q and this node is of cluster %q: give each cluster directories of its own", id.dir, r.ClusterName, name)
 		}
 		r.ClusterName = name
 		return nil
@@ -160,7 +160,7 @@ func (id *Identity) UseClusterName(name string) error {
 }
 
 // NoteFormat notes the active format of the node's cluster, so that a program that
-// does not read it refuses the folder before it touches anything.
+// does not read it refuses the directory before it touches anything.
 func (id *Identity) NoteFormat(active uint32) error {
 	return id.change(func(r *identityRecord) error {
 		r.ActiveFormat = max(r.ActiveFormat, active)
@@ -188,24 +188,24 @@ func (id *Identity) NoteData() error {
 	})
 }
 
-// InPlace says how the folder is no longer the one that was opened: deleted, moved
+// InPlace says how the directory is no longer the one that was opened: deleted, moved
 // away or replaced. What is written then goes to files that no name leads to, and
 // the next start finds nothing, or something else. The lock file tells: nobody
-// writes it anew.
+// writes it again.
 func (id *Identity) InPlace() error {
 	opened, err := id.lock.Stat()
 	if err != nil {
-		return fmt.Errorf("data folder %s: %w", id.dir, err)
+		return fmt.Errorf("data directory %s: %w", id.dir, err)
 	}
 	for _, name := range []string{identityLock, identityFile} {
 		found, err := os.Stat(filepath.Join(id.dir, name))
 		switch {
 		case errors.Is(err, os.ErrNotExist):
-			return fmt.Errorf("data folder %s was deleted or moved while the node ran (%s is gone): bring it back as it is now, or start the node on an empty folder to let it join anew", id.dir, name)
+			return fmt.Errorf("data directory %s was deleted or moved while the node ran (%s is gone): bring it back as it is now, or start the node on an empty directory to let it join again", id.dir, name)
 		case err != nil:
 			return nil // trouble with the disk, which others notice
 		case name == identityLock && !os.SameFile(opened, found):
-			return fmt.Errorf("data folder %s was replaced by another one while the node ran: bring the old one back, or start the node on an empty folder to let it join anew", id.dir)
+			return fmt.Errorf("data directory %s was replaced by another one while the node ran: bring the old one back, or start the node on an empty directory to let it join again", id.dir)
 		}
 	}
 	return nil
@@ -274,7 +274,7 @@ func (id *Identity) join(clusterID string) error {
 	})
 }
 
-// Close lets another process have the folder.
+// Close lets another process have the directory.
 func (id *Identity) Close() error {
 	if err := id.lock.Close(); err != nil {
 		return fmt.Errorf("unlock %s: %w", id.dir, err)

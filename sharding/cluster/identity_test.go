@@ -80,7 +80,7 @@ func TestIdentityStaysWithItsFolder(t *testing.T) {
 	other := openIdentity(t, t.TempDir(), "n1")
 	defer closeIdentity(t, other)
 	if other.Incarnation() == incarnation {
-		t.Error("two folders, one incarnation")
+		t.Error("two directories, one incarnation")
 	}
 }
 
@@ -106,7 +106,7 @@ func TestIdentityIsBoundOnce(t *testing.T) {
 	}
 }
 
-// An empty folder may be a disk of its own, mounted for the log before the first start.
+// An empty directory may be a disk of its own, mounted for the log before the first start.
 func TestIdentityInAFolderWithDisksOfTheirOwn(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -130,7 +130,7 @@ func TestIdentityRefusals(t *testing.T) {
 		prepare func(t *testing.T, dir string) string
 		words   []string
 	}{
-		"another node's folder": {func(t *testing.T, dir string) string {
+		"another node's directory": {func(t *testing.T, dir string) string {
 			t.Helper()
 			closeIdentity(t, openIdentity(t, dir, "n2"))
 			return dir
@@ -140,7 +140,7 @@ func TestIdentityRefusals(t *testing.T) {
 			id := openIdentity(t, dir, "n1")
 			t.Cleanup(func() { closeIdentity(t, id) })
 			return dir
-		}, []string{"in use by another process", "one folder, one process"}},
+		}, []string{"in use by another process", "one directory, one process"}},
 		"data without identity": {func(t *testing.T, dir string) string {
 			t.Helper()
 			if err := os.MkdirAll(filepath.Join(dir, "shards", "3"), 0o700); err != nil {
@@ -163,11 +163,11 @@ func TestIdentityRefusals(t *testing.T) {
 			write(t, dir, identityFile, `{"format":2,"name":"n1","incarnation":"x"}`)
 			return dir
 		}, []string{"format 2"}},
-		"not a folder": {func(t *testing.T, dir string) string {
+		"not a directory": {func(t *testing.T, dir string) string {
 			t.Helper()
 			write(t, dir, "file", "")
 			return filepath.Join(dir, "file")
-		}, []string{"not a folder"}},
+		}, []string{"not a directory"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := c.prepare(t, t.TempDir())
@@ -208,7 +208,7 @@ func TestFolderErrorsSayWhatHelps(t *testing.T) {
 func TestIdentityCrashAtEveryStep(t *testing.T) {
 	t.Parallel()
 	crash := errors.New("crash")
-	for _, step := range []string{"write", "rename", "sync folder"} {
+	for _, step := range []string{"write", "rename", "sync directory"} {
 		dir := t.TempDir()
 		id := openIdentity(t, dir, "n1")
 		id.fault = func(s string) error {
@@ -225,7 +225,7 @@ func TestIdentityCrashAtEveryStep(t *testing.T) {
 		if again.Incarnation() != id.Incarnation() {
 			t.Errorf("%s: another incarnation", step)
 		}
-		if got, want := again.ClusterID(), map[string]string{"sync folder": "c"}[step]; got != want {
+		if got, want := again.ClusterID(), map[string]string{"sync directory": "c"}[step]; got != want {
 			t.Errorf("%s: cluster %q, want %q", step, got, want)
 		}
 		closeIdentity(t, again)
@@ -237,7 +237,7 @@ func TestIdentityRemembersThatItHeldData(t *testing.T) {
 	dir := t.TempDir()
 	id := openIdentity(t, dir, "n1")
 	if id.HeldData() {
-		t.Error("a new folder has held data")
+		t.Error("a new directory has held data")
 	}
 	if err := id.NoteData(); err != nil {
 		t.Fatal(err)
@@ -271,7 +271,7 @@ func TestIdentityNoticesThatItsFolderIsGone(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "data")
 			id := openIdentity(t, dir, "n1")
 			defer closeIdentity(t, id)
-			if err := id.UseClusterName("c"); err != nil { // writes the file anew
+			if err := id.UseClusterName("c"); err != nil { // writes the file again
 				t.Fatal(err)
 			}
 			if err := id.InPlace(); err != nil {

@@ -19,18 +19,18 @@ func readIdentity(path string) (identityRecord, error) {
 		return r, err
 	}
 	if err := json.Unmarshal(b, &r); err != nil {
-		return r, fmt.Errorf("%s is damaged (%w): bring it back from a copy, or clear its folder to let the node join anew", path, err)
+		return r, fmt.Errorf("%s is damaged (%w): bring it back from a copy, or clear its directory to let the node join again", path, err)
 	}
 	switch {
 	case r.Format != identityFormat:
 		return r, fmt.Errorf("%s has format %d and this program reads %d", path, r.Format, identityFormat)
 	case r.Name == "" || r.Incarnation == "":
-		return r, fmt.Errorf("%s is damaged (no name or incarnation): bring it back from a copy, or clear its folder to let the node join anew", path)
+		return r, fmt.Errorf("%s is damaged (no name or incarnation): bring it back from a copy, or clear its directory to let the node join again", path)
 	}
 	return r, nil
 }
 
-// write replaces the file: temporary file, fsync, rename, fsync of the folder. The
+// write replaces the file: temporary file, fsync, rename, fsync of the directory. The
 // caller holds the lock, or is alone.
 func (id *Identity) write(r identityRecord) error {
 	b, err := encodeIdentity(r)
@@ -45,7 +45,7 @@ func (id *Identity) write(r identityRecord) error {
 	}{
 		{"write", func() error { return writeSynced(temp, b) }},
 		{"rename", func() error { return os.Rename(temp, path) }},
-		{"sync folder", func() error { return durable.SyncDir(id.dir) }},
+		{"sync directory", func() error { return durable.SyncDir(id.dir) }},
 	}
 	for _, step := range steps {
 		if id.fault != nil {
@@ -78,16 +78,16 @@ func writeSynced(path string, b []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// dirError says on one line what is wrong with a data folder and what helps.
+// dirError says on one line what is wrong with a data directory and what helps.
 func dirError(dir string, err error) error {
 	uid := os.Getuid()
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("data folder %s cannot be written by user id %d: chown -R %d %s, or give another folder: %w", dir, uid, uid, dir, err)
+		return fmt.Errorf("data directory %s cannot be written by user id %d: chown -R %d %s, or give another directory: %w", dir, uid, uid, dir, err)
 	case errors.Is(err, syscall.EROFS):
-		return fmt.Errorf("data folder %s is on a read-only file system: mount it for writing, or give another folder: %w", dir, err)
+		return fmt.Errorf("data directory %s is on a read-only file system: mount it for writing, or give another directory: %w", dir, err)
 	case errors.Is(err, syscall.ENOTDIR), errors.Is(err, fs.ErrExist):
-		return fmt.Errorf("data folder %s is not a folder: give another path: %w", dir, err)
+		return fmt.Errorf("data directory %s is not a directory: give another path: %w", dir, err)
 	}
-	return fmt.Errorf("data folder %s cannot be used by user id %d: %w", dir, uid, err)
+	return fmt.Errorf("data directory %s cannot be used by user id %d: %w", dir, uid, err)
 }

@@ -22,7 +22,7 @@ import (
 // three steps done or not done; none is taken back.
 type loss struct {
 	Reason string `json:"reason"`
-	// Directory is where the data is, below the data folder.
+	// Directory is where the data is, below the data directory.
 	Directory string `json:"folder"`
 	// Former is the incarnation that must never vote again.
 	Former string `json:"former"`
@@ -31,14 +31,14 @@ type loss struct {
 	SetAside bool `json:"set_aside,omitempty"`
 }
 
-// quarantineDir holds, below the data folder, what was set aside, one folder each.
+// quarantineDir holds, below the data directory, what was set aside, one directory each.
 // Their names are NUMBER-TIME-INCARNATION: the numbers rise, whatever the clock does.
 const quarantineDir = "quarantine"
 
 // quarantineName is the form of their names; what else is there a person has put there.
 var quarantineName = regexp.MustCompile(`^(\d{6})-\d{8}T\d{6}Z-[0-9a-f]{16}$`)
 
-// asideName names the next folder after those that are there.
+// asideName names the next directory after those that are there.
 func asideName(there []string, incarnation string) string {
 	number := 1
 	if len(there) > 0 {
@@ -49,10 +49,10 @@ func asideName(there []string, incarnation string) string {
 }
 
 // memoryDirs are the data of an incarnation, the log first: without it, and with
-// anything else, any program refuses the folder.
+// anything else, any program refuses the directory.
 func memoryDirs() []string { return []string{"log", "shards", "meta"} }
 
-// reasonFile says in a folder of the quarantine why it is there.
+// reasonFile says in a directory of the quarantine why it is there.
 const reasonFile = "REASON.txt"
 
 // NoteLoss notes, for good, that this incarnation's memory is lost. The next
@@ -66,9 +66,9 @@ func (id *Identity) NoteLoss(reason string) error {
 		case r.Loss != nil && !r.Loss.SetAside:
 			return nil // noted already
 		case r.ClusterID == "":
-			return errors.New("the node belongs to no cluster that could take it in anew")
+			return errors.New("the node belongs to no cluster that could take it in again")
 		case r.rejoins():
-			return fmt.Errorf("the data folder %s was damaged again before the cluster has taken the node in: is its disk sound?", id.dir)
+			return fmt.Errorf("the data directory %s was damaged again before the cluster has taken the node in: is its disk sound?", id.dir)
 		}
 		there, err := id.Quarantine()
 		if err != nil {
@@ -80,7 +80,7 @@ func (id *Identity) NoteLoss(reason string) error {
 	})
 }
 
-// Loss says why the node waits to be taken in anew, and where its former data is;
+// Loss says why the node waits to be taken in again, and where its former data is;
 // ok is false if it does not.
 func (id *Identity) Loss() (reason, directory string, ok bool) {
 	r := id.snapshot()
@@ -96,7 +96,7 @@ func (r identityRecord) rejoins() bool { return r.Loss != nil && r.Loss.SetAside
 
 // setAside moves the data of an incarnation that has lost its memory out of the
 // way, if that was noted, and draws a new incarnation. Until the last step the
-// folder has the old one, whose log is known to be missing: no program serves it.
+// directory has the old one, whose log is known to be missing: no program serves it.
 func (id *Identity) setAside() error {
 	r := id.record
 	if r.Loss == nil || r.Loss.SetAside {
@@ -142,7 +142,7 @@ func (id *Identity) move(name, to string) error {
 	case err != nil:
 		return dirError(id.dir, err)
 	case info.Mode()&fs.ModeSymlink != 0:
-		// To move the link would put a folder on another disk in its place.
+		// To move the link would put a directory on another disk in its place.
 		return id.leave(from, to)
 	}
 	switch err := os.Rename(from, to); {
@@ -154,7 +154,7 @@ func (id *Identity) move(name, to string) error {
 	return nil
 }
 
-// leave leaves a folder that cannot be moved, for it is a disk of its own or a link,
+// leave leaves a directory that cannot be moved, for it is a disk of its own or a link,
 // where it is. A person has to empty it.
 func (id *Identity) leave(from, to string) error {
 	empty, err := isEmpty(from)
@@ -162,7 +162,7 @@ func (id *Identity) leave(from, to string) error {
 	case err != nil:
 		return dirError(id.dir, fmt.Errorf("set the damaged data aside: %w", err))
 	case !empty:
-		return fmt.Errorf("data folder %s: what is in %s is damaged and cannot be set aside, since that is a disk of its own or a link: move all that is in it to %s, or to another place, and start the node again, with that folder or link in place", id.dir, from, to)
+		return fmt.Errorf("data directory %s: what is in %s is damaged and cannot be set aside, since that is a disk of its own or a link: move all that is in it to %s, or to another place, and start the node again, with that directory or link in place", id.dir, from, to)
 	}
 	// It must not come back after a power failure, as the log of a new incarnation.
 	if err := durable.SyncDir(from); err != nil {
@@ -171,17 +171,17 @@ func (id *Identity) leave(from, to string) error {
 	return nil
 }
 
-// isEmpty reports whether a folder holds nothing of a node's: lost+found is part of
+// isEmpty reports whether a directory holds nothing of a node's: lost+found is part of
 // many a disk.
 func isEmpty(dir string) (bool, error) {
 	entries, err := os.ReadDir(dir)
 	return !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" }), err
 }
 
-// explain leaves what a person needs who finds the folder: why it is there, and the
+// explain leaves what a person needs who finds the directory: why it is there, and the
 // identity that goes with the data.
 func (id *Identity) explain(to string, r identityRecord) error {
-	text := fmt.Sprintf("Set aside by node %s of cluster %s, incarnation %s, because of this:\n\n%s\n\nThe node is taken in anew by its cluster and filled by the other nodes. Keep this folder for as long as\nthat is not done; docs/operations.md, \"Damage to a file\", says what it is good for.\n",
+	text := fmt.Sprintf("Set aside by node %s of cluster %s, incarnation %s, because of this:\n\n%s\n\nThe node is taken in again by its cluster and filled by the other nodes. Keep this directory for as long as\nthat is not done; docs/operations.md, \"Damage to a file\", says what it is good for.\n",
 		r.Name, r.ClusterID, r.Loss.Former, r.Loss.Reason)
 	r.Loss = nil
 	identity, err := encodeIdentity(r)
@@ -199,7 +199,7 @@ func (id *Identity) rejoined() error {
 	})
 }
 
-// Quarantine lists the folders of data that was set aside, the oldest first.
+// Quarantine lists the directories of data that was set aside, the oldest first.
 func (id *Identity) Quarantine() ([]string, error) {
 	entries, err := os.ReadDir(filepath.Join(id.dir, quarantineDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -215,7 +215,7 @@ func (id *Identity) Quarantine() ([]string, error) {
 	return list, nil
 }
 
-// Prune keeps two folders of the quarantine: the oldest, which has the most in it
+// Prune keeps two directories of the quarantine: the oldest, which has the most in it
 // if a disk goes on damaging what it is given, and the newest. Else a bad disk
 // would fill up with what it spoils. What the present loss has set aside stays in
 // any case.

@@ -13,7 +13,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// member is a data folder of a member of cluster "c" that has held data; its
+// member is a data directory of a member of cluster "c" that has held data; its
 // incarnation comes with it.
 func member(t *testing.T) (dir, incarnation string) {
 	t.Helper()
@@ -38,7 +38,7 @@ func fill(t *testing.T, dir, text string) {
 	}
 }
 
-// lose notes a loss of memory in a folder at rest.
+// lose notes a loss of memory in a directory at rest.
 func lose(t *testing.T, dir, reason string) {
 	t.Helper()
 	id := openIdentity(t, dir, "n1")
@@ -48,7 +48,7 @@ func lose(t *testing.T, dir, reason string) {
 	}
 }
 
-// wantSetAside checks a folder after a loss: nothing of the old incarnation is in
+// wantSetAside checks a directory after a loss: nothing of the old incarnation is in
 // place, all of it in the quarantine, once. What could not be moved is empty.
 func wantSetAside(t *testing.T, dir, former string, empty ...string) {
 	t.Helper()
@@ -113,12 +113,12 @@ func TestLossIsSetAsideAtTheNextStart(t *testing.T) {
 	}
 }
 
-// After a crash anywhere the folder belongs to the old incarnation, whose log is
+// After a crash anywhere the directory belongs to the old incarnation, whose log is
 // known to be missing, or to the new one, with nothing of the old one in place.
 func TestLossCrashAtEveryStep(t *testing.T) {
 	t.Parallel()
 	crash := errors.New("crash")
-	for _, step := range []string{"move log", "move shards", "move meta", "write", "rename", "sync folder"} {
+	for _, step := range []string{"move log", "move shards", "move meta", "write", "rename", "sync directory"} {
 		t.Run(step, func(t *testing.T) {
 			dir, former := member(t)
 			id := openIdentity(t, dir, "n1")
@@ -198,7 +198,7 @@ func TestLossWhereAFolderCannotBeMoved(t *testing.T) {
 	}
 }
 
-// A disk of its own has a folder lost+found, and is empty nevertheless; a link to a
+// A disk of its own has a directory lost+found, and is empty nevertheless; a link to a
 // disk that is not mounted leads nowhere, and is not taken for an empty one.
 func TestLossAndWhatALinkLeadsTo(t *testing.T) {
 	t.Parallel()
@@ -248,7 +248,7 @@ func linkTemp(t *testing.T, path string) {
 	}
 }
 
-// aside makes folders of the quarantine by their names.
+// aside makes directories of the quarantine by their names.
 func aside(t *testing.T, dir string, names ...string) (paths []string) {
 	t.Helper()
 	for _, name := range names {
@@ -290,7 +290,7 @@ func TestQuarantineKeepsTheFirstAndTheLast(t *testing.T) {
 		}
 	}
 	want(old[0], present)
-	// Even if a person moves folders about.
+	// Even if a person moves directories about.
 	later := aside(t, dir, "000011-20000101T000000Z-00000000000000ab", "000012-20000101T000000Z-00000000000000ab")
 	want(old[0], present, later[1])
 }
@@ -347,7 +347,7 @@ func TestNodeThatLostItsMemoryIsTakenInAnew(t *testing.T) {
 	}
 }
 
-// Where there is nobody left who knows, nothing is formed anew, nobody is helped to
+// Where there is nobody left who knows, nothing is formed again, nobody is helped to
 // form anything, and each says what is the matter.
 func TestNothingIsFormedWithoutMemory(t *testing.T) {
 	t.Parallel()
@@ -409,7 +409,7 @@ func TestNodeThatLostAPromiseSaysHowToBeginAnew(t *testing.T) {
 			t.Errorf("%+v, begun are %v, %v", n.id.snapshot(), w.begun, n.err)
 		}
 		says := n.formation.State()
-		if got := strings.Contains(says, "never formed") && strings.Contains(says, "clear the folder "+n.dir+" "); got == joined {
+		if got := strings.Contains(says, "never formed") && strings.Contains(says, "clear the directory "+n.dir+" "); got == joined {
 			t.Errorf("a member: %v; it says %q", joined, says)
 		}
 	}

@@ -26,7 +26,7 @@ type metaReport struct {
 	version uint64 // of the state
 }
 
-// observer remembers what one look does not show. It starts anew with every
+// observer remembers what one look does not show. It starts again with every
 // leadership, so that a new leader gives everyone the full grace time.
 type observer struct {
 	mu     sync.Mutex
@@ -119,7 +119,7 @@ func (o *observer) since(key string, now bool) time.Duration {
 }
 
 // States of a replica. A quarantined one will never work again, a failed one may
-// when it is opened anew. StateLowDisk is that of a sound one on a node that takes
+// when it is opened again. StateLowDisk is that of a sound one on a node that takes
 // no commands, for its disk is nearly full: what it leads should be led elsewhere.
 const (
 	stateServing     = "serving"
@@ -208,7 +208,7 @@ func (seen *observation) phase(p *nodev1.ShardPlacement) sharding.Phase {
 		// A node has one vote at most, so a replica that knows the leader and has
 		// the right generation is the one that votes. One that does not answer
 		// voted when its node was last here. One that has failed hears no leader, and
-		// would keep all other shards from moving until somebody mends its node.
+		// would keep all other shards from moving until somebody fixes its node.
 		own := seen.report(r.GetNode(), p.GetShard())
 		deaf := own.GetLeader() == "" && own.GetState() != stateFailed
 		if own != nil && (own.GetReplicaGeneration() != r.GetGeneration() || deaf) {

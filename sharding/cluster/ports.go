@@ -102,7 +102,7 @@ type Replicas interface {
 	// Open opens a replica or creates it. A damaged one is shown as quarantined. The
 	// error is ErrOutOfDate for one that was dropped here before.
 	Open(c ReplicaConfig) error
-	// Reopen opens a failed replica anew, if that can help, and reports whether it
+	// Reopen opens a failed replica again, if that can help, and reports whether it
 	// did.
 	Reopen(c ReplicaConfig) (opened bool, err error)
 	// Kept is the newest generation of a shard's replica under an epoch that was on

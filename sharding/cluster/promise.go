@@ -43,7 +43,7 @@ func (f *Formation) judge(r identityRecord, req *nodev1.PromiseRequest) error {
 	sameList := hex.EncodeToString(req.GetListHash()) == f.listHash
 	switch {
 	case r.rejoins():
-		return f.refuse(r, "it has lost its data and waits for cluster %s to take it in anew", r.ClusterID)
+		return f.refuse(r, "it has lost its data and waits for cluster %s to take it in again", r.ClusterID)
 	case r.ClusterID != "" && r.ClusterID != req.GetClusterId():
 		return f.refuse(r, "it belongs to cluster %s", r.ClusterID)
 	case req.GetClusterId() == "":

@@ -34,7 +34,7 @@ const (
 	lagMax            = 256 // log entries a replica may be behind and count as caught up
 	steadyDefault     = 3 * time.Second
 	transferPauseTime = 10 * time.Second
-	// A failed replica is opened anew after a pause, which doubles each time.
+	// A failed replica is opened again after a pause, which doubles each time.
 	reopenPause    = 5 * time.Second
 	reopenPauseMax = 5 * time.Minute
 )
@@ -60,7 +60,7 @@ type handedOver struct {
 	version uint64
 }
 
-// reopening is when a failed replica is opened anew next, and the pause before.
+// reopening is when a failed replica is opened again next, and the pause before.
 type reopening struct {
 	next  time.Time
 	pause time.Duration
@@ -183,7 +183,7 @@ func (p *pass) shard(place *nodev1.ShardPlacement) (bool, error) {
 		}
 		opened, err := p.r.config.Replicas.Reopen(p.config(place, here.GetReplicaGeneration()))
 		if opened {
-			p.r.config.Logger.Info("a failed replica is opened anew", slog.Int("shard", int(place.GetShard())), slog.String("reason", here.GetReason()))
+			p.r.config.Logger.Info("a failed replica is opened again", slog.Int("shard", int(place.GetShard())), slog.String("reason", here.GetReason()))
 		}
 		return false, err
 	case here.GetLeader() != p.r.config.Node:
@@ -232,7 +232,7 @@ func (p *pass) open(place *nodev1.ShardPlacement, mine *nodev1.ReplicaPlacement)
 	err := p.r.config.Replicas.Open(c)
 	if errors.Is(err, ErrOutOfDate) {
 		if p.ready {
-			return false, fmt.Errorf("replica %d of this node was dropped before and cannot be opened: move the shard from it (writ cluster move), or clear its data folder", generation)
+			return false, fmt.Errorf("replica %d of this node was dropped before and cannot be opened: move the shard from it (writ cluster move), or clear its data directory", generation)
 		}
 		return false, nil // after a restart the placement is read again, step by step
 	}
@@ -251,7 +251,7 @@ func (p *pass) config(place *nodev1.ShardPlacement, generation uint64) ReplicaCo
 	}
 }
 
-// mayReopen says whether it is time to open a failed replica anew.
+// mayReopen says whether it is time to open a failed replica again.
 func (r *Reconciler) mayReopen(shard uint32) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

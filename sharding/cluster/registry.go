@@ -30,16 +30,16 @@ func register(s *nodev1.MetaState, req *nodev1.RegisterRequest, alive bool) erro
 	switch replaces := req.GetReplaces(); {
 	case old == nil:
 	case old.GetIncarnation() == incarnation && old.GetState() == nodev1.NodeEntry_REMOVED:
-		return entity.Errorf(entity.Denied, "node %s has been removed: stop it and clear its data folder to let it join anew", name)
+		return entity.Errorf(entity.Denied, "node %s has been removed: stop it and clear its data directory to let it join again", name)
 	case old.GetIncarnation() == incarnation:
 		state = old.GetState()
 	case req.GetClusterId() != "":
-		// It was a member once, and another folder has taken its place since.
-		return entity.Errorf(entity.Denied, "node %s now runs on another data folder (incarnation %s): clear this one, which is out of date", name, old.GetIncarnation())
+		// It was a member once, and another directory has taken its place since.
+		return entity.Errorf(entity.Denied, "node %s now runs on another data directory (incarnation %s): clear this one, which is out of date", name, old.GetIncarnation())
 	case replaces != "" && old.GetState() == nodev1.NodeEntry_REMOVED:
-		return entity.Errorf(entity.Denied, "node %s has been removed: stop it and clear its data folder to let it join anew", name)
+		return entity.Errorf(entity.Denied, "node %s has been removed: stop it and clear its data directory to let it join again", name)
 	case replaces != "" && old.GetIncarnation() != replaces:
-		return entity.Errorf(entity.Denied, "node %s now runs on another data folder (incarnation %s): clear this one, which is out of date", name, old.GetIncarnation())
+		return entity.Errorf(entity.Denied, "node %s now runs on another data directory (incarnation %s): clear this one, which is out of date", name, old.GetIncarnation())
 	case alive && old.GetState() != nodev1.NodeEntry_REMOVED:
 		return entity.Errorf(entity.NotExecuted, "node %s is alive as incarnation %s: two processes must not have one name", name, old.GetIncarnation())
 	case replaces != "":
@@ -68,7 +68,7 @@ func setNodeState(s *nodev1.MetaState, name string, state nodev1.NodeEntry_State
 	case state != nodev1.NodeEntry_ACTIVE && state != nodev1.NodeEntry_DRAINING && state != nodev1.NodeEntry_REMOVED:
 		return entity.Errorf(entity.Invalid, "there is no node state %d", state)
 	case e.GetState() == nodev1.NodeEntry_REMOVED && state != nodev1.NodeEntry_REMOVED:
-		return entity.Errorf(entity.Invalid, "node %s has been removed: stop it and clear its data folder to let it join anew", name)
+		return entity.Errorf(entity.Invalid, "node %s has been removed: stop it and clear its data directory to let it join again", name)
 	case state != nodev1.NodeEntry_ACTIVE && !anyActiveBut(s, name):
 		return entity.Errorf(entity.Invalid, "node %s is the last active one", name)
 	}

@@ -15,31 +15,31 @@ import (
 	"writ/internal/platform/durable"
 )
 
-// restoringDir is in a data folder from the first step of a restore to the last.
+// restoringDir is in a data directory from the first step of a restore to the last.
 const restoringDir = "restoring"
 
-// checkRestored refuses a folder whose restore has not ended. A node would take it for an
+// checkRestored refuses a directory whose restore has not ended. A node would take it for an
 // empty one, and begin a cluster without the data.
 func checkRestored(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, restoringDir)); err == nil {
-		return fmt.Errorf("data folder %s holds a restore that did not finish: run the restore again, or clear the folder", dir)
+		return fmt.Errorf("data directory %s holds a restore that did not finish: run the restore again, or clear the directory", dir)
 	}
 	return nil
 }
 
-// Restoring is a data folder that is being filled for the first node of a new cluster. No
+// Restoring is a data directory that is being filled for the first node of a new cluster. No
 // node starts on it before Finish.
 type Restoring struct {
 	// Self is the node's replica of the meta group.
 	Self Server
-	// Work is an empty folder on the same disk.
+	// Work is an empty directory on the same disk.
 	Work string
 
 	id    *Identity
 	again bool // an earlier restore did not finish
 }
 
-// BeginRestore takes a folder that holds no node, or a restore that did not finish.
+// BeginRestore takes a directory that holds no node, or a restore that did not finish.
 func BeginRestore(dir, name string) (*Restoring, error) {
 	id, err := lockDir(dir)
 	if err != nil {
@@ -72,7 +72,7 @@ func (r *Restoring) clear() error {
 		}
 	}
 	if len(found) > 0 && !r.again {
-		return fmt.Errorf("data folder %s holds a node (%s), and nothing is overwritten: give an empty folder", dir, found[0])
+		return fmt.Errorf("data directory %s holds a node (%s), and nothing is overwritten: give an empty directory", dir, found[0])
 	}
 	for _, name := range found {
 		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
@@ -82,7 +82,7 @@ func (r *Restoring) clear() error {
 	return durable.MkdirAll(r.Work, 0o750)
 }
 
-// Finish makes the folder that of a member of a cluster.
+// Finish makes the directory that of a member of a cluster.
 func (r *Restoring) Finish(clusterID string, activeFormat uint32) error {
 	if err := r.id.write(identityRecord{
 		Format: identityFormat, Name: r.Self.Node, Incarnation: r.Self.Incarnation,
@@ -105,15 +105,15 @@ func (r *Restoring) unmark() error {
 	return errors.Join(os.RemoveAll(filepath.Dir(r.Work)), durable.SyncDir(r.id.dir))
 }
 
-// Close empties Work, and lets another process have the folder.
+// Close empties Work, and lets another process have the directory.
 func (r *Restoring) Close() error { return errors.Join(os.RemoveAll(r.Work), r.id.Close()) }
 
-// OpenStopped reads the identity in a folder without changing it, and keeps its node from
+// OpenStopped reads the identity in a directory without changing it, and keeps its node from
 // starting until Close.
 func OpenStopped(dir string) (*Identity, error) {
 	record, err := readIdentity(filepath.Join(dir, identityFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%s is no data folder of a node: it has no %s", dir, identityFile)
+		return nil, fmt.Errorf("%s is no data directory of a node: it has no %s", dir, identityFile)
 	} else if err != nil {
 		return nil, err
 	}
@@ -123,7 +123,7 @@ func OpenStopped(dir string) (*Identity, error) {
 	case err != nil:
 		return nil, dirError(dir, err)
 	case !locked:
-		return nil, fmt.Errorf("data folder %s is in use: stop node %s first", dir, record.Name)
+		return nil, fmt.Errorf("data directory %s is in use: stop node %s first", dir, record.Name)
 	}
 	return &Identity{dir: dir, lock: lock, record: record}, nil
 }

@@ -347,7 +347,7 @@ func TestPausedNodeKeepsItsReplicas(t *testing.T) {
 		}
 		w.settle("quiet")
 		if w.state.GetReplicaGeneration() != before {
-			t.Errorf("%d replicas were placed anew", w.state.GetReplicaGeneration()-before)
+			t.Errorf("%d replicas were placed again", w.state.GetReplicaGeneration()-before)
 		}
 	})
 }
@@ -438,7 +438,7 @@ func TestDrainAndRemove(t *testing.T) {
 		if w.state.GetVersion() != version {
 			t.Error("the removed node stirs things up")
 		}
-		if s := w.nodes["n1"].registrar.State(); !strings.Contains(s, "clear its data folder") {
+		if s := w.nodes["n1"].registrar.State(); !strings.Contains(s, "clear its data directory") {
 			t.Errorf("n1 says %q", s)
 		}
 		if err := order(nodev1.NodeEntry_ACTIVE); err == nil {
@@ -498,7 +498,7 @@ func TestMoveShard(t *testing.T) {
 	})
 }
 
-// A failed replica is opened anew under its own generation, with growing pauses as
+// A failed replica is opened again under its own generation, with growing pauses as
 // long as that does not help.
 func TestFailedReplicaIsOpenedAnew(t *testing.T) {
 	t.Parallel()
@@ -509,16 +509,16 @@ func TestFailedReplicaIsOpenedAnew(t *testing.T) {
 		r.failed, r.hard = true, 5
 		w.rounds(30)
 		if r.opened < 2 || r.opened > 3 {
-			t.Errorf("opened anew %d times in 30 s, want after 5 and 15 s", r.opened)
+			t.Errorf("opened again %d times in 30 s, want after 5 and 15 s", r.opened)
 		}
 		w.settle("it helps at last")
 		if r.failed || r.opened != 6 || w.nodes["n2"].replicas[3] != r || w.state.GetReplicaGeneration() != before {
-			t.Errorf("failed %v, opened anew %d times, generations %d and %d", r.failed, r.opened, before, w.state.GetReplicaGeneration())
+			t.Errorf("failed %v, opened again %d times, generations %d and %d", r.failed, r.opened, before, w.state.GetReplicaGeneration())
 		}
 	})
 }
 
-// A failed replica that opening anew cannot help, since a newer program has written
+// A failed replica that opening again cannot help, since a newer program has written
 // it, is not said to be opened.
 func TestFailedReplicaThatStaysIsNotOpened(t *testing.T) {
 	t.Parallel()
@@ -528,18 +528,18 @@ func TestFailedReplicaThatStaysIsNotOpened(t *testing.T) {
 		n.log.Reset()
 		n.replicas[3].failed, n.replicas[3].newer = true, true
 		w.rounds(30)
-		if text := n.log.String(); strings.Contains(text, "opened anew") {
+		if text := n.log.String(); strings.Contains(text, "opened again") {
 			t.Errorf("the log says:\n%s", text)
 		}
 		n.replicas[3].newer = false
 		w.settle("it is another failure")
-		if text := n.log.String(); !strings.Contains(text, "a failed replica is opened anew") {
+		if text := n.log.String(); !strings.Contains(text, "a failed replica is opened again") {
 			t.Errorf("the log does not say that it was opened:\n%s", text)
 		}
 	})
 }
 
-// A node whose replicas have all failed waits for somebody to mend it. Meanwhile what
+// A node whose replicas have all failed waits for somebody to fix it. Meanwhile what
 // another node's death took is replaced.
 func TestFailedReplicasHoldNothingUp(t *testing.T) {
 	t.Parallel()

@@ -42,7 +42,7 @@ type Config struct {
 	// Advertise is the host:port at which others reach this node. Empty: the
 	// bind address, and if that is unspecified, a private address of the machine.
 	Advertise string
-	// Join holds the seeds, host:port. Names are resolved anew at every attempt.
+	// Join holds the seeds, host:port. Names are resolved again at every attempt.
 	Join []string
 	// RejoinInterval is the time between attempts to find lost members, give or
 	// take a quarter. Default 10 s.

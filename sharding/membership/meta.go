@@ -16,7 +16,7 @@ import (
 type entry struct {
 	Format      int    `json:"v"`
 	Incarnation string `json:"i"`
-	Instance    string `json:"p"` // drawn anew by every process
+	Instance    string `json:"p"` // drawn again by every process
 	Started     int64  `json:"s"` // Unix nanoseconds
 	GRPC        string `json:"g,omitempty"`
 	HTTP        string `json:"h,omitempty"`

@@ -9,7 +9,7 @@ import (
 	"syscall"
 )
 
-// Build builds a program of the module, named by its folder, with a build tag, and
+// Build builds a program of the module, named by its directory, with a build tag, and
 // returns its path. All tests share the results, which lie in dist/test: Go does not
 // link again what is up to date.
 func Build(directory, tag string) (path string, err error) {

@@ -18,7 +18,7 @@ import (
 type ComposeConfig struct {
 	// Binary is a static build of the program for the image.
 	Binary string
-	// Repository is the folder with docker-compose.yml and scripts/image.
+	// Repository is the directory with docker-compose.yml and scripts/image.
 	Repository string
 	// Dir takes the derived compose file.
 	Dir string

@@ -61,7 +61,7 @@ func logDamages() []logDamage {
 			})
 		}},
 		{"meta replica gone", false, func(dir string, _ *rand.Rand) error {
-			return eachFile(filepath.Join(dir, "meta", "*"), func(path string) error { // an empty folder is refused
+			return eachFile(filepath.Join(dir, "meta", "*"), func(path string) error { // an empty directory is refused
 				return os.Rename(path, path+"-misplaced")
 			})
 		}},
@@ -83,7 +83,7 @@ func eachFile(pattern string, do func(path string) error) error {
 // A node's log, or its replica of the meta group, is damaged while the node is down.
 // The process comes up, sets what is damaged aside, is taken in as a new incarnation
 // and filled by the others; nothing is forgotten. When most nodes are damaged at
-// once they wait, and nothing is formed anew.
+// once they wait, and nothing is formed again.
 func TestProcessDamageToTheLog(t *testing.T) {
 	beside(t)
 	random := rand.New(rand.NewPCG(seed(t), 11))
@@ -115,7 +115,7 @@ func TestProcessDamageToTheLog(t *testing.T) {
 			begin := time.Now()
 			must(t, AwaitReady(within(t, 90*time.Second), r.cluster, r.cluster.Nodes()...))
 			t.Logf("%s, %s: ready again after %v", node, d.name, time.Since(begin).Round(time.Millisecond))
-			if text := r.process.Since(node); !strings.Contains(text, "starting anew in this process") {
+			if text := r.process.Since(node); !strings.Contains(text, "starting again in this process") {
 				t.Errorf("%s says nothing of a loss:\n%s", node, text)
 			}
 			if now := r.incarnation(node); now == former {
@@ -160,7 +160,7 @@ func TestProcessDamageToTheLog(t *testing.T) {
 			t.Errorf("%s is ready without a majority: %s", nodes[2], text)
 		}
 		r.kill(nodes...)
-		for _, node := range hit { // the operator has the folders as they were last
+		for _, node := range hit { // the operator has the directories as they were last
 			must(t, r.cluster.Wipe(node))
 			copyFolder(t, filepath.Join(copies, node), r.process.Dir(node))
 		}

@@ -8,7 +8,7 @@ import (
 	"syscall"
 )
 
-// mountDisk mounts a disk of its own, in memory, at a folder.
+// mountDisk mounts a disk of its own, in memory, at a directory.
 func mountDisk(dir, size string) error {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return fmt.Errorf("small disk: %w", err)
@@ -22,7 +22,7 @@ func mountDisk(dir, size string) error {
 // unmountDisk takes it away, once nobody uses it any more.
 func unmountDisk(dir string) error { return syscall.Unmount(dir, syscall.MNT_DETACH) }
 
-// isDisk reports whether a folder is the root of a disk in memory.
+// isDisk reports whether a directory is the root of a disk in memory.
 func isDisk(dir string) bool {
 	const tmpfs = 0x01021994
 	var st syscall.Statfs_t

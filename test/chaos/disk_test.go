@@ -87,7 +87,7 @@ func (r *rig) neverGone(ctx context.Context, nodes []string, d time.Duration) {
 	r.t.Logf("without the old leader: %d reads answered; %s says: %s", answers, nodes[0], why)
 }
 
-// shardFiles finds the bbolt files of a data folder by their first bytes.
+// shardFiles finds the bbolt files of a data directory by their first bytes.
 func shardFiles(t *testing.T, dir string) []string {
 	t.Helper()
 	var files []string
@@ -256,13 +256,13 @@ func TestProcessDamage(t *testing.T) {
 	}
 }
 
-// copyFolder copies a data folder.
+// copyFolder copies a data directory.
 func copyFolder(t *testing.T, from, to string) {
 	t.Helper()
 	must(t, os.CopyFS(to, os.DirFS(from)))
 }
 
-// A second process with a node's folder, a copy of it, another node's folder, or
+// A second process with a node's directory, a copy of it, another node's directory, or
 // another cluster's: each is refused with a reason, and nobody is disturbed.
 func TestProcessIdentity(t *testing.T) {
 	beside(t)
@@ -300,23 +300,23 @@ func TestProcessIdentity(t *testing.T) {
 		return s
 	}
 
-	t.Run("same folder", func(t *testing.T) {
+	t.Run("same directory", func(t *testing.T) {
 		refused(t, stranger(t, "n1", r.process.Dir("n1")), "n1", "lock", "in use", "another process", "another node")
 	})
-	t.Run("other node's folder", func(t *testing.T) {
+	t.Run("other node's directory", func(t *testing.T) {
 		// While the owner is away, so that only the name tells.
 		r.kill("n3")
 		refused(t, stranger(t, "n9", r.process.Dir("n3")), "n9", "n3")
 		r.up("n3")
 	})
-	t.Run("copy of the folder", func(t *testing.T) {
+	t.Run("copy of the directory", func(t *testing.T) {
 		r.kill("n1")
 		dir := filepath.Join(t.TempDir(), "copy")
 		copyFolder(t, r.process.Dir("n1"), dir)
 		r.up("n1")
 		refused(t, stranger(t, "n1", dir), "n1", "n1", "identity", "incarnation")
 	})
-	t.Run("other cluster's folder", func(t *testing.T) {
+	t.Run("other cluster's directory", func(t *testing.T) {
 		other := prepare(t, ProcessConfig{Nodes: []string{"x1"}, Cluster: "other"})
 		other.up("x1")
 		other.kill("x1")

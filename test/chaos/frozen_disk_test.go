@@ -201,7 +201,7 @@ func TestProcessStopOnAFrozenDisk(t *testing.T) {
 }
 
 // A flush fails once: that replica fails by name, the others of the node go on, and
-// a moment later it is opened anew in the same process and has missed nothing.
+// a moment later it is opened again in the same process and has missed nothing.
 func TestProcessFailedFlush(t *testing.T) {
 	beside(t)
 	binary, err := buildFaults()
@@ -210,7 +210,7 @@ func TestProcessFailedFlush(t *testing.T) {
 	ctx := within(t, 3*time.Minute)
 	nodes := r.cluster.Nodes()
 	r.deposits(ctx, "flush-", 64)
-	const node, reopened = "n2", "a failed replica is opened anew"
+	const node, reopened = "n2", "a failed replica is opened again"
 	r.arm(node, "before-flush", "error")
 	var wg sync.WaitGroup
 	defer wg.Wait()

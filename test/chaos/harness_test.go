@@ -152,7 +152,7 @@ func prepare(t *testing.T, config ProcessConfig) *rig {
 	return rigOf(t, p, p)
 }
 
-// withDefaults fills in the program and the folder.
+// withDefaults fills in the program and the directory.
 func withDefaults(t *testing.T, config ProcessConfig) ProcessConfig {
 	t.Helper()
 	binary, err := buildNode()

@@ -187,7 +187,7 @@ func (r *rig) badServe(t *testing.T) {
 	if os.Getuid() == 0 { // root writes anywhere but here
 		unwritable = "/proc/data"
 	}
-	cases["unwritable folder"] = struct {
+	cases["unwritable directory"] = struct {
 		args []string
 		word string
 	}{serve(map[string]string{"--dir": unwritable}), unwritable}

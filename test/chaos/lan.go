@@ -229,7 +229,7 @@ type Networked struct {
 	wires
 }
 
-// NewNetworked prepares a LAN, and the nodes' seats and folders; nothing runs yet.
+// NewNetworked prepares a LAN, and the nodes' seats and directories; nothing runs yet.
 func NewNetworked(config ProcessConfig) (*Networked, error) {
 	lan, err := NewLAN()
 	if err != nil {

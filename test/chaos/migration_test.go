@@ -100,7 +100,7 @@ func (m migration) refuses(node, words string) {
 	m.says(node, words)
 }
 
-// Folders that the first release has left, in whatever state, are taken over with every
+// Directories that the first release has left, in whatever state, are taken over with every
 // command that was answered.
 func TestProcessMigration(t *testing.T) {
 	beside(t)

@@ -249,7 +249,7 @@ func TestProcessDeadNodeIsReplaced(t *testing.T) {
 	took := time.Since(killed)
 	t.Logf("%s died with %d replicas: all shards have three voters elsewhere after %v, %v of them grace", dead, len(held), millis(took), grace)
 	if took < grace {
-		t.Errorf("its replicas were placed anew after %v, before the grace time of %v was over", took, grace)
+		t.Errorf("its replicas were placed again after %v, before the grace time of %v was over", took, grace)
 	}
 	status, err := r.links.Status(ctx, rest[0])
 	must(t, err)

@@ -59,7 +59,7 @@ type Step struct {
 	Seed uint64
 	// Second is a fault of another node that begins before this one is undone, its
 	// After behind this one's beginning, and may outlast it. One of the two may spoil
-	// wires, not both: wires are mended together.
+	// wires, not both: wires are fixed together.
 	Second *Step
 }
 

@@ -223,7 +223,7 @@ func TestProcessNetworkFormation(t *testing.T) {
 	}
 }
 
-// formApart starts three nodes, cuts wires before that or late, during it, mends
+// formApart starts three nodes, cuts wires before that or late, during it, fixes
 // them after a while, and wants one cluster.
 func (r *rig) formApart(n *Networked, random *rand.Rand, lost [][2]int, late, apart bool) {
 	t := r.t

@@ -37,7 +37,7 @@ func TestProcessConsumerOutage(t *testing.T) {
 	onlyLong(t)
 	r := start(t, ProcessConfig{
 		Nodes: []string{"n1", "n2", "n3", "n4", "n5", "n6"},
-		Args:  []string{"--dead-grace", "1h"}, // nothing is placed anew
+		Args:  []string{"--dead-grace", "1h"}, // nothing is placed again
 	})
 	ctx := within(t, 20*time.Minute)
 	o := &outage{rig: r}

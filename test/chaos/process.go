@@ -23,7 +23,7 @@ import (
 type ProcessConfig struct {
 	// Binary is the program, as `go build ./cmd/node` makes it.
 	Binary string
-	// Dir holds a folder of data and a log file per node.
+	// Dir holds a directory of data and a log file per node.
 	Dir string
 	// Nodes form the cluster; default n1, n2, n3.
 	Nodes []string
@@ -63,7 +63,7 @@ type child struct {
 	code   int           // valid once ended is closed
 }
 
-// NewProcess prepares the nodes' addresses and folders; nothing runs yet.
+// NewProcess prepares the nodes' addresses and directories; nothing runs yet.
 func NewProcess(config ProcessConfig) (*Process, error) {
 	if len(config.Nodes) == 0 {
 		config.Nodes = []string{"n1", "n2", "n3"}
@@ -101,7 +101,7 @@ func (p *Process) Add(name string, args ...string) error {
 	return nil
 }
 
-// Remove forgets a node that has ended; its folder and log stay.
+// Remove forgets a node that has ended; its directory and log stay.
 func (p *Process) Remove(name string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -131,7 +131,7 @@ func (p *Process) SetEnv(name string, env ...string) {
 	p.nodes[name].env = env
 }
 
-// SetDir gives a node another data folder.
+// SetDir gives a node another data directory.
 func (p *Process) SetDir(name, dir string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -219,7 +219,7 @@ func (p *Process) SwapAddrs(a, b string) {
 	}
 }
 
-// Dir is a node's data folder.
+// Dir is a node's data directory.
 func (p *Process) Dir(node string) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

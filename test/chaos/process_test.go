@@ -14,7 +14,7 @@ import (
 )
 
 // standIn is a program that behaves like a node to the driver: this test binary
-// runs it when it is called with "serve". It writes a file to its folder, is
+// runs it when it is called with "serve". It writes a file to its directory, is
 // ready at once, and ends with code 0 on SIGTERM.
 func standIn(args []string) error {
 	flag := func(name string) string {
@@ -81,7 +81,7 @@ func TestDriverLifecycle(t *testing.T) {
 	}
 	must(t, p.Wipe("a"))
 	if _, err := os.Stat(p.Dir("a")); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the folder is still there: %v", err)
+		t.Errorf("the directory is still there: %v", err)
 	}
 	must(t, p.Start("a"))
 	must(t, AwaitReady(ctx, p, "a"))

@@ -80,7 +80,7 @@ func TestProcessReadersBesideClients(t *testing.T) {
 	}
 	without, with := sides[0].commands/sides[0].seconds, sides[1].commands/sides[1].seconds
 	t.Logf("commands a second: %.0f without readers, %.0f with them: ratio %.3f", without, with, with/without)
-	t.Logf("processor time of nodes and clients for a command: %.1f µs without, %.1f µs with", sides[0].processor/sides[0].commands, sides[1].processor/sides[1].commands)
+	t.Logf("CPU time of nodes and clients for a command: %.1f µs without, %.1f µs with", sides[0].processor/sides[0].commands, sides[1].processor/sides[1].commands)
 	t.Logf("most memory of a node, mapped files aside: %d MiB without, %d MiB with", sides[0].memory, sides[1].memory)
 	t.Logf("in %.0f s: %d whole lists and %d entities more, %d whole index queries, %d changes for %.0f commands",
 		sides[1].seconds, s.lists, s.listed, s.queries, s.changes, sides[1].commands)

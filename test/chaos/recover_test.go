@@ -78,7 +78,7 @@ func TestProcessRecoveryOfAnInconsistentCut(t *testing.T) {
 	old.kill("old-0")
 	for _, s := range in.cluster(t, "filled", 1).fillFolder("filled-0", "cluster", "recover", earlier, "--fill-from="+newer, "--yes").Shards {
 		if s.From == earlier {
-			t.Errorf("a folder is preferred to a newer backup: %+v", s)
+			t.Errorf("a directory is preferred to a newer backup: %+v", s)
 		}
 	}
 	files, err := filepath.Glob(filepath.Join(later, "shards", "*.db"))
@@ -144,11 +144,11 @@ func TestProcessOlderCopyOfAFolder(t *testing.T) {
 	r.kill("n1", "n2")
 	r.process.SetDir("n2", copied)
 	must(t, r.cluster.Start("n1"))
-	r.endsWith("n2", "data folder "+copied+" is an older copy")
+	r.endsWith("n2", "data directory "+copied+" is an older copy")
 	if text := r.process.Since("n1"); strings.Contains(text, "leading") {
 		t.Errorf("the copy has voted:\n%s", text)
 	}
-	r.up("n3", "n2") // it sets the copy aside, and is filled anew
+	r.up("n3", "n2") // it sets the copy aside, and is filled again
 	if !r.deposit(ctx, "x", "4", 1).Replayed {
 		t.Error("an acknowledged command is lost")
 	}

@@ -20,7 +20,7 @@ import (
 // A rolling upgrade in both directions under load: nodes of two versions serve
 // together and write nothing new, one goes back, all go forward, and only an
 // operator's word lets the new format appear. Then the old version is refused by
-// name, with its folder and without.
+// name, with its directory and without.
 func TestProcessUpgrade(t *testing.T) {
 	beside(t)
 	const from, to = format.Max, format.Max + 1
@@ -117,7 +117,7 @@ func TestProcessUpgrade(t *testing.T) {
 	r.process.SetBinary(nodes[2], old)
 	refused(nodes[2])
 
-	// A folder that does not know of the rise: the node was away, and is put back to
+	// A directory that does not know of the rise: the node was away, and is put back to
 	// the old version. It serves nothing, ends nothing, and disturbs nobody.
 	identity := filepath.Join(r.process.Dir(nodes[2]), "node.json")
 	text, err := os.ReadFile(identity)
@@ -137,7 +137,7 @@ func TestProcessUpgrade(t *testing.T) {
 	r.deposits(ctx, "beside-", 64)
 	r.wantAlive(ctx, nodes[2])
 	_, why := Ready(ctx, r.cluster, nodes[2])
-	t.Logf("%s, with the old version on a newer folder, says: %s", nodes[2], why)
+	t.Logf("%s, with the old version on a newer directory, says: %s", nodes[2], why)
 	r.kill(nodes[2])
 
 	must(t, r.process.Add("n4"))

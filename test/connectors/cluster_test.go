@@ -22,7 +22,7 @@ type cluster struct {
 	cli     chaos.CLI
 	client  *client.Client
 	addrs   string
-	secrets string // the folder
+	secrets string // the directory
 }
 
 func newCluster(tb testing.TB, tag string) *cluster {

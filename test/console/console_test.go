@@ -23,7 +23,7 @@ func TestABadDay(t *testing.T) {
 	b.enter("Token", "wrong")
 	b.see("the token is not known")
 	b.enter("Token", "viewer-token")
-	b.look("overview-well", "Nothing needs a person", "3 of 3", "4 of 4", "read-only")
+	b.look("overview-well", "Nothing needs attention", "3 of 3", "4 of 4", "read-only")
 
 	locked, lost := failure{423, "account is locked"}, failure{504, "upstream timed out"}
 	bank := newBank(t, map[int]failure{11: locked, 12: locked, 13: locked, 14: {422, markup}, 21: lost, 22: lost, 23: lost})
@@ -35,7 +35,7 @@ func TestABadDay(t *testing.T) {
 			"--json", string(must(json.Marshal(map[string]any{"to": to, "amount_minor": amount, "currency": "EUR", "reference": key}))))
 	}
 
-	t.Log("a viewer follows a payment, and cannot mend it")
+	t.Log("a viewer follows a payment, and cannot fix it")
 	pay("bob", "invoice-7", 11)
 	b.see("1 lane to bank parked")
 	bank.accept(11)

@@ -151,7 +151,7 @@ func (h *hoarding) filling(c faults.Case, action fault.Action) {
 	h.whole()
 }
 
-// wipe starts a node anew, with an empty disk and an armed fault point. It returns what
+// wipe starts a node again, with an empty disk and an armed fault point. It returns what
 // the node has to have applied of the account's shard to be as far as the others.
 func (h *hoarding) wipe(node string, point fault.Name, action fault.Action) (behind uint64) {
 	h.t.Helper()

@@ -28,8 +28,8 @@ type place struct {
 	network     []string // the beginning of a command line that enters its network
 	alone       bool     // it has a loopback of its own and nothing else
 	hosts       string   // its /etc/hosts; empty: the test's own
-	directories []string // its own folders below the root
-	path        string   // a folder that comes first in its PATH
+	directories []string // its own directories below the root
+	path        string   // a directory that comes first in its PATH
 }
 
 // newMachine starts a machine; it ends with the test.

@@ -62,7 +62,7 @@ func walkPages(t *testing.T, show func(path, text string)) {
 	})
 }
 
-// walk shows the files below a folder whose names end so.
+// walk shows the files below a directory whose names end so.
 func walk(t *testing.T, dir, end string, show func(path, text string)) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {

@@ -124,7 +124,7 @@ func (r results) median(name string, figure int) float64 {
 
 func (r results) table(rows []row) string {
 	var b strings.Builder
-	b.WriteString("| | per second (range) | p50 / p99, ms | servers' processor seconds per 1,000 |\n|---|---|---|---|\n")
+	b.WriteString("| | per second (range) | p50 / p99, ms | servers' CPU seconds per 1,000 |\n|---|---|---|---|\n")
 	for _, row := range rows {
 		least, median, most := r.spread(row.name, perSecond)
 		if math.IsNaN(median) {
@@ -161,8 +161,8 @@ func (r results) targets() string {
 		{"three nodes ÷ JetStream", rate(writThree) / rate(onJetStream), "≥", 1.5},
 		{"one node: " + lone(writOne), r.median(writOne+loneClient, p50InSyncs), "≤", 2},
 		{"three nodes: " + lone(writThree), r.median(writThree+loneClient, p50InSyncs), "≤", 5.5},
-		{"one node: processor seconds per 1,000", r.median(writOne, processor), "≤", 0.12},
-		{"three nodes: processor seconds per 1,000", r.median(writThree, processor), "≤", 0.45},
+		{"one node: CPU seconds per 1,000", r.median(writOne, processor), "≤", 0.12},
+		{"three nodes: CPU seconds per 1,000", r.median(writThree, processor), "≤", 0.45},
 		{"one hot entity: thousands per second", rate(writOne+oneHotEntity) / 1e3, "≥", 14},
 	} {
 		if math.IsNaN(t.value) {

@@ -40,7 +40,7 @@ func main() {
 	}
 	o := options{only: regexp.MustCompile("")}
 	flag.StringVar(&o.writ, "writ", "dist/writ", "the program to measure")
-	flag.StringVar(&o.dir, "dir", "/var/tmp", "a folder on the disk to measure")
+	flag.StringVar(&o.dir, "dir", "/var/tmp", "a directory on the disk to measure")
 	flag.TextVar(o.only, "only", o.only, "measure only the rows that match this `expression`")
 	flag.IntVar(&o.rounds, "rounds", 3, "runs of each row; the tables show medians")
 	flag.IntVar(&o.port, "port", 22100, "the first of 20 free ports on loopback")

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// run is one measurement, with new processes and an empty folder.
+// run is one measurement, with new processes and an empty directory.
 type run struct {
 	options
 	output    *os.File // of all servers

@@ -40,7 +40,7 @@ func Postgres(t T) *Database {
 	return &Database{addr, "postgres://" + User + ":" + password + "@" + addr + "/postgres?sslmode=disable"}
 }
 
-// unprivileged gives a folder to the user nobody, if this is root: PostgreSQL refuses root.
+// unprivileged gives a directory to the user nobody, if this is root: PostgreSQL refuses root.
 func unprivileged(t T, dir string) *syscall.Credential {
 	t.Helper()
 	if os.Getuid() != 0 {

@@ -28,7 +28,7 @@ func NATS(t T) string {
 }
 
 // S3 starts versitygw, which checks signatures made with [User] and [Password]. It gives
-// the address, and the folder whose files are the objects of the bucket.
+// the address, and the directory whose files are the objects of the bucket.
 func S3(t T, bucket string) (addr, objects string) {
 	t.Helper()
 	path, dir := program(t, "versitygw", `run "make tools-servers"`, "../../bin"), directory(t)

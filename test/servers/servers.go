@@ -38,7 +38,7 @@ func must(t T, err error) {
 	}
 }
 
-// program finds a program in one of the folders, which are patterns, or else in PATH.
+// program finds a program in one of the directories, which are patterns, or else in PATH.
 func program(t T, name, install string, directories ...string) string {
 	t.Helper()
 	for _, directory := range directories {

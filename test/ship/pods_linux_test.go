@@ -14,7 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// pods runs the manifests' containers as processes. Secrets and claims are folders of the
+// pods runs the manifests' containers as processes. Secrets and claims are directories of the
 // shell, and each node's name stands for a loopback address.
 type pods struct {
 	*shell
@@ -23,7 +23,7 @@ type pods struct {
 	addresses map[string]string
 }
 
-func (p *pods) folder(t *testing.T, v corev1.Volume) string {
+func (p *pods) directory(t *testing.T, v corev1.Volume) string {
 	t.Helper()
 	switch {
 	case v.PersistentVolumeClaim != nil:
@@ -43,14 +43,14 @@ func (p *pods) folder(t *testing.T, v corev1.Volume) string {
 func (p *pods) command(t *testing.T, name string, spec corev1.PodSpec) *exec.Cmd {
 	t.Helper()
 	c, claim := spec.Containers[0], p.set.Spec.VolumeClaimTemplates[0].Name
-	folders := map[string]string{claim: filepath.Join(p.dir, claim+"-"+name)}
+	directories := map[string]string{claim: filepath.Join(p.dir, claim+"-"+name)}
 	for _, v := range spec.Volumes {
-		folders[v.Name] = p.folder(t, v)
+		directories[v.Name] = p.folder(t, v)
 	}
 	var pairs []string
 	for _, m := range c.VolumeMounts {
-		check(t, os.MkdirAll(folders[m.Name], 0o700))
-		pairs = append(pairs, "="+m.MountPath+"/", "="+folders[m.Name]+"/")
+		check(t, os.MkdirAll(directories[m.Name], 0o700))
+		pairs = append(pairs, "="+m.MountPath+"/", "="+directories[m.Name]+"/")
 	}
 	for pod, addr := range p.addresses {
 		pairs = append(pairs, pod+"."+p.set.Spec.ServiceName+":", addr+":")
@@ -64,7 +64,7 @@ func (p *pods) command(t *testing.T, name string, spec corev1.PodSpec) *exec.Cmd
 	}
 	cmd := exec.Command(program)
 	cmd.Env = []string{"TMPDIR=" + filepath.Join(p.dir, "read-only")}
-	if dir, ok := folders["tmp"]; ok {
+	if dir, ok := directories["tmp"]; ok {
 		cmd.Env[0] = "TMPDIR=" + dir
 	}
 	for _, from := range c.EnvFrom {

@@ -10,7 +10,7 @@ import (
 )
 
 // tagged makes the repository "writ", with today's source under the tag $TAG. Go and git
-// reach nothing but folders: git.invalid is $HERE/host, and $CACHE has all other modules.
+// reach nothing but directories: git.invalid is $HERE/host, and $CACHE has all other modules.
 func tagged(t *testing.T) *shell {
 	t.Helper()
 	need(t, "git", "zip", "perl")
@@ -30,7 +30,7 @@ func tagged(t *testing.T) *shell {
 }
 
 // use fetches Writ into an empty cache, runs a program on it, and gives Writ's checksums. The
-// program imports a package that needs no other module, or all would be compiled anew.
+// program imports a package that needs no other module, or all would be compiled again.
 func use(t *testing.T, sh *shell, module, get string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -50,14 +50,14 @@ func TestModules(t *testing.T) {
 		writ/scripts/release-module git.invalid/Team/writ.git $TAG
 		git init -q --bare host/Team/writ.git; git -C writ/dist/$TAG/module push -q https://git.invalid/Team/writ.git $TAG`)
 	const (
-		git     = "export GOPRIVATE=git.invalid; "
-		folder  = "export GOPROXY=file://$HERE/writ/dist/goproxy,$CACHE; "
-		replace = "go mod edit -require writ@v0.0.0 -replace writ=%s@$TAG; go mod tidy"
-		dotted  = "git.invalid/Team/writ.git"
+		git       = "export GOPRIVATE=git.invalid; "
+		directory = "export GOPROXY=file://$HERE/writ/dist/goproxy,$CACHE; "
+		replace   = "go mod edit -require writ@v0.0.0 -replace writ=%s@$TAG; go mod tidy"
+		dotted    = "git.invalid/Team/writ.git"
 	)
 	use(t, sh, "writ", git+fmt.Sprintf(replace, "git.invalid/writ.git"))
-	use(t, sh, "writ", folder+fmt.Sprintf(replace, "writ.invalid/writ"))
-	if a, b := use(t, sh, dotted, git+"go get "+dotted+"@$TAG"), use(t, sh, dotted, folder+"go get "+dotted+"@latest"); a != b {
+	use(t, sh, "writ", directory+fmt.Sprintf(replace, "writ.invalid/writ"))
+	if a, b := use(t, sh, dotted, git+"go get "+dotted+"@$TAG"), use(t, sh, dotted, directory+"go get "+dotted+"@latest"); a != b {
 		t.Errorf("one version has two checksums:\n%s\n%s", a, b)
 	}
 	// All imports resolve, and keys of stored data are as they were.

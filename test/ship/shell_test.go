@@ -35,7 +35,7 @@ func need(t *testing.T, tools ...string) {
 	}
 }
 
-// shell runs scripts in a folder of its own, $HERE. $TREE is the source, $PROGRAM the program.
+// shell runs scripts in a directory of its own, $HERE. $TREE is the source, $PROGRAM the program.
 type shell struct {
 	dir string
 	env []string

@@ -117,7 +117,7 @@ func TestSeedsRepeat(t *testing.T) {
 	}
 }
 
-// memory is a folder for the shard files, which a crash of a world cuts as it likes:
+// memory is a directory for the shard files, which a crash of a world cuts as it likes:
 // they need no disk of the machine, and its syncs would take most of the time.
 func memory(t *testing.T) string {
 	t.Helper()

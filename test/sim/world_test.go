@@ -108,7 +108,7 @@ func newWorld(t *testing.T, seed uint64, dir string, s settings) *world {
 
 // fail says what is wrong.
 func (w *world) fail(format string, args ...any) {
-	what := strings.ReplaceAll(fmt.Sprintf(format, args...), w.dir, "") // another folder is no other history
+	what := strings.ReplaceAll(fmt.Sprintf(format, args...), w.dir, "") // another directory is no other history
 	w.note("%s", what)
 	w.t.Errorf("seed %d at %v: %s", w.seed, time.Since(w.began), what)
 }

@@ -16,11 +16,11 @@ import (
 )
 
 type backupCommand struct {
-	Create   backupCreateCommand  `cmd:"" help:"Back a running cluster up, into a folder or an S3 bucket."`
+	Create   backupCreateCommand  `cmd:"" help:"Back a running cluster up, into a directory or an S3 bucket."`
 	Schedule backupRunCommand     `cmd:"" name:"run" help:"Make backups by a schedule, and archive the log between them, until stopped."`
 	List     backupListCommand    `cmd:"" help:"List backups, and the times that can be restored."`
 	Verify   backupVerifyCommand  `cmd:"" help:"Check all data of a backup, without a cluster; exit 1 unless it is sound."`
-	Restore  backupRestoreCommand `cmd:"" help:"Make the first data folder of a new cluster from a backup, or from a point in time."`
+	Restore  backupRestoreCommand `cmd:"" help:"Make the first data directory of a new cluster from a backup, or from a point in time."`
 	Prune    backupPruneCommand   `cmd:"" help:"Remove old backups, and what unfinished ones have left."`
 	Key      backupKeyCommand     `cmd:"" help:"Make a key to encrypt backups with."`
 }
@@ -28,7 +28,7 @@ type backupCommand struct {
 // backupFlags say how backups are made.
 type backupFlags struct {
 	target         `embed:""`
-	To             string  `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"A folder on this machine, or s3://BUCKET/FOLDER with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, if not at AWS, AWS_ENDPOINT_URL."`
+	To             string  `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"A directory on this machine, or s3://BUCKET/FOLDER with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, if not at AWS, AWS_ENDPOINT_URL."`
 	KeyFile        *string `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"Encrypt with the first key in this file; its public half will do."`
 	Full           bool    `help:"Copy all shards, and take nothing over from earlier backups."`
 	Share          uint32  `default:"10" help:"Percent of one processor that copying takes on a busy node; 100: no rests."`

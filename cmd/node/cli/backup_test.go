@@ -59,7 +59,7 @@ func TestBackupVerbs(t *testing.T) {
 	want(verify+"--at 14:30", 2, "zone")
 	want(verify+"--at 2001-01-01T00:00:00Z", 1, "nothing is kept")
 	want("backup verify --from PLACE --key-file DIR/public", 1, "secret key")
-	want("backup create --to PLACE --addr "+startNode(t, nil).Addresses().GRPC, 1, "a folder of its own")
+	want("backup create --to PLACE --addr "+startNode(t, nil).Addresses().GRPC, 1, "a directory of its own")
 
 	files, _ := filepath.Glob(words.Replace("PLACE/*/*"))
 	for _, path := range files {
@@ -75,7 +75,7 @@ func TestBackupVerbs(t *testing.T) {
 	}
 	write(files[0], nil)
 	want("backup list --from PLACE", 1, filepath.Base(files[0]))
-	want(sealed+"--keep 1", 0, "copied anew")
+	want(sealed+"--keep 1", 0, "copied again")
 	want("backup list --from PLACE --json", 0, `"copied": 4`)
 	want(verify, 0, "is sound")
 	if left, _ := filepath.Glob(filepath.Join(dir, "writ-verify-*")); len(left) > 0 {

@@ -16,7 +16,7 @@ import (
 // The subcommands of backup that need no cluster.
 
 type backupPlace struct {
-	From string `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"The folder, or s3://BUCKET/FOLDER, that backups were made to."`
+	From string `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"The directory, or s3://BUCKET/FOLDER, that backups were made to."`
 }
 
 // list refuses a place without a trace of a backup: its name may be misspelt.
@@ -67,7 +67,7 @@ func (p *backupPoint) verify(ctx context.Context, std streams, dir string) (*bac
 
 type backupVerifyCommand struct {
 	backupPoint `embed:""`
-	Scratch     string `placeholder:"DIR" help:"Where the shards are unpacked meanwhile, not encrypted. Default: the folder for temporary files."`
+	Scratch     string `placeholder:"DIR" help:"Where the shards are unpacked meanwhile, not encrypted. Default: the directory for temporary files."`
 	JSON        bool   `name:"json" help:"Print one JSON object."`
 }
 
@@ -75,7 +75,7 @@ type backupVerifyCommand struct {
 func (c *backupVerifyCommand) Run(ctx context.Context, std streams) error {
 	dir, err := os.MkdirTemp(c.Scratch, "writ-verify-")
 	if err != nil {
-		return fmt.Errorf("--scratch must name a folder with room for all shards: %w", err)
+		return fmt.Errorf("--scratch must name a directory with room for all shards: %w", err)
 	}
 	cut, found, err := c.verify(ctx, std, dir)
 	switch err = cmp.Or(err, os.RemoveAll(dir)); {

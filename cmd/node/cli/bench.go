@@ -58,7 +58,7 @@ type benchReport struct {
 		P99 float64 `json:"p99"`
 		Max float64 `json:"max"`
 	} `json:"latency_ms"`
-	// ProcessorS is the processor time of all nodes for 1,000 calls, their events
+	// ProcessorS is the CPU time of all nodes for 1,000 calls, their events
 	// included. It is left out unless --addr names every node.
 	ProcessorS float64 `json:"processor_s_per_1000,omitempty"`
 	// Fdatasync is one sync among syncs, LoneFdatasync one after a pause of

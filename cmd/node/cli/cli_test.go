@@ -271,7 +271,7 @@ func TestCommandLines(t *testing.T) {
 		one + "--json {amount_minor:5}":                                         {2, []string{"--json: names and texts need double quotation marks"}},
 		one + `--json {"amount_minor":5`:                                        {2, []string{"--json: it ends too early"}},
 		one + `--json {"amount":5}`:                                             {statusRefused, []string{`unknown field "amount"; its fields: amount_minor, currency`}},
-		"submit --file " + filepath.Dir(limits):                                 {1, []string{"is a folder"}},
+		"submit --file " + filepath.Dir(limits):                                 {1, []string{"is a directory"}},
 		"bench --rate=NaN":                                                      {2, []string{"--rate must be 0, for no limit, to 1e+09 a second"}},
 		"bench --rate=Inf":                                                      {2, []string{"--rate must be 0"}},
 		"bench --duration -3s":                                                  {2, []string{"--duration is -3s: it must not be negative; see"}},

@@ -21,7 +21,7 @@ type clusterCommand struct {
 	Drain   clusterDrainCommand   `cmd:"" help:"Move leaderships off a node and give it nothing new; it keeps running, with its replicas. A stop does not need it."`
 	Remove  clusterRemoveCommand  `cmd:"" help:"Take a node out of the cluster for good."`
 	Move    clusterMoveCommand    `cmd:"" help:"Move one shard's replica from one node to another, or its leadership."`
-	Recover clusterRecoverCommand `cmd:"" help:"Make a new cluster of the folders of a minority, when the majority is lost for good."`
+	Recover clusterRecoverCommand `cmd:"" help:"Make a new cluster of the directories of a minority, when the majority is lost for good."`
 	Resume  clusterResumeCommand  `cmd:"" help:"Let events, sinks and sources go on after a restore or a recovery."`
 	Upgrade clusterUpgradeCommand `cmd:"" help:"Let the cluster write the newest format that all nodes read; after that no node can go back to the previous version."`
 }

@@ -41,7 +41,7 @@ func openCommandFile(path string) (*commandFile, error) {
 	case err != nil:
 		return nil, fmt.Errorf("command file: %w", err)
 	case info.IsDir():
-		return nil, fmt.Errorf("--file %s is a folder: give a file, or - for standard input", path)
+		return nil, fmt.Errorf("--file %s is a directory: give a file, or - for standard input", path)
 	case !info.Mode().IsRegular():
 		f.pipe = true
 		return f, nil

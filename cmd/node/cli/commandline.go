@@ -67,7 +67,7 @@ func (m *messageTypes) parseLine(o fileObject) (*commandLine, error) {
 				return nil, fmt.Errorf("%q must be text, in double quotation marks", name)
 			}
 			if strings.ContainsRune(member.Text, unicode.ReplacementChar) {
-				return nil, fmt.Errorf("%q has lost a letter, which now is \ufffd: two names may have become one; write it anew", name)
+				return nil, fmt.Errorf("%q has lost a letter, which now is \ufffd: two names may have become one; write it again", name)
 			}
 			*fields[name] = member.Text
 		case "issued_at":

@@ -27,7 +27,7 @@ import (
 
 // devCommand runs a whole cluster in one process.
 type devCommand struct {
-	Dir          string `default:"data/dev" type:"path" help:"Data folder; each node has a folder in it."`
+	Dir          string `default:"data/dev" type:"path" help:"Data directory; each node has a directory in it."`
 	Nodes        int    `default:"3" help:"Number of nodes: 1, 3 or 5."`
 	BasePort     int    `default:"7400" help:"Ports of the first node: this one for gRPC, the next three for HTTP, gossip and Raft; each further node's are 10 higher."`
 	Public       bool   `help:"Take gRPC and HTTP calls on all addresses, not on loopback only: in a container, so that published ports work."`
@@ -125,7 +125,7 @@ func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, ready rea
 // maxNodes is the largest number of nodes that dev runs.
 const maxNodes = 5
 
-// checkDir refuses a folder with the data of more nodes than are to run: without
+// checkDir refuses a directory with the data of more nodes than are to run: without
 // a majority of them nothing would ever serve.
 func (c *devCommand) checkDir() error {
 	var names []string
@@ -139,8 +139,8 @@ func (c *devCommand) checkDir() error {
 	if held <= c.Nodes {
 		return nil
 	}
-	held += 1 - held%2 // the folder of the last one may be lost
-	return usage("this folder holds a cluster of %s (%s): give --nodes %d, or another --dir", count(held, "node"), strings.Join(names[:held], ", "), held)
+	held += 1 - held%2 // the directory of the last one may be lost
+	return usage("this directory holds a cluster of %s (%s): give --nodes %d, or another --dir", count(held, "node"), strings.Join(names[:held], ", "), held)
 }
 
 // Timing of what is said while nodes are not ready: a cluster that forms takes a
@@ -231,7 +231,7 @@ func (c *devCommand) start(ctx context.Context, kinds definers, logs io.Writer, 
 		}
 		n, err := node.Start(ctx, config)
 		if err != nil {
-			if strings.Contains(err.Error(), "in use") && !strings.Contains(err.Error(), "data folder") {
+			if strings.Contains(err.Error(), "in use") && !strings.Contains(err.Error(), "data directory") {
 				err = fmt.Errorf("%w (--base-port chooses other ports)", err)
 			}
 			return ready, nodes, err

@@ -233,7 +233,7 @@ func TestDevRefuses(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	call(t, "dev", "--dir", dir, "--nodes", "1").says(t, 2, "this folder holds a cluster of 3 nodes (n1, n2, n3): give --nodes 3, or another --dir")
+	call(t, "dev", "--dir", dir, "--nodes", "1").says(t, 2, "this directory holds a cluster of 3 nodes (n1, n2, n3): give --nodes 3, or another --dir")
 	for _, nodes := range []int{3, 5} {
 		if err := (&devCommand{Dir: dir, Nodes: nodes}).checkDir(); err != nil {
 			t.Errorf("--nodes %d: %v", nodes, err)

@@ -23,13 +23,13 @@ type lineResult struct {
 	Key     string `json:"key"`
 	Command string `json:"command"`
 	verdict
-	// NeedsNewKey: its key keeps the answer, whatever is mended.
+	// NeedsNewKey: its key keeps the answer, whatever is fixed.
 	NeedsNewKey bool      `json:"needs_new_key,omitempty"`
 	AcceptedAt  time.Time `json:"accepted_at,omitzero"`
 	Version     uint64    `json:"version,omitempty"`
 }
 
-// needsNewKey reports whether a mended command would get the same answer under its key.
+// needsNewKey reports whether a fixed command would get the same answer under its key.
 func (v verdict) needsNewKey() bool {
 	return v.status == statusRejected && v.Reason != reasonHeld || v.Reason == client.ReasonKeyReused || v.Reason == client.ReasonCancelled
 }
@@ -51,7 +51,7 @@ func (w *sending) String() string {
 		text += " (replayed: decided " + w.accepted.Format(time.RFC3339) + ")"
 	}
 	if w.verdict.needsNewKey() {
-		text += "; a mended line needs a new key"
+		text += "; a fixed line needs a new key"
 	}
 	return text
 }
@@ -181,5 +181,5 @@ func (r *fileRun) sayUntil(ctx context.Context) {
 			when = "until " + r.sum.SendAgainUntil.Format(time.RFC3339)
 		}
 	}
-	fmt.Fprintf(r.std.err, "%v: no \"issued_at\", so the file may be sent again only %s; later, the commands would be executed anew\n", &r.untimed.lines, when)
+	fmt.Fprintf(r.std.err, "%v: no \"issued_at\", so the file may be sent again only %s; later, the commands would be executed again\n", &r.untimed.lines, when)
 }

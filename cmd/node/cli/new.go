@@ -10,7 +10,7 @@ import (
 type newCommand struct {
 	Name   string `arg:"" type:"path" help:"Folder of the project, new or empty; its last part is the project's name."`
 	Module string `type:"word" placeholder:"PATH" help:"Path of the Go module. Default: example.com/NAME."`
-	Writ   string `type:"word" placeholder:"SOURCE" help:"Where the project gets Writ from: the folder of a clone, or HOST/PATH@VERSION. Default: the release that this program was installed from, or the clone that you or it are in."`
+	Writ   string `type:"word" placeholder:"SOURCE" help:"Where the project gets Writ from: the directory of a clone, or HOST/PATH@VERSION. Default: the release that this program was installed from, or the clone that you or it are in."`
 	JSON   bool   `name:"json" help:"Print one JSON object."`
 }
 

@@ -19,8 +19,8 @@ import (
 
 // firstNodeFlags name the node that a new cluster begins with.
 type firstNodeFlags struct {
-	ID   string `required:"" name:"id" type:"word" env:"WRIT_ID" help:"Name of one node of the new cluster. The others start on empty folders and are filled by it."`
-	Dir  string `required:"" env:"WRIT_DIR" type:"path" help:"Empty data folder of that node, with room for all shards."`
+	ID   string `required:"" name:"id" type:"word" env:"WRIT_ID" help:"Name of one node of the new cluster. The others start on empty directories and are filled by it."`
+	Dir  string `required:"" env:"WRIT_DIR" type:"path" help:"Empty data directory of that node, with room for all shards."`
 	JSON bool   `name:"json" help:"Print one JSON object."`
 }
 
@@ -70,18 +70,18 @@ func (p *backupPoint) source(std streams) restore.Source {
 
 // clusterRecoverCommand is forced recovery.
 type clusterRecoverCommand struct {
-	Folders        []string `arg:"" name:"folder" type:"path" help:"Data folders of all nodes that are left. They must be stopped, and are only read."`
+	Folders        []string `arg:"" name:"folder" type:"path" help:"Data directories of all nodes that are left. They must be stopped, and are only read."`
 	firstNodeFlags `embed:""`
 	Yes            bool   `help:"Do it. Without this it only lists what may be missing."`
-	FillFrom       string `placeholder:"PLACE" help:"Take shards from the newest backup there if the folders have no replica of them, or only an older one."`
+	FillFrom       string `placeholder:"PLACE" help:"Take shards from the newest backup there if the directories have no replica of them, or only an older one."`
 	KeyFile        string `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"File with the secret key of that backup."`
-	EmptyShards    bool   `help:"Let shards of which no folder has a replica begin empty."`
+	EmptyShards    bool   `help:"Let shards of which no directory has a replica begin empty."`
 }
 
 // Run implements the subcommand.
 func (c *clusterRecoverCommand) Run(ctx context.Context, std streams) error {
 	if slices.Contains(c.Folders, c.Dir) {
-		return usage("--dir %s is a folder to recover from, which stays as it is: give an empty one", c.Dir)
+		return usage("--dir %s is a directory to recover from, which stays as it is: give an empty one", c.Dir)
 	}
 	survivors, err := restore.OpenSurvivors(c.Folders...)
 	if err != nil {

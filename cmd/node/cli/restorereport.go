@@ -35,13 +35,13 @@ What clients must know:
 - The keys counted above replay.
 - Any other key issued before %s is EXPIRED: its outcome is unknown.
 - Sent with a later issued_at, or with none, such a command is executed, perhaps a second time.
-- Versions of entities may have gone back: read them anew.
+- Versions of entities may have gone back: read them again.
 
 `, until)
 	if r.Done {
 		fmt.Fprintf(w, `Next:
 1. Make sure that no node of the former cluster runs.
-2. Start node %s on %s, and the other nodes on empty folders.
+2. Start node %s on %s, and the other nodes on empty directories.
 3. Run "writ cluster resume". Until then events, sinks and sources are paused.
 This report is kept in %s.
 `, r.Node, oneLine(dir), oneLine(filepath.Join(dir, restore.ReportFile)))

@@ -20,7 +20,7 @@ import (
 // serveCommand runs one node until it is told to stop.
 type serveCommand struct {
 	ID           string   `required:"" name:"id" type:"word" env:"WRIT_ID" help:"Name of this node, the same at every start."`
-	Dir          string   `required:"" env:"WRIT_DIR" type:"path" help:"Data folder of this node."`
+	Dir          string   `required:"" env:"WRIT_DIR" type:"path" help:"Data directory of this node."`
 	GRPC         string   `name:"grpc" type:"word" default:":7400" env:"WRIT_GRPC" help:"Address for clients and other nodes, gRPC."`
 	HTTP         string   `name:"http" type:"word" default:":7401" env:"WRIT_HTTP" help:"Address for health and metrics, HTTP."`
 	Gossip       string   `type:"word" default:":7402" env:"WRIT_GOSSIP" help:"Address for gossip, TCP and UDP."`
@@ -108,14 +108,14 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 			return err
 		}
 		last = time.Now()
-		log.Warn("starting anew in this process", slog.Any("reason", err))
+		log.Warn("starting again in this process", slog.Any("reason", err))
 	}
 }
 
 // recreateDelay is the least time between two starts in one process.
 const recreateDelay = time.Minute
 
-// serve runs one node until the context ends or the node fails. With anew it may be
+// serve runs one node until the context ends or the node fails. With again it may be
 // started again at once, in this process.
 func (c *serveCommand) serve(ctx context.Context, config node.Config) (recreate bool, err error) {
 	n, err := node.Start(ctx, config)

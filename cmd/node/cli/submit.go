@@ -171,7 +171,7 @@ func (c *submitCommand) command(types *messageTypes, std streams) (*anypb.Any, e
 	}
 	if c.JSON.output && c.JSON.body == "" {
 		if mt, err := types.FindMessageByURL(c.Command); err == nil && mt.Descriptor().Fields().Len() > 0 {
-			return nil, usage("--json has no value, so that %s would be sent without any field: if a variable is empty, mend that; if none is meant, add --json '{}'", c.Command)
+			return nil, usage("--json has no value, so that %s would be sent without any field: if a variable is empty, fix that; if none is meant, add --json '{}'", c.Command)
 		}
 	}
 	for _, t := range textsOf(fields, "", []fieldText{{"--id", c.ID}, {"--key", c.Key}}) {

@@ -124,7 +124,7 @@ func (s *submitSummary) verdict() error {
 	}
 	var errs []error
 	if s.Rejected > 0 {
-		errs = append(errs, fmt.Errorf("%s rejected, and not executed: a key keeps that answer, so a mended line needs a new key", count(s.Rejected, "command")))
+		errs = append(errs, fmt.Errorf("%s rejected, and not executed: a key keeps that answer, so a fixed line needs a new key", count(s.Rejected, "command")))
 	}
 	if len(texts) > 0 {
 		have := "have"
@@ -244,7 +244,7 @@ func (r *fileRun) checkFile(ctx context.Context) error {
 	}
 	r.sum.Refused, r.sum.Failed, r.sum.status = int64(c.faults.all), int64(c.lines), statusRefused
 	r.sum.Held = r.sum.Failed - r.sum.Refused
-	fault := fmt.Errorf("%s of %d wrong, so nothing was sent: mend the file, and send it then", count(c.faults.all, "command"), c.lines)
+	fault := fmt.Errorf("%s of %d wrong, so nothing was sent: fix the file, and send it then", count(c.faults.all, "command"), c.lines)
 	return errors.Join(fault, r.refuseAll())
 }
 

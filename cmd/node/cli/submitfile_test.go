@@ -68,7 +68,7 @@ func TestCommandFiles(t *testing.T) {
 		{"kind-mended.jsonl", 0, []string{"executed 2"}, map[string]string{"paula": "650", "quinn": "250"}},
 		{"rejected.jsonl", statusRejected, []string{
 			"executed 1, replayed 0, rejected 2, failed 1", `line 2, account/silas, key "k1": rejected: CURRENCY_MALFORMED`, `line 3, account/tilda, key "k1": rejected: AMOUNT_NOT_POSITIVE`,
-			"a mended line needs a new key", `line 4, account/tilda, key "k2": HELD: not sent, because line 3 of the same entity was not executed`,
+			"a fixed line needs a new key", `line 4, account/tilda, key "k2": HELD: not sent, because line 3 of the same entity was not executed`,
 		}, map[string]string{"rosa": "100", "tilda": "0"}},
 		{"rejected.jsonl", statusRejected, []string{"executed 0, replayed 1, rejected 2, failed 1", "(replayed: decided "}, nil},
 		{"points.jsonl", statusRefused, []string{"line 1: ", `not "2.000"`, "line 2: ", `not "31.00"`, "line 3: ", `not "7,25"`, "line 4: ", `not "1.5e3"`}, map[string]string{"ursel": "0"}},
@@ -275,7 +275,7 @@ func TestFileVerdict(t *testing.T) {
 		want string
 	}{
 		"all went well": {submitSummary{Executed: 3}, ""},
-		"rejected":      {submitSummary{Rejected: 1, Failed: 2, Held: 2}, "1 command rejected, and not executed: a key keeps that answer, so a mended line needs a new key\n2 commands have no outcome: 2 not sent, after one of those for the same entity: mend that one, then run the same file again, keys that took effect are replayed"},
+		"rejected":      {submitSummary{Rejected: 1, Failed: 2, Held: 2}, "1 command rejected, and not executed: a key keeps that answer, so a fixed line needs a new key\n2 commands have no outcome: 2 not sent, after one of those for the same entity: fix that one, then run the same file again, keys that took effect are replayed"},
 		"refused":       {submitSummary{Failed: 1, Refused: 1}, "1 command has no outcome: 1 refused, and not executed: fix them, the same lines will be refused again"},
 		"expired":       {submitSummary{Failed: 3, Expired: 2, Held: 1}, "3 commands have no outcome: 2 were issued so long ago that their keys may have been forgotten: whether they took effect is not known, and running the file again does not help; find out, then remove their lines; 1 not sent, after one of those for the same entity: run the same file again, keys that took effect are replayed"},
 		"unknown":       {submitSummary{Failed: 2, Unknown: 2}, "2 commands have no outcome: 2 may have been executed: run the same file again, keys that took effect are replayed"},

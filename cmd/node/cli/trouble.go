@@ -109,7 +109,7 @@ func words(message, addr string) string {
 func escape(text string) string { return strings.ReplaceAll(text, "$", "$$") }
 
 // silent reports whether an error means that no node has answered; speaksOther that
-// something else did, which no waiting mends.
+// something else did, which no waiting fixes.
 func silent(err error) bool {
 	st := status.Convert(err)
 	return (st.Code() == codes.Unavailable || st.Code() == codes.DeadlineExceeded) && reasonOf(st) == ""

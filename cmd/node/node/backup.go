@@ -80,7 +80,7 @@ func atLeader[Req, Resp any](ctx context.Context, s *backupService, of *nodev1.S
 }
 
 func (s *backupService) errOtherCluster() error {
-	return entity.Errorf(entity.Invalid, "node %s is of another cluster or epoch than the backup: look at --addr, and give a restored cluster a folder of its own", s.node.cfg.ID)
+	return entity.Errorf(entity.Invalid, "node %s is of another cluster or epoch than the backup: look at --addr, and give a restored cluster a directory of its own", s.node.cfg.ID)
 }
 
 // NoteIndex implements BackupService.

@@ -164,7 +164,7 @@ func TestBrokenOffBackupLeavesNothing(t *testing.T) {
 	}
 }
 
-// The log of a folder that was put back has the same indexes for other entries.
+// The log of a directory that was put back has the same indexes for other entries.
 func TestArchivedLogAndItsGaps(t *testing.T) {
 	t.Parallel()
 	b := newBackedUp(t, 1)

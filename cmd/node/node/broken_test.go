@@ -26,7 +26,7 @@ import (
 	"writ/sharding"
 )
 
-// TestBrokenStoresShow covers that what is broken in a node's folder, or on its
+// TestBrokenStoresShow covers that what is broken in a node's directory, or on its
 // disk, while the node is down flips the precondition that speaks of it within
 // 15 s: in the API, in the metric, and, where Prometheus is installed, in the alert;
 // and that mending it flips them back. TestBrokenPreconditionsShow has those that
@@ -41,7 +41,7 @@ func TestBrokenStoresShow(t *testing.T) {
 		precondition string
 		size         int
 		victim       string
-		// spoil works on the victim's folder, where an entity is, or on what it is started with.
+		// spoil works on the victim's directory, where an entity is, or on what it is started with.
 		spoil func(t *testing.T, dir string, haunted entity.Ref, cfg *node.Config)
 		want  string // within the reason
 	}{
@@ -171,7 +171,7 @@ func (c *testCluster) awaitRest() {
 	})
 }
 
-// shardFiles are the files of a data folder's shards, by number. They are known by
+// shardFiles are the files of a data directory's shards, by number. They are known by
 // what is in them, whatever they are called.
 func shardFiles(t *testing.T, dir string) map[uint32]string {
 	t.Helper()

@@ -23,7 +23,7 @@ import (
 )
 
 // testCluster runs real nodes in this process, each with its own ports and
-// folder.
+// directory.
 type testCluster struct {
 	t     *testing.T
 	dir   string

@@ -48,7 +48,7 @@ type Config struct {
 	Window, RetryHorizon time.Duration
 	// Kinds are the kinds of entities; the example's if nil.
 	Kinds []entity.Definer
-	// Secrets is the folder with the secrets of sinks and sources, one in each file.
+	// Secrets is the directory with the secrets of sinks and sources, one in each file.
 	Secrets string
 	// Connectors are added to the built-in ones, by their names in a sink's definition.
 	Connectors map[string]connectors.Open
@@ -116,7 +116,7 @@ var nodeName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)
 func (c Config) Validate() error {
 	errs := []error{CheckID(c.ID)}
 	if c.Dir == "" {
-		errs = append(errs, errors.New("dir is empty: a node needs a data folder"))
+		errs = append(errs, errors.New("dir is empty: a node needs a data directory"))
 	}
 	if c.Cluster == "" {
 		errs = append(errs, errors.New("cluster is empty: all nodes of a cluster share one name"))

@@ -38,7 +38,7 @@ import (
 const (
 	dirVariable  = "WRIT_CRASH_DIR"       // its base is the node's name
 	addrVariable = "WRIT_CRASH_ADDRESSES" // of all nodes, four each
-	mended       = "mended"               // a file beside the folders: handlers end nothing any more
+	fixed        = "mended"               // a file beside the directories: handlers end nothing any more
 	exitCode     = 77
 )
 
@@ -65,7 +65,7 @@ func deadly() entity.Definer {
 	entity.Handle(k, func(c *entity.Context, s *wrapperspb.Int64Value, cmd *wrapperspb.StringValue) (*wrapperspb.Int64Value, error) {
 		switch cmd.GetValue() {
 		case "exit":
-			if _, err := os.Stat(filepath.Join(filepath.Dir(os.Getenv(dirVariable)), mended)); err != nil {
+			if _, err := os.Stat(filepath.Join(filepath.Dir(os.Getenv(dirVariable)), fixed)); err != nil {
 				os.Exit(exitCode)
 			}
 		case "timer":
@@ -202,7 +202,7 @@ func (s *supervised) grpc() (list []string) {
 // repair has the handlers end nothing any more.
 func (s *supervised) repair() {
 	s.t.Helper()
-	if err := os.WriteFile(filepath.Join(s.dir, mended), nil, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(s.dir, fixed), nil, 0o600); err != nil {
 		s.t.Fatal(err)
 	}
 }

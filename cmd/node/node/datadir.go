@@ -8,9 +8,9 @@ import (
 	"writ/internal/platform/disk"
 )
 
-// watchDir ends the node when its data folder is no longer the one that it
+// watchDir ends the node when its data directory is no longer the one that it
 // opened: until then it would acknowledge what no later start can find. So it does when
-// the folder's cluster was replaced.
+// the directory's cluster was replaced.
 func (n *Node) watchDir(ctx context.Context) error {
 	tick := time.NewTicker(disk.CheckEvery)
 	defer tick.Stop()

@@ -27,7 +27,7 @@ func awaitFailure(t *testing.T, n *node.Node, want string) {
 	}
 }
 
-// A folder that holds the identity and nothing else must not be served from as if
+// A directory that holds the identity and nothing else must not be served from as if
 // the node had never acknowledged anything.
 func TestIdentityWithoutItsDataIsRefused(t *testing.T) {
 	t.Parallel()
@@ -51,10 +51,10 @@ func TestIdentityWithoutItsDataIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.nodes["n1"] = n
-	awaitFailure(t, n, "clear the whole data folder")
+	awaitFailure(t, n, "clear the whole data directory")
 }
 
-// A node whose folder is gone would acknowledge what no later start can find.
+// A node whose directory is gone would acknowledge what no later start can find.
 func TestNodeEndsWhenItsFolderIsDeleted(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)

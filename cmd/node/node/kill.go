@@ -8,7 +8,7 @@ import (
 
 // Kill ends the node as the others see the end of its process: it hands no leadership over,
 // finishes no call and says nothing to gossip. It is for tests. The files are then closed, so
-// that this process can open the folder again.
+// that this process can open the directory again.
 func (n *Node) Kill() error {
 	n.stopOnce.Do(func() {
 		n.stopped = make(chan struct{})

@@ -10,10 +10,10 @@ import (
 )
 
 // ErrMemoryLost is wrapped by what Failed yields when the node's log or its replica
-// of the meta group turns out to be damaged. That is noted in the data folder: stop
+// of the meta group turns out to be damaged. That is noted in the data directory: stop
 // the node and start it again, in this process or another, and it sets the damaged
-// data aside and is taken in anew by its cluster.
-var ErrMemoryLost = errors.New("the node must start anew")
+// data aside and is taken in again by its cluster.
+var ErrMemoryLost = errors.New("the node must start again")
 
 // noteLoss notes a loss of memory for the next start. Other errors it returns as
 // they are.
@@ -38,7 +38,7 @@ func (n *Node) tidyQuarantine() {
 	pruneErr := n.identity.Prune()
 	directories, listErr := n.identity.Quarantine()
 	if err := cmp.Or(pruneErr, listErr); err != nil {
-		n.log.Warn("the quarantine could not be tidied; see to its folder in the data folder", slog.Any("error", err))
+		n.log.Warn("the quarantine could not be tidied; see to its directory in the data directory", slog.Any("error", err))
 	}
 	for _, directory := range directories {
 		n.log.Warn("damaged data was set aside; delete it when the node is ready and you have no more use for it", slog.String("folder", directory))

@@ -135,7 +135,7 @@ func TestNodeAloneWithADamagedLogWaits(t *testing.T) {
 	}
 	for _, name := range []string{"log", "shards", "meta"} {
 		if _, err := os.Stat(filepath.Join(dir, name)); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("%s was made anew: %v", name, err)
+			t.Errorf("%s was made again: %v", name, err)
 		}
 	}
 }

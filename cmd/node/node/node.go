@@ -89,7 +89,7 @@ type Node struct {
 // listeners are bound before anything else: a port in use is known at once.
 type listeners struct{ grpc, http, raft net.Listener }
 
-// Start binds the ports, opens the data folder and starts the node. It returns
+// Start binds the ports, opens the data directory and starts the node. It returns
 // before the cluster is formed; see AwaitReady. The context is not used: nothing
 // here waits, and the node ends with Stop.
 func Start(_ context.Context, cfg Config) (*Node, error) {
@@ -273,7 +273,7 @@ func (n *Node) openGateway() (err error) {
 	registry.MustRegister(shardCollector{n}, guaranteeCollector{n}, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "writ_crashes_in_hand", Help: "Commands, queries and events that handlers were working on when a process of this node ended, in the last 24 h before its last start, and that were not done since.",
 	}, func() float64 { return float64(n.journal.Known()) }), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "writ_quarantined_folders", Help: "Folders of damaged data that were set aside in this node's data folder.",
+		Name: "writ_quarantined_folders", Help: "Directories of damaged data that were set aside in this node's data directory.",
 	}, func() float64 {
 		directories, _ := n.identity.Quarantine() // none can be counted on a disk that cannot be read
 		return float64(len(directories))

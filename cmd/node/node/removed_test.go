@@ -21,7 +21,7 @@ func TestRemovedNodeSaysThatItIsRemoved(t *testing.T) {
 	})
 	says := func(context.Context) (struct{}, error) {
 		r := c.nodes["n4"].Readiness()
-		if reason := r.Reasons["registry"]; r.Ready || !strings.Contains(reason, "has been removed: stop it and clear its data folder") {
+		if reason := r.Reasons["registry"]; r.Ready || !strings.Contains(reason, "has been removed: stop it and clear its data directory") {
 			return struct{}{}, fmt.Errorf("%+v", r)
 		}
 		return struct{}{}, nil

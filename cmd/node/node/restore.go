@@ -25,7 +25,7 @@ func (p *parts) restoredAt() int64 { return p.restored().GetRestoredAt() }
 // Until then an answer would rest on one disk, where the operator counts on three.
 func (p *parts) spreading(shard uint32, voters int) string {
 	if want := min(p.initialNodes, int(p.meta.State().GetReplication())); voters < want && p.restored().GetPaused() {
-		return fmt.Sprintf("restored shard %d has %d of %d replicas so far: the other initial nodes must run, on empty folders", shard, voters, want)
+		return fmt.Sprintf("restored shard %d has %d of %d replicas so far: the other initial nodes must run, on empty directories", shard, voters, want)
 	}
 	return ""
 }
@@ -55,7 +55,7 @@ func (a *admin) Resume(ctx context.Context, req *nodev1.ResumeRequest) (*nodev1.
 func (n *Node) checkReplaced() error {
 	for id, names := range n.gossip.ForeignNodes() {
 		if cluster.Replaces(id, n.clusterID()) {
-			return fmt.Errorf("data folder %s is of cluster %s, which a forced recovery has replaced by cluster %s (%s): keep the folder, which may hold what is missing there, and start this node on an empty one",
+			return fmt.Errorf("data directory %s is of cluster %s, which a forced recovery has replaced by cluster %s (%s): keep the directory, which may hold what is missing there, and start this node on an empty one",
 				n.cfg.Dir, n.clusterID(), id, strings.Join(names, ", "))
 		}
 	}

@@ -156,7 +156,7 @@ func (n *Node) close(ctx context.Context) error {
 		n.tracing.close(ctx)
 	}
 	if n.journal != nil {
-		n.journal.Close() // before another process may have the folder
+		n.journal.Close() // before another process may have the directory
 	}
 	if n.identity != nil {
 		errs = append(errs, n.identity.Close())

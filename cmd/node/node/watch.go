@@ -206,7 +206,7 @@ func (n *Node) splitBrain() string {
 	strangers := n.gossip.ForeignNodes()
 	for _, id := range slices.Sorted(maps.Keys(strangers)) {
 		if names := strangers[id]; len(names) >= own && !cluster.Replaces(self, id) {
-			return fmt.Sprintf("this node belongs to cluster %s, and %s, under the same name, to cluster %s: keep one cluster, and start the nodes of the other on empty folders with --join", self, strings.Join(names, ", "), id)
+			return fmt.Sprintf("this node belongs to cluster %s, and %s, under the same name, to cluster %s: keep one cluster, and start the nodes of the other on empty directories with --join", self, strings.Join(names, ", "), id)
 		}
 	}
 	return ""

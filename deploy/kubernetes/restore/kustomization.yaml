@@ -6,7 +6,7 @@
 #   kubectl logs job/writ-restore
 #   kubectl apply -k deploy/kubernetes
 #
-# Before the last step, name another folder in writ-bucket: each has the backups of one cluster.
+# Before the last step, name another directory in writ-bucket: each has the backups of one cluster.
 # After it, events wait for "writ cluster resume".
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

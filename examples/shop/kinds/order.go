@@ -43,7 +43,7 @@ func (s Shop) place(c *entity.Context, o *shopv1.Order, cmd *shopv1.Place) (*sho
 	return o, nil
 }
 
-// checkLines names every field that is wrong. The mended command may have the same key.
+// checkLines names every field that is wrong. The fixed command may have the same key.
 func checkLines(c *entity.Context, lines []*shopv1.Line) error {
 	if len(lines) == 0 || len(lines) > maxLines {
 		return c.Invalid("lines", "must be 1 to %d", maxLines)

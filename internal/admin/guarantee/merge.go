@@ -30,7 +30,7 @@ func Merge(views []*writv1.Guarantee, silent []string, down func(node string) bo
 			add(by[pre.GetName()], pre)
 		}
 		for _, c := range v.GetClauses() {
-			// The first lines are the node's own; the others are made anew.
+			// The first lines are the node's own; the others are made again.
 			if own := ownEvidence(clause(c.GetName())); own && len(c.GetEvidence()) > 0 {
 				evidence[clause(c.GetName())] = append(evidence[clause(c.GetName())], c.GetEvidence()[0])
 			}

@@ -118,7 +118,7 @@ func incomplete(sel *writv1.Selection, unindexed, failed uint64) error {
 	e := entity.Errorf(entity.NotExecuted, "index %q of kind %q is being built and still lacks %d entities: see that all nodes declare it and retry, or ask for a partial answer",
 		sel.GetIndex(), sel.GetKind(), unindexed).Retry(250 * time.Millisecond)
 	if failed > 0 {
-		e = entity.Errorf(entity.HandlerPanic, "the function of index %q of kind %q has failed for %d entities, see the nodes' logs: mend it, or ask for a partial answer",
+		e = entity.Errorf(entity.HandlerPanic, "the function of index %q of kind %q has failed for %d entities, see the nodes' logs: fix it, or ask for a partial answer",
 			sel.GetIndex(), sel.GetKind(), failed)
 	}
 	return e.With("unindexed", strconv.FormatUint(unindexed, 10))

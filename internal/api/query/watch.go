@@ -42,7 +42,7 @@ type changeBatch struct {
 }
 
 func errRestored() error {
-	return entity.Errorf(entity.Expired, "the cursor is of another cluster, or from before a restore, so what it has told may be undone: begin anew, with the existing entities")
+	return entity.Errorf(entity.Expired, "the cursor is of another cluster, or from before a restore, so what it has told may be undone: begin again, with the existing entities")
 }
 
 // Watch sends batches of changes until something fails. A receiver that is slow holds up

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Store is a folder or a bucket. It is safe for concurrent use.
+// Store is a directory or a bucket. It is safe for concurrent use.
 type Store interface {
 	// Put stores what fill writes, unless that fails.
 	Put(ctx context.Context, name string, fill func(io.Writer) error) error
@@ -28,7 +28,7 @@ type Info struct {
 	Modified time.Time `xml:"LastModified"`
 }
 
-// Unfinished ends the name of what a process leaves in a folder when it dies in Put.
+// Unfinished ends the name of what a process leaves in a directory when it dies in Put.
 const Unfinished = ".unfinished"
 
 // Open understands a path and s3://BUCKET/FOLDER, for which it asks env for AWS's usual
@@ -38,9 +38,9 @@ func Open(place string, env func(string) string) (Store, error) {
 	case isURL && strings.EqualFold(scheme, "s3"):
 		return openBucket(rest, func(name string) string { return strings.TrimSpace(env(name)) })
 	case isURL, strings.HasPrefix(strings.ToLower(scheme), "s3:"):
-		return nil, fmt.Errorf("%q is neither a folder nor s3://BUCKET/FOLDER; the address of an S3 server belongs into AWS_ENDPOINT_URL", place)
+		return nil, fmt.Errorf("%q is neither a directory nor s3://BUCKET/FOLDER; the address of an S3 server belongs into AWS_ENDPOINT_URL", place)
 	case scheme == "":
-		return nil, errors.New("name a folder, or s3://BUCKET/FOLDER")
+		return nil, errors.New("name a directory, or s3://BUCKET/FOLDER")
 	}
 	return directory(place), nil
 }

@@ -16,7 +16,7 @@ import (
 	"writ/sharding/cluster"
 )
 
-// Source puts what is left of a cluster into an empty folder.
+// Source puts what is left of a cluster into an empty directory.
 type Source func(ctx context.Context, work string) (*Material, error)
 
 // Or takes from another source the shards, and the meta state, of which that has more.
@@ -31,7 +31,7 @@ func (s Source) Or(other Source) Source {
 			return nil, err
 		}
 		if a, b := m.Meta.GetClusterId(), spare.Meta.GetClusterId(); a != b {
-			return nil, fmt.Errorf("the folders are of cluster %s, and the backup is of cluster %s", a, b)
+			return nil, fmt.Errorf("the directories are of cluster %s, and the backup is of cluster %s", a, b)
 		}
 		if spare.Meta.GetVersion() > m.Meta.GetVersion() {
 			m.Meta = spare.Meta
@@ -76,10 +76,10 @@ type Config struct {
 	EmptyShards bool
 }
 
-// ReportFile keeps the report in the data folder.
+// ReportFile keeps the report in the data directory.
 const ReportFile = "RESTORE.json"
 
-// Run fills a data folder. After an error or a crash no node starts on it, and Run may be
+// Run fills a data directory. After an error or a crash no node starts on it, and Run may be
 // called again.
 func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 	directory, err := cluster.BeginRestore(c.Dir, c.Node)
@@ -103,7 +103,7 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 	var files []string
 	for i, s := range m.Shards {
 		if s.From == "" && !c.EmptyShards {
-			return nil, fmt.Errorf("nothing is left of shard %d: name a folder that has it, take it from a backup with --fill-from, or add --empty-shards to go on without its entities", i)
+			return nil, fmt.Errorf("nothing is left of shard %d: name a directory that has it, take it from a backup with --fill-from, or add --empty-shards to go on without its entities", i)
 		}
 		files = append(files, s.File)
 	}

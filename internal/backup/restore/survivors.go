@@ -17,13 +17,13 @@ import (
 	"writ/sharding/cluster"
 )
 
-// Survivors are data folders of one cluster whose nodes do not run. They are only read.
+// Survivors are data directories of one cluster whose nodes do not run. They are only read.
 type Survivors struct {
 	dirs []string
 	ids  []*cluster.Identity
 }
 
-// OpenSurvivors keeps the folders' nodes from starting until Close.
+// OpenSurvivors keeps the directories' nodes from starting until Close.
 func OpenSurvivors(dirs ...string) (*Survivors, error) {
 	s := &Survivors{dirs: dirs}
 	for _, dir := range dirs {
@@ -31,9 +31,9 @@ func OpenSurvivors(dirs ...string) (*Survivors, error) {
 		if err == nil {
 			s.ids = append(s.ids, id)
 			if first := s.ids[0].ClusterID(); id.ClusterID() == "" {
-				err = fmt.Errorf("data folder %s has never been part of a cluster: leave it out", dir)
+				err = fmt.Errorf("data directory %s has never been part of a cluster: leave it out", dir)
 			} else if id.ClusterID() != first {
-				err = fmt.Errorf("data folder %s is of cluster %s, and %s of cluster %s: name folders of one cluster", dirs[0], first, dir, id.ClusterID())
+				err = fmt.Errorf("data directory %s is of cluster %s, and %s of cluster %s: name directories of one cluster", dirs[0], first, dir, id.ClusterID())
 			}
 		}
 		if err != nil {
@@ -43,7 +43,7 @@ func OpenSurvivors(dirs ...string) (*Survivors, error) {
 	return s, nil
 }
 
-// Close gives the folders back.
+// Close gives the directories back.
 func (s *Survivors) Close() (err error) {
 	for _, id := range s.ids {
 		err = errors.Join(err, id.Close())
@@ -51,7 +51,7 @@ func (s *Survivors) Close() (err error) {
 	return err
 }
 
-// Source takes each shard, and the meta group, from the folder that has most of it.
+// Source takes each shard, and the meta group, from the directory that has most of it.
 func (s *Survivors) Source(ctx context.Context, work string) (*Material, error) {
 	m, metaEnd := &Material{}, replica.End{}
 	best, ends := map[uint32]Shard{}, map[uint32]replica.End{}
@@ -77,7 +77,7 @@ func (s *Survivors) Source(ctx context.Context, work string) (*Material, error) 
 		}
 	}
 	if m.Meta == nil {
-		return nil, errors.New(strings.Join(append([]string{"no folder has the cluster's placement and contract: name another one, even an older copy, or restore a backup"}, m.Damage...), "; "))
+		return nil, errors.New(strings.Join(append([]string{"no directory has the cluster's placement and contract: name another one, even an older copy, or restore a backup"}, m.Damage...), "; "))
 	}
 	for _, place := range m.Meta.GetShards() {
 		shard, found := best[place.GetShard()]

@@ -28,7 +28,7 @@ const (
 	CheckEvery = 500 * time.Millisecond
 )
 
-// Guard watches the free space of the data folder, parts of which may be disks of
+// Guard watches the free space of the data directory, parts of which may be disks of
 // their own. It is safe for concurrent use.
 type Guard struct {
 	dir       string
@@ -66,11 +66,11 @@ func (g *Guard) Run(ctx context.Context) {
 
 // Fullest finds the disk with the least room among those that commands fill.
 func (g *Guard) Fullest() (directory string, free, total uint64, err error) {
-	directory = "the data folder"
+	directory = "the data directory"
 	free, total, err = system.Space(g.dir)
 	for _, part := range []string{"log", "shards"} { // not there before the cluster forms
 		if f, t, err := system.Space(filepath.Join(g.dir, part)); err == nil && f < free {
-			directory, free, total = part+"/ in the data folder", f, t
+			directory, free, total = part+"/ in the data directory", f, t
 		}
 	}
 	return directory, free, total, err

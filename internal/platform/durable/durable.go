@@ -1,5 +1,5 @@
-// Package durable makes names in folders survive a loss of power: a file or a
-// folder that was created or renamed is there afterwards only if its parent was
+// Package durable makes names in directories survive a loss of power: a file or a
+// directory that was created or renamed is there afterwards only if its parent was
 // synced.
 package durable
 
@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 )
 
-// MkdirAll creates a folder and those above it that are missing, and syncs the
+// MkdirAll creates a directory and those above it that are missing, and syncs the
 // parent of each that it creates.
 func MkdirAll(path string, mode fs.FileMode) error {
 	path = filepath.Clean(path)
@@ -29,7 +29,7 @@ func MkdirAll(path string, mode fs.FileMode) error {
 	return SyncDir(parent)
 }
 
-// SyncDir makes what was created, renamed or removed in the folder durable.
+// SyncDir makes what was created, renamed or removed in the directory durable.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {

@@ -25,7 +25,7 @@ func TestMkdirAll(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := durable.MkdirAll(filepath.Join(file, "x"), 0o750); err == nil {
-		t.Error("a folder inside a file")
+		t.Error("a directory inside a file")
 	}
 	if err := durable.SyncDir(filepath.Join(dir, "none")); !os.IsNotExist(err) {
 		t.Errorf("%v, want %v", err, fs.ErrNotExist)

@@ -3,5 +3,5 @@
 //
 // All three rotate alike: the operator changes a file on every node, and waits until all agree
 // before the next step. Files are compared by content, since Kubernetes swaps links and leaves
-// no time to go by. A file that cannot be used changes nothing, and is named until it is mended.
+// no time to go by. A file that cannot be used changes nothing, and is named until it is fixed.
 package keys

@@ -23,7 +23,7 @@ export const overview = {
   async body() {
     const o = await get("overview");
     return [
-      o.concerns ? section("Needs a person", concerns(o.concerns)) : h("p.note.good", "Nothing needs a person."),
+      o.concerns ? section("Needs attention", concerns(o.concerns)) : h("p.note.good", "Nothing needs attention."),
       h("div.figures",
         figure("Nodes up", share(o.nodes, (n) => n.state !== "down")),
         figure("Shards well", link("shards", {}, share(o.shards, (s) => s.state === "well"))),

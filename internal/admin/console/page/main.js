@@ -114,7 +114,7 @@ function replace(body, content) {
 }
 
 addEventListener("hashchange", show);
-addEventListener("refresh", () => load(500)); // what was mended moves on at once
+addEventListener("refresh", () => load(500)); // what was fixed moves on at once
 addEventListener("keydown", (event) => {
   if (event.key !== "/" || event.target.matches("input, select") || dialog.open) return;
   event.preventDefault();

@@ -2204,7 +2204,7 @@ type StatusResponse struct {
 	// node that has left the group does not hear of it, and still lists itself.
 	MetaVoters   []string `protobuf:"bytes,11,rep,name=meta_voters,json=metaVoters,proto3" json:"meta_voters,omitempty"`
 	MetaLearners []string `protobuf:"bytes,12,rep,name=meta_learners,json=metaLearners,proto3" json:"meta_learners,omitempty"`
-	// A random name of the node's process, which nodes may share, and the processor time
+	// A random name of the node's process, which nodes may share, and the CPU time
 	// that the process has used.
 	Process        string `protobuf:"bytes,20,opt,name=process,proto3" json:"process,omitempty"`
 	ProcessorNanos int64  `protobuf:"varint,21,opt,name=processor_nanos,json=processorNanos,proto3" json:"processor_nanos,omitempty"`

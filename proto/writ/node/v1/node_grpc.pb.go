@@ -543,7 +543,7 @@ type AdminServiceClient interface {
 	// AuditLanes streams one side of every lane of one shard: as source, or as
 	// destination. The command line of version 0.1 compares them itself.
 	AuditLanes(ctx context.Context, in *AuditLanesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[AuditLane], error)
-	// DiskProbe measures one fdatasync of 4 KiB in the node's data folder.
+	// DiskProbe measures one fdatasync of 4 KiB in the node's data directory.
 	DiskProbe(ctx context.Context, in *DiskProbeRequest, opts ...grpc.CallOption) (*DiskProbeResponse, error)
 	// ListLanes lists the lanes of a shard that hold rows, or that stand.
 	ListLanes(ctx context.Context, in *ListLanesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LaneInfo], error)
@@ -880,7 +880,7 @@ type AdminServiceServer interface {
 	// AuditLanes streams one side of every lane of one shard: as source, or as
 	// destination. The command line of version 0.1 compares them itself.
 	AuditLanes(*AuditLanesRequest, grpc.ServerStreamingServer[AuditLane]) error
-	// DiskProbe measures one fdatasync of 4 KiB in the node's data folder.
+	// DiskProbe measures one fdatasync of 4 KiB in the node's data directory.
 	DiskProbe(context.Context, *DiskProbeRequest) (*DiskProbeResponse, error)
 	// ListLanes lists the lanes of a shard that hold rows, or that stand.
 	ListLanes(*ListLanesRequest, grpc.ServerStreamingServer[LaneInfo]) error
