@@ -53,7 +53,7 @@ func (s *Store) Apply(index, term uint64, entry []byte) (results []error, err er
 		return nil, fmt.Errorf("apply entry %d: %w", index, err)
 	}
 	s.active.logged += len(entry)
-	if s.active.records >= s.cfg.FlushRecords {
+	if s.active.records >= s.cfg.FlushRecords || s.active.bytes >= s.cfg.FlushBytes() {
 		s.askFlush()
 	}
 	return results, nil

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"time"
 
 	"writ/sharding"
@@ -27,6 +28,11 @@ type Config struct {
 	// begins at once; 20,000 if 0.
 	FlushInterval time.Duration
 	FlushRecords  int
+	// FlushBytes is the size of unflushed data at which a flush begins at once. The flush
+	// itself holds up to six times as much while it runs. FilterBytes is how much of the
+	// filters of idempotency keys stays in memory; the rest is read from the file. Both are
+	// called often, and may change at any time. Nil: no limit.
+	FlushBytes, FilterBytes func() int64
 	// FlushSlot staggers the flushes of a node's stores: a flush begins when a
 	// value could be sent, and takes one out when it ends. Nil: no stagger.
 	FlushSlot chan struct{}
@@ -51,6 +57,13 @@ func (c Config) withDefaults() Config {
 	}
 	if c.FlushRecords == 0 {
 		c.FlushRecords = 20_000
+	}
+	unlimited := func() int64 { return math.MaxInt64 }
+	if c.FlushBytes == nil {
+		c.FlushBytes = unlimited
+	}
+	if c.FilterBytes == nil {
+		c.FilterBytes = unlimited
 	}
 	if c.FlushDue == nil {
 		c.FlushDue = func() {}

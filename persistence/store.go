@@ -249,6 +249,9 @@ func (s *Store) UnflushedBytes() int64 {
 	return n
 }
 
+// MemoryBytes estimates the heap that the store holds.
+func (s *Store) MemoryBytes() int64 { return s.UnflushedBytes() }
+
 // ExpiredThrough is the latest acceptance time among the forgotten keys, Unix
 // nanoseconds. A command issued at or before it must not be executed: whether it
 // has been is not known any more.

@@ -32,6 +32,8 @@ const (
 	Backups uint32 = 3
 	// Orders is the first format in which the cluster keeps who ordered what.
 	Orders uint32 = 3
+	// Blocks is the first format whose shard files may hold checksummed blocks and key runs.
+	Blocks uint32 = 4
 
 	// current is the format of this version.
 	current uint32 = 4

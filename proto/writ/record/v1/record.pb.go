@@ -2831,6 +2831,12 @@ type Generation struct {
 	Hash  uint64                 `protobuf:"varint,2,opt,name=hash,proto3" json:"hash,omitempty"`
 	// Latest acceptance time among its keys.
 	AcceptedLast int64 `protobuf:"varint,3,opt,name=accepted_last,json=acceptedLast,proto3" json:"accepted_last,omitempty"`
+	// In a file of blocks: the number of its outcome blocks, and the ids of the runs that index
+	// them, oldest first. These depend on when the replica flushed, and are in no state hash.
+	Blocks uint32   `protobuf:"varint,4,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	Runs   []uint32 `protobuf:"varint,5,rep,packed,name=runs,proto3" json:"runs,omitempty"`
+	// Runs that were merged. The next flush deletes them.
+	Merged []uint32 `protobuf:"varint,6,rep,packed,name=merged,proto3" json:"merged,omitempty"`
 	// As in ShardMeta, and under the same number.
 	Sum           uint64 `protobuf:"fixed64,18,opt,name=sum,proto3" json:"sum,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2888,9 +2894,160 @@ func (x *Generation) GetAcceptedLast() int64 {
 	return 0
 }
 
+func (x *Generation) GetBlocks() uint32 {
+	if x != nil {
+		return x.Blocks
+	}
+	return 0
+}
+
+func (x *Generation) GetRuns() []uint32 {
+	if x != nil {
+		return x.Runs
+	}
+	return nil
+}
+
+func (x *Generation) GetMerged() []uint32 {
+	if x != nil {
+		return x.Merged
+	}
+	return nil
+}
+
 func (x *Generation) GetSum() uint64 {
 	if x != nil {
 		return x.Sum
+	}
+	return 0
+}
+
+// KindStats is the value of the bucket stats, by (tenant, kind).
+type KindStats struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Live          int64                  `protobuf:"varint,1,opt,name=live,proto3" json:"live,omitempty"`
+	Deleted       int64                  `protobuf:"varint,2,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	Indexes       []*KindStats_Index     `protobuf:"bytes,3,rep,name=indexes,proto3" json:"indexes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KindStats) Reset() {
+	*x = KindStats{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KindStats) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KindStats) ProtoMessage() {}
+
+func (x *KindStats) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KindStats.ProtoReflect.Descriptor instead.
+func (*KindStats) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *KindStats) GetLive() int64 {
+	if x != nil {
+		return x.Live
+	}
+	return 0
+}
+
+func (x *KindStats) GetDeleted() int64 {
+	if x != nil {
+		return x.Deleted
+	}
+	return 0
+}
+
+func (x *KindStats) GetIndexes() []*KindStats_Index {
+	if x != nil {
+		return x.Indexes
+	}
+	return nil
+}
+
+// Index counts the entities for which an index function has returned a value, or failed.
+type KindStats_Index struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Revision      uint32                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	Indexed       int64                  `protobuf:"varint,3,opt,name=indexed,proto3" json:"indexed,omitempty"`
+	Failed        int64                  `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KindStats_Index) Reset() {
+	*x = KindStats_Index{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KindStats_Index) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KindStats_Index) ProtoMessage() {}
+
+func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KindStats_Index.ProtoReflect.Descriptor instead.
+func (*KindStats_Index) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31, 0}
+}
+
+func (x *KindStats_Index) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *KindStats_Index) GetRevision() uint32 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *KindStats_Index) GetIndexed() int64 {
+	if x != nil {
+		return x.Indexed
+	}
+	return 0
+}
+
+func (x *KindStats_Index) GetFailed() int64 {
+	if x != nil {
+		return x.Failed
 	}
 	return 0
 }
@@ -3122,13 +3279,25 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\frows_pending\x18\b \x01(\x04R\vrowsPending\x12!\n" +
 	"\flanes_parked\x18\t \x01(\x04R\vlanesParked\x12\x18\n" +
 	"\aapplied\x18\n" +
-	" \x01(\x04R\aapplied\"k\n" +
+	" \x01(\x04R\aapplied\"\xaf\x01\n" +
 	"\n" +
 	"Generation\x12\x12\n" +
 	"\x04keys\x18\x01 \x01(\x04R\x04keys\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\x04R\x04hash\x12#\n" +
-	"\raccepted_last\x18\x03 \x01(\x03R\facceptedLast\x12\x10\n" +
-	"\x03sum\x18\x12 \x01(\x06R\x03sum*\x8a\x01\n" +
+	"\raccepted_last\x18\x03 \x01(\x03R\facceptedLast\x12\x16\n" +
+	"\x06blocks\x18\x04 \x01(\rR\x06blocks\x12\x12\n" +
+	"\x04runs\x18\x05 \x03(\rR\x04runs\x12\x16\n" +
+	"\x06merged\x18\x06 \x03(\rR\x06merged\x12\x10\n" +
+	"\x03sum\x18\x12 \x01(\x06R\x03sum\"\xdf\x01\n" +
+	"\tKindStats\x12\x12\n" +
+	"\x04live\x18\x01 \x01(\x03R\x04live\x12\x18\n" +
+	"\adeleted\x18\x02 \x01(\x03R\adeleted\x129\n" +
+	"\aindexes\x18\x03 \x03(\v2\x1f.writ.record.v1.KindStats.IndexR\aindexes\x1ai\n" +
+	"\x05Index\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\rR\brevision\x12\x18\n" +
+	"\aindexed\x18\x03 \x01(\x03R\aindexed\x12\x16\n" +
+	"\x06failed\x18\x04 \x01(\x03R\x06failed*\x8a\x01\n" +
 	"\x06Bucket\x12\x16\n" +
 	"\x12BUCKET_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05STATE\x10\x01\x12\b\n" +
@@ -3158,43 +3327,45 @@ func file_writ_record_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_writ_record_v1_record_proto_goTypes = []any{
-	(Bucket)(0),           // 0: writ.record.v1.Bucket
-	(Outcome_Decision)(0), // 1: writ.record.v1.Outcome.Decision
-	(Lane_Status)(0),      // 2: writ.record.v1.Lane.Status
-	(Timer_CatchUp)(0),    // 3: writ.record.v1.Timer.CatchUp
-	(*Ref)(nil),           // 4: writ.record.v1.Ref
-	(*Payload)(nil),       // 5: writ.record.v1.Payload
-	(*EventId)(nil),       // 6: writ.record.v1.EventId
-	(*Row)(nil),           // 7: writ.record.v1.Row
-	(*Entry)(nil),         // 8: writ.record.v1.Entry
-	(*Record)(nil),        // 9: writ.record.v1.Record
-	(*TermStart)(nil),     // 10: writ.record.v1.TermStart
-	(*Checkpoint)(nil),    // 11: writ.record.v1.Checkpoint
-	(*Note)(nil),          // 12: writ.record.v1.Note
-	(*Mutation)(nil),      // 13: writ.record.v1.Mutation
-	(*Indexed)(nil),       // 14: writ.record.v1.Indexed
-	(*IndexValue)(nil),    // 15: writ.record.v1.IndexValue
-	(*Reindex)(nil),       // 16: writ.record.v1.Reindex
-	(*Commit)(nil),        // 17: writ.record.v1.Commit
-	(*Key)(nil),           // 18: writ.record.v1.Key
-	(*Outcome)(nil),       // 19: writ.record.v1.Outcome
-	(*Emitted)(nil),       // 20: writ.record.v1.Emitted
-	(*AppliedMark)(nil),   // 21: writ.record.v1.AppliedMark
-	(*LaneUpdate)(nil),    // 22: writ.record.v1.LaneUpdate
-	(*Attempt)(nil),       // 23: writ.record.v1.Attempt
-	(*Park)(nil),          // 24: writ.record.v1.Park
-	(*Pause)(nil),         // 25: writ.record.v1.Pause
-	(*Expire)(nil),        // 26: writ.record.v1.Expire
-	(*EntityRecord)(nil),  // 27: writ.record.v1.EntityRecord
-	(*KeyRecord)(nil),     // 28: writ.record.v1.KeyRecord
-	(*Applied)(nil),       // 29: writ.record.v1.Applied
-	(*Lane)(nil),          // 30: writ.record.v1.Lane
-	(*Timer)(nil),         // 31: writ.record.v1.Timer
-	(*ShardMeta)(nil),     // 32: writ.record.v1.ShardMeta
-	(*Counters)(nil),      // 33: writ.record.v1.Counters
-	(*Generation)(nil),    // 34: writ.record.v1.Generation
+	(Bucket)(0),             // 0: writ.record.v1.Bucket
+	(Outcome_Decision)(0),   // 1: writ.record.v1.Outcome.Decision
+	(Lane_Status)(0),        // 2: writ.record.v1.Lane.Status
+	(Timer_CatchUp)(0),      // 3: writ.record.v1.Timer.CatchUp
+	(*Ref)(nil),             // 4: writ.record.v1.Ref
+	(*Payload)(nil),         // 5: writ.record.v1.Payload
+	(*EventId)(nil),         // 6: writ.record.v1.EventId
+	(*Row)(nil),             // 7: writ.record.v1.Row
+	(*Entry)(nil),           // 8: writ.record.v1.Entry
+	(*Record)(nil),          // 9: writ.record.v1.Record
+	(*TermStart)(nil),       // 10: writ.record.v1.TermStart
+	(*Checkpoint)(nil),      // 11: writ.record.v1.Checkpoint
+	(*Note)(nil),            // 12: writ.record.v1.Note
+	(*Mutation)(nil),        // 13: writ.record.v1.Mutation
+	(*Indexed)(nil),         // 14: writ.record.v1.Indexed
+	(*IndexValue)(nil),      // 15: writ.record.v1.IndexValue
+	(*Reindex)(nil),         // 16: writ.record.v1.Reindex
+	(*Commit)(nil),          // 17: writ.record.v1.Commit
+	(*Key)(nil),             // 18: writ.record.v1.Key
+	(*Outcome)(nil),         // 19: writ.record.v1.Outcome
+	(*Emitted)(nil),         // 20: writ.record.v1.Emitted
+	(*AppliedMark)(nil),     // 21: writ.record.v1.AppliedMark
+	(*LaneUpdate)(nil),      // 22: writ.record.v1.LaneUpdate
+	(*Attempt)(nil),         // 23: writ.record.v1.Attempt
+	(*Park)(nil),            // 24: writ.record.v1.Park
+	(*Pause)(nil),           // 25: writ.record.v1.Pause
+	(*Expire)(nil),          // 26: writ.record.v1.Expire
+	(*EntityRecord)(nil),    // 27: writ.record.v1.EntityRecord
+	(*KeyRecord)(nil),       // 28: writ.record.v1.KeyRecord
+	(*Applied)(nil),         // 29: writ.record.v1.Applied
+	(*Lane)(nil),            // 30: writ.record.v1.Lane
+	(*Timer)(nil),           // 31: writ.record.v1.Timer
+	(*ShardMeta)(nil),       // 32: writ.record.v1.ShardMeta
+	(*Counters)(nil),        // 33: writ.record.v1.Counters
+	(*Generation)(nil),      // 34: writ.record.v1.Generation
+	(*KindStats)(nil),       // 35: writ.record.v1.KindStats
+	(*KindStats_Index)(nil), // 36: writ.record.v1.KindStats.Index
 }
 var file_writ_record_v1_record_proto_depIdxs = []int32{
 	4,  // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
@@ -3238,11 +3409,12 @@ var file_writ_record_v1_record_proto_depIdxs = []int32{
 	4,  // 38: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
 	3,  // 39: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
 	33, // 40: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
-	41, // [41:41] is the sub-list for method output_type
-	41, // [41:41] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	36, // 41: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
+	42, // [42:42] is the sub-list for method output_type
+	42, // [42:42] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_writ_record_v1_record_proto_init() }
@@ -3273,7 +3445,7 @@ func file_writ_record_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_record_v1_record_proto_rawDesc), len(file_writ_record_v1_record_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   31,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
