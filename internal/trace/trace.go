@@ -1,5 +1,5 @@
 // Package trace is how Writ's packages report a command's steps without knowing
-// who listens: cmd/node/node connects them to OpenTelemetry. A trace goes from
+// who listens: internal/telemetry connects them to OpenTelemetry. A trace goes from
 // step to step as a W3C traceparent, in requests and in rows, so that everything
 // that comes of a command is one trace, on whatever node and however late.
 //

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/url"
 	"regexp"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"writ/connectors"
 	"writ/internal/admin/guarantee"
 	"writ/internal/fault"
+	"writ/internal/security/keys"
 )
 
 // Version is the version of this program.
@@ -175,4 +177,34 @@ func (c Config) Validate() error {
 // generationWidth is the slice of log time whose keys are forgotten together.
 func (c Config) generationWidth() time.Duration {
 	return max(time.Duration(c.defaultContract().GetWindow())/generationsFor, 100*time.Millisecond)
+}
+
+// CheckID refuses what cannot be the name of a node.
+func CheckID(id string) error {
+	if !nodeName.MatchString(id) {
+		return fmt.Errorf("id %q: a node's name is 1 to 63 letters, digits, '.', '_' or '-', and begins with a letter or digit", id)
+	}
+	return nil
+}
+
+// TLSConfig names a node's certificate, its key and the authorities that it trusts.
+type TLSConfig = keys.TLS
+
+func (c Config) keys() keys.Config {
+	return keys.Config{TLS: c.TLS, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens}
+}
+
+// checkTraces says what is wrong with the settings of tracing.
+func (c Config) checkTraces() error {
+	if c.TraceRatio < 0 || c.TraceRatio > 1 {
+		return fmt.Errorf("trace ratio is %v: give 0 to 1", c.TraceRatio)
+	}
+	if c.TraceEndpoint == "" {
+		return nil
+	}
+	u, err := url.Parse(c.TraceEndpoint)
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
+		return fmt.Errorf("trace endpoint %q: give http://host:port, or https:// for TLS, of a collector that takes OTLP over gRPC", c.TraceEndpoint)
+	}
+	return nil
 }

@@ -1,15 +1,10 @@
 package node
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 
-	"google.golang.org/protobuf/proto"
-
 	"writ/actors/client"
-	"writ/actors/entity"
 	"writ/internal/admin/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -33,27 +28,31 @@ func (c Config) defaultContract() *nodev1.Contract {
 // checkNewCluster refuses settings that a cluster could not begin with. A node
 // that has a cluster, or joins one, is compared with that cluster's contract.
 func (n *Node) checkNewCluster() error {
-	if n.identity.ClusterID() != "" || len(n.cfg.InitialNodes) == 0 {
+	if n.local.Identity.ClusterID() != "" || len(n.cfg.InitialNodes) == 0 {
 		return nil
 	}
-	return guarantee.CheckAmended(n.cfg.defaultContract(), n.registry)
+	return guarantee.CheckAmended(n.cfg.defaultContract(), n.local.Registry)
 }
 
 // checkStart compares this node with the cluster, once, when the meta group's state
 // is known to be new enough. Settings that are not the cluster's are told and change
 // nothing: to end the node would take the whole cluster down when somebody edits what
 // all nodes share.
-func (n *Node) checkStart(p *parts) {
-	ready, _ := p.meta.Ready() // first: it says nothing of a state read before
-	if ready {
-		p.current.Store(true)
+func (n *Node) checkStart() {
+	p := n.local.Parts()
+	if p == nil {
+		return
 	}
-	state := p.meta.State()
+	ready, _ := p.Meta.Ready() // first: it says nothing of a state read before
+	if ready {
+		p.CaughtUp() // remembers it
+	}
+	state := p.Meta.State()
 	contract, shards := state.GetContract(), uint32(len(state.GetShards()))
 	if !ready || contract == nil || shards == 0 || n.agreed.Load() {
 		return
 	}
-	if err := guarantee.CheckContract(contract, n.registry); err != nil {
+	if err := guarantee.CheckContract(contract, n.local.Registry); err != nil {
 		n.check(fmt.Errorf("contract: %w", err))
 		return
 	}
@@ -65,25 +64,4 @@ func (n *Node) checkStart(p *parts) {
 			slog.String("reason", fmt.Sprintf("--shards is %d, and the cluster has formed with %d, for good: leave it out", n.cfg.Shards, shards)))
 	}
 	n.agreed.Store(true)
-}
-
-// SetContract implements AdminService. The contract is changed on the leader of
-// the meta group.
-func (a *admin) SetContract(ctx context.Context, req *nodev1.SetContractRequest) (*nodev1.SetContractResponse, error) {
-	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.SetContract, func(p *parts) (*nodev1.SetContractResponse, error) {
-		var changed *nodev1.Contract
-		err := p.meta.Update(ctx, func(s *nodev1.MetaState) error {
-			if s.GetContract() == nil {
-				return entity.Errorf(entity.NotExecuted, "the cluster has no contract yet: try again")
-			}
-			changed = proto.CloneOf(s.GetContract())
-			guarantee.Amend(changed, req)
-			if err := errors.Join(guarantee.CheckAmended(changed, a.node.registry), a.node.sources.CheckContract(changed, s.GetSources())); err != nil {
-				return entity.Errorf(entity.Invalid, "%v", err)
-			}
-			s.Contract = changed
-			return nil
-		})
-		return &nodev1.SetContractResponse{Contract: changed}, err
-	})
 }

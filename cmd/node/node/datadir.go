@@ -20,7 +20,7 @@ func (n *Node) watchDir(ctx context.Context) error {
 			return nil
 		case <-tick.C:
 		}
-		if err := cmp.Or(n.identity.InPlace(), n.checkReplaced()); err != nil && ctx.Err() == nil {
+		if err := cmp.Or(n.local.Identity.InPlace(), n.local.CheckReplaced()); err != nil && ctx.Err() == nil {
 			return err
 		}
 	}

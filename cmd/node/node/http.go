@@ -21,13 +21,6 @@ type Readiness struct {
 	Shards  map[uint32]string `json:"shards,omitempty"`
 }
 
-// needsRestart reports whether only a new process helps: the shared log has failed, and there is
-// room for it. Nothing else ends liveness: a restart cures neither a lost quorum nor a full disk.
-func (n *Node) needsRestart() bool {
-	p := n.parts()
-	return p != nil && p.host.LogFailed() && n.disk.Reason() == ""
-}
-
 // healthHandler serves health and metrics.
 func healthHandler(readiness func() Readiness, started, needsRestart func() bool, registry *prometheus.Registry) http.Handler {
 	mux := http.NewServeMux()

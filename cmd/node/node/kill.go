@@ -20,9 +20,9 @@ func (n *Node) Kill() error {
 		var gossip, replicas error
 		silenced.Go(func() { n.server.Shutdown(over) })
 		silenced.Go(n.web.close)
-		silenced.Go(func() { gossip = n.gossip.Close() })
-		if p := n.parts(); p != nil {
-			silenced.Go(func() { replicas = p.host.Close(context.Background()) })
+		silenced.Go(func() { gossip = n.local.Gossip.Close() })
+		if p := n.local.Parts(); p != nil {
+			silenced.Go(func() { replicas = p.Host.Close(context.Background()) })
 		}
 		n.cancel()
 		silenced.Wait()

@@ -23,7 +23,7 @@ func (n *Node) noteLoss(err error) error {
 		return err
 	}
 	n.log.Error("what this node has voted and acknowledged is not known any more: its data will be set aside", slog.Any("reason", loss))
-	if noteErr := n.identity.NoteLoss(loss.Reason); noteErr != nil {
+	if noteErr := n.local.Identity.NoteLoss(loss.Reason); noteErr != nil {
 		return errors.Join(err, noteErr)
 	}
 	if loss.InUse {
@@ -35,8 +35,8 @@ func (n *Node) noteLoss(err error) error {
 // tidyQuarantine says at the start what was set aside, now or before, and deletes
 // what is too much of it. Trouble with it keeps no node from starting.
 func (n *Node) tidyQuarantine() {
-	pruneErr := n.identity.Prune()
-	directories, listErr := n.identity.Quarantine()
+	pruneErr := n.local.Identity.Prune()
+	directories, listErr := n.local.Identity.Quarantine()
 	if err := cmp.Or(pruneErr, listErr); err != nil {
 		n.log.Warn("the quarantine could not be tidied; see to its directory in the data directory", slog.Any("error", err))
 	}

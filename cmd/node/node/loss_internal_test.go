@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"writ/internal/localnode"
 	"writ/sharding/cluster"
 )
 
@@ -24,7 +25,7 @@ func TestQuarantineThatCannotBeReadIsTold(t *testing.T) {
 	}
 	defer func() { _ = id.Close() }()
 	var log bytes.Buffer
-	n := &Node{identity: id, log: slog.New(slog.NewTextHandler(&log, nil))}
+	n := &Node{local: &localnode.Node{Identity: id}, log: slog.New(slog.NewTextHandler(&log, nil))}
 	n.tidyQuarantine()
 	if text := log.String(); strings.Count(text, "level=WARN") != 1 || !strings.Contains(text, "quarantine") {
 		t.Errorf("it says:\n%s", text)

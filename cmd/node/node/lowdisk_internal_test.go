@@ -26,14 +26,14 @@ func TestEventsWaitOnALowDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = n.Stop(t.Context()) }()
-	req := &nodev1.DeliverRequest{ClusterId: n.clusterID(), Rows: []*recordv1.Row{{
+	req := &nodev1.DeliverRequest{ClusterId: n.local.ClusterID(), Rows: []*recordv1.Row{{
 		Source:      &recordv1.Ref{Tenant: "default", Kind: "account", Id: "a"},
 		Destination: &recordv1.Ref{Tenant: "default", Kind: "account", Id: "b"},
 		Event:       &recordv1.Payload{Type: string(proto.MessageName(&accountv1.CreditOffered{}))}, LaneSequence: 1, Sequence: 1,
 	}}}
 	for tick, over := time.Tick(20*time.Millisecond), time.After(time.Minute); ; {
 		var trouble error
-		err := localHost{n}.DeliverBatch(t.Context(), &nodev1.DeliverBatchRequest{Lanes: []*nodev1.DeliverRequest{req}},
+		err := n.local.Host().DeliverBatch(t.Context(), &nodev1.DeliverBatchRequest{Lanes: []*nodev1.DeliverRequest{req}},
 			func(_ int, _ *nodev1.DeliverResponse, err error) { trouble = err })
 		err = cmp.Or(trouble, err)
 		switch reason := entity.ReasonOf(err); {

@@ -10,26 +10,27 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"golang.org/x/net/netutil"
 
-	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/actors/source"
 	"writ/connectors"
 	"writ/internal/admin/auditlog"
+	adminserver "writ/internal/admin/server"
 	"writ/internal/api/gateway"
 	"writ/internal/api/query"
 	"writ/internal/crashloop"
 	"writ/internal/definitions"
 	"writ/internal/format"
+	"writ/internal/localnode"
+	"writ/internal/platform/caps"
 	"writ/internal/platform/disk"
+	"writ/internal/platform/heap"
 	"writ/internal/platform/system"
 	"writ/internal/security/keys"
 	"writ/internal/security/tlsnet"
+	"writ/internal/telemetry"
 	"writ/internal/verify"
-	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding/cluster"
 	"writ/sharding/membership"
@@ -37,23 +38,14 @@ import (
 
 // Node is one running node. Its methods may be called from any goroutine.
 type Node struct {
-	cfg      Config
-	log      *slog.Logger
-	registry *entity.Registry
-	metrics  *metrics
-	meter    *meter
-	requests *requests
-	caps     nodeCaps
-	auditor  *verify.Auditor
-	watcher  *watcher
-	sinks    *sink.Set
-	sources  *source.Sources
-	secrets  connectors.Secrets
+	cfg     Config
+	log     *slog.Logger
+	local   *localnode.Node
+	admin   *adminserver.Server
+	metrics *telemetry.Metrics
+	tracing *telemetry.Tracing // nil: off
 
-	identity  *cluster.Identity
-	formation *cluster.Formation
-	gossip    *membership.Gossip
-	table     *table
+	listeners listeners
 	pool      *gateway.Pool
 	peers     *gateway.Peers
 	router    *gateway.Router
@@ -62,20 +54,17 @@ type Node struct {
 	catalog   *query.Service
 	lists     *gateway.CatalogService
 	web       web
-	listeners listeners
-	disk      *disk.Guard
-	journal   *crashloop.Journal
-	tracing   *tracing // nil: off
-	// credentials are the callers' tokens.
-	credentials *gateway.Credentials
-	keys        *keys.Set
-	keyWatch    *keys.Watch
-	orders      *auditlog.Log
 
-	inner     atomic.Pointer[parts] // nil until the cluster is formed
-	placed    atomic.Pointer[placement]
+	keys     *keys.Set
+	keyWatch *keys.Watch
+	auditLog *auditlog.Log
+	auditor  *verify.Auditor
+	journal  *crashloop.Journal
+	sinks    *sink.Set
+	sources  *source.Sources
+	secrets  connectors.Secrets
+
 	healthDue *time.Timer // of keepServing
-	draining  atomic.Bool
 	agreed    atomic.Bool // the contract is one that this node can keep
 	failed    chan error
 	cancel    context.CancelFunc
@@ -105,7 +94,14 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("kinds: %w", err)
 	}
-	n := &Node{cfg: cfg, log: cfg.Logger, registry: registry, secrets: definitions.Secrets(cfg.Secrets), failed: make(chan error, 1)}
+	n := &Node{cfg: cfg, log: cfg.Logger, metrics: telemetry.NewMetrics(), secrets: definitions.Secrets(cfg.Secrets), failed: make(chan error, 1)}
+	n.local = &localnode.Node{
+		ID: cfg.ID, Dir: cfg.Dir, Registry: registry, Clock: cfg.Clock, Log: cfg.Logger,
+		InitialNodes: len(cfg.InitialNodes), MaxUnflushed: cfg.Limits.Store.Unflushed,
+		MemoryCap: &caps.Cap{Name: "memory-max-mb", Max: cfg.Caps.Memory, Measure: new(heap.Need).Measure},
+	}
+	n.local.DiskCap = &caps.Cap{Name: "disk-max-mb", Max: cfg.Caps.Disk, Measure: n.local.StoredBytes}
+	n.admin = adminserver.New(n.local)
 	n.healthDue = time.NewTimer(0)
 	if err := n.open(); err != nil {
 		return nil, errors.Join(err, n.close(context.Background()))
@@ -115,22 +111,22 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.check(n.server.Serve(n.keys.Network.Listen(n.listeners.grpc, tlsnet.GRPC))) })
 	for _, port := range n.web.ports {
 		bounded := netutil.LimitListener(port.listener, openFilesShare()/len(n.web.ports))
-		n.requests.http(port.server)
+		n.metrics.MeasureHTTP(port.server)
 		n.keys.Network.Guard(port.server, "/healthz", "/startupz", "/readyz")
 		n.wg.Go(func() { n.check(serveHTTP(port.server, n.keys.Network.Listen(bounded, tlsnet.HTTP))) })
 	}
 	n.wg.Go(func() { n.watchGossip(ctx) })
 	n.wg.Go(func() { n.check(n.form(ctx)) })
 	n.wg.Go(func() { n.keepServing(ctx) })
-	n.wg.Go(func() { n.watcher.run(ctx) })
+	n.wg.Go(func() { n.admin.Watcher.Run(ctx, n.checkStart) })
 	n.wg.Go(func() { n.sources.Run(ctx) })
 	n.wg.Go(func() { n.catalog.Run(ctx) })
 	n.wg.Go(func() { n.auditor.Run(ctx, cfg.AuditInterval) })
 	n.wg.Go(func() { n.keyWatch.Run(ctx) })
-	n.wg.Go(func() { n.orders.Run(ctx) })
-	n.wg.Go(func() { n.disk.Run(ctx) })
-	n.wg.Go(func() { n.caps.memory.Run(ctx, n.log) })
-	n.wg.Go(func() { n.caps.disk.Run(ctx, n.log) })
+	n.wg.Go(func() { n.auditLog.Run(ctx) })
+	n.wg.Go(func() { n.local.Disk.Run(ctx) })
+	n.wg.Go(func() { n.local.MemoryCap.Run(ctx, n.log) })
+	n.wg.Go(func() { n.local.DiskCap.Run(ctx, n.log) })
 	n.wg.Go(func() { n.check(n.watchDir(ctx)) })
 	return n, nil
 }
@@ -140,20 +136,22 @@ func (n *Node) open() (err error) {
 	if err := n.openKeys(); err != nil {
 		return err
 	}
-	if n.identity, err = cluster.OpenIdentity(n.cfg.Dir, n.cfg.ID); err != nil {
+	if n.local.Identity, err = cluster.OpenIdentity(n.cfg.Dir, n.cfg.ID); err != nil {
 		return err
 	}
-	if err := n.identity.UseClusterName(n.cfg.Cluster); err != nil {
+	if err := n.local.Identity.UseClusterName(n.cfg.Cluster); err != nil {
 		return err
 	}
 	n.tidyQuarantine()
-	if n.journal, err = crashloop.Open(n.cfg.Dir, n.cfg.ID, n.cfg.Clock(), crashMeta{n}, n.log); err != nil {
+	if n.journal, err = crashloop.Open(n.cfg.Dir, n.cfg.ID, n.cfg.Clock(), n.admin.CrashMeta(), n.log); err != nil {
 		return err
 	}
-	if n.tracing, err = openTracing(n.cfg); err != nil {
+	if n.tracing, err = telemetry.OpenTracing(telemetry.TracingConfig{
+		Node: n.cfg.ID, Version: Version, Endpoint: n.cfg.TraceEndpoint, Ratio: n.cfg.TraceRatio, Logger: n.log,
+	}); err != nil {
 		return err
 	}
-	n.disk = disk.NewGuard(n.cfg.Dir, n.cfg.FreeMin, n.log, n.leaveLeading)
+	n.local.Disk = disk.NewGuard(n.cfg.Dir, n.cfg.FreeMin, n.log, n.local.LeaveLeading)
 	if err := n.checkNewCluster(); err != nil {
 		return err
 	}
@@ -163,13 +161,13 @@ func (n *Node) open() (err error) {
 	if err := n.openGossip(); err != nil {
 		return err
 	}
-	n.table = newTable(n.cfg.ID, n.gossip, n.placement)
+	n.local.Table = localnode.NewTable(n.local)
 	if err := n.openGateway(); err != nil {
 		return err
 	}
-	n.formation, err = cluster.NewFormation(cluster.FormationConfig{
-		Identity: n.identity, Zone: n.cfg.Zone, FormatMax: format.Max, InitialNodes: n.cfg.InitialNodes,
-		Directory: directory{n.gossip}, Peers: n.peers, Configured: n.configured, Logger: n.log,
+	n.local.Formation, err = cluster.NewFormation(cluster.FormationConfig{
+		Identity: n.local.Identity, Zone: n.cfg.Zone, FormatMax: format.Max, InitialNodes: n.cfg.InitialNodes,
+		Directory: n.local.Directory(), Peers: n.peers, Configured: n.local.Configured, Logger: n.log,
 	})
 	return err
 }
@@ -198,12 +196,12 @@ func (n *Node) openGossip() (err error) {
 	// A node that has only promised itself belongs to no cluster yet: it must be
 	// heard by whoever can tell it why its cluster does not form.
 	clusterID := ""
-	if n.identity.Member() {
-		clusterID = n.identity.ClusterID()
+	if n.local.Identity.Member() {
+		clusterID = n.local.Identity.ClusterID()
 	}
-	n.gossip, err = membership.Start(membership.Config{
+	n.local.Gossip, err = membership.Start(membership.Config{
 		Self: membership.Member{
-			Name: n.cfg.ID, Incarnation: n.identity.Incarnation(), ClusterID: clusterID, Zone: n.cfg.Zone,
+			Name: n.cfg.ID, Incarnation: n.local.Identity.Incarnation(), ClusterID: clusterID, Zone: n.cfg.Zone,
 			GRPC: n.advertised(n.listeners.grpc), HTTP: n.advertised(n.listeners.http), Raft: n.advertised(n.listeners.raft),
 		},
 		Cluster: n.cfg.Cluster, Keys: n.keys.Ring(), Bind: n.cfg.Gossip, Advertise: advertise, Join: n.cfg.Join, Logger: n.log,
@@ -229,56 +227,39 @@ func (n *Node) advertised(l net.Listener) string {
 
 func (n *Node) openGateway() (err error) {
 	limits := n.cfg.Limits.Gateway
-	if n.pool, err = gateway.NewPool(gateway.PoolConfig{Addresses: n.table, Network: n.keys.Network, Secret: n.keys.Secret, Limits: limits}); err != nil {
+	if n.pool, err = gateway.NewPool(gateway.PoolConfig{Addresses: n.local.Table, Network: n.keys.Network, Secret: n.keys.Secret, Limits: limits}); err != nil {
 		return err
 	}
 	n.peers = gateway.NewPeers(n.pool)
-	local := localHost{n}
+	local := n.local.Host()
 	if n.router, err = gateway.NewRouter(gateway.RouterConfig{
-		Node: n.cfg.ID, ClusterID: n.clusterID, Host: local, Table: n.table, Peers: n.peers,
+		Node: n.cfg.ID, ClusterID: n.local.ClusterID, Host: local, Table: n.local.Table, Peers: n.peers,
 	}); err != nil {
 		return err
 	}
 	n.entities, err = gateway.NewEntityService(gateway.EntityConfig{
-		Registry: n.registry, Forwarder: n.router, Credentials: n.credentials, Limits: limits, Names: n.cfg.Limits.names(), Tracer: n.tracing.port(), Logger: n.log,
+		Registry: n.local.Registry, Forwarder: n.router, Credentials: n.keys.Credentials, Limits: limits, Names: n.cfg.Limits.names(), Tracer: n.tracing.Tracer(), Logger: n.log,
 	})
 	if err != nil {
 		return err
 	}
 	n.openCatalog()
 	nodes, err := gateway.NewNodeService(gateway.NodeConfig{
-		ClusterID: n.clusterID, Shards: n.table.Shards, Host: local, Control: control{n}, Search: n.catalog.Search, Limits: limits, Logger: n.log,
+		ClusterID: n.local.ClusterID, Shards: n.local.Table.Shards, Host: local, Control: n.admin.PeerService(), Search: n.catalog.Search, Limits: limits, Logger: n.log,
 	})
 	if err != nil {
 		return err
 	}
-	n.requests = newRequests()
 	if n.server, err = gateway.NewServer(gateway.ServerConfig{
-		Entity: n.entities, Node: nodes, Observe: n.requests.grpc, Credentials: n.credentials, Secret: n.keys.Secret, Orders: n.orders, Limits: limits, Logger: n.log,
+		Entity: n.entities, Node: nodes, Observe: n.metrics.ObserveGRPC, Credentials: n.keys.Credentials, Secret: n.keys.Secret, Orders: n.auditLog, Limits: limits, Logger: n.log,
 	}); err != nil {
 		return err
 	}
-	nodev1.RegisterAdminServiceServer(n.server.Registrar(), &admin{node: n})
-	registry := prometheus.NewRegistry()
-	n.metrics, n.meter = newMetrics(registry), newMeter(registry)
-	registry.MustRegister(n.requests.total, n.requests.seconds)
-	n.openCaps(registry)
-	n.openSecurity(registry)
-	n.openBackups(registry)
-	n.openSinks(registry)
-	n.openSources(registry)
-	n.auditor, n.watcher = verify.New(n.cfg.ID, audited{reporter{n}}, n.log, registry), newWatcher(n)
 	writv1.RegisterCatalogServiceServer(n.server.Registrar(), n.lists)
-	writv1.RegisterGuaranteeServiceServer(n.server.Registrar(), &guaranteeService{node: n})
-	registry.MustRegister(shardCollector{n}, guaranteeCollector{n}, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "writ_crashes_in_hand", Help: "Commands, queries and events that handlers were working on when a process of this node ended, in the last 24 h before its last start, and that were not done since.",
-	}, func() float64 { return float64(n.journal.Known()) }), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "writ_quarantined_folders", Help: "Directories of damaged data that were set aside in this node's data directory.",
-	}, func() float64 {
-		directories, _ := n.identity.Quarantine() // none can be counted on a disk that cannot be read
-		return float64(len(directories))
-	}))
-	return n.openWeb(healthHandler(n.Readiness, func() bool { return n.parts() != nil }, n.needsRestart, registry))
+	n.openSinks()
+	n.openSources()
+	n.openAdmin()
+	return n.openWeb(healthHandler(n.Readiness, func() bool { return n.local.Parts() != nil }, n.local.NeedsRestart, n.metrics.Registry))
 }
 
 // check ends the node if a part of it has ended with an error.
@@ -295,21 +276,6 @@ func (n *Node) check(err error) {
 // Failed yields an error when the node cannot go on. Stop it then.
 func (n *Node) Failed() <-chan error { return n.failed }
 
-// parts are nil until the cluster is formed.
-func (n *Node) parts() *parts { return n.inner.Load() }
-
-func (n *Node) clusterID() string { return n.identity.ClusterID() }
-
-// configured reports whether a formed cluster has reached this node.
-func (n *Node) configured() bool {
-	p := n.parts()
-	if p == nil {
-		return false
-	}
-	voters, learners := p.meta.Members()
-	return len(voters)+len(learners) > 0
-}
-
 // Addresses are where a node listens.
 type Addresses struct{ GRPC, HTTP, Gossip, Raft string }
 
@@ -318,6 +284,6 @@ type Addresses struct{ GRPC, HTTP, Gossip, Raft string }
 func (n *Node) Addresses() Addresses {
 	return Addresses{
 		GRPC: n.listeners.grpc.Addr().String(), HTTP: n.listeners.http.Addr().String(),
-		Gossip: n.gossip.Self().Gossip, Raft: n.listeners.raft.Addr().String(),
+		Gossip: n.local.Gossip.Self().Gossip, Raft: n.listeners.raft.Addr().String(),
 	}
 }

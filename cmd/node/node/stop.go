@@ -53,24 +53,24 @@ const (
 // stopping says what a stop is doing.
 func (n *Node) stopping() string {
 	step, _ := n.step.Load().(string)
-	p := n.parts()
+	p := n.local.Parts()
 	if step != stepFiles || p == nil {
 		return step
 	}
-	if open := p.host.Unclosed(); len(open) > 0 {
+	if open := p.Host.Unclosed(); len(open) > 0 {
 		return fmt.Sprintf("%s: not flushed are shards %v, which the next start replays from the log", step, open)
 	}
 	return step
 }
 
 func (n *Node) stop(ctx context.Context) error {
-	n.draining.Store(true)
+	n.local.BeginStop()
 	n.healthDue.Reset(0)
 	n.log.Info("stopping")
 	n.step.Store(stepHandOver)
-	if p := n.parts(); p != nil {
-		n.handOver(ctx, p)
-	}
+	transfers, endTransfers := context.WithTimeout(ctx, handOverTimeout)
+	n.local.HandOver(transfers)
+	endTransfers()
 	n.step.Store(stepCalls)
 	n.catalog.Stop()
 	calls, cancel := context.WithTimeout(ctx, inFlightTimeout)
@@ -79,64 +79,31 @@ func (n *Node) stop(ctx context.Context) error {
 	drained.Go(func() { n.web.drain(calls) })
 	n.server.Shutdown(calls)
 	drained.Wait()
-	_ = n.orders.Flush(calls) // the node's log has them anyway
+	_ = n.auditLog.Flush(calls) // the node's log has them anyway
 	n.step.Store(stepGossip)
-	if err := n.gossip.Leave(leaveTimeout); err != nil {
+	if err := n.local.Gossip.Leave(leaveTimeout); err != nil {
 		// Nobody heard; they will notice.
 		n.log.Warn("gossip was not told of the stop", slog.Any("error", err))
 	}
 	n.cancel()
 	n.step.Store(stepFiles)
-	closed := n.parts()
+	closed := n.local.Parts()
 	unbounded := context.WithoutCancel(ctx) // whoever waits gives up by itself
 	err := n.close(unbounded)
 	n.wg.Wait()
-	if p := n.parts(); p != nil && closed == nil { // opened meanwhile
-		err = errors.Join(err, p.close(unbounded))
+	if p := n.local.Parts(); p != nil && closed == nil { // opened meanwhile
+		err = errors.Join(err, p.Close(unbounded))
 	}
 	n.log.Info("stopped")
 	return err
-}
-
-// leaveLeading has leaderships handed over at once, while the node goes on: the
-// agent gives each one, then and later, to a node that is better off.
-func (n *Node) leaveLeading() {
-	if p := n.parts(); p != nil {
-		p.agent.Poke()
-	}
-}
-
-// handOver gives every leadership to another voter, all shards at once.
-func (n *Node) handOver(ctx context.Context, p *parts) {
-	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
-	defer cancel()
-	var wg sync.WaitGroup
-	for _, r := range p.host.Replicas() {
-		if r.Leadership() == nil || len(r.Status().Voters) < 2 {
-			continue
-		}
-		wg.Go(func() {
-			if err := r.TransferLeadership(ctx, ""); err != nil {
-				n.log.Warn("leadership not handed over", slog.Uint64("shard", uint64(r.Shard())), slog.Any("error", err))
-			}
-		})
-	}
-	if voters, _ := p.meta.Members(); p.meta.IsLeader() && len(voters) > 1 {
-		wg.Go(func() {
-			if err := p.meta.TransferLeadership(ctx, ""); err != nil {
-				n.log.Warn("leadership of the meta group not handed over", slog.Any("error", err))
-			}
-		})
-	}
-	wg.Wait()
 }
 
 // close ends whatever is open.
 func (n *Node) close(ctx context.Context) error {
 	var errs []error
 	n.web.close()
-	if p := n.parts(); p != nil {
-		errs = append(errs, p.close(ctx))
+	if p := n.local.Parts(); p != nil {
+		errs = append(errs, p.Close(ctx))
 	}
 	if n.sinks != nil {
 		n.sinks.Close()
@@ -144,8 +111,8 @@ func (n *Node) close(ctx context.Context) error {
 	if n.pool != nil {
 		errs = append(errs, n.pool.Close())
 	}
-	if n.gossip != nil {
-		errs = append(errs, n.gossip.Close())
+	if n.local.Gossip != nil {
+		errs = append(errs, n.local.Gossip.Close())
 	}
 	for _, l := range []net.Listener{n.listeners.grpc, n.listeners.http, n.listeners.raft} {
 		if l != nil {
@@ -153,13 +120,13 @@ func (n *Node) close(ctx context.Context) error {
 		}
 	}
 	if n.tracing != nil {
-		n.tracing.close(ctx)
+		n.tracing.Close(ctx)
 	}
 	if n.journal != nil {
 		n.journal.Close() // before another process may have the directory
 	}
-	if n.identity != nil {
-		errs = append(errs, n.identity.Close())
+	if n.local.Identity != nil {
+		errs = append(errs, n.local.Identity.Close())
 	}
 	return errors.Join(errs...)
 }

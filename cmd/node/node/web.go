@@ -75,8 +75,8 @@ func (n *Node) openWeb(health http.Handler) error {
 		return err
 	}
 	api := httpapi.New(httpapi.Config{
-		Service: n.entities, Catalog: n.lists, Registry: n.registry, Limits: n.cfg.Limits.Gateway, Browsers: n.cfg.browsers(), Version: Version,
-		Console: console.New(console.Config{Conn: local, Registry: n.registry, Node: n.cfg.ID, Cluster: n.cfg.Cluster, Version: Version}),
+		Service: n.entities, Catalog: n.lists, Registry: n.local.Registry, Limits: n.cfg.Limits.Gateway, Browsers: n.cfg.browsers(), Version: Version,
+		Console: console.New(console.Config{Conn: local, Registry: n.local.Registry, Node: n.cfg.ID, Cluster: n.cfg.Cluster, Version: Version}),
 	})
 	shared, own := n.cfg.apiPlace()
 	first, hooks := httpapi.Port{Commands: shared, Other: health}, httpapi.Port{Webhooks: n.sources.Receive}

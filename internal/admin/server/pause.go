@@ -1,39 +1,15 @@
 package server
 
 import (
+	"context"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/localnode"
 	nodev1 "writ/proto/writ/node/v1"
-	recordv1 "writ/proto/writ/record/v1"
 )
-
-// Held refuses events to a destination that is paused.
-func Held(s *nodev1.MetaState, to *recordv1.Ref) error {
-	for _, paused := range s.GetPaused() {
-		if paused.GetKind() == "*" {
-			return entity.Errorf(entity.NotExecuted, `all events are paused (%s): "writ cluster resume" lets them go on`, paused.GetReason())
-		}
-		if covers(paused, to) {
-			return entity.Errorf(entity.NotExecuted, "events to %s are paused (%s): \"writ lanes resume --destination %[1]s\" lets them go on", nameOfPaused(paused), paused.GetReason())
-		}
-	}
-	return nil
-}
-
-func covers(paused *nodev1.PausedDestination, to *recordv1.Ref) bool {
-	return paused.GetKind() == to.GetKind() && (paused.GetId() == "" || paused.GetId() == to.GetId()) &&
-		(paused.GetTenant() == "" || paused.GetTenant() == to.GetTenant())
-}
-
-func nameOfPaused(d *nodev1.PausedDestination) string {
-	if d.GetId() == "" {
-		return d.GetKind()
-	}
-	return d.GetKind() + "/" + d.GetId()
-}
 
 // maxPaused bounds what every delivery is compared with.
 const maxPaused = 100
@@ -59,4 +35,13 @@ func Pause(s *nodev1.MetaState, req *nodev1.PauseDestinationRequest, findKinds f
 	d.Reason = cut(d.GetReason(), maxReason)
 	s.Paused = append(s.Paused, d)
 	return findKinds(d.GetKind())
+}
+
+// PauseDestination implements AdminService. It is a word in the meta group, not a
+// change of lanes: a storm of events opens lanes faster than they could be changed.
+func (a *admin) PauseDestination(ctx context.Context, req *nodev1.PauseDestinationRequest) (*nodev1.PauseDestinationResponse, error) {
+	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.PauseDestination, func(p *localnode.Parts) (*nodev1.PauseDestinationResponse, error) {
+		err := p.Meta.Update(ctx, func(s *nodev1.MetaState) error { return Pause(s, req, a.findKinds) })
+		return &nodev1.PauseDestinationResponse{Paused: p.Meta.State().GetPaused()}, err
+	})
 }

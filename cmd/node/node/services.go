@@ -1,0 +1,82 @@
+package node
+
+import (
+	"log/slog"
+	"maps"
+
+	"google.golang.org/grpc"
+
+	"writ/actors/sink"
+	"writ/actors/source"
+	"writ/connectors/all"
+	"writ/internal/admin/auditlog"
+	"writ/internal/admin/guarantee"
+	adminserver "writ/internal/admin/server"
+	"writ/internal/api/gateway"
+	"writ/internal/api/query"
+	"writ/internal/security/keys"
+	"writ/internal/telemetry"
+	"writ/internal/verify"
+)
+
+func (n *Node) openCatalog() {
+	n.catalog = query.New(query.Config{
+		Registry: n.local.Registry, ClusterID: n.local.ClusterID, Shards: n.local.Table.Shards, Format: n.local.ActiveFormat, Replica: n.local.Searchable, Route: n.router.Search,
+		Admit: func(shard uint32) error { return n.local.Parts().Admit(shard) }, Message: n.cfg.Limits.Gateway.Message, Logger: n.log,
+	})
+	n.lists = gateway.NewCatalogService(n.entities, n.catalog)
+}
+
+func (n *Node) openSinks() {
+	known := all.Connectors()
+	maps.Copy(known, n.cfg.Connectors)
+	n.sinks = sink.NewSet(sink.Config{
+		Node: n.cfg.ID, Registry: n.local.Registry, Connectors: known, Secrets: n.secrets,
+		State: n.local.CurrentMeta, Clock: n.cfg.Clock, Count: n.metrics.CountSinkCall,
+	})
+}
+
+func (n *Node) openSources() {
+	limits := n.cfg.Limits.Entities
+	n.sources = source.New(source.Config{
+		Registry: n.local.Registry, Service: n.entities, Forwarder: n.router, Window: guarantee.WindowOf, Secrets: n.secrets, Logger: n.log,
+		Limits: source.Limits{Message: min(limits.Command, limits.Event), ID: limits.Name, Rows: limits.Rows},
+		Meta:   n.local.CurrentMeta,
+		Leads:  n.local.Leads,
+	})
+	n.metrics.Registry.MustRegister(n.sources.Collector())
+}
+
+// openAdmin starts the services for operators and the metrics that are read at each scrape.
+func (n *Node) openAdmin() {
+	n.keyWatch = keys.NewWatch(n.keys, n.admin.KeysCluster(), n.metrics.Registry)
+	n.auditor = verify.New(n.cfg.ID, n.admin.VerifyCluster(), n.log, n.metrics.Registry)
+	n.admin.Register(n.server.Registrar(), adminserver.Deps{
+		Version: Version, Open: n.cfg.Tokens == "", Window: n.cfg.Window, RetryHorizon: n.cfg.RetryHorizon,
+		Pool: n.pool, Peers: n.peers, Keys: n.keys, KeyWatch: n.keyWatch, AuditLog: n.auditLog,
+		Journal: n.journal, Auditor: n.auditor, Sinks: n.sinks, Sources: n.sources, Secrets: n.secrets,
+	})
+	n.metrics.Collect(telemetry.Sources{
+		Node: n.local, Version: Version, Auditor: n.auditor, Journal: n.journal, Sinks: n.sinks,
+		Guarantee: n.admin.Watcher.View, OldestEvents: n.admin.Watcher.OldestEvents,
+	})
+}
+
+func (n *Node) openKeys() (err error) {
+	n.keys, err = keys.Open(n.cfg.keys(), func(ring [][]byte) {
+		if err := n.local.Gossip.UseKeys(ring); err != nil {
+			n.log.Error("gossip has not taken its keys", slog.Any("error", err))
+		}
+		n.pool.Renew()
+	}, n.log)
+	n.auditLog = auditlog.New(n.cfg.ID, n.admin.WriteAuditLog, n.log)
+	return err
+}
+
+// ReloadTokens reads the token table, the gossip keys and the certificates again, as the node
+// does by itself every few seconds. What cannot be used stays as it is, and the log says why.
+func (n *Node) ReloadTokens() error { return n.keys.Reload() }
+
+// OperatorPings ends calls to a machine that has vanished. Operators' calls have no
+// deadline: an audit takes as long as it takes.
+func OperatorPings() grpc.DialOption { return gateway.Pings(false) }

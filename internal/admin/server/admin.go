@@ -1,0 +1,200 @@
+package server
+
+import (
+	"context"
+	"crypto/rand"
+	"sync"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/api/gateway"
+	"writ/internal/format"
+	"writ/internal/localnode"
+	"writ/internal/platform/disk"
+	"writ/internal/platform/system"
+	"writ/persistence"
+	"writ/persistence/replica"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding/cluster"
+	"writ/sharding/membership"
+)
+
+// admin answers operators. What only a shard's leader can tell is asked there:
+// any node will do as the door.
+type admin struct {
+	nodev1.UnimplementedAdminServiceServer
+	node *Server
+}
+
+const (
+	// probeSamplesMax and probePauseMax bound a disk probe.
+	probeSamplesMax = 2000
+	probePauseMax   = 10 * time.Millisecond
+)
+
+// process tells this process from others; in containers all may have the same pid.
+var process = rand.Text() //nolint:gochecknoglobals // one for the process
+
+// Status implements AdminService. For a shard without a replica here, or with one that
+// does not serve, it reports whom the shard's leader knows as its replicas.
+func (a *admin) Status(ctx context.Context, _ *nodev1.StatusRequest) (*nodev1.StatusResponse, error) {
+	n := a.node
+	readiness := n.Readiness()
+	res := &nodev1.StatusResponse{Node: n.ID, ClusterId: n.ClusterID(), Version: n.Version, Ready: readiness.Ready, FormatMax: format.Max, Kinds: n.Registry.Kinds()}
+	res.Process, res.ProcessorNanos = process, int64(system.ProcessorTime())
+	for _, m := range n.Gossip.Members() {
+		res.Members = append(res.Members, memberStatus(m))
+	}
+	p := n.Parts()
+	if p == nil {
+		return res, nil
+	}
+	res.Meta, res.MetaLeader, res.Security = withoutAuditLog(p.Meta.State()), p.Meta.Leader(), n.KeyWatch.Remarks()
+	voters, learners := p.Meta.Members()
+	res.MetaVoters, res.MetaLearners = localnode.ServerNodes(voters), localnode.ServerNodes(learners)
+	for _, placed := range res.GetMeta().GetShards() {
+		res.Shards = append(res.Shards, a.shardStatus(p, placed.GetShard()))
+	}
+	askLeaders(ctx, reporter{n}, n.ID, res.GetShards())
+	return res, nil
+}
+
+// reportWait bounds the time that one node's report may take.
+const reportWait = time.Second
+
+// askLeaders completes the lines of shards that other nodes lead: who votes there, this
+// node's own replica, if it has one, may not have heard yet. A leader that does not
+// answer, or that does not take itself for one, leaves them as they are.
+func askLeaders(ctx context.Context, nodes cluster.Reporter, self string, shards []*nodev1.ShardStatus) {
+	elsewhere := map[string][]*nodev1.ShardStatus{}
+	for _, s := range shards {
+		switch s.GetLeader() {
+		case "":
+		case self:
+			s.ByLeader = len(s.GetVoters()) > 0
+		default:
+			elsewhere[s.GetLeader()] = append(elsewhere[s.GetLeader()], s)
+		}
+	}
+	var wg sync.WaitGroup
+	for leader, lines := range elsewhere {
+		wg.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, reportWait)
+			defer cancel()
+			report, err := nodes.Shards(ctx, leader)
+			if err != nil {
+				return
+			}
+			for _, line := range lines {
+				for _, there := range report {
+					if there.GetShard() == line.GetShard() && there.GetLeader() == leader && len(there.GetVoters()) > 0 {
+						complete(line, there)
+					}
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// complete adds what the leader says. How far the log is applied stays the local
+// replica's word, if there is one.
+func complete(line, leader *nodev1.ShardStatus) {
+	line.Voters, line.Learners, line.ByLeader = leader.GetVoters(), leader.GetLearners(), true
+	if !line.GetLocal() {
+		line.AppliedIndex, line.CommitIndex, line.Epoch = leader.GetAppliedIndex(), leader.GetCommitIndex(), leader.GetEpoch()
+	}
+}
+
+func memberStatus(m membership.Member) *nodev1.MemberStatus {
+	return &nodev1.MemberStatus{Name: m.Name, Incarnation: m.Incarnation, Grpc: m.GRPC, Http: m.HTTP, Raft: m.Raft, Gossip: m.Gossip, Zone: m.Zone, Alive: m.Alive}
+}
+
+// shardStatus is the local replica's view, with the newest word on the leader.
+func (a *admin) shardStatus(p *localnode.Parts, shard uint32) *nodev1.ShardStatus {
+	out := &nodev1.ShardStatus{Shard: shard}
+	if r := p.Host.Replica(shard); r != nil {
+		out = localnode.ReplicaStatus(r)
+		out.FileBytes = r.FileBytes()
+	}
+	if leader, term := a.node.Table.Leader(shard); term >= out.GetTerm() {
+		out.Leader, out.Term = leader, term
+	}
+	return out
+}
+
+// DiskProbe implements AdminService.
+func (a *admin) DiskProbe(ctx context.Context, req *nodev1.DiskProbeRequest) (*nodev1.DiskProbeResponse, error) {
+	pause := min(max(time.Duration(req.GetPause()), 0), probePauseMax)
+	p50, p99, err := disk.Probe(ctx, a.node.Dir, int(min(max(req.GetSamples(), 1), probeSamplesMax)), pause)
+	if err != nil {
+		return nil, gateway.ToStatus(err)
+	}
+	return &nodev1.DiskProbeResponse{FdatasyncP50: int64(p50), FdatasyncP99: int64(p99)}, nil
+}
+
+// leading returns the leadership if this node leads the shard, else nil.
+func (a *admin) leading(shard uint32) (*localnode.Parts, *replica.Leadership, error) {
+	p := a.node.Parts()
+	if p == nil {
+		return nil, nil, a.node.ErrNotFormed()
+	}
+	if n := a.node.Table.Shards(); shard >= n {
+		return nil, nil, entity.Errorf(entity.Invalid, "shard %d does not exist: there are %d, numbered from 0", shard, n)
+	}
+	if r := p.Host.Replica(shard); r != nil {
+		return p, r.Leadership(), nil
+	}
+	return p, nil, nil
+}
+
+// storeIfLeading returns the shard's store if this node leads the shard, else nil.
+// It waits for the read barrier first, so that everything acknowledged before the
+// call is in the store.
+func (a *admin) storeIfLeading(ctx context.Context, shard uint32) (*persistence.Store, error) {
+	p, leadership, err := a.leading(shard)
+	if err != nil || leadership == nil {
+		return nil, err
+	}
+	if err := awaitBarrier(ctx, leadership); err != nil {
+		return nil, err
+	}
+	return p.Store(shard)
+}
+
+// awaitBarrier waits for the shard's read barrier.
+func awaitBarrier(ctx context.Context, leadership *replica.Leadership) error {
+	done := make(chan error, 1)
+	leadership.Barrier(func(err error) { done <- err })
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// SetNodeState implements AdminService. The registry is changed on the leader of
+// the meta group.
+func (a *admin) SetNodeState(ctx context.Context, req *nodev1.SetNodeStateRequest) (*nodev1.SetNodeStateResponse, error) {
+	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.SetNodeState, func(p *localnode.Parts) (*nodev1.SetNodeStateResponse, error) {
+		err := p.Controller.SetNodeState(ctx, req)
+		return &nodev1.SetNodeStateResponse{Version: p.Meta.State().GetVersion()}, err
+	})
+}
+
+// MoveShard implements AdminService.
+func (a *admin) MoveShard(ctx context.Context, req *nodev1.MoveShardRequest) (*nodev1.MoveShardResponse, error) {
+	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.MoveShard, func(p *localnode.Parts) (*nodev1.MoveShardResponse, error) {
+		err := p.Controller.MoveShard(ctx, req)
+		return &nodev1.MoveShardResponse{Version: p.Meta.State().GetVersion()}, err
+	})
+}
+
+// Upgrade implements AdminService.
+func (a *admin) Upgrade(ctx context.Context, req *nodev1.UpgradeRequest) (*nodev1.UpgradeResponse, error) {
+	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.Upgrade, func(p *localnode.Parts) (*nodev1.UpgradeResponse, error) {
+		from, to, err := p.Controller.Upgrade(ctx)
+		return &nodev1.UpgradeResponse{From: from, To: to}, err
+	})
+}

@@ -1,0 +1,88 @@
+package server
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+
+	"writ/actors/entity"
+	"writ/internal/api/gateway"
+	"writ/internal/verify"
+	"writ/persistence/replica"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
+)
+
+// audited is the cluster as the auditor sees it: an audit.Cluster.
+type audited struct{ reporter }
+
+func (a audited) Locate(ref entity.Ref) uint32 { return sharding.Locate(a.node.Table.Shards(), ref) }
+
+func (a audited) ReplicaStatus(ctx context.Context, node string, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
+	req.ClusterId = a.node.ClusterID()
+	return ask(ctx, a.node, node, req, control.ReplicaStatus, a.node.Peers.ReplicaStatus)
+}
+
+func (a audited) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
+	req.ClusterId = a.node.ClusterID()
+	leader, _ := a.node.Table.Leader(req.GetShard())
+	return ask(ctx, a.node, leader, req, control.LookupLanes, a.node.Peers.LookupLanes)
+}
+
+// AuditShard implements AdminService.
+func (a *admin) AuditShard(ctx context.Context, req *nodev1.AuditShardRequest) (*nodev1.AuditShardResponse, error) {
+	p, leadership, err := a.leading(req.GetShard())
+	if err != nil {
+		return nil, gateway.ToStatus(err)
+	}
+	if leadership == nil {
+		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.AuditShard)
+	}
+	r := p.Host.Replica(req.GetShard())
+	if r == nil {
+		return nil, gateway.ToStatus(p.ErrGone(req.GetShard()))
+	}
+	res, err := a.node.Auditor.Order(ctx, r, leadership, req.GetLanes())
+	return res, gateway.ToStatus(err)
+}
+
+// AuditLanes implements AdminService.
+func (a *admin) AuditLanes(req *nodev1.AuditLanesRequest, stream grpc.ServerStreamingServer[nodev1.AuditLane]) error {
+	store, err := a.storeIfLeading(stream.Context(), req.GetShard())
+	if err != nil {
+		return gateway.ToStatus(err)
+	}
+	if store == nil {
+		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.AuditLanes)
+	}
+	return gateway.ToStatus(verify.EachEnd(store, req.GetAsDestination(), stream.Send))
+}
+
+// AuditFindings implements AdminService: what the background auditor knows.
+func (a *admin) AuditFindings(ctx context.Context, req *nodev1.AuditFindingsRequest) (*nodev1.AuditFindingsResponse, error) {
+	_, leadership, err := a.leading(req.GetShard())
+	if err != nil {
+		return nil, gateway.ToStatus(err)
+	}
+	if leadership == nil {
+		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.AuditFindings)
+	}
+	res := &nodev1.AuditFindingsResponse{Shard: req.GetShard(), Node: a.node.ID}
+	for _, v := range a.node.Auditor.Views() {
+		if v.Shard != req.GetShard() {
+			continue
+		}
+		res.Index, res.Effects, res.Keys, res.LanesChecked = v.Index, v.Effects, v.Keys, v.LanesChecked
+		if !v.Finished.IsZero() {
+			res.FinishedAt = v.Finished.UnixNano()
+		}
+		for _, kind := range verify.Classes() {
+			res.Findings = append(res.Findings, v.Findings[kind]...)
+		}
+	}
+	return res, nil
+}
+
+func (a audited) Alive(node string) bool { return a.node.Alive(node) }
+
+func (a audited) Replicas() []*replica.Replica { return a.node.Replicas() }

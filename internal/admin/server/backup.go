@@ -1,0 +1,158 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+
+	"google.golang.org/grpc"
+
+	"writ/actors/entity"
+	"writ/internal/api/gateway"
+	"writ/internal/backup"
+	"writ/internal/format"
+	"writ/persistence/replica"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// backupService brings the calls of a backup to the replicas that can answer them.
+type backupService struct {
+	nodev1.UnimplementedBackupServiceServer
+	admin        *admin
+	node         *Server
+	backupServer *backup.Server
+}
+
+// passOn has another node answer.
+func passOn[Req, Resp any](ctx context.Context, s *backupService, node, what string, req *Req,
+	call func(nodev1.BackupServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error),
+) (*Resp, error) {
+	ctx, err := s.admin.onward(ctx, node, what)
+	if err != nil {
+		return nil, gateway.ToStatus(err)
+	}
+	conn, release, err := s.node.Pool.Backups(node)
+	if err != nil {
+		return nil, gateway.ToStatus(err)
+	}
+	defer release()
+	res, err := call(nodev1.NewBackupServiceClient(conn), ctx, req)
+	return res, unreachable(node, what, err)
+}
+
+// atLeader answers here if this node leads the shard. The barrier makes sure that an entry
+// which is not here yet is nowhere.
+func atLeader[Req, Resp any](ctx context.Context, s *backupService, of *nodev1.ShardHistory, req *Req,
+	call func(nodev1.BackupServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error), here func(*replica.Replica) (*Resp, error),
+) (*Resp, error) {
+	if s.node.Table.Shards() == 0 {
+		return nil, gateway.ToStatus(s.node.ErrNotFormed())
+	}
+	store, err := s.admin.storeIfLeading(ctx, of.GetShard())
+	if err != nil {
+		return nil, gateway.ToStatus(err)
+	}
+	r := s.node.Parts().Host.Replica(of.GetShard())
+	if store == nil || r == nil || r.Store() != store {
+		leader, _ := s.node.Table.Leader(of.GetShard())
+		return passOn(ctx, s, leader, shardName(of.GetShard()), req, call)
+	}
+	if head := store.Meta(); head.GetClusterId() != of.GetClusterId() || head.GetEpoch() != of.GetEpoch() {
+		return nil, gateway.ToStatus(s.errOtherCluster())
+	}
+	res, err := here(r)
+	if err != nil {
+		return nil, gateway.ToStatus(entity.Errorf(entity.NotExecuted, "shard %d on node %s: %v", of.GetShard(), s.node.ID, err))
+	}
+	return res, nil
+}
+
+func (s *backupService) errOtherCluster() error {
+	return entity.Errorf(entity.Invalid, "node %s is of another cluster or epoch than the backup: look at --addr, and give a restored cluster a directory of its own", s.node.ID)
+}
+
+// NoteIndex implements BackupService.
+func (s *backupService) NoteIndex(ctx context.Context, req *nodev1.NoteIndexRequest) (*nodev1.NoteIndexResponse, error) {
+	return atLeader(ctx, s, req.GetOf(), req, nodev1.BackupServiceClient.NoteIndex, func(r *replica.Replica) (*nodev1.NoteIndexResponse, error) {
+		index, hash := r.Store().StateHash()
+		return &nodev1.NoteIndexResponse{Index: index, Hash: hash, MetaVersion: s.node.Parts().Meta.State().GetVersion()}, nil
+	})
+}
+
+// ReadLog implements BackupService.
+func (s *backupService) ReadLog(ctx context.Context, req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
+	return atLeader(ctx, s, req.GetOf(), req, nodev1.BackupServiceClient.ReadLog, func(r *replica.Replica) (*nodev1.ReadLogResponse, error) {
+		return s.backupServer.ReadLog(r, req)
+	})
+}
+
+// CopyShard implements BackupService.
+func (s *backupService) CopyShard(req *nodev1.CopyShardRequest, out grpc.ServerStreamingServer[nodev1.CopyShardResponse]) error {
+	send := func(piece *nodev1.CopyShardResponse) error {
+		if s.node.Stopping() { // its stop would wait for the copy
+			return gateway.ToStatus(entity.Errorf(entity.NotExecuted, "node %s is stopping", s.node.ID))
+		}
+		return out.Send(piece)
+	}
+	_, err := atLeader(out.Context(), s, req.GetOf(), req,
+		func(c nodev1.BackupServiceClient, ctx context.Context, req *nodev1.CopyShardRequest, _ ...grpc.CallOption) (*struct{}, error) {
+			in, err := c.CopyShard(ctx, req)
+			for err == nil {
+				var piece *nodev1.CopyShardResponse
+				if piece, err = in.Recv(); errors.Is(err, io.EOF) {
+					return nil, nil
+				} else if err == nil {
+					err = send(piece)
+				}
+			}
+			return nil, err
+		},
+		func(r *replica.Replica) (*struct{}, error) {
+			return nil, s.backupServer.CopyShard(out.Context(), r, req.GetShare(), send)
+		})
+	return err
+}
+
+// KeepLog implements BackupService.
+func (s *backupService) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest) (*nodev1.KeepLogResponse, error) {
+	if node := cmp.Or(req.GetNode(), s.node.ID); node != s.node.ID {
+		return passOn(ctx, s, node, "itself", req, nodev1.BackupServiceClient.KeepLog)
+	}
+	s.backupServer.KeepLog(ctx, req)
+	return &nodev1.KeepLogResponse{}, nil
+}
+
+// ReadMeta implements BackupService.
+func (s *backupService) ReadMeta(ctx context.Context, req *nodev1.ReadMetaRequest) (*nodev1.ReadMetaResponse, error) {
+	switch p := s.node.Parts(); {
+	case p == nil:
+		return nil, gateway.ToStatus(s.node.ErrNotFormed())
+	case !p.Meta.IsLeader():
+		return passOn(ctx, s, p.Meta.Leader(), "the cluster", req, nodev1.BackupServiceClient.ReadMeta)
+	default:
+		return &nodev1.ReadMetaResponse{Meta: p.Meta.State()}, nil
+	}
+}
+
+// NoteBackup implements BackupService.
+func (s *backupService) NoteBackup(ctx context.Context, req *nodev1.NoteBackupRequest) (*nodev1.NoteBackupResponse, error) {
+	p := s.node.Parts()
+	switch {
+	case p == nil:
+		return nil, gateway.ToStatus(s.node.ErrNotFormed())
+	case req.GetClusterId() != s.node.ClusterID():
+		return nil, gateway.ToStatus(s.errOtherCluster())
+	case !p.Meta.IsLeader():
+		return passOn(ctx, s, p.Meta.Leader(), "the cluster", req, nodev1.BackupServiceClient.NoteBackup)
+	}
+	return &nodev1.NoteBackupResponse{}, gateway.ToStatus(p.Meta.Update(ctx, func(state *nodev1.MetaState) error {
+		if replica.ActiveFormat(state) < format.Backups {
+			return entity.Errorf(entity.Invalid, "the cluster remembers backups from format %d on: see \"writ cluster upgrade\"", format.Backups)
+		}
+		// A backup clears the log's time: who still archives it says so at once, and who has
+		// given that up is not alerted for ever.
+		state.Backups = &nodev1.BackupTimes{Backup: cmp.Or(req.GetTimes().GetBackup(), state.GetBackups().GetBackup()), Log: req.GetTimes().GetLog()}
+		return nil
+	}))
+}

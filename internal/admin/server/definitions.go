@@ -1,0 +1,100 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/api/gateway"
+	"writ/internal/definitions"
+	"writ/internal/localnode"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// classOf is who understands the definitions that a request is about.
+func (a *admin) classOf(class nodev1.Definition_Class) (*localnode.Parts, definitions.Class, error) {
+	p := a.node.Parts()
+	switch {
+	case p == nil:
+		return nil, nil, a.node.ErrNotFormed()
+	case class == nodev1.Definition_SINK:
+		return p, a.node.Sinks, nil
+	case class == nodev1.Definition_SOURCE:
+		return p, a.node.Sources, nil
+	}
+	return nil, nil, entity.Errorf(entity.Invalid, "say whether sinks or sources are meant")
+}
+
+// ListDefinitions implements AdminService.
+func (a *admin) ListDefinitions(ctx context.Context, req *nodev1.ListDefinitionsRequest) (*nodev1.ListDefinitionsResponse, error) {
+	if node := req.GetNode(); node != "" && node != a.node.ID {
+		return forwardTo(ctx, a, node, "itself", req, nodev1.AdminServiceClient.ListDefinitions)
+	}
+	p, class, err := a.classOf(req.GetClass())
+	if err != nil {
+		return nil, gateway.ToStatus(err)
+	}
+	list, err := definitions.List(ctx, p.Meta.State(), class, a.node.Secrets, req)
+	if err != nil {
+		return nil, gateway.ToStatus(entity.Errorf(entity.Invalid, "%v", err))
+	}
+	return &nodev1.ListDefinitionsResponse{Definitions: list}, nil
+}
+
+// ChangeDefinitions implements AdminService.
+func (a *admin) ChangeDefinitions(ctx context.Context, req *nodev1.ChangeDefinitionsRequest) (res *nodev1.ChangeDefinitionsResponse, err error) {
+	p, class, err := a.classOf(req.GetClass())
+	if err != nil {
+		return nil, gateway.ToStatus(err)
+	}
+	if !p.Meta.IsLeader() {
+		return forwardToNode(ctx, a, p.Meta.Leader(), req, nodev1.AdminServiceClient.ChangeDefinitions)
+	}
+	if err := p.Meta.Update(ctx, func(s *nodev1.MetaState) (err error) {
+		if res, err = definitions.Change(s, class, req); err != nil {
+			return entity.Errorf(entity.Invalid, "%v", err)
+		}
+		return nil
+	}); err != nil {
+		return nil, gateway.ToStatus(err)
+	}
+	if res.GetDone() {
+		res.Behind = a.node.awaitSpread(ctx, p.Meta.State())
+	}
+	return res, nil
+}
+
+const (
+	spreadWait = 10 * time.Second
+	spreadPoll = 50 * time.Millisecond
+)
+
+// awaitSpread waits until all living nodes have a state of the meta group, and names the
+// nodes that may not. A leader that has not heard of a subscription makes no copies for it.
+func (n *Server) awaitSpread(ctx context.Context, state *nodev1.MetaState) (behind []string) {
+	ctx, cancel := context.WithTimeout(ctx, spreadWait)
+	defer cancel()
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for name, entry := range state.GetNodes() {
+		if entry.GetState() == nodev1.NodeEntry_REMOVED {
+			continue
+		}
+		wg.Go(func() {
+			for ctx.Err() == nil && n.Alive(name) {
+				if report, err := (reporter{n}).Report(ctx, name); err == nil && report.GetMetaVersion() >= state.GetVersion() {
+					return
+				}
+				<-time.After(spreadPoll)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			behind = append(behind, name)
+		})
+	}
+	wg.Wait()
+	slices.Sort(behind)
+	return behind
+}

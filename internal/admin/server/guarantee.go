@@ -1,0 +1,68 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"writ/internal/admin/guarantee"
+	"writ/internal/localnode"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// guaranteeService states the guarantee to clients.
+type guaranteeService struct {
+	writv1.UnimplementedGuaranteeServiceServer
+	node *Server
+}
+
+// peerWait is how long another node may take to tell its view.
+const peerWait = 2 * time.Second
+
+// Get implements GuaranteeService: the views of all nodes, put together.
+func (s *guaranteeService) Get(ctx context.Context, req *writv1.GetGuaranteeRequest) (*writv1.Guarantee, error) {
+	own := s.node.Watcher.View()
+	p := s.node.Parts()
+	if req.GetLocal() || p == nil {
+		return own, nil
+	}
+	views, silent := s.others(ctx, p)
+	return guarantee.Merge(append([]*writv1.Guarantee{own}, views...), silent, s.down, time.Now()), nil
+}
+
+// others asks all other nodes of the registry at once.
+func (s *guaranteeService) others(ctx context.Context, p *localnode.Parts) (views []*writv1.Guarantee, silent []string) {
+	ctx, cancel := context.WithTimeout(ctx, peerWait)
+	defer cancel()
+	var (
+		mu sync.Mutex
+		wg sync.WaitGroup
+	)
+	for name, entry := range p.Meta.State().GetNodes() {
+		if name == s.node.ID || entry.GetState() == nodev1.NodeEntry_REMOVED {
+			continue
+		}
+		wg.Go(func() {
+			res, err := s.node.Peers.Guarantee(ctx, name, &nodev1.GuaranteeRequest{ClusterId: s.node.ClusterID()})
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil || len(res.GetGuarantee().GetPreconditions()) == 0 {
+				silent = append(silent, name)
+				return
+			}
+			views = append(views, res.GetGuarantee())
+		})
+	}
+	wg.Wait()
+	slices.SortFunc(views, func(a, b *writv1.Guarantee) int { return slices.Compare(a.GetNodes(), b.GetNodes()) })
+	slices.Sort(silent)
+	return views, silent
+}
+
+// down reports whether gossip holds a node for dead.
+func (s *guaranteeService) down(name string) bool {
+	m, ok := s.node.Gossip.Lookup(name)
+	return ok && !m.Alive
+}

@@ -1,0 +1,105 @@
+package server
+
+import (
+	"cmp"
+	"context"
+
+	"writ/actors/entity"
+	"writ/internal/verify"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// ask calls a node, which may be this one; "" is a leader that is not known.
+func ask[Req, Resp any](ctx context.Context, n *Server, node string, req *Req,
+	here func(control, context.Context, *Req) (*Resp, error), there func(context.Context, string, *Req) (*Resp, error),
+) (*Resp, error) {
+	switch node {
+	case "":
+		return nil, entity.Errorf(entity.NotExecuted, "there is no leader just now: see \"writ cluster status\"")
+	case n.ID:
+		return here(control{n}, ctx, req)
+	}
+	return there(ctx, node, req)
+}
+
+// control answers other nodes.
+type control struct{ node *Server }
+
+// Promise implements gateway.Control.
+func (c control) Promise(ctx context.Context, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error) {
+	return c.node.Formation.Promise(ctx, req)
+}
+
+// Register implements gateway.Control.
+func (c control) Register(ctx context.Context, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error) {
+	p := c.node.Parts()
+	if p == nil {
+		return nil, c.node.ErrNotFormed()
+	}
+	return p.Controller.Register(ctx, req)
+}
+
+// Report implements gateway.Control.
+func (c control) Report(context.Context, *nodev1.ReportRequest) (*nodev1.ReportResponse, error) {
+	p := c.node.Parts()
+	if p == nil {
+		return nil, c.node.ErrNotFormed()
+	}
+	return p.Report(), nil
+}
+
+// Guarantee implements gateway.Control.
+func (c control) Guarantee(context.Context, *nodev1.GuaranteeRequest) (*nodev1.GuaranteeResponse, error) {
+	return &nodev1.GuaranteeResponse{Guarantee: c.node.Watcher.View()}, nil
+}
+
+// LookupLanes implements gateway.Control.
+func (c control) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
+	store, err := (&admin{node: c.node}).storeIfLeading(ctx, req.GetShard())
+	if store == nil {
+		return nil, cmp.Or[error](err, entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d", c.node.ID, req.GetShard()))
+	}
+	return verify.Ends(store, req)
+}
+
+// ReplicaStatus describes this node's replica of a shard. With an audit's name
+// it waits until the replica has applied the audit's checkpoint.
+func (c control) ReplicaStatus(ctx context.Context, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
+	p := c.node.Parts()
+	if p == nil {
+		return nil, c.node.ErrNotFormed()
+	}
+	r := p.Host.Replica(req.GetShard())
+	if r == nil {
+		return nil, entity.Errorf(entity.NotExecuted, "node %s holds no replica of shard %d", c.node.ID, req.GetShard())
+	}
+	st := r.Status()
+	res := &nodev1.ReplicaStatusResponse{
+		Node: c.node.ID, ReplicaGeneration: st.Generation, AppliedIndex: st.AppliedIndex, CommitIndex: st.CommitIndex,
+		LastLogIndex: st.LastLogIndex, Term: st.Term, Leader: st.Leader, State: string(st.State), Reason: st.Reason,
+	}
+	if req.GetAudit() == "" {
+		return res, nil
+	}
+	store := r.Store()
+	if store == nil {
+		return nil, entity.Errorf(entity.NotExecuted, "the replica of shard %d on node %s is %s: %s", req.GetShard(), c.node.ID, st.State, st.Reason)
+	}
+	var err error
+	res.CheckpointIndex, res.Hash, err = store.WaitCheckpoint(ctx, req.GetAudit())
+	return res, err
+}
+
+// reporter asks other nodes about their replicas.
+type reporter struct{ node *Server }
+
+// Shards implements cluster.Reporter.
+func (r reporter) Shards(ctx context.Context, node string) ([]*nodev1.ShardStatus, error) {
+	res, err := r.Report(ctx, node)
+	return res.GetShards(), err
+}
+
+// Report implements cluster.NodeReporter.
+func (r reporter) Report(ctx context.Context, node string) (*nodev1.ReportResponse, error) {
+	return ask(ctx, r.node, node, &nodev1.ReportRequest{ClusterId: r.node.ClusterID()}, control.Report, r.node.Peers.Report)
+}

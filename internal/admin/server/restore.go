@@ -1,0 +1,30 @@
+package server
+
+import (
+	"context"
+
+	"writ/actors/entity"
+	"writ/internal/backup/restore"
+	"writ/internal/localnode"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Resume implements AdminService.
+func (a *admin) Resume(ctx context.Context, req *nodev1.ResumeRequest) (*nodev1.ResumeResponse, error) {
+	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.Resume, func(p *localnode.Parts) (res *nodev1.ResumeResponse, err error) {
+		status, err := a.Status(ctx, &nodev1.StatusRequest{})
+		if err != nil {
+			return nil, err
+		}
+		for _, s := range status.GetShards() {
+			if reason := p.Spreading(s.GetShard(), len(s.GetVoters())); reason != "" {
+				return nil, entity.Errorf(entity.NotExecuted, "%s", reason)
+			}
+		}
+		err = p.Meta.Update(ctx, func(s *nodev1.MetaState) (err error) {
+			res, err = restore.Resume(s, req)
+			return err
+		})
+		return res, err
+	})
+}

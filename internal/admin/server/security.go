@@ -1,0 +1,140 @@
+package server
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/admin/auditlog"
+	"writ/internal/api/gateway"
+	"writ/internal/format"
+	"writ/internal/localnode"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+type security struct {
+	nodev1.UnimplementedSecurityServiceServer
+	node *Server
+}
+
+// WhoAmI implements SecurityService.
+func (s security) WhoAmI(ctx context.Context, _ *nodev1.WhoAmIRequest) (*nodev1.WhoAmIResponse, error) {
+	id, err := s.node.Keys.Credentials.Authenticate(ctx)
+	res := &nodev1.WhoAmIResponse{Name: id.Name, Tenant: id.Tenant, Kinds: id.Kinds, Tenants: id.Tenants, Open: s.node.Open}
+	for _, right := range id.Permissions {
+		res.May = append(res.May, string(right))
+	}
+	return res, gateway.ToStatus(err)
+}
+
+// Keys implements SecurityService.
+func (s security) Keys(ctx context.Context, _ *nodev1.KeysRequest) (*nodev1.KeysResponse, error) {
+	if len(s.Names()) == 0 { // a node alone would agree with itself
+		return nil, gateway.ToStatus(s.node.ErrNotFormed())
+	}
+	return s.node.KeyWatch.Compare(ctx), nil
+}
+
+// Names implements keys.Cluster.
+func (s security) Names() (names []string) {
+	for name, entry := range s.node.MetaState().GetNodes() {
+		if entry.GetState() != nodev1.NodeEntry_REMOVED {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// KeysOf implements keys.Cluster.
+func (s security) KeysOf(ctx context.Context, node string) (*nodev1.NodeKeys, error) {
+	req := &nodev1.OwnKeysRequest{ClusterId: s.node.ClusterID()}
+	switch {
+	case node == s.node.ID:
+		return s.OwnKeys(ctx, req)
+	case s.node.MetaState().GetNodes()[node].GetFormatMax() < format.Orders:
+		return nil, entity.Errorf(entity.NotExecuted, "it runs an older version, which rotates nothing but tokens")
+	}
+	return s.node.Peers.OwnKeys(ctx, node, req)
+}
+
+// OwnKeys implements SecurityService.
+func (s security) OwnKeys(_ context.Context, req *nodev1.OwnKeysRequest) (*nodev1.NodeKeys, error) {
+	_ = s.node.Keys.Reload() // the answer names the problems
+	return s.node.Keys.Describe(), gateway.ToStatus(s.checkCluster(req.GetClusterId()))
+}
+
+func (s security) checkCluster(id string) error {
+	if id != s.node.ClusterID() {
+		return entity.Errorf(entity.NotExecuted, "the caller's cluster is not that of node %s", s.node.ID)
+	}
+	return nil
+}
+
+// keeping returns the parts if the cluster keeps an audit log.
+func (s security) keeping() (*localnode.Parts, error) {
+	p := s.node.Parts()
+	if p == nil || len(p.Meta.State().GetShards()) == 0 {
+		return nil, s.node.ErrNotFormed()
+	}
+	if s.node.ActiveFormat() < format.Orders {
+		return nil, entity.Errorf(entity.Invalid, "the cluster keeps an audit log from format %d on: run \"writ cluster upgrade\"; until then orders are in the nodes' logs", format.Orders)
+	}
+	return p, nil
+}
+
+// ListOrders implements SecurityService. Any node answers, also without a majority.
+func (s security) ListOrders(_ context.Context, req *nodev1.ListOrdersRequest) (*nodev1.ListOrdersResponse, error) {
+	p, err := s.keeping()
+	if err != nil {
+		return nil, gateway.ToStatus(err)
+	}
+	unwritten := s.node.AuditLog.Unwritten() // first, or an entry that moves meanwhile would be in neither
+	return auditlog.List(p.Meta.State().GetAuditLog(), unwritten, req), nil
+}
+
+// write returns when this node's replica of the meta group has the entries.
+func (s security) write(ctx context.Context, entries []*nodev1.Order) error {
+	p, err := s.keeping()
+	if err != nil {
+		return err
+	}
+	res, err := ask(ctx, s.node, p.Meta.Leader(), &nodev1.NoteOrdersRequest{ClusterId: s.node.ClusterID(), Orders: entries}, control.noteOrders, s.node.Peers.NoteOrders)
+	for err == nil && p.Meta.State().GetVersion() < res.GetVersion() {
+		<-time.After(spreadPoll)
+		err = ctx.Err()
+	}
+	return err
+}
+
+// NoteOrders implements SecurityService.
+func (s security) NoteOrders(ctx context.Context, req *nodev1.NoteOrdersRequest) (*nodev1.NoteOrdersResponse, error) {
+	if err := s.checkCluster(req.GetClusterId()); err != nil {
+		return nil, gateway.ToStatus(err)
+	}
+	res, err := control{s.node}.noteOrders(ctx, req)
+	return res, gateway.ToStatus(err)
+}
+
+func (c control) noteOrders(ctx context.Context, req *nodev1.NoteOrdersRequest) (*nodev1.NoteOrdersResponse, error) {
+	p, err := security{node: c.node}.keeping()
+	if err != nil {
+		return nil, err
+	}
+	err = p.Meta.Update(ctx, func(state *nodev1.MetaState) error {
+		if state.GetAuditLog() == nil {
+			state.AuditLog = new(nodev1.AuditLog)
+		}
+		auditlog.Add(state.GetAuditLog(), req.GetOrders()...)
+		return nil
+	})
+	return &nodev1.NoteOrdersResponse{Version: p.Meta.State().GetVersion()}, err
+}
+
+// withoutAuditLog keeps a status short.
+func withoutAuditLog(state *nodev1.MetaState) *nodev1.MetaState {
+	state = proto.CloneOf(state)
+	state.AuditLog = nil
+	return state
+}

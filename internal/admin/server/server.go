@@ -1,0 +1,89 @@
+package server
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"writ/actors/sink"
+	"writ/actors/source"
+	"writ/connectors"
+	"writ/internal/admin/auditlog"
+	"writ/internal/api/gateway"
+	"writ/internal/backup"
+	"writ/internal/crashloop"
+	"writ/internal/localnode"
+	"writ/internal/security/keys"
+	"writ/internal/verify"
+	nodev1 "writ/proto/writ/node/v1"
+	sourcev1 "writ/proto/writ/source/v1"
+	writv1 "writ/proto/writ/v1"
+	"writ/sharding/cluster"
+)
+
+// Server implements the admin, backup, security, guarantee, source and peer services of one node.
+type Server struct {
+	*localnode.Node
+	Deps
+	Watcher *Watcher
+}
+
+// Deps are the components that the services use besides the local node.
+type Deps struct {
+	Version string
+	// Open is true if the node runs without tokens.
+	Open bool
+	// Window and RetryHorizon are this node's settings, which may differ from the cluster's contract.
+	Window, RetryHorizon time.Duration
+
+	Pool     *gateway.Pool
+	Peers    *gateway.Peers
+	Keys     *keys.Set
+	KeyWatch *keys.Watch
+	AuditLog *auditlog.Log
+	Journal  *crashloop.Journal
+	Auditor  *verify.Auditor
+	Sinks    *sink.Set
+	Sources  *source.Sources
+	Secrets  connectors.Secrets
+}
+
+// New returns a server that cannot answer until Register is called. Several of its dependencies
+// reach other nodes through it, so they are created in between.
+func New(node *localnode.Node) *Server {
+	s := &Server{Node: node}
+	s.Watcher = newWatcher(s)
+	return s
+}
+
+// Register completes the server and adds its gRPC services to r.
+func (s *Server) Register(r grpc.ServiceRegistrar, deps Deps) {
+	s.Deps = deps
+	a := &admin{node: s}
+	nodev1.RegisterAdminServiceServer(r, a)
+	nodev1.RegisterSecurityServiceServer(r, security{node: s})
+	nodev1.RegisterBackupServiceServer(r, &backupService{admin: a, node: s, backupServer: backup.NewServer(s.Replicas)})
+	sourcev1.RegisterSourceServiceServer(r, &sourceService{node: s})
+	writv1.RegisterGuaranteeServiceServer(r, &guaranteeService{node: s})
+}
+
+// PeerService answers the control calls of other nodes.
+func (s *Server) PeerService() gateway.Control { return control{s} }
+
+// Reporter asks any node, including this one, about its replicas.
+func (s *Server) Reporter() cluster.NodeReporter { return reporter{s} }
+
+// CrashMeta gives the crash journal access to the meta group.
+func (s *Server) CrashMeta() crashloop.Meta { return crashMeta{s} }
+
+// KeysCluster lets the key watcher compare the keys of all nodes.
+func (s *Server) KeysCluster() keys.Cluster { return security{node: s} }
+
+// VerifyCluster lets the consistency checker reach other shards and replicas.
+func (s *Server) VerifyCluster() verify.Cluster { return audited{reporter{s}} }
+
+// WriteAuditLog appends entries to the cluster's audit log.
+func (s *Server) WriteAuditLog(ctx context.Context, entries []*nodev1.Order) error {
+	return security{node: s}.write(ctx, entries)
+}

@@ -1,0 +1,39 @@
+package server
+
+import (
+	"context"
+
+	"writ/internal/api/gateway"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
+)
+
+// SettleCall implements AdminService.
+func (a *admin) SettleCall(ctx context.Context, req *nodev1.SettleCallRequest) (*nodev1.SettleCallResponse, error) {
+	if a.node.Table.Shards() == 0 {
+		return nil, gateway.ToStatus(a.node.ErrNotFormed())
+	}
+	shard := sharding.Locate(a.node.Table.Shards(), persistence.RefOf(req.GetEntity()))
+	p, leadership, err := a.leading(shard)
+	if err != nil {
+		return nil, gateway.ToStatus(err)
+	}
+	if leadership == nil {
+		return forwardUnary(ctx, a, shard, req, nodev1.AdminServiceClient.SettleCall)
+	}
+	return &nodev1.SettleCallResponse{}, gateway.ToStatus(p.Runtime.SettleCall(ctx, shard, req))
+}
+
+// CountCalls implements AdminService.
+func (a *admin) CountCalls(ctx context.Context, req *nodev1.CountCallsRequest) (*nodev1.CountCallsResponse, error) {
+	store, err := a.storeIfLeading(ctx, req.GetShard())
+	if err != nil {
+		return nil, gateway.ToStatus(err)
+	}
+	if store == nil {
+		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.CountCalls)
+	}
+	res, err := CountCalls(ctx, store, a.node.Sinks)
+	return res, gateway.ToStatus(err)
+}

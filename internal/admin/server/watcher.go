@@ -1,0 +1,154 @@
+package server
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"writ/internal/admin/guarantee"
+	"writ/internal/localnode"
+	"writ/persistence/replica"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// Watcher looks at the preconditions of the guarantee once a second and keeps this
+// node's view of them.
+type Watcher struct {
+	node *Server
+
+	last    atomic.Pointer[writv1.Guarantee] // never changed once stored
+	ticked  atomic.Bool
+	looking sync.Mutex
+	judge   *guarantee.Judge
+	// oldest are the acceptance times of the oldest rows, by shards led here.
+	oldest atomic.Pointer[map[uint32]time.Time]
+}
+
+// watchEvery is the pace; an alert sees a change one scrape later.
+const watchEvery = time.Second
+
+func newWatcher(n *Server) *Watcher {
+	w := &Watcher{node: n, judge: guarantee.NewJudge(n.ID, n.Log)}
+	w.last.Store(&writv1.Guarantee{})
+	w.oldest.Store(&map[uint32]time.Time{})
+	return w
+}
+
+// Run checks the preconditions until the context ends, and calls after at the end of each round.
+func (w *Watcher) Run(ctx context.Context, after func()) {
+	tick := time.NewTicker(watchEvery)
+	defer tick.Stop()
+	for {
+		w.look(time.Now())
+		w.lookAtRows(ctx)
+		after()
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+			w.ticked.Store(true)
+		}
+	}
+}
+
+// View is this node's view. It must not be changed.
+func (w *Watcher) View() *writv1.Guarantee {
+	if !w.ticked.Load() { // a node may be ready before the second look
+		w.look(time.Now())
+	}
+	return w.last.Load()
+}
+
+// OldestEvents returns, for each shard led here, when its oldest undelivered event was accepted.
+// The map must not be changed.
+func (w *Watcher) OldestEvents() map[uint32]time.Time { return *w.oldest.Load() }
+
+func (w *Watcher) look(now time.Time) {
+	w.looking.Lock()
+	defer w.looking.Unlock()
+	w.last.Store(w.judge.View(w.node.observe(), now))
+}
+
+// lookAtRows finds the oldest row of every shard led here.
+func (w *Watcher) lookAtRows(ctx context.Context) {
+	p := w.node.Parts()
+	if p == nil {
+		return
+	}
+	oldest := map[uint32]time.Time{}
+	for _, r := range p.Host.Replicas() {
+		store := r.Store()
+		if r.Leadership() == nil || store == nil {
+			continue
+		}
+		if store.Meta().GetCounters().GetRowsPending() == 0 {
+			oldest[r.Shard()] = time.Time{}
+			continue
+		}
+		at, err := store.OldestRow(ctx)
+		switch {
+		case err != nil: // the store is being closed, or has told of its trouble
+		case at == 0:
+			oldest[r.Shard()] = time.Time{}
+		default:
+			oldest[r.Shard()] = time.Unix(0, at)
+		}
+	}
+	w.oldest.Store(&oldest)
+}
+
+// observe collects what the preconditions are judged by.
+func (n *Server) observe() guarantee.Observation {
+	o := guarantee.Observation{Disk: n.Disk.Reason(), Audits: n.Auditor.Views(), Sinks: n.Sinks.Statuses()}
+	p := n.Parts()
+	if p == nil {
+		o.Meta = "this node has not joined its cluster yet"
+		return o
+	}
+	ok, reason := p.Meta.Ready() // first: it says nothing of a state read before
+	state := p.Meta.State()
+	if !ok {
+		o.Meta = reason
+	} else if p.Meta.Leader() == "" {
+		o.Meta = "the meta group has no leader"
+	}
+	if o.Contract = state.GetContract(); o.Contract != nil {
+		o.Drift, o.Windows = guarantee.Drift(o.Contract, n.Window, n.RetryHorizon), guarantee.Windows(o.Contract, n.Registry)
+	}
+	o.Replicate = guarantee.WantedReplicas(state)
+	for _, placed := range state.GetShards() {
+		o.Shards = append(o.Shards, n.observeShard(p, placed))
+	}
+	return o
+}
+
+func (n *Server) observeShard(p *localnode.Parts, placed *nodev1.ShardPlacement) guarantee.ObservedShard {
+	shard := placed.GetShard()
+	s := guarantee.ObservedShard{Shard: shard}
+	s.Leader, _ = n.Table.Leader(shard)
+	for _, r := range placed.GetReplicas() {
+		if !n.Alive(r.GetNode()) {
+			s.Dead = append(s.Dead, r.GetNode())
+		}
+	}
+	r := p.Host.Replica(shard)
+	if r == nil {
+		return s
+	}
+	st := r.Status()
+	if st.State != replica.Serving && st.State != replica.Opening {
+		s.Trouble = string(st.State) + ": " + st.Reason
+	}
+	if s.Leads = r.Leadership() != nil; !s.Leads {
+		return s
+	}
+	s.Voters = len(st.Voters)
+	for _, v := range st.Voters {
+		if n.Alive(v.Node) {
+			s.Live++
+		}
+	}
+	return s
+}

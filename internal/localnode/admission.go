@@ -1,0 +1,130 @@
+package localnode
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/backup/restore"
+	"writ/internal/platform/caps"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Admit refuses calls while the disk is low, for a shard whose file cannot keep up, and
+// after a start until the contract is surely not an old one: by that the keys of what
+// is taken now are remembered.
+func (p *Parts) Admit(shard uint32) error {
+	if ok, reason := p.CaughtUp(); !ok {
+		return entity.Errorf(entity.NotExecuted, "node %s may have an old contract: the meta group: %s", p.node.ID, reason)
+	}
+	if err := p.node.Disk.Admit(); err != nil {
+		return err
+	}
+	r := p.Host.Replica(shard)
+	if r == nil || r.Store() == nil {
+		return nil // the gate knows better what to answer
+	}
+	if p.restored().GetPaused() {
+		voters, _ := r.Members()
+		if reason := p.Spreading(shard, len(voters)); reason != "" {
+			return entity.Errorf(entity.NotExecuted, "%s", reason)
+		}
+	}
+	if size, most := r.Store().UnflushedBytes(), p.node.MaxUnflushed; size > most {
+		return entity.Overload("store.Unflushed", most, "shard %d holds %d bytes that are not in its file yet", shard, size).Retry(time.Second)
+	}
+	return nil
+}
+
+// HoldBack refuses events that must wait: those to a destination that an operator has
+// paused, and all while the disk is nearly full. Their sources keep them and try again.
+// What has lost its event, because an operator skipped it, passes: it only moves a mark.
+func (p *Parts) HoldBack(req *nodev1.DeliverRequest) error {
+	if !slices.ContainsFunc(req.GetRows(), func(row *recordv1.Row) bool { return row.GetEvent() != nil }) {
+		return nil
+	}
+	if err := p.node.Disk.Admit(); err != nil {
+		return err
+	}
+	// Not at the cap of memory: events that wait keep their sources in memory.
+	if err := p.refuseAt(p.node.DiskCap); err != nil {
+		return err
+	}
+	return checkPaused(p.Meta.State(), req.GetRows()[0].GetDestination())
+}
+
+// Capped refuses commands at either cap.
+func (p *Parts) Capped() error {
+	if err := p.refuseAt(p.node.MemoryCap); err != nil {
+		return err
+	}
+	return p.refuseAt(p.node.DiskCap)
+}
+
+func (p *Parts) refuseAt(c *caps.Cap) error {
+	if c == nil || !c.Reached() {
+		return nil
+	}
+	return entity.Overload(c.Name, int64(c.Max>>20), "node %s has reached its cap, and uses %d MiB", p.node.ID, c.Used()>>20).Retry(time.Second)
+}
+
+// StoredBytes is what the shard files hold, and what is on its way into them.
+func (n *Node) StoredBytes(bool) (sum uint64) {
+	p := n.Parts()
+	if p == nil {
+		return 0
+	}
+	for _, r := range p.Host.Replicas() {
+		if store := r.Store(); store != nil {
+			_, live := store.FileBytes()
+			sum += uint64(max(0, live+store.UnflushedBytes()))
+		}
+	}
+	return sum
+}
+
+// restored is the restore that the cluster began with, or nil.
+func (p *Parts) restored() *nodev1.Restore {
+	if p.Meta == nil {
+		return nil
+	}
+	return restore.Latest(p.Meta.State())
+}
+
+func (p *Parts) RestoredAt() int64 { return p.restored().GetRestoredAt() }
+
+// Spreading says that a restored shard has not reached the initial nodes yet, "" if it has.
+// Until then an answer would rest on one disk, where the operator counts on three.
+func (p *Parts) Spreading(shard uint32, voters int) string {
+	if want := min(p.node.InitialNodes, int(p.Meta.State().GetReplication())); voters < want && p.restored().GetPaused() {
+		return fmt.Sprintf("restored shard %d has %d of %d replicas so far: the other initial nodes must run, on empty directories", shard, voters, want)
+	}
+	return ""
+}
+
+// checkPaused refuses events to a destination that is paused.
+func checkPaused(s *nodev1.MetaState, to *recordv1.Ref) error {
+	for _, paused := range s.GetPaused() {
+		if paused.GetKind() == "*" {
+			return entity.Errorf(entity.NotExecuted, `all events are paused (%s): "writ cluster resume" lets them go on`, paused.GetReason())
+		}
+		if covers(paused, to) {
+			return entity.Errorf(entity.NotExecuted, "events to %s are paused (%s): \"writ lanes resume --destination %[1]s\" lets them go on", nameOfPaused(paused), paused.GetReason())
+		}
+	}
+	return nil
+}
+
+func covers(paused *nodev1.PausedDestination, to *recordv1.Ref) bool {
+	return paused.GetKind() == to.GetKind() && (paused.GetId() == "" || paused.GetId() == to.GetId()) &&
+		(paused.GetTenant() == "" || paused.GetTenant() == to.GetTenant())
+}
+
+func nameOfPaused(d *nodev1.PausedDestination) string {
+	if d.GetId() == "" {
+		return d.GetKind()
+	}
+	return d.GetKind() + "/" + d.GetId()
+}

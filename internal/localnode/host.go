@@ -1,0 +1,85 @@
+package localnode
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"strconv"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/api/query"
+	"writ/persistence/replica"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// Searchable is this node's replica of a shard as the catalog sees it.
+func (n *Node) Searchable(shard uint32) (none query.Replica) {
+	p := n.Parts()
+	if p == nil {
+		return none
+	}
+	r := p.Host.Replica(shard)
+	if r == nil {
+		return none
+	}
+	if leadership := r.Leadership(); leadership != nil {
+		return query.Replica{Store: r.Store(), Leadership: leadership}
+	}
+	st := r.Status()
+	// One that is being filled hears its leader, and would call an empty list fresh.
+	if ready, _ := r.Ready(); st.State != replica.Serving || st.AppliedIndex == 0 || !ready && st.Leader != "" {
+		return none
+	}
+	return query.Replica{Store: r.Store(), Age: max(0, time.Since(st.Contact)), Adrift: st.Leader == ""}
+}
+
+// Host is this node's runtime for the gateway; before the cluster is
+// formed it answers that nothing was executed.
+type Host struct{ node *Node }
+
+// Host returns the gateway.Host of this node.
+func (n *Node) Host() Host { return Host{n} }
+
+// Forward implements gateway.Host.
+func (h Host) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+	p := h.node.Parts()
+	if p == nil {
+		return nil, h.node.ErrNotFormed()
+	}
+	if read := req.GetRead(); read.GetConsistency() == writv1.Consistency_STALE {
+		res, err := p.Runtime.ReadStale(req.GetShard(), req.GetTenant(), read)
+		if err != nil {
+			return nil, err
+		}
+		return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Read{Read: res}}, nil
+	}
+	res, err := p.Runtime.Forward(ctx, req)
+	return res, h.redirected(req.GetShard(), err)
+}
+
+// DeliverBatch implements gateway.Host.
+func (h Host) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(int, *nodev1.DeliverResponse, error)) error {
+	p := h.node.Parts()
+	if p == nil {
+		return h.node.ErrNotFormed()
+	}
+	return h.redirected(req.GetShard(), p.Runtime.DeliverBatch(ctx, req, answered))
+}
+
+// redirected names the leader in a refusal, if it is another node: the caller's
+// table may be older than this node's.
+func (h Host) redirected(shard uint32, err error) error {
+	refused, ok := errors.AsType[*entity.Error](err)
+	if !ok || refused.Reason != entity.NotExecuted {
+		return err
+	}
+	leader, term := h.node.Table.Leader(shard)
+	if leader == "" || leader == h.node.ID {
+		return err
+	}
+	named := *refused // answers may be shared
+	named.Details = maps.Clone(refused.Details)
+	return named.With("leader", leader).With("term", strconv.FormatUint(term, 10))
+}

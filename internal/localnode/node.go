@@ -1,0 +1,145 @@
+package localnode
+
+import (
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/platform/caps"
+	"writ/internal/platform/disk"
+	"writ/persistence/replica"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
+	"writ/sharding/cluster"
+	"writ/sharding/membership"
+)
+
+// Node is the local node's view of itself and of its cluster. The exported fields are set while the
+// node opens, before any other goroutine uses it.
+type Node struct {
+	ID, Dir  string
+	Registry *entity.Registry
+	Clock    func() time.Time
+	Log      *slog.Logger
+	// InitialNodes is the number of nodes that the cluster starts with.
+	InitialNodes int
+	// MaxUnflushed is the size of a shard's unflushed data above which commands are refused.
+	MaxUnflushed int64
+
+	Identity           *cluster.Identity
+	Formation          *cluster.Formation
+	Gossip             *membership.Gossip
+	Table              *Table
+	Disk               *disk.Guard
+	MemoryCap, DiskCap *caps.Cap
+
+	inner    atomic.Pointer[Parts]
+	placed   atomic.Pointer[placement]
+	stopping atomic.Bool
+}
+
+// Parts returns nil until the cluster is formed.
+func (n *Node) Parts() *Parts { return n.inner.Load() }
+
+// SetParts publishes the parts when all of them are open.
+func (n *Node) SetParts(p *Parts) { n.inner.Store(p) }
+
+// BeginStop marks the node as stopping: it is no longer ready and accepts no leadership.
+func (n *Node) BeginStop() { n.stopping.Store(true) }
+
+// Stopping reports whether BeginStop has been called.
+func (n *Node) Stopping() bool { return n.stopping.Load() }
+
+// ClusterID is "" until the node has joined a cluster or promised to form one.
+func (n *Node) ClusterID() string { return n.Identity.ClusterID() }
+
+// MetaState is the local copy of the meta group's state, which may be stale. It is nil until the
+// cluster is formed.
+func (n *Node) MetaState() *nodev1.MetaState {
+	if p := n.Parts(); p != nil {
+		return p.Meta.State()
+	}
+	return nil
+}
+
+// CurrentMeta is like MetaState, but nil while the state may predate this node's start.
+func (n *Node) CurrentMeta() *nodev1.MetaState {
+	if p := n.Parts(); p != nil {
+		if ok, _ := p.CaughtUp(); ok {
+			return p.Meta.State()
+		}
+	}
+	return nil
+}
+
+// Replicas returns the shard replicas that are open on this node.
+func (n *Node) Replicas() []*replica.Replica {
+	if p := n.Parts(); p != nil {
+		return p.Host.Replicas()
+	}
+	return nil
+}
+
+// Leads reports whether this node leads the shard of an entity.
+func (n *Node) Leads(ref entity.Ref) bool {
+	p, shards := n.Parts(), n.Table.Shards()
+	if p == nil || shards == 0 {
+		return false
+	}
+	r := p.Host.Replica(sharding.Locate(shards, ref))
+	return r != nil && r.Leadership() != nil
+}
+
+// ActiveFormat is the cluster's active format as far as this node knows it.
+func (n *Node) ActiveFormat() uint32 {
+	if p := n.Parts(); p != nil {
+		return p.Host.ActiveFormat()
+	}
+	return replica.ActiveFormat(nil)
+}
+
+// ErrNotFormed answers while the shards are not known here.
+func (n *Node) ErrNotFormed() *entity.Error {
+	if n.Identity.Member() {
+		return entity.Errorf(entity.NotExecuted, "this node has started just now and does not know the shards of its cluster yet: retry, or ask another node")
+	}
+	return entity.Errorf(entity.NotExecuted, "the cluster is not formed yet: \"writ health\" says which nodes it waits for")
+}
+
+// Alive reports whether gossip has the node alive; this one is.
+func (n *Node) Alive(name string) bool {
+	m, known := n.Gossip.Lookup(name)
+	return name == n.ID || (known && m.Alive)
+}
+
+// Configured reports whether a formed cluster has reached this node.
+func (n *Node) Configured() bool {
+	p := n.Parts()
+	if p == nil {
+		return false
+	}
+	voters, learners := p.Meta.Members()
+	return len(voters)+len(learners) > 0
+}
+
+// RaftAddress resolves a node when Raft dials it: addresses may change.
+func (n *Node) RaftAddress(node string) (string, bool) {
+	m, ok := n.Gossip.Lookup(node)
+	return m.Raft, ok && m.Raft != ""
+}
+
+// Directory returns the gossip members as package cluster needs them.
+func (n *Node) Directory() cluster.Directory { return directory{n.Gossip} }
+
+// directory is gossip as package cluster sees it.
+type directory struct{ gossip *membership.Gossip }
+
+// Members implements cluster.Directory.
+func (d directory) Members() []cluster.Member {
+	var list []cluster.Member
+	for _, m := range d.gossip.Members() {
+		list = append(list, cluster.Member{Name: m.Name, Incarnation: m.Incarnation, ClusterID: m.ClusterID, Alive: m.Alive})
+	}
+	return list
+}

@@ -1,0 +1,169 @@
+package localnode
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding/cluster"
+)
+
+// AllLed reports whether every shard has a known leader, and those led here
+// have their leadership.
+func (n *Node) AllLed() bool {
+	p := n.Parts()
+	if p == nil {
+		return false
+	}
+	for shard := range n.Table.Shards() {
+		leader, _ := n.Table.Leader(shard)
+		if leader == "" {
+			return false
+		}
+		if r := p.Host.Replica(shard); leader == n.ID && (r == nil || r.Leadership() == nil) {
+			return false
+		}
+	}
+	return true
+}
+
+// Readiness says whether the node is ready, and if not why.
+func (n *Node) Readiness() Readiness {
+	r := n.unready()
+	r.Ready = len(r.Reasons)+len(r.Shards) == 0
+	return r
+}
+
+// unready collects the reasons.
+func (n *Node) unready() Readiness {
+	r := Readiness{Node: n.ID, Reasons: map[string]string{}, Shards: map[uint32]string{}}
+	if n.Stopping() {
+		r.Reasons["node"] = "stopping"
+	}
+	if reason := n.Disk.Reason(); reason != "" {
+		r.Reasons["disk"] = reason
+	}
+	if reason := n.splitBrain(); reason != "" {
+		r.Reasons["cluster"] = reason
+	}
+	p := n.Parts()
+	if reason := n.Gossip.CutOff(n.needed(p)); reason != "" {
+		r.Reasons["gossip"] = reason
+	}
+	if p == nil {
+		part := "formation"
+		if _, _, lost := n.Identity.Loss(); lost {
+			part = "memory"
+		}
+		r.Reasons[part] = "starting"
+		if state := n.Formation.State(); state != "" {
+			r.Reasons[part] = state
+		}
+		return r
+	}
+	if ok, reason := p.Meta.Ready(); !ok {
+		r.Reasons["meta"] = reason
+	}
+	if reason := p.Agent.Refused(); reason != "" {
+		r.Reasons["registry"] = reason
+	}
+	placed := p.Meta.State().GetShards()
+	if len(placed) == 0 {
+		r.Reasons["placement"] = "no shards are placed yet"
+		if state := p.Agent.State(); state != "" {
+			r.Reasons["placement"] = state
+		}
+	}
+	for _, place := range placed {
+		if reason := n.shardReason(p, place); reason != "" {
+			r.Shards[place.GetShard()] = reason
+		}
+	}
+	return r
+}
+
+// needed are the nodes that this one must find by gossip. Its replicas do not show
+// whether it does: their leaders connect to them.
+func (n *Node) needed(p *Parts) (leaders, voters []string) {
+	if p == nil {
+		return nil, nil
+	}
+	for shard := range n.Table.Shards() {
+		leader, _ := n.Table.Leader(shard)
+		leaders = append(leaders, leader)
+	}
+	servers, _ := p.Meta.Members()
+	return append(leaders, p.Meta.Leader()), ServerNodes(servers)
+}
+
+// splitBrain names another cluster under this cluster's name, "" for none. What a
+// client writes to one of them the other does not know, its idempotency keys
+// neither. Which of the two is the stray nobody can know, but one that has fewer
+// nodes must not take the other one down.
+func (n *Node) splitBrain() string {
+	self, own := n.Gossip.Self().ClusterID, 0
+	for _, m := range n.Gossip.Members() {
+		if m.Alive && m.ClusterID == self {
+			own++
+		}
+	}
+	strangers := n.Gossip.ForeignNodes()
+	for _, id := range slices.Sorted(maps.Keys(strangers)) {
+		if names := strangers[id]; len(names) >= own && !cluster.Replaces(self, id) {
+			return fmt.Sprintf("this node belongs to cluster %s, and %s, under the same name, to cluster %s: keep one cluster, and start the nodes of the other on empty directories with --join", self, strings.Join(names, ", "), id)
+		}
+	}
+	return ""
+}
+
+// shardReason says why a shard is not served from here, "" if it is or if this
+// node has no part in it.
+func (n *Node) shardReason(p *Parts, place *nodev1.ShardPlacement) string {
+	if r := p.Host.Replica(place.GetShard()); r != nil {
+		_, reason := r.Ready()
+		voters, _ := r.Members()
+		return cmp.Or(reason, p.Spreading(place.GetShard(), len(voters)))
+	}
+	for _, r := range place.GetReplicas() {
+		switch {
+		case r.GetNode() != n.ID:
+		case r.GetIncarnation() == n.Identity.Incarnation():
+			return "the replica is not open yet"
+		default:
+			// Whoever restarts nodes one by one must wait: until then the group is
+			// one voter short, and the next loss may be one too many.
+			return "the replica was lost with this node's former disk and is not replaced yet"
+		}
+	}
+	return ""
+}
+
+// Readiness lists why a node, and each shard on it, is not ready.
+type Readiness struct {
+	Ready   bool
+	Node    string
+	Reasons map[string]string
+	Shards  map[uint32]string
+}
+
+// NeedsRestart reports whether only a new process helps: the shared log has failed, and there is
+// room for it. Nothing else ends liveness: a restart cures neither a lost quorum nor a full disk.
+func (n *Node) NeedsRestart() bool {
+	p := n.Parts()
+	return p != nil && p.Host.LogFailed() && n.Disk.Reason() == ""
+}
+
+// CheckReplaced ends a node that meets the cluster which has replaced its own. If a majority
+// came back after all, both would execute the same keys.
+func (n *Node) CheckReplaced() error {
+	for id, names := range n.Gossip.ForeignNodes() {
+		if cluster.Replaces(id, n.ClusterID()) {
+			return fmt.Errorf("data directory %s is of cluster %s, which a forced recovery has replaced by cluster %s (%s): keep the directory, which may hold what is missing there, and start this node on an empty one",
+				n.Dir, n.ClusterID(), id, strings.Join(names, ", "))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,216 @@
+package localnode
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+
+	"writ/actors"
+	"writ/persistence/replica"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding/cluster"
+)
+
+// Replicas opens and drops replicas together with their gates.
+type Replicas struct {
+	parts *Parts
+
+	wrap func(*replica.Leadership, uint32) actors.Leadership
+
+	mu          sync.Mutex
+	leaderships map[uint32]*replica.Leadership // last one handed over
+}
+
+// NewReplicas returns the replicas of p. The runtime gets each leadership through wrap.
+func NewReplicas(p *Parts, wrap func(l *replica.Leadership, shard uint32) actors.Leadership) *Replicas {
+	return &Replicas{parts: p, wrap: wrap, leaderships: map[uint32]*replica.Leadership{}}
+}
+
+// Lead hands a leadership to the gate, each one once. A leadership that comes before its
+// gate is open is handed over by Open.
+func (r *Replicas) Lead(shard uint32, leadership *replica.Leadership) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if _, open := r.leaderships[shard]; open {
+		r.hand(shard, leadership)
+	}
+}
+
+// hand is lead for a shard whose gate is open. The caller holds mu.
+func (r *Replicas) hand(shard uint32, leadership *replica.Leadership) {
+	if leadership == nil || r.leaderships[shard] == leadership {
+		return
+	}
+	r.leaderships[shard] = leadership
+	r.parts.Runtime.Lead(shard, r.wrap(leadership, shard))
+}
+
+// Open implements cluster.Replicas.
+func (r *Replicas) Open(c cluster.ReplicaConfig) error {
+	err := r.parts.Host.Open(replica.ShardConfig(c))
+	if errors.Is(err, replica.ErrDropped) {
+		return cluster.ErrOutOfDate
+	}
+	if err != nil {
+		return err
+	}
+	return r.gate(c)
+}
+
+// Reopen implements cluster.Replicas. The gate of the failed replica goes first:
+// it has the old store.
+func (r *Replicas) Reopen(c cluster.ReplicaConfig) (opened bool, err error) {
+	if !r.parts.Host.Reopenable(c.Shard) {
+		return false, nil
+	}
+	r.mu.Lock()
+	delete(r.leaderships, c.Shard)
+	r.mu.Unlock()
+	r.parts.Runtime.Drop(c.Shard)
+	if err := r.parts.Host.Reopen(replica.ShardConfig(c)); err != nil {
+		if r.parts.Host.Replica(c.Shard) == nil {
+			r.parts.node.Table.forget(c.Shard) // nobody corrects its last word
+		}
+		return false, err
+	}
+	return true, r.gate(c)
+}
+
+// gate opens the gate of a replica that has just been opened.
+func (r *Replicas) gate(c cluster.ReplicaConfig) error {
+	opened := r.parts.Host.Replica(c.Shard)
+	if opened == nil || opened.Store() == nil {
+		return nil // quarantined: it has no gate
+	}
+	if err := r.parts.Runtime.Open(c.Shard, opened.Store()); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.leaderships[c.Shard] = nil
+	r.hand(c.Shard, opened.Leadership()) // read under the lock: a newer one may come through lead
+	return nil
+}
+
+// Kept implements cluster.Replicas.
+func (r *Replicas) Kept(shard uint32, epoch uint64) uint64 { return r.parts.Host.Kept(shard, epoch) }
+
+// Drop implements cluster.Replicas.
+func (r *Replicas) Drop(shard uint32) error {
+	r.mu.Lock()
+	delete(r.leaderships, shard)
+	r.mu.Unlock()
+	r.parts.Runtime.Drop(shard)
+	err := r.parts.Host.Drop(shard)
+	if r.parts.Host.Replica(shard) == nil { // also if its file could not be deleted
+		r.parts.node.Table.forget(shard) // after the last word of the replica
+	}
+	return err
+}
+
+// Statuses implements cluster.Replicas.
+func (r *Replicas) Statuses() []*nodev1.ShardStatus { return r.parts.statuses() }
+
+// Group implements cluster.Replicas.
+func (r *Replicas) Group(shard uint32) cluster.Group {
+	if opened := r.parts.Host.Replica(shard); opened != nil {
+		return opened
+	}
+	return nil
+}
+
+// States of a replica that is sound, on a node that should lead nothing: others
+// give a replica that is not "serving" no leadership and no vote.
+const (
+	stateLowDisk  = cluster.StateLowDisk
+	stateStopping = "stopping"
+)
+
+// unfit says why this node should lead nothing, "" if it may.
+func (p *Parts) unfit() (state, reason string) {
+	if p.node.Stopping() {
+		return stateStopping, "the node is stopping"
+	}
+	if reason := p.node.Disk.Reason(); reason != "" {
+		return stateLowDisk, reason
+	}
+	return "", ""
+}
+
+// Report describes the local replicas, that of the meta group too.
+func (p *Parts) Report() *nodev1.ReportResponse {
+	return &nodev1.ReportResponse{Shards: p.statuses(), MetaLeader: p.Meta.Leader(), MetaVersion: p.Meta.State().GetVersion()}
+}
+
+// statuses describes the local replicas of shards.
+func (p *Parts) statuses() []*nodev1.ShardStatus {
+	var list []*nodev1.ShardStatus
+	state, reason := p.unfit()
+	for _, r := range p.Host.Replicas() {
+		view := ReplicaStatus(r)
+		if state != "" && view.GetReason() == "" {
+			view.State, view.Reason = state, reason
+		}
+		list = append(list, view)
+	}
+	return list
+}
+
+// ReplicaStatus describes a local replica.
+func ReplicaStatus(r *replica.Replica) *nodev1.ShardStatus {
+	st := r.Status()
+	view := &nodev1.ShardStatus{
+		Shard: r.Shard(), Leader: st.Leader, Term: st.Term, Epoch: st.Epoch, Local: true, ReplicaGeneration: st.Generation,
+		AppliedIndex: st.AppliedIndex, CommitIndex: st.CommitIndex, State: string(st.State), Reason: st.Reason,
+		Voters: ServerNodes(st.Voters), Learners: ServerNodes(st.Learners), Format: st.Format,
+	}
+	if store := r.Store(); store != nil {
+		view.HashIndex, view.Hash = store.StateHash()
+	}
+	return view
+}
+
+// ServerNodes returns the node names of Raft servers.
+func ServerNodes(servers []replica.Server) []string {
+	names := make([]string, 0, len(servers))
+	for _, s := range servers {
+		names = append(names, s.Node)
+	}
+	return names
+}
+
+// LeaveLeading has leaderships handed over at once, while the node goes on: the
+// agent gives each one, then and later, to a node that is better off.
+func (n *Node) LeaveLeading() {
+	if p := n.Parts(); p != nil {
+		p.Agent.Poke()
+	}
+}
+
+// HandOver gives every leadership to another voter, all shards at once.
+func (n *Node) HandOver(ctx context.Context) {
+	p := n.Parts()
+	if p == nil {
+		return
+	}
+	var wg sync.WaitGroup
+	for _, r := range p.Host.Replicas() {
+		if r.Leadership() == nil || len(r.Status().Voters) < 2 {
+			continue
+		}
+		wg.Go(func() {
+			if err := r.TransferLeadership(ctx, ""); err != nil {
+				n.Log.Warn("leadership not handed over", slog.Uint64("shard", uint64(r.Shard())), slog.Any("error", err))
+			}
+		})
+	}
+	if voters, _ := p.Meta.Members(); p.Meta.IsLeader() && len(voters) > 1 {
+		wg.Go(func() {
+			if err := p.Meta.TransferLeadership(ctx, ""); err != nil {
+				n.Log.Warn("leadership of the meta group not handed over", slog.Any("error", err))
+			}
+		})
+	}
+	wg.Wait()
+}

@@ -1,0 +1,106 @@
+package telemetry
+
+import (
+	"cmp"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	rpccode "google.golang.org/genproto/googleapis/rpc/code"
+	"google.golang.org/grpc/codes"
+
+	"writ/internal/api/httpapi"
+	writv1 "writ/proto/writ/v1"
+)
+
+// requests counts and times answers. Labels come from closed lists, never from a request.
+type requests struct {
+	total   *prometheus.CounterVec
+	seconds *prometheus.HistogramVec
+	// submitted is nearly every answer of a busy node: it needs no search.
+	submitted requestSeries
+}
+
+type requestSeries struct {
+	total   prometheus.Counter
+	seconds prometheus.Observer // nil for a stream
+}
+
+func newRequests() *requests {
+	r := &requests{
+		total: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "writ_requests_total", Help: "Requests that this node has answered. Each command of a client's stream counts as a Submit.",
+		}, []string{"protocol", "method", "code"}),
+		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "writ_request_seconds", Help: "From a request to its answer; over HTTP to the first byte of it. Streams of gRPC are left out, their commands are not.",
+			Buckets: prometheus.ExponentialBuckets(0.00025, 2, 18),
+		}, []string{"protocol", "method"}),
+	}
+	r.submitted = r.grpcSeries(writv1.EntityService_Submit_FullMethodName, codes.OK, true)
+	return r
+}
+
+func (r *requests) grpcSeries(method string, code codes.Code, timed bool) requestSeries {
+	method = strings.TrimPrefix(method, "/")
+	s := requestSeries{total: r.total.WithLabelValues("grpc", method, rpccode.Code(code).String())}
+	if timed {
+		s.seconds = r.seconds.WithLabelValues("grpc", method)
+	}
+	return s
+}
+
+// grpc is a gateway.Observer.
+func (r *requests) grpc(method string, code codes.Code, took time.Duration) {
+	s := r.submitted
+	if code != codes.OK || method != writv1.EntityService_Submit_FullMethodName {
+		s = r.grpcSeries(method, code, took >= 0)
+	}
+	s.total.Inc()
+	if s.seconds != nil {
+		s.seconds.Observe(took.Seconds())
+	}
+}
+
+// http has the answers of a server measured.
+func (r *requests) http(server *http.Server) {
+	next := server.Handler
+	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		answer := &meteredAnswer{ResponseWriter: w, requests: r, request: req, began: time.Now()}
+		next.ServeHTTP(answer, req)
+		answer.count(http.StatusOK)
+	})
+}
+
+// meteredAnswer counts an answer when it begins: a stream of changes may last for days.
+type meteredAnswer struct {
+	http.ResponseWriter
+	requests *requests
+	request  *http.Request
+	began    time.Time
+	counted  bool
+}
+
+func (a *meteredAnswer) count(status int) {
+	if a.counted {
+		return
+	}
+	a.counted = true
+	method := cmp.Or(httpapi.CallName(a.request), a.request.Pattern, "other")
+	a.requests.total.WithLabelValues("http", method, strconv.Itoa(status)).Inc()
+	a.requests.seconds.WithLabelValues("http", method).Observe(time.Since(a.began).Seconds())
+}
+
+func (a *meteredAnswer) WriteHeader(status int) {
+	a.count(status)
+	a.ResponseWriter.WriteHeader(status)
+}
+
+func (a *meteredAnswer) Write(p []byte) (int, error) {
+	a.count(http.StatusOK)
+	return a.ResponseWriter.Write(p)
+}
+
+// Unwrap is for http.ResponseController.
+func (a *meteredAnswer) Unwrap() http.ResponseWriter { return a.ResponseWriter }

@@ -1,0 +1,108 @@
+package telemetry
+
+import (
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"writ/connectors"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// sinkMetrics counts attempts, and tells at each scrape how the sinks stand.
+type sinkMetrics struct {
+	node                        Sources
+	calls                       *prometheus.CounterVec
+	replays, duplicates         prometheus.Counter
+	open, ready, paused, parked *prometheus.Desc
+}
+
+func newSinkMetrics() *sinkMetrics {
+	desc := func(name, help string, labels ...string) *prometheus.Desc {
+		return prometheus.NewDesc(name, help, append([]string{"sink"}, labels...), nil)
+	}
+	return &sinkMetrics{
+		calls: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "writ_sink_calls_total", Help: "Attempts to send an event outside, by outcome: taken, replayed, refused, trouble or unknown.",
+		}, []string{"sink", "outcome"}),
+		replays: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "writ_external_call_idempotent_replay_total", Help: "Calls of sinks that the receiver recognised as repetitions.",
+		}),
+		duplicates: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "writ_external_call_duplicate_total",
+			Help: "Calls of sinks that were repeated after a recorded attempt of unknown outcome, and that the receiver took without calling them repetitions. Each may be a duplicate.",
+		}),
+		open:   desc("writ_sink_open_calls", "Calls that this node has under way."),
+		ready:  desc("writ_sink_ready", "1 if this node has the sink's connector and secrets."),
+		paused: desc("writ_sink_paused", "1 if an operator has paused the sink."),
+		parked: desc("writ_sink_parked_lanes", "Parked lanes to a sink from shards led here, by cause: unknown or refused.", "cause"),
+	}
+}
+
+func (m *sinkMetrics) count(sink string, outcome connectors.Outcome, repeated bool) {
+	m.calls.WithLabelValues(sink, outcome.String()).Inc()
+	if outcome == connectors.Replayed {
+		m.replays.Inc()
+	} else if outcome == connectors.Taken && repeated {
+		m.duplicates.Inc()
+	}
+}
+
+// Describe implements prometheus.Collector.
+func (m *sinkMetrics) Describe(out chan<- *prometheus.Desc) {
+	m.calls.Describe(out)
+	for _, d := range []*prometheus.Desc{m.open, m.ready, m.paused, m.parked} {
+		out <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (m *sinkMetrics) Collect(out chan<- prometheus.Metric) {
+	sinks := m.node.Sinks.Statuses()
+	if len(sinks) == 0 {
+		return
+	}
+	gauge := func(desc *prometheus.Desc, value float64, labels ...string) {
+		out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, labels...)
+	}
+	unknown, refused := m.parkedLanes()
+	for _, s := range sinks {
+		name := s.GetName()
+		gauge(m.open, float64(s.Calls), name)
+		gauge(m.ready, boolToFloat(len(s.GetProblems()) == 0), name)
+		gauge(m.paused, boolToFloat(s.GetDefinition().GetPaused()), name)
+		gauge(m.parked, unknown[name], name, "unknown")
+		gauge(m.parked, refused[name], name, "refused")
+		for outcome := connectors.Unknown; outcome <= connectors.Trouble; outcome++ {
+			m.calls.WithLabelValues(name, outcome.String()) // at 0, so that a first one is an increase
+		}
+	}
+	m.calls.Collect(out)
+}
+
+// parkedCounted bounds the lanes of a shard that a scrape looks at.
+const parkedCounted = 10_000
+
+// parkedLanes counts by the destination's kind.
+func (m *sinkMetrics) parkedLanes() (unknown, refused map[string]float64) {
+	unknown, refused = map[string]float64{}, map[string]float64{}
+	for _, r := range m.node.Replicas() {
+		store := r.Store()
+		if r.Leadership() == nil || store == nil {
+			continue
+		}
+		lanes, _ := store.LanesOf(persistence.StandingLanes, persistence.LaneName{}, parkedCounted) // a store tells of its own trouble
+		for _, l := range lanes {
+			switch {
+			case l.Lane.GetStatus() != recordv1.Lane_PARKED:
+			case strings.HasPrefix(l.Lane.GetReason(), nodev1.Refusal_UNKNOWN_EFFECT.String()):
+				unknown[l.Destination.Kind]++
+			default:
+				refused[l.Destination.Kind]++
+			}
+		}
+	}
+	return unknown, refused
+}
