@@ -1360,8 +1360,10 @@ type ReportResponse struct {
 	Shards []*ShardStatus         `protobuf:"bytes,1,rep,name=shards,proto3" json:"shards,omitempty"`
 	// Whom the replica of the meta group follows, empty for nobody, and the version of
 	// the MetaState that it has applied.
-	MetaLeader    string `protobuf:"bytes,2,opt,name=meta_leader,json=metaLeader,proto3" json:"meta_leader,omitempty"`
-	MetaVersion   uint64 `protobuf:"varint,3,opt,name=meta_version,json=metaVersion,proto3" json:"meta_version,omitempty"`
+	MetaLeader  string `protobuf:"bytes,2,opt,name=meta_leader,json=metaLeader,proto3" json:"meta_leader,omitempty"`
+	MetaVersion uint64 `protobuf:"varint,3,opt,name=meta_version,json=metaVersion,proto3" json:"meta_version,omitempty"`
+	// The node's links that are not direct.
+	BrokenLinks   []*Link `protobuf:"bytes,10,rep,name=broken_links,json=brokenLinks,proto3" json:"broken_links,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1415,6 +1417,13 @@ func (x *ReportResponse) GetMetaVersion() uint64 {
 		return x.MetaVersion
 	}
 	return 0
+}
+
+func (x *ReportResponse) GetBrokenLinks() []*Link {
+	if x != nil {
+		return x.BrokenLinks
+	}
+	return nil
 }
 
 // MetaState is the content of the meta group.
@@ -5622,7 +5631,7 @@ var File_writ_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x17google/rpc/status.proto\x1a\x1awrit/node/v1/catalog.proto\x1a\x1ewrit/node/v1/definitions.proto\x1a\x1awrit/node/v1/restore.proto\x1a\x1bwrit/node/v1/security.proto\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\xee\x02\n" +
+	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x17google/rpc/status.proto\x1a\x1awrit/node/v1/catalog.proto\x1a\x1ewrit/node/v1/definitions.proto\x1a\x17writ/node/v1/mesh.proto\x1a\x1awrit/node/v1/restore.proto\x1a\x1bwrit/node/v1/security.proto\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\xee\x02\n" +
 	"\x0eForwardRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -5723,12 +5732,14 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x04hash\x18\v \x01(\fR\x04hash\".\n" +
 	"\rReportRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\x87\x01\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\xbe\x01\n" +
 	"\x0eReportResponse\x121\n" +
 	"\x06shards\x18\x01 \x03(\v2\x19.writ.node.v1.ShardStatusR\x06shards\x12\x1f\n" +
 	"\vmeta_leader\x18\x02 \x01(\tR\n" +
 	"metaLeader\x12!\n" +
-	"\fmeta_version\x18\x03 \x01(\x04R\vmetaVersion\"\x8a\b\n" +
+	"\fmeta_version\x18\x03 \x01(\x04R\vmetaVersion\x125\n" +
+	"\fbroken_links\x18\n" +
+	" \x03(\v2\x12.writ.node.v1.LinkR\vbrokenLinks\"\x8a\b\n" +
 	"\tMetaState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -6250,29 +6261,30 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*v1.OutcomeResponse)(nil),        // 90: writ.v1.OutcomeResponse
 	(*v11.Row)(nil),                   // 91: writ.record.v1.Row
 	(*status.Status)(nil),             // 92: google.rpc.Status
-	(*Restore)(nil),                   // 93: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 94: writ.node.v1.AuditLog
-	(*v11.Ref)(nil),                   // 95: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 96: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 97: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 98: writ.record.v1.Timer
-	(*v1.Guarantee)(nil),              // 99: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 100: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 101: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 102: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 103: writ.node.v1.Definition
-	(*SearchRequest)(nil),             // 104: writ.node.v1.SearchRequest
-	(*ResumeRequest)(nil),             // 105: writ.node.v1.ResumeRequest
-	(*ListDefinitionsRequest)(nil),    // 106: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 107: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 108: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 109: writ.node.v1.CountCallsRequest
-	(*SearchResponse)(nil),            // 110: writ.node.v1.SearchResponse
-	(*ResumeResponse)(nil),            // 111: writ.node.v1.ResumeResponse
-	(*ListDefinitionsResponse)(nil),   // 112: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 113: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 114: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 115: writ.node.v1.CountCallsResponse
+	(*Link)(nil),                      // 93: writ.node.v1.Link
+	(*Restore)(nil),                   // 94: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 95: writ.node.v1.AuditLog
+	(*v11.Ref)(nil),                   // 96: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 97: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 98: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 99: writ.record.v1.Timer
+	(*v1.Guarantee)(nil),              // 100: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 101: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 102: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 103: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 104: writ.node.v1.Definition
+	(*SearchRequest)(nil),             // 105: writ.node.v1.SearchRequest
+	(*ResumeRequest)(nil),             // 106: writ.node.v1.ResumeRequest
+	(*ListDefinitionsRequest)(nil),    // 107: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 108: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 109: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 110: writ.node.v1.CountCallsRequest
+	(*SearchResponse)(nil),            // 111: writ.node.v1.SearchResponse
+	(*ResumeResponse)(nil),            // 112: writ.node.v1.ResumeResponse
+	(*ListDefinitionsResponse)(nil),   // 113: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 114: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 115: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 116: writ.node.v1.CountCallsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
 	85,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
@@ -6290,140 +6302,141 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	92,  // 12: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
 	0,   // 13: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
 	30,  // 14: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	78,  // 15: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
-	24,  // 16: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
-	26,  // 17: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
-	22,  // 18: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
-	21,  // 19: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	93,  // 20: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	79,  // 21: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	80,  // 22: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
-	20,  // 23: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	94,  // 24: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
-	1,   // 25: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
-	25,  // 26: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	81,  // 27: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
-	19,  // 28: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
-	19,  // 29: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	30,  // 30: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	31,  // 31: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	35,  // 32: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	34,  // 33: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	82,  // 34: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	83,  // 35: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	95,  // 36: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	95,  // 37: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	41,  // 38: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	95,  // 39: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	95,  // 40: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	96,  // 41: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	66,  // 42: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	42,  // 43: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	91,  // 44: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	66,  // 45: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	2,   // 46: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	42,  // 47: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	41,  // 48: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	91,  // 49: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	97,  // 50: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	95,  // 51: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	98,  // 52: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	52,  // 53: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	1,   // 54: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	84,  // 55: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	26,  // 56: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	22,  // 57: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	22,  // 58: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	95,  // 59: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	95,  // 60: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	66,  // 61: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	37,  // 62: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	20,  // 63: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	99,  // 64: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	95,  // 65: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	95,  // 66: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	100, // 67: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	101, // 68: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	77,  // 69: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	37,  // 70: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	102, // 71: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	95,  // 72: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	96,  // 73: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	91,  // 74: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	23,  // 75: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	103, // 76: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	103, // 77: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	3,   // 78: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	7,   // 79: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	11,  // 80: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	13,  // 81: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	15,  // 82: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	17,  // 83: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	67,  // 84: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	69,  // 85: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	71,  // 86: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	104, // 87: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	28,  // 88: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	32,  // 89: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	36,  // 90: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	38,  // 91: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	40,  // 92: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	56,  // 93: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	58,  // 94: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	60,  // 95: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	105, // 96: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	62,  // 97: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	73,  // 98: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	43,  // 99: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	45,  // 100: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	64,  // 101: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	49,  // 102: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	51,  // 103: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	54,  // 104: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	47,  // 105: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	75,  // 106: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	106, // 107: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	107, // 108: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	108, // 109: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	109, // 110: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	4,   // 111: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	8,   // 112: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	12,  // 113: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	14,  // 114: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	16,  // 115: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	18,  // 116: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	68,  // 117: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	70,  // 118: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	72,  // 119: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	110, // 120: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	29,  // 121: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	33,  // 122: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	37,  // 123: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	39,  // 124: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	42,  // 125: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	57,  // 126: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	59,  // 127: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	61,  // 128: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	111, // 129: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	63,  // 130: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	74,  // 131: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	44,  // 132: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	46,  // 133: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	65,  // 134: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	50,  // 135: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	53,  // 136: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	55,  // 137: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	48,  // 138: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	76,  // 139: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	112, // 140: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	113, // 141: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	114, // 142: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	115, // 143: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	111, // [111:144] is the sub-list for method output_type
-	78,  // [78:111] is the sub-list for method input_type
-	78,  // [78:78] is the sub-list for extension type_name
-	78,  // [78:78] is the sub-list for extension extendee
-	0,   // [0:78] is the sub-list for field type_name
+	93,  // 15: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	78,  // 16: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	24,  // 17: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
+	26,  // 18: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
+	22,  // 19: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
+	21,  // 20: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
+	94,  // 21: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	79,  // 22: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	80,  // 23: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	20,  // 24: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
+	95,  // 25: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	1,   // 26: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
+	25,  // 27: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
+	81,  // 28: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	19,  // 29: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
+	19,  // 30: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
+	30,  // 31: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	31,  // 32: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	35,  // 33: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	34,  // 34: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	82,  // 35: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	83,  // 36: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	96,  // 37: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	96,  // 38: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	41,  // 39: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	96,  // 40: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	96,  // 41: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	97,  // 42: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	66,  // 43: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	42,  // 44: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	91,  // 45: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	66,  // 46: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	2,   // 47: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	42,  // 48: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	41,  // 49: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	91,  // 50: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	98,  // 51: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	96,  // 52: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	99,  // 53: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	52,  // 54: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	1,   // 55: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	84,  // 56: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	26,  // 57: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	22,  // 58: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	22,  // 59: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	96,  // 60: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	96,  // 61: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	66,  // 62: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	37,  // 63: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	20,  // 64: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	100, // 65: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	96,  // 66: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	96,  // 67: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	101, // 68: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	102, // 69: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	77,  // 70: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	37,  // 71: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	103, // 72: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	96,  // 73: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	97,  // 74: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	91,  // 75: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	23,  // 76: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	104, // 77: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	104, // 78: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	3,   // 79: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	7,   // 80: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	11,  // 81: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	13,  // 82: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	15,  // 83: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	17,  // 84: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	67,  // 85: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	69,  // 86: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	71,  // 87: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	105, // 88: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	28,  // 89: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	32,  // 90: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	36,  // 91: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	38,  // 92: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	40,  // 93: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	56,  // 94: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	58,  // 95: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	60,  // 96: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	106, // 97: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	62,  // 98: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	73,  // 99: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	43,  // 100: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	45,  // 101: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	64,  // 102: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	49,  // 103: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	51,  // 104: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	54,  // 105: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	47,  // 106: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	75,  // 107: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	107, // 108: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	108, // 109: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	109, // 110: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	110, // 111: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	4,   // 112: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	8,   // 113: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	12,  // 114: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	14,  // 115: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	16,  // 116: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	18,  // 117: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	68,  // 118: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	70,  // 119: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	72,  // 120: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	111, // 121: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	29,  // 122: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	33,  // 123: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	37,  // 124: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	39,  // 125: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	42,  // 126: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	57,  // 127: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	59,  // 128: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	61,  // 129: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	112, // 130: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	63,  // 131: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	74,  // 132: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	44,  // 133: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	46,  // 134: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	65,  // 135: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	50,  // 136: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	53,  // 137: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	55,  // 138: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	48,  // 139: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	76,  // 140: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	113, // 141: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	114, // 142: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	115, // 143: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	116, // 144: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	112, // [112:145] is the sub-list for method output_type
+	79,  // [79:112] is the sub-list for method input_type
+	79,  // [79:79] is the sub-list for extension type_name
+	79,  // [79:79] is the sub-list for extension extendee
+	0,   // [0:79] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
@@ -6433,6 +6446,7 @@ func file_writ_node_v1_node_proto_init() {
 	}
 	file_writ_node_v1_catalog_proto_init()
 	file_writ_node_v1_definitions_proto_init()
+	file_writ_node_v1_mesh_proto_init()
 	file_writ_node_v1_restore_proto_init()
 	file_writ_node_v1_security_proto_init()
 	file_writ_node_v1_node_proto_msgTypes[0].OneofWrappers = []any{
