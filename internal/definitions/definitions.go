@@ -32,6 +32,25 @@ type Class interface {
 	Consequences(name, old, next string) []string
 }
 
+// Monitor is a [Class] that knows how its definitions are doing at run time.
+type Monitor interface {
+	// Health adds problems and warnings to info. It does not contact the outside system.
+	Health(ctx context.Context, info *nodev1.DefinitionInfo)
+}
+
+// Legacy reports whether a definition keeps the defaults from before [format.SafeDefaults].
+// For a name that is not defined, it answers for a definition that would be created now.
+func Legacy(s *nodev1.MetaState, class nodev1.Definition_Class, name string) bool {
+	return createdFormat(s, (*stored(s, class))[name]) < format.SafeDefaults
+}
+
+func createdFormat(s *nodev1.MetaState, existing *nodev1.Definition) uint32 {
+	if existing != nil || s.GetActiveFormat() < format.SafeDefaults {
+		return existing.GetCreatedFormat()
+	}
+	return s.GetActiveFormat()
+}
+
 // Every change of the meta group writes its whole state, definitions included.
 const (
 	countMax = 100
@@ -132,7 +151,7 @@ func Change(s *nodev1.MetaState, class Class, req *nodev1.ChangeDefinitionsReque
 			change.Consequences = class.Consequences(name, old.GetJson(), text)
 			res.Done = res.GetDone() && (req.GetConfirmed() || len(change.GetConsequences()) == 0)
 		}
-		next[name] = &nodev1.Definition{Json: text, Paused: paused, Revision: s.GetVersion() + 1}
+		next[name] = &nodev1.Definition{Json: text, Paused: paused, Revision: s.GetVersion() + 1, CreatedFormat: createdFormat(s, old)}
 		if text == "" {
 			delete(next, name)
 		}
@@ -209,15 +228,26 @@ func List(ctx context.Context, s *nodev1.MetaState, class Class, secrets func(st
 				info.Problems = append(info.Problems, err.Error())
 			}
 		}
-		if req.GetCheck() && len(info.GetProblems()) == 0 {
-			checks.Go(func() {
-				if err := class.Check(ctx, name); err != nil {
-					info.Problems = []string{strings.ToValidUTF8(err.Error(), "?")}
-				}
-			})
+		if len(info.GetProblems()) == 0 {
+			checks.Go(func() { examine(ctx, class, info, req.GetCheck()) })
 		}
 		list = append(list, info)
 	}
 	checks.Wait()
 	return list, nil
+}
+
+// examine adds what is known of a valid definition at run time, and what a check finds.
+func examine(ctx context.Context, class Class, info *nodev1.DefinitionInfo, check bool) {
+	if monitor, ok := class.(Monitor); ok {
+		monitor.Health(ctx, info)
+	}
+	if !check {
+		return
+	}
+	if err := class.Check(ctx, info.GetName()); err != nil {
+		if problem := strings.ToValidUTF8(err.Error(), "?"); !slices.Contains(info.GetProblems(), problem) {
+			info.Problems = append(info.Problems, problem)
+		}
+	}
 }

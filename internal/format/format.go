@@ -32,6 +32,11 @@ const (
 	Backups uint32 = 3
 	// Orders is the first format in which the cluster keeps who ordered what.
 	Orders uint32 = 3
+	// SafeDefaults is the first format in which a definition records the format it was created in.
+	SafeDefaults uint32 = 4
+	// SourceProblems is the first format in which a source keeps its problems, with their
+	// records, and its idempotency keys in tables.
+	SourceProblems uint32 = 4
 	// Blocks is the first format whose shard files may hold checksummed blocks and key runs.
 	Blocks uint32 = 4
 

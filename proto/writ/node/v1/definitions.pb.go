@@ -81,7 +81,10 @@ type Definition struct {
 	Json   string `protobuf:"bytes,1,opt,name=json,proto3" json:"json,omitempty"`
 	Paused bool   `protobuf:"varint,2,opt,name=paused,proto3" json:"paused,omitempty"`
 	// The version of the meta state that last changed the definition.
-	Revision      uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	// The cluster's active format when the definition was created, 0 if that was below 4. A
+	// definition keeps the defaults of that format, also when it is edited.
+	CreatedFormat uint32 `protobuf:"varint,4,opt,name=created_format,json=createdFormat,proto3" json:"created_format,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -137,6 +140,13 @@ func (x *Definition) GetRevision() uint64 {
 	return 0
 }
 
+func (x *Definition) GetCreatedFormat() uint32 {
+	if x != nil {
+		return x.CreatedFormat
+	}
+	return 0
+}
+
 // DefinitionInfo is a definition as one node understands it.
 type DefinitionInfo struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -150,7 +160,9 @@ type DefinitionInfo struct {
 	// Names of the secrets that it needs.
 	Secrets []string `protobuf:"bytes,6,rep,name=secrets,proto3" json:"secrets,omitempty"`
 	// Why it does not work.
-	Problems      []string `protobuf:"bytes,7,rep,name=problems,proto3" json:"problems,omitempty"`
+	Problems []string `protobuf:"bytes,7,rep,name=problems,proto3" json:"problems,omitempty"`
+	// What needs attention although it works, such as an unsafe default of an earlier release.
+	Warnings      []string `protobuf:"bytes,8,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -230,6 +242,13 @@ func (x *DefinitionInfo) GetSecrets() []string {
 func (x *DefinitionInfo) GetProblems() []string {
 	if x != nil {
 		return x.Problems
+	}
+	return nil
+}
+
+func (x *DefinitionInfo) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -761,17 +780,18 @@ var File_writ_node_v1_definitions_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_definitions_proto_rawDesc = "" +
 	"\n" +
-	"\x1ewrit/node/v1/definitions.proto\x12\fwrit.node.v1\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\"\x8a\x01\n" +
+	"\x1ewrit/node/v1/definitions.proto\x12\fwrit.node.v1\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\"\xb1\x01\n" +
 	"\n" +
 	"Definition\x12\x12\n" +
 	"\x04json\x18\x01 \x01(\tR\x04json\x12\x16\n" +
 	"\x06paused\x18\x02 \x01(\bR\x06paused\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x04R\brevision\"4\n" +
+	"\brevision\x18\x03 \x01(\x04R\brevision\x12%\n" +
+	"\x0ecreated_format\x18\x04 \x01(\rR\rcreatedFormat\"4\n" +
 	"\x05Class\x12\x15\n" +
 	"\x11CLASS_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04SINK\x10\x01\x12\n" +
 	"\n" +
-	"\x06SOURCE\x10\x02\"\xda\x01\n" +
+	"\x06SOURCE\x10\x02\"\xf6\x01\n" +
 	"\x0eDefinitionInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\n" +
@@ -781,7 +801,8 @@ const file_writ_node_v1_definitions_proto_rawDesc = "" +
 	"\x06target\x18\x04 \x01(\tR\x06target\x12\x18\n" +
 	"\apromise\x18\x05 \x01(\tR\apromise\x12\x18\n" +
 	"\asecrets\x18\x06 \x03(\tR\asecrets\x12\x1a\n" +
-	"\bproblems\x18\a \x03(\tR\bproblems\"\x8c\x01\n" +
+	"\bproblems\x18\a \x03(\tR\bproblems\x12\x1a\n" +
+	"\bwarnings\x18\b \x03(\tR\bwarnings\"\x8c\x01\n" +
 	"\x16ListDefinitionsRequest\x124\n" +
 	"\x05class\x18\x01 \x01(\x0e2\x1e.writ.node.v1.Definition.ClassR\x05class\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +
