@@ -22,7 +22,7 @@ var (
 	fence   = regexp.MustCompile("^( *)(```+|~~~+) *(.*?) *$")
 	machine = regexp.MustCompile(`^host[1-9]$`)
 	// A block in one of these languages shows something: nobody types it into a shell.
-	shown     = regexp.MustCompile(`^(text|json|yaml|go|js|sql)$`)
+	shown     = regexp.MustCompile(`^(text|json|yaml|go|js|sql|mermaid)$`)
 	interrupt = regexp.MustCompile(`\b(?:End|Press|Stop)\b[^.]*\bCtrl-C\b`)
 	// A node that is started in the foreground: no "&" follows, but that of "2>&1".
 	server = regexp.MustCompile(`^(?:\S*/)?(?:writ|go run \S+) +(?:serve|dev)\b(?:[^&]|>&)*$`)
@@ -76,7 +76,7 @@ func (b *Block) place(info string) (typed bool, err error) {
 		b.Machine = words[1]
 		return true, nil
 	}
-	return false, fmt.Errorf("line %d: the block's info string is %q: \"sh\" and \"sh host2\" are run; text, json, yaml, go, js and sql are shown",
+	return false, fmt.Errorf("line %d: the block's info string is %q: \"sh\" and \"sh host2\" are run; text, json, yaml, go, js, sql and mermaid are shown",
 		b.Line-1, info)
 }
 

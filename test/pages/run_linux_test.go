@@ -90,6 +90,9 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 		r.block(t, pages.Block{Text: "make demo\n"}) // README names it in a table
 	case slices.ContainsFunc(blocks, func(b pages.Block) bool { return b.Machine != "" }):
 		r.hosts(t, blocks)
+		if r.page == "docs/restore.md" {
+			r.block(t, pages.Block{Text: beforeRestore})
+		}
 	case r.page == tutorial: // it begins with nothing
 		r.clone(t, place{alone: true})
 	default:
@@ -101,6 +104,14 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 
 // deposit is what README has its reader send first.
 const deposit = `writ submit --kind account --id alice --key order-1 --command writ.account.v1.Deposit --json '{"amount_minor": 500, "currency": "EUR"}'
+`
+
+// beforeRestore leaves what the restore procedure starts from: a backup of a cluster that has stopped.
+const beforeRestore = `writ serve --id n1 --dir /data/n1 --cluster shop --initial-nodes n1 2>>/data/n1.log &
+writ health --wait 60s
+` + deposit + `writ backup key /data/backup.key
+writ backup create --to /data/backups --key-file /data/backup.key
+kill -TERM $!; wait $!
 `
 
 // clone makes a machine with a fresh copy of the tree, where the reader is.
