@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -76,7 +77,7 @@ const (
 
 func newActivation(rt *Runtime, s *shard, leadership Leadership, e *entry) *activation {
 	return &activation{
-		rt: rt, shard: s, leadership: leadership, entry: e, ref: e.ref, name: toRef(e.ref),
+		rt: rt, shard: s, leadership: leadership, entry: e, ref: e.ref, name: protoref.Of(e.ref),
 		def:      rt.cfg.Registry.Kind(e.ref.Kind),
 		announce: e.starting,
 	}

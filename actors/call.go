@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
@@ -219,7 +220,7 @@ func (r *Runtime) checkRef(tenant string, e *writv1.EntityRef) (entity.Ref, *ent
 	}
 	def := r.cfg.Registry.Kind(ref.Kind)
 	if def == nil {
-		return ref, nil, entity.Errorf(entity.Invalid, "the kind %q is not defined", cut(ref.Kind, 64))
+		return ref, nil, entity.Errorf(entity.Invalid, "the kind %q is not defined", truncate.UTF8(ref.Kind, 64))
 	}
 	return ref, def, nil
 }

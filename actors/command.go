@@ -20,6 +20,7 @@ import (
 	"writ/internal/format"
 	"writ/internal/mutant"
 	"writ/internal/trace"
+	"writ/internal/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -55,7 +56,7 @@ func (r *Runtime) openSubmit(c *call, req *nodev1.ForwardRequest, body *writv1.S
 	name := typeName(body.GetCommand())
 	h := def.Command(name)
 	if h == nil {
-		return entity.Errorf(entity.Invalid, "kind %q has no command %q", def.Name(), cut(name, 256))
+		return entity.Errorf(entity.Invalid, "kind %q has no command %q", def.Name(), truncate.UTF8(name, 256))
 	}
 	s := &submit{
 		id: keyID{name, requestKey(body)}, handler: h, size: len(body.GetCommand().GetValue()),

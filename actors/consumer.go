@@ -9,7 +9,9 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/fault"
+	"writ/internal/protoref"
 	"writ/internal/trace"
+	"writ/internal/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -29,9 +31,9 @@ func (r *Runtime) openDelivery(c *call, req *nodev1.DeliverRequest) error {
 	if len(rows) == 0 {
 		return entity.Errorf(entity.Invalid, "the delivery has no rows")
 	}
-	source, destination := fromRef(rows[0].GetSource()), fromRef(rows[0].GetDestination())
+	source, destination := protoref.Entity(rows[0].GetSource()), protoref.Entity(rows[0].GetDestination())
 	for i, row := range rows {
-		if fromRef(row.GetSource()) != source || fromRef(row.GetDestination()) != destination {
+		if protoref.Entity(row.GetSource()) != source || protoref.Entity(row.GetDestination()) != destination {
 			return entity.Errorf(entity.Invalid, "the delivery has rows of more than one lane")
 		}
 		if row.GetLaneSequence() != rows[0].GetLaneSequence()+uint64(i) || row.GetLaneSequence() == 0 {
@@ -216,7 +218,7 @@ func (a *activation) apply(s *source, row *recordv1.Row, span trace.Span) (*node
 		from := derived(row)
 		from.trace = traceAfter(span, from.trace)
 		var err error
-		if d, err = a.run(h, entity.NewContext(a.ref, fromRef(row.GetSource()), a.rt.cfg.Clock().UTC()), event, hand); err == nil {
+		if d, err = a.run(h, entity.NewContext(a.ref, protoref.Entity(row.GetSource()), a.rt.cfg.Clock().UTC()), event, hand); err == nil {
 			commit, err = a.compose(d, from)
 		}
 		if mustWait(err) {
@@ -238,7 +240,7 @@ func (a *activation) apply(s *source, row *recordv1.Row, span trace.Span) (*node
 		if a.sources == nil {
 			a.sources = map[entity.Ref]*source{}
 		}
-		a.sources[fromRef(row.GetSource())] = s
+		a.sources[protoref.Entity(row.GetSource())] = s
 	}
 	if err := fault.Point(fault.ConsumerBeforeCommit); err != nil {
 		return nil, entity.Errorf(entity.NotExecuted, "%v", err)
@@ -285,7 +287,7 @@ func (a *activation) openEvent(row *recordv1.Row, hand string) (*entity.Handler,
 	}
 	if path, found := entity.UnknownField(event); found {
 		// Written by a newer node. To drop it would lose what was meant.
-		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s", name, a.rt.cfg.Node, cut(path, 256))
+		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s", name, a.rt.cfg.Node, truncate.UTF8(path, 256))
 	}
 	if a.rt.cfg.Hands.Count(hand) { // the source counts it before it sends the row again
 		return nil, nil, refusal(nodev1.Refusal_CRASHED, "%s", a.crashReason())
@@ -305,7 +307,7 @@ func (a *activation) rowRefusal(err error) *nodev1.Refusal {
 	case entity.ReasonOf(err) == entity.TooLarge:
 		kind = nodev1.Refusal_TOO_LARGE
 	}
-	return &nodev1.Refusal{Kind: kind, Reason: cut(err.Error(), a.rt.cfg.Limits.Text)}
+	return &nodev1.Refusal{Kind: kind, Reason: truncate.UTF8(err.Error(), a.rt.cfg.Limits.Text)}
 }
 
 func refusal(kind nodev1.Refusal_Kind, format string, args ...any) *nodev1.Refusal {
@@ -315,7 +317,7 @@ func refusal(kind nodev1.Refusal_Kind, format string, args ...any) *nodev1.Refus
 // committedMarks takes in how far lanes are applied now.
 func (a *activation) committedMarks(commit *recordv1.Commit) {
 	for _, mark := range commit.GetApplied() {
-		ref := fromRef(mark.GetSource())
+		ref := protoref.Entity(mark.GetSource())
 		s := a.sources[ref]
 		s.applied = mark.GetLaneSequence()
 		if mark.GetSkipped() { // as Apply does

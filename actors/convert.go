@@ -5,17 +5,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/actors/entity"
 	recordv1 "writ/proto/writ/record/v1"
 )
-
-func toRef(r entity.Ref) *recordv1.Ref {
-	return &recordv1.Ref{Tenant: r.Tenant, Kind: r.Kind, Id: r.ID}
-}
-
-func fromRef(r *recordv1.Ref) entity.Ref {
-	return entity.Ref{Tenant: r.GetTenant(), Kind: r.GetKind(), ID: r.GetId()}
-}
 
 const typeURL = "type.googleapis.com/"
 

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"testing"
 	"unicode/utf8"
+
+	"writ/internal/truncate"
 )
 
 // A mailbox that blocks holds up no other, however many there are.
@@ -59,11 +61,11 @@ func TestCut(t *testing.T) {
 		{"üü", 1, ""},
 		{"a\xffb", 9, "a?b"},
 	} {
-		if got := cut(tt.text, tt.n); got != tt.want {
-			t.Errorf("cut(%q, %d) = %q, want %q", tt.text, tt.n, got, tt.want)
+		if got := truncate.UTF8(tt.text, tt.n); got != tt.want {
+			t.Errorf("truncate.UTF8(%q, %d) = %q, want %q", tt.text, tt.n, got, tt.want)
 		}
 	}
-	if s := cut(strings.Repeat("\xf0", 100), 10); !utf8.ValidString(s) || len(s) > 10 {
+	if s := truncate.UTF8(strings.Repeat("\xf0", 100), 10); !utf8.ValidString(s) || len(s) > 10 {
 		t.Errorf("%q", s)
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/protoref"
+	"writ/internal/truncate"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -166,7 +168,7 @@ func (a *activation) sortOut(err error) error {
 	case !utf8.ValidString(out.Message):
 		return a.handlerFailed("it rejected with a text that is not UTF-8")
 	}
-	out.Reason, out.Message = cut(out.Reason, 64), cut(out.Message, a.rt.cfg.Limits.Text)
+	out.Reason, out.Message = truncate.UTF8(out.Reason, 64), truncate.UTF8(out.Message, a.rt.cfg.Limits.Text)
 	return &out
 }
 
@@ -246,11 +248,11 @@ func (a *activation) row(e entity.Emission, from origin) (*recordv1.Row, error) 
 		return nil, a.handlerFailed("it emitted no message")
 	}
 	if !validName(e.To.Kind, maxKind) {
-		return nil, a.handlerFailed("it emitted %s to the kind %q: a kind's name is a text of 1 to %d bytes", eventName(e), cut(e.To.Kind, maxKind), maxKind)
+		return nil, a.handlerFailed("it emitted %s to the kind %q: a kind's name is a text of 1 to %d bytes", eventName(e), truncate.UTF8(e.To.Kind, maxKind), maxKind)
 	}
 	if most := a.rt.cfg.Limits.Name; !validName(e.To.ID, most) {
 		return nil, a.handlerFailed("it emitted %s to an id of kind %q that begins with %q and has %d bytes: an id is a text of 1 to %d bytes, and a handler rejects what leads to another one",
-			eventName(e), e.To.Kind, cut(e.To.ID, 32), len(e.To.ID), most)
+			eventName(e), e.To.Kind, truncate.UTF8(e.To.ID, 32), len(e.To.ID), most)
 	}
 	event, err := a.encode(e.Event)
 	if err != nil {
@@ -260,7 +262,7 @@ func (a *activation) row(e entity.Emission, from origin) (*recordv1.Row, error) 
 		return nil, tooLarge("event", "Event", size, most)
 	}
 	return &recordv1.Row{
-		Source: a.name, Epoch: a.leadership.Epoch(), Destination: toRef(e.To), Event: event,
+		Source: a.name, Epoch: a.leadership.Epoch(), Destination: protoref.Of(e.To), Event: event,
 		AcceptedAt: from.acceptedAt, Parent: from.parent, Hops: from.hops, Trace: from.trace,
 	}, nil
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"log/slog"
 	"strings"
+
+	"writ/internal/protoref"
 )
 
 // logOnCommit has a handler's lines written if its proposal is committed. It is called before
@@ -17,7 +19,7 @@ func (a *activation) logOnCommit(p *proposal, d *decision) {
 	case d.fired != nil:
 		attrs = append(attrs, slog.String("timer", d.fired.name))
 	case len(marks) > 0:
-		attrs = append(attrs, slog.String("from", fromRef(marks[0].GetSource()).String()))
+		attrs = append(attrs, slog.String("from", protoref.Entity(marks[0].GetSource()).String()))
 	case p.commit.GetKey() != nil:
 		attrs = append(attrs, slog.String("key", string(p.commit.GetKey().GetKey())))
 	}

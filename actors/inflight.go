@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"writ/actors/entity"
+	"writ/internal/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -71,7 +72,7 @@ func callEntry(hand string, ref entity.Ref, name string, fingerprint []byte) str
 
 // eventEntry names a row that is in hand.
 func eventEntry(ref entity.Ref, row *recordv1.Row) string {
-	b := appendEntity(append(make([]byte, 0, 256), "event "...), fromRef(row.GetSource()))
+	b := appendEntity(append(make([]byte, 0, 256), "event "...), protoref.Entity(row.GetSource()))
 	b = strconv.AppendUint(append(b, '#'), row.GetEpoch(), 10)
 	b = strconv.AppendUint(append(b, '.'), row.GetSequence(), 10)
 	return string(appendEntity(append(b, " in "...), ref))

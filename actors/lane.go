@@ -10,6 +10,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/mutant"
+	"writ/internal/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -196,7 +197,7 @@ func (r *relay) trouble(l *lane, err error) {
 	if e, ok := errors.AsType[*entity.Error](err); ok {
 		asked = min(e.RetryAfter, maxRetryAfter)
 	}
-	r.shard.transientErrors.note(r, l, cut(err.Error(), r.rt.cfg.Limits.Text))
+	r.shard.transientErrors.note(r, l, truncate.UTF8(err.Error(), r.rt.cfg.Limits.Text))
 	r.backOff(l, asked).trouble = true
 }
 
@@ -230,7 +231,7 @@ func (r *relay) recover(l *lane) {
 func (r *relay) refused(l *lane, sequence uint64, refusal *nodev1.Refusal) {
 	d := &decisionOnRow{
 		sequence: sequence, kind: refusal.GetKind(),
-		reason: cut(refusal.GetKind().String()+": "+refusal.GetReason(), r.rt.cfg.Limits.Text),
+		reason: truncate.UTF8(refusal.GetKind().String()+": "+refusal.GetReason(), r.rt.cfg.Limits.Text),
 	}
 	switch refusal.GetKind() {
 	case nodev1.Refusal_UNKNOWN_KIND:

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"writ/actors/entity"
+	"writ/internal/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -29,7 +30,7 @@ func TestLanesKept(t *testing.T) {
 	r := &relay{entry: a.entry, shard: a.shard, leadership: endless{}, lanes: map[entity.Ref]*lane{}}
 	for i := range 3 * lanesKept {
 		to := entity.Ref{Tenant: "t", Kind: "b", ID: fmt.Sprint(i)}
-		rows := []*recordv1.Row{{Destination: toRef(to), LaneSequence: 1}, {Destination: toRef(to), LaneSequence: 2}}
+		rows := []*recordv1.Row{{Destination: protoref.Of(to), LaneSequence: 1}, {Destination: protoref.Of(to), LaneSequence: 2}}
 		a.number(rows)
 		for j := range rows {
 			if n, err := a.numbered(to); n != 2 {

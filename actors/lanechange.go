@@ -6,6 +6,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/mutant"
+	"writ/internal/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -27,11 +28,11 @@ func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv
 	default:
 		return entity.Errorf(entity.Invalid, "a lane can be resumed, paused, or one row of it skipped")
 	}
-	source := fromRef(update.GetSource())
+	source := protoref.Entity(update.GetSource())
 	if !validName(source.Tenant, r.cfg.Limits.Name) || !validName(source.Kind, maxKind) || !validName(source.ID, r.cfg.Limits.Name) {
 		return entity.Errorf(entity.Invalid, "the lane's source cannot exist")
 	}
-	destination := fromRef(update.GetDestination())
+	destination := protoref.Entity(update.GetDestination())
 	if sequence := update.GetSkip(); sequence != 0 && !mutant.Off(mutant.SkipThere) {
 		taken, err := r.skipThere(ctx, number, source, destination, sequence)
 		if err != nil {

@@ -3,7 +3,6 @@ package actors
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"writ/actors/entity"
 )
@@ -143,17 +142,4 @@ func limitName(field string) string { return "entities." + field }
 // tooLarge is the refusal of something whose bytes are over a limit.
 func tooLarge(what, field string, size, most int) *entity.Error {
 	return entity.OverLimit(what, limitName(field), size, most)
-}
-
-// cut shortens a text for people to at most n bytes, and makes it valid UTF-8: a
-// message that holds anything else cannot be sent.
-func cut(text string, n int) string {
-	text = strings.ToValidUTF8(text, "?")
-	if len(text) <= n {
-		return text
-	}
-	for n > 0 && text[n]&0xc0 == 0x80 { // not in the middle of a rune
-		n--
-	}
-	return text[:n]
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"writ/actors/entity"
+	"writ/internal/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -63,7 +64,7 @@ func (a *activation) number(rows []*recordv1.Row) {
 		if a.out.numbered == nil {
 			a.out.numbered = map[entity.Ref]uint64{}
 		}
-		a.out.numbered[fromRef(row.GetDestination())] = row.GetLaneSequence()
+		a.out.numbered[protoref.Entity(row.GetDestination())] = row.GetLaneSequence()
 	}
 	a.sequence += uint64(len(rows))
 	a.entry.pending.Add(int64(len(rows)))
@@ -72,7 +73,7 @@ func (a *activation) number(rows []*recordv1.Row) {
 // committedRows takes in rows that are there to be sent now.
 func (a *activation) committedRows(commit *recordv1.Commit) {
 	for _, row := range commit.GetRows() {
-		if to := fromRef(row.GetDestination()); len(a.out.numbered) > lanesKept && a.out.numbered[to] == row.GetLaneSequence() {
+		if to := protoref.Entity(row.GetDestination()); len(a.out.numbered) > lanesKept && a.out.numbered[to] == row.GetLaneSequence() {
 			delete(a.out.numbered, to)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -27,7 +28,7 @@ func (r *Runtime) openOutcome(c *call, tenant string, body *writv1.OutcomeReques
 	h := def.Command(o.id.commandType)
 	switch {
 	case h == nil:
-		return entity.Errorf(entity.Invalid, "kind %q has no command %q", def.Name(), cut(o.id.commandType, 256))
+		return entity.Errorf(entity.Invalid, "kind %q has no command %q", def.Name(), truncate.UTF8(o.id.commandType, 256))
 	case h.AtLeastOnce:
 		return entity.Errorf(entity.Invalid, "command %q keeps no keys", o.id.commandType)
 	case o.id.key == "" || len(o.id.key) > r.cfg.Limits.Key:

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/truncate"
 )
 
 // decodePayload decodes a client's command or query; the gateway does not look into
@@ -17,7 +18,7 @@ func decodePayload(what string, h *entity.Handler, payload []byte) (proto.Messag
 		return nil, entity.Errorf(entity.Invalid, "%s %s does not decode: %s", what, name, why)
 	}
 	if path, found := entity.UnknownField(message); found {
-		path = cut(path, 256)
+		path = truncate.UTF8(path, 256)
 		return nil, entity.Errorf(entity.Invalid,
 			"%s %s has a field that this node does not know: %s; upgrade the nodes before the clients", what, name, path).With("field", path)
 	}

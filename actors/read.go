@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"writ/actors/entity"
+	"writ/internal/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -49,7 +50,7 @@ func (r *Runtime) newQuery(shard uint32, tenant string, body *writv1.ReadRequest
 	}
 	name := typeName(body.GetQuery())
 	if q.handler = def.Query(name); q.handler == nil {
-		return nil, entity.Errorf(entity.Invalid, "kind %q has no query %q", def.Name(), cut(name, 256))
+		return nil, entity.Errorf(entity.Invalid, "kind %q has no query %q", def.Name(), truncate.UTF8(name, 256))
 	}
 	if size := len(body.GetQuery().GetValue()); size > r.cfg.Limits.Command {
 		return nil, tooLarge("query", "Command", size, r.cfg.Limits.Command)
@@ -121,7 +122,7 @@ func (q *query) run(state proto.Message, tables entity.Entries) (result proto.Me
 		return nil, refused
 	}
 	if err != nil {
-		return nil, entity.Errorf(entity.Invalid, "the query was refused: %s", cut(err.Error(), q.rt.cfg.Limits.Text))
+		return nil, entity.Errorf(entity.Invalid, "the query was refused: %s", truncate.UTF8(err.Error(), q.rt.cfg.Limits.Text))
 	}
 	return result, nil
 }

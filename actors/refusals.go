@@ -9,6 +9,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
+	"writ/internal/truncate"
 )
 
 // unstored is the answer to a handler that has returned Invalid or NotYet; nil for any other error.
@@ -24,25 +25,25 @@ func (r *Runtime) unstored(err error) *entity.Error {
 	if r.cfg.Format() < format.Tables { // an older node on the way would call the outcome unknown
 		reason = entity.NotExecuted
 	}
-	return entity.Errorf(reason, "%s", cut(e.Message, r.cfg.Limits.Text)).With(entity.WaitsFor, cut(e.Details[entity.WaitsFor], 64)).Retry(e.RetryAfter)
+	return entity.Errorf(reason, "%s", truncate.UTF8(e.Message, r.cfg.Limits.Text)).With(entity.WaitsFor, truncate.UTF8(e.Details[entity.WaitsFor], 64)).Retry(e.RetryAfter)
 }
 
 // maxFields bounds the fields that an answer names: a status has 16 details.
 const maxFields = 15
 
 func (r *Runtime) invalidFields(fields []*entity.FieldError) *entity.Error {
-	e := entity.Errorf(entity.Invalid, "").With("field", cut(fields[0].Field, 256))
+	e := entity.Errorf(entity.Invalid, "").With("field", truncate.UTF8(fields[0].Field, 256))
 	var texts []string
 	for _, f := range fields[:min(len(fields), maxFields)] {
-		texts = append(texts, cut(f.Error(), 512))
+		texts = append(texts, truncate.UTF8(f.Error(), 512))
 		if name := entity.FieldDetail + f.Field; e.Details[name] == "" {
-			e.Details[name] = cut(f.Problem, 256)
+			e.Details[name] = truncate.UTF8(f.Problem, 256)
 		}
 	}
 	if len(fields) > 1 {
 		e.Message = fmt.Sprintf("%d problems: ", len(fields))
 	}
-	e.Message = cut(e.Message+strings.Join(texts, "; "), r.cfg.Limits.Text)
+	e.Message = truncate.UTF8(e.Message+strings.Join(texts, "; "), r.cfg.Limits.Text)
 	return e
 }
 
@@ -76,7 +77,7 @@ func (a *activation) storedDetails(details entity.Details) (pairs []string, _ er
 		if !validName(name, detailNameBytes) || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") != "" {
 			return nil, a.handlerFailed("it rejected with a detail named %.100q, which is not 1 to %d small letters, digits and underscores", name, detailNameBytes)
 		}
-		pairs = append(pairs, name, cut(details[name], detailValueBytes/len(details)))
+		pairs = append(pairs, name, truncate.UTF8(details[name], detailValueBytes/len(details)))
 	}
 	return pairs, nil
 }

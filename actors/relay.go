@@ -9,6 +9,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"writ/actors/entity"
+	"writ/internal/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -175,7 +176,7 @@ func (r *relay) reload(l *lane) {
 func (r *relay) grow(rows []*recordv1.Row) {
 	// Backwards, so that a lane is known in its whole length before it is sent.
 	for _, row := range slices.Backward(rows) {
-		l := r.lane(fromRef(row.GetDestination()))
+		l := r.lane(protoref.Entity(row.GetDestination()))
 		l.state.numbered = max(l.state.numbered, row.GetLaneSequence())
 		r.step(l, row)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/sink"
+	"writ/internal/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -165,7 +166,7 @@ func (a *activation) record(s *source, step sink.Step) error {
 		if a.sources == nil {
 			a.sources = map[entity.Ref]*source{}
 		}
-		a.sources[fromRef(m.Row.GetSource())] = s
+		a.sources[protoref.Entity(m.Row.GetSource())] = s
 		s.epoch, s.current = m.Row.GetEpoch(), m.Row.GetLaneSequence()
 		s.inFlight++
 	}
@@ -185,7 +186,7 @@ func (a *activation) composeStep(step sink.Step) (*recordv1.Commit, error) {
 		if m.Answer == nil {
 			continue
 		}
-		answer, err := a.row(entity.Emission{To: fromRef(m.Row.GetSource()), Event: m.Answer}, derived(m.Row))
+		answer, err := a.row(entity.Emission{To: protoref.Entity(m.Row.GetSource()), Event: m.Answer}, derived(m.Row))
 		if err == nil {
 			err = a.appendRow(commit, answer)
 		}
@@ -223,10 +224,10 @@ func (a *activation) copyToSinks(commit *recordv1.Commit) error {
 
 // appendRow gives a row the numbers that follow those of a commit's rows.
 func (a *activation) appendRow(commit *recordv1.Commit, row *recordv1.Row) error {
-	to := fromRef(row.GetDestination())
+	to := protoref.Entity(row.GetDestination())
 	last, err := a.numbered(to)
 	for _, before := range slices.Backward(commit.GetRows()) {
-		if fromRef(before.GetDestination()) == to {
+		if protoref.Entity(before.GetDestination()) == to {
 			last = before.GetLaneSequence()
 			break
 		}
@@ -240,7 +241,7 @@ func (a *activation) appendRow(commit *recordv1.Commit, row *recordv1.Row) error
 // leads.
 func (r *Runtime) SettleCall(ctx context.Context, number uint32, req *nodev1.SettleCallRequest) error {
 	c := newCall(ctx)
-	c.ref, c.work = fromRef(req.GetEntity()), req
+	c.ref, c.work = protoref.Entity(req.GetEntity()), req
 	_, err := r.enter(ctx, number, c)
 	return err
 }

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 
 	"writ/actors/entity"
+	"writ/internal/protoref"
 	"writ/internal/trace"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -62,7 +63,7 @@ func (a *activation) appliedBefore(row *recordv1.Row) {
 }
 
 func rowAttrs(row *recordv1.Row) []slog.Attr {
-	return append(entityAttrs("writ.source", fromRef(row.GetSource())),
+	return append(entityAttrs("writ.source", protoref.Entity(row.GetSource())),
 		slog.String("writ.event", row.GetEvent().GetType()), slog.Uint64("writ.sequence", row.GetSequence()),
 		slog.Uint64("writ.lane_sequence", row.GetLaneSequence()), slog.Uint64("writ.hops", uint64(row.GetHops())))
 }
@@ -77,7 +78,7 @@ func (r *Runtime) sendSpans(j *job, rows []*recordv1.Row) []trace.Span {
 		if row.GetTrace() == "" {
 			continue
 		}
-		span := r.cfg.Tracer.Follow(row.GetTrace(), trace.Send, append(append(entityAttrs("writ.destination", fromRef(row.GetDestination())), rowAttrs(row)...),
+		span := r.cfg.Tracer.Follow(row.GetTrace(), trace.Send, append(append(entityAttrs("writ.destination", protoref.Entity(row.GetDestination())), rowAttrs(row)...),
 			slog.Int("writ.attempt", j.attempt), slog.Int("writ.rows", len(rows)))...)
 		if span == nil {
 			continue

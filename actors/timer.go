@@ -13,7 +13,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/protoref"
 	"writ/internal/trace"
+	"writ/internal/truncate"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -84,7 +86,7 @@ func (a *activation) composeTimers(commit *recordv1.Commit, d *decision, from or
 	}
 	for _, change := range d.timers {
 		if !validName(change.Name, timerName) || isSchedule(change.Name) {
-			return a.handlerFailed("it named a timer %q: a name has 1 to %d bytes and does not begin with %s", cut(change.Name, 64), timerName, entity.SchedulePrefix)
+			return a.handlerFailed("it named a timer %q: a name has 1 to %d bytes and does not begin with %s", truncate.UTF8(change.Name, 64), timerName, entity.SchedulePrefix)
 		}
 		timer, err := a.changed(changes, change, d.now, from)
 		if err != nil {
@@ -173,7 +175,7 @@ func (a *activation) newTimer(set *entity.Timer, now time.Time, from origin) (*r
 		return nil, a.handlerFailed("it set a timer for command %s, which the kind does not handle", message.ProtoReflect().Descriptor().FullName())
 	case set.Event != nil && (!validName(set.To.Kind, maxKind) || !validName(set.To.ID, a.rt.cfg.Limits.Name)):
 		return nil, a.handlerFailed("it set a timer for an event to kind %q, id %q of %d bytes: a kind is a text of 1 to %d bytes, an id of 1 to %d",
-			cut(set.To.Kind, maxKind), cut(set.To.ID, 32), len(set.To.ID), maxKind, a.rt.cfg.Limits.Name)
+			truncate.UTF8(set.To.Kind, maxKind), truncate.UTF8(set.To.ID, 32), len(set.To.ID), maxKind, a.rt.cfg.Limits.Name)
 	case set.Every != 0 && set.Every < time.Millisecond:
 		return nil, a.handlerFailed("it set a timer for every %v", set.Every)
 	}
@@ -343,7 +345,7 @@ func (a *activation) admitTimer() error {
 // fireEvent writes the row of a delayed event and gives it its numbers.
 func (a *activation) fireEvent(c *call, fired *firedTimer, now time.Time, late int64) {
 	d := &decision{state: a.current.state, now: now, fired: fired}
-	to := fromRef(fired.timer.GetDestination())
+	to := protoref.Entity(fired.timer.GetDestination())
 	numbered, err := a.numbered(to)
 	if err != nil {
 		c.refuse(err)
@@ -352,7 +354,7 @@ func (a *activation) fireEvent(c *call, fired *firedTimer, now time.Time, late i
 	commit := a.emptyCommit()
 	fired.span = a.fireSpan(fired.name, fired.timer)
 	commit.Rows = []*recordv1.Row{{
-		Source: toRef(a.ref), Epoch: a.leadership.Epoch(), Sequence: a.sequence + 1, Destination: toRef(to), LaneSequence: numbered + 1,
+		Source: protoref.Of(a.ref), Epoch: a.leadership.Epoch(), Sequence: a.sequence + 1, Destination: protoref.Of(to), LaneSequence: numbered + 1,
 		Event: fired.timer.GetMessage(), AcceptedAt: now.UnixNano(), Hops: 1, Trace: traceAfter(fired.span, fired.timer.GetTrace()),
 	}}
 	if err := a.copyToSinks(commit); err != nil {
@@ -381,7 +383,7 @@ func (a *activation) fireCommand(c *call, fired *firedTimer, now time.Time, late
 		return
 	}
 	if path, found := entity.UnknownField(command); found {
-		a.unknownTimer(c, fired, now, late, "command "+name+" has a field that the node does not know: "+cut(path, 256))
+		a.unknownTimer(c, fired, now, late, "command "+name+" has a field that the node does not know: "+truncate.UTF8(path, 256))
 		return
 	}
 	id := timerKey(name, fired.name, timer.GetSet())
@@ -491,7 +493,7 @@ func lateness(late int64) string {
 func (a *activation) failTimer(c *call, fired *firedTimer, now time.Time, reason string, park bool) {
 	timer := proto.CloneOf(fired.timer)
 	timer.Attempts++
-	timer.Reason = cut(reason, a.rt.cfg.Limits.Text)
+	timer.Reason = truncate.UTF8(reason, a.rt.cfg.Limits.Text)
 	most := a.rt.cfg.MaxAttempts
 	if strings.HasPrefix(reason, crashed) {
 		most = a.rt.cfg.MaxCrashes

@@ -8,6 +8,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
+	"writ/internal/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -177,12 +178,5 @@ func after(prefix string) string {
 	return ""
 }
 
-// ProtoRef is the name of an entity as records have it.
-func ProtoRef(r entity.Ref) *recordv1.Ref {
-	return &recordv1.Ref{Tenant: r.Tenant, Kind: r.Kind, Id: r.ID}
-}
-
-// RefOf is the reverse of ProtoRef.
-func RefOf(r *recordv1.Ref) entity.Ref {
-	return entity.Ref{Tenant: r.GetTenant(), Kind: r.GetKind(), ID: r.GetId()}
-}
+// RefOf is [protoref.Entity].
+func RefOf(r *recordv1.Ref) entity.Ref { return protoref.Entity(r) }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"writ/internal/protoref"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -102,7 +103,7 @@ func (j *journal) emitted() []*recordv1.Row {
 
 func (j *journal) describe(rec *recordv1.Record) string {
 	if lane := rec.GetLane(); lane != nil {
-		return fmt.Sprintf("%v notes the answer of %v", persistence.RefOf(lane.GetSource()), persistence.RefOf(lane.GetDestination()))
+		return fmt.Sprintf("%v notes the answer of %v", protoref.Entity(lane.GetSource()), protoref.Entity(lane.GetDestination()))
 	}
 	commit := rec.GetCommit()
 	if commit == nil {
@@ -110,13 +111,13 @@ func (j *journal) describe(rec *recordv1.Record) string {
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	ref, did := persistence.RefOf(commit.GetEntity()), []string(nil)
+	ref, did := protoref.Entity(commit.GetEntity()), []string(nil)
 	if key := commit.GetKey(); key != nil {
 		outcome := commit.GetOutcome()
 		did = append(did, strings.TrimSpace(fmt.Sprint(strings.ToLower(outcome.GetDecision().String()), " ", key.GetCommandType(), " ", outcome.GetReason())))
 	}
 	for _, mark := range commit.GetApplied() {
-		lane := persistence.LaneName{Source: persistence.RefOf(mark.GetSource()), Destination: ref}
+		lane := persistence.LaneName{Source: protoref.Entity(mark.GetSource()), Destination: ref}
 		did = append(did, fmt.Sprintf("applied %s from %v", j.events[lane][mark.GetLaneSequence()-1], lane.Source))
 	}
 	if did == nil {

@@ -12,7 +12,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
-	"writ/persistence"
+	"writ/internal/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -78,12 +78,12 @@ func (l *leadership) end(round []*proposal) {
 // owner orders the records of actors that have run at the same time.
 func (p *proposal) owner() string {
 	if lane := p.record.GetLane(); lane != nil {
-		return "lane " + persistence.RefOf(lane.GetSource()).String() + persistence.RefOf(lane.GetDestination()).String()
+		return "lane " + protoref.Entity(lane.GetSource()).String() + protoref.Entity(lane.GetDestination()).String()
 	}
 	if p.record.GetReindex() != nil {
 		return "index"
 	}
-	return persistence.RefOf(p.record.GetCommit().GetEntity()).String()
+	return protoref.Entity(p.record.GetCommit().GetEntity()).String()
 }
 
 // commit applies what has been proposed, unless the node crashes, and reports whether there

@@ -15,6 +15,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/internal/api/gateway"
+	"writ/internal/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -178,5 +179,5 @@ func (n *network) commands() []*nodev1.ForwardRequest {
 }
 
 func laneOf(row *recordv1.Row) persistence.LaneName {
-	return persistence.LaneName{Source: persistence.RefOf(row.GetSource()), Destination: persistence.RefOf(row.GetDestination())}
+	return persistence.LaneName{Source: protoref.Entity(row.GetSource()), Destination: protoref.Entity(row.GetDestination())}
 }

@@ -9,7 +9,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/format"
 	"writ/internal/mutant"
-	"writ/persistence"
+	"writ/internal/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -68,7 +68,7 @@ func (c *causes) add(e *nodev1.LogEntry) error {
 	if err := errors.Join(proto.Unmarshal(e.GetData(), entry), format.Check("the log", entry.GetFormat())); err != nil {
 		return fmt.Errorf("entry %d of shard %d: %w", at.index, at.shard, err)
 	}
-	ref := persistence.RefOf
+	ref := protoref.Entity
 	need := func(s step) { c.needs[at] = append(c.needs[at], s) }
 	for _, record := range entry.GetRecords() {
 		if lane := record.GetLane(); lane != nil {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/platform/durable"
+	"writ/internal/protoref"
 	"writ/internal/verify"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -210,7 +211,7 @@ func (r *rebuild) check(ctx context.Context) error {
 
 func (r *rebuild) checkSource(end *nodev1.AuditLane) error {
 	r.content.Lanes++
-	from, to := persistence.RefOf(end.GetSource()), persistence.RefOf(end.GetDestination())
+	from, to := protoref.Entity(end.GetSource()), protoref.Entity(end.GetDestination())
 	mark, err := r.stores[sharding.Locate(uint32(len(r.stores)), to)].Applied(to, from)
 	if err == nil && end.GetConfirmed() > mark.GetLaneSequence() {
 		err = fmt.Errorf("lane %q → %q is confirmed up to %d, but applied only up to %d", from, to, end.GetConfirmed(), mark.GetLaneSequence())
@@ -219,7 +220,7 @@ func (r *rebuild) checkSource(end *nodev1.AuditLane) error {
 }
 
 func (r *rebuild) checkDestination(end *nodev1.AuditLane) error {
-	from, to := persistence.RefOf(end.GetSource()), persistence.RefOf(end.GetDestination())
+	from, to := protoref.Entity(end.GetSource()), protoref.Entity(end.GetDestination())
 	lane, err := r.stores[sharding.Locate(uint32(len(r.stores)), from)].Lane(from, to)
 	if err == nil && end.GetApplied() > lane.GetNumbered() {
 		err = fmt.Errorf("lane %q → %q is applied up to %d, but numbered only up to %d", from, to, end.GetApplied(), lane.GetNumbered())

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"writ/internal/platform/durable"
 	"writ/internal/platform/system"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -254,9 +255,5 @@ func (h *Journal) save() (err error) {
 			h.unsaved = true
 		}
 	}()
-	temp := h.path + ".new"
-	if err := os.WriteFile(temp, text, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(temp, h.path)
+	return durable.WriteFile(h.path, text, 0o600)
 }

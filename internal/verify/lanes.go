@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -166,7 +167,7 @@ func (p *pass) judge(end laneEnd, here uint64, other *nodev1.AuditLane) {
 func (a *Auditor) Lookup(ctx context.Context, shard uint32, asDestination bool, names ...persistence.LaneName) ([]*nodev1.AuditLane, error) {
 	req := &nodev1.LookupLanesRequest{Shard: shard, AsDestination: asDestination}
 	for _, at := range names {
-		req.Lanes = append(req.Lanes, &nodev1.LaneName{Source: persistence.ProtoRef(at.Source), Destination: persistence.ProtoRef(at.Destination)})
+		req.Lanes = append(req.Lanes, &nodev1.LaneName{Source: protoref.Of(at.Source), Destination: protoref.Of(at.Destination)})
 	}
 	res, err := a.cluster.LookupLanes(ctx, req)
 	if err == nil && len(res.GetLanes()) != len(names) {
@@ -182,7 +183,7 @@ func Ends(store *persistence.Store, req *nodev1.LookupLanesRequest) (*nodev1.Loo
 	}
 	res := &nodev1.LookupLanesResponse{}
 	for _, name := range req.GetLanes() {
-		lane, err := endOf(store, persistence.LaneName{Source: persistence.RefOf(name.GetSource()), Destination: persistence.RefOf(name.GetDestination())}, req.GetAsDestination())
+		lane, err := endOf(store, persistence.LaneName{Source: protoref.Entity(name.GetSource()), Destination: protoref.Entity(name.GetDestination())}, req.GetAsDestination())
 		if err != nil {
 			return nil, err
 		}
@@ -228,7 +229,7 @@ func endOf(store *persistence.Store, at persistence.LaneName, asDestination bool
 
 func describe(at persistence.LaneName, lane *recordv1.Lane, mark *recordv1.Applied) *nodev1.AuditLane {
 	return &nodev1.AuditLane{
-		Source: persistence.ProtoRef(at.Source), Destination: persistence.ProtoRef(at.Destination), Applied: mark.GetLaneSequence(),
+		Source: protoref.Of(at.Source), Destination: protoref.Of(at.Destination), Applied: mark.GetLaneSequence(),
 		Numbered: lane.GetNumbered(), Confirmed: lane.GetConfirmed(), Skipped: lane.GetSkipped(), Pending: lane.GetNumbered() - lane.GetConfirmed(),
 	}
 }

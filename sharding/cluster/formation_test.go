@@ -350,7 +350,7 @@ func TestAnyHistoryFormsOneCluster(t *testing.T) {
 				}
 			case 6:
 				if c.up { // a crash while its next step writes
-					step := []string{"write", "rename", "sync directory"}[r.IntN(3)]
+					step := []string{"before write", "after write"}[r.IntN(2)]
 					c.id.fault = func(s string) error {
 						if s == step {
 							return fmt.Errorf("crash")

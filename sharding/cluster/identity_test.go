@@ -208,7 +208,7 @@ func TestFolderErrorsSayWhatHelps(t *testing.T) {
 func TestIdentityCrashAtEveryStep(t *testing.T) {
 	t.Parallel()
 	crash := errors.New("crash")
-	for _, step := range []string{"write", "rename", "sync directory"} {
+	for _, step := range []string{"before write", "after write"} {
 		dir := t.TempDir()
 		id := openIdentity(t, dir, "n1")
 		id.fault = func(s string) error {
@@ -225,7 +225,7 @@ func TestIdentityCrashAtEveryStep(t *testing.T) {
 		if again.Incarnation() != id.Incarnation() {
 			t.Errorf("%s: another incarnation", step)
 		}
-		if got, want := again.ClusterID(), map[string]string{"sync directory": "c"}[step]; got != want {
+		if got, want := again.ClusterID(), map[string]string{"after write": "c"}[step]; got != want {
 			t.Errorf("%s: cluster %q, want %q", step, got, want)
 		}
 		closeIdentity(t, again)

@@ -30,52 +30,35 @@ func readIdentity(path string) (identityRecord, error) {
 	return r, nil
 }
 
-// write replaces the file: temporary file, fsync, rename, fsync of the directory. The
-// caller holds the lock, or is alone.
+// write replaces the identity file atomically. The caller holds the lock, or is the only user.
 func (id *Identity) write(r identityRecord) error {
 	b, err := encodeIdentity(r)
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(id.dir, identityFile)
-	temp := path + ".tmp"
-	steps := []struct {
-		name string
-		do   func() error
-	}{
-		{"write", func() error { return writeSynced(temp, b) }},
-		{"rename", func() error { return os.Rename(temp, path) }},
-		{"sync directory", func() error { return durable.SyncDir(id.dir) }},
+	if err := id.injectFault("before write"); err != nil {
+		return err
 	}
-	for _, step := range steps {
-		if id.fault != nil {
-			if err := id.fault(step.name); err != nil {
-				return err
-			}
-		}
-		if err := step.do(); err != nil {
-			return dirError(id.dir, fmt.Errorf("%s %s: %w", step.name, identityFile, err))
-		}
+	if err := durable.WriteFile(filepath.Join(id.dir, identityFile), b, 0o640); err != nil {
+		return dirError(id.dir, fmt.Errorf("write %s: %w", identityFile, err))
+	}
+	if err := id.injectFault("after write"); err != nil {
+		return err
 	}
 	id.record = r
 	return nil
 }
 
+func (id *Identity) injectFault(step string) error {
+	if id.fault == nil {
+		return nil
+	}
+	return id.fault(step)
+}
+
 func encodeIdentity(r identityRecord) ([]byte, error) {
 	b, err := json.MarshalIndent(r, "", "  ")
 	return append(b, '\n'), err
-}
-
-func writeSynced(path string, b []byte) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o640)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(b)
-	if err == nil {
-		err = f.Sync()
-	}
-	return errors.Join(err, f.Close())
 }
 
 // dirError says on one line what is wrong with a data directory and what helps.

@@ -129,10 +129,8 @@ func (id *Identity) setAside() error {
 }
 
 func (id *Identity) move(name, to string) error {
-	if id.fault != nil {
-		if err := id.fault("move " + name); err != nil {
-			return err
-		}
+	if err := id.injectFault("move " + name); err != nil {
+		return err
 	}
 	from, to := filepath.Join(id.dir, name), filepath.Join(to, name)
 	info, err := os.Lstat(from)
@@ -188,7 +186,7 @@ func (id *Identity) explain(to string, r identityRecord) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(writeSynced(filepath.Join(to, reasonFile), []byte(text)), writeSynced(filepath.Join(to, identityFile), identity))
+	return errors.Join(durable.WriteFile(filepath.Join(to, reasonFile), []byte(text), 0o640), durable.WriteFile(filepath.Join(to, identityFile), identity, 0o640))
 }
 
 // rejoined notes that the cluster has taken the new incarnation in.

@@ -118,7 +118,7 @@ func TestLossIsSetAsideAtTheNextStart(t *testing.T) {
 func TestLossCrashAtEveryStep(t *testing.T) {
 	t.Parallel()
 	crash := errors.New("crash")
-	for _, step := range []string{"move log", "move shards", "move meta", "write", "rename", "sync directory"} {
+	for _, step := range []string{"move log", "move shards", "move meta", "before write", "after write"} {
 		t.Run(step, func(t *testing.T) {
 			dir, former := member(t)
 			id := openIdentity(t, dir, "n1")

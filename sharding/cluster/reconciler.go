@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
+
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 )
@@ -60,10 +62,10 @@ type handedOver struct {
 	version uint64
 }
 
-// reopening is when a failed replica is opened again next, and the pause before.
+// reopening schedules the attempts to reopen a failed replica.
 type reopening struct {
-	next  time.Time
-	pause time.Duration
+	next   time.Time
+	delays backoff.ExponentialBackOff
 }
 
 // NewReconciler makes a reconciler.
@@ -257,17 +259,16 @@ func (r *Reconciler) mayReopen(shard uint32) bool {
 	defer r.mu.Unlock()
 	now := time.Now()
 	s, seen := r.reopen[shard]
+	first := !seen || now.Sub(s.next) > 2*reopenPauseMax // or it has been healthy for long
 	switch {
-	case !seen || now.Sub(s.next) > 2*reopenPauseMax: // it has been well for long
-		r.reopen[shard] = reopening{next: now.Add(reopenPause), pause: reopenPause}
-		return false
+	case first:
+		s.delays = backoff.ExponentialBackOff{InitialInterval: reopenPause, Multiplier: 2, MaxInterval: reopenPauseMax}
 	case now.Before(s.next):
 		return false
 	}
-	s.pause = min(2*s.pause, reopenPauseMax)
-	s.next = now.Add(s.pause)
+	s.next = now.Add(s.delays.NextBackOff())
 	r.reopen[shard] = s
-	return true
+	return !first
 }
 
 func servers(place *nodev1.ShardPlacement) []Server {

@@ -7,6 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/api/gateway"
+	"writ/internal/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
@@ -14,7 +15,7 @@ import (
 
 // Inspect implements AdminService: all that is stored about one entity.
 func (a *admin) Inspect(ctx context.Context, req *nodev1.InspectRequest) (*nodev1.InspectResponse, error) {
-	ref := persistence.RefOf(req.GetEntity())
+	ref := protoref.Entity(req.GetEntity())
 	if ref.Tenant == "" || ref.Kind == "" || ref.ID == "" {
 		return nil, gateway.ToStatus(entity.Errorf(entity.Invalid, "name the entity by tenant, kind and id"))
 	}

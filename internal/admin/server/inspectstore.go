@@ -9,6 +9,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/sink"
+	"writ/internal/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -40,7 +41,7 @@ func Inspect(store *persistence.Store, def *entity.Definition, ref entity.Ref, r
 		return err
 	}
 	if req.GetSource() != nil {
-		mark, err := store.Applied(ref, persistence.RefOf(req.GetSource()))
+		mark, err := store.Applied(ref, protoref.Entity(req.GetSource()))
 		if err != nil {
 			return err
 		}
@@ -52,7 +53,7 @@ func Inspect(store *persistence.Store, def *entity.Definition, ref entity.Ref, r
 			res.CutIncoming = true
 			break
 		}
-		res.Incoming = append(res.Incoming, &nodev1.AuditLane{Source: persistence.ProtoRef(m.Source), Destination: persistence.ProtoRef(ref), Applied: m.Mark.GetLaneSequence()})
+		res.Incoming = append(res.Incoming, &nodev1.AuditLane{Source: protoref.Of(m.Source), Destination: protoref.Of(ref), Applied: m.Mark.GetLaneSequence()})
 	}
 	return err
 }
@@ -84,7 +85,7 @@ func inspectOutgoing(store *persistence.Store, ref entity.Ref, res *nodev1.Inspe
 		}
 		if lane != nil && !known[to] {
 			known[to] = true
-			named = append(named, &nodev1.InspectedLane{Destination: persistence.ProtoRef(to), Lane: lane})
+			named = append(named, &nodev1.InspectedLane{Destination: protoref.Of(to), Lane: lane})
 		}
 	}
 	others, cut, err := otherLanes(store, ref, known, inspectMax-len(named))
@@ -97,7 +98,7 @@ func inspectOutgoing(store *persistence.Store, ref entity.Ref, res *nodev1.Inspe
 		if waiting(l.GetLane()) == 0 {
 			break
 		}
-		at := persistence.LaneName{Source: ref, Destination: persistence.RefOf(l.GetDestination())}
+		at := persistence.LaneName{Source: ref, Destination: protoref.Entity(l.GetDestination())}
 		if err := eachRow(store, persistence.LaneState{LaneName: at, Lane: l.GetLane()}, inspectMax, func(row *recordv1.Row, _ uint64) error {
 			l.Rows = append(l.Rows, row)
 			return nil
@@ -115,7 +116,7 @@ func otherLanes(store *persistence.Store, source entity.Ref, known map[entity.Re
 	add := func(page []persistence.LaneState) {
 		for _, l := range page {
 			if !known[l.Destination] {
-				lanes = append(lanes, &nodev1.InspectedLane{Destination: persistence.ProtoRef(l.Destination), Lane: l.Lane})
+				lanes = append(lanes, &nodev1.InspectedLane{Destination: protoref.Of(l.Destination), Lane: l.Lane})
 			}
 		}
 		slices.SortFunc(lanes, byWaiting)
@@ -138,7 +139,7 @@ func otherLanes(store *persistence.Store, source entity.Ref, known map[entity.Re
 		return lanes, cut, nil // more wait than are shown
 	}
 	for _, l := range lanes {
-		known[persistence.RefOf(l.GetDestination())] = true
+		known[protoref.Entity(l.GetDestination())] = true
 	}
 	// As many as are known, and what there is room for, and one that tells that there
 	// are more.

@@ -6,6 +6,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/api/gateway"
 	"writ/internal/localnode"
+	"writ/internal/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -15,7 +16,7 @@ import (
 // laneOf finds the lane that an operator names, on the leader of its source's
 // shard and after a read barrier. leadership is nil on any other node.
 func (a *admin) laneOf(ctx context.Context, name *nodev1.LaneName) (p *localnode.Parts, shard uint32, at persistence.LaneName, lane *recordv1.Lane, err error) {
-	at = persistence.LaneName{Source: persistence.RefOf(name.GetSource()), Destination: persistence.RefOf(name.GetDestination())}
+	at = persistence.LaneName{Source: protoref.Entity(name.GetSource()), Destination: protoref.Entity(name.GetDestination())}
 	for _, ref := range []entity.Ref{at.Source, at.Destination} {
 		if ref.Tenant == "" || ref.Kind == "" || ref.ID == "" {
 			return nil, 0, at, nil, entity.Errorf(entity.Invalid, "name the lane by tenant, kind and id of its source and of its destination")
@@ -62,7 +63,7 @@ func (a *admin) ChangeLane(ctx context.Context, req *nodev1.ChangeLaneRequest) (
 		return nil, gateway.ToStatus(err)
 	}
 	if update != nil { // else the lane is as it should be
-		update.Source, update.Destination = persistence.ProtoRef(at.Source), persistence.ProtoRef(at.Destination)
+		update.Source, update.Destination = protoref.Of(at.Source), protoref.Of(at.Destination)
 		if err := p.Runtime.UpdateLane(ctx, shard, update); err != nil {
 			return nil, gateway.ToStatus(err)
 		}

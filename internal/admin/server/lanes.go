@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"writ/internal/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -64,7 +65,7 @@ func (s Lanes) Show(req *nodev1.ShowLaneRequest, at persistence.LaneName, lane *
 
 // Info describes a lane.
 func (s Lanes) Info(at persistence.LaneName, lane *recordv1.Lane) *nodev1.LaneInfo {
-	info := &nodev1.LaneInfo{Source: persistence.ProtoRef(at.Source), Destination: persistence.ProtoRef(at.Destination), Lane: lane}
+	info := &nodev1.LaneInfo{Source: protoref.Of(at.Source), Destination: protoref.Of(at.Destination), Lane: lane}
 	if lane.GetStatus() == recordv1.Lane_ACTIVE && waiting(lane) > 0 {
 		info.Trouble = s.Trouble(at)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/localnode"
+	"writ/internal/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -32,7 +33,7 @@ func Pause(s *nodev1.MetaState, req *nodev1.PauseDestinationRequest, findKinds f
 	case len(s.GetPaused()) >= maxPaused:
 		return entity.Errorf(entity.Invalid, "%d destinations are paused, which is the most: pause a kind as a whole", maxPaused)
 	}
-	d.Reason = cut(d.GetReason(), maxReason)
+	d.Reason = truncate.UTF8(d.GetReason(), maxReason)
 	s.Paused = append(s.Paused, d)
 	return findKinds(d.GetKind())
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"writ/internal/api/gateway"
-	"writ/persistence"
+	"writ/internal/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 )
@@ -14,7 +14,7 @@ func (a *admin) SettleCall(ctx context.Context, req *nodev1.SettleCallRequest) (
 	if a.node.Table.Shards() == 0 {
 		return nil, gateway.ToStatus(a.node.ErrNotFormed())
 	}
-	shard := sharding.Locate(a.node.Table.Shards(), persistence.RefOf(req.GetEntity()))
+	shard := sharding.Locate(a.node.Table.Shards(), protoref.Entity(req.GetEntity()))
 	p, leadership, err := a.leading(shard)
 	if err != nil {
 		return nil, gateway.ToStatus(err)

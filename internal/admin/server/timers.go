@@ -2,6 +2,7 @@ package server
 
 import (
 	"writ/actors/entity"
+	"writ/internal/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -90,6 +91,6 @@ func picksTimer(req *nodev1.ListTimersRequest, t timerAt, now int64) bool {
 
 func timerInfo(t timerAt, now int64) *nodev1.TimerInfo {
 	return &nodev1.TimerInfo{
-		Entity: persistence.ProtoRef(t.ref), Name: t.name, Timer: t.timer, Bytes: t.bytes, Late: max(0, now-t.timer.GetDue()),
+		Entity: protoref.Of(t.ref), Name: t.name, Timer: t.timer, Bytes: t.bytes, Late: max(0, now-t.timer.GetDue()),
 	}
 }

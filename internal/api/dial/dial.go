@@ -1,5 +1,6 @@
-// Package dial connects to host names that stand for several nodes, as a headless
-// service of Kubernetes or a list of A records does.
+// Package dial holds what every gRPC client of a node needs: dialing a host name that stands for
+// several nodes, such as a Kubernetes headless service, and knowing whether a failed request left
+// this process.
 package dial
 
 import (

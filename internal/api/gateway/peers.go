@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"writ/internal/api/dial"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -76,7 +77,7 @@ func invokeOf[Client, Req, Resp any](ctx context.Context, pool *Pool, node strin
 		return nil, err
 	}
 	defer pool.release(l)
-	callCtx, sent := withSent(ctx)
+	callCtx, sent := dial.WithSent(ctx)
 	resp, err := method(service(l.conn), callCtx, req)
 	if err != nil {
 		return nil, FromStatus(ctx, err, sent.Load())

@@ -1,20 +1,18 @@
 package gateway
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/stats"
 
 	"writ/actors/entity"
+	"writ/internal/api/dial"
 	"writ/internal/security/tlsnet"
 )
 
@@ -105,7 +103,7 @@ func NewPool(cfg PoolConfig) (*Pool, error) {
 		grpc.WithNoProxy(),
 		grpc.WithDisableRetry(), // the router decides what is safe to repeat
 		grpc.WithDisableServiceConfig(),
-		grpc.WithStatsHandler(sentRecorder{}),
+		dial.RecordSent(),
 		grpc.WithMaxHeaderListSize(headerBytes),
 		grpc.WithStaticStreamWindowSize(streamWindow),
 		grpc.WithStaticConnWindowSize(connectionWindow),
@@ -236,32 +234,3 @@ func (p *Pool) release(l *link) {
 		_ = l.close() // nobody uses it
 	}
 }
-
-// sentRecorder notes for each call whether gRPC has handed its message to a
-// connection. Before that no other node can have it.
-type sentRecorder struct{}
-
-type sentKey struct{}
-
-func withSent(ctx context.Context) (context.Context, *atomic.Bool) {
-	sent := new(atomic.Bool)
-	return context.WithValue(ctx, sentKey{}, sent), sent
-}
-
-// HandleRPC implements stats.Handler.
-func (sentRecorder) HandleRPC(ctx context.Context, s stats.RPCStats) {
-	if _, payload := s.(*stats.OutPayload); payload {
-		if sent, ok := ctx.Value(sentKey{}).(*atomic.Bool); ok {
-			sent.Store(true)
-		}
-	}
-}
-
-// TagRPC implements stats.Handler.
-func (sentRecorder) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context { return ctx }
-
-// TagConn implements stats.Handler.
-func (sentRecorder) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
-
-// HandleConn implements stats.Handler.
-func (sentRecorder) HandleConn(context.Context, stats.ConnStats) {}

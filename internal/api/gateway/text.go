@@ -27,12 +27,13 @@ const ellipsis = "…"
 
 // cutText makes s fit for a status message: valid UTF-8, at most 2 KiB, at most
 // 4 KiB once percent-encoded. It cuts between runes.
-func cutText(s string) string { return cut(s, textBytes, textEncodedBytes) }
+func cutText(s string) string { return fitHeader(s, textBytes, textEncodedBytes) }
 
 // short makes s fit to be quoted within a text or used as a name.
-func short(s string, limit int) string { return cut(s, limit, 3*limit) }
+func short(s string, limit int) string { return fitHeader(s, limit, 3*limit) }
 
-func cut(s string, limit, encodedLimit int) string {
+// fitHeader shortens s, with an ellipsis, to limit bytes and to encodedLimit bytes once percent-encoded.
+func fitHeader(s string, limit, encodedLimit int) string {
 	long := len(s) > limit+utf8.UTFMax
 	if long {
 		// Only the head matters; do not clean up megabytes.

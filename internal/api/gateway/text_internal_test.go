@@ -33,7 +33,7 @@ func FuzzCut(f *testing.F) {
 		if limit < 16 || limit > 4096 || encoded < 16 || encoded > 8192 {
 			return
 		}
-		got := cut(s, limit, encoded)
+		got := fitHeader(s, limit, encoded)
 		if len(got) > limit || encodedLen(got) > encoded || !utf8.ValidString(got) {
 			t.Fatalf("%d bytes, %d encoded, valid %v", len(got), encodedLen(got), utf8.ValidString(got))
 		}

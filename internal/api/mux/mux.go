@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
@@ -63,13 +64,13 @@ type Client[Req proto.Message, Resp Response] struct {
 
 	mu     sync.Mutex
 	next   time.Time // no stream is opened before
-	pause  time.Duration
+	delays backoff.ExponentialBackOff
 	closed bool
 }
 
 // New makes a client without a stream.
 func New[Req proto.Message, Resp Response](cfg Config[Req, Resp]) *Client[Req, Resp] {
-	return &Client[Req, Resp]{cfg: cfg}
+	return &Client[Req, Resp]{cfg: cfg, delays: backoff.ExponentialBackOff{InitialInterval: pauseMin, Multiplier: 2, MaxInterval: pauseMax}}
 }
 
 // SendStatus says how far a request has come.
@@ -126,11 +127,10 @@ func (c *Client[Req, Resp]) run() {
 		return // its successor works
 	}
 	if orderly {
-		c.pause = 0
+		c.delays.Reset()
 		return
 	}
-	c.pause = min(max(2*c.pause, pauseMin), pauseMax)
-	c.next = time.Now().Add(c.pause)
+	c.next = time.Now().Add(c.delays.NextBackOff())
 }
 
 // Close waits for the streams to end. Their connection must have been closed.

@@ -23,24 +23,7 @@ func (d directory) Put(_ context.Context, name string, fill func(io.Writer) erro
 	if err := durable.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(path+Unfinished, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	if err = fill(f); err == nil {
-		err = f.Sync()
-	}
-	if closed := f.Close(); err == nil {
-		err = closed
-	}
-	if err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		_ = os.Remove(f.Name()) // else it is listed, and its name tells what it is
-		return err
-	}
-	return durable.SyncDir(filepath.Dir(path))
+	return durable.Replace(path, 0o600, fill)
 }
 
 func (d directory) Get(_ context.Context, name string) (io.ReadCloser, error) {

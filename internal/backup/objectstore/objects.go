@@ -7,6 +7,8 @@ import (
 	"io"
 	"strings"
 	"time"
+
+	"writ/internal/platform/durable"
 )
 
 // Store is a directory or a bucket. It is safe for concurrent use.
@@ -29,7 +31,7 @@ type Info struct {
 }
 
 // Unfinished ends the name of what a process leaves in a directory when it dies in Put.
-const Unfinished = ".unfinished"
+const Unfinished = durable.TempSuffix
 
 // Open understands a path and s3://BUCKET/FOLDER, for which it asks env for AWS's usual
 // variables. It touches nothing.

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"writ/actors/entity"
+	"writ/internal/protoref"
 	"writ/internal/verify"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -49,5 +50,5 @@ func (all stores) reconcile(ctx context.Context, store persistence.Orphan, r *Re
 }
 
 func nameOf(end *nodev1.AuditLane) persistence.LaneName {
-	return persistence.LaneName{Source: persistence.RefOf(end.GetSource()), Destination: persistence.RefOf(end.GetDestination())}
+	return persistence.LaneName{Source: protoref.Entity(end.GetSource()), Destination: protoref.Entity(end.GetDestination())}
 }

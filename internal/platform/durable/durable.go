@@ -1,10 +1,11 @@
-// Package durable makes names in directories survive a loss of power: a file or a
-// directory that was created or renamed is there afterwards only if its parent was
-// synced.
+// Package durable creates files and directories so that they survive a power loss. A name that was
+// created or renamed is durable only after its parent directory has been synced.
 package durable
 
 import (
+	"cmp"
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -36,4 +37,36 @@ func SyncDir(dir string) error {
 		return err
 	}
 	return errors.Join(d.Sync(), d.Close())
+}
+
+// TempSuffix ends the name of the temporary file that a crash during [Replace] leaves behind. The next
+// Replace of the same path overwrites it.
+const TempSuffix = ".unfinished"
+
+// Replace atomically replaces or creates a file with what fill writes. After a crash the file has its
+// old or its new content in full. Concurrent calls must use different paths.
+func Replace(path string, mode fs.FileMode, fill func(io.Writer) error) error {
+	f, err := os.OpenFile(path+TempSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode)
+	if err != nil {
+		return err
+	}
+	if err = fill(f); err == nil {
+		err = f.Sync()
+	}
+	if err = cmp.Or(err, f.Close()); err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err != nil {
+		_ = os.Remove(f.Name()) // the next call overwrites it otherwise
+		return err
+	}
+	return SyncDir(filepath.Dir(path))
+}
+
+// WriteFile is [Replace] with the given content.
+func WriteFile(path string, data []byte, mode fs.FileMode) error {
+	return Replace(path, mode, func(w io.Writer) error {
+		_, err := w.Write(data)
+		return err
+	})
 }

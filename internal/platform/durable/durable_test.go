@@ -1,6 +1,9 @@
 package durable_test
 
 import (
+	"cmp"
+	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -29,5 +32,30 @@ func TestMkdirAll(t *testing.T) {
 	}
 	if err := durable.SyncDir(filepath.Join(dir, "none")); !os.IsNotExist(err) {
 		t.Errorf("%v, want %v", err, fs.ErrNotExist)
+	}
+}
+
+func TestReplaceIsAllOrNothing(t *testing.T) {
+	dir := t.TempDir()
+	path := filepath.Join(dir, "file")
+	if err := os.WriteFile(path+durable.TempSuffix, []byte("left by a crash"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := durable.WriteFile(path, []byte("old"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	full := errors.New("disk full")
+	err := durable.Replace(path, 0o600, func(w io.Writer) error {
+		_, err := io.WriteString(w, "half of the new")
+		return cmp.Or(err, full)
+	})
+	if !errors.Is(err, full) {
+		t.Errorf("got %v, want %v", err, full)
+	}
+	if got, err := os.ReadFile(path); err != nil || string(got) != "old" {
+		t.Errorf("the file holds %q, %v", got, err)
+	}
+	if left, err := os.ReadDir(dir); err != nil || len(left) != 1 {
+		t.Errorf("the directory holds %v, %v", left, err)
 	}
 }

@@ -1,10 +1,12 @@
-package server
+package truncate_test
 
 import (
 	"testing"
+
+	"writ/internal/truncate"
 )
 
-func TestCut(t *testing.T) {
+func TestUTF8(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		text string
@@ -13,8 +15,8 @@ func TestCut(t *testing.T) {
 	}{
 		{"", 0, ""}, {"abc", 3, "abc"}, {"abcd", 3, "abc"}, {"aä", 2, "a"}, {"aä", 3, "aä"}, {"a€b", 3, "a"}, {"a\xff", 2, "a?"},
 	} {
-		if got := cut(tt.text, tt.n); got != tt.want {
-			t.Errorf("cut(%q, %d) = %q, want %q", tt.text, tt.n, got, tt.want)
+		if got := truncate.UTF8(tt.text, tt.n); got != tt.want {
+			t.Errorf("UTF8(%q, %d) = %q, want %q", tt.text, tt.n, got, tt.want)
 		}
 	}
 }

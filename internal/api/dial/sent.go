@@ -1,0 +1,42 @@
+package dial
+
+import (
+	"context"
+	"sync/atomic"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/stats"
+)
+
+// RecordSent makes a connection set the flag of [WithSent].
+func RecordSent() grpc.DialOption { return grpc.WithStatsHandler(sentRecorder{}) }
+
+type sentRecorder struct{}
+
+type sentKey struct{}
+
+// WithSent returns a context for one call on a connection with [RecordSent], and a flag that becomes
+// true when gRPC hands the request message to the connection. A call that fails with the flag false
+// was not executed: headers alone, which go first, execute nothing. Otherwise its outcome is unknown.
+func WithSent(ctx context.Context) (context.Context, *atomic.Bool) {
+	sent := new(atomic.Bool)
+	return context.WithValue(ctx, sentKey{}, sent), sent
+}
+
+// HandleRPC implements stats.Handler.
+func (sentRecorder) HandleRPC(ctx context.Context, s stats.RPCStats) {
+	if _, payload := s.(*stats.OutPayload); payload {
+		if sent, ok := ctx.Value(sentKey{}).(*atomic.Bool); ok {
+			sent.Store(true)
+		}
+	}
+}
+
+// TagRPC implements stats.Handler.
+func (sentRecorder) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context { return ctx }
+
+// TagConn implements stats.Handler.
+func (sentRecorder) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
+
+// HandleConn implements stats.Handler.
+func (sentRecorder) HandleConn(context.Context, stats.ConnStats) {}

@@ -1,0 +1,14 @@
+// Package truncate shortens text that is stored or sent in a protobuf string, which must be valid UTF-8.
+package truncate
+
+import "strings"
+
+// UTF8 returns at most the first n bytes of text as valid UTF-8. Invalid bytes become "?", and a
+// character that does not fit whole is dropped.
+func UTF8(text string, n int) string {
+	text = strings.ToValidUTF8(text, "?")
+	if len(text) <= n {
+		return text
+	}
+	return strings.ToValidUTF8(text[:n], "")
+}
