@@ -79,6 +79,18 @@ check-generate: tools-generate ## Fail if the generated code in git is not what 
 	untracked=$$(git ls-files --others --exclude-standard -- proto 2>/dev/null || true); \
 	[ -z "$$untracked" ] || { echo "not in git: $$untracked"; exit 1; }
 
+# The release that users' programs were written against.
+RELEASE := 2e14838de082735daa639a78401f508fa6581add
+
+.PHONY: compat
+compat: tools-generate ## Fail if a public Go package or a proto has changed incompatibly since the last release
+	@git cat-file -e '$(RELEASE)^{commit}' || { echo 'this clone lacks the last release: run "git fetch --unshallow"'; exit 1; }
+	go test -C test/compat -vet=off -count=1 .
+	@release=$$(mktemp -d); trap 'rm -rf "$$release"' EXIT; \
+	git archive $(RELEASE) | tar -x -C "$$release"; \
+	bin/buf breaking --against "$$release"; \
+	go run -C test/compat . "$$release" '$(CURDIR)'
+
 .PHONY: fmt
 fmt: tools-lint ## Format the Go code
 	bin/golangci-lint fmt
@@ -87,6 +99,7 @@ fmt: tools-lint ## Format the Go code
 lint: tools-lint ## Lint, and check the law of the layers
 	bin/golangci-lint config verify
 	bin/golangci-lint run --allow-parallel-runners
+	cd test/compat && ../../bin/golangci-lint run --allow-parallel-runners
 	cd test/ship && ../../bin/golangci-lint run --allow-parallel-runners
 	cd test/console && ../../bin/golangci-lint run --allow-parallel-runners
 
@@ -230,7 +243,7 @@ peers: build ## Writ in turns with PostgreSQL, Redis, etcd and JetStream, on a q
 # What "make ci" runs besides "make test", two at a time (scripts/stages says what + and -
 # are). One of them waits more than it works: three clusters that do nothing take half a
 # processor, and what has none for a second elects new leaders.
-CI := chaos-beside lint test-full faults mutants -sim -model -check-generate -portable pages ship console +race +chaos-alone
+CI := chaos-beside lint test-full faults mutants -sim -model -check-generate -compat -portable pages ship console +race +chaos-alone
 
 .PHONY: ci
 ci: tools build ## Everything that must pass for each change

@@ -13,4 +13,5 @@ lint:
     - ENUM_VALUE_PREFIX
     - ENUM_ZERO_VALUE_SUFFIX
 breaking:
-  use: [WIRE]
+  # Generated Go code and JSON names are promised too, not only the wire format.
+  use: [FILE]
