@@ -61,6 +61,10 @@ const (
 	Attempt Safeguard = "attempts in the log"
 	// A skip is marked at the destination before its row loses the event.
 	SkipThere Safeguard = "skip at the destination"
+	// A candidate waits longer for votes with each election in a row.
+	ElectionBackoff Safeguard = "election backoff"
+	// A leader keeps the log for a follower that is catching up.
+	FollowerLog Safeguard = "log kept for followers"
 	// The cut of a backup takes in the causes of all that it holds.
 	CutCauses Safeguard = "causes in a cut"
 )
@@ -68,6 +72,7 @@ const (
 // All are all safeguards.
 func All() []Safeguard {
 	return []Safeguard{
+		ElectionBackoff, FollowerLog,
 		Term, Version, Lane, Applied, Key, SendBeforeMark, OutputGate, TermStart, ReadBarrier, IndexWithContent,
 		DropAtRestore, MonotonicTime, Sync, LogFloor, InFlightKey, AnswerPerLane, OutdatedAnswer, ActiveFormat, Attempt, SkipThere,
 		CallBeforeMark, StableID, KeyWindow, FormerID, DoubtAfterRestore, CutCauses,

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"math"
 	"math/rand/v2"
 	"slices"
 
@@ -12,6 +13,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
+	"writ/internal/mutant"
 	"writ/sharding"
 )
 
@@ -22,6 +24,10 @@ const (
 	flightMessages = 256
 	probeBytes     = 64 << 10 // to a follower of which it is not known where its log ends
 )
+
+// catchUpTicks is how long a follower may make no progress before the log is no longer kept
+// for it. It outlasts a broken connection and a slow flush.
+const catchUpTicks = 25 * SilenceTicks
 
 // ErrForgotten is what a Core panics with when its leader shows that the log has lost
 // entries which this replica has acknowledged.
@@ -57,9 +63,15 @@ type Output struct {
 	Install any
 	// Behind are followers that need a snapshot. The driver has it offered to them, and
 	// calls SnapshotSent whatever comes of it.
-	Behind []sharding.Server
+	Behind []Lagging
 	// Answers end reads, and proposals that do not appear in Apply.
 	Answers []Answer
+}
+
+// Lagging is a follower that needs a snapshot from the leader of a term.
+type Lagging struct {
+	Follower sharding.Server
+	Term     uint64
 }
 
 // Write is one change of the log.
@@ -115,6 +127,8 @@ type Core struct {
 	issued   int
 	offered  *diskStep     // during Offer
 	applying []*pb.Message // what to tell the library as the state machine gets on
+	// acked is the tick at which each follower that is still connected last accepted entries.
+	acked map[uint64]int
 
 	election
 	requests
@@ -132,7 +146,7 @@ type diskStep struct {
 func New(config Config) *Core {
 	stored := config.Stored
 	c := &Core{
-		self: config.Self, eager: config.Eager, servers: []sharding.Server{{}}, vote: stored.Vote,
+		self: config.Self, eager: config.Eager, servers: []sharding.Server{{}}, vote: stored.Vote, acked: map[uint64]int{},
 		log:      &storage{outline: stored.log, read: config.Read},
 		status:   Status{Role: Role{Term: stored.Vote.Term}, Commit: stored.Snapshot.Index, Applied: stored.Snapshot.Index},
 		election: election{dice: rand.New(rand.NewPCG(config.Seed, 0)), heard: map[uint64]int{}},
@@ -186,6 +200,7 @@ func (c *Core) Receive(m Message) {
 	_ = c.raft.Step(m.raft) // it refuses the answers of those who are no members
 	c.advance()
 	if kind == pb.MsgAppResp && !m.raft.GetReject() {
+		c.acked[m.raft.GetFrom()] = c.now
 		c.dropCommitNotices(sent)
 	}
 	c.hear(m)
@@ -222,6 +237,22 @@ func (c *Core) Trim(index uint64) {
 		c.disk = append(c.disk, diskStep{write: Write{Trim: index}})
 		c.advance()
 	}
+}
+
+// NeededByFollowers is the first entry that a leader must keep so that its followers can
+// catch up from the log, or math.MaxUint64. A follower counts if it has accepted entries
+// within catchUpTicks and is not behind the index limit.
+func (c *Core) NeededByFollowers(limit uint64) uint64 {
+	first := uint64(math.MaxUint64)
+	if !c.status.Leads || mutant.Off(mutant.FollowerLog) {
+		return first
+	}
+	c.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
+		if at, ok := c.acked[id]; ok && c.now-at <= catchUpTicks && p.Match >= max(limit, c.log.base()) {
+			first = min(first, p.Match)
+		}
+	})
+	return first
 }
 
 // Offer says that a snapshot has come whole from the leader of a term. If it is taken,
@@ -267,7 +298,7 @@ func (c *Core) advance() {
 				c.commit(m.GetEntries())
 				c.applying = append(c.applying, m.GetResponses()...)
 			case pb.MsgSnap:
-				c.out.Behind = append(c.out.Behind, c.servers[m.GetTo()])
+				c.out.Behind = append(c.out.Behind, Lagging{c.servers[m.GetTo()], m.GetTerm()})
 			default:
 				c.send(m)
 			}

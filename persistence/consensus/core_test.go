@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -136,4 +137,46 @@ func TestLastEntriesStayInMemory(t *testing.T) {
 	if len(n.waiting) != 0 || len(n.core.log.cache) != cacheLeast {
 		t.Errorf("%d entries wait, %d are in memory", len(n.waiting), len(n.core.log.cache))
 	}
+}
+
+// The leader dies, and every sync of one survivor takes longer than an election timeout.
+func TestSlowDiskDoesNotPreventAnElection(t *testing.T) {
+	t.Parallel()
+	for _, syncTicks := range []int{15, 19, 40, 60} {
+		for seed := range uint64(20) {
+			w, old, followers := calmWorld(seed)
+			followers[seed%2].slow = syncTicks * tick
+			old.crash()
+			w.run(400 * tick)
+			if followers[0].core.committedInTerm()+followers[1].core.committedInTerm() == 0 {
+				t.Errorf("seed %d: with syncs of %d ticks nothing is committed by term %d", seed, syncTicks, followers[0].core.Status().Term)
+			}
+		}
+	}
+}
+
+func TestLogIsNeededByAFollowerThatMakesProgress(t *testing.T) {
+	t.Parallel()
+	w, leader, followers := calmWorld(1)
+	write := func() uint64 {
+		leader.propose()
+		w.run(tick)
+		return leader.core.log.last
+	}
+	match := write()
+	followers[0].slow = 2 * catchUpTicks * tick
+	last := write()
+	want := func(what string, limit, index uint64) {
+		t.Helper()
+		if got := leader.core.NeededByFollowers(limit); got != index {
+			t.Errorf("%s: the log is needed from %d, want %d", what, got, index)
+		}
+	}
+	want("one follower lags", 0, match)
+	want("it is behind the limit", match+1, last)
+	w.run(3 * catchUpTicks * tick / 2)
+	last = write()
+	want("it has made no progress", 0, last)
+	leader.core.Lost(followers[1].self.Node)
+	want("the other one is gone", 0, math.MaxUint64)
 }

@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
+
+	"writ/internal/mutant"
 )
 
 // Times, in ticks. A leader sends heartbeats at every tick, unless its group rests. Safety
@@ -27,6 +30,9 @@ const (
 	quiescentTicks = 4
 	// spreadTicks is the most that chance adds, so that two seldom stand at once.
 	spreadTicks = 3
+	// maxBackoff is how often a candidate's wait for votes doubles. The longest wait is above
+	// the time after which a replica with a slow disk leaves its group.
+	maxBackoff = 3
 )
 
 // election is the timer of a replica that does not lead. The library's own draws from a
@@ -47,6 +53,8 @@ type election struct {
 	ignored *Message
 	// orphan: the leader of this term is given up, and this replica has not stood yet.
 	orphan bool
+	// stood counts this replica's elections since it last knew a leader.
+	stood int
 }
 
 func (e *election) standIn(ticks int) { e.standAt = e.now + ticks + e.dice.IntN(spreadTicks+1) }
@@ -107,6 +115,7 @@ func (c *Core) Campaign() {
 // Lost says that a node's connections have ended. If it is the leader's, the first
 // surviving voter stands at once. A false alarm costs nothing unless a majority has it.
 func (c *Core) Lost(node string) {
+	maps.DeleteFunc(c.acked, func(id uint64, _ int) bool { return c.servers[id].Node == node })
 	if c.status.Leads || c.status.Leader.Node != node {
 		return
 	}
@@ -164,6 +173,15 @@ func (c *Core) observe(ready *raft.Ready) {
 	if c.status.Term != before.Term || c.status.Leads != before.Leads {
 		c.orphan, c.ignored = false, nil
 		c.standIn(SilenceTicks + 1)
+		// A vote leaves only when it is synced. Without a backoff, a voter with a slow disk
+		// would always answer an election that its candidate has already given up.
+		if c.state == raft.StateCandidate && !mutant.Off(mutant.ElectionBackoff) {
+			c.standIn((SilenceTicks + 1) << min(c.stood, maxBackoff))
+			c.stood++
+		}
+	}
+	if c.status.Leader.Node != "" {
+		c.stood = 0
 	}
 	c.status.Goal = cmp.Or(c.status.Goal, c.committedInTerm())
 	for _, r := range ready.ReadStates {

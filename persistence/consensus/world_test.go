@@ -53,6 +53,7 @@ type state struct {
 type node struct {
 	*world
 	self sharding.Server
+	slow int // added to each sync
 	// What survives a crash.
 	vote      Vote
 	log       []Entry
@@ -215,7 +216,7 @@ func (n *node) drive() {
 		})
 	}
 	for _, w := range out.Writes {
-		n.unsynced, n.diskFree = append(n.unsynced, w), max(n.diskFree, n.now+n.delay())
+		n.unsynced, n.diskFree = append(n.unsynced, w), max(n.diskFree, n.now+n.delay()+n.slow)
 		n.later(n.diskFree, func() {
 			n.write(w)
 			n.unsynced = n.unsynced[1:]
@@ -231,10 +232,11 @@ func (n *node) drive() {
 		n.onApplier(func() { n.file, n.state = file, file })
 		n.onApplier(func() { n.log = nil; n.core.Written() })
 	}
-	for _, to := range out.Behind {
+	for _, b := range out.Behind {
 		file := n.file
-		n.carry(to, func(to *node) { to.core.Offer(self, status.Term, file.Snapshot, file) })
-		n.later(n.now+n.delay(), func() { n.core.SnapshotSent(to) })
+		require(n.leaders[b.Term] == n.core, "%v sends a snapshot in term %d, which it has not led", self, b.Term)
+		n.carry(b.Follower, func(to *node) { to.core.Offer(self, b.Term, file.Snapshot, file) })
+		n.later(n.now+n.delay(), func() { n.core.SnapshotSent(b.Follower) })
 	}
 	for _, a := range out.Answers {
 		switch c := n.answered(a.Token); {

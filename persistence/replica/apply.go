@@ -18,6 +18,8 @@ type machine interface {
 	floor() uint64
 	// snapshot gives the state, as of floor or later, for sending.
 	snapshot() (snapshotHead, io.ReadCloser, error)
+	// size is about the number of bytes of a snapshot.
+	size() int64
 	// verify checks a received file, and install durably takes over its content.
 	verify(path string, announced snapshotHead) error
 	install(path string, s consensus.Snapshot) error

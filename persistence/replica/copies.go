@@ -22,7 +22,8 @@ const (
 	// again after an attempt that has failed.
 	copyLife = 30 * time.Second
 	// The log behind a copy is kept, for its receiver continues from there: pinWhile
-	// after each piece that was read, and pinAfter after the end. The log grows
+	// after each piece that was read, and pinAfter after the end, by when the leader knows
+	// the receiver's progress and keeps the log by that (see trim). The log grows
 	// meanwhile, so no longer than about maxPin for one copy, however slowly it goes.
 	pinWhile = 10 * time.Minute
 	pinAfter = 30 * time.Second

@@ -109,7 +109,7 @@ func sendTo(t *testing.T, g *group, o offer, content io.Reader) error {
 }
 
 func offerFor(g *group, head snapshotHead) offer {
-	return offer{g.key.shard, g.key.epoch, g.view().Term, g.view().Leader, g.self, head}
+	return offer{g.key.shard, g.key.epoch, g.view().Term, g.view().Leader, g.self, head, false}
 }
 
 func patientDials(config *Config) { config.Timing.Dial, config.Timing.RPC = timeout, timeout }

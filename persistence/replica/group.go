@@ -34,7 +34,8 @@ type group struct {
 	// Of the loop's goroutine.
 	core    *consensus.Core
 	touched bool
-	sending map[Server]bool // to whom a snapshot is on its way
+	sending map[Server]bool  // to whom a snapshot is on its way
+	refused map[Server]int64 // size of the last snapshot that a follower did not get
 
 	// Written by the applier. Invariant: the state machine has got at least this far.
 	applied atomic.Uint64
@@ -71,7 +72,7 @@ type view struct {
 func (h *Host) newGroup(key groupKey, m machine, logger *slog.Logger) *group {
 	g := &group{
 		host: h, self: h.server(key.generation), key: key, timing: h.config.Timing, logger: logger, machine: m,
-		committed: newQueue[applyTask](), sending: map[Server]bool{},
+		committed: newQueue[applyTask](), sending: map[Server]bool{}, refused: map[Server]int64{},
 		flushes: flushWatch{born: time.Now()}, latest: view{stale: make(chan struct{})},
 	}
 	g.members.Store(&consensus.Configuration{})

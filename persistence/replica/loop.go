@@ -116,8 +116,8 @@ func (l *loop) finishTurn() {
 		if g.touched = false; g.ctx.Err() != nil {
 			continue
 		}
-		out, status := g.core.Output(), g.core.Status()
-		g.show(status, now)
+		out := g.core.Output()
+		g.show(g.core.Status(), now)
 		for _, m := range out.Send {
 			if !g.suspended.Load() {
 				messages = append(messages, envelope{g.key.shard, g.key.epoch, m})
@@ -129,8 +129,8 @@ func (l *loop) finishTurn() {
 		if install, _ := out.Install.(*received); install != nil || len(out.Apply) > 0 {
 			g.committed.put(applyTask{out.Apply, install})
 		}
-		for _, to := range out.Behind {
-			g.beginSending(to, status.Term)
+		for _, b := range out.Behind {
+			g.beginSending(b.Follower, b.Term)
 		}
 		for _, a := range out.Answers {
 			answer(a.Token, nil, a.Err)

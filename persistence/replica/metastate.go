@@ -69,7 +69,11 @@ func formatOf(s *nodev1.MetaState) error {
 }
 
 func (m *Meta) persist() error { return m.save(m.state.Load()) }
-func (m *Meta) floor() uint64  { return m.saved.Load() }
+
+// size is negligible: every entry holds the whole state.
+func (*Meta) size() int64 { return 0 }
+
+func (m *Meta) floor() uint64 { return m.saved.Load() }
 
 func (m *Meta) snapshot() (snapshotHead, io.ReadCloser, error) {
 	s := m.state.Load()

@@ -22,6 +22,10 @@ func (r *Replica) apply(e consensus.Entry) (results []error, err error) {
 	case consensus.KindEmpty:
 	}
 	if unflushed := r.store.UnflushedBytes(); err == nil && unflushed > r.host.config.UnflushedMax {
+		if !r.view().Leads {
+			// Admission slows a leader's clients down, but nothing else slows a replay.
+			return results, r.persist()
+		}
 		err = fmt.Errorf("%d bytes are applied but not in the shard file: the disk does not keep up", unflushed)
 	}
 	return results, err
@@ -35,6 +39,8 @@ func (r *Replica) floor() uint64 {
 }
 
 func (r *Replica) snapshot() (snapshotHead, io.ReadCloser, error) { return r.copies.open() }
+
+func (r *Replica) size() int64 { return r.FileBytes() }
 
 // verify looks whether a file is whole, of this cluster and shard, and the announced one.
 func (r *Replica) verify(path string, announced snapshotHead) error {

@@ -36,6 +36,9 @@ type offer struct {
 	Epoch, LeaderTerm uint64
 	From, To          Server
 	Head              snapshotHead
+	// DryRun only asks whether a snapshot of this size would be taken. A receiver that does
+	// not know the field answers alike, and then finds the connection closed.
+	DryRun bool `json:",omitempty"`
 }
 
 // received is a verified file that waits for the applier.
@@ -51,38 +54,61 @@ func (g *group) beginSending(to Server, term uint64) {
 		return
 	}
 	g.sending[to] = true
+	refused := g.refused[to]
 	g.spawn(func() {
-		if err := g.sendSnapshot(to, term); err != nil && g.ctx.Err() == nil {
+		refused, err := g.sendSnapshot(to, term, refused)
+		if err != nil && g.ctx.Err() == nil {
 			g.host.warn("a snapshot was not sent: it is tried again", to.Node, fmt.Errorf("shard %d: %w", g.key.shard, err))
 			pause(g.ctx, g.timing.ElectionTimeout)
 		}
 		g.do(func(c *consensus.Core) {
 			delete(g.sending, to)
+			if g.refused[to] = refused; refused == 0 {
+				delete(g.refused, to)
+			}
 			c.SnapshotSent(to)
 		})
 	})
 }
 
-func (g *group) sendSnapshot(to Server, term uint64) error {
-	head, content, err := g.machine.snapshot()
-	if err != nil {
-		return err
-	}
-	defer content.Close()
+// sendSnapshot returns the size of a snapshot that the follower did not get, or 0. Given
+// such a size, it asks before it makes another copy, which costs a pass over the whole file.
+func (g *group) sendSnapshot(to Server, term uint64, refused int64) (int64, error) {
 	ctx, cancel := context.WithCancel(g.ctx)
 	defer cancel()
 	go func() { // the next leader sends its own
 		g.awaitRole(ctx, func(r consensus.Role) bool { return r.Term != term })
 		cancel()
 	}()
-	conn, err := g.host.dial(ctx, to, forSnapshot)
-	if err != nil {
-		return err
+	o := offer{Shard: g.key.shard, Epoch: g.key.epoch, LeaderTerm: term, From: g.self, To: to}
+	if refused > 0 {
+		question := o
+		question.Head.Size, question.DryRun = refused, true
+		conn, err := g.host.dial(ctx, to, forSnapshot)
+		if err == nil {
+			err = errors.Join(conn.sendOffer(question), conn.Close())
+		}
+		if err != nil {
+			return refused, err
+		}
 	}
-	return conn.sendFile(offer{g.key.shard, g.key.epoch, term, g.self, to, head}, content)
+	head, content, err := g.machine.snapshot()
+	if err != nil {
+		return 0, err
+	}
+	defer content.Close()
+	o.Head = head
+	conn, err := g.host.dial(ctx, to, forSnapshot)
+	if err == nil {
+		err = conn.sendFile(o, content)
+	}
+	if err != nil {
+		return head.Size, err
+	}
+	return 0, nil
 }
 
-func (c patientConn) sendFile(o offer, content io.Reader) error {
+func (c patientConn) sendOffer(o offer) error {
 	encoded, err := json.Marshal(o)
 	if err != nil {
 		return err
@@ -90,7 +116,11 @@ func (c patientConn) sendFile(o offer, content io.Reader) error {
 	if _, err := c.Write(appendPacket(nil, func(b []byte) []byte { return append(b, encoded...) })); err != nil {
 		return err
 	}
-	if err := readAnswer(c); err != nil {
+	return readAnswer(c)
+}
+
+func (c patientConn) sendFile(o offer, content io.Reader) error {
+	if err := c.sendOffer(o); err != nil {
 		return err
 	}
 	if _, err := io.Copy(c, content); err != nil {
@@ -135,6 +165,9 @@ func (g *group) receive(conn patientConn, o offer) (err error) {
 			return err
 		}
 		defer on.promised.end()
+	}
+	if o.DryRun {
+		return nil
 	}
 	if on.file, err = os.CreateTemp(g.host.tempDir(), receivedPattern); err != nil {
 		return err

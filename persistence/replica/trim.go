@@ -2,6 +2,7 @@ package replica
 
 import (
 	"log/slog"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -31,13 +32,32 @@ func (g *group) runTrimmer() {
 	}
 }
 
-// trim makes the state machine durable and gives up all but so many entries.
+// trim gives up all but so many entries. It makes the state machine durable first if that
+// lets more of them go.
 func (g *group) trim(keep uint64) {
-	if err := g.machine.persist(); err != nil && g.ctx.Err() == nil {
-		g.logger.Warn("the log cannot be trimmed", slog.Any("error", err))
+	followers, limit := uint64(0), g.log.catchUpLimit(g.machine.size())
+	if g.await(g.ctx, g.ask(func(c *consensus.Core, r *request) {
+		followers = c.NeededByFollowers(limit)
+		answer(r, nil, nil)
+	})) != nil {
+		return
+	}
+	if min(followers, g.log.firstNeeded(keep, math.MaxUint64)) > g.machine.floor() {
+		if err := g.machine.persist(); err != nil && g.ctx.Err() == nil {
+			g.logger.Warn("the log cannot be trimmed", slog.Any("error", err))
+		}
 	}
 	index := g.log.firstNeeded(keep, g.machine.floor())
-	g.do(func(c *consensus.Core) { c.Trim(index) })
+	g.do(func(c *consensus.Core) { c.Trim(min(index, c.NeededByFollowers(limit))) })
+}
+
+// catchUpLimit is the index behind which a follower is cheaper to serve with a snapshot of
+// the given size than from the log. A follower whose link is faster than the writes is
+// never that far behind when it has installed a snapshot, so one is enough.
+func (l *groupLog) catchUpLimit(snapshotBytes int64) uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.sizes.before(snapshotBytes + keptLogs*l.limit)
 }
 
 // firstNeeded is where a log of so many entries begins, or earlier: a restart needs what

@@ -36,6 +36,8 @@ var hunts = []hunt{
 	{mutant.IndexWithContent, "persistence", "TestAFailedFlushLeavesFileAndIndexTogether"},
 	{mutant.DropAtRestore, "persistence", "TestReplace$"},
 	{mutant.CutCauses, "internal/backup", "TestCutLacksNoCause"},
+	{mutant.ElectionBackoff, "persistence/consensus", "TestSlowDiskDoesNotPreventAnElection"},
+	{mutant.FollowerLog, "persistence/replica", "TestFollowerOnASlowLinkNeedsOneSnapshot"},
 	{mutant.Sync, "persistence/replica", "TestAcknowledgedEntriesSurviveAPowerCut"},
 	{mutant.LogFloor, "persistence/replica", "TestCutAtTheBeginningStopsAtTheFloor"},
 	{mutant.TermStart, "persistence/replica", "TestALeaseBeginsBehindWhatWasCommitted"},

@@ -172,8 +172,8 @@ func (p *peer) drive() {
 	if file, ok := out.Install.(shardFile); ok {
 		p.install(file)
 	}
-	for _, to := range out.Behind {
-		p.sendFile(to)
+	for _, b := range out.Behind {
+		p.sendFile(b.Follower, b.Term)
 	}
 	for _, a := range out.Answers {
 		switch done, _ := a.Token.(reply); {
@@ -356,7 +356,7 @@ func (p *peer) propose(term uint64, data []byte, done reply) {
 }
 
 // sendFile sends a copy of the shard file, as of its last flush.
-func (p *peer) sendFile(to sharding.Server) {
+func (p *peer) sendFile(to sharding.Server, term uint64) {
 	path, meta, err := p.store.CopyFile(p.world.dir)
 	if err != nil {
 		p.fail("copy: %v", err)
@@ -367,7 +367,7 @@ func (p *peer) sendFile(to sharding.Server) {
 		p.fail("read copy: %v", err)
 		return
 	}
-	from, term, at := p.self(), p.core.Status().Term, p.snapshotOf(meta)
+	from, at := p.self(), p.snapshotOf(meta)
 	p.send(nodeOf(to), func(q *peer) {
 		if q.self() == to {
 			q.core.Offer(from, term, at, shardFile{at.Index, content})
