@@ -32,11 +32,11 @@ type activation struct {
 	// What is committed: what reads see.
 	committed snapshot
 	queue     queue
-	keys      map[keyID]*proposal     // commands in flight under a key
-	sources   map[entity.Ref]*source  // lanes of events in flight
-	waits     []*versionWait          // reads that wait for a version
-	timers    map[string]pendingTimer // of commits in flight
-	entries   *pendingEntries         // of commits in flight; nil: none
+	keys      smallMap[keyID, *proposal] // commands in flight under a key
+	sources   map[entity.Ref]*source     // lanes of events in flight
+	waits     []*versionWait             // reads that wait for a version
+	timers    map[string]pendingTimer    // of commits in flight
+	entries   *pendingEntries            // of commits in flight; nil: none
 	shared    sharedRecord
 	out       outbox
 	// outCalls are a sink's calls under way, by emitter. It is nil until the ledger is read.

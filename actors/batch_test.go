@@ -161,8 +161,9 @@ func TestRowsShareBatchesAndConfirmations(t *testing.T) {
 			<-time.After(50 * time.Millisecond)
 		}
 		w.metrics.until(t, func() bool { return w.metrics.get("confirms") == 2*sources*rounds })
-		if batches.Load() != rounds || confirmations.Load() != 2*2*sources {
-			t.Errorf("%d batches, %d confirmations; want one a round, and two a lane", batches.Load(), confirmations.Load())
+		// One by the first relay, which ends at once, and two by the second.
+		if batches.Load() != rounds || confirmations.Load() != 3*2*sources {
+			t.Errorf("%d batches, %d confirmations; want one a round, and three a lane", batches.Load(), confirmations.Load())
 		}
 	})
 }

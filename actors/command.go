@@ -122,7 +122,7 @@ func traceparent(header string) string {
 // follows may change between versions and retries.
 func (a *activation) submit(c *call, s *submit) {
 	if !s.handler.AtLeastOnce {
-		if p := a.keys[s.id]; p != nil && !mutant.Off(mutant.InFlightKey) {
+		if p := a.keys.get(s.id); p != nil && !mutant.Off(mutant.InFlightKey) {
 			a.join(c, s, p)
 			return
 		}
@@ -423,20 +423,15 @@ func (a *activation) refuseForGood(c *call, err error) {
 
 // keep puts a key in flight.
 func (a *activation) keep(id keyID, p *proposal) {
-	if a.keys == nil {
-		a.keys = map[keyID]*proposal{}
-	}
-	a.keys[id] = p
+	p.key = id
+	a.keys.set(id, p)
 }
 
 // committedKey takes a key out of flight: from here on the store knows it, or
 // nobody does.
 func (a *activation) committedKey(p *proposal) {
-	if key := p.commit.GetKey(); key != nil {
-		id := keyID{key.GetCommandType(), string(key.GetKey())}
-		if a.keys[id] == p {
-			delete(a.keys, id)
-		}
+	if a.keys.get(p.key) == p {
+		a.keys.delete(p.key)
 	}
 }
 

@@ -87,6 +87,9 @@ type Config struct {
 	// entities leave memory at once. Both may be nil.
 	Capped func() error
 	Shed   func() bool
+	// IdleBytes is the memory that the idle entities of all shards may take together. It is
+	// asked often and may change at any time. Nil: only Limits bound them.
+	IdleBytes func() int64
 	// Freshness is told by STALE reads. Nil: zero values.
 	Freshness Freshness
 	// InFlightJournal may be nil: then nothing is known of what has ended the process.
@@ -210,8 +213,10 @@ func (c *Config) bounded(d time.Duration) time.Duration {
 	return d
 }
 
+func (c *Config) shedding() bool { return c.Shed != nil && c.Shed() }
+
 // tick is the pace of the gates' housekeeping.
-func (c Config) tick() time.Duration {
+func (c *Config) tick() time.Duration {
 	if c.Tick > 0 {
 		return c.Tick
 	}

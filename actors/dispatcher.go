@@ -12,37 +12,33 @@ type dispatcher struct {
 	wg sync.WaitGroup
 
 	mu     sync.Mutex
-	queue  []func()
+	queue  fifo[runner]
 	called bool
 	idle   []chan struct{} // of sleeping workers; the last to fall asleep is called first
 	closed bool
 }
 
-const (
-	// maxIdle bounds the goroutines that are kept although they have no work.
-	maxIdle = 64
-	// throughput is the number of messages after which a mailbox lets others run.
-	throughput = 300
-)
+// runner is a mailbox with messages.
+type runner interface{ run() }
 
-// Schedule is called by a mailbox that has messages.
-func (d *dispatcher) Schedule(run func()) {
+// maxIdle bounds the goroutines that are kept although they have no work.
+const maxIdle = 64
+
+// schedule is called by a mailbox that has messages.
+func (d *dispatcher) schedule(r runner) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.closed { // what comes now comes too late for anybody
-		go run()
+		go r.run()
 		return
 	}
-	d.queue = append(d.queue, run)
+	d.queue.push(r)
 	d.call()
 }
 
-// Throughput is asked by mailboxes.
-func (d *dispatcher) Throughput() int { return throughput }
-
 // call keeps the invariant. The caller holds mu.
 func (d *dispatcher) call() {
-	if d.called || len(d.queue) == 0 {
+	if d.called || d.queue.len() == 0 {
 		return
 	}
 	d.called = true
@@ -65,11 +61,11 @@ func (d *dispatcher) work() {
 func (d *dispatcher) drain(wake chan struct{}) bool {
 	d.mu.Lock()
 	d.called = false
-	for len(d.queue) > 0 {
-		run := shift(&d.queue)
+	for d.queue.len() > 0 {
+		next := d.queue.pop()
 		d.call()
 		d.mu.Unlock()
-		run()
+		next.run()
 		d.mu.Lock()
 	}
 	defer d.mu.Unlock()

@@ -9,6 +9,10 @@ import (
 	"writ/internal/truncate"
 )
 
+type runFunc func()
+
+func (f runFunc) run() { f() }
+
 // A mailbox that blocks holds up no other, however many there are.
 func TestDispatcher(t *testing.T) {
 	t.Parallel()
@@ -19,18 +23,18 @@ func TestDispatcher(t *testing.T) {
 	for range n {
 		begun.Add(1)
 		ended.Add(1)
-		d.Schedule(func() {
+		d.schedule(runFunc(func() {
 			begun.Done()
 			<-release
 			ended.Done()
-		})
+		}))
 	}
 	begun.Wait()
 	close(release)
 	ended.Wait()
 	for range n { // the kept ones take more
 		ended.Add(1)
-		d.Schedule(ended.Done)
+		d.schedule(runFunc(ended.Done))
 	}
 	ended.Wait()
 	d.mu.Lock()
@@ -41,7 +45,7 @@ func TestDispatcher(t *testing.T) {
 	d.close()
 	d.close()
 	late := make(chan struct{})
-	d.Schedule(func() { close(late) })
+	d.schedule(runFunc(func() { close(late) }))
 	<-late
 }
 

@@ -27,7 +27,7 @@ func (endless) Context() context.Context { return context.Background() }
 func TestLanesKept(t *testing.T) {
 	t.Parallel()
 	a := &activation{entry: &entry{}, shard: &shard{store: pausedLanes{}}}
-	r := &relay{entry: a.entry, shard: a.shard, leadership: endless{}, lanes: map[entity.Ref]*lane{}}
+	r := &relay{entry: a.entry, shard: a.shard, leadership: endless{}}
 	for i := range 3 * lanesKept {
 		to := entity.Ref{Tenant: "t", Kind: "b", ID: fmt.Sprint(i)}
 		rows := []*recordv1.Row{{Destination: protoref.Of(to), LaneSequence: 1}, {Destination: protoref.Of(to), LaneSequence: 2}}
@@ -41,7 +41,7 @@ func TestLanesKept(t *testing.T) {
 			r.work(commit)
 		}
 	}
-	if busy := a.entry.relaying.Load(); len(a.out.numbered) != lanesKept || len(r.lanes) != lanesKept || busy != 0 {
-		t.Errorf("%d numbers and %d lanes are kept, %d busy", len(a.out.numbered), len(r.lanes), busy)
+	if busy := a.entry.relaying.Load(); a.out.numbered.len() != lanesKept || r.lanes.len() != lanesKept || busy != 0 {
+		t.Errorf("%d numbers and %d lanes are kept, %d busy", a.out.numbered.len(), r.lanes.len(), busy)
 	}
 }

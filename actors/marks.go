@@ -93,7 +93,7 @@ func (r *relay) most(d *decisionOnRow) int {
 func (r *relay) propose(l *lane, u *recordv1.LaneUpdate) {
 	l.writing = true
 	r.records++
-	rec := &recordv1.Record{Body: &recordv1.Record_Lane{Lane: &recordv1.LaneUpdate{Source: protoref.Of(r.ref), Destination: protoref.Of(l.to), Change: u.GetChange()}}}
+	rec := &recordv1.Record{Body: &recordv1.Record_Lane{Lane: &recordv1.LaneUpdate{Source: r.name, Destination: protoref.Of(l.to), Change: u.GetChange()}}}
 	then := func(err error) { r.rt.send(r.self, &written{l, u, err}) }
 	if l.awaited() {
 		r.leadership.Propose(rec, then)

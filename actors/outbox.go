@@ -15,12 +15,13 @@ import (
 type outbox struct {
 	// numbered is the last sequence given out in every lane that has rows in flight, and
 	// in up to lanesKept others. For the rest the store is right.
-	numbered map[entity.Ref]uint64
+	numbered smallMap[entity.Ref, uint64]
 
-	relay *actor.PID // nil: none
-	work  []any      // for the relay, at the end of this turn
-	used  bool       // it has had work since the last check
-	check *time.Timer
+	relay *actor.PID  // nil: none
+	work  []any       // for the relay, at the end of this turn
+	used  bool        // it has had work since the last check
+	check *time.Timer // nil: the relay reports when it has drained
+	again bool        // this activation has had a relay before
 	// changes are the calls of operators that the relay has not answered.
 	changes map[*laneChange]*call
 	stops   bool // the relay has been asked to end
@@ -47,8 +48,11 @@ func (a *activation) outboxIsFull() bool {
 
 // numbered is the last lane sequence given out.
 func (a *activation) numbered(to entity.Ref) (uint64, error) {
-	if n, ok := a.out.numbered[to]; ok {
+	if n, ok := a.out.numbered.lookup(to); ok {
 		return n, nil
+	}
+	if a.sequence == 0 {
+		return 0, nil // has never emitted: no lanes
 	}
 	stored, err := a.shard.store.Lane(a.ref, to)
 	if err != nil {
@@ -61,10 +65,7 @@ func (a *activation) numbered(to entity.Ref) (uint64, error) {
 // number takes note of rows that were given their numbers.
 func (a *activation) number(rows []*recordv1.Row) {
 	for _, row := range rows {
-		if a.out.numbered == nil {
-			a.out.numbered = map[entity.Ref]uint64{}
-		}
-		a.out.numbered[protoref.Entity(row.GetDestination())] = row.GetLaneSequence()
+		a.out.numbered.set(protoref.Entity(row.GetDestination()), row.GetLaneSequence())
 	}
 	a.sequence += uint64(len(rows))
 	a.entry.pending.Add(int64(len(rows)))
@@ -73,8 +74,8 @@ func (a *activation) number(rows []*recordv1.Row) {
 // committedRows takes in rows that are there to be sent now.
 func (a *activation) committedRows(commit *recordv1.Commit) {
 	for _, row := range commit.GetRows() {
-		if to := protoref.Entity(row.GetDestination()); len(a.out.numbered) > lanesKept && a.out.numbered[to] == row.GetLaneSequence() {
-			delete(a.out.numbered, to)
+		if to := protoref.Entity(row.GetDestination()); a.out.numbered.len() > lanesKept && a.out.numbered.get(to) == row.GetLaneSequence() {
+			a.out.numbered.delete(to)
 		}
 	}
 	if len(commit.GetRows()) > 0 {
@@ -107,31 +108,46 @@ func (a *activation) wakeRelay(c actor.Context) {
 	o.work = o.work[:0]
 }
 
+// startRelay starts a relay. The first one of an activation ends as soon as it has drained
+// the outbox, since most entities emit once and are then idle. One that emits again keeps its
+// relay until that has had nothing to do for relayTicks.
 func (a *activation) startRelay(c actor.Context) {
-	r := &relay{rt: a.rt, shard: a.shard, leadership: a.leadership, entry: a.entry, ref: a.ref, owner: a.self, lanes: map[entity.Ref]*lane{}}
-	a.out.check = time.AfterFunc(relayTicks*a.rt.cfg.tick(), func() { r.rt.send(r.owner, checkRelay{}) })
+	r := &relay{rt: a.rt, shard: a.shard, leadership: a.leadership, entry: a.entry, ref: a.ref, name: a.name, owner: a.self, reports: !a.out.again}
+	if a.out.used = a.out.again; a.out.again {
+		a.checkRelayLater()
+	}
+	a.out.again = true
 	var err error
-	if a.out.relay, err = c.SpawnNamed(a.rt.props(func() actor.Actor { return r }), a.rt.name("relay")); err != nil {
+	if a.out.relay, err = a.rt.spawn(c, r); err != nil {
 		a.rt.log.Error("cannot start a relay", a.attr(), errAttr(err))
 		a.relayEnded()
 	}
 }
 
-// checkRelay comes to an activation every relayTicks while it has a relay.
+// checkRelay tells an activation that its relay may be idle.
 type checkRelay struct{}
 
 const relayTicks = 2
 
-// checkRelay ends a relay that had nothing to do for a while: it takes twice the memory of
-// its entity, and idle entities are many.
+func (a *activation) checkRelayLater() {
+	after := relayTicks * a.rt.cfg.tick()
+	if a.out.check != nil {
+		a.out.check.Reset(after)
+		return
+	}
+	rt, self := a.rt, a.self
+	a.out.check = time.AfterFunc(after, func() { rt.send(self, checkRelay{}) })
+}
+
+// checkRelay ends a relay that has had no new work since the last check, or since its start.
 func (a *activation) checkRelay() {
 	switch o := &a.out; {
 	case o.relay == nil:
 	case o.used || a.entry.relaying.Load() > 0 || !a.queue.empty():
 		o.used = false
-		o.check.Reset(relayTicks * a.rt.cfg.tick())
+		a.checkRelayLater()
 	default:
-		o.numbered = nil
+		o.numbered.clear()
 		a.endRelay(false)
 	}
 }
@@ -151,7 +167,9 @@ func (a *activation) relayEnded() {
 		a.out.fails = true
 		a.breakOff()
 	}
-	a.out.check.Stop()
+	if a.out.check != nil {
+		a.out.check.Stop()
+	}
 	a.out.relay, a.out.stops, a.out.check = nil, false, nil
 	if a.phase == active {
 		return

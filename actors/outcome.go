@@ -44,7 +44,7 @@ func (r *Runtime) openOutcome(c *call, tenant string, body *writv1.OutcomeReques
 // outcome answers what is stored at once, since that never changes. A key in
 // flight is IN_FLIGHT, at once as well; a cancel waits for it.
 func (a *activation) outcome(c *call, o *outcome) {
-	if p := a.keys[o.id]; p != nil {
+	if p := a.keys.get(o.id); p != nil {
 		if !o.cancel {
 			c.answer(outcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil)
 			return
@@ -86,7 +86,7 @@ func (a *activation) neverSeen(c *call, o *outcome, err error) {
 	case err != nil:
 		c.refuse(asNotExecuted(err))
 	case a.answerStored(c, o):
-	case a.keys[o.id] != nil:
+	case a.keys.get(o.id) != nil:
 		c.answer(outcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil)
 	case a.mayBeForgotten(o.issuedAt), a.lostInRestore(o.issuedAt) != nil:
 		c.answer(outcomeState(writv1.OutcomeResponse_EXPIRED), nil)

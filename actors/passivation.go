@@ -1,6 +1,7 @@
 package actors
 
 import (
+	"container/list"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -15,39 +16,106 @@ import (
 // and finishes when all its records have their verdict. The next one starts only
 // after Terminated.
 
+const (
+	// probationSize is the number of entities per shard that stay in memory after a single use.
+	// When there are far more entities than fit, a large cache would rarely be hit, and the
+	// garbage collector would have to scan it all the same.
+	probationSize = 512
+	// activationBytes is about the heap that an idle activation takes beside its state, and
+	// stateFactor how much larger a state is in memory than encoded.
+	activationBytes = 1536
+	stateFactor     = 3
+)
+
 // touch notes that an entity has work.
 func (g *shardActor) touch(e *entry) {
+	if e.state == serving && e.list == &g.probation && !e.usedAt.Equal(g.now) {
+		g.probation.Remove(e.place)
+		e.list, e.place = &g.used, g.used.PushBack(e)
+	}
 	e.usedAt = g.now
-	g.used.MoveToBack(e.inUsed)
+	e.list.MoveToBack(e.place)
 }
 
-// sweep asks activations to end that are idle: all that have been unused for long,
-// and of the others the longest unused ones if there are more than the limits allow.
-// Those that are busy do not count towards the limits: no others would live beside
-// them while a destination is away.
-func (g *shardActor) sweep() { g.sweepTo(g.now.Add(-g.rt.cfg.Passivation)) }
+// excess is how far the idle activations of a shard are over each of their bounds. Busy
+// ones do not count: while a destination is away, no others would live beside them.
+type excess struct {
+	count          int
+	states, memory int64
+}
 
-func (g *shardActor) sweepTo(oldest time.Time) {
-	limits := g.rt.cfg.Limits
-	tooMany, tooLarge := len(g.entries)-g.busy-limits.Activations, g.shard.states.Load()-g.busyBytes-limits.ActivationBytes
-	for range g.used.Len() {
-		e := g.used.Front().Value.(*entry)
-		if e.usedAt.After(oldest) && tooMany <= 0 && tooLarge <= 0 {
+func (g *shardActor) excess() excess {
+	cfg := &g.rt.cfg
+	count, states := len(g.entries)-g.busy, g.shard.states.Load()-g.busyBytes
+	x := excess{count: count - cfg.Limits.Activations, states: states - cfg.Limits.ActivationBytes}
+	if cfg.IdleBytes != nil {
+		x.memory = int64(count)*activationBytes + stateFactor*states - cfg.IdleBytes()/max(1, g.rt.hosted.Load())
+	}
+	return x
+}
+
+func (x *excess) none() bool { return x.count <= 0 && x.states <= 0 && x.memory <= 0 }
+
+func (x *excess) subtract(e *entry) {
+	state := e.bytes.Load()
+	x.count, x.states, x.memory = x.count-1, x.states-state, x.memory-activationBytes-stateFactor*state
+}
+
+// unused reports whether an activation has no work that the shard actor knows of.
+func (e *entry) unused() bool {
+	return e.state == serving && e.calls.items.Load() == 0 && e.events.items.Load() == 0
+}
+
+// makeRoom is called before each activation, so that memory is bounded between two sweeps
+// too. It looks at two candidates, and so catches up after some were not ready to go.
+func (g *shardActor) makeRoom() {
+	for range 2 {
+		from := &g.probation
+		if from.Len() < probationSize {
+			if g.excess().memory <= 0 {
+				return
+			}
+			if from.Len() < g.used.Len() {
+				from = &g.used
+			}
+		}
+		if from.Len() == 0 {
 			return
 		}
-		g.touch(e) // whatever it answers, it has its turn only once
-		if e.state == serving && e.calls.items.Load() == 0 && e.events.items.Load() == 0 {
-			if !e.busy {
-				tooMany, tooLarge = tooMany-1, tooLarge-e.bytes.Load()
-			}
+		e := from.Front().Value.(*entry)
+		from.MoveToBack(e.place)
+		if e.unused() && !e.starting && e.relaying.Load() == 0 {
 			g.retire(e)
+		}
+	}
+}
+
+// sweep asks idle activations to end: all that were last used by the time oldest, and
+// as many others as are over the bounds, least recently used first.
+func (g *shardActor) sweep(oldest time.Time) {
+	over := g.excess()
+	for _, from := range []*list.List{&g.probation, &g.used} {
+		for range from.Len() {
+			e := from.Front().Value.(*entry)
+			if e.usedAt.After(oldest) && over.none() {
+				break
+			}
+			e.usedAt = g.now // whatever it answers, it has its turn only once
+			from.MoveToBack(e.place)
+			if e.unused() {
+				if !e.busy {
+					over.subtract(e)
+				}
+				g.retire(e)
+			}
 		}
 	}
 }
 
 func (g *shardActor) retire(e *entry) {
 	e.state = ending
-	g.markBusy(e, true) // if it still counted, the next sweep would end another one in its place
+	e.list.Remove(e.place) // it is no candidate any more
+	g.markBusy(e, true)    // if it still counted, the next sweep would end another one in its place
 	g.rt.send(e.pid, retire{})
 }
 
@@ -64,6 +132,7 @@ func (g *shardActor) carryOn(e *entry) {
 		return
 	}
 	e.state = serving
+	e.place = e.list.PushBack(e)
 	g.markBusy(e, true)
 	for _, call := range e.held {
 		g.rt.send(e.pid, call)
@@ -99,10 +168,10 @@ func (g *shardActor) housekeep(c actor.Context, now time.Time) {
 	if !g.leads() {
 		return
 	}
-	if shed := g.rt.cfg.Shed; shed != nil && shed() {
-		g.sweepTo(now)
+	if g.rt.cfg.shedding() {
+		g.sweep(now)
 	} else {
-		g.sweep()
+		g.sweep(now.Add(-g.rt.cfg.Passivation))
 	}
 	g.shard.crowded.tidy(g.rt.cfg.Limits.EntityCalls)
 	g.takeover.retry(g, c)

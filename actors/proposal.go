@@ -17,6 +17,7 @@ type proposal struct {
 	// then are the answers that wait for the verdict, in order.
 	then []func(error)
 	next *proposal
+	key  keyID // under which it is in flight, if any
 
 	err     error // written by the leadership before it hands the proposal back
 	settled bool
@@ -123,7 +124,8 @@ func (a *activation) settle(p *proposal) {
 		a.conclude(p)
 	}
 	if a.queue.empty() { // idle entities are many: keep nothing that is empty
-		a.keys, a.sources, a.timers, a.entries = nil, nil, nil, nil
+		a.keys.clear()
+		a.sources, a.timers, a.entries = nil, nil, nil
 	}
 }
 
@@ -192,5 +194,5 @@ func (a *activation) abandon() {
 		}
 	}
 	a.queue = queue{}
-	a.keys = nil
+	a.keys.clear()
 }

@@ -14,8 +14,8 @@ import (
 )
 
 // relay drains the outbox of one entity and owns its lanes. It is a child of the
-// entity's activation, and lives from a row until there has been none for some
-// seconds. Lanes do not wait for each other.
+// entity's activation, and lives only while there are rows to send (see
+// startRelay). Lanes do not wait for each other.
 type relay struct {
 	// These do not change once it has started: the sender and timers read them.
 	rt         *Runtime
@@ -23,15 +23,18 @@ type relay struct {
 	leadership Leadership
 	entry      *entry
 	ref        entity.Ref
+	name       *recordv1.Ref // ref, shared by all its records
 	owner      *actor.PID
 	self       *actor.PID
 
 	// lanes: all that are not at rest, and up to lanesKept others.
-	lanes   map[entity.Ref]*lane
+	lanes   smallMap[entity.Ref, *lane]
 	records int // in flight
 	// ending: it begins nothing more, and ends when its records have their verdicts.
 	ending atomic.Bool
 	ended  bool
+	// reports: it tells its owner when it has drained the outbox for the first time.
+	reports bool
 }
 
 // lanesKept is the number of an entity's lanes up to which those at rest stay in
@@ -65,6 +68,10 @@ func (r *relay) Receive(c actor.Context) {
 		if !r.stopped() {
 			r.work(m)
 		}
+	}
+	if r.reports && r.entry.relaying.Load() == 0 {
+		r.reports = false
+		r.rt.send(r.owner, checkRelay{})
 	}
 }
 
@@ -100,7 +107,7 @@ func (r *relay) work(message any) {
 			r.step(m.lane)
 		}
 	case routesChanged:
-		for _, l := range r.lanes {
+		for l := range r.lanes.values() {
 			if l.pause != nil && l.pause.trouble {
 				l.endPause()
 				r.step(l)
@@ -125,7 +132,7 @@ func (r *relay) stopped() bool { return r.ending.Load() || r.leadership.Context(
 // end has the relay end. now: without waiting for its records.
 func (r *relay) end(now bool) {
 	if !r.ending.Swap(true) {
-		for _, l := range r.lanes {
+		for l := range r.lanes.values() {
 			r.release(l)
 		}
 	}
@@ -145,11 +152,11 @@ func (r *relay) release(l *lane) {
 
 // lane finds a lane in memory or in the store.
 func (r *relay) lane(to entity.Ref) *lane {
-	l := r.lanes[to]
+	l := r.lanes.get(to)
 	if l == nil {
 		state, _ := r.read(to)
 		l = &lane{to: to, state: state, acked: state.confirmed}
-		r.lanes[to] = l
+		r.lanes.set(to, l)
 	}
 	return l
 }
@@ -198,7 +205,7 @@ func (r *relay) step(l *lane, fresh ...*recordv1.Row) {
 		r.entry.relaying.Add(-1)
 		r.release(l)
 	}
-	if !l.busy && len(r.lanes) > lanesKept {
-		delete(r.lanes, l.to)
+	if !l.busy && r.lanes.len() > lanesKept {
+		r.lanes.delete(l.to)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,11 +16,12 @@ import (
 // Runtime hosts the activations of one node. All methods may be called from any
 // goroutine. Several runtimes in one process do not disturb each other.
 type Runtime struct {
-	cfg    Config
-	log    *slog.Logger
-	system *actor.ActorSystem
-	names  atomic.Uint64
-	actors *dispatcher
+	cfg      Config
+	log      *slog.Logger
+	system   *actor.ActorSystem
+	names    atomic.Uint64
+	actors   *dispatcher
+	spawners sync.Pool // of *spawner
 	// handlings are the handlers that run now.
 	handlings handlings
 	sender    *sender
@@ -32,6 +32,7 @@ type Runtime struct {
 	mu     sync.RWMutex
 	shards map[uint32]*shard
 	closed bool
+	hosted atomic.Int64 // len(shards), for those who must not take the lock
 }
 
 // shard is one hosted shard, as the front door and the gate share it.
@@ -62,11 +63,9 @@ func New(cfg Config) (*Runtime, error) {
 	}
 	log := cfg.Logger
 	r := &Runtime{
-		cfg: cfg,
-		log: log,
-		system: actor.NewActorSystem(actor.WithLoggerFactory(func(*actor.ActorSystem) *slog.Logger {
-			return slog.New(quiet{log.Handler()})
-		})),
+		cfg:    cfg,
+		log:    log,
+		system: newActorSystem(log),
 		actors: &dispatcher{},
 		quit:   make(chan struct{}),
 		shards: map[uint32]*shard{},
@@ -87,13 +86,15 @@ func (r *Runtime) Open(number uint32, store Store) error {
 		return fmt.Errorf("shard %d is open already", number)
 	}
 	s := &shard{number: number, store: store, ended: make(chan struct{}), left: make(chan struct{})}
-	g := newShardActor(r, s)
-	pid, err := r.system.Root.SpawnNamed(r.props(func() actor.Actor { return g }), r.name("gate-"+strconv.FormatUint(uint64(number), 10)))
+	own := r.newSpawner() // the root restarts its children, with the same producer
+	own.next = newShardActor(r, s)
+	pid, err := r.system.Root.SpawnNamed(own.props, "shard-"+r.name())
 	if err != nil {
 		return fmt.Errorf("start gate of shard %d: %w", number, err)
 	}
 	s.shardActor = pid
 	r.shards[number] = s
+	r.hosted.Add(1)
 	return nil
 }
 
@@ -146,6 +147,7 @@ func (r *Runtime) shutdown(number uint32) *shard {
 	}
 	// Nobody sends to the gate from here on: what it has received it answers.
 	delete(r.shards, number)
+	r.hosted.Add(-1)
 	r.mu.Unlock()
 	r.send(s.shardActor, shutdown{})
 	return s
@@ -229,12 +231,6 @@ func (r *Runtime) tell(number uint32, message any) bool {
 }
 
 func (r *Runtime) send(to *actor.PID, message any) { r.system.Root.Send(to, message) }
-
-// name makes a name that no actor of this runtime has had. The actor system
-// frees a name before the actor has ended, and knows "$" as a mark of its own.
-func (r *Runtime) name(prefix string) string {
-	return prefix + "-" + strconv.FormatUint(r.names.Add(1), 36)
-}
 
 func errClosed() *entity.Error {
 	return entity.Errorf(entity.NotExecuted, "the node is shutting down")

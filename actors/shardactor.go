@@ -27,8 +27,9 @@ type shardActor struct {
 	// children: every child that has not terminated, by the id of its PID; also
 	// those of terms that have ended.
 	children map[string]*entry
-	// used: entries by the time of their last work, oldest first.
-	used *list.List
+	// probation and used hold the entries that are serving, least recently used first. An entity starts on
+	// probation, and moves to used when it gets work again in a later tick.
+	probation, used list.List
 	// busy and busyBytes are how many of the entries are busy, and their bytes then.
 	busy      int
 	busyBytes int64
@@ -37,9 +38,6 @@ type shardActor struct {
 	timers    timers
 	expiring  bool // an Expire record is in flight
 	closing   bool
-	// entities are the props of all activations: spawning takes the next one.
-	entities *actor.Props
-	next     *activation
 }
 
 // entry is the gate's side of one activation.
@@ -63,7 +61,8 @@ type entry struct {
 	held     []*call // work that came while the activation was ending
 	bounced  []*call // work that it gave back: older than what is held
 	usedAt   time.Time
-	inUsed   *list.Element
+	list     *list.List // probation or used
+	place    *list.Element
 	starting bool  // counts against the bound of takeover
 	busy     bool  // ends, or would not end when it was last asked, and has had no call since
 	heavy    int64 // its bytes in busyBytes
@@ -85,28 +84,7 @@ const (
 )
 
 func newShardActor(rt *Runtime, s *shard) *shardActor {
-	g := &shardActor{
-		rt:       rt,
-		shard:    s,
-		entries:  map[entity.Ref]*entry{},
-		children: map[string]*entry{},
-		used:     list.New(),
-		now:      time.Now(),
-	}
-	g.entities = rt.props(func() actor.Actor { return g.next })
-	return g
-}
-
-// props are how all actors of this package run.
-func (r *Runtime) props(producer actor.Producer) *actor.Props {
-	return actor.PropsFromProducer(producer,
-		actor.WithMailbox(actor.UnboundedLockfree()), actor.WithDispatcher(r.actors), actor.WithSupervisor(stopAlways()))
-}
-
-// stopAlways is the supervision of every child: what failed is stopped and
-// started again from the store, never restarted with what it had in memory.
-func stopAlways() actor.SupervisorStrategy {
-	return actor.NewOneForOneStrategy(0, 0, func(any) actor.Directive { return actor.StopDirective })
+	return &shardActor{rt: rt, shard: s, entries: map[entity.Ref]*entry{}, children: map[string]*entry{}, now: time.Now()}
 }
 
 // Receive takes one message. A gate must not die: what goes wrong costs the
@@ -239,6 +217,7 @@ func (g *shardActor) endTerm(now bool) {
 	clear(g.entries)
 	g.busy, g.busyBytes = 0, 0
 	g.shard.crowded.clear()
+	g.probation.Init()
 	g.used.Init()
 }
 
@@ -301,15 +280,14 @@ func (g *shardActor) admit(c actor.Context, call *call) *entry {
 // activate starts the activation of an entity.
 func (g *shardActor) activate(c actor.Context, ref entity.Ref, starting bool) (*entry, error) {
 	e := &entry{ref: ref, starting: starting}
-	g.next = newActivation(g.rt, g.shard, g.leadership, e)
-	pid, err := c.SpawnNamed(g.entities, g.rt.name("e"))
-	g.next = nil
+	g.makeRoom()
+	pid, err := g.rt.spawn(c, newActivation(g.rt, g.shard, g.leadership, e))
 	if err != nil {
 		return nil, fmt.Errorf("spawn: %w", err)
 	}
 	e.pid = pid
 	e.usedAt = g.now
-	e.inUsed = g.used.PushBack(e)
+	e.list, e.place = &g.probation, g.probation.PushBack(e)
 	g.entries[ref] = e
 	g.children[pid.Id] = e
 	g.rt.cfg.Metrics.Add(Activations, "", 1)
@@ -337,7 +315,7 @@ func (g *shardActor) onTerminated(c actor.Context, who *actor.PID) {
 	delete(g.entries, e.ref)
 	g.markBusy(e, false)
 	g.shard.crowded.forget(e)
-	g.used.Remove(e.inUsed)
+	e.list.Remove(e.place)
 	calls := append(e.bounced, e.held...)
 	for _, call := range calls {
 		g.take(c, call)

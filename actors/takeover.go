@@ -74,6 +74,9 @@ func (g *shardActor) turnPage(c actor.Context, p *page) {
 // pump starts what is queued, as much as the bound allows.
 func (t *takeover) pump(g *shardActor, c actor.Context) {
 	for t.starting < maxStarts && len(t.queue) > 0 {
+		if g.rt.cfg.shedding() && len(g.entries) >= probationSize {
+			return // a backlog that does not fit into memory is sent in parts
+		}
 		ref := t.queue[0]
 		t.queue = t.queue[1:]
 		if g.entries[ref] != nil {
