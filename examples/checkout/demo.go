@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	_ "embed" // for sinks.json
-	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -11,14 +10,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"writ/actors/client"
-	"writ/actors/entity"
 	checkoutv1 "writ/proto/writ/checkout/v1"
-	"writ/sharding"
-	"writ/test/chaos"
-	"writ/test/servers"
 )
 
 //go:embed sinks.json
@@ -33,27 +29,16 @@ const (
 	unlucky  = "order-15" // the node that charges it is killed
 )
 
-type audience interface {
-	servers.T
-	Logf(format string, args ...any)
-}
-
-// stage is the cluster of the demo.
-type stage struct {
-	audience
-	dir   string
-	nodes *chaos.Process
-	cli   chaos.CLI
-	addrs []string
-}
-
 func demo(ctx context.Context, t audience) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	t.Logf("Starting PostgreSQL, a Kafka broker, a mail server, a card processor and three nodes.")
-	db, broker, smtp, web := servers.Postgres(t), servers.Kafka(t, 3, "orders"), servers.Listen(t), servers.Listen(t)
-	db.Query(t, "create table orders (id text, status text, cents bigint)") // no key: a duplicate would show
-	s := newStage(ctx, t, db.URL)
+	s := newStage(t)
+	url, db := s.startPostgres(ctx)
+	_, err := db.Exec(ctx, "create table orders (id text, status text, cents bigint)") // no key: a duplicate would show
+	s.must(err)
+	broker, smtp, web := s.startKafka(), s.listen(), s.listen()
+	s.startCluster(ctx, url)
 	killed := make(chan error, 1)
 	kill := sync.OnceFunc(func() { killed <- s.killCaller(ctx) })
 	box, cards := &mailbox{}, &processor{statuses: map[string]int{}, meanwhile: func(order string) {
@@ -73,20 +58,16 @@ func demo(ctx context.Context, t audience) {
 	case <-ctx.Done():
 		s.must(ctx.Err())
 	}
-	report, err := s.cli.Audit(ctx, strings.Join(s.addrs, ",")) // waits until all events have arrived
-	s.must(err)
-	s.must(report.Verdict())
+	s.must(s.writ(ctx, "audit", "--deep", "--wait", "2m", "--addr", strings.Join(s.addrs, ","))) // waits until all events have arrived
 
-	var records []string
-	for _, record := range servers.Records(t, broker, "orders") {
-		records = append(records, string(record.Headers[0].Value)) // id
-	}
-	books := db.Query(t, `select count(*) from orders where status = 'CONFIRMED'; select count(*) from orders where status = 'REFUNDED';
-		select count(*) from orders where status = 'DECLINED'; select sum(cents) from orders where status = 'CONFIRMED'`)
+	records, books := s.publishedIDs(ctx, broker), make([]int, 4)
+	s.must(db.QueryRow(ctx, `select count(*) filter (where status = 'CONFIRMED'), count(*) filter (where status = 'REFUNDED'),
+		count(*) filter (where status = 'DECLINED'), coalesce(sum(cents) filter (where status = 'CONFIRMED'), 0)::bigint from orders`,
+	).Scan(&books[0], &books[1], &books[2], &books[3]))
 	money, mails := cards.sum(), box.received()
 	t.Logf("")
 	t.Logf("processor   %d charges and %d refunds in %d requests: %d cents", money.charges, money.refunds, money.requests, money.cents)
-	t.Logf("PostgreSQL  %s confirmed, %s refunded, %s declined: %s cents", books[0], books[1], books[2], books[3])
+	t.Logf("PostgreSQL  %d confirmed, %d refunded, %d declined: %d cents", books[0], books[1], books[2], books[3])
 	t.Logf("Kafka       %d events in %d records", distinct(records), len(records))
 	t.Logf("mail        %d Message-IDs in %d mails", distinct(mails), len(mails))
 	got := fmt.Sprint(money.charges, money.refunds, money.cents, books, distinct(records), distinct(mails))
@@ -98,43 +79,10 @@ func demo(ctx context.Context, t audience) {
 
 func distinct(ids []string) int { return len(slices.Compact(slices.Sorted(slices.Values(ids)))) }
 
-func (s *stage) must(err error) {
-	s.Helper()
-	if err != nil {
-		s.Fatalf("%v", err)
-	}
-}
-
-// newStage starts this very program three times, as nodes.
-func newStage(ctx context.Context, t audience, database string) *stage {
-	s := &stage{audience: t}
-	var err error
-	s.cli.Binary, err = os.Executable()
-	s.must(err)
-	s.dir, err = os.MkdirTemp("", "writ-checkout-")
-	s.must(err)
-	t.Cleanup(func() { _ = os.RemoveAll(s.dir) })
-	secrets := filepath.Join(s.dir, "secrets")
-	s.must(os.Mkdir(secrets, 0o700))
-	s.must(os.WriteFile(filepath.Join(secrets, "books"), []byte(database), 0o600))
-	s.nodes, err = chaos.NewProcess(chaos.ProcessConfig{Binary: s.cli.Binary, Dir: s.dir, Cluster: "shop", Args: []string{"--secrets", secrets}})
-	s.must(err)
-	t.Cleanup(func() { _ = s.nodes.Close() })
-	for _, node := range s.nodes.Nodes() {
-		s.must(s.nodes.Start(node))
-		s.addrs = append(s.addrs, s.nodes.Addrs(node).GRPC)
-	}
-	s.must(chaos.AwaitReady(ctx, s.nodes, s.nodes.Nodes()...))
-	return s
-}
-
 func (s *stage) define(ctx context.Context, sinks string) {
 	file := filepath.Join(s.dir, "sinks.json")
 	s.must(os.WriteFile(file, []byte(sinks), 0o600))
-	result, err := s.cli.Run(ctx, "sinks", "set", "-f", file, "--addr", strings.Join(s.addrs, ","))
-	if s.must(err); result.Code != 0 {
-		s.Fatalf("writ sinks set: %s", result.Stderr)
-	}
+	s.must(s.writ(ctx, "sinks", "set", "-f", file, "--addr", strings.Join(s.addrs, ",")))
 }
 
 func (s *stage) order(ctx context.Context) {
@@ -155,19 +103,14 @@ func (s *stage) order(ctx context.Context) {
 
 // killCaller kills the node that waits for the answer to the unlucky charge, and starts it again.
 func (s *stage) killCaller(ctx context.Context) error {
-	links, err := chaos.Dial(s.nodes)
+	victim, err := s.leader(ctx, "payments", unlucky)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = links.Close() }()
-	leaders, err := links.Leaders(ctx, s.nodes.Nodes())
-	if err != nil {
-		return err
-	}
-	victim := leaders[sharding.Locate(uint32(len(leaders)), entity.Ref{Tenant: "default", Kind: "payments", ID: unlucky})]
 	s.Logf("The card of %s is charged, and %s waits for the answer: kill -9 %[2]s.", unlucky, victim)
-	if err := errors.Join(s.nodes.Kill(victim), s.nodes.Start(victim)); err != nil {
+	stop(s.nodes[victim].process, syscall.SIGKILL)
+	if err := s.start(ctx, victim); err != nil {
 		return err
 	}
-	return chaos.AwaitReady(ctx, s.nodes, s.nodes.Nodes()...)
+	return s.awaitReady(ctx)
 }

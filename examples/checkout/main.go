@@ -7,7 +7,7 @@
 // of a charge, and compares what each system holds. PostgreSQL must be installed; it need
 // not run. With a subcommand, the program is writ with the shop's kinds.
 //
-// The shop is kinds.go and sinks.json. The other files are the stage.
+// The shop is kinds.go and sinks.json. The other files run the demo.
 package main
 
 import (
