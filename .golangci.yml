@@ -1,5 +1,4 @@
-# Correctness rules, and the law of the layers (docs/architecture.md): change
-# the law here and there in one step.
+# Correctness rules, and the import rules between the layers that docs/architecture.md describes.
 version: "2"
 run:
   timeout: 10m
@@ -32,149 +31,327 @@ linters:
   settings:
     depguard:
       rules:
-        # --- layers: what each package may import -------------------------------------------
-        entity:
+        # --- layers ------------------------------------------------------------------------
+        # Bottom to top. Each rule names its packages, one pattern per line, and the packages of Writ
+        # that they may import. "writ/x$" is one package; "writ/x/" is every package below x.
+        # scripts/check-layers fails if a package has no rule here, so add each new package to one.
+        # Test files may import any layer, except in examples and black-box tests.
+        entity: # The types that kinds are written in. Every other layer may import them.
           list-mode: strict
-          files: ["**/actors/entity/*.go", "!$test"]
+          files:
+            - "**/actors/entity/*.go"
+            - "!$test"
           allow: [$gostd, google.golang.org/protobuf]
-          deny: [{pkg: net, desc: vocabulary only}]
-        sink:
-          list-mode: strict
-          files: ["**/actors/sink/*.go", "!$test"]
-          allow: [$gostd, writ/actors/entity$, writ/connectors$, writ/internal/, writ/proto/, google.golang.org/protobuf]
-        sharding:
-          list-mode: strict
-          files: ["**/sharding/*.go", "!$test"]
-          allow: [$gostd, writ/actors/entity$, github.com/cespare/xxhash/v2]
-          deny: [{pkg: net, desc: placement is arithmetic}, {pkg: math/rand, desc: nodes must agree}]
-        persistence:
-          list-mode: strict
-          files: ["**/persistence/*.go", "!$test"]
-          allow:
-            - $gostd
-            - writ/actors/entity$
-            - writ/internal/
-            - writ/sharding$
-            - writ/proto/writ/record/v1$
-            - github.com/bits-and-blooms/bloom/v3
-            - github.com/cespare/xxhash/v2
-            - github.com/tidwall/btree
-            - go.etcd.io/bbolt
-            - google.golang.org/protobuf
-          deny: [{pkg: net, desc: a store never talks to the network}, {pkg: math/rand, desc: replicas must agree}]
-        consensus:
-          list-mode: strict
-          files: ["**/persistence/consensus/*.go", "!$test"]
-          allow: [$gostd, writ/internal/mutant$, writ/sharding$, github.com/hashicorp/go-msgpack, go.etcd.io/raft, google.golang.org/protobuf]
-          deny: [{pkg: net, desc: the core is pure}, {pkg: os, desc: the core is pure}, {pkg: sync, desc: the core is pure}, {pkg: time, desc: the core is pure}]
-        membership:
+          deny: [{pkg: net, desc: entity only declares types}]
+        proto: # Generated code.
           list-mode: lax
-          files: ["**/sharding/membership/*.go", "!$test"]
-          deny:
-            - {pkg: writ/persistence, desc: gossip decides nothing durable}
-            - {pkg: writ/sharding/cluster, desc: upward import}
-            - {pkg: writ/actors$, desc: upward import}
-            - {pkg: writ/internal/api/gateway, desc: upward import}
-            - {pkg: writ/actors/client, desc: upward import}
-            - {pkg: writ/actors/account, desc: upward import}
-        cluster:
-          list-mode: strict
-          files: ["**/sharding/cluster/*.go", "!$test"]
-          allow:
-            - $gostd
-            - writ/actors/entity$
-            - writ/internal/
-            - writ/sharding$
-            - writ/proto/writ/node/v1$
-            - google.golang.org/protobuf
-            - github.com/gofrs/flock
-          deny: [{pkg: net/http, desc: cmd/node brings the network}]
-        replica:
+          files:
+            - "**/proto/**"
+            - "!$test"
+          allow: [writ/proto/]
+          deny: &other-layers [{pkg: writ/, desc: "this layer may not import it; see the layers in .golangci.yml"}]
+        utilities: # Small packages without knowledge of the cluster.
           list-mode: lax
-          files: ["**/persistence/replica/*.go", "!$test"]
-          deny:
-            - {pkg: writ/sharding/membership, desc: cmd/node joins the two}
-            - {pkg: writ/sharding/cluster, desc: cmd/node joins the two}
-            - {pkg: writ/actors$, desc: declare an interface here}
-            - {pkg: writ/internal/api/gateway, desc: upward import}
-            - {pkg: writ/actors/client, desc: upward import}
-            - {pkg: writ/actors/account, desc: upward import}
-        actors:
-          list-mode: lax
-          files: ["**/actors/*.go", "!$test"]
-          deny:
-            - {pkg: writ/persistence, desc: declare an interface here}
-            - {pkg: writ/sharding/membership, desc: declare an interface here}
-            - {pkg: writ/sharding/cluster, desc: declare an interface here}
-            - {pkg: writ/internal/api/gateway, desc: upward import}
-            - {pkg: writ/actors/client, desc: upward import}
-            - {pkg: writ/actors/account, desc: upward import}
-        gateway:
-          list-mode: lax
-          files: ["**/internal/api/gateway/*.go", "!$test"]
-          deny:
-            - {pkg: writ/persistence, desc: the gateway knows no storage}
-            - {pkg: writ/sharding/membership, desc: the gateway knows no gossip}
-            - {pkg: writ/sharding/cluster, desc: the gateway knows no placement}
-            - {pkg: writ/actors$, desc: declare an interface here}
-            - {pkg: writ/actors/client, desc: upward import}
-            - {pkg: writ/actors/account, desc: upward import}
-        restore:
+          files:
+            - "**/internal/catalogjson/*.go"
+            - "**/internal/commandjson/*.go"
+            - "**/internal/definitions/*.go"
+            - "**/internal/fault/*.go"
+            - "**/internal/format/*.go"
+            - "**/internal/mutant/*.go"
+            - "**/internal/platform/**"
+            - "**/internal/protoref/*.go"
+            - "**/internal/scaffold/*.go"
+            - "**/internal/sigv4/*.go"
+            - "**/internal/trace/*.go"
+            - "**/internal/truncate/*.go"
+            - "**/internal/userjson/*.go"
+            - "!$test"
+          allow: [
+            writ/actors/entity$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
+            writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
+            writ/internal/userjson$, writ/proto/,
+          ]
+          deny: *other-layers
+        account: # The built-in example kinds.
           list-mode: strict
-          files: ["**/internal/backup/restore/*.go", "!$test"]
-          allow: [$gostd, writ/actors/entity$, writ/internal/, writ/persistence, writ/proto/, writ/sharding$, writ/sharding/cluster$, google.golang.org/protobuf]
-        beside-the-node:
-          list-mode: lax
-          files: ["**/internal/verify/*.go", "**/internal/backup/*.go", "**/internal/platform/disk/*.go", "**/internal/api/query/*.go", "**/internal/crashloop/*.go", "**/internal/admin/guarantee/*.go", "**/internal/admin/server/*.go", "**/internal/admin/auditlog/*.go", "!$test"]
-          deny:
-            - {pkg: writ/sharding/membership, desc: declare an interface here}
-            - {pkg: writ/sharding/cluster, desc: declare an interface here}
-            - {pkg: writ/internal/api/gateway, desc: cmd/node brings the network}
-        keys:
-          list-mode: strict
-          files: ["**/internal/security/keys/*.go", "!$test"]
-          allow: [$gostd, writ/internal/api/gateway$, writ/internal/security/tlsnet$, writ/proto/, github.com/prometheus/client_golang]
-        client:
-          list-mode: strict
-          files: ["**/actors/client/*.go", "!$test"]
-          allow:
-            - $gostd
-            - writ/actors/entity$
-            - writ/internal/api/dial$
-            - writ/internal/api/mux$
-            - writ/sharding$
-            - writ/proto/writ/v1$
-            - github.com/cenkalti/backoff/v5
-            - google.golang.org/genproto/googleapis/rpc
-            - google.golang.org/grpc
-            - google.golang.org/protobuf
-        console-is-a-client:
-          list-mode: strict
-          files: ["**/internal/admin/console/*.go", "**/internal/admin/client/*.go", "!$test"]
-          allow: [$gostd, writ/actors/entity$, writ/internal/api/gateway$, writ/actors/sink$, writ/internal/admin/client$, writ/internal/userjson$, writ/proto/, google.golang.org/grpc, google.golang.org/protobuf]
-        account:
-          list-mode: strict
-          files: ["**/actors/account/*.go", "!$test"]
+          files:
+            - "**/actors/account/*.go"
+            - "!$test"
           allow: [$gostd, writ/actors/entity$, writ/proto/writ/account/v1$]
           deny: [{pkg: net, desc: a handler does no I/O}, {pkg: os, desc: a handler does no I/O}]
-        connectors:
+        sharding: # Hash ranges and placement.
+          list-mode: strict
+          files:
+            - "**/sharding/*.go"
+            - "!$test"
+          allow: [$gostd, writ/actors/entity$, github.com/cespare/xxhash/v2]
+          deny: [{pkg: net, desc: placement is arithmetic}, {pkg: math/rand, desc: nodes must agree}]
+        membership: # Gossip, which decides nothing durable.
           list-mode: lax
-          files: ["**/connectors/**", "!$test"]
+          files:
+            - "**/sharding/membership/*.go"
+            - "!$test"
+          allow: [
+            writ/internal/fault$, writ/internal/format$, writ/internal/mutant$, writ/internal/platform/,
+            writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$,
+          ]
+          deny: *other-layers
+        cluster: # Cluster formation and placement. It sees replicas and gossip through its own interfaces.
+          list-mode: strict
+          files:
+            - "**/sharding/cluster/*.go"
+            - "!$test"
+          allow: [
+            $gostd, writ/actors/entity$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
+            writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
+            writ/internal/userjson$, writ/proto/writ/node/v1$, writ/sharding$, github.com/cenkalti/backoff/v5,
+            github.com/gofrs/flock, google.golang.org/protobuf,
+          ]
+          deny: [{pkg: net/http, desc: cmd/node/node provides the network}]
+        store: # The state machine of one shard.
+          list-mode: strict
+          files:
+            - "**/persistence/*.go"
+            - "!$test"
+          allow: [
+            $gostd, writ/actors/entity$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
+            writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
+            writ/internal/userjson$, writ/proto/writ/record/v1$, writ/sharding$, github.com/bits-and-blooms/bloom/v3,
+            github.com/cespare/xxhash/v2, github.com/tidwall/btree, go.etcd.io/bbolt, google.golang.org/protobuf,
+          ]
+          deny: [{pkg: net, desc: a store never uses the network}, {pkg: math/rand, desc: replicas must agree}]
+        consensus: # The Raft core, which the simulations drive too.
+          list-mode: strict
+          files:
+            - "**/persistence/consensus/*.go"
+            - "!$test"
+          allow: [
+            $gostd, writ/internal/mutant$, writ/sharding$, github.com/hashicorp/go-msgpack, go.etcd.io/raft,
+            google.golang.org/protobuf,
+          ]
           deny:
-            - {pkg: writ/actors, desc: a connector knows nothing of the cluster}
-            - {pkg: writ/persistence, desc: a connector knows nothing of the cluster}
-            - {pkg: writ/sharding, desc: a connector knows nothing of the cluster}
-        chaos:
+            - {pkg: net, desc: the core is deterministic}
+            - {pkg: os, desc: the core is deterministic}
+            - {pkg: sync, desc: the core is deterministic}
+            - {pkg: time, desc: the core is deterministic}
+        replica: # Raft groups on a real disk and network.
           list-mode: lax
-          # test/chaos/alarm is a node with one kind more, not a test.
-          files: ["**/test/chaos/**/*.go", "**/test/chaos/*.go", "!**/test/chaos/alarm/*.go", "**/test/check/*.go"]
-          deny:
-            - {pkg: writ/actors$, desc: chaos tests stay outside the process}
-            - {pkg: writ/actors/entity, desc: chaos tests stay outside the process}
-            - {pkg: writ/internal/api/gateway, desc: chaos tests stay outside the process}
-            - {pkg: writ/actors/account, desc: chaos tests stay outside the process}
-            - {pkg: writ/sharding, desc: chaos tests stay outside the process}
-            - {pkg: writ/persistence, desc: chaos tests stay outside the process}
+          files:
+            - "**/persistence/replica/*.go"
+            - "!$test"
+          allow: [
+            writ/actors/entity$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
+            writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
+            writ/internal/userjson$, writ/persistence$, writ/persistence/consensus$, writ/proto/, writ/sharding$,
+          ]
+          deny: *other-layers
+        connectors: # Calls to outside systems. A connector knows nothing of the cluster.
+          list-mode: lax
+          files:
+            - "**/connectors/**"
+            - "!$test"
+          allow: [writ/connectors$, writ/connectors/, writ/internal/sigv4$, writ/internal/truncate$]
+          deny: *other-layers
+        sink: # Decisions about outgoing calls, without actors or log.
+          list-mode: strict
+          files:
+            - "**/actors/sink/*.go"
+            - "!$test"
+          allow: [
+            $gostd, writ/actors/entity$, writ/connectors$, writ/internal/definitions$, writ/internal/fault$,
+            writ/internal/format$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
+            writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/proto/, google.golang.org/protobuf,
+          ]
+        runtime: # The entity runtime. It sees storage and routing through its own interfaces.
+          list-mode: lax
+          files:
+            - "**/actors/*.go"
+            - "!$test"
+          allow: [
+            writ/actors/entity$, writ/actors/sink$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
+            writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
+            writ/internal/userjson$, writ/proto/, writ/sharding$,
+          ]
+          deny: *other-layers
+        transport: # What clients and nodes share to reach a node.
+          list-mode: lax
+          files:
+            - "**/internal/api/dial/*.go"
+            - "**/internal/api/mux/*.go"
+            - "**/internal/security/tlsnet/*.go"
+            - "!$test"
+          allow: [
+            writ/internal/fault$, writ/internal/format$, writ/internal/mutant$, writ/internal/platform/,
+            writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/proto/,
+          ]
+          deny: *other-layers
+        client: # The Go client. Its dependencies become those of every user.
+          list-mode: strict
+          files:
+            - "**/actors/client/*.go"
+            - "!$test"
+          allow: [
+            $gostd, writ/actors/entity$, writ/internal/api/dial$, writ/internal/api/mux$, writ/proto/writ/v1$,
+            writ/sharding$, github.com/cenkalti/backoff/v5, google.golang.org/genproto/googleapis/rpc,
+            google.golang.org/grpc, google.golang.org/protobuf,
+          ]
+        api: # Authorization and routing, without knowledge of storage, gossip or the runtime.
+          list-mode: lax
+          files:
+            - "**/actors/gateway/*.go"
+            - "**/internal/api/gateway/*.go"
+            - "**/internal/api/httpapi/*.go"
+            - "**/internal/security/keys/*.go"
+            - "!$test"
+          allow: [
+            writ/actors/entity$, writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/api/mux$,
+            writ/internal/catalogjson$, writ/internal/commandjson$, writ/internal/fault$, writ/internal/format$,
+            writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$, writ/internal/security/tlsnet$,
+            writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/proto/, writ/sharding$,
+          ]
+          deny: *other-layers
+        source: # Sources submit commands through the API.
+          list-mode: lax
+          files:
+            - "**/actors/source/*.go"
+            - "!$test"
+          allow: [
+            writ/actors/entity$, writ/connectors$, writ/connectors/, writ/internal/api/gateway$, writ/internal/commandjson$,
+            writ/internal/definitions$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
+            writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
+            writ/internal/userjson$, writ/proto/,
+          ]
+          deny: *other-layers
+        services: # Work on the local stores and the meta state, without gossip or the API layer.
+          list-mode: lax
+          files:
+            - "**/internal/admin/auditlog/*.go"
+            - "**/internal/admin/guarantee/*.go"
+            - "**/internal/api/query/*.go"
+            - "**/internal/backup/*.go"
+            - "**/internal/backup/objectstore/*.go"
+            - "**/internal/crashloop/*.go"
+            - "**/internal/verify/*.go"
+            - "!$test"
+          allow: [
+            writ/actors$, writ/actors/entity$, writ/actors/sink$, writ/internal/backup/objectstore$, writ/internal/fault$,
+            writ/internal/format$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
+            writ/internal/sigv4$, writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$,
+            writ/internal/verify$, writ/persistence$, writ/persistence/, writ/proto/, writ/sharding$,
+          ]
+          deny: *other-layers
+        restore: # Writes the data directory of a new cluster.
+          list-mode: lax
+          files:
+            - "**/internal/backup/restore/*.go"
+            - "!$test"
+          allow: [
+            writ/actors/entity$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
+            writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
+            writ/internal/userjson$, writ/internal/verify$, writ/persistence$, writ/persistence/replica$, writ/proto/,
+            writ/sharding$, writ/sharding/cluster$,
+          ]
+          deny: *other-layers
+        localnode: # Joins storage, gossip and the runtime.
+          list-mode: lax
+          files:
+            - "**/internal/localnode/*.go"
+            - "!$test"
+          allow: [
+            writ/actors$, writ/actors/entity$, writ/internal/admin/guarantee$, writ/internal/api/query$,
+            writ/internal/backup/restore$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
+            writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
+            writ/internal/userjson$, writ/persistence$, writ/persistence/replica$, writ/proto/, writ/sharding$,
+            writ/sharding/,
+          ]
+          deny: *other-layers
+        node-services: # Admin services and telemetry read all parts of a node.
+          list-mode: lax
+          files:
+            - "**/internal/admin/server/*.go"
+            - "**/internal/telemetry/*.go"
+            - "!$test"
+          allow: [
+            writ/actors$, writ/actors/entity$, writ/actors/sink$, writ/actors/source$, writ/connectors$,
+            writ/internal/admin/auditlog$, writ/internal/admin/guarantee$, writ/internal/api/, writ/internal/backup$,
+            writ/internal/backup/restore$, writ/internal/crashloop$, writ/internal/definitions$, writ/internal/fault$,
+            writ/internal/format$, writ/internal/localnode$, writ/internal/mutant$, writ/internal/platform/,
+            writ/internal/protoref$, writ/internal/security/, writ/internal/trace$, writ/internal/truncate$,
+            writ/internal/userjson$, writ/internal/verify$, writ/persistence$, writ/persistence/replica$, writ/proto/,
+            writ/sharding$, writ/sharding/,
+          ]
+          deny: *other-layers
+        clients: # Tools that know a cluster through its gRPC services alone.
+          list-mode: lax
+          files:
+            - "**/internal/admin/client/*.go"
+            - "**/internal/admin/console/*.go"
+            - "!$test"
+          allow: [
+            writ/actors/client$, writ/actors/entity$, writ/actors/sink$, writ/internal/admin/client$,
+            writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/commandjson$, writ/internal/fault$,
+            writ/internal/format$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
+            writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/proto/,
+          ]
+          deny: *other-layers
+        entitytest: # The test kit runs the runtime and the store without Raft or gossip.
+          list-mode: lax
+          files:
+            - "**/actors/entitytest/*.go"
+            - "!$test"
+          allow: [
+            writ/actors$, writ/actors/client$, writ/actors/entity$, writ/actors/sink$, writ/actors/source$,
+            writ/connectors$, writ/internal/api/gateway$, writ/internal/api/query$, writ/internal/fault$,
+            writ/internal/format$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
+            writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/persistence$, writ/proto/,
+            writ/sharding$,
+          ]
+          deny: *other-layers
+        programs: # The top layer.
+          list-mode: lax
+          files:
+            - "**/cmd/**"
+            - "!$test"
+          allow: [
+            writ/actors$, writ/actors/, writ/cmd/, writ/connectors$, writ/connectors/, writ/internal/, writ/persistence$,
+            writ/persistence/, writ/proto/, writ/sharding$, writ/sharding/,
+          ]
+          deny: *other-layers
+        examples: # Examples use public packages only, and none from test/.
+          list-mode: lax
+          files:
+            - "**/examples/**"
+          allow: [
+            writ/actors/account$, writ/actors/client$, writ/actors/entity$, writ/actors/entitytest$, writ/cmd/node/cli$,
+            writ/cmd/node/node$, writ/cmd/node/nodetest$, writ/connectors$, writ/examples/, writ/proto/,
+          ]
+          deny: *other-layers
+        black-box-tests: # These see a node only from outside its process.
+          list-mode: lax
+          files:
+            - "**/test/chaos/*.go"
+            - "**/test/check/*.go"
+          allow: [writ/actors/client$, writ/connectors$, writ/connectors/, writ/internal/format$, writ/proto/, writ/test/]
+          deny: *other-layers
+        test-support:
+          list-mode: lax
+          files:
+            - "**/test/certs/*.go"
+            - "**/test/chaos/alarm/*.go"
+            - "**/test/connectors/*.go"
+            - "**/test/faults/*.go"
+            - "**/test/mutants/*.go"
+            - "**/test/pages/*.go"
+            - "**/test/servers/*.go"
+            - "**/test/sim/*.go"
+            - "**/test/tell/*.go"
+            - "!$test"
+          allow: [
+            writ/actors/account$, writ/actors/entity$, writ/cmd/node/cli$, writ/connectors$, writ/internal/fault$,
+            writ/proto/, writ/test/,
+          ]
+          deny: *other-layers
         # --- one heavy dependency, one importer --------------------------------------------
         raft-in-consensus:
           list-mode: lax
@@ -186,7 +363,7 @@ linters:
           deny: [{pkg: github.com/cockroachdb/pebble, desc: only persistence/replica}]
         bbolt-in-persistence:
           list-mode: lax
-          # A test of cmd/node/node spoils files on purpose.
+          # A test of cmd/node/node corrupts files on purpose.
           files: [$all, "!**/persistence/*.go", "!**/cmd/node/node/*_test.go"]
           deny: [{pkg: go.etcd.io/bbolt, desc: only persistence}]
         memberlist-in-membership:
@@ -199,34 +376,36 @@ linters:
           deny: [{pkg: github.com/asynkron/protoactor-go, desc: only actors}]
         kafka-in-its-connector:
           list-mode: lax
-          files: [$all, "!$test", "!**/connectors/kafka/*.go", "!**/test/**"]
+          files: [$all, "!$test", "!**/connectors/kafka/*.go", "!**/examples/checkout/*.go", "!**/test/**"]
           deny: [{pkg: github.com/twmb/franz-go, desc: only connectors/kafka}]
         postgres-in-its-connector:
           list-mode: lax
-          files: [$all, "!$test", "!**/connectors/postgres/*.go", "!**/test/**"]
+          files: [$all, "!$test", "!**/connectors/postgres/*.go", "!**/examples/checkout/*.go", "!**/test/**"]
           deny: [{pkg: github.com/jackc/pgx, desc: only connectors/postgres}]
         nats-in-its-connector:
           list-mode: lax
           files: [$all, "!$test", "!**/connectors/nats/*.go", "!**/test/**"]
           deny: [{pkg: github.com/nats-io, desc: only connectors/nats}]
-        opentelemetry-in-node:
+        opentelemetry-in-telemetry:
           list-mode: lax
-          files: [$all, "!**/cmd/node/node/*.go"]
-          deny: [{pkg: go.opentelemetry.io, desc: "only cmd/node/node; others use internal/trace"}]
+          files: [$all, "!$test", "!**/internal/telemetry/*.go"]
+          deny: [{pkg: go.opentelemetry.io, desc: "only internal/telemetry; others use internal/trace"}]
         age-in-backup:
           list-mode: lax
           files: [$all, "!**/internal/backup/*.go"]
           deny: [{pkg: filippo.io/age, desc: only internal/backup}, {pkg: github.com/robfig/cron, desc: only internal/backup}]
-        grpc-at-the-edge:
+        no-grpc-in-the-core:
           list-mode: lax
-          files: [$all, "!**/internal/api/gateway/*.go", "!**/actors/client/*.go", "!**/internal/admin/console/*.go", "!**/internal/admin/client/*.go", "!**/actors/entitytest/*.go", "!**/cmd/node/nodetest/*.go", "!**/internal/api/mux/*.go", "!**/internal/backup/*.go", "!**/cmd/node/cli/*.go", "!**/cmd/node/node/*.go", "!**/proto/**", "!**/test/chaos/*.go", "!**/test/chaos/**/*.go", "!**/test/check/*.go"]
-          deny: [{pkg: google.golang.org/grpc, desc: "only internal/api/gateway, actors/client and cmd/node"}]
-        nobody:
+          files: [
+            "**/actors/*.go", "**/actors/source/*.go", "**/connectors/**", "**/persistence/**", "**/sharding/**", "!$test",
+            "**/internal/admin/auditlog/*.go", "**/internal/admin/guarantee/*.go", "**/internal/api/query/*.go",
+            "**/internal/crashloop/*.go", "**/internal/localnode/*.go", "**/internal/verify/*.go",
+          ]
+          deny: [{pkg: google.golang.org/grpc, desc: "return an entity.Error; the API layer turns it into a status"}]
+        no-testify:
           list-mode: lax
-          files: [$all, "!**/cmd/node/*.go", "!**/cmd/node/cli/*.go", "!**/cmd/node/node/*_test.go", "!**/test/chaos/alarm/*.go", "!**/examples/piggybank/*.go", "!**/examples/checkout/*.go", "!**/examples/shop/*.go", "!**/cmd/node/nodetest/*.go"]
-          deny:
-            - {pkg: writ/cmd, desc: cmd is the top layer}
-            - {pkg: github.com/stretchr/testify, desc: use the standard library and go-cmp}
+          files: [$all]
+          deny: [{pkg: github.com/stretchr/testify, desc: use the standard library and go-cmp}]
     errcheck:
       exclude-functions:
         - (*writ/actors/entity.Error).With
@@ -269,8 +448,8 @@ linters:
       - {path-except: '^(persistence/[^/]+\.go|actors/(entity|account)/|sharding/[^/]+\.go)', linters: [forbidigo], text: 'state machine'}
       - {path: '_test\.go', linters: [forbidigo], text: 'state machine'}
       - {path: '^(cmd|examples)/', linters: [forbidigo], text: 'slog'}
-      # Who has closed the terminal need not be told about it.
-      - {path: '^(cmd|test/tell)/', linters: [errcheck], source: 'fmt\.Fprint'}
+      # If the terminal is closed, there is nowhere to report the error.
+      - {path: '^(cmd|test/tell|test/compat)/', linters: [errcheck], source: 'fmt\.Fprint'}
 formatters:
   enable: [gofumpt, goimports]
   settings:

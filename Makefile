@@ -96,7 +96,8 @@ fmt: tools-lint ## Format the Go code
 	bin/golangci-lint fmt
 
 .PHONY: lint
-lint: tools-lint ## Lint, and check the law of the layers
+lint: tools-lint ## Lint, and check the imports between layers
+	scripts/check-layers
 	bin/golangci-lint config verify
 	bin/golangci-lint run --allow-parallel-runners
 	cd test/compat && ../../bin/golangci-lint run --allow-parallel-runners
