@@ -8,8 +8,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/connectivity"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/stats"
 
@@ -42,6 +40,7 @@ const (
 type endpoint struct {
 	address string
 	conn    *grpc.ClientConn
+	monitor *dial.Monitor
 	service writv1.EntityServiceClient
 	stream  *sharedStream
 	// name is that of the node that has answered the latest stream; nil before.
@@ -60,18 +59,15 @@ type endpoint struct {
 // newEndpoint makes the connection to the node at a place among those that the
 // address stands for.
 func newEndpoint(address string, nth int, cfg Config) (*endpoint, error) {
-	creds := insecure.NewCredentials()
-	if cfg.TLS != nil {
-		creds = credentials.NewTLS(cfg.TLS)
-	}
+	monitor := dial.NewMonitor(address)
 	connect := cfg.Dial
 	if connect == nil {
 		connect = dial.Nth(nth)
 	}
 	conn, err := grpc.NewClient("passthrough:///"+address, // the dialer resolves names, at each dial
-		grpc.WithTransportCredentials(creds),
-		grpc.WithContextDialer(connect), // no proxy of the environment takes part
-		grpc.WithDisableRetry(),         // the client's own loop knows what is safe
+		monitor.Credentials(cfg.TLS),
+		monitor.Dialer(connect), // no proxy of the environment takes part
+		grpc.WithDisableRetry(), // the client's own loop knows what is safe
 		grpc.WithDisableServiceConfig(),
 		grpc.WithStatsHandler(sentRecorder{}),
 		grpc.WithMaxHeaderListSize(headerBytes),
@@ -87,7 +83,7 @@ func newEndpoint(address string, nth int, cfg Config) (*endpoint, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint{born: time.Now(), address: address, conn: conn, service: writv1.NewEntityServiceClient(conn)}, nil
+	return &endpoint{born: time.Now(), address: address, conn: conn, monitor: monitor, service: writv1.NewEntityServiceClient(conn)}, nil
 }
 
 // at is a time since the endpoint was made, never 0.

@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"regexp"
 	"strconv"
-	"strings"
 
 	"google.golang.org/grpc/codes"
 )
@@ -16,39 +15,15 @@ var (
 	httpType   = regexp.MustCompile(`unexpected content-type "([^";]*)`)
 )
 
-// http1 and noTLS are what it says of a connection whose other end speaks otherwise.
-const (
-	http1   = "looked like an HTTP/1.1 header"
-	noTLS   = "first record does not look like a TLS handshake"
-	noALPN  = "tls: no application protocol"
-	onlyTLS = "not a settings frame: *http2.GoAwayFrame"
-	badCA   = "tls: failed to verify certificate"
-)
-
 // judgeOther judges the answer of a proxy, or of a server that is no node at all, by
 // what it is: gRPC's code for it says less. It puts the cause into the message.
 func judgeOther(e *Error, sent bool) (v commitResult, ok bool) {
-	switch {
-	case strings.Contains(e.Message, http1):
-		e.Message = "what answers speaks HTTP/1, not gRPC: a node's gRPC port is another one than its HTTP port, and a proxy must speak HTTP/2 to clients"
-	case strings.Contains(e.Message, noTLS):
-		e.Message = "what answers does not speak TLS: connect without it"
-	case strings.Contains(e.Message, onlyTLS):
-		e.Message = "the node requires TLS"
-	case strings.Contains(e.Message, noALPN):
-		e.Message = "what answers speaks HTTP/1 over TLS, not gRPC: a proxy must offer HTTP/2 to clients"
-	case strings.Contains(e.Message, badCA):
-		_, why, _ := strings.Cut(e.Message, badCA+": ")
-		e.Message = "the certificate is not trusted: " + strings.TrimSuffix(why, `"`)
-	default:
-		found := httpAnswer.FindStringSubmatch(e.Message)
-		if found == nil {
-			return commitResult{}, false
-		}
-		code, _ := strconv.Atoi(found[1])
-		return judgeHTTP(e, code, sent), true
+	found := httpAnswer.FindStringSubmatch(e.Message)
+	if found == nil {
+		return commitResult{}, false
 	}
-	return commitResult{again: true, link: true, stranger: true}, true
+	code, _ := strconv.Atoi(found[1])
+	return judgeHTTP(e, code, sent), true
 }
 
 // judgeHTTP judges by the status: Writ itself answers 200 to everything.

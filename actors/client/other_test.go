@@ -50,7 +50,7 @@ func TestAnswersOfOthers(t *testing.T) {
 		"no such path":  {true, http.StatusNotFound, "no node of Writ", "", false},
 		"login page":    {true, http.StatusFound, "no node of Writ", "", false},
 		"a page":        {true, http.StatusOK, "it sends text/html", "", true},
-		"speaks HTTP/1": {false, http.StatusOK, "speaks HTTP/1", "", false},
+		"speaks HTTP/1": {false, http.StatusOK, "does not speak gRPC", "", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -156,6 +156,12 @@ func (k *call) once(ctx context.Context, node *endpoint) (*answer, commitResult)
 		return nil, commitResult{}
 	}
 	a := read(status.Convert(err))
+	if failure := node.monitor.Failure(); failure != nil && !a.info && a.err.Code == codes.Unavailable {
+		a.err.Message = failure.Error()
+		if failure.Misconfigured() {
+			return &a, commitResult{again: true, unknown: sent, link: true, stranger: true}
+		}
+	}
 	return &a, judge(a, sent)
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"writ/actors/account"
+	"writ/internal/exitcode"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -18,8 +19,8 @@ func TestReadGivesUpWhereNobodyIs(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Second) // less than a cluster has
 	defer cancel()
 	err := run(ctx, []string{"read", "--addr", "127.0.0.1:" + freePorts(t), "--kind", "account", "--id", "a"}, account.Kinds(), streams{out: io.Discard, err: io.Discard})
-	if ctx.Err() != nil || exitStatus(err) != statusNotExecuted || !strings.Contains(err.Error(), "no node answers") {
-		t.Errorf("%v, exit %d, %v", ctx.Err(), exitStatus(err), err)
+	if ctx.Err() != nil || exitcode.Of(err) != exitcode.NotExecuted || !strings.Contains(err.Error(), "no node answers") {
+		t.Errorf("%v, exit %d, %v", ctx.Err(), exitcode.Of(err), err)
 	}
 }
 
@@ -27,12 +28,10 @@ func TestReadGivesUpWhereNobodyIs(t *testing.T) {
 func TestVerbOutlivesItsFirstNode(t *testing.T) {
 	t.Parallel()
 	first, second := startNode(t, nil), startNode(t, nil)
-	to := target{Addr: []string{first.Addresses().GRPC, second.Addresses().GRPC}, wait: newPatience(io.Discard)}
-	admin, closeConn, err := to.admin(t.Context())
-	if err != nil {
+	admin := clusterAt(t, first.Addresses().GRPC, second.Addresses().GRPC).Admin()
+	if _, err := admin.Status(t.Context(), &nodev1.StatusRequest{}); err != nil {
 		t.Fatal(err)
 	}
-	defer closeConn()
 	if err := first.Stop(t.Context()); err != nil {
 		t.Fatal(err)
 	}

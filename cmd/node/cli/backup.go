@@ -9,35 +9,34 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc"
-
+	adminclient "writ/internal/admin/client"
 	"writ/internal/backup"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 type backupCommand struct {
-	Create   backupCreateCommand  `cmd:"" help:"Back a running cluster up, into a directory or an S3 bucket."`
-	Schedule backupRunCommand     `cmd:"" name:"run" help:"Make backups by a schedule, and archive the log between them, until stopped."`
-	List     backupListCommand    `cmd:"" help:"List backups, and the times that can be restored."`
-	Verify   backupVerifyCommand  `cmd:"" help:"Check all data of a backup, without a cluster; exit 1 unless it is sound."`
-	Restore  backupRestoreCommand `cmd:"" help:"Make the first data directory of a new cluster from a backup, or from a point in time."`
-	Prune    backupPruneCommand   `cmd:"" help:"Remove old backups, and what unfinished ones have left."`
-	Key      backupKeyCommand     `cmd:"" help:"Make a key to encrypt backups with."`
+	Create   backupCreateCommand  `cmd:"" help:"Back up a running cluster to a directory or an S3 bucket."`
+	Schedule backupRunCommand     `cmd:"" name:"run" help:"Create backups on a schedule, and optionally archive the log between them, until stopped."`
+	List     backupListCommand    `cmd:"" help:"List the backups and the points in time that can be restored."`
+	Verify   backupVerifyCommand  `cmd:"" help:"Verify all data in a backup. Needs no cluster. Exits with 1 if the backup is damaged."`
+	Restore  backupRestoreCommand `cmd:"" help:"Restore a backup or a point in time into the first data directory of a new cluster."`
+	Prune    backupPruneCommand   `cmd:"" help:"Remove old backups and the files of unfinished ones."`
+	Key      backupKeyCommand     `cmd:"" help:"Generate a key for encrypting backups."`
 }
 
 // backupFlags say how backups are made.
 type backupFlags struct {
 	target         `embed:""`
-	To             string  `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"A directory on this machine, or s3://BUCKET/FOLDER with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, if not at AWS, AWS_ENDPOINT_URL."`
-	KeyFile        *string `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"Encrypt with the first key in this file; its public half will do."`
-	Full           bool    `help:"Copy all shards, and take nothing over from earlier backups."`
-	Share          uint32  `default:"10" help:"Percent of one processor that copying takes on a busy node; 100: no rests."`
+	To             string  `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"Destination: a local directory, or s3://BUCKET/PREFIX. For S3, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, outside AWS, AWS_ENDPOINT_URL."`
+	KeyFile        *string `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"Encrypt with the first key in this file. The public key is sufficient."`
+	Full           bool    `help:"Copy all shards, even those that are unchanged since an earlier backup."`
+	Share          uint32  `default:"10" help:"Percentage of one CPU that copying may use on a busy node. 100 turns throttling off."`
 	retentionFlags `embed:""`
-	JSON           bool `name:"json" help:"Print one JSON object for a backup."`
+	JSON           bool `name:"json" help:"Print one JSON object per backup."`
 }
 
 // with opens the archive and the connection for a subcommand.
-func (c *backupFlags) with(ctx context.Context, std streams, do func(*backup.Archive, backup.Options) error) error {
+func (c *backupFlags) with(ctx context.Context, std streams, cluster *adminclient.Cluster, do func(*backup.Archive, backup.Options) error) error {
 	place := backup.Place{URL: c.To}
 	if c.KeyFile != nil {
 		if place.KeyFile = *c.KeyFile; place.KeyFile == "" { // as from a variable that is not set
@@ -54,14 +53,10 @@ func (c *backupFlags) with(ctx context.Context, std streams, do func(*backup.Arc
 	if err != nil {
 		return err
 	}
-	conn, shut, err := c.connect(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
-		s, err := nodev1.NewAdminServiceClient(conn).Status(ctx, &nodev1.StatusRequest{})
-		return cmp.Or(err, knowsShards(s))
-	})
-	if err != nil {
+	conn := cluster.Conn(adminclient.HasShards)
+	if err := conn.Connect(ctx); err != nil {
 		return err
 	}
-	defer shut()
 	return do(archive, backup.Options{
 		Cluster: nodev1.NewBackupServiceClient(conn), Full: c.Full, Share: c.Share,
 		Progress: backupProgress(std.err, isTerminal(std.err)), Remark: func(text string) { fmt.Fprintln(std.err, oneLine(text)) },
@@ -85,7 +80,7 @@ func (c *backupFlags) made(ctx context.Context, out io.Writer, archive *backup.A
 		}{s, pruned}))
 	}
 	fmt.Fprintf(out, "backup %s: %d of %s copied, %s new of %s, %s\n", s.ID, s.Copied, count(s.Shards, "shard"), sizeText(s.NewBytes), sizeText(s.Bytes), encryption(s))
-	fmt.Fprintf(out, "it holds every command answered before %s\n", s.Time.Format(backup.TimeLayout))
+	fmt.Fprintf(out, "it contains every command acknowledged before %s\n", s.Time.Format(backup.TimeLayout))
 	if pruned != nil {
 		printPruned(out, pruned)
 	}
@@ -97,8 +92,8 @@ type backupCreateCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *backupCreateCommand) Run(ctx context.Context, std streams) error {
-	return c.with(ctx, std, func(archive *backup.Archive, o backup.Options) error {
+func (c *backupCreateCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	return c.with(ctx, std, cluster, func(archive *backup.Archive, o backup.Options) error {
 		cut, err := archive.Create(ctx, o)
 		if err != nil {
 			return fmt.Errorf("the backup is not finished: %w", cmp.Or(context.Cause(ctx), err))
@@ -109,20 +104,20 @@ func (c *backupCreateCommand) Run(ctx context.Context, std streams) error {
 
 type backupRunCommand struct {
 	backupFlags `embed:""`
-	Schedule    string        `default:"24h" help:"Time between backups, or five fields of cron in UTC, as '30 2 * * *'. One that was missed is made at once."`
-	LogEvery    time.Duration `placeholder:"10s" help:"Archive the log, with a point to restore this often: 1s to 1m."`
+	Schedule    string        `default:"24h" help:"Interval between backups, or a five-field cron expression in UTC, e.g. '30 2 * * *'. A missed backup is created immediately."`
+	LogEvery    time.Duration `placeholder:"10s" help:"Archive the log and record a restore point at this interval, from 1s to 1m."`
 }
 
 // Run implements the subcommand.
-func (c *backupRunCommand) Run(ctx context.Context, std streams) error {
+func (c *backupRunCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
 	schedule, err := backup.ParseSchedule(c.Schedule)
 	if err != nil {
 		return usage("--schedule: %v", err)
 	}
 	if c.LogEvery != 0 && (c.LogEvery < time.Second || c.LogEvery > backup.MaxLogEvery) {
-		return usage("--log-every is %v: it must be from 1s to 1m, since the nodes keep their logs meanwhile", c.LogEvery)
+		return usage("--log-every is %v: it must be from 1s to 1m, because the nodes must retain their logs for that long", c.LogEvery)
 	}
-	return c.with(ctx, std, func(archive *backup.Archive, o backup.Options) error {
+	return c.with(ctx, std, cluster, func(archive *backup.Archive, o backup.Options) error {
 		return archive.Run(ctx, o, backup.Plan{Schedule: schedule, LogEvery: c.LogEvery, Made: func(cut *backup.Cut) {
 			if err := c.made(ctx, std.out, archive, cut); err != nil {
 				o.Remark(err.Error())
@@ -132,7 +127,7 @@ func (c *backupRunCommand) Run(ctx context.Context, std streams) error {
 }
 
 type backupKeyCommand struct {
-	File string `arg:"" help:"A new file for the secret key."`
+	File string `arg:"" help:"File to create for the secret key."`
 	JSON bool   `name:"json" help:"Print one JSON object."`
 }
 
@@ -145,7 +140,7 @@ func (c *backupKeyCommand) Run(std streams) error {
 	if c.JSON {
 		return printJSON(std.out, map[string]string{"file": c.File, "public_key": public})
 	}
-	fmt.Fprintf(std.err, "keep a copy of %s away from the cluster: nothing is restored without it. To make backups its public half will do:\n", oneLine(c.File))
+	fmt.Fprintf(std.err, "keep a copy of %s outside the cluster: backups cannot be restored without it. Creating backups needs only this public key:\n", oneLine(c.File))
 	_, err = fmt.Fprintln(std.out, public)
 	return err
 }

@@ -77,7 +77,7 @@ func TestBackupVerbs(t *testing.T) {
 	want("backup list --from PLACE", 1, filepath.Base(files[0]))
 	want(sealed+"--keep 1", 0, "copied again")
 	want("backup list --from PLACE --json", 0, `"copied": 4`)
-	want(verify, 0, "is sound")
+	want(verify, 0, "is intact")
 	if left, _ := filepath.Glob(filepath.Join(dir, "writ-verify-*")); len(left) > 0 {
 		t.Errorf("plain data is left in %v", left)
 	}

@@ -16,7 +16,7 @@ import (
 // The subcommands of backup that need no cluster.
 
 type backupPlace struct {
-	From string `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"The directory, or s3://BUCKET/FOLDER, that backups were made to."`
+	From string `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"Location of the backups: a directory, or s3://BUCKET/PREFIX."`
 }
 
 // list refuses a place without a trace of a backup: its name may be misspelt.
@@ -27,7 +27,7 @@ func (p *backupPlace) list(ctx context.Context) (*backup.Archive, *backup.Listin
 	}
 	l, err := archive.List(ctx)
 	if err == nil && l.Empty() {
-		err = fmt.Errorf("there is no backup in %q: name the place that \"writ backup create --to\" was given", p.From)
+		err = fmt.Errorf("there is no backup in %q: give the location that was passed to \"writ backup create --to\"", p.From)
 	}
 	return archive, l, err
 }
@@ -36,8 +36,8 @@ func (p *backupPlace) list(ctx context.Context) (*backup.Archive, *backup.Listin
 type backupPoint struct {
 	backupPlace `embed:""`
 	KeyFile     string  `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"File with the secret key, if the backup is encrypted."`
-	Backup      *string `xor:"point" placeholder:"ID" help:"A backup of \"writ backup list\". Default: the newest state, with the archived log."`
-	At          *string `xor:"point" placeholder:"TIME" help:"The last cut that holds nothing from after this time, as 2026-03-01T14:30:00Z."`
+	Backup      *string `xor:"point" placeholder:"ID" help:"ID of a backup, from \"writ backup list\". Default: the latest state, including the archived log."`
+	At          *string `xor:"point" placeholder:"TIME" help:"Use the latest restore point that contains nothing after this time, e.g. 2026-03-01T14:30:00Z."`
 }
 
 // open gives the archive, and which of its cuts is meant. A flag that is empty, as
@@ -45,12 +45,12 @@ type backupPoint struct {
 func (p *backupPoint) open(ctx context.Context) (_ *backup.Archive, point backup.Point, err error) {
 	if p.Backup != nil {
 		if point.ID = strings.Trim(*p.Backup, " /"); point.ID == "" {
-			return nil, point, usage("--backup is empty: name one of \"writ backup list\"")
+			return nil, point, usage("--backup is empty: give an ID from \"writ backup list\"")
 		}
 	}
 	if p.At != nil {
 		if point.Time, err = time.Parse(time.RFC3339, strings.Replace(strings.ToUpper(strings.TrimSpace(*p.At)), " ", "T", 1)); err != nil || point.Time.IsZero() {
-			return nil, point, usage("--at %q: write date, time and zone, as 2026-03-01T14:30:00Z or 2026-03-01T15:30:00+01:00", *p.At)
+			return nil, point, usage("--at %q: give a date, time and zone, e.g. 2026-03-01T14:30:00Z or 2026-03-01T15:30:00+01:00", *p.At)
 		}
 	}
 	archive, err := backup.Open(ctx, backup.Place{URL: p.From, KeyFile: p.KeyFile})
@@ -67,7 +67,7 @@ func (p *backupPoint) verify(ctx context.Context, std streams, dir string) (*bac
 
 type backupVerifyCommand struct {
 	backupPoint `embed:""`
-	Scratch     string `placeholder:"DIR" help:"Where the shards are unpacked meanwhile, not encrypted. Default: the directory for temporary files."`
+	Scratch     string `placeholder:"DIR" help:"Directory in which the shards are temporarily unpacked, unencrypted. Default: the system's temporary directory."`
 	JSON        bool   `name:"json" help:"Print one JSON object."`
 }
 
@@ -75,7 +75,7 @@ type backupVerifyCommand struct {
 func (c *backupVerifyCommand) Run(ctx context.Context, std streams) error {
 	dir, err := os.MkdirTemp(c.Scratch, "writ-verify-")
 	if err != nil {
-		return fmt.Errorf("--scratch must name a directory with room for all shards: %w", err)
+		return fmt.Errorf("--scratch must name a directory with enough free space for all shards: %w", err)
 	}
 	cut, found, err := c.verify(ctx, std, dir)
 	switch err = cmp.Or(err, os.RemoveAll(dir)); {
@@ -90,7 +90,7 @@ func (c *backupVerifyCommand) Run(ctx context.Context, std streams) error {
 			backup.Content
 		}{true, cut.Summary(), found})
 	}
-	_, err = fmt.Fprintf(std.out, "backup %s is sound: checksums, state hashes, recounts and lanes agree\ncut at %s; shards: %d, entities: %d, keys: %d, lanes: %d, events on their way: %d\n",
+	_, err = fmt.Fprintf(std.out, "backup %s is intact: checksums, state hashes, recounts and lanes agree\ncut at %s; shards: %d, entities: %d, keys: %d, lanes: %d, events in flight: %d\n",
 		cut.ID, cut.Until.Format(backup.TimeLayout), len(cut.Shards), found.Entities, found.Keys, found.Lanes, found.Pending)
 	return err
 }
@@ -112,7 +112,7 @@ func (c *backupListCommand) Run(ctx context.Context, std streams) error {
 	}
 	for _, b := range l.Backups {
 		if len(b.Missing) > 0 {
-			wrong = append(wrong, fmt.Errorf("backup %s needs files that are missing or of another size: %s", b.ID, strings.Join(b.Missing, ", ")))
+			wrong = append(wrong, fmt.Errorf("backup %s needs files that are missing or have the wrong size: %s", b.ID, strings.Join(b.Missing, ", ")))
 		}
 	}
 	if c.JSON {
@@ -134,8 +134,8 @@ func (c *backupListCommand) Run(ctx context.Context, std streams) error {
 }
 
 type retentionFlags struct {
-	Keep    int           `placeholder:"N" help:"Keep the newest N backups. Without this and --keep-for all stay; with both, what either keeps."`
-	KeepFor time.Duration `placeholder:"168h" help:"Keep what it takes to go back this far."`
+	Keep    int           `placeholder:"N" help:"Keep the newest N backups. With --keep-for, a backup is kept if either flag keeps it. With neither, all are kept."`
+	KeepFor time.Duration `placeholder:"168h" help:"Keep the backups that are needed to restore any time within this period."`
 }
 
 func (f *retentionFlags) retention() (backup.Retention, error) {
@@ -148,7 +148,7 @@ func (f *retentionFlags) retention() (backup.Retention, error) {
 type backupPruneCommand struct {
 	backupPlace    `embed:""`
 	retentionFlags `embed:""`
-	DryRun         bool `help:"Only name the backups that would go."`
+	DryRun         bool `help:"List the backups that would be removed, and remove nothing."`
 	JSON           bool `name:"json" help:"Print one JSON object."`
 }
 
@@ -182,6 +182,6 @@ func (c *backupPruneCommand) Run(ctx context.Context, std streams) error {
 func printPruned(out io.Writer, p *backup.Pruned) {
 	fmt.Fprintf(out, "removed %s; %s freed\n", cmp.Or(strings.Join(p.Removed, ", "), "no backup"), sizeText(p.Bytes))
 	if p.Deferred != "" {
-		fmt.Fprintln(out, "files are left for the next time:", p.Deferred)
+		fmt.Fprintln(out, "some files are left for the next prune:", p.Deferred)
 	}
 }

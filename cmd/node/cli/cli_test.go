@@ -21,10 +21,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/account"
-	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	adminclient "writ/internal/admin/client"
+	"writ/internal/exitcode"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
@@ -87,6 +87,14 @@ func startNode(t *testing.T, change func(*node.Config)) *node.Node {
 	return n
 }
 
+// clusterAt gives clients for the nodes at these addresses.
+func clusterAt(t *testing.T, addrs ...string) *adminclient.Cluster {
+	t.Helper()
+	c := adminclient.NewCluster(adminclient.Config{Addresses: addrs})
+	t.Cleanup(c.Close)
+	return c
+}
+
 // withTokens has the node ask for one of these.
 func withTokens(t *testing.T, tokens string) func(*node.Config) {
 	t.Helper()
@@ -119,7 +127,7 @@ func call(t *testing.T, args ...string) result {
 	if err != nil && !errors.Is(err, errSilent) {
 		fmt.Fprintln(&errs, "writ:", err)
 	}
-	return result{out.String(), errs.String(), exitStatus(err)}
+	return result{out.String(), errs.String(), exitcode.Of(err)}
 }
 
 // caller runs a command line in this process.
@@ -206,11 +214,11 @@ func TestMessagesThatTheProgramLacks(t *testing.T) {
 	body := `{"amount_minor":5,"items":{"x":1},"to":{"street":"s","door":""},"stops":{"1":{"street":"a"},"2":{"street":"b"}}}`
 	call(shop("submit", "--key", "k1", "--command", order, "--json", body)...).says(t, 0, `"amount_minor": "10"`, `"orders": "1"`, "executed")
 	call(shop("submit", "--key", "k1", "--command", order, "--json", body)...).says(t, 0, `"amount_minor": "10"`, "replayed")
-	call(shop("submit", "--key", "k2", "--command", order, "--json", `{"amount":5}`)...).says(t, statusRefused, `unknown field "amount"; its fields: amount_minor, `)
-	call(shop("submit", "--key", "k2", "--command", "writ.testing.v1.Ordr")...).says(t, statusRefused, `command "writ.testing.v1.Ordr" is not registered`, order)
-	call(shop("submit", "--key", "k2", "--command", "Order")...).says(t, statusRefused, `command "Order" is not registered`, order)
-	call(shop("submit", "--key", "k3", "--command", act, "--json", `{"what":"reject"}`)...).says(t, statusRejected, "rejected: NO: not today")
-	if r := call(shop("submit", "--json", "--key", "k3", "--command", act, "--json", `{"what":"reject"}`)...); r.status != statusRejected || !strings.Contains(r.err, "rejected: NO: not today") ||
+	call(shop("submit", "--key", "k2", "--command", order, "--json", `{"amount":5}`)...).says(t, exitcode.Refused, `unknown field "amount"; its fields: amount_minor, `)
+	call(shop("submit", "--key", "k2", "--command", "writ.testing.v1.Ordr")...).says(t, exitcode.Refused, `command "writ.testing.v1.Ordr" is not registered`, order)
+	call(shop("submit", "--key", "k2", "--command", "Order")...).says(t, exitcode.Refused, `command "Order" is not registered`, order)
+	call(shop("submit", "--key", "k3", "--command", act, "--json", `{"what":"reject"}`)...).says(t, exitcode.Rejected, "rejected: NO: not today")
+	if r := call(shop("submit", "--json", "--key", "k3", "--command", act, "--json", `{"what":"reject"}`)...); r.status != exitcode.Rejected || !strings.Contains(r.err, "rejected: NO: not today") ||
 		r.out != call(shop("outcome", "--json", "--key", "k3", "--command", act)...).out || !strings.Contains(r.out, `"reason": "NO"`) {
 		t.Errorf("a rejection as JSON is not what outcome prints: %v", r)
 	}
@@ -232,7 +240,7 @@ func TestMessagesThatTheProgramLacks(t *testing.T) {
 	call("submit", "--file", file).says(t, 0, "executed 0, replayed 3")
 	call("read", "--kind", "shop", "--id", "b").says(t, 0, `"amount_minor": "3"`)
 	write(line("4", "writ.testing.v1.Ordr", `"amount_minor":1`))
-	call("submit", "--file", file).says(t, statusRefused, "line 1", `command "writ.testing.v1.Ordr" is not registered`, order, "nothing was sent")
+	call("submit", "--file", file).says(t, exitcode.Refused, "line 1", `command "writ.testing.v1.Ordr" is not registered`, order, "nothing was sent")
 	call("lanes", "show", "shop/b", "nowhere/x", "--payloads").says(t, 0, `"text":"hello"`)
 
 	// An event of the largest size is shown, too.
@@ -266,14 +274,14 @@ func TestCommandLines(t *testing.T) {
 		one + "--addr http://localhost:1": {2, []string{"without scheme or path"}},
 		"audit --addr localhost:http":     {2, []string{"the port must be a number"}},
 		"health --http 127.0.0.1":         {2, []string{`address "127.0.0.1": give host:port`}},
-		"submit --kind acount --id a --key k --command writ.account.v1.Deposit": {statusRefused, []string{`INVALID: kind "acount" ` + registered}},
-		"submit --file x --kind account":                                        {2, []string{"--kind does not go with --file"}},
+		"submit --kind acount --id a --key k --command writ.account.v1.Deposit": {exitcode.Refused, []string{`INVALID: kind "acount" ` + registered}},
+		"submit --file x --kind account":                                        {2, []string{"--kind cannot be used with --file"}},
 		one + "--json {amount_minor:5}":                                         {2, []string{"--json: names and texts need double quotation marks"}},
 		one + `--json {"amount_minor":5`:                                        {2, []string{"--json: it ends too early"}},
-		one + `--json {"amount":5}`:                                             {statusRefused, []string{`unknown field "amount"; its fields: amount_minor, currency`}},
+		one + `--json {"amount":5}`:                                             {exitcode.Refused, []string{`unknown field "amount"; its fields: amount_minor, currency`}},
 		"submit --file " + filepath.Dir(limits):                                 {1, []string{"is a directory"}},
-		"bench --rate=NaN":                                                      {2, []string{"--rate must be 0, for no limit, to 1e+09 a second"}},
-		"bench --rate=Inf":                                                      {2, []string{"--rate must be 0"}},
+		"bench --rate=NaN":                                                      {2, []string{"--rate must be between 0 (no limit) and 1e+09 per second"}},
+		"bench --rate=Inf":                                                      {2, []string{"--rate must be between"}},
 		"bench --duration -3s":                                                  {2, []string{"--duration is -3s: it must not be negative; see"}},
 		"bench --clients 2 --duration 3s --warmup 0s --duplicates 0.5":          {0, []string{"(answered differently: 0), failed 0", "OK: effects"}},
 		"dev --shards -1":                                                       {2, []string{"--shards is -1: it must not be negative; see"}},
@@ -305,7 +313,7 @@ func TestCommandLines(t *testing.T) {
 		"lanes pause --yes":                                                     {2, []string{"say which lanes"}},
 		"crashes forget":                                                        {2, []string{"say what to forget"}},
 		"crashes forget --all":                                                  {0, []string{"n1: 0 forgotten"}},
-		"crashes forget nothing":                                                {1, []string{"no node knows of it"}},
+		"crashes forget nothing":                                                {1, []string{"no node has such a crash record"}},
 		"crashes list":                                                          {0, nil},
 		"outbox list --kind acount":                                             {1, []string{`kind "acount" ` + registered}},
 		"cluster drain n9":                                                      {1, []string{`there is no node "n9"; registered: n1`}},
@@ -315,8 +323,8 @@ func TestCommandLines(t *testing.T) {
 		"cluster move 3 --from n1 --to n9":                                      {1, []string{`there is no node "n9"; registered: n1`}},
 		"explain --event account/a#1.1":                                         {0, []string{"Event 1 does not exist: account/a has emitted 0."}},
 		"serve --cluster c --id n --dir d --limits " + limits:                   {1, []string{`unknown field "Row"`, "entities: {Command, State"}},
-		"submit --kind shop --id a --key p --command writ.testing.v1.Act --json {\"what\":\"panic\"}": {statusRefused, []string{"HANDLER_PANIC", "panicked", "see the log of node n1"}},
-		"submit --kind shop --id a --key p --command writ.testing.v1.Act --json {\"what\":\"error\"}": {statusRefused, []string{"HANDLER_PANIC", "a handler returns c.Reject", "see the log of node n1"}},
+		"submit --kind shop --id a --key p --command writ.testing.v1.Act --json {\"what\":\"panic\"}": {exitcode.Refused, []string{"HANDLER_PANIC", "panicked", "see the log of node n1"}},
+		"submit --kind shop --id a --key p --command writ.testing.v1.Act --json {\"what\":\"error\"}": {exitcode.Refused, []string{"HANDLER_PANIC", "a handler returns c.Reject", "see the log of node n1"}},
 	} {
 		t.Run(line, func(t *testing.T) {
 			t.Parallel()
@@ -355,13 +363,13 @@ func TestWrongPorts(t *testing.T) {
 		status int
 		texts  []string
 	}{
-		"verb, HTTP port":     {[]string{"audit", "--addr", at.HTTP}, 1, []string{"does not speak gRPC: is this a node's gRPC port?"}},
-		"command, HTTP port":  {one(at.HTTP), statusNotExecuted, []string{"a node's gRPC port is another one than its HTTP port"}},
+		"verb, HTTP port":     {[]string{"audit", "--addr", at.HTTP}, 1, []string{"does not speak gRPC: check that this is the node's gRPC port"}},
+		"command, HTTP port":  {one(at.HTTP), exitcode.NotExecuted, []string{"does not speak gRPC: check that this is the node's gRPC port"}},
 		"verb, nobody":        {[]string{"audit", "--addr", dead}, 1, []string{"no node answers at " + dead + ": connection refused; still trying"}},
-		"command, nobody":     {one(dead), statusNotExecuted, []string{"no node answers at " + dead + ": connection refused; still trying", "NOT_EXECUTED"}},
+		"command, nobody":     {one(dead), exitcode.NotExecuted, []string{"no node answers at " + dead + ": connection refused; still trying", "NOT_EXECUTED"}},
 		"verb, one of two":    {[]string{"audit", "--addr", dead + "," + at.GRPC}, 0, []string{"OK: effects"}},
 		"command, one of two": {one(dead + "," + at.GRPC), 0, []string{"executed"}},
-		"health, gRPC port":   {[]string{"health", "--http", at.GRPC}, 1, []string{"does not speak HTTP: is this a node's HTTP port?"}},
+		"health, gRPC port":   {[]string{"health", "--http", at.GRPC}, 1, []string{"does not speak HTTP: check that this is the node's HTTP port"}},
 		"health, nobody":      {[]string{"health", "--http", dead}, 1, []string{"no node answers at " + dead + ": connection refused"}},
 		"health":              {[]string{"health", "--http", at.HTTP}, 0, []string{`"ready":true`}},
 	} {
@@ -387,16 +395,15 @@ func TestNobodySpeaks(t *testing.T) {
 	if took := time.Since(start); took > askTimeout*9/10 {
 		t.Errorf("--wait 200ms took %v", took)
 	}
-	types := (&target{Addr: []string{l.Addr().String()}, wait: newPatience(io.Discard)}).types(t.Context())
-	defer types.Close()
+	types := clusterAt(t, l.Addr().String()).Types(t.Context())
 	payload := &recordv1.Payload{Type: "nobody.knows.This", Data: []byte("x")}
 	start = time.Now()
-	if got := types.payload(payload); got != "eA==" {
+	if got := types.Payload(payload); got != "eA==" {
 		t.Errorf("payload %q", got)
 	}
 	first := time.Since(start)
 	for range 10 {
-		types.payload(payload)
+		types.Payload(payload)
 	}
 	if took := time.Since(start) - first; took > first/2 {
 		t.Errorf("ten more look-ups took %v, the first %v", took, first)
@@ -414,7 +421,7 @@ func TestTokens(t *testing.T) {
 		texts  []string
 	}{
 		"verb without":   {[]string{"audit"}, 1, []string{"this cluster wants a token: give --token, or set WRIT_TOKEN"}},
-		"call without":   {deposit, statusRefused, []string{"UNAUTHENTICATED", "give --token, or set WRIT_TOKEN"}},
+		"call without":   {deposit, exitcode.Refused, []string{"UNAUTHENTICATED", "give --token, or set WRIT_TOKEN"}},
 		"verb, stranger": {[]string{"audit", "--token", "?"}, 1, []string{"the token is not known here"}},
 		"verb, user":     {[]string{"audit", "--token", "user"}, 1, []string{"this call is for operators"}},
 		"call, user":     {append(deposit, "--token", "user"), 0, []string{"executed"}},
@@ -445,7 +452,7 @@ func TestExpired(t *testing.T) {
 		deposit(fmt.Sprint("k", n)).says(t, 0, "executed")
 		return strings.Contains(call(t, "outcome", "--kind", "account", "--id", "a", "--key", "late", "--command", "writ.account.v1.Deposit", "--issued-at", issued).out, "EXPIRED")
 	})
-	if r := deposit("k1", "--issued-at", issued); r.status != statusUnknown || !strings.Contains(r.err, "EXPIRED") || strings.Contains(r.err, "retry") {
+	if r := deposit("k1", "--issued-at", issued); r.status != exitcode.Unknown || !strings.Contains(r.err, "EXPIRED") || strings.Contains(r.err, "retry") {
 		t.Errorf("a retry that states when it was first sent: %v", r)
 	}
 	file := filepath.Join(t.TempDir(), "commands.jsonl")
@@ -454,7 +461,7 @@ func TestExpired(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := call(t, "submit", "--file", file)
-	r.says(t, statusUnknown, "EXPIRED", "1 were issued so long ago")
+	r.says(t, exitcode.Unknown, "EXPIRED", "1 were issued so long ago")
 	if strings.Contains(r.err, "run the same file again") || strings.Contains(r.err, "retry with the same key") {
 		t.Errorf("it sends a person in circles: %v", r)
 	}
@@ -490,19 +497,19 @@ func TestLanesThatStand(t *testing.T) {
 	// What is skipped already is not offered again, and each verb says so as the list does.
 	for _, args := range [][]string{{"replay"}, {"skip", "--replay"}} {
 		r := call(t, append(append([]string{"lanes"}, args...), "--destination", "nowhere/x00")...)
-		r.says(t, 0, "row 1 skipped, replay to go on", "1 lane with 1 row waiting; add --yes to do it")
+		r.says(t, 0, "row 1 skipped, replay to go on", "1 lane with 1 event waiting; add --yes to do it")
 		if strings.Contains(r.out, "UNKNOWN_KIND") {
 			t.Errorf("the reason of an event that is gone: %v", r)
 		}
 	}
 	for _, more := range [][]string{nil, {"--yes"}} {
 		r := call(t, append([]string{"lanes", "skip", "--destination", "nowhere/x00"}, more...)...)
-		r.says(t, 0, "row 1 skipped, replay to go on", "the first row of 1 lane is skipped already: replay parked lanes, resume paused ones")
+		r.says(t, 0, "row 1 skipped, replay to go on", "the first event of 1 lane has already been skipped: replay parked lanes, resume paused ones")
 		if strings.Contains(r.String(), "done") || strings.Contains(r.String(), "would") {
 			t.Errorf("nothing is left to skip: %v", r)
 		}
 	}
-	call(t, "lanes", "skip", "--all").says(t, 0, "is skipped already", fmt.Sprintf("would skip the first row of %d lanes with %d rows waiting", lanes-1, lanes-1))
+	call(t, "lanes", "skip", "--all").says(t, 0, "has already been skipped", fmt.Sprintf("would skip the first event of %d lanes with %d events waiting", lanes-1, lanes-1))
 	call(t, "lanes", "skip", "--destination", "nowhere/x01", "--yes", "--replay").says(t, 0, "1 lane done")
 	call(t, "lanes", "skip", "--destination", "nowhere/x00", "--yes", "--replay").says(t, 0, "1 lane done")
 	for _, args := range [][]string{
@@ -530,7 +537,7 @@ func TestLanesOfOneTenant(t *testing.T) {
 	eventually(t, func() bool { return strings.Count(call(t, "lanes", "list", "--parked").out, "PARKED") == 2 })
 	skip := []string{"lanes", "skip", "--entity", "shop/a", "--yes"}
 	call(t, skip...).says(t, 0, "1 lane done")
-	call(t, skip...).says(t, 0, "the first row of 1 lane is skipped already")
+	call(t, skip...).says(t, 0, "the first event of 1 lane has already been skipped")
 	call(t, "lanes", "list", "--entity", "shop/a").says(t, 0, "default", "row 1 skipped")
 	if r := call(t, "outbox", "list", "--entity", "shop/a", "--tenant", "acme"); strings.Contains(r.out, "(skipped)") || strings.Count(r.out, "shop/a#") != 1 {
 		t.Errorf("an event of another tenant: %v", r)
@@ -563,7 +570,7 @@ func TestNodesThatKnowNothing(t *testing.T) {
 	for line, text := range map[string]string{
 		"lanes list":              "DESTINATION",
 		"lanes replay --all":      "no parked lane matches",
-		"outbox list":             "no event waits",
+		"outbox list":             "no events are waiting",
 		"timers list":             "TIMER",
 		"crashes list":            "ELSEWHERE",
 		"crashes forget --all":    "n1: 0 forgotten",
@@ -583,12 +590,7 @@ func TestNodesThatKnowNothing(t *testing.T) {
 		})
 	}
 	t.Run("what it was asked before", func(t *testing.T) { // a node may lose its memory in between
-		conn, err := (&target{wait: newPatience(io.Discard)}).dial(alone)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer func() { _ = conn.Close() }()
-		admin := nodev1.NewAdminServiceClient(conn)
+		admin := nodev1.NewAdminServiceClient(clusterAt(t, alone).Conn(adminclient.AnswersReflection))
 		if err := adminclient.EachShard(t.Context(), admin, func(uint32) error { return nil }); err == nil || !strings.Contains(err.Error(), what) {
 			t.Errorf("shards: %v", err)
 		}
@@ -625,44 +627,6 @@ func TestBenchOfNothing(t *testing.T) {
 	}
 }
 
-func TestFailuresOfBench(t *testing.T) {
-	t.Parallel()
-	late := &client.Error{Reason: client.ReasonOutcomeUnknown, Message: "timed out", Unknown: true, Err: context.DeadlineExceeded}
-	for name, tt := range map[string]struct {
-		counted int64
-		errs    []error
-		refused string // "": the run goes on
-		nothing string
-	}{
-		"timed out":              {0, []error{late}, "", "no command was executed: OUTCOME_UNKNOWN: timed out"},
-		"timed out among others": {1, []error{late}, "", ""},
-		"refused":                {1, []error{late, &client.Error{Reason: client.ReasonDenied, Message: "no"}, &client.Error{Reason: client.ReasonInvalid}}, "a command was refused: DENIED: no", ""},
-		"rejected":               {1, []error{&client.RejectedError{Reason: "SHUT", Message: "not now"}}, "a command was refused: rejected: SHUT: not now", ""},
-	} {
-		ctx, refuse := context.WithCancelCause(t.Context())
-		l := &benchLoad{refuse: refuse}
-		l.counted.Store(tt.counted)
-		for _, err := range tt.errs {
-			l.fails(t.Context(), err)
-		}
-		said := func(err error) string {
-			if err == nil {
-				return ""
-			}
-			return err.Error()
-		}
-		if got := said(context.Cause(ctx)); got != tt.refused {
-			t.Errorf("%s: refused: %q, want %q", name, got, tt.refused)
-		}
-		if got := said(l.nothing()); got != tt.nothing {
-			t.Errorf("%s: nothing: %q, want %q", name, got, tt.nothing)
-		}
-		if got := l.failed.Load(); got != int64(len(tt.errs)) {
-			t.Errorf("%s: %d failed", name, got)
-		}
-	}
-}
-
 func TestLaneFilter(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
@@ -683,7 +647,7 @@ func TestLaneFilter(t *testing.T) {
 	} {
 		got, err := tt.filter.proto()
 		if tt.want == nil {
-			if _, usage := errors.AsType[*usageError](err); !usage {
+			if _, usage := errors.AsType[*exitcode.UsageError](err); !usage {
 				t.Errorf("%s: %v, %v", name, got, err)
 			}
 		} else if err != nil || !proto.Equal(got, tt.want) {
@@ -698,13 +662,13 @@ func TestLanesThatWait(t *testing.T) {
 	older := entity.NewKind[*testingv1.Sum]("picky") // does not handle what shop tells it
 	entity.Handle(older, func(_ *entity.Context, s *testingv1.Sum, _ *testingv1.Touch) (*testingv1.Sum, error) { return s, nil })
 	call := towards("--addr", startNode(t, func(cfg *node.Config) { cfg.Kinds = append(ownKinds(), older) }).Addresses().GRPC)
-	call(t, "outbox", "list").says(t, 0, "no event waits")
+	call(t, "outbox", "list").says(t, 0, "no events are waiting")
 	call(t, "submit", "--kind", "shop", "--id", "a", "--key", "k", "--command", "writ.testing.v1.Act", "--json", `{"what":"tell","to_id":"p"}`).says(t, 0, "executed")
 	const reason = `UNKNOWN_KIND: kind "picky" of node n1 does not handle event "writ.testing.v1.Told"`
 	eventually(t, func() bool { return strings.Contains(call(t, "lanes", "list").out, reason) })
 	call(t, "lanes", "list", "--reason", "does not handle").says(t, 0, "shop/a", "ACTIVE", reason)
 	call(t, "lanes", "show", "shop/a", "picky/p").says(t, 0, "ACTIVE: 1 row numbered", "0 refused attempts", "waits: "+reason)
-	call(t, "outbox", "list", "--destination", "picky/q").says(t, 0, "no event waits that passes the filter")
+	call(t, "outbox", "list", "--destination", "picky/q").says(t, 0, "no events are waiting that match the filter")
 	if r := call(t, "outbox", "list", "--destination", "picky/q", "--json"); r.status != 0 || r.out != "" {
 		t.Errorf("for scripts: %v", r)
 	}

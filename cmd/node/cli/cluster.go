@@ -8,22 +8,21 @@ import (
 	"sort"
 	"strings"
 
-	"google.golang.org/grpc"
-
+	adminclient "writ/internal/admin/client"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // clusterCommand holds the verbs of operators for nodes and shards.
 type clusterCommand struct {
-	Status  clusterStatusCommand  `cmd:"" help:"The cluster in one line, then its nodes, then its shards."`
-	Nodes   clusterNodesCommand   `cmd:"" help:"The registry: nodes, zones, states."`
-	Shards  clusterShardsCommand  `cmd:"" help:"Where the shards are and who leads them."`
-	Drain   clusterDrainCommand   `cmd:"" help:"Move leaderships off a node and give it nothing new; it keeps running, with its replicas. A stop does not need it."`
-	Remove  clusterRemoveCommand  `cmd:"" help:"Take a node out of the cluster for good."`
-	Move    clusterMoveCommand    `cmd:"" help:"Move one shard's replica from one node to another, or its leadership."`
-	Recover clusterRecoverCommand `cmd:"" help:"Make a new cluster of the directories of a minority, when the majority is lost for good."`
-	Resume  clusterResumeCommand  `cmd:"" help:"Let events, sinks and sources go on after a restore or a recovery."`
-	Upgrade clusterUpgradeCommand `cmd:"" help:"Let the cluster write the newest format that all nodes read; after that no node can go back to the previous version."`
+	Status  clusterStatusCommand  `cmd:"" help:"Show a summary of the cluster, its nodes and its shards."`
+	Nodes   clusterNodesCommand   `cmd:"" help:"List the nodes with their zones and states."`
+	Shards  clusterShardsCommand  `cmd:"" help:"List the shards with their replicas and leaders."`
+	Drain   clusterDrainCommand   `cmd:"" help:"Move all leaderships off a node and place nothing new on it. It keeps its replicas. Not required before stopping a node."`
+	Remove  clusterRemoveCommand  `cmd:"" help:"Permanently remove a node from the cluster."`
+	Move    clusterMoveCommand    `cmd:"" help:"Move a shard's replica, or its leadership, to another node."`
+	Recover clusterRecoverCommand `cmd:"" help:"Build a new cluster from the surviving data directories after a majority of nodes is permanently lost."`
+	Resume  clusterResumeCommand  `cmd:"" help:"Resume events, sinks and sources after a restore or a recovery."`
+	Upgrade clusterUpgradeCommand `cmd:"" help:"Activate the newest data format that all nodes support. After this, no node can be rolled back to the previous version."`
 }
 
 // statusFlags are common to the verbs that print.
@@ -32,28 +31,14 @@ type statusFlags struct {
 	JSON   bool `name:"json" help:"Print one JSON object."`
 }
 
-// status is what the first node says that answers, even if that is little: it is
-// asked while a cluster forms, too.
-func (f statusFlags) status(ctx context.Context) (s *nodev1.StatusResponse, err error) {
-	_, closeConn, err := f.connect(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		s, err = nodev1.NewAdminServiceClient(conn).Status(ctx, &nodev1.StatusRequest{})
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	closeConn()
-	return s, nil
-}
-
 // clusterStatusCommand prints the whole view of one node.
 type clusterStatusCommand struct {
 	statusFlags `embed:""`
 }
 
 // Run implements the subcommand.
-func (c *clusterStatusCommand) Run(ctx context.Context, std streams) error {
-	s, err := c.status(ctx)
+func (c *clusterStatusCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	s, err := cluster.Status(ctx)
 	if err != nil {
 		return err
 	}
@@ -79,8 +64,8 @@ type clusterNodesCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *clusterNodesCommand) Run(ctx context.Context, std streams) error {
-	s, err := c.status(ctx)
+func (c *clusterNodesCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	s, err := cluster.Status(ctx)
 	if err != nil {
 		return err
 	}
@@ -96,8 +81,8 @@ type clusterShardsCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *clusterShardsCommand) Run(ctx context.Context, std streams) error {
-	s, err := c.status(ctx)
+func (c *clusterShardsCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	s, err := cluster.Status(ctx)
 	if err != nil {
 		return err
 	}
@@ -178,20 +163,12 @@ func printShards(w io.Writer, s *nodev1.StatusResponse) error {
 		return err
 	}
 	if s.GetMeta().GetNodes()[s.GetNode()].GetState() == nodev1.NodeEntry_REMOVED {
-		fmt.Fprintf(w, "\n%s has been removed and hears of no changes: ask another node with --addr\n", s.GetNode())
+		fmt.Fprintf(w, "\n%s has been removed and no longer receives updates: ask another node with --addr\n", s.GetNode())
 	}
 	if slices.ContainsFunc(s.GetShards(), func(sh *nodev1.ShardStatus) bool { return sh.GetState() == "quarantined" }) {
-		fmt.Fprintln(w, "\nA quarantined replica is replaced at once. If its successor breaks too, the node gets the next one after --dead-grace (5m unless set): check its disk.")
+		fmt.Fprintln(w, "\nA quarantined replica is replaced immediately. If the replacement is also damaged, the next one is created after --dead-grace (default 5m). Check the node's disk.")
 	}
 	return nil
-}
-
-// count is a number with its noun.
-func count[N int | int64 | uint32 | uint64](n N, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return fmt.Sprintf("%d %s", n, noun)
 }
 
 func or(text, otherwise string) string {

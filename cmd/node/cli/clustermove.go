@@ -2,37 +2,26 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
+	adminclient "writ/internal/admin/client"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // waitFlags say how long a verb waits for its effect, and how it tells it.
 type waitFlags struct {
 	target `embed:""`
-	Wait   time.Duration `default:"10m" help:"How long to wait for the effect; 0: return once it is ordered."`
-	JSON   bool          `name:"json" help:"Print one JSON object when it is over; progress goes to standard error."`
-}
-
-// effect is what has come of an order when a verb ends. The cluster goes on with
-// what is left.
-type effect struct {
-	Done bool `json:"done"`
-	// Shards, for remove the meta group as well, or steps of a move, as they were last
-	// heard of; null: never.
-	Left    *int    `json:"left"`
-	Seconds float64 `json:"seconds"`
+	Wait   time.Duration `default:"10m" help:"How long to wait for the operation to complete. With 0, return as soon as the cluster has accepted it."`
+	JSON   bool          `name:"json" help:"Print one JSON object at the end. Progress goes to standard error."`
 }
 
 // nodeResult is the JSON of drain and remove.
 type nodeResult struct {
 	Node  string `json:"node"`
 	State string `json:"state"`
-	effect
+	adminclient.Progress
 }
 
 // moveResult is the JSON of move. From is empty if only the leadership moves; leader
@@ -43,22 +32,22 @@ type moveResult struct {
 	To     string   `json:"to"`
 	Leader string   `json:"leader"`
 	Voters []string `json:"voters"`
-	effect
+	adminclient.Progress
 }
 
 // clusterDrainCommand empties a node.
 type clusterDrainCommand struct {
 	waitFlags `embed:""`
 	Node      string `arg:"" help:"Name of the node."`
-	Undo      bool   `help:"Let the node take replicas and leaderships again."`
+	Undo      bool   `help:"End the drain, so that the node accepts replicas and leaderships again."`
 }
 
 // Run implements the subcommand.
-func (c *clusterDrainCommand) Run(ctx context.Context, std streams) error {
+func (c *clusterDrainCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
 	if c.Undo { // done as soon as it is ordered: nothing is taken back by force
-		return c.order(ctx, std, &watch{target: &c.target}, c.Node, nodev1.NodeEntry_ACTIVE, nil)
+		return c.setState(ctx, std, cluster.Observe(""), c.Node, nodev1.NodeEntry_ACTIVE, nil)
 	}
-	return c.order(ctx, std, &watch{target: &c.target}, c.Node, nodev1.NodeEntry_DRAINING, leadsOf)
+	return c.setState(ctx, std, cluster.Observe(""), c.Node, nodev1.NodeEntry_DRAINING, adminclient.LeadsOf)
 }
 
 // clusterRemoveCommand takes a node out.
@@ -68,70 +57,31 @@ type clusterRemoveCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *clusterRemoveCommand) Run(ctx context.Context, std streams) error {
-	return c.order(ctx, std, &watch{target: &c.target, leaves: c.Node}, c.Node, nodev1.NodeEntry_REMOVED, holdsOf)
+func (c *clusterRemoveCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	return c.setState(ctx, std, cluster.Observe(c.Node), c.Node, nodev1.NodeEntry_REMOVED, adminclient.HoldsOf)
 }
 
-// leadsOf counts the shards that a node may still lead: all but those that another
-// one is known to lead.
-func leadsOf(s *nodev1.StatusResponse, node string) int {
-	n := 0
-	for _, p := range s.GetMeta().GetShards() {
-		if leader := shardOf(s, p.GetShard()).GetLeader(); leader == "" || leader == node {
-			n++
-		}
-	}
-	return n
-}
-
-// holdsOf counts the shards of which a node may still hold a replica, by the placement
-// or by the shard's own configuration, and the meta group likewise. The placement alone
-// proves nothing: a node that it does not name any more votes until it is taken out. Nor
-// does a configuration that is not the leader's word: it may be an old one.
-func holdsOf(s *nodev1.StatusResponse, node string) int {
-	n := 0
-	for _, p := range s.GetMeta().GetShards() {
-		if sh := shardOf(s, p.GetShard()); placedOn(p, node) || !sh.GetByLeader() || mayBeIn(sh.GetVoters(), sh.GetLearners(), node) {
-			n++
-		}
-	}
-	if mayBeIn(s.GetMetaVoters(), s.GetMetaLearners(), node) {
-		n++
-	}
-	return n
-}
-
-func placedOn(p *nodev1.ShardPlacement, node string) bool {
-	return slices.ContainsFunc(p.GetReplicas(), func(r *nodev1.ReplicaPlacement) bool { return r.GetNode() == node })
-}
-
-// mayBeIn reports whether a node is in a group, or may be: no group is without voters,
-// so if there are none they are not known.
-func mayBeIn(voters, learners []string, node string) bool {
-	return len(voters) == 0 || slices.Contains(voters, node) || slices.Contains(learners, node)
-}
-
-// order sets a node's state and waits until left says 0, or for nothing without left.
-func (f waitFlags) order(ctx context.Context, std streams, w *watch, node string, state nodev1.NodeEntry_State, left func(s *nodev1.StatusResponse, node string) int) error {
-	admin, err := w.connect(ctx)
+// setState sets a node's state and waits until left says 0, or for nothing without left.
+func (f waitFlags) setState(ctx context.Context, std streams, w *adminclient.Observer, node string, state nodev1.NodeEntry_State, left func(s *nodev1.StatusResponse, node string) int) error {
+	admin, err := w.Connect(ctx)
 	if err != nil {
 		return err
 	}
-	defer w.close()
+	defer w.Close()
 	ordered, err := admin.SetNodeState(ctx, &nodev1.SetNodeStateRequest{Node: node, State: state})
 	if err != nil {
 		return err
 	}
-	came := effect{Done: true, Left: new(0)}
+	done := adminclient.Progress{Done: true, Left: new(0)}
 	if left != nil {
-		w.version = max(w.version, ordered.GetVersion())
-		came, err = f.await(ctx, std, "shards", w.status, func(s *nodev1.StatusResponse) (int, error) { return left(s, node), nil })
+		w.Require(ordered.GetVersion())
+		done, err = f.await(ctx, std, "shards", w, func(s *nodev1.StatusResponse) (int, error) { return left(s, node), nil })
 	}
-	return f.tell(std, came, nodeResult{Node: node, State: strings.ToLower(state.String()), effect: came}, err)
+	return f.report(std, done, nodeResult{Node: node, State: strings.ToLower(state.String()), Progress: done}, err)
 }
 
-// tell prints how a verb ended, and passes its error on.
-func (f waitFlags) tell(std streams, came effect, result any, err error) error {
+// report prints how a verb ended, and passes its error on.
+func (f waitFlags) report(std streams, done adminclient.Progress, result any, err error) error {
 	switch {
 	case f.JSON:
 		if failed := printJSON(std.out, result); failed != nil {
@@ -140,143 +90,61 @@ func (f waitFlags) tell(std streams, came effect, result any, err error) error {
 		return err
 	case err != nil:
 		return err
-	case came.Done:
+	case done.Done:
 		fmt.Fprintln(std.out, "done")
 	default:
-		fmt.Fprintln(std.out, "ordered")
+		fmt.Fprintln(std.out, "accepted; the operation continues in the background")
 	}
 	return nil
-}
-
-// takenBackAfter is how long every status must speak against an order before it counts
-// as taken back: a leader of an older version does not say which states know of it.
-const takenBackAfter = 5 * time.Second
-
-// await polls the status until left says 0, with a bar on a terminal. An error of left
-// ends it if it stays for takenBackAfter, with no poll that has failed in between: what
-// was not seen may have been otherwise.
-func (f waitFlags) await(ctx context.Context, std streams, what string, status func(context.Context) (*nodev1.StatusResponse, error), left func(*nodev1.StatusResponse) (int, error)) (effect, error) {
-	if f.Wait == 0 {
-		return effect{}, nil
-	}
-	begin := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, f.Wait)
-	defer cancel()
-	tick := time.NewTicker(250 * time.Millisecond)
-	defer tick.Stop()
-	total := -1
-	bar := progress(std.err, 1, what)
-	var came effect
-	var against time.Time // since when left has an error; zero: it has none
-	for {
-		s, err := status(ctx)
-		came.Seconds = time.Since(begin).Seconds()
-		if err != nil {
-			against = time.Time{}
-		} else {
-			n, otherwise := left(s)
-			if total < n {
-				total = n
-				bar.ChangeMax(max(n, 1))
-			}
-			_ = bar.Set(total - n)
-			came.Left, came.Done = &n, n == 0 && otherwise == nil
-			switch {
-			case otherwise == nil:
-				against = time.Time{}
-			case against.IsZero():
-				against = time.Now()
-			}
-			if came.Done || (otherwise != nil && time.Since(against) > takenBackAfter) {
-				_ = bar.Finish()
-				return came, otherwise
-			}
-		}
-		select {
-		case <-ctx.Done():
-			came.Seconds = time.Since(begin).Seconds()
-			return came, errors.Join(fmt.Errorf("not finished within %v; it goes on in the background: see writ cluster status", f.Wait), err)
-		case <-tick.C:
-		}
-	}
 }
 
 // clusterMoveCommand moves one replica, or the leadership alone.
 type clusterMoveCommand struct {
 	waitFlags `embed:""`
 	Shard     uint32 `arg:"" help:"Number of the shard."`
-	From      string `help:"Node that gives its replica up. Without it the replicas stay, and the leadership goes to a node that holds one."`
-	To        string `required:"" help:"Node that takes it."`
+	From      string `help:"Node to move the replica from. If omitted, only the leadership moves, and --to must already hold a replica."`
+	To        string `required:"" help:"Node to move the replica or the leadership to."`
 }
 
 // Run implements the subcommand.
-func (c *clusterMoveCommand) Run(ctx context.Context, std streams) error {
-	w := &watch{target: &c.target}
-	admin, err := w.connect(ctx)
+func (c *clusterMoveCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	w := cluster.Observe("")
+	admin, err := w.Connect(ctx)
 	if err != nil {
 		return err
 	}
-	defer w.close()
+	defer w.Close()
 	ordered, err := admin.MoveShard(ctx, &nodev1.MoveShardRequest{Shard: c.Shard, From: c.From, To: c.To})
 	if err != nil {
 		return err
 	}
-	w.version = max(w.version, ordered.GetVersion())
+	w.Require(ordered.GetVersion())
+	move := adminclient.Move{Shard: c.Shard, From: c.From, To: c.To}
 	result := moveResult{Shard: c.Shard, From: c.From, To: c.To, Voters: []string{}}
-	came, err := c.await(ctx, std, "steps", w.status, func(s *nodev1.StatusResponse) (int, error) {
-		now := shardOf(s, c.Shard)
+	done, err := c.await(ctx, std, "steps", w, func(s *nodev1.StatusResponse) (int, error) {
+		now := adminclient.ShardOf(s, c.Shard)
 		result.Leader, result.Voters = now.GetLeader(), append([]string{}, now.GetVoters()...)
-		left := c.stepsLeft(now)
-		if left > 0 && !c.stands(s) {
-			return left, fmt.Errorf("the cluster has placed shard %d otherwise meanwhile: it keeps replicas and leaderships even, see writ cluster shards", c.Shard)
+		left := move.StepsLeft(now)
+		if left > 0 && !move.Planned(s) {
+			return left, fmt.Errorf("the cluster has since placed shard %d differently, to balance replicas and leaderships: see writ cluster shards", c.Shard)
 		}
 		return left, nil
 	})
-	result.effect = came
-	return c.tell(std, came, result, err)
+	result.Progress = done
+	return c.report(std, done, result, err)
 }
 
-func shardOf(s *nodev1.StatusResponse, shard uint32) *nodev1.ShardStatus {
-	for _, sh := range s.GetShards() {
-		if sh.GetShard() == shard {
-			return sh
+// await waits until left returns 0, and shows a progress bar on a terminal.
+func (f waitFlags) await(ctx context.Context, std streams, what string, w *adminclient.Observer, left func(*nodev1.StatusResponse) (int, error)) (adminclient.Progress, error) {
+	total, bar := 0, progress(std.err, 1, what)
+	defer func() { _ = bar.Finish() }()
+	return adminclient.Await(ctx, f.Wait, w.Status, func(s *nodev1.StatusResponse) (int, error) {
+		n, err := left(s)
+		if n > total {
+			total = n
+			bar.ChangeMax(n)
 		}
-	}
-	return nil
-}
-
-// stands reports whether the placement still says what was ordered.
-func (c *clusterMoveCommand) stands(s *nodev1.StatusResponse) bool {
-	for _, p := range s.GetMeta().GetShards() {
-		if p.GetShard() != c.Shard {
-			continue
-		}
-		if c.From == "" {
-			return p.GetPreferred() == c.To
-		}
-		return placedOn(p, c.To) && !placedOn(p, c.From)
-	}
-	return false
-}
-
-// stepsLeft counts what a move still needs: the new replica a voter, the old
-// one out; or the leadership.
-func (c *clusterMoveCommand) stepsLeft(now *nodev1.ShardStatus) int {
-	if c.From == "" {
-		if now.GetLeader() == c.To {
-			return 0
-		}
-		return 1
-	}
-	steps := 2
-	if !now.GetByLeader() {
-		return steps
-	}
-	if slices.Contains(now.GetVoters(), c.To) {
-		steps--
-	}
-	if !mayBeIn(now.GetVoters(), now.GetLearners(), c.From) {
-		steps--
-	}
-	return steps
+		_ = bar.Set(total - n)
+		return n, err
+	})
 }

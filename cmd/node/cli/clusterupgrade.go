@@ -14,12 +14,7 @@ type clusterUpgradeCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *clusterUpgradeCommand) Run(ctx context.Context, std streams) error {
-	admin, closeConn, err := c.admin(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
+func (c *clusterUpgradeCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	res, err := admin.Upgrade(ctx, &nodev1.UpgradeRequest{})
 	switch {
 	case err != nil:
@@ -52,7 +47,7 @@ func formatLine(s *nodev1.StatusResponse) string {
 	case newest == active:
 		return line
 	case oldest > active:
-		return line + fmt.Sprintf(": all nodes read %d; \"writ cluster upgrade\" raises it, and then no node can go back to the version before", oldest)
+		return line + fmt.Sprintf(": all nodes read %d; \"writ cluster upgrade\" activates it; after that, no node can be rolled back to the previous version", oldest)
 	}
 	return line + fmt.Sprintf(": not all nodes read %d yet", newest)
 }

@@ -9,36 +9,30 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc"
-
+	adminclient "writ/internal/admin/client"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
 
 // contractCommand holds the verbs for what the cluster promises.
 type contractCommand struct {
-	Show contractShowCommand `cmd:"" default:"withargs" help:"Print the five clauses, their values and whether they hold; exit 1 unless all do."`
-	Set  contractSetCommand  `cmd:"" help:"Change values of the contract."`
+	Show contractShowCommand `cmd:"" default:"withargs" help:"Show the five clauses of the guarantee and whether each holds. Exits with 1 unless all do."`
+	Set  contractSetCommand  `cmd:"" help:"Change the key retention window or the retry horizon."`
 }
 
 // contractShowCommand prints the guarantee.
 type contractShowCommand struct {
 	target `embed:""`
-	Local  bool `help:"Show only what the node that is asked sees itself."`
+	Local  bool `help:"Show only the view of the node that answers."`
 	JSON   bool `name:"json" help:"Print one JSON object."`
 }
 
 // Run implements the subcommand.
-func (c *contractShowCommand) Run(ctx context.Context, std streams) error {
-	var g *writv1.Guarantee
-	_, closeConn, err := c.connect(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		g, err = writv1.NewGuaranteeServiceClient(conn).Get(ctx, &writv1.GetGuaranteeRequest{Local: c.Local})
-		return err
-	})
+func (c *contractShowCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	g, err := cluster.Guarantee(ctx, c.Local)
 	if err != nil {
 		return err
 	}
-	defer closeConn()
 	if c.JSON {
 		err = printMessage(std.out, g)
 	} else {
@@ -75,7 +69,7 @@ func printGuarantee(w io.Writer, g *writv1.Guarantee) {
 			fmt.Fprintf(w, "  not met: %s\n", strings.Join(v, ", "))
 		}
 		if u := c.GetUnknown(); len(u) > 0 {
-			fmt.Fprintf(w, "  not known, for want of an answer: %s\n", strings.Join(u, ", "))
+			fmt.Fprintf(w, "  unknown, because a node did not answer: %s\n", strings.Join(u, ", "))
 		}
 		for _, e := range c.GetEvidence() {
 			fmt.Fprintf(w, "  - %s\n", e)
@@ -86,13 +80,13 @@ func printGuarantee(w io.Writer, g *writv1.Guarantee) {
 // contractSetCommand changes the contract.
 type contractSetCommand struct {
 	target       `embed:""`
-	Window       *time.Duration    `help:"Least time for which idempotency keys are remembered."`
-	Kind         map[string]string `placeholder:"KIND=DURATION" help:"The same for one kind, e.g. --kind account=48h; 0 removes the contract's window for that kind."`
-	RetryHorizon *time.Duration    `help:"For how long clients may retry one key."`
+	Window       *time.Duration    `help:"Minimum time for which idempotency keys are remembered."`
+	Kind         map[string]string `placeholder:"KIND=DURATION" help:"The window for one kind, e.g. --kind account=48h. 0 removes that kind's override."`
+	RetryHorizon *time.Duration    `help:"How long clients may retry one key."`
 }
 
 // Run implements the subcommand.
-func (c *contractSetCommand) Run(ctx context.Context, std streams) error {
+func (c *contractSetCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	req := &nodev1.SetContractRequest{WindowByKind: map[string]int64{}}
 	if c.Window != nil {
 		req.Window = new(int64(*c.Window))
@@ -110,11 +104,6 @@ func (c *contractSetCommand) Run(ctx context.Context, std streams) error {
 	if req.Window == nil && req.RetryHorizon == nil && len(req.GetWindowByKind()) == 0 {
 		return usage("nothing to change: give --window, --kind or --retry-horizon")
 	}
-	admin, closeConn, err := c.admin(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
 	res, err := admin.SetContract(ctx, req)
 	if err != nil {
 		return err
@@ -123,6 +112,6 @@ func (c *contractSetCommand) Run(ctx context.Context, std streams) error {
 	for _, kind := range slices.Sorted(maps.Keys(res.GetContract().GetWindowByKind())) {
 		fmt.Fprintf(std.out, "  kind %s: %v\n", kind, time.Duration(res.GetContract().GetWindowByKind()[kind]))
 	}
-	fmt.Fprintln(std.out, "keys that are stored already keep the time they were given; nodes that were started with another --window show window_agreed as not met, and must be given the new one when they start again")
+	fmt.Fprintln(std.out, "Keys that are already stored keep their expiry time. A node that was started with a different --window reports window_agreed as not met; give it the new value at its next start.")
 	return nil
 }

@@ -10,29 +10,25 @@ import (
 
 	"google.golang.org/grpc/status"
 
+	adminclient "writ/internal/admin/client"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // crashesCommand holds the operator's verbs for what has ended processes.
 type crashesCommand struct {
-	List   crashesListCommand   `cmd:"" default:"withargs" help:"List what handlers were working on when processes ended, and which commands and queries are refused because of it."`
-	Forget crashesForgetCommand `cmd:"" help:"Let all nodes run again what they refuse because it has ended processes."`
+	List   crashesListCommand   `cmd:"" default:"withargs" help:"List the work that was in progress when a node crashed, and the commands and queries that are blocked as a result."`
+	Forget crashesForgetCommand `cmd:"" help:"Clear crash records on all nodes, so that blocked work can run again."`
 }
 
 // crashesListCommand lists crashes of all nodes.
 type crashesListCommand struct {
 	target  `embed:""`
-	Refused bool `help:"Only commands and queries that are refused."`
+	Refused bool `help:"List only the commands and queries that are blocked."`
 	JSON    bool `name:"json" help:"Print one JSON object per node."`
 }
 
 // Run implements the subcommand.
-func (c *crashesListCommand) Run(ctx context.Context, std streams) error {
-	admin, closeConn, err := c.admin(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
+func (c *crashesListCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	table := newTable(std.out)
 	if !c.JSON {
 		fmt.Fprintln(table, "NODE\tTIMES\tELSEWHERE\tLAST\tREFUSED\tWHAT")
@@ -63,29 +59,27 @@ func (c *crashesListCommand) Run(ctx context.Context, std streams) error {
 		}
 		return nil
 	})
+	if adminclient.Unreachable(failed) {
+		return failed
+	}
 	return errors.Join(failed, table.Flush())
 }
 
 // crashesForgetCommand has nodes forget.
 type crashesForgetCommand struct {
 	target `embed:""`
-	What   string `arg:"" optional:"" help:"What to forget, exactly as it is listed."`
-	All    bool   `help:"Everything."`
+	What   string `arg:"" optional:"" help:"The record to clear, exactly as \"writ crashes list\" shows it."`
+	All    bool   `help:"Clear all records."`
 	JSON   bool   `name:"json" help:"Print one JSON object per node."`
 }
 
 // Run implements the subcommand. Every node must forget: each keeps its own counts.
-func (c *crashesForgetCommand) Run(ctx context.Context, std streams) error {
+func (c *crashesForgetCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	if (c.What == "") == !c.All {
 		return usage("say what to forget, as writ crashes list shows it, or --all")
 	}
-	admin, closeConn, err := c.admin(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
 	most := uint32(0)
-	err = eachNode(ctx, admin, std, func(node string) error {
+	err := eachNode(ctx, admin, std, func(node string) error {
 		res, err := admin.ForgetCrashes(ctx, &nodev1.ForgetCrashesRequest{Node: node, What: c.What})
 		if err != nil {
 			return err
@@ -98,7 +92,7 @@ func (c *crashesForgetCommand) Run(ctx context.Context, std streams) error {
 		return err
 	})
 	if err == nil && most == 0 && c.What != "" {
-		return errors.New("no node knows of it: nothing was changed")
+		return errors.New("no node has such a crash record: nothing was changed")
 	}
 	return err
 }
@@ -110,8 +104,8 @@ func eachNode(ctx context.Context, admin nodev1.AdminServiceClient, std streams,
 	if err != nil {
 		return err
 	}
-	if err := knowsShards(st); err != nil { // nor does it know the nodes
-		return err
+	if err := adminclient.KnowsShards(st); err != nil { // nor does it know the nodes
+		return adminclient.Readable(err)
 	}
 	failed := 0
 	for _, name := range slices.Sorted(maps.Keys(st.GetMeta().GetNodes())) {
@@ -124,7 +118,7 @@ func eachNode(ctx context.Context, admin nodev1.AdminServiceClient, std streams,
 		}
 	}
 	if failed > 0 {
-		return fmt.Errorf("%s did not answer: repeat it when all do", count(failed, "node"))
+		return fmt.Errorf("%s did not answer: run the command again when all nodes are up", count(failed, "node"))
 	}
 	return nil
 }

@@ -26,13 +26,13 @@ func (ofSinks) class() nodev1.Definition_Class { return nodev1.Definition_SINK }
 
 // definitionCommands are the verbs that sinks and sources share.
 type definitionCommands[C definitionClass] struct {
-	List   definitionsList[C]   `cmd:"" default:"withargs" help:"List them, with what any node lacks for them."`
-	Set    definitionsSet[C]    `cmd:"" help:"Create or replace those that a JSON file defines. Others stay as they are."`
-	Show   definitionsShow[C]   `cmd:"" help:"Show one, with its definition."`
-	Check  definitionsCheck[C]  `cmd:"" help:"Have every node read the secrets and reach the other system, without any effect there; exit 1 if one cannot."`
-	Pause  definitionsPause[C]  `cmd:"" help:"Stop one until it is resumed."`
-	Resume definitionsResume[C] `cmd:"" help:"Let a paused one go on."`
-	Remove definitionsRemove[C] `cmd:"" help:"Remove one."`
+	List   definitionsList[C]   `cmd:"" default:"withargs" help:"List the definitions, with their state and any problems."`
+	Set    definitionsSet[C]    `cmd:"" help:"Create or replace the definitions in a JSON file. Others are left unchanged."`
+	Show   definitionsShow[C]   `cmd:"" help:"Show one definition and its state."`
+	Check  definitionsCheck[C]  `cmd:"" help:"Check that every node can read the secrets and reach the external system, without side effects. Exits with 1 if one cannot."`
+	Pause  definitionsPause[C]  `cmd:"" help:"Pause one definition until it is resumed."`
+	Resume definitionsResume[C] `cmd:"" help:"Resume a paused definition."`
+	Remove definitionsRemove[C] `cmd:"" help:"Remove a definition."`
 }
 
 // definitionAction is what all of these verbs have.
@@ -44,19 +44,19 @@ type definitionAction[C definitionClass] struct {
 
 type definitionsSet[C definitionClass] struct {
 	definitionAction[C] `embed:""`
-	File                string `short:"f" required:"" placeholder:"FILE" help:"The definitions, {\"NAME\": {…}}; - is standard input."`
-	Yes                 bool   `help:"Also make changes that have consequences. Without this, they are only described."`
+	File                string `short:"f" required:"" placeholder:"FILE" help:"JSON file of definitions, {\"NAME\": {…}}. Use - for standard input."`
+	Yes                 bool   `help:"Also apply changes that have side effects. Without this flag, they are only described."`
 }
 
 type definitionsRemove[C definitionClass] struct {
 	definitionAction[C] `embed:""`
-	Name                string `arg:"" help:"Its name."`
-	Yes                 bool   `help:"Do it. Without this, the consequences are only described."`
+	Name                string `arg:"" help:"Name of the sink or source."`
+	Yes                 bool   `help:"Confirm the removal. Without this flag, its consequences are only described."`
 }
 
 type definitionsShow[C definitionClass] struct {
 	definitionAction[C] `embed:""`
-	Name                string `arg:"" help:"Its name."`
+	Name                string `arg:"" help:"Name of the sink or source."`
 }
 
 type (
@@ -70,11 +70,11 @@ type definitionsList[C definitionClass] struct {
 
 type definitionsCheck[C definitionClass] struct {
 	definitionAction[C] `embed:""`
-	Name                string `arg:"" optional:"" help:"Its name; all if left out."`
+	Name                string `arg:"" optional:"" help:"Name of the sink or source. Default: all."`
 }
 
 // Run implements the subcommand.
-func (c *definitionsSet[C]) Run(ctx context.Context, std streams) error {
+func (c *definitionsSet[C]) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	name, read := c.File, os.ReadFile
 	if name == "-" {
 		name, read = "standard input", func(string) ([]byte, error) { return io.ReadAll(os.Stdin) }
@@ -87,30 +87,25 @@ func (c *definitionsSet[C]) Run(ctx context.Context, std streams) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	return c.change(ctx, std, &nodev1.ChangeDefinitionsRequest{Set: texts, Confirmed: c.Yes})
+	return c.change(ctx, std, admin, &nodev1.ChangeDefinitionsRequest{Set: texts, Confirmed: c.Yes})
 }
 
 // Run implements the subcommand.
-func (c *definitionsRemove[C]) Run(ctx context.Context, std streams) error {
-	return c.change(ctx, std, &nodev1.ChangeDefinitionsRequest{Remove: []string{c.Name}, Confirmed: c.Yes})
+func (c *definitionsRemove[C]) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	return c.change(ctx, std, admin, &nodev1.ChangeDefinitionsRequest{Remove: []string{c.Name}, Confirmed: c.Yes})
 }
 
 // Run implements the subcommand.
-func (c *definitionsPause[C]) Run(ctx context.Context, std streams) error {
-	return c.change(ctx, std, &nodev1.ChangeDefinitionsRequest{Pause: []string{c.Name}})
+func (c *definitionsPause[C]) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	return c.change(ctx, std, admin, &nodev1.ChangeDefinitionsRequest{Pause: []string{c.Name}})
 }
 
 // Run implements the subcommand.
-func (c *definitionsResume[C]) Run(ctx context.Context, std streams) error {
-	return c.change(ctx, std, &nodev1.ChangeDefinitionsRequest{Resume: []string{c.Name}})
+func (c *definitionsResume[C]) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	return c.change(ctx, std, admin, &nodev1.ChangeDefinitionsRequest{Resume: []string{c.Name}})
 }
 
-func (c *definitionAction[C]) change(ctx context.Context, std streams, req *nodev1.ChangeDefinitionsRequest) error {
-	admin, closeConn, err := c.admin(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
+func (c *definitionAction[C]) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient, req *nodev1.ChangeDefinitionsRequest) error {
 	req.Class = c.of.class()
 	res, err := admin.ChangeDefinitions(ctx, req)
 	if err != nil {
@@ -125,7 +120,7 @@ func (c *definitionAction[C]) change(ctx context.Context, std streams, req *node
 		return errors.Join(err, errors.New("nothing was changed: add --yes to do it"))
 	}
 	if behind := res.GetBehind(); len(behind) > 0 {
-		fmt.Fprintf(std.err, "warning: %s may go by the old definitions until the meta group reaches them\n", strings.Join(behind, ", "))
+		fmt.Fprintf(std.err, "warning: %s may use the old definitions until the change is replicated to them\n", strings.Join(behind, ", "))
 	} else if len(req.GetSet()) > 0 {
 		list, _ := adminclient.Definitions(ctx, admin, c.of.class(), "", false) // the change is made, whatever comes of this
 		printProblems(std.err, list)
@@ -177,21 +172,16 @@ func (c *definitionAction[C]) lanes(ctx context.Context, admin nodev1.AdminServi
 func hasProblems(info *nodev1.DefinitionInfo) bool { return len(info.GetProblems()) > 0 }
 
 // Run implements the subcommand.
-func (c *definitionsList[C]) Run(ctx context.Context, std streams) error {
-	return c.list(ctx, std, "", false)
+func (c *definitionsList[C]) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	return c.list(ctx, std, admin, "", false)
 }
 
 // Run implements the subcommand.
-func (c *definitionsCheck[C]) Run(ctx context.Context, std streams) error {
-	return c.list(ctx, std, c.Name, true)
+func (c *definitionsCheck[C]) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	return c.list(ctx, std, admin, c.Name, true)
 }
 
-func (c *definitionAction[C]) list(ctx context.Context, std streams, name string, check bool) error {
-	admin, closeConn, err := c.admin(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
+func (c *definitionAction[C]) list(ctx context.Context, std streams, admin nodev1.AdminServiceClient, name string, check bool) error {
 	list, err := adminclient.Definitions(ctx, admin, c.of.class(), name, check)
 	switch {
 	case err != nil:
@@ -215,15 +205,10 @@ func (c *definitionAction[C]) list(ctx context.Context, std streams, name string
 }
 
 // Run implements the subcommand.
-func (c *definitionsShow[C]) Run(ctx context.Context, std streams) error {
+func (c *definitionsShow[C]) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	if c.Name == "" {
 		return usage("the name is empty")
 	}
-	admin, closeConn, err := c.admin(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
 	list, err := adminclient.Definitions(ctx, admin, c.of.class(), c.Name, false)
 	if err != nil {
 		return err

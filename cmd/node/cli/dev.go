@@ -21,17 +21,18 @@ import (
 
 	"writ/actors/entity"
 	"writ/cmd/node/node"
+	adminclient "writ/internal/admin/client"
 	"writ/internal/platform/heap"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // devCommand runs a whole cluster in one process.
 type devCommand struct {
-	Dir          string `default:"data/dev" type:"path" help:"Data directory; each node has a directory in it."`
+	Dir          string `default:"data/dev" type:"path" help:"Data directory. Each node uses a subdirectory."`
 	Nodes        int    `default:"3" help:"Number of nodes: 1, 3 or 5."`
-	BasePort     int    `default:"7400" help:"Ports of the first node: this one for gRPC, the next three for HTTP, gossip and Raft; each further node's are 10 higher."`
-	Public       bool   `help:"Take gRPC and HTTP calls on all addresses, not on loopback only: in a container, so that published ports work."`
-	ReadyFile    string `type:"path" help:"JSON file with the nodes' addresses, written when all shards serve."`
+	BasePort     int    `default:"7400" help:"First port. The first node uses it for gRPC, and the next three for HTTP, gossip and Raft. Each further node's ports are 10 higher."`
+	Public       bool   `help:"Listen for gRPC and HTTP on all interfaces, not only on loopback. Needed to publish ports from a container."`
+	ReadyFile    string `type:"path" help:"Write the nodes' addresses to this JSON file once all shards are ready."`
 	browserFlags `embed:""`
 	clusterFlags `embed:""`
 	logFlags     `embed:""`
@@ -312,12 +313,9 @@ func (c *devCommand) settle(ctx context.Context, std streams, ready readyFile) e
 	}
 	ctx, cancel := context.WithTimeout(ctx, settleFor)
 	defer cancel()
-	t := &target{Addr: []string{ready.Nodes[0].GRPC}, wait: newPatience(std.err)}
-	admin, closeConn, err := t.admin(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
+	cluster := adminclient.NewCluster(adminclient.Config{Addresses: []string{ready.Nodes[0].GRPC}})
+	defer cluster.Close()
+	admin := cluster.Admin()
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -393,14 +391,14 @@ func (c *devCommand) announce(out io.Writer, ready readyFile, kinds definers) er
 	}
 	reach := "The nodes listen on loopback only: to be reached from outside a container, add --public."
 	if c.Public {
-		reach = "The nodes take calls from everybody who reaches this machine."
+		reach = "The nodes accept calls from anyone who can reach this machine."
 	}
 	fmt.Fprintf(&guide, `
   curl http://%s/readyz
 
 The console: http://%[1]s/console/
 %s
-Ctrl-C ends the cluster; the data stays in %s.
+Ctrl-C stops the cluster; the data stays in %s.
 `, first.HTTP, reach, c.Dir)
 	_, err := io.WriteString(out, guide.String())
 	return err

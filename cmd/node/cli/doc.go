@@ -1,7 +1,7 @@
-// Package cli is the program that runs and operates Writ, one subcommand each: one
-// node, a whole cluster on one machine, and the tools of users and operators.
+// Package cli is Writ's command line. It parses flags and prints results; the work is done by
+// cmd/node/node (serve, dev), internal/admin/client, internal/bulk and internal/bench.
 //
-// [Main] is all that a program needs which has kinds of its own:
+// To build the same command line with your own kinds, call [Main]:
 //
 //	func main() { cli.Main(append(account.Kinds(), PiggyBank())...) }
 package cli

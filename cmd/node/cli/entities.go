@@ -14,15 +14,16 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	adminclient "writ/internal/admin/client"
 	"writ/internal/catalogjson"
 )
 
 // entitiesCommand tells what there is.
 type entitiesCommand struct {
 	List  entitiesListCommand  `cmd:"" help:"List the entities of a kind, by prefix or index."`
-	Count entitiesCountCommand `cmd:"" help:"Count them."`
+	Count entitiesCountCommand `cmd:"" help:"Count the entities of a kind."`
 	Show  entitiesShowCommand  `cmd:"" help:"Show one entity with its latest commands, its events and its timers."`
-	Watch entitiesWatchCommand `cmd:"" help:"Print the changes of a kind, or of one entity, as they come."`
+	Watch entitiesWatchCommand `cmd:"" help:"Stream the changes to a kind, or to one entity."`
 }
 
 // anyKind is a kind whose state this program need not know.
@@ -33,15 +34,15 @@ type selectionFlags struct {
 	tenantTarget `embed:""`
 
 	Kind    string        `required:"" help:"Kind of the entities, e.g. account."`
-	Prefix  string        `help:"Only those whose id begins with this."`
-	Index   string        `help:"Only those that have a value in this index of the kind."`
-	Value   *string       `help:"With --index: the value is this one."`
-	From    string        `help:"With --index: the value is at least this, as text."`
-	To      string        `help:"With --index: the value is less than this, as text."`
-	Partial bool          `help:"With --index: do not wait until it is built."`
-	Deleted bool          `help:"Deleted entities too."`
-	Stale   bool          `help:"Let any replica answer, without waiting for the leader."`
-	Timeout time.Duration `help:"How long to keep trying for one answer. Default: 60s, or 5s if no node answers at all."`
+	Prefix  string        `help:"Only entities whose ID starts with this prefix."`
+	Index   string        `help:"Only entities that have a value in this index."`
+	Value   *string       `help:"With --index: only this exact value."`
+	From    string        `help:"With --index: lower bound, inclusive, compared as text."`
+	To      string        `help:"With --index: upper bound, exclusive, compared as text."`
+	Partial bool          `help:"With --index: answer even if the index is still being built."`
+	Deleted bool          `help:"Include deleted entities."`
+	Stale   bool          `help:"Read from any replica instead of the leader. The result may be out of date."`
+	Timeout time.Duration `help:"How long to retry each request. Default: 60s, or 5s if no node is reachable."`
 	JSON    bool          `name:"json" help:"Print one JSON object."`
 }
 
@@ -63,7 +64,7 @@ func (f *selectionFlags) options() client.ListOptions {
 // caveats says what an answer may lack.
 func caveats(w io.Writer, stale bool, age time.Duration, unindexed uint64) {
 	if stale {
-		fmt.Fprintf(w, "this was current %v ago\n", age.Round(time.Millisecond))
+		fmt.Fprintf(w, "this result was current %v ago\n", age.Round(time.Millisecond))
 	}
 	if unindexed > 0 {
 		fmt.Fprintf(w, "the index lacks %d entities, which were not considered\n", unindexed)
@@ -75,13 +76,8 @@ type entitiesCountCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *entitiesCountCommand) Run(ctx context.Context, std streams) error {
-	cl, closeClient, err := c.client()
-	if err != nil {
-		return err
-	}
-	defer closeClient()
-	ctx, cancel := c.within(ctx, c.Timeout)
+func (c *entitiesCountCommand) Run(ctx context.Context, std streams, cl *client.Client) error {
+	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	n, err := client.Count(ctx, cl, anyKind(c.Kind), c.options())
 	if err != nil {
@@ -98,20 +94,13 @@ func (c *entitiesCountCommand) Run(ctx context.Context, std streams) error {
 type entitiesListCommand struct {
 	selectionFlags `embed:""`
 
-	States    bool   `help:"With their states."`
-	Limit     uint64 `help:"Stop after so many, and say how to go on. Default: all."`
-	PageToken string `help:"Go on where an earlier list has stopped."`
+	States    bool   `help:"Include each entity's state."`
+	Limit     uint64 `help:"Stop after this many entities and print a page token. Default: no limit."`
+	PageToken string `help:"Continue an earlier listing from its page token."`
 }
 
 // Run implements the subcommand. It prints page by page: a list may be larger than memory.
-func (c *entitiesListCommand) Run(ctx context.Context, std streams) error {
-	cl, closeClient, err := c.client()
-	if err != nil {
-		return err
-	}
-	defer closeClient()
-	types := c.types(ctx)
-	defer types.Close()
+func (c *entitiesListCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
 	all, listed := client.Page[proto.Message]{Next: c.PageToken}, uint64(0)
 	for more := true; more; more = all.Next != "" && (c.Limit == 0 || listed < c.Limit) {
 		opts := c.options()
@@ -119,17 +108,17 @@ func (c *entitiesListCommand) Run(ctx context.Context, std streams) error {
 		if c.Limit > 0 {
 			opts.PageSize = uint32(min(uint64(opts.PageSize), c.Limit-listed))
 		}
-		one, cancel := c.within(ctx, c.Timeout)
+		one, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 		page, err := client.ListPage(one, cl, anyKind(c.Kind), opts)
 		cancel()
-		c.wait.over()
+		c.cluster.Answered()
 		if err != nil {
 			if listed > 0 {
-				fmt.Fprintf(std.err, "the list is not complete: go on with --page-token %s\n", all.Next)
+				fmt.Fprintf(std.err, "the list is incomplete: continue with --page-token %s\n", all.Next)
 			}
 			return err
 		}
-		if err := c.print(std.out, types.entities(page.Entities), listed == 0); err != nil {
+		if err := c.print(std.out, entitiesJSON(types, page.Entities), listed == 0); err != nil {
 			return err
 		}
 		listed += uint64(len(page.Entities))
@@ -181,7 +170,7 @@ func (c *entitiesListCommand) conclude(std streams, all client.Page[proto.Messag
 	}
 	fmt.Fprintf(std.err, "%d listed\n", listed)
 	if all.Next != "" {
-		fmt.Fprintf(std.err, "there may be more: go on with --page-token %s\n", all.Next)
+		fmt.Fprintf(std.err, "there may be more: continue with --page-token %s\n", all.Next)
 	}
 	caveats(std.err, c.Stale, all.Age, all.Unindexed)
 	return nil
@@ -203,12 +192,12 @@ func stateText(e catalogjson.Entity) string {
 	return compactJSON(e.State)
 }
 
-func (m *messageTypes) entities(list []client.Entity[proto.Message]) []catalogjson.Entity {
+func entitiesJSON(m *adminclient.Types, list []client.Entity[proto.Message]) []catalogjson.Entity {
 	out := make([]catalogjson.Entity, len(list))
 	for i, e := range list {
 		out[i] = catalogjson.Entity{ID: e.ID, Version: e.Version, Deleted: e.Deleted, IndexValue: e.IndexValue}
 		if e.State != nil {
-			out[i].State = m.json(e.State)
+			out[i].State = m.JSON(e.State)
 		}
 	}
 	return out
@@ -219,40 +208,34 @@ type entitiesWatchCommand struct {
 
 	Kind     string  `required:"" help:"Kind of the entities, e.g. account."`
 	ID       *string `name:"id" help:"Only this entity."`
-	Cursor   string  `help:"Go on where an earlier watch has ended."`
-	Existing bool    `help:"Without --cursor: begin with all that is there."`
-	Once     bool    `help:"End when there is no more to tell, instead of waiting."`
-	JSON     bool    `name:"json" help:"Print one JSON object a line: a batch of entities and its cursor."`
+	Cursor   string  `help:"Continue an earlier watch from its cursor."`
+	Existing bool    `help:"Without --cursor: start by printing all existing entities."`
+	Once     bool    `help:"Exit after catching up instead of waiting for more changes."`
+	JSON     bool    `name:"json" help:"Print one JSON object per line, each with a batch of entities and its cursor."`
 }
 
 // Run implements the subcommand.
-func (c *entitiesWatchCommand) Run(ctx context.Context, std streams) error {
+func (c *entitiesWatchCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
 	if c.ID != nil && *c.ID == "" {
 		return usage("--id is empty: leave it out to watch the whole kind")
 	}
-	cl, closeClient, err := c.client()
-	if err != nil {
-		return err
-	}
-	defer closeClient()
-	types := c.types(ctx)
-	defer types.Close()
+	var err error
 	cursor := ""
 	for batch, failure := range client.Watch(ctx, cl, anyKind(c.Kind), client.WatchOptions{ID: *cmp.Or(c.ID, new("")), Cursor: c.Cursor, Existing: c.Existing}) {
 		if err = failure; err == nil {
-			err = c.print(std.out, catalogjson.Changes{Entities: types.entities(batch.Entities), Cursor: batch.Cursor, CaughtUp: batch.CaughtUp})
+			err = c.print(std.out, catalogjson.Changes{Entities: entitiesJSON(types, batch.Entities), Cursor: batch.Cursor, CaughtUp: batch.CaughtUp})
 		}
 		if err != nil {
 			break
 		}
 		if cursor = batch.Cursor; batch.CaughtUp {
-			if c.wait.over(); c.Once {
+			if c.cluster.Answered(); c.Once {
 				break
 			}
 		}
 	}
 	if cursor != "" && !c.JSON {
-		fmt.Fprintf(std.err, "go on with --cursor %s\n", cursor)
+		fmt.Fprintf(std.err, "continue with --cursor %s\n", cursor)
 	}
 	if errors.Is(err, context.Canceled) && !c.Once { // the usual end
 		return nil

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"writ/internal/catalogjson"
+	"writ/internal/exitcode"
 )
 
 func TestEntities(t *testing.T) {
@@ -40,10 +41,10 @@ func TestEntities(t *testing.T) {
 	t.Log(wants("entities show --id a9", 0, "writ.account.v1.Deposit"))
 	wants("entities show --id a9 --json --token other"+token, 0, `"version": 0`)
 	wants("entities watch --once --cursor "+cursor, 0, "a10\t1\t{")
-	wants("entities watch --once --token other"+token+" --cursor "+cursor, statusRefused, "another stream")
-	wants("entities list --kind acount --json", statusRefused, `"reason": "INVALID"`)
-	wants("entities count --value ", statusUsage, "is empty")
-	wants("entities list --index status", statusRefused, "entity.Index")
+	wants("entities watch --once --token other"+token+" --cursor "+cursor, exitcode.Refused, "another stream")
+	wants("entities list --kind acount --json", exitcode.Refused, `"reason": "INVALID"`)
+	wants("entities count --value ", exitcode.Usage, "is empty")
+	wants("entities list --index status", exitcode.Refused, "entity.Index")
 
 	// A token for another kind learns nothing.
 	for _, path := range []string{"", ":count", ":show?id=a9", ":watch"} {

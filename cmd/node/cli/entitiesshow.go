@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"writ/actors/client"
+	adminclient "writ/internal/admin/client"
 	"writ/internal/catalogjson"
 )
 
@@ -18,43 +19,36 @@ type entitiesShowCommand struct {
 	tenantTarget `embed:""`
 	entityFlags  `embed:""`
 
-	Limit   uint32        `default:"20" help:"Length of each list, up to 1000."`
-	Stale   bool          `help:"Let any replica answer, without waiting for the leader."`
-	Timeout time.Duration `help:"How long to keep trying. Default: 60s, or 5s if no node answers at all."`
+	Limit   uint32        `default:"20" help:"Maximum length of each list, up to 1000."`
+	Stale   bool          `help:"Read from any replica instead of the leader. The result may be out of date."`
+	Timeout time.Duration `help:"How long to retry. Default: 60s, or 5s if no node is reachable."`
 	JSON    bool          `name:"json" help:"Print one JSON object."`
 }
 
 // Run implements the subcommand.
-func (c *entitiesShowCommand) Run(ctx context.Context, std streams) error {
-	cl, closeClient, err := c.client()
-	if err != nil {
-		return err
-	}
-	defer closeClient()
-	ctx, cancel := c.within(ctx, c.Timeout)
+func (c *entitiesShowCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
+	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	res, err := cl.Show(ctx, c.Kind, c.ID, client.ShowOptions{Limit: c.Limit, Stale: c.Stale})
 	if err != nil {
 		return err
 	}
-	types := c.types(ctx)
-	defer types.Close()
 	h := catalogjson.HistoryOf(res, nil)
 	if state := res.GetEntity().GetState(); state != nil {
-		h.State = types.json(state)
+		h.State = types.JSON(state)
 	}
 	if c.JSON {
 		return printJSON(std.out, h)
 	}
 	err = printHistory(std.out, c.Kind, h)
 	if h.Version == 0 {
-		fmt.Fprintln(std.err, "it has had no command and no event yet; is the id right?")
+		fmt.Fprintln(std.err, "the entity has not received any command or event yet; check the ID")
 	}
 	if len(h.More) > 0 {
-		fmt.Fprintf(std.err, "cut at --limit: %s\n", strings.Join(h.More, ", "))
+		fmt.Fprintf(std.err, "truncated at --limit: %s\n", strings.Join(h.More, ", "))
 	}
 	if h.Sampled {
-		fmt.Fprintln(std.err, "the entity has too many keys to look at all: later commands may be missing")
+		fmt.Fprintln(std.err, "the entity has too many keys to scan: later commands may be missing")
 	}
 	caveats(std.err, c.Stale, res.GetAge().AsDuration(), 0)
 	return err

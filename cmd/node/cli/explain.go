@@ -4,6 +4,7 @@ import (
 	"context"
 
 	adminclient "writ/internal/admin/client"
+	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -14,21 +15,16 @@ type explainCommand struct {
 	Tenant  string `default:"default" help:"Tenant of the entity."`
 	Entity  string `placeholder:"KIND/ID" help:"The entity to explain; with --key, the entity that the key was used on."`
 	Key     string `help:"Idempotency key to explain."`
-	Command string `placeholder:"TYPE" help:"Full name of the key's command; without it all commands of the kind are tried."`
-	Event   string `placeholder:"KIND/ID#N" help:"Event to explain: its source and its number there, or its epoch and number as lists print them (KIND/ID#EPOCH.N)."`
+	Command string `placeholder:"TYPE" help:"Full message name of the key's command. Default: try all commands of the kind."`
+	Event   string `placeholder:"KIND/ID#N" help:"Event to explain, as its source entity and sequence number. KIND/ID#EPOCH.N, as printed in listings, also works."`
 }
 
 // Run implements the subcommand.
-func (c *explainCommand) Run(ctx context.Context, std streams) error {
+func (c *explainCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	asked, err := c.subject()
 	if err != nil {
 		return err
 	}
-	admin, closeConn, err := c.admin(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
 	_, err = adminclient.Explain(ctx, admin, adminclient.Question{About: asked, Key: c.Key, Command: c.Command}, std.out)
 	return err
 }

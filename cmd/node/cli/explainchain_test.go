@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"fmt"
-	"io"
 	"strings"
 	"testing"
 	"time"
@@ -37,17 +36,12 @@ func TestExplainWhatIsConfirmed(t *testing.T) {
 	if err := n.AwaitReady(ctx); err != nil {
 		t.Fatal(err)
 	}
-	at := target{Addr: []string{n.Addresses().GRPC}, wait: newPatience(io.Discard)}
-	cl, closeClient, err := at.client()
+	at := clusterAt(t, n.Addresses().GRPC)
+	cl, err := at.Client()
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer closeClient()
-	admin, closeAdmin, err := at.admin(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer closeAdmin()
+	admin := at.Admin()
 	if _, err := cl.Submit(ctx, "account", "alice", "open", &accountv1.Deposit{AmountMinor: 9, Currency: "EUR"}, client.SubmitOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -69,9 +63,9 @@ func TestExplainWhatIsConfirmed(t *testing.T) {
 	}
 	explain := func(c explainCommand) string {
 		t.Helper()
-		c.target, c.Tenant = at, "default"
+		c.Tenant = "default"
 		var out strings.Builder
-		if err := c.Run(ctx, streams{out: &out}); err != nil {
+		if err := c.Run(ctx, streams{out: &out}, admin); err != nil {
 			t.Fatal(err)
 		}
 		return out.String()

@@ -14,5 +14,5 @@ func TestAccentsApartAreWarnedOf(t *testing.T) {
 	if err := os.WriteFile(file, []byte(line), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	call(t, "submit", "--check", "--file", file, "--addr", startNode(t, nil).Addresses().GRPC).says(t, 0, `"id" has its accents stored apart`)
+	call(t, "submit", "--check", "--file", file, "--addr", startNode(t, nil).Addresses().GRPC).says(t, 0, `"id" is not in Unicode normalization form NFC`)
 }

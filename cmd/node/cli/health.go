@@ -15,15 +15,17 @@ import (
 	"time"
 
 	"writ/actors/client"
+	"writ/internal/api/dial"
+	"writ/internal/exitcode"
 )
 
 // healthCommand asks a node whether it is ready; of use as a container's health
 // check, where there is no curl.
 type healthCommand struct {
 	HTTP        string        `name:"http" env:"WRIT_HTTP" help:"HTTP address of the node. Default: the one in --address-file, else 127.0.0.1:7401."`
-	AddressFile string        `env:"WRIT_ADDRESS_FILE" type:"path" help:"File into which \"writ serve\" has written that address."`
-	Path        string        `default:"/readyz" enum:"/readyz,/healthz,/startupz" help:"Which check: /readyz, /healthz or /startupz."`
-	Wait        time.Duration `help:"Keep asking for this long until the node is ready."`
+	AddressFile string        `env:"WRIT_ADDRESS_FILE" type:"path" help:"File to which \"writ serve\" has written its HTTP address."`
+	Path        string        `default:"/readyz" enum:"/readyz,/healthz,/startupz" help:"Endpoint to check: /readyz, /healthz or /startupz."`
+	Wait        time.Duration `help:"Wait up to this long for the node to become ready."`
 }
 
 // askTimeout bounds one question: a node that is frozen takes it and says nothing.
@@ -36,7 +38,7 @@ func (c *healthCommand) Run(ctx context.Context, std streams) error {
 		c.HTTP = cmp.Or(strings.TrimSpace(string(written)), "127.0.0.1:7401")
 	}
 	if err := client.CheckAddress(c.HTTP); err != nil {
-		return &usageError{fmt.Errorf("--http: %w", err)}
+		return &exitcode.UsageError{Err: fmt.Errorf("--http: %w", err)}
 	}
 	log.SetOutput(io.Discard) // net/http writes there of servers that speak first
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.Wait, askTimeout))
@@ -79,12 +81,12 @@ func (c *healthCommand) ask(ctx context.Context) (ok bool, text string, err erro
 	res, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(req) // past the proxies of the environment
 	if err != nil {
 		if speaksFirst(ctx, c.HTTP) {
-			return false, "", fmt.Errorf("what answers at %s does not speak HTTP: is this a node's HTTP port? Its gRPC port is another one", c.HTTP)
+			return false, "", fmt.Errorf("the server at %s does not speak HTTP: check that this is the node's HTTP port and not its gRPC port", c.HTTP)
 		}
 		if whole, ok := errors.AsType[*url.Error](err); ok { // its text repeats the request
 			err = whole.Err
 		}
-		return false, "", fmt.Errorf("no node answers at %s: %s", c.HTTP, words(err.Error(), c.HTTP))
+		return false, "", fmt.Errorf("no node answers at %s: %s", c.HTTP, strings.ReplaceAll(dial.Reason(err), context.DeadlineExceeded.Error(), "timed out"))
 	}
 	defer res.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(res.Body, 64<<10))

@@ -8,7 +8,6 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"testing"
 )
 
@@ -63,32 +62,5 @@ func TestDevOnANarrowHost(t *testing.T) {
 	open, err := os.ReadDir("/proc/" + strconv.Itoa(dev.Process.Pid) + "/fd")
 	if err != nil || len(open) > files*3/4 || !strings.Contains(log.String(), "ulimit -n") || strings.Contains(log.String(), "too many open files") {
 		t.Errorf("%d files are open (%v), and it logs:\n%s", len(open), err, log.String())
-	}
-}
-
-// A listener that accepts nothing is what a frozen node looks like.
-func TestAVerbLeavesANodeThatHasFrozen(t *testing.T) {
-	t.Parallel()
-	var all []spot
-	for range 2 {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = l.Close() })
-		all = append(all, spot{name: l.Addr().String()})
-	}
-	var chosen atomic.Bool
-	dial := all[0].dialer(all, &chosen)
-	for i := range 3 {
-		conn, err := dial(t.Context(), "")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := conn.RemoteAddr().String(); got != all[i%2].name {
-			t.Errorf("connection %d goes to %s, of %v", i, got, all)
-		}
-		_ = conn.Close()
-		chosen.Store(true)
 	}
 }

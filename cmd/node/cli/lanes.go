@@ -8,9 +8,6 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/proto"
-
 	adminclient "writ/internal/admin/client"
 	"writ/internal/api/gateway"
 	nodev1 "writ/proto/writ/node/v1"
@@ -19,17 +16,17 @@ import (
 
 // lanesCommand holds the operator's verbs for lanes.
 type lanesCommand struct {
-	List   lanesListCommand   `cmd:"" default:"withargs" help:"List lanes with waiting rows, and why those that stand still do so."`
-	Show   lanesShowCommand   `cmd:"" help:"Show one lane and its first rows."`
-	Replay lanesReplayCommand `cmd:"" help:"Start parked lanes again with their first row, in order; event ids stay as they are."`
-	Skip   lanesSkipCommand   `cmd:"" help:"Drop the first event of parked or paused lanes, for good."`
-	Pause  lanesPauseCommand  `cmd:"" help:"Stop active lanes until they are resumed. With --destination alone, lanes that are yet to come stand still as well."`
-	Resume lanesResumeCommand `cmd:"" help:"Start paused lanes again."`
+	List   lanesListCommand   `cmd:"" default:"withargs" help:"List the lanes that have undelivered events, and why any are blocked."`
+	Show   lanesShowCommand   `cmd:"" help:"Show one lane and its oldest undelivered events."`
+	Replay lanesReplayCommand `cmd:"" help:"Retry parked lanes, in order, starting with the event that failed. Event IDs do not change."`
+	Skip   lanesSkipCommand   `cmd:"" help:"Permanently drop the first event of parked or paused lanes."`
+	Pause  lanesPauseCommand  `cmd:"" help:"Pause active lanes. If --destination is the only filter, future lanes to it are paused too."`
+	Resume lanesResumeCommand `cmd:"" help:"Resume paused lanes."`
 }
 
 // laneFilter picks lanes on the command line.
 type laneFilter struct {
-	Tenant      filterText `placeholder:"TENANT" help:"Only lanes of this tenant; with --entity \"default\" unless given."`
+	Tenant      filterText `placeholder:"TENANT" help:"Only lanes of this tenant. With --entity, the default is \"default\"."`
 	Entity      filterText `placeholder:"KIND/ID" help:"Only lanes from this entity."`
 	Kind        filterText `placeholder:"KIND" help:"Only lanes from entities of this kind."`
 	Destination filterText `placeholder:"KIND[/ID]" help:"Only lanes to this entity, or to this kind."`
@@ -88,16 +85,11 @@ type lanesListCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *lanesListCommand) Run(ctx context.Context, std streams) error {
+func (c *lanesListCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	filter, err := c.proto()
 	if err != nil {
 		return err
 	}
-	admin, closeConn, err := c.admin(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
 	table := newLaneTable(std.out, c.JSON)
 	if err := adminclient.EachLane(ctx, admin, &nodev1.ListLanesRequest{ParkedOnly: c.Parked, Filter: filter}, func(l adminclient.Lane) (err error) {
 		if table.note, err = adminclient.SkippedFirst(ctx, admin, l); err != nil {
@@ -162,22 +154,17 @@ type lanesShowCommand struct {
 	Tenant   string `default:"default" help:"Tenant of the lane."`
 	From     string `arg:"" optional:"" placeholder:"KIND/ID" help:"Source, KIND/ID."`
 	To       string `arg:"" optional:"" placeholder:"KIND/ID" help:"Destination, KIND/ID."`
-	Limit    uint32 `default:"20" help:"Show at most this many rows."`
-	Payloads bool   `help:"Show the events' bytes, as JSON where their type is known."`
+	Limit    uint32 `default:"20" help:"Show at most this many events."`
+	Payloads bool   `help:"Show event payloads, as JSON if their type is known."`
 	JSON     bool   `name:"json" help:"Print one JSON object."`
 }
 
 // Run implements the subcommand.
-func (c *lanesShowCommand) Run(ctx context.Context, std streams) error {
+func (c *lanesShowCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient, types *adminclient.Types) error {
 	name, err := c.lane()
 	if err != nil {
 		return err
 	}
-	admin, closeConn, err := c.admin(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
 	res, err := admin.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: name, Limit: c.Limit, Payloads: c.Payloads})
 	if err != nil {
 		return err
@@ -197,12 +184,10 @@ func (c *lanesShowCommand) Run(ctx context.Context, std streams) error {
 	if res.Applied != nil {
 		fmt.Fprintf(std.out, "the destination has applied %d\n", res.GetApplied())
 	}
-	types := c.types(ctx)
-	defer types.Close()
 	for _, row := range res.GetRows() {
 		fmt.Fprintln(std.out, rowLine(row, uint64(len(row.GetEvent().GetData()))))
 		if c.Payloads && row.GetEvent() != nil {
-			fmt.Fprintf(std.out, "    %s\n", types.payload(row.GetEvent()))
+			fmt.Fprintf(std.out, "    %s\n", types.Payload(row.GetEvent()))
 		}
 	}
 	return nil
@@ -229,13 +214,4 @@ func parseRef(what, tenant, text string) (*recordv1.Ref, error) {
 		return nil, usage("%s %q: give KIND/ID, e.g. account/alice", what, text)
 	}
 	return &recordv1.Ref{Tenant: tenant, Kind: kind, Id: id}, nil
-}
-
-// printLine writes a message as one line of JSON.
-func printLine(out io.Writer, m proto.Message) error {
-	text, err := protojson.Marshal(m)
-	if err == nil {
-		_, err = fmt.Fprintln(out, string(text))
-	}
-	return err
 }

@@ -17,8 +17,8 @@ import (
 type laneAction struct {
 	target     `embed:""`
 	laneFilter `embed:""`
-	All        bool `help:"Change all lanes; needed if no filter is given."`
-	Yes        bool `help:"Do it. Without this, the lanes are only listed."`
+	All        bool `help:"Change all lanes. Required if no filter is given."`
+	Yes        bool `help:"Apply the change. Without this flag, the matching lanes are only listed."`
 	JSON       bool `name:"json" help:"Print one JSON object per lane, as it is after the change."`
 }
 
@@ -28,12 +28,12 @@ type lanesReplayCommand struct {
 
 type lanesSkipCommand struct {
 	laneAction `embed:""`
-	Replay     bool `help:"Replay parked lanes afterwards, resume paused ones."`
+	Replay     bool `help:"After skipping, replay parked lanes and resume paused ones."`
 }
 
 type lanesPauseCommand struct {
 	laneAction `embed:""`
-	Because    string `default:"paused by an operator" help:"Reason that is kept with the lane."`
+	Because    string `default:"paused by an operator" help:"Reason to record with the lane."`
 }
 
 type lanesResumeCommand struct {
@@ -41,35 +41,35 @@ type lanesResumeCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *lanesReplayCommand) Run(ctx context.Context, std streams) error {
-	return c.change(ctx, std, "replay", "parked", adminclient.Change{Action: nodev1.ChangeLaneRequest_REPLAY})
+func (c *lanesReplayCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	return c.change(ctx, std, admin, "replay", "parked", adminclient.Change{Action: nodev1.ChangeLaneRequest_REPLAY})
 }
 
 // Run implements the subcommand. It skips the row that is the first when the
 // lanes are listed, and never another one.
-func (c *lanesSkipCommand) Run(ctx context.Context, std streams) error {
-	return c.change(ctx, std, "skip the first row of", "parked or paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_SKIP, GoOn: c.Replay})
+func (c *lanesSkipCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	return c.change(ctx, std, admin, "skip the first event of", "parked or paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_SKIP, GoOn: c.Replay})
 }
 
 // Run implements the subcommand.
-func (c *lanesPauseCommand) Run(ctx context.Context, std streams) error {
-	if err := c.destination(ctx, std, &nodev1.PauseDestinationRequest{Destination: &nodev1.PausedDestination{Reason: c.Because}}); err != nil {
+func (c *lanesPauseCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	if err := c.destination(ctx, std, admin, &nodev1.PauseDestinationRequest{Destination: &nodev1.PausedDestination{Reason: c.Because}}); err != nil {
 		return err
 	}
-	return c.change(ctx, std, "pause", "active", adminclient.Change{Action: nodev1.ChangeLaneRequest_PAUSE, Because: c.Because})
+	return c.change(ctx, std, admin, "pause", "active", adminclient.Change{Action: nodev1.ChangeLaneRequest_PAUSE, Because: c.Because})
 }
 
 // Run implements the subcommand.
-func (c *lanesResumeCommand) Run(ctx context.Context, std streams) error {
-	if err := c.destination(ctx, std, &nodev1.PauseDestinationRequest{Destination: &nodev1.PausedDestination{}, Resume: true}); err != nil {
+func (c *lanesResumeCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	if err := c.destination(ctx, std, admin, &nodev1.PauseDestinationRequest{Destination: &nodev1.PausedDestination{}, Resume: true}); err != nil {
 		return err
 	}
-	return c.change(ctx, std, "resume", "paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_RESUME})
+	return c.change(ctx, std, admin, "resume", "paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_RESUME})
 }
 
 // destination pauses or resumes a destination as a whole, where the filter names one
 // and nothing else. It comes before the lanes, of which there may be ever more.
-func (c laneAction) destination(ctx context.Context, std streams, req *nodev1.PauseDestinationRequest) error {
+func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.AdminServiceClient, req *nodev1.PauseDestinationRequest) error {
 	filter, err := c.proto()
 	if err != nil {
 		return err
@@ -80,11 +80,6 @@ func (c laneAction) destination(ctx context.Context, std streams, req *nodev1.Pa
 	}
 	to := req.GetDestination()
 	to.Tenant, to.Kind, to.Id = filter.GetTenant(), filter.GetDestinationKind(), filter.GetDestinationId()
-	admin, closeConn, err := c.admin(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
 	res, err := admin.PauseDestination(ctx, req)
 	switch code := status.Code(err); {
 	case code == codes.Unimplemented || code == codes.InvalidArgument:
@@ -93,14 +88,14 @@ func (c laneAction) destination(ctx context.Context, std streams, req *nodev1.Pa
 		return err
 	}
 	for _, paused := range res.GetPaused() {
-		fmt.Fprintf(std.err, "events to %s are paused, also in lanes that are yet to come\n", strings.TrimSuffix(paused.GetKind()+"/"+paused.GetId(), "/"))
+		fmt.Fprintf(std.err, "events to %s are paused, including those in future lanes\n", strings.TrimSuffix(paused.GetKind()+"/"+paused.GetId(), "/"))
 	}
 	return nil
 }
 
 // change lists the lanes with a status that pass the filter and, with --yes,
 // changes each. One that fails does not keep the others.
-func (c laneAction) change(ctx context.Context, std streams, what, from string, change adminclient.Change) error {
+func (c laneAction) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient, what, from string, change adminclient.Change) error {
 	if c.empty() && !c.All {
 		return usage("say which lanes: --entity, --kind, --destination, --reason, --tenant, or --all")
 	}
@@ -108,11 +103,6 @@ func (c laneAction) change(ctx context.Context, std streams, what, from string, 
 	if err != nil {
 		return err
 	}
-	admin, closeConn, err := c.admin(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
 	var lanes []adminclient.Lane
 	if err := change.Lanes(ctx, admin, filter, func(l adminclient.Lane) { lanes = append(lanes, l) }); err != nil {
 		return err
@@ -155,7 +145,7 @@ func (c laneAction) change(ctx context.Context, std streams, what, from string, 
 		return err
 	}
 	if before > 0 {
-		fmt.Fprintf(std.err, "the first row of %s is skipped already: replay parked lanes, resume paused ones\n", number(uint64(before), "lane", "lanes"))
+		fmt.Fprintf(std.err, "the first event of %s has already been skipped: replay parked lanes, resume paused ones\n", number(uint64(before), "lane", "lanes"))
 	}
 	changed := number(uint64(table.lanes-before), "lane", "lanes")
 	switch {
@@ -163,7 +153,7 @@ func (c laneAction) change(ctx context.Context, std streams, what, from string, 
 		return fmt.Errorf("%d of %s not changed", failed, count(len(lanes), "lane"))
 	case before == len(lanes): // nothing is left to do
 	case !c.Yes:
-		fmt.Fprintf(std.err, "would %s %s with %s waiting; add --yes to do it\n", what, changed, number(table.rows-beforeRows, "row", "rows"))
+		fmt.Fprintf(std.err, "would %s %s with %s waiting; add --yes to do it\n", what, changed, count(table.rows-beforeRows, "event"))
 	default:
 		fmt.Fprintf(std.err, "%s: %s done\n", what, changed)
 	}

@@ -8,8 +8,8 @@ import (
 
 // logFlags say how nodes log.
 type logFlags struct {
-	LogFormat string `type:"word" default:"text" env:"WRIT_LOG_FORMAT" placeholder:"text|json" help:"How log lines are written: text or json."`
-	Verbose   bool   `env:"WRIT_VERBOSE" help:"Log more."`
+	LogFormat string `type:"word" default:"text" env:"WRIT_LOG_FORMAT" placeholder:"text|json" help:"Log format: text or json."`
+	Verbose   bool   `env:"WRIT_VERBOSE" help:"Enable debug logging."`
 }
 
 // AfterApply refuses a format that there is not.

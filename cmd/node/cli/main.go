@@ -15,35 +15,40 @@ import (
 	"github.com/alecthomas/kong"
 
 	"writ/actors/entity"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/exitcode"
 )
 
-// commands is the command line; each subcommand has a file of its own.
+// commands is the command line. Each subcommand has its own file; --help lists them in this order.
 type commands struct {
-	Dev     devCommand     `cmd:"" help:"Run a whole cluster in this process, on loopback."`
-	Serve   serveCommand   `cmd:"" help:"Run one node."`
-	Submit  submitCommand  `cmd:"" help:"Send one command, or a file of commands."`
-	Read    readCommand    `cmd:"" help:"Read an entity's state."`
-	Outcome outcomeCommand `cmd:"" help:"Ask what became of an idempotency key."`
-	Cancel  cancelCommand  `cmd:"" help:"Make sure that a key that has not executed never will."`
-	Audit   auditCommand   `cmd:"" help:"Recount keys, effects and events in all stores; exit 1 unless they agree."`
-	Bench   benchCommand   `cmd:"" help:"Measure answers and deliveries; the figures count only if the audit passes."`
-	Cluster clusterCommand `cmd:"" help:"Show and change nodes and shards."`
-	Backup  backupCommand  `cmd:"" help:"Make, list, verify and restore backups."`
-	Lanes   lanesCommand   `cmd:"" help:"List, show, replay, skip, pause and resume lanes of events."`
-	Sinks   sinksCommand   `cmd:"" help:"Define and tend sinks, which send events to other systems."`
-	Sources sourcesCommand `cmd:"" help:"Define and tend sources, which make commands of webhooks, topics and tables."`
-	Timers  timersCommand  `cmd:"" help:"List timers."`
-	Crashes crashesCommand `cmd:"" help:"List what has ended processes, and let it run again."`
-	Outbox  outboxCommand  `cmd:"" help:"List events that are not confirmed yet."`
+	New newCommand `cmd:"" group:"Get started" help:"Create a project with example kinds that is ready to run."`
+	Dev devCommand `cmd:"" group:"Get started" help:"Run a local cluster in this process, for development."`
 
-	Entities entitiesCommand `cmd:"" help:"List, count, show and watch entities."`
-	Contract contractCommand `cmd:"" help:"Show what the cluster promises and whether it holds, or change its values."`
-	Security securityCommand `cmd:"" help:"Compare the keys of all nodes, show who ordered what, or what a token may do."`
-	Explain  explainCommand  `cmd:"" help:"Explain what became of a key, an event or an entity, and what it waits for."`
+	Submit   submitCommand   `cmd:"" group:"Commands and queries" help:"Send one command, or a file of commands."`
+	Read     readCommand     `cmd:"" group:"Commands and queries" help:"Read an entity's state."`
+	Outcome  outcomeCommand  `cmd:"" group:"Commands and queries" help:"Look up the outcome of an idempotency key."`
+	Cancel   cancelCommand   `cmd:"" group:"Commands and queries" help:"Ensure that a command that has not been executed yet never will be."`
+	Entities entitiesCommand `cmd:"" group:"Commands and queries" help:"List, count, show and watch entities."`
 
-	New     newCommand     `cmd:"" help:"Write a small project with kinds of its own, which runs as it is."`
-	Health  healthCommand  `cmd:"" help:"Exit 0 if a node is ready, else say why not."`
-	Version versionCommand `cmd:"" help:"Print the version."`
+	Explain explainCommand `cmd:"" group:"Events and timers" help:"Trace a key, an event or an entity, and show what it is waiting for."`
+	Lanes   lanesCommand   `cmd:"" group:"Events and timers" help:"Inspect and repair lanes, the ordered event streams between entities."`
+	Outbox  outboxCommand  `cmd:"" group:"Events and timers" help:"List events that have not been acknowledged yet."`
+	Timers  timersCommand  `cmd:"" group:"Events and timers" help:"List timers."`
+
+	Sinks   sinksCommand   `cmd:"" group:"Connectors" help:"Manage sinks, which send events to external systems."`
+	Sources sourcesCommand `cmd:"" group:"Connectors" help:"Manage sources, which turn webhooks, topics and tables into commands."`
+
+	Serve    serveCommand    `cmd:"" group:"Run a cluster" help:"Run one node."`
+	Health   healthCommand   `cmd:"" group:"Run a cluster" help:"Check whether a node is ready. Exits with 1 and prints the reason if it is not."`
+	Cluster  clusterCommand  `cmd:"" group:"Run a cluster" help:"Inspect and manage nodes and shards."`
+	Backup   backupCommand   `cmd:"" group:"Run a cluster" help:"Create, list, verify and restore backups."`
+	Security securityCommand `cmd:"" group:"Run a cluster" help:"Inspect keys, token permissions and the audit log."`
+	Crashes  crashesCommand  `cmd:"" group:"Run a cluster" help:"List and unblock work that has crashed nodes."`
+
+	Contract contractCommand `cmd:"" group:"Verify and measure" help:"Show whether the guarantee holds, or change its parameters."`
+	Audit    auditCommand    `cmd:"" group:"Verify and measure" help:"Check that keys, effects, events and replicas are consistent. Exits with 1 if they are not."`
+	Bench    benchCommand    `cmd:"" group:"Verify and measure" help:"Measure throughput and latency, then audit the cluster."`
+	Version  versionCommand  `cmd:"" group:"Verify and measure" help:"Print the version."`
 
 	VersionFlag kong.VersionFlag `name:"version" help:"Print the version."`
 }
@@ -53,13 +58,10 @@ type streams struct {
 	out, err io.Writer
 }
 
-// usageError is a command line that does not parse.
-type usageError struct{ error }
-
-func (e *usageError) Unwrap() error { return e.error }
-
 // usage is an error about the command line itself.
-func usage(format string, args ...any) error { return &usageError{fmt.Errorf(format, args...)} }
+func usage(format string, args ...any) error {
+	return &exitcode.UsageError{Err: fmt.Errorf(format, args...)}
+}
 
 // errSilent ends the process with status 1 when everything has been said already.
 var errSilent = errors.New("")
@@ -80,7 +82,7 @@ func (e embedder) main() {
 	if err != nil && !errors.Is(err, errSilent) {
 		fmt.Fprintln(os.Stderr, "writ:", err)
 	}
-	os.Exit(exitStatus(err))
+	os.Exit(exitcode.Of(err))
 }
 
 // withoutName drops the program's own name before a subcommand: a container whose entry
@@ -90,21 +92,6 @@ func withoutName(args []string) []string {
 		return args[1:]
 	}
 	return args
-}
-
-// exitStatus is 2 for a command line that does not parse, as usual. Others than 1
-// have an error that says so.
-func exitStatus(err error) int {
-	if err == nil {
-		return 0
-	}
-	if _, ok := errors.AsType[*usageError](err); ok {
-		return statusUsage
-	}
-	if e, ok := errors.AsType[*statusError](err); ok {
-		return e.status
-	}
-	return statusFailed
 }
 
 // run parses the arguments and runs one subcommand.
@@ -122,7 +109,7 @@ func (e embedder) run(ctx context.Context, args []string, std streams) error {
 		listsAsWritten,
 		kong.NamedMapper("word", kong.MapperFunc(wordAsWritten)),
 		kong.Name("writ"),
-		kong.Description("Writ: entities with one writer, commands that take effect once.\n\n"+statusHelp),
+		kong.Description("Writ is a cluster of single-writer entities whose commands take effect exactly once.\n\n"+statusHelp),
 		kong.Writers(std.out, std.err),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true}),
 		kong.BindTo(ctx, (*context.Context)(nil)),
@@ -137,11 +124,11 @@ func (e embedder) run(ctx context.Context, args []string, std streams) error {
 	if err == nil || len(args) == 0 || !single(args[0]) {
 		return err
 	}
-	v := verdictOf(err)
+	v := exitcode.ResultOf(err)
 	if wantsObject(args) && !out.any {
 		err = errors.Join(err, printJSON(out, v))
 	}
-	return &statusError{err, v.status}
+	return &exitcode.StatusError{Err: err, Status: v.Status}
 }
 
 var noDuration = regexp.MustCompile(`expected duration but got ("[^"]*"): time: .*?duration "[^"]*"`)
@@ -154,7 +141,7 @@ func parse(parser *kong.Kong, args []string) error {
 	parsed, err := parser.Parse(args)
 	if err != nil {
 		text := negative.ReplaceAllString(err.Error(), "$1 is $2: it must not be negative")
-		text = noDuration.ReplaceAllString(text, "$1 is no duration: write hours, minutes or seconds with their unit, as 48h, 30m or 90s")
+		text = noDuration.ReplaceAllString(text, "$1 is not a duration: give hours, minutes or seconds with their unit, e.g. 48h, 30m or 90s")
 		if strings.HasPrefix(text, "unexpected argument") && slices.Contains(args, "--json") {
 			text += ": put the whole value of --json in single quotation marks"
 		}
@@ -163,7 +150,7 @@ func parse(parser *kong.Kong, args []string) error {
 	if err := givenOnce(parsed); err != nil {
 		return err
 	}
-	return inWords(parsed.Run(), "")
+	return adminclient.Readable(parsed.Run())
 }
 
 // negative is what the parser says of a number that begins like a flag. To write it

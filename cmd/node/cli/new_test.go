@@ -15,7 +15,7 @@ func TestNewProject(t *testing.T) {
 	call(t, "new", filepath.Join(home, "Box Office")).says(t, 2, "small letters")
 	call(t, "new", dir, "--module", "https://example.com/x").says(t, 2, "--module")
 	call(t, "new", dir, "--writ", "example.com/writ").says(t, 2, "with its version")
-	call(t, "new", dir, "--writ", home).says(t, 2, "folder of a clone")
+	call(t, "new", dir, "--writ", home).says(t, 2, "directory of a clone")
 	if left, err := os.ReadDir(home); err != nil || len(left) > 0 {
 		t.Fatalf("refusals have left %v: %v", left, err)
 	}

@@ -12,28 +12,23 @@ import (
 
 // outboxCommand looks into outboxes.
 type outboxCommand struct {
-	List outboxListCommand `cmd:"" default:"withargs" help:"List events that their destinations have not confirmed."`
+	List outboxListCommand `cmd:"" default:"withargs" help:"List the events that their destinations have not acknowledged."`
 }
 
 // outboxListCommand lists rows.
 type outboxListCommand struct {
 	target     `embed:""`
 	laneFilter `embed:""`
-	Limit      uint32 `default:"1000" help:"Print at most this many rows per shard."`
+	Limit      uint32 `default:"1000" help:"Print at most this many events per shard."`
 	JSON       bool   `name:"json" help:"Print one JSON object per line."`
 }
 
 // Run implements the subcommand.
-func (c *outboxListCommand) Run(ctx context.Context, std streams) error {
+func (c *outboxListCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	filter, err := c.proto()
 	if err != nil {
 		return err
 	}
-	admin, closeConn, err := c.admin(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
 	found := false
 	err = adminclient.EachShard(ctx, admin, func(shard uint32) error {
 		stream, err := admin.ListOutbox(ctx, &nodev1.ListOutboxRequest{Shard: shard, Filter: filter, Limit: c.Limit})
@@ -52,9 +47,9 @@ func (c *outboxListCommand) Run(ctx context.Context, std streams) error {
 	if err := adminclient.CheckKinds(ctx, admin, filter.GetSourceKind(), filter.GetDestinationKind()); err != nil || c.JSON {
 		return err
 	}
-	text := "no event waits"
+	text := "no events are waiting"
 	if !c.empty() {
-		text += " that passes the filter"
+		text += " that match the filter"
 	}
 	_, err = fmt.Fprintln(std.out, text)
 	return err

@@ -7,21 +7,23 @@ import (
 	"time"
 
 	"writ/actors/client"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/exitcode"
 )
 
 // keyFlags name one idempotency key of one entity.
 type keyFlags struct {
 	entityFlags `embed:""`
 	Key         string        `required:"" help:"Idempotency key."`
-	IssuedAt    issuedAt      `placeholder:"RFC3339" help:"When the command was first sent: a key that may have been forgotten since then is EXPIRED."`
+	IssuedAt    issuedAt      `placeholder:"RFC3339" help:"When the command was first sent. If the key may have been forgotten since then, the result is EXPIRED."`
 	Command     string        `required:"" placeholder:"TYPE" help:"Full name of the command's message, e.g. writ.account.v1.Deposit."`
-	Timeout     time.Duration `help:"How long to keep trying. Default: 60s, or 5s if no node answers at all."`
+	Timeout     time.Duration `help:"How long to retry. Default: 60s, or 5s if no node is reachable."`
 	JSON        bool          `name:"json" help:"Print one JSON object: {\"state\",\"outcome\",\"rejection\",\"executed\",\"replayed\"}."`
 }
 
 // keyResult is what --json prints.
 type keyResult struct {
-	verdict
+	exitcode.Result
 	State     string         `json:"state"`
 	Outcome   *submitResult  `json:"outcome,omitempty"`
 	Rejection *rejectionJSON `json:"rejection,omitempty"`
@@ -46,18 +48,18 @@ type rejectionJSON struct {
 	Details map[string]string `json:"details,omitempty"`
 }
 
-func outcomeJSON(types *messageTypes, o *client.Outcome) *submitResult {
-	return &submitResult{Reply: types.json(o.Reply), Replayed: o.Replayed, AcceptedAt: o.AcceptedAt, Version: o.Version, Attempts: o.Attempts}
+func outcomeJSON(types *adminclient.Types, o *client.Outcome) *submitResult {
+	return &submitResult{Reply: types.JSON(o.Reply), Replayed: o.Replayed, AcceptedAt: o.AcceptedAt, Version: o.Version, Attempts: o.Attempts}
 }
 
 func rejectedJSON(r *client.RejectedError) keyResult {
 	return keyResult{
-		verdict: verdictOf(r), State: client.Rejected.String(), AcceptedAt: r.AcceptedAt, Version: r.Version,
+		Result: exitcode.ResultOf(r), State: client.Rejected.String(), AcceptedAt: r.AcceptedAt, Version: r.Version,
 		Rejection: &rejectionJSON{Code: r.Code.String(), Reason: r.Reason, Message: r.Message, Details: r.Details()},
 	}
 }
 
-func keyJSON(types *messageTypes, res *client.KeyOutcome) keyResult {
+func keyJSON(types *adminclient.Types, res *client.KeyOutcome) keyResult {
 	if res.Rejected != nil {
 		return rejectedJSON(res.Rejected)
 	}
@@ -70,7 +72,7 @@ func keyJSON(types *messageTypes, res *client.KeyOutcome) keyResult {
 	return out
 }
 
-func (k keyFlags) print(std streams, types *messageTypes, res *client.KeyOutcome) error {
+func (k keyFlags) print(std streams, types *adminclient.Types, res *client.KeyOutcome) error {
 	out := keyJSON(types, res)
 	if k.JSON {
 		return printJSON(std.out, out)
@@ -93,20 +95,13 @@ type outcomeCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *outcomeCommand) Run(ctx context.Context, std streams) error {
-	cl, closeClient, err := c.client()
-	if err != nil {
-		return err
-	}
-	defer closeClient()
-	ctx, cancel := c.within(ctx, c.Timeout)
+func (c *outcomeCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
+	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	res, err := cl.Outcome(ctx, c.Kind, c.ID, c.Key, c.Command, client.KeyOptions{IssuedAt: time.Time(c.IssuedAt)})
 	if err != nil {
 		return err
 	}
-	types := c.types(ctx)
-	defer types.Close()
 	return c.print(std, types, res)
 }
 
@@ -118,19 +113,12 @@ type cancelCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *cancelCommand) Run(ctx context.Context, std streams) error {
-	cl, closeClient, err := c.client()
-	if err != nil {
-		return err
-	}
-	defer closeClient()
-	ctx, cancel := c.within(ctx, c.Timeout)
+func (c *cancelCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
+	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	res, err := cl.Cancel(ctx, c.Kind, c.ID, c.Key, c.Command, client.KeyOptions{IssuedAt: time.Time(c.IssuedAt)})
 	if err != nil {
 		return err
 	}
-	types := c.types(ctx)
-	defer types.Close()
 	return c.print(std, types, res)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"writ/actors/entity"
+	"writ/internal/exitcode"
 )
 
 // MainWith is [Main] for a program with flags of its own. flags points to a struct whose
@@ -47,7 +48,7 @@ func (e embedder) addFlags(root *commands) error {
 func (e embedder) definers() (kinds definers, err error) {
 	if e.kinds != nil {
 		if kinds, err = e.kinds(); err != nil {
-			return nil, &usageError{err}
+			return nil, &exitcode.UsageError{Err: err}
 		}
 	}
 	if len(kinds) == 0 {

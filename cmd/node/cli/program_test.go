@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/exitcode"
 	testingv1 "writ/proto/writ/testing/v1"
 )
 
@@ -54,14 +55,14 @@ func TestOwnFlags(t *testing.T) {
 		says    string
 	}{
 		{own, []string{"version"}, 0, "<nil>"},
-		{own, dev, statusUsage, "missing flags: --word"},
-		{own, []string{"serve", "--id", "n1", "--dir", t.TempDir(), "--word", "bad"}, statusUsage, "--word is bad"},
-		{embedder{flags: flags}, dev, statusFailed, "the flags given to cli.MainWith"},
-		{embedder{flags: &struct{ Dir string }{}}, dev, statusFailed, "command line: "},
+		{own, dev, exitcode.Usage, "missing flags: --word"},
+		{own, []string{"serve", "--id", "n1", "--dir", t.TempDir(), "--word", "bad"}, exitcode.Usage, "--word is bad"},
+		{embedder{flags: flags}, dev, exitcode.Failed, "the flags given to cli.MainWith"},
+		{embedder{flags: &struct{ Dir string }{}}, dev, exitcode.Failed, "command line: "},
 	} {
 		err := tt.program.run(ctx, tt.args, streams{io.Discard, io.Discard})
-		if exitStatus(err) != tt.status || !strings.HasPrefix(fmt.Sprint(err), tt.says) {
-			t.Errorf("%v: exit %d, %v", tt.args, exitStatus(err), err)
+		if exitcode.Of(err) != tt.status || !strings.HasPrefix(fmt.Sprint(err), tt.says) {
+			t.Errorf("%v: exit %d, %v", tt.args, exitcode.Of(err), err)
 		}
 	}
 	err := own.run(ctx, append(dev, "--word", "hello"), streams{&out, &out})

@@ -3,9 +3,11 @@ package cli
 import (
 	"fmt"
 	"io"
+	"os"
 	"time"
 
 	"github.com/schollz/progressbar/v3"
+	"golang.org/x/term"
 )
 
 // progress is a bar on a terminal and nothing elsewhere.
@@ -45,7 +47,7 @@ func newMeter(out io.Writer, total int, what string) *meter {
 	return m
 }
 
-func (m *meter) add() {
+func (m *meter) Add() {
 	m.done++
 	if m.bar != nil {
 		_ = m.bar.Add(1)
@@ -66,16 +68,21 @@ func (m *meter) add() {
 	fmt.Fprintf(m.out, "%d%s commands %s\n", m.done, of, m.what)
 }
 
-// aside lets something else be written to the terminal.
-func (m *meter) aside(write func()) {
+// Aside lets something else be written to the terminal.
+func (m *meter) Aside(write func()) {
 	if m.bar != nil {
 		_ = m.bar.Clear()
 	}
 	write()
 }
 
-func (m *meter) end() {
+func (m *meter) End() {
 	if m.bar != nil {
 		_ = m.bar.Finish()
 	}
+}
+
+func isTerminal(w io.Writer) bool {
+	f, ok := w.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
 }

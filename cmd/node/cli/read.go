@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"writ/actors/client"
+	adminclient "writ/internal/admin/client"
 )
 
 // readCommand prints an entity's state.
@@ -15,8 +16,8 @@ type readCommand struct {
 	entityFlags    `embed:""`
 	helpOfStatuses `embed:""`
 
-	Stale   bool          `help:"Let any replica answer, without waiting for the leader."`
-	Timeout time.Duration `help:"How long to keep trying. Default: 60s, or 5s if no node answers at all."`
+	Stale   bool          `help:"Read from any replica instead of the leader. The result may be out of date."`
+	Timeout time.Duration `help:"How long to retry. Default: 60s, or 5s if no node is reachable."`
 	JSON    bool          `name:"json" help:"Print one JSON object: {\"state\",\"version\"}; with --stale also its age."`
 }
 
@@ -29,28 +30,21 @@ type readResult struct {
 }
 
 // Run implements the subcommand.
-func (c *readCommand) Run(ctx context.Context, std streams) error {
-	cl, closeClient, err := c.client()
-	if err != nil {
-		return err
-	}
-	defer closeClient()
-	ctx, cancel := c.within(ctx, c.Timeout)
+func (c *readCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
+	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	res, err := cl.Read(ctx, c.Kind, c.ID, client.ReadOptions{Stale: c.Stale})
 	if err != nil {
 		return err
 	}
-	types := c.types(ctx)
-	defer types.Close()
 	if c.JSON {
-		return printJSON(std.out, readResult{State: types.json(res.State), Version: res.Version, LogIndex: res.LogIndex, AgeMS: float64(res.Age.Microseconds()) / 1e3})
+		return printJSON(std.out, readResult{State: types.JSON(res.State), Version: res.Version, LogIndex: res.LogIndex, AgeMS: float64(res.Age.Microseconds()) / 1e3})
 	}
-	if err := printJSON(std.out, types.json(res.State)); err != nil {
+	if err := printJSON(std.out, types.JSON(res.State)); err != nil {
 		return err
 	}
 	if res.Version == 0 {
-		fmt.Fprintf(std.err, "version 0: %s/%s has had no command and no event yet; is the id right?\n", oneLine(c.Kind), oneLine(c.ID))
+		fmt.Fprintf(std.err, "version 0: %s/%s has not received any command or event yet; check the ID\n", oneLine(c.Kind), oneLine(c.ID))
 	} else {
 		fmt.Fprintf(std.err, "version %d\n", res.Version)
 	}

@@ -22,6 +22,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/cmd/node/node"
+	"writ/internal/exitcode"
 	accountv1 "writ/proto/writ/account/v1"
 	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
@@ -142,8 +143,8 @@ func typedCalls(t *testing.T, addr string) {
 func refusalsOnTheCommandLine(t *testing.T, call caller) {
 	t.Helper()
 	const key = " --kind desk --id b --key k --command writ.testing.v1.Act --json"
-	call(t, strings.Fields(`submit --json {"what":"invalid"}`+key)...).says(t, statusRefused, "2 problems: lines[2].sku: is empty; to: is 0", `"field.to": "is 0"`)
-	call(t, strings.Fields(`submit --json {"what":"reject"}`+key)...).says(t, statusRejected, `too few, free="3"`, `"free": "3"`)
+	call(t, strings.Fields(`submit --json {"what":"invalid"}`+key)...).says(t, exitcode.Refused, "2 problems: lines[2].sku: is empty; to: is 0", `"field.to": "is 0"`)
+	call(t, strings.Fields(`submit --json {"what":"reject"}`+key)...).says(t, exitcode.Rejected, `too few, free="3"`, `"free": "3"`)
 	call(t, strings.Fields("outcome"+key)...).says(t, 0, `"free": "3"`)
 	var lines []byte
 	for i, l := range [][2]string{{"c", "never"}, {"c", "ok"}, {"d", "reject"}, {"e", "invalid"}, {"f", "ok"}} {
@@ -153,5 +154,5 @@ func refusalsOnTheCommandLine(t *testing.T, call caller) {
 	if err := os.WriteFile(file, lines, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	call(t, "submit", "--file", file, "--timeout", "2s").says(t, statusNotExecuted, `key "0": NOT_YET`, `key "1": HELD`, `free="3"`, `key "3": INVALID`, "executed 1,")
+	call(t, "submit", "--file", file, "--timeout", "2s").says(t, exitcode.NotExecuted, `key "0": NOT_YET`, `key "1": HELD`, `free="3"`, `key "3": INVALID`, "executed 1,")
 }

@@ -12,6 +12,7 @@ import (
 
 	"writ/actors/client"
 	"writ/cmd/node/node"
+	adminclient "writ/internal/admin/client"
 	"writ/internal/backup"
 	"writ/internal/backup/restore"
 	nodev1 "writ/proto/writ/node/v1"
@@ -19,8 +20,8 @@ import (
 
 // firstNodeFlags name the node that a new cluster begins with.
 type firstNodeFlags struct {
-	ID   string `required:"" name:"id" type:"word" env:"WRIT_ID" help:"Name of one node of the new cluster. The others start on empty directories and are filled by it."`
-	Dir  string `required:"" env:"WRIT_DIR" type:"path" help:"Empty data directory of that node, with room for all shards."`
+	ID   string `required:"" name:"id" type:"word" env:"WRIT_ID" help:"Name of the first node of the new cluster. The other nodes start with empty directories and replicate from it."`
+	Dir  string `required:"" env:"WRIT_DIR" type:"path" help:"Empty data directory for that node, with enough free space for all shards."`
 	JSON bool   `name:"json" help:"Print one JSON object."`
 }
 
@@ -70,20 +71,20 @@ func (p *backupPoint) source(std streams) restore.Source {
 
 // clusterRecoverCommand is forced recovery.
 type clusterRecoverCommand struct {
-	Folders        []string `arg:"" name:"folder" type:"path" help:"Data directories of all nodes that are left. They must be stopped, and are only read."`
+	Dirs           []string `arg:"" name:"folder" type:"path" help:"Data directories of all surviving nodes. The nodes must be stopped. The directories are not modified."`
 	firstNodeFlags `embed:""`
-	Yes            bool   `help:"Do it. Without this it only lists what may be missing."`
-	FillFrom       string `placeholder:"PLACE" help:"Take shards from the newest backup there if the directories have no replica of them, or only an older one."`
+	Yes            bool   `help:"Perform the recovery. Without this flag, only report what may be lost."`
+	FillFrom       string `placeholder:"PLACE" help:"Location of backups. A shard is taken from the latest backup if the directories have no replica of it, or only an older one."`
 	KeyFile        string `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"File with the secret key of that backup."`
-	EmptyShards    bool   `help:"Let shards of which no directory has a replica begin empty."`
+	EmptyShards    bool   `help:"Start a shard empty if no directory has a replica of it. Its entities are lost."`
 }
 
 // Run implements the subcommand.
 func (c *clusterRecoverCommand) Run(ctx context.Context, std streams) error {
-	if slices.Contains(c.Folders, c.Dir) {
-		return usage("--dir %s is a directory to recover from, which stays as it is: give an empty one", c.Dir)
+	if slices.Contains(c.Dirs, c.Dir) {
+		return usage("--dir %s is one of the directories to recover from, which are never modified: give an empty directory", c.Dir)
 	}
-	survivors, err := restore.OpenSurvivors(c.Folders...)
+	survivors, err := restore.OpenSurvivors(c.Dirs...)
 	if err != nil {
 		return err
 	}
@@ -97,30 +98,25 @@ func (c *clusterRecoverCommand) Run(ctx context.Context, std streams) error {
 // clusterResumeCommand ends the pause after a restore.
 type clusterResumeCommand struct {
 	statusFlags `embed:""`
-	RepeatCalls bool          `help:"Make the calls of http and mail sinks that the former cluster may have made, instead of parking them as unknown. They may take effect twice."`
-	Wait        time.Duration `default:"1m" help:"How long to wait for the shards to reach all initial nodes."`
+	RepeatCalls bool          `help:"Repeat the calls of http and mail sinks that the old cluster may already have made, instead of parking them as unknown. They may take effect twice."`
+	Wait        time.Duration `default:"1m" help:"How long to wait for the shards to be replicated to all initial nodes."`
 }
 
 // Run implements the subcommand.
-func (c *clusterResumeCommand) Run(ctx context.Context, std streams) error {
-	admin, closeConn, err := c.admin(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
+func (c *clusterResumeCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	for began := time.Now(); ; <-time.After(200 * time.Millisecond) {
 		res, err := admin.Resume(ctx, &nodev1.ResumeRequest{RepeatCalls: c.RepeatCalls})
 		switch {
-		case err != nil && reasonOf(status.Convert(err)) == client.ReasonNotExecuted && time.Since(began) < c.Wait:
+		case err != nil && adminclient.ReasonOf(status.Convert(err)) == client.ReasonNotExecuted && time.Since(began) < c.Wait:
 			continue
 		case err != nil:
 		case c.JSON:
 			err = printMessage(std.out, res)
 		case res.GetResumed():
-			_, err = fmt.Fprintf(std.out, "events travel again; sinks resumed: %s; sources resumed: %s\n",
+			_, err = fmt.Fprintf(std.out, "event delivery has resumed; sinks resumed: %s; sources resumed: %s\n",
 				or(strings.Join(res.GetSinks(), ", "), "none"), or(strings.Join(res.GetSources(), ", "), "none"))
 		default:
-			_, err = fmt.Fprintln(std.out, "the cluster was resumed before")
+			_, err = fmt.Fprintln(std.out, "the cluster has already been resumed")
 		}
 		return err
 	}

@@ -32,21 +32,21 @@ func printRestore(out io.Writer, r *restore.Report, dir string) error {
 	printRepeated(w, r)
 	fmt.Fprintf(w, `
 What clients must know:
-- The keys counted above replay.
+- Retrying one of the keys counted above returns its stored outcome.
 - Any other key issued before %s is EXPIRED: its outcome is unknown.
-- Sent with a later issued_at, or with none, such a command is executed, perhaps a second time.
-- Versions of entities may have gone back: read them again.
+- If such a command is sent with a later issued_at, or with none, it is executed, possibly for the second time.
+- Entity versions may have decreased: read them again.
 
 `, until)
 	if r.Done {
 		fmt.Fprintf(w, `Next:
-1. Make sure that no node of the former cluster runs.
+1. Make sure that no node of the old cluster is running.
 2. Start node %s on %s, and the other nodes on empty directories.
 3. Run "writ cluster resume". Until then events, sinks and sources are paused.
 This report is kept in %s.
 `, r.Node, oneLine(dir), oneLine(filepath.Join(dir, restore.ReportFile)))
 	} else {
-		fmt.Fprintln(w, "If a majority of the nodes can still be started, do that: it loses nothing. If not, add --yes.")
+		fmt.Fprintln(w, "If you can still start a majority of the nodes, do that instead: it loses no data. Otherwise, add --yes.")
 	}
 	_, err := w.WriteTo(out)
 	return err
@@ -55,10 +55,10 @@ This report is kept in %s.
 func printMissing(w io.Writer, r *restore.Report) {
 	fmt.Fprintln(w, "\nWhat may be missing:")
 	if r.Forced {
-		fmt.Fprintln(w, "- In each shard, all that came after its last command, even if it was acknowledged.")
-		fmt.Fprintln(w, "- The latest changes of contract, sinks and sources.")
+		fmt.Fprintln(w, "- In each shard, everything after the last command shown above, even if it was acknowledged.")
+		fmt.Fprintln(w, "- The latest changes to the contract, sinks and sources.")
 	} else {
-		fmt.Fprintf(w, "- All that came after the cut, %s.\n", exactly(r.Cut))
+		fmt.Fprintf(w, "- Everything after the restore point, %s.\n", exactly(r.Cut))
 	}
 	for _, s := range r.Shards {
 		if s.From == "" {
@@ -66,10 +66,10 @@ func printMissing(w io.Writer, r *restore.Report) {
 		}
 	}
 	for _, damage := range r.Damage {
-		fmt.Fprintln(w, "- What is damaged:", oneLine(damage))
+		fmt.Fprintln(w, "- Damaged data:", oneLine(damage))
 	}
 	if len(r.Lanes) > 0 {
-		fmt.Fprintf(w, "- Events that only one end of their lane knows, in %s. The lanes go on; correct their entities with commands.\n", count(len(r.Lanes), "lane"))
+		fmt.Fprintf(w, "- In %s, events that only the source or only the destination has recorded. The lanes keep working; correct the affected entities with commands.\n", count(len(r.Lanes), "lane"))
 	}
 	for i, lane := range r.Lanes {
 		if i == findingsShown {
@@ -81,17 +81,17 @@ func printMissing(w io.Writer, r *restore.Report) {
 }
 
 func printRepeated(w io.Writer, r *restore.Report) {
-	fmt.Fprintln(w, "\nWhat may happen again:")
+	fmt.Fprintln(w, "\nPossible duplicates:")
 	for _, name := range slices.Sorted(maps.Keys(r.Sinks)) {
 		fmt.Fprintf(w, "- Sink %s sends %s under the old ids.\n", oneLine(name), number(r.Sinks[name], "waiting event", "waiting events"))
 	}
 	fmt.Fprintf(w, "- Entities handle %s and %s.\n", number(r.Events, "waiting event", "waiting events"), number(r.TimersDue, "timer that is due", "timers that are due"))
 	for _, name := range r.Sources {
-		fmt.Fprintf(w, "- Source %s goes on from where it stood. What its system no longer has, or does not send again, is missing.\n", oneLine(name))
+		fmt.Fprintf(w, "- Source %s continues from its restored checkpoint. Records that the external system no longer has, or does not resend, are lost.\n", oneLine(name))
 	}
 	if len(r.Sinks) > 0 {
-		fmt.Fprintln(w, "- What these emit has new ids, so receivers cannot tell that it is a repetition.")
-		fmt.Fprintln(w, `- Sinks for http and mail park a call that waited, or comes of an event that waited, unless its receiver would recognise it: see "writ sinks settle".`)
+		fmt.Fprintln(w, "- The events that these emit get new IDs, so receivers cannot recognize them as duplicates.")
+		fmt.Fprintln(w, `- http and mail sinks park each call that was pending, or is caused by a pending event, unless the receiver deduplicates it: see "writ sinks settle".`)
 	}
 }
 

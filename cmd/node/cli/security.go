@@ -10,38 +10,32 @@ import (
 
 	"google.golang.org/grpc"
 
+	adminclient "writ/internal/admin/client"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 type securityCommand struct {
-	Status securityStatusCommand `cmd:"" help:"Compare the certificates, gossip keys and tokens of all nodes; exit 1 unless they agree."`
-	Log    securityLogCommand    `cmd:"" help:"Show the audit log: who ordered what."`
-	Whoami whoamiCommand         `cmd:"" help:"Show what a token may do."`
+	Status securityStatusCommand `cmd:"" help:"Compare the certificates, gossip keys and tokens of all nodes. Exits with 1 unless they agree."`
+	Log    securityLogCommand    `cmd:"" help:"Show the audit log of admin operations."`
+	Whoami whoamiCommand         `cmd:"" help:"Show the permissions of a token."`
 }
 
 // askSecurity asks the first node that answers.
-func askSecurity[Req, Resp any](ctx context.Context, t *target, req *Req,
-	call func(nodev1.SecurityServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error),
-) (res *Resp, err error) {
-	_, closeConn, err := t.connect(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		res, err = call(nodev1.NewSecurityServiceClient(conn), ctx, req)
-		return err
-	})
-	if err == nil {
-		closeConn()
-	}
-	return res, err
+func askSecurity[Req, Res any](ctx context.Context, cluster *adminclient.Cluster, req *Req,
+	call func(nodev1.SecurityServiceClient, context.Context, *Req, ...grpc.CallOption) (*Res, error),
+) (*Res, error) {
+	return adminclient.Ask(ctx, cluster, nodev1.NewSecurityServiceClient, call, req)
 }
 
 type securityStatusCommand struct {
 	statusFlags `embed:""`
-	Wait        time.Duration `help:"Keep asking for this long until all nodes agree."`
+	Wait        time.Duration `help:"Wait up to this long for all nodes to agree."`
 }
 
 // Run implements the subcommand.
-func (c *securityStatusCommand) Run(ctx context.Context, std streams) error {
-	for over := time.Now().Add(c.Wait); ; <-time.After(connectPause) {
-		res, err := askSecurity(ctx, &c.target, &nodev1.KeysRequest{}, nodev1.SecurityServiceClient.Keys)
+func (c *securityStatusCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	for over := time.Now().Add(c.Wait); ; <-time.After(250 * time.Millisecond) {
+		res, err := askSecurity(ctx, cluster, &nodev1.KeysRequest{}, nodev1.SecurityServiceClient.Keys)
 		switch {
 		case err != nil:
 		case len(res.GetProblems()) > 0 && time.Now().Before(over):
@@ -86,13 +80,13 @@ func printKeys(w io.Writer, res *nodev1.KeysResponse) error {
 
 type securityLogCommand struct {
 	statusFlags `embed:""`
-	Who         string `help:"Only orders of the token with this name."`
-	Limit       uint32 `default:"100" help:"At most this many entries, the newest first; 0: all."`
+	Who         string `help:"Only operations made with the token of this name."`
+	Limit       uint32 `default:"100" help:"Show at most this many entries, newest first. 0 shows all."`
 }
 
 // Run implements the subcommand.
-func (c *securityLogCommand) Run(ctx context.Context, std streams) error {
-	res, err := askSecurity(ctx, &c.target, &nodev1.ListOrdersRequest{Who: c.Who, Limit: c.Limit}, nodev1.SecurityServiceClient.ListOrders)
+func (c *securityLogCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	res, err := askSecurity(ctx, cluster, &nodev1.ListOrdersRequest{Who: c.Who, Limit: c.Limit}, nodev1.SecurityServiceClient.ListOrders)
 	if err != nil {
 		return err
 	}
@@ -120,7 +114,7 @@ func (c *securityLogCommand) Run(ctx context.Context, std streams) error {
 		fmt.Fprintf(table, "%d more: --limit 0 shows all\n", res.GetMore())
 	}
 	if res.GetDropped() > 0 {
-		fmt.Fprintf(table, "%d had to make room, and are only in the nodes' logs\n", res.GetDropped())
+		fmt.Fprintf(table, "%d older entries were evicted and remain only in the nodes' logs\n", res.GetDropped())
 	}
 	return table.Flush()
 }
@@ -130,8 +124,8 @@ type whoamiCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *whoamiCommand) Run(ctx context.Context, std streams) error {
-	id, err := askSecurity(ctx, &c.target, &nodev1.WhoAmIRequest{}, nodev1.SecurityServiceClient.WhoAmI)
+func (c *whoamiCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	id, err := askSecurity(ctx, cluster, &nodev1.WhoAmIRequest{}, nodev1.SecurityServiceClient.WhoAmI)
 	if err != nil {
 		return err
 	}
@@ -142,7 +136,7 @@ func (c *whoamiCommand) Run(ctx context.Context, std streams) error {
 	fmt.Fprintf(std.out, "name     %s\ntenant   %s\nmay      %s\nkinds    %s\ntenants  %s\n",
 		oneLine(id.GetName()), oneLine(id.GetTenant()), list(id.GetMay(), ""), list(id.GetKinds(), "all"), list(id.GetTenants(), "its own"))
 	if id.GetOpen() {
-		fmt.Fprintln(std.out, "this node has no token table: every caller may do everything")
+		fmt.Fprintln(std.out, "this node has no token file: every caller has all permissions")
 	}
 	return nil
 }

@@ -3,6 +3,8 @@ package cli
 import (
 	"strings"
 	"testing"
+
+	"writ/internal/exitcode"
 )
 
 func TestSecurityVerbs(t *testing.T) {
@@ -17,8 +19,8 @@ func TestSecurityVerbs(t *testing.T) {
 	if own := writ("read" + account); own.status != 0 || strings.Contains(own.out, "4711") {
 		t.Errorf("in the token's own tenant: %v", own)
 	}
-	writ("read --tenant other"+account).says(t, statusRefused, "may not act for")
-	writ("read --tenant="+account).says(t, statusUsage, "--tenant")
+	writ("read --tenant other"+account).says(t, exitcode.Refused, "may not act for")
+	writ("read --tenant="+account).says(t, exitcode.Usage, "--tenant")
 
 	writ("security whoami --token o").says(t, 0, "read, view, lanes")
 	writ("lanes pause --destination statement --because checking --yes --token o").says(t, 0)

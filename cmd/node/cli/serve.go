@@ -19,45 +19,45 @@ import (
 
 // serveCommand runs one node until it is told to stop.
 type serveCommand struct {
-	ID           string   `required:"" name:"id" type:"word" env:"WRIT_ID" help:"Name of this node, the same at every start."`
+	ID           string   `required:"" name:"id" type:"word" env:"WRIT_ID" help:"Name of this node. It must be the same at every start."`
 	Dir          string   `required:"" env:"WRIT_DIR" type:"path" help:"Data directory of this node."`
-	GRPC         string   `name:"grpc" type:"word" default:":7400" env:"WRIT_GRPC" help:"Address for clients and other nodes, gRPC."`
-	HTTP         string   `name:"http" type:"word" default:":7401" env:"WRIT_HTTP" help:"Address for health and metrics, HTTP."`
-	Gossip       string   `type:"word" default:":7402" env:"WRIT_GOSSIP" help:"Address for gossip, TCP and UDP."`
-	Raft         string   `type:"word" default:":7403" env:"WRIT_RAFT" help:"Address for replication, TCP."`
-	Advertise    string   `type:"word" env:"WRIT_ADVERTISE" help:"Host or IP by which other nodes reach this one. Default: the address that it listens on, or its first private one."`
-	InitialNodes []string `env:"WRIT_INITIAL_NODES" help:"Names of the nodes that form the cluster, the same list on each of them."`
+	GRPC         string   `name:"grpc" type:"word" default:":7400" env:"WRIT_GRPC" help:"gRPC listen address, for clients and other nodes."`
+	HTTP         string   `name:"http" type:"word" default:":7401" env:"WRIT_HTTP" help:"HTTP listen address, for health checks and metrics."`
+	Gossip       string   `type:"word" default:":7402" env:"WRIT_GOSSIP" help:"Gossip listen address, TCP and UDP."`
+	Raft         string   `type:"word" default:":7403" env:"WRIT_RAFT" help:"Raft listen address, TCP."`
+	Advertise    string   `type:"word" env:"WRIT_ADVERTISE" help:"Host name or IP address at which other nodes reach this one. Default: the listen address, or the first private IP address."`
+	InitialNodes []string `env:"WRIT_INITIAL_NODES" help:"Names of the nodes that form the cluster. Give the same list to each of them."`
 	Join         []string `env:"WRIT_JOIN" help:"Gossip addresses of other nodes, host:port."`
-	Zone         string   `type:"word" env:"WRIT_ZONE" help:"Zone of this node; replicas are spread over zones."`
+	Zone         string   `type:"word" env:"WRIT_ZONE" help:"Availability zone of this node. Replicas are spread across zones."`
 	webFlags     `embed:""`
 	certFlags    `embed:""`
 	browserFlags `embed:""`
 	clusterFlags `embed:""`
-	FreeMinMB    uint64        `name:"free-min-mb" default:"256" env:"WRIT_FREE_MIN_MB" help:"Free space of the data disk, MiB, below which the node takes no commands and hands its leaderships over."`
-	MemoryMaxMB  uint32        `name:"memory-max-mb" env:"WRIT_MEMORY_MAX_MB" help:"Memory, MiB, that the node keeps under, mapped shard files aside: it refuses commands while it would need more. At least 256. Default: no cap."`
-	DiskMaxMB    uint32        `name:"disk-max-mb" env:"WRIT_DISK_MAX_MB" help:"Content of the node's shard files, MiB, at which it takes neither commands nor events. Default: no cap."`
-	DeadGrace    time.Duration `default:"5m" env:"WRIT_DEAD_GRACE" help:"How long a node may be away before its replicas are placed elsewhere."`
-	Limits       string        `env:"WRIT_LIMITS" type:"existingfile" help:"JSON file with limits that differ from the defaults; docs/limits.md lists them."`
-	AddressFile  string        `env:"WRIT_ADDRESS_FILE" type:"path" help:"File into which the node writes its HTTP address, for \"writ health\"."`
+	FreeMinMB    uint64        `name:"free-min-mb" default:"256" env:"WRIT_FREE_MIN_MB" help:"Minimum free disk space, in MiB. Below it, the node refuses commands and transfers its leaderships."`
+	MemoryMaxMB  uint32        `name:"memory-max-mb" env:"WRIT_MEMORY_MAX_MB" help:"Memory limit, in MiB, not counting memory-mapped shard files. The node refuses commands that would exceed it. At least 256. Default: no limit."`
+	DiskMaxMB    uint32        `name:"disk-max-mb" env:"WRIT_DISK_MAX_MB" help:"Limit on the data in this node's shard files, in MiB. At the limit, the node refuses commands and events. Default: no limit."`
+	DeadGrace    time.Duration `default:"5m" env:"WRIT_DEAD_GRACE" help:"How long a node may be unreachable before its replicas are moved to other nodes."`
+	Limits       string        `env:"WRIT_LIMITS" type:"existingfile" help:"JSON file that overrides default limits. See docs/limits.md."`
+	AddressFile  string        `env:"WRIT_ADDRESS_FILE" type:"path" help:"File to which the node writes its HTTP address, for \"writ health\"."`
 	logFlags     `embed:""`
 	kong.Plugins
 }
 
 // clusterFlags are settings that all nodes share.
 type clusterFlags struct {
-	Cluster       string        `type:"word" env:"WRIT_CLUSTER" help:"Name of the cluster, the same on all its nodes; nodes with another one are kept out. Needed by serve; dev takes \"dev\"."`
-	GossipKey     string        `type:"word" env:"WRIT_GOSSIP_KEY" help:"Key that encrypts gossip, 16, 24 or 32 bytes in base64."`
-	GossipKeyFile string        `env:"WRIT_GOSSIP_KEY_FILE" type:"path" placeholder:"FILE" help:"File with gossip keys, one on each line: the first is used, and all are taken. Read again when it changes."`
-	Tokens        string        `env:"WRIT_TOKENS" type:"path" help:"JSON file of bearer tokens, {\"TOKEN\": \"TENANT\"} or, for operators, {\"TOKEN\": {\"tenant\": \"TENANT\", \"admin\": true}}; docs/security.md has more rights. Read again when it changes. Without it every caller is an operator of tenant \"default\"."`
-	Secrets       string        `env:"WRIT_SECRETS" type:"path" placeholder:"DIR" help:"Folder with the secrets of sinks and sources: \"secret:NAME\" in a definition stands for the content of the file NAME."`
-	Shards        uint32        `env:"WRIT_SHARDS" help:"Number of shards; fixed when the cluster forms. Default: 8."`
-	Window        time.Duration `env:"WRIT_WINDOW" help:"Least time for which idempotency keys are remembered. Default for a new cluster: 24h. Later the contract holds, which \"writ contract set\" changes."`
-	RetryFor      time.Duration `name:"retry-horizon" env:"WRIT_RETRY_HORIZON" help:"For how long clients may retry one key, at most a window. Default for a new cluster: 1m. Later the contract holds, which \"writ contract set\" changes."`
+	Cluster       string        `type:"word" env:"WRIT_CLUSTER" help:"Name of the cluster, the same on all nodes. Nodes with another name cannot join. Required for serve; dev defaults to \"dev\"."`
+	GossipKey     string        `type:"word" env:"WRIT_GOSSIP_KEY" help:"Gossip encryption key: 16, 24 or 32 bytes in base64."`
+	GossipKeyFile string        `env:"WRIT_GOSSIP_KEY_FILE" type:"path" placeholder:"FILE" help:"File with one gossip key per line. The first encrypts, and all are accepted. Reloaded when it changes."`
+	Tokens        string        `env:"WRIT_TOKENS" type:"path" help:"JSON file of bearer tokens: {\"TOKEN\": \"TENANT\"} or, for operators, {\"TOKEN\": {\"tenant\": \"TENANT\", \"admin\": true}}. See docs/security.md for other permissions. Reloaded when it changes. Without it, every caller is an operator of the tenant \"default\"."`
+	Secrets       string        `env:"WRIT_SECRETS" type:"path" placeholder:"DIR" help:"Directory of secrets for sinks and sources. In a definition, \"secret:NAME\" refers to the content of the file NAME."`
+	Shards        uint32        `env:"WRIT_SHARDS" help:"Number of shards. It cannot be changed after the cluster has formed. Default: 8."`
+	Window        time.Duration `env:"WRIT_WINDOW" help:"Minimum time for which idempotency keys are remembered. Default for a new cluster: 24h. To change it later, use \"writ contract set\"."`
+	RetryFor      time.Duration `name:"retry-horizon" env:"WRIT_RETRY_HORIZON" help:"How long clients may retry one key; at most the window. Default for a new cluster: 1m. To change it later, use \"writ contract set\"."`
 
-	HeapFloorMB uint32 `name:"heap-floor-mb" default:"128" env:"WRIT_HEAP_FLOOR_MB" help:"Size, MiB, to which the heap may grow before it is collected; at most a quarter of GOMEMLIMIT, or of the container's or machine's memory. With 0, or with GOGC set, Go decides."`
+	HeapFloorMB uint32 `name:"heap-floor-mb" default:"128" env:"WRIT_HEAP_FLOOR_MB" help:"Size, in MiB, that the heap may reach before garbage collection runs. Capped at a quarter of GOMEMLIMIT or of the available memory. With 0, or if GOGC is set, Go's own pacing applies."`
 
-	TraceEndpoint string  `env:"WRIT_TRACE_ENDPOINT,OTEL_EXPORTER_OTLP_TRACES_ENDPOINT,OTEL_EXPORTER_OTLP_ENDPOINT" placeholder:"URL" help:"Collector that takes traces, OTLP over gRPC, e.g. http://localhost:4317; without it nothing is traced."`
-	TraceRatio    float64 `default:"1" env:"WRIT_TRACE_RATIO" help:"Share of commands that are traced, 0 to 1; a caller that sends a traceparent decides itself."`
+	TraceEndpoint string  `env:"WRIT_TRACE_ENDPOINT,OTEL_EXPORTER_OTLP_TRACES_ENDPOINT,OTEL_EXPORTER_OTLP_ENDPOINT" placeholder:"URL" help:"OTLP/gRPC endpoint for traces, e.g. http://localhost:4317. Default: tracing is off."`
+	TraceRatio    float64 `default:"1" env:"WRIT_TRACE_RATIO" help:"Fraction of commands to trace, from 0 to 1. A caller's traceparent overrides it."`
 }
 
 // drainTimeout bounds an orderly stop; after it the process ends all the same.
@@ -66,7 +66,7 @@ const drainTimeout = 8 * time.Second
 // Run implements the subcommand.
 func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) error {
 	if c.Cluster == "" {
-		return usage("--cluster (WRIT_CLUSTER) is missing: give all nodes of one cluster the same name, so that nodes of another one are kept out")
+		return usage("--cluster (WRIT_CLUSTER) is missing: give all nodes of one cluster the same name, so that nodes of other clusters cannot join")
 	}
 	if err := c.checkKeyFile(); err != nil {
 		return err
@@ -87,7 +87,7 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 	}
 	log := c.newLogger(std.err, c.ID, level)
 	if runtime.GOOS == "darwin" {
-		log.Warn("Linux is the only system for production: on macOS a node is for trying out and developing")
+		log.Warn("only Linux is supported in production: use macOS for evaluation and development only")
 	}
 	config := node.Config{
 		ID: c.ID, Dir: c.Dir, GRPC: c.GRPC, HTTP: c.HTTP, Gossip: c.Gossip, Raft: c.Raft, Advertise: c.Advertise,
@@ -125,7 +125,7 @@ func (c *serveCommand) serve(ctx context.Context, config node.Config) (recreate 
 	defer onHangUp(n)()
 	if c.AddressFile != "" {
 		if err := os.WriteFile(c.AddressFile, []byte(n.Addresses().HTTP+"\n"), 0o644); err != nil {
-			config.Logger.Warn("the HTTP address was not written down: give \"writ health\" --http", slog.Any("error", err))
+			config.Logger.Warn("could not write the address file: pass --http to \"writ health\"", slog.Any("error", err))
 		}
 	}
 	select {
@@ -138,7 +138,7 @@ func (c *serveCommand) serve(ctx context.Context, config node.Config) (recreate 
 	recreate = errors.Is(err, node.ErrMemoryLost) && stopErr == nil
 	if errors.Is(stopErr, node.ErrUnfinished) {
 		// Nothing is lost, so it is no failure: whoever has sent the signal goes on.
-		config.Logger.Warn("the process ends before everything is closed", slog.Any("reason", stopErr))
+		config.Logger.Warn("exiting before the shutdown has completed", slog.Any("reason", stopErr))
 		stopErr = nil
 	}
 	return recreate, errors.Join(err, stopErr)

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"writ/actors/account"
+	"writ/internal/exitcode"
 )
 
 // lines collects what several goroutines write.
@@ -72,7 +73,7 @@ func TestSettingsAsWritten(t *testing.T) {
 		return call(t, "read", "--addr", grpc, "--token", token, "--kind", "account", "--id", "a")
 	}
 	read("old").says(t, 0)
-	read("new").says(t, statusRefused, "not known here")
+	read("new").says(t, exitcode.Refused, "not known here")
 
 	path("tokens.json", `{"new": "shop"}`)
 	if err := syscall.Kill(os.Getpid(), syscall.SIGHUP); err != nil {
@@ -83,7 +84,7 @@ func TestSettingsAsWritten(t *testing.T) {
 			t.Fatalf("the new token is not known:\n%v", &logs)
 		}
 	}
-	read("old").says(t, statusRefused, "not known here")
+	read("old").says(t, exitcode.Refused, "not known here")
 	cancel()
 	if err := <-ended; err != nil {
 		t.Error(err)
@@ -107,8 +108,8 @@ func TestSettingsRefused(t *testing.T) {
 	}{
 		"twice":          {serve + " --id n2", "", "", "--id is given twice"},
 		"log format":     {serve + " --log-format xml", "", "", "give text or json"},
-		"days":           {serve + " --window 2d", "", "", `--window: "2d" is no duration`},
-		"no unit":        {serve, "WRIT_WINDOW", "86400", `"86400" is no duration`},
+		"days":           {serve + " --window 2d", "", "", `--window: "2d" is not a duration`},
+		"no unit":        {serve, "WRIT_WINDOW", "86400", `"86400" is not a duration`},
 		"both":           {serve, "WRIT_GOSSIP_KEY", "a2V5", "both set"},
 		"empty file":     {serve, "", "", "is empty"},
 		"file not there": {serve, "", "", "no such file"},

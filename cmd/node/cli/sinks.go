@@ -17,7 +17,7 @@ import (
 // sinksCommand holds the operator's verbs for sinks.
 type sinksCommand struct {
 	Shared definitionCommands[ofSinks] `embed:""`
-	Settle sinksSettleCommand          `cmd:"" help:"List a sink's calls of unknown outcome, or say what came of one."`
+	Settle sinksSettleCommand          `cmd:"" help:"List a sink's calls whose outcome is unknown, or resolve one."`
 }
 
 // printSink tells what a sink has done, and what waits for it.
@@ -43,24 +43,19 @@ func printSink(ctx context.Context, admin nodev1.AdminServiceClient, out io.Writ
 // sinksSettleCommand lists calls of unknown outcome, or settles one.
 type sinksSettleCommand struct {
 	target      `embed:""`
-	Name        string `arg:"" help:"The sink."`
-	Event       string `arg:"" optional:"" help:"The event's id, which is the key that the receiver was given."`
-	Happened    bool   `xor:"verdict" help:"The call took effect: go on without repeating it."`
-	NotHappened bool   `xor:"verdict" help:"The call had no effect: make it again."`
-	Failed      bool   `xor:"verdict" help:"The call had no effect: go on without it. An emitter that takes answers is told."`
+	Name        string `arg:"" help:"Name of the sink."`
+	Event       string `arg:"" optional:"" help:"ID of the event. The receiver was given it as the idempotency key."`
+	Happened    bool   `xor:"verdict" help:"The call took effect: continue without repeating it."`
+	NotHappened bool   `xor:"verdict" help:"The call had no effect: repeat it."`
+	Failed      bool   `xor:"verdict" help:"The call had no effect: give it up. The emitting entity is notified if it handles answers."`
 	JSON        bool   `name:"json" help:"List one JSON object per call."`
 }
 
 // Run implements the subcommand.
-func (c *sinksSettleCommand) Run(ctx context.Context, std streams) error {
+func (c *sinksSettleCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	if (c.Event != "") != (c.Happened || c.NotHappened || c.Failed) {
 		return usage("give an event's id with --happened, --not-happened or --failed; \"writ sinks settle %s\" lists the ids", c.Name)
 	}
-	admin, closeConn, err := c.admin(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
 	calls, err := adminclient.UnknownCalls(ctx, admin, c.Name)
 	if err != nil {
 		return err
@@ -83,7 +78,7 @@ func (c *sinksSettleCommand) Run(ctx context.Context, std streams) error {
 	if err := u.Settle(ctx, admin, verdict); err != nil {
 		return err
 	}
-	fmt.Fprintf(std.err, "the call of event %s is settled, and its lane goes on\n", u.GetEventId())
+	fmt.Fprintf(std.err, "the call of event %s is resolved, and its lane continues\n", u.GetEventId())
 	return nil
 }
 

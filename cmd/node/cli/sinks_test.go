@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"writ/cmd/node/node"
-	sinkv1 "writ/proto/writ/sink/v1"
 )
 
 // An operator defines a sink, gives it its secret, settles a call and removes the sink. The
@@ -118,30 +117,4 @@ func TestSinks(t *testing.T) {
 	// Six attempts for four events: counters are outside the commit.
 	wantMetric(`writ_sink_calls_total{outcome="unknown",sink="texts"} 3`)
 	want("sinks remove texts --yes", "exit 0", "is removed")
-}
-
-func TestAuditOfSinks(t *testing.T) {
-	t.Parallel()
-	type counts = sinkv1.Counts
-	for name, tt := range map[string]struct {
-		before, after *counts
-		skipped       uint64
-		ratio         float64
-	}{
-		"at rest":                  {&counts{Taken: 7, Declined: 1, Discarded: 1, Skipped: 1}, nil, 1, 1},
-		"while events travel":      {&counts{Taken: 5}, &counts{Taken: 15}, 0, 1},
-		"while they are discarded": {&counts{Taken: 5}, &counts{Taken: 5, Discarded: 20}, 0, 1},
-		"skipped without a ledger": {&counts{Taken: 8}, nil, 2, 1},
-		"a mark without a call":    {&counts{Taken: 9}, nil, 0, 0.9},
-		"a call without a mark":    {&counts{Taken: 11}, nil, 0, 1.1},
-	} {
-		if tt.after == nil {
-			tt.after = tt.before
-		}
-		var r auditReport
-		r.compareSinks(map[string]*counts{"out": tt.before}, map[string]*counts{"out": tt.after}, map[string]uint64{"out": 10}, map[string]uint64{"out": tt.skipped})
-		if r.Sinks[0].Ratio != tt.ratio || r.healthy() != (tt.ratio == 1) {
-			t.Errorf("%s: %v, %q", name, r.Sinks, r.Findings)
-		}
-	}
 }

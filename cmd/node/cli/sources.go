@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	adminclient "writ/internal/admin/client"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 )
@@ -18,24 +19,19 @@ func (ofSources) class() nodev1.Definition_Class { return nodev1.Definition_SOUR
 
 type sourcesCommand struct {
 	Shared definitionCommands[ofSources] `embed:""`
-	Status sourceStatusCommand           `cmd:"" help:"Show how far one has got, and the records that were unreadable or rejected."`
+	Status sourceStatusCommand           `cmd:"" help:"Show a source's progress, and the records that were unreadable or rejected."`
 }
 
 type sourceStatusCommand struct {
 	target `embed:""`
-	Name   string `arg:"" help:"Its name."`
-	From   uint64 `placeholder:"N" help:"List all problems from this number on; the first is 1. Default: the latest ones."`
+	Name   string `arg:"" help:"Name of the sink or source."`
+	From   uint64 `placeholder:"N" help:"List all problems starting at this number; the first is 1. Default: only the latest."`
 	JSON   bool   `name:"json" help:"Print one JSON object, with the beginning of each listed record."`
 }
 
 // Run implements the subcommand.
-func (c *sourceStatusCommand) Run(ctx context.Context, std streams) error {
-	conn, shut, err := c.connect(ctx, answersReflection)
-	if err != nil {
-		return err
-	}
-	defer shut()
-	service := sourcev1.NewSourceServiceClient(conn)
+func (c *sourceStatusCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	service := sourcev1.NewSourceServiceClient(cluster.Conn(adminclient.AnswersReflection))
 	res, err := service.Status(ctx, &sourcev1.StatusRequest{Name: c.Name, From: c.From})
 	total := res.GetIntake().GetUnreadable() + res.GetIntake().GetRejected()
 	for more := res; err == nil && c.From > 0 && len(more.GetProblems()) > 0 && c.From+uint64(len(res.GetProblems())) <= total; {

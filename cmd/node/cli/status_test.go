@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"reflect"
 	"testing"
+
+	"writ/internal/exitcode"
 )
 
 // TestOneObject covers what scripts rest on: a status for each kind of failure, and with
@@ -23,28 +25,28 @@ func TestOneObject(t *testing.T) {
 		name   string
 		args   []string
 		status int
-		want   verdict
+		want   exitcode.Result
 	}{
-		{"executed", submit("1", good), 0, verdict{Executed: "yes"}},
-		{"replayed", submit("1", good), 0, verdict{Executed: "yes", Replayed: true}},
-		{"rejected", submit("2", bad), statusRejected, verdict{Executed: "no", Reason: "AMOUNT_NOT_POSITIVE"}},
-		{"rejection replayed", submit("2", bad), statusRejected, verdict{Executed: "no", Replayed: true, Reason: "AMOUNT_NOT_POSITIVE"}},
-		{"mended under its key", submit("2", good), statusRefused, verdict{Executed: "no", Reason: "KEY_REUSED"}},
-		{"refused unsent", submit("3", `{"amount_minor":"1.000"}`), statusRefused, verdict{Executed: "no", Reason: "INVALID"}},
-		{"nobody there", []string{"read", "--addr", dead, "--timeout", "3s", "--kind", "account", "--id", "a", "--json"}, statusNotExecuted, verdict{Executed: "no", Reason: "Unavailable"}},
-		{"curly quotes", submit("3", "{“amount_minor”:5}"), statusUsage, verdict{Executed: "no", Reason: "USAGE"}},
-		{"an empty variable", submit("3", ""), statusUsage, verdict{Executed: "no", Reason: "USAGE"}},
-		{"an empty variable, unquoted", ask("submit", "account", "3"), statusUsage, verdict{Executed: "no", Reason: "USAGE"}},
-		{"unknown flag", submit("3", good, "--nope"), statusUsage, verdict{Executed: "no", Reason: "USAGE"}},
-		{"time without zone", submit("3", good, "--issued-at", "2026-01-05"), statusUsage, verdict{Executed: "no", Reason: "USAGE"}},
-		{"never sent", ask("outcome", "account", "3"), 0, verdict{Executed: "unknown"}},
-		{"outcome of a rejection", ask("outcome", "account", "2"), 0, verdict{Executed: "no", Replayed: true, Reason: "AMOUNT_NOT_POSITIVE"}},
-		{"unknown kind", ask("outcome", "acount", "2"), statusRefused, verdict{Executed: "no", Reason: "INVALID"}},
-		{"cancelled", ask("cancel", "account", "3"), 0, verdict{Executed: "no"}},
-		{"sent after it", submit("3", good), statusRefused, verdict{Executed: "no", Reason: "CANCELLED"}},
+		{"executed", submit("1", good), 0, exitcode.Result{Executed: "yes"}},
+		{"replayed", submit("1", good), 0, exitcode.Result{Executed: "yes", Replayed: true}},
+		{"rejected", submit("2", bad), exitcode.Rejected, exitcode.Result{Executed: "no", Reason: "AMOUNT_NOT_POSITIVE"}},
+		{"rejection replayed", submit("2", bad), exitcode.Rejected, exitcode.Result{Executed: "no", Replayed: true, Reason: "AMOUNT_NOT_POSITIVE"}},
+		{"mended under its key", submit("2", good), exitcode.Refused, exitcode.Result{Executed: "no", Reason: "KEY_REUSED"}},
+		{"refused unsent", submit("3", `{"amount_minor":"1.000"}`), exitcode.Refused, exitcode.Result{Executed: "no", Reason: "INVALID"}},
+		{"nobody there", []string{"read", "--addr", dead, "--timeout", "3s", "--kind", "account", "--id", "a", "--json"}, exitcode.NotExecuted, exitcode.Result{Executed: "no", Reason: "Unavailable"}},
+		{"curly quotes", submit("3", "{“amount_minor”:5}"), exitcode.Usage, exitcode.Result{Executed: "no", Reason: "USAGE"}},
+		{"an empty variable", submit("3", ""), exitcode.Usage, exitcode.Result{Executed: "no", Reason: "USAGE"}},
+		{"an empty variable, unquoted", ask("submit", "account", "3"), exitcode.Usage, exitcode.Result{Executed: "no", Reason: "USAGE"}},
+		{"unknown flag", submit("3", good, "--nope"), exitcode.Usage, exitcode.Result{Executed: "no", Reason: "USAGE"}},
+		{"time without zone", submit("3", good, "--issued-at", "2026-01-05"), exitcode.Usage, exitcode.Result{Executed: "no", Reason: "USAGE"}},
+		{"never sent", ask("outcome", "account", "3"), 0, exitcode.Result{Executed: "unknown"}},
+		{"outcome of a rejection", ask("outcome", "account", "2"), 0, exitcode.Result{Executed: "no", Replayed: true, Reason: "AMOUNT_NOT_POSITIVE"}},
+		{"unknown kind", ask("outcome", "acount", "2"), exitcode.Refused, exitcode.Result{Executed: "no", Reason: "INVALID"}},
+		{"cancelled", ask("cancel", "account", "3"), 0, exitcode.Result{Executed: "no"}},
+		{"sent after it", submit("3", good), exitcode.Refused, exitcode.Result{Executed: "no", Reason: "CANCELLED"}},
 	} {
 		r := call(t, tt.args...)
-		var got verdict
+		var got exitcode.Result
 		err := json.Unmarshal([]byte(r.out), &got) // fails if there are two
 		got.Message = ""
 		if err != nil || !reflect.DeepEqual(got, tt.want) || r.status != tt.status {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"time"
 
@@ -13,7 +11,10 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/bulk"
 	"writ/internal/commandjson"
+	"writ/internal/exitcode"
 )
 
 // submitCommand sends one command, or a file of commands with their keys.
@@ -22,49 +23,42 @@ type submitCommand struct {
 	helpOfStatuses `embed:""`
 
 	Kind    string        `help:"Kind of the entity, e.g. account."`
-	ID      string        `name:"id" help:"Id of the entity."`
+	ID      string        `name:"id" help:"ID of the entity."`
 	Key     string        `help:"Idempotency key. Retry with the same one; a new key is a new command."`
 	Command string        `placeholder:"TYPE" help:"Full name of the command's message, e.g. writ.account.v1.Deposit."`
-	Issued  issuedAt      `name:"issued-at" placeholder:"RFC3339" help:"When the command was first sent, for a retry: a key that may have been forgotten since then is EXPIRED, not executed again. Default: now."`
-	JSON    jsonFlag      `name:"json" placeholder:"[{...}]" help:"With a value: the command's fields, e.g. --json '{\"amount_minor\":5}'. Alone: print the result as one JSON object, a rejection too. It may be given twice, once for each."`
-	Timeout time.Duration `default:"60s" help:"How long to keep retrying one command."`
+	Issued  issuedAt      `name:"issued-at" placeholder:"RFC3339" help:"When the command was first sent; give it on a retry. If the key may have been forgotten since then, the command fails with EXPIRED instead of running again. Default: now."`
+	JSON    jsonFlag      `name:"json" placeholder:"[{...}]" help:"With a value: the command's fields, e.g. --json '{\"amount_minor\":5}'. Without a value: print the result, even a rejection, as one JSON object. Give the flag twice to do both."`
+	Timeout time.Duration `default:"60s" help:"How long to retry each command."`
 
 	fileFlags `embed:""`
 }
 
 // Run implements the subcommand.
-func (c *submitCommand) Run(ctx context.Context, std streams) error {
+func (c *submitCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, cl *client.Client, types *adminclient.Types) error {
 	if c.File != "" {
-		return c.runFile(ctx, std)
+		return c.runFile(ctx, std, cluster)
 	}
-	return c.runOne(ctx, std)
+	return c.runOne(ctx, std, cl, types)
 }
 
-func (c *submitCommand) runOne(ctx context.Context, std streams) error {
+func (c *submitCommand) runOne(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
 	for _, need := range []struct{ flag, value string }{{"kind", c.Kind}, {"id", c.ID}, {"key", c.Key}, {"command", c.Command}} {
 		if need.value == "" {
 			return usage("--%s is missing: name the entity, the key and the command, or give --file", need.flag)
 		}
 	}
 	if flag := c.needsFile(); flag != "" {
-		return usage("%s is about a file of commands: give --file, too", flag)
+		return usage("%s requires --file", flag)
 	}
-	cl, closeClient, err := c.client()
-	if err != nil {
-		return err
-	}
-	defer closeClient()
-	types := c.types(ctx)
-	defer types.Close()
 	command, err := c.command(types, std)
 	if err != nil {
 		return c.nameCommands(ctx, cl, err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	out, err := submitOnce(ctx, cl, &commandLine{kind: c.Kind, id: c.ID, key: c.Key, command: command, issuedAt: time.Time(c.Issued)})
+	out, err := bulk.Submit(ctx, cl, c.Kind, c.ID, c.Key, command, time.Time(c.Issued))
 	if r, ok := errors.AsType[*client.RejectedError](err); ok {
-		err = &callError{text: rejectedText(r), err: r}
+		err = adminclient.WithText(r, rejectedText(r))
 		if c.JSON.output {
 			err = errors.Join(err, printJSON(std.out, rejectedJSON(r)))
 		}
@@ -79,7 +73,7 @@ func (c *submitCommand) runOne(ctx context.Context, std streams) error {
 		}{"yes", outcomeJSON(types, out)})
 	}
 	if out.Reply != nil {
-		if err := printJSON(std.out, types.json(out.Reply)); err != nil {
+		if err := printJSON(std.out, types.JSON(out.Reply)); err != nil {
 			return err
 		}
 	}
@@ -91,42 +85,13 @@ func (c *submitCommand) runOne(ctx context.Context, std streams) error {
 	return nil
 }
 
-// submitOnce sends one command. An outcome is replayed only if another call has decided
-// it: that of an earlier attempt of this one, whose answer was lost, is news to a person.
-// Nothing is accepted before it was issued, whatever the clocks say.
-func submitOnce(ctx context.Context, cl *client.Client, l *commandLine) (*client.Outcome, error) {
-	began := time.Now()
-	issued := l.issuedAt
-	if issued.IsZero() {
-		issued = began
-	}
-	own := func(attempts int, accepted time.Time) bool { return attempts > 1 && !accepted.Before(began) }
-	out, err := cl.Submit(ctx, l.kind, l.id, l.key, l.command, client.SubmitOptions{IssuedAt: issued})
-	if r, ok := errors.AsType[*client.RejectedError](err); ok {
-		r.Replayed = r.Replayed && !own(r.Attempts, r.AcceptedAt)
-	}
-	if err == nil {
-		out.Replayed = out.Replayed && !own(out.Attempts, out.AcceptedAt)
-	}
-	return out, err
-}
-
 // rejectedText says what a rejection means for the next attempt.
 func rejectedText(r *client.RejectedError) string {
-	text := r.Error() + detailsText(r.Details())
+	text := r.Error() + exitcode.DetailsText(r.Details())
 	if r.Replayed {
 		text += fmt.Sprintf(" (replayed: an earlier call with this key was rejected, %s)", r.AcceptedAt.Format(time.RFC3339))
 	}
-	return text + "; the key keeps this answer: to try again, use a new key"
-}
-
-// detailsText follows the message of a rejection.
-func detailsText(details map[string]string) string {
-	var text strings.Builder
-	for _, name := range slices.Sorted(maps.Keys(details)) {
-		fmt.Fprintf(&text, ", %s=%q", name, details[name])
-	}
-	return text.String()
+	return text + "; this rejection is stored under the key: to try again, use a new key"
 }
 
 // jsonFlag is --json in `writ submit`: with a value it is the command's body, without
@@ -157,27 +122,25 @@ func (f *jsonFlag) Decode(ctx *kong.DecodeContext) error {
 func (f *jsonFlag) IsBool() bool { return true }
 
 // command makes the command from its type and the fields in --json.
-func (c *submitCommand) command(types *messageTypes, std streams) (*anypb.Any, error) {
+func (c *submitCommand) command(types *adminclient.Types, std streams) (*anypb.Any, error) {
 	fields, err := commandjson.Parse([]byte(or(c.JSON.body, "{}")))
 	if err != nil {
 		return nil, usage("--json: %w; give the command's fields in single quotation marks, e.g. --json '{\"amount_minor\":5}'", err)
 	}
 	command, err := commandjson.Command(types, c.Command, fields)
-	if isUnknownType(err) || err != nil && silent(err) {
+	if adminclient.IsUnknownType(err) || err != nil && adminclient.Unreachable(err) {
 		return nil, err
 	}
 	if err != nil {
-		return nil, &refusedError{fmt.Errorf("command %s: %w", c.Command, err)}
+		return nil, &exitcode.RefusedError{Err: fmt.Errorf("command %s: %w", c.Command, err)}
 	}
 	if c.JSON.output && c.JSON.body == "" {
 		if mt, err := types.FindMessageByURL(c.Command); err == nil && mt.Descriptor().Fields().Len() > 0 {
-			return nil, usage("--json has no value, so that %s would be sent without any field: if a variable is empty, fix that; if none is meant, add --json '{}'", c.Command)
+			return nil, usage("--json has no value, so %s would be sent without fields: check for an empty shell variable, or add --json '{}' if that is intended", c.Command)
 		}
 	}
-	for _, t := range textsOf(fields, "", []fieldText{{"--id", c.ID}, {"--key", c.Key}}) {
-		for _, odd := range t.odd() {
-			fmt.Fprintf(std.err, "warning: %s\n", odd)
-		}
+	for _, warning := range bulk.Warnings(c.ID, c.Key, fields) {
+		fmt.Fprintf(std.err, "warning: %s\n", warning)
 	}
 	return command, nil
 }
@@ -185,7 +148,7 @@ func (c *submitCommand) command(types *messageTypes, std streams) (*anypb.Any, e
 // nameCommands has a node list the commands of the kind, for a name that nobody
 // knows. To ask what became of a key changes nothing.
 func (c *submitCommand) nameCommands(ctx context.Context, cl *client.Client, err error) error {
-	if !isUnknownType(err) {
+	if !adminclient.IsUnknownType(err) {
 		return err
 	}
 	_, listed := cl.Outcome(ctx, c.Kind, c.ID, c.Key, c.Command)

@@ -15,8 +15,14 @@ import (
 
 	"writ/actors/entity"
 	"writ/cmd/node/node"
+	"writ/internal/bulk"
+	"writ/internal/exitcode"
 	testingv1 "writ/proto/writ/testing/v1"
 )
+
+func lineOf(id, key string) string {
+	return fmt.Sprintf(`{"kind":"account","id":%q,"key":"%s","command":{"@type":"type.googleapis.com/writ.account.v1.Deposit","amount_minor":1,"currency":"EUR"}}`, id, key)
+}
 
 // balance is that of an account, in minor units.
 func balance(t *testing.T, addr, id string) string {
@@ -34,14 +40,14 @@ func balance(t *testing.T, addr, id string) string {
 }
 
 // resultsIn reads what --results has written.
-func resultsIn(t *testing.T, path string) (all []lineResult) {
+func resultsIn(t *testing.T, path string) (all []bulk.LineResult) {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for line := range strings.Lines(string(text)) {
-		var r lineResult
+		var r bulk.LineResult
 		if err := json.Unmarshal([]byte(line), &r); err != nil {
 			t.Fatalf("%q: %v", line, err)
 		}
@@ -64,25 +70,25 @@ func TestCommandFiles(t *testing.T) {
 		says     []string
 		balances map[string]string
 	}{
-		{"kind-typo.jsonl", statusRefused, []string{`line 1: kind "Account" is not registered; registered: account`, "nothing was sent"}, map[string]string{"paula": "0"}},
+		{"kind-typo.jsonl", exitcode.Refused, []string{`line 1: kind "Account" is not registered; registered: account`, "nothing was sent"}, map[string]string{"paula": "0"}},
 		{"kind-mended.jsonl", 0, []string{"executed 2"}, map[string]string{"paula": "650", "quinn": "250"}},
-		{"rejected.jsonl", statusRejected, []string{
+		{"rejected.jsonl", exitcode.Rejected, []string{
 			"executed 1, replayed 0, rejected 2, failed 1", `line 2, account/silas, key "k1": rejected: CURRENCY_MALFORMED`, `line 3, account/tilda, key "k1": rejected: AMOUNT_NOT_POSITIVE`,
 			"a fixed line needs a new key", `line 4, account/tilda, key "k2": HELD: not sent, because line 3 of the same entity was not executed`,
 		}, map[string]string{"rosa": "100", "tilda": "0"}},
-		{"rejected.jsonl", statusRejected, []string{"executed 0, replayed 1, rejected 2, failed 1", "(replayed: decided "}, nil},
-		{"points.jsonl", statusRefused, []string{"line 1: ", `not "2.000"`, "line 2: ", `not "31.00"`, "line 3: ", `not "7,25"`, "line 4: ", `not "1.5e3"`}, map[string]string{"ursel": "0"}},
+		{"rejected.jsonl", exitcode.Rejected, []string{"executed 0, replayed 1, rejected 2, failed 1", "(replayed: decided "}, nil},
+		{"points.jsonl", exitcode.Refused, []string{"line 1: ", `not "2.000"`, "line 2: ", `not "31.00"`, "line 3: ", `not "7,25"`, "line 4: ", `not "1.5e3"`}, map[string]string{"ursel": "0"}},
 		{"no-time.jsonl", 0, []string{`line 1: no "issued_at", so the file may be sent again only until 20`}, map[string]string{"viktor": "200"}},
-		{"times.jsonl", statusRefused, []string{"line 1: ", "line 2: ", "line 3: ", "line 4: ", "write it as 2026-01-05T10:00:00Z"}, map[string]string{"wanda": "0"}},
-		{"key-twice.jsonl", statusRefused, []string{"line 3: it has the key of line 1, for the same entity and command"}, map[string]string{"xaver": "0", "yola": "0"}},
-		{"names.jsonl", 0, []string{"warning: lines 2 and 3: ", "white space", "warning: line 5: ", "accents"}, map[string]string{"zeno": "100"}},
-		{"numbers-for-names.jsonl", statusRefused, []string{`line 1: "id" must be text: write "2077"`, `line 2: "key" must be text: write "17"`}, nil},
+		{"times.jsonl", exitcode.Refused, []string{"line 1: ", "line 2: ", "line 3: ", "line 4: ", "write it as 2026-01-05T10:00:00Z"}, map[string]string{"wanda": "0"}},
+		{"key-twice.jsonl", exitcode.Refused, []string{"line 3: it has the key of line 1, for the same entity and command"}, map[string]string{"xaver": "0", "yola": "0"}},
+		{"names.jsonl", 0, []string{"warning: lines 2 and 3: ", "white space", "warning: line 5: ", "Unicode normalization form"}, map[string]string{"zeno": "100"}},
+		{"numbers-for-names.jsonl", exitcode.Refused, []string{`line 1: "id" must be text: write "2077"`, `line 2: "key" must be text: write "17"`}, nil},
 		{"list.json", 0, []string{"executed 2"}, map[string]string{"bodo": "200"}},
 		{"commas.jsonl", 0, []string{"executed 2"}, map[string]string{"clara": "200"}},
 		{"utf16.jsonl", 0, []string{"executed 1"}, map[string]string{"dörte": "100"}},
-		{"sheet.csv", statusRefused, []string{"lines 1 and 2: no JSON object begins here; a line looks so: {"}, nil},
+		{"sheet.csv", exitcode.Refused, []string{"lines 1 and 2: no JSON object begins here; a line looks like this: {"}, nil},
 		{"wages.jsonl", 0, []string{"executed 24, replayed 0, rejected 0"}, map[string]string{"landlady": "2400"}}, // paid out of what comes in
-		{"empty.jsonl", 0, []string{"the file holds no command"}, nil},
+		{"empty.jsonl", 0, []string{"the file contains no commands"}, nil},
 	} {
 		t.Run(tt.file, func(t *testing.T) {
 			path := filepath.Join("testdata", "commands", tt.file)
@@ -95,8 +101,8 @@ func TestCommandFiles(t *testing.T) {
 	t.Run("results of a file that is refused", func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "results")
 		r := call(t, "submit", "--addr", addr, "--results", path, "--json", "--file", "testdata/commands/key-twice.jsonl")
-		var sum submitSummary
-		if err := json.Unmarshal([]byte(r.out), &sum); err != nil || sum.Failed != 3 || sum.Refused != 1 || sum.Held != 2 || r.status != statusRefused {
+		var sum bulk.Summary
+		if err := json.Unmarshal([]byte(r.out), &sum); err != nil || sum.Failed != 3 || sum.Refused != 1 || sum.Held != 2 || r.status != exitcode.Refused {
 			t.Errorf("%v: %v", err, r)
 		}
 		var reasons []string
@@ -112,7 +118,7 @@ func TestCommandFiles(t *testing.T) {
 		if err := os.WriteFile(path, []byte(lineOf("a", "1")), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		call(t, "submit", "--addr", addr, "--results", path, "--file", path).says(t, statusFailed, "it is the file of the commands")
+		call(t, "submit", "--addr", addr, "--results", path, "--file", path).says(t, exitcode.Failed, "this is the input file")
 		if text, err := os.ReadFile(path); err != nil || string(text) != lineOf("a", "1") {
 			t.Errorf("the commands are %q, %v", text, err)
 		}
@@ -172,16 +178,16 @@ func TestLinesThatWait(t *testing.T) {
 	}
 
 	r, became := send([]string{actLine("a", "1", "wait"), actLine("b", "1", ""), actLine("a", "2", ""), actLine("b", "2", "")}, "--timeout", "1s")
-	if want := []string{"1 unknown OUTCOME_UNKNOWN", "2 yes ", "3 no HELD", "4 yes "}; !slices.Equal(became, want) || r.status != statusUnknown {
+	if want := []string{"1 unknown OUTCOME_UNKNOWN", "2 yes ", "3 no HELD", "4 yes "}; !slices.Equal(became, want) || r.status != exitcode.Unknown {
 		t.Errorf("behind a line without an outcome: %q, want %q: %v", became, want, r)
 	}
 	rejected := []string{actLine("c", "1", "reject"), actLine("c", "2", "")}
 	r, became = send(rejected)
-	if want := []string{"1 no NO", "2 no HELD"}; !slices.Equal(became, want) || r.status != statusRejected {
+	if want := []string{"1 no NO", "2 no HELD"}; !slices.Equal(became, want) || r.status != exitcode.Rejected {
 		t.Errorf("behind a rejection: %q, want %q: %v", became, want, r)
 	}
 	r, became = send(rejected, "--keep-going")
-	if want := []string{"1 no NO", "2 yes "}; !slices.Equal(became, want) || r.status != statusRejected {
+	if want := []string{"1 no NO", "2 yes "}; !slices.Equal(became, want) || r.status != exitcode.Rejected {
 		t.Errorf("behind a rejection, as asked: %q, want %q: %v", became, want, r)
 	}
 	r, became = send([]string{actLine("d", "1", ""), actLine("d", "2", ""), actLine("d", "3", "")}, "--from", "3")
@@ -201,10 +207,10 @@ func TestPipe(t *testing.T) {
 		goOn   int
 	}{
 		"ends":                                {"\n", 0, []string{"1 yes", "2 yes"}, 0},
-		"wrong line":                          {"{}\n" + actLine("a", "3", "") + "\n", statusRefused, []string{"1 yes", "2 yes", "3 no"}, 3},
-		"key twice":                           {actLine("a", "2", "") + "\n", statusRefused, []string{"1 yes", "2 yes", "3 no"}, 3},
-		"interrupted":                         {"", statusNotExecuted, []string{"1 yes", "2 yes"}, 2},
-		"interrupted while a command is sent": {actLine("a", "3", "wait") + "\n", statusUnknown, []string{"1 yes", "2 yes", "3 unknown"}, 3},
+		"wrong line":                          {"{}\n" + actLine("a", "3", "") + "\n", exitcode.Refused, []string{"1 yes", "2 yes", "3 no"}, 3},
+		"key twice":                           {actLine("a", "2", "") + "\n", exitcode.Refused, []string{"1 yes", "2 yes", "3 no"}, 3},
+		"interrupted":                         {"", exitcode.NotExecuted, []string{"1 yes", "2 yes"}, 2},
+		"interrupted while a command is sent": {actLine("a", "3", "wait") + "\n", exitcode.Unknown, []string{"1 yes", "2 yes", "3 unknown"}, 3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -250,9 +256,9 @@ func TestPipe(t *testing.T) {
 				_ = in.Close()
 			}
 			err = <-ended
-			var sum submitSummary
-			if bad := json.Unmarshal(out.Bytes(), &sum); bad != nil || exitStatus(err) != tt.status || sum.GoOnFrom != tt.goOn {
-				t.Errorf("status %d, %+v, %v; want status %d, on from line %d", exitStatus(err), sum, bad, tt.status, tt.goOn)
+			var sum bulk.Summary
+			if bad := json.Unmarshal(out.Bytes(), &sum); bad != nil || exitcode.Of(err) != tt.status || sum.GoOnFrom != tt.goOn {
+				t.Errorf("status %d, %+v, %v; want status %d, on from line %d", exitcode.Of(err), sum, bad, tt.status, tt.goOn)
 			}
 			var became []string
 			for _, l := range resultsIn(t, results) {
@@ -264,29 +270,5 @@ func TestPipe(t *testing.T) {
 				t.Errorf("%q, want %q", became, tt.became)
 			}
 		})
-	}
-}
-
-// TestFileVerdict covers what a person is told to do after a file.
-func TestFileVerdict(t *testing.T) {
-	t.Parallel()
-	for name, tt := range map[string]struct {
-		sum  submitSummary
-		want string
-	}{
-		"all went well": {submitSummary{Executed: 3}, ""},
-		"rejected":      {submitSummary{Rejected: 1, Failed: 2, Held: 2}, "1 command rejected, and not executed: a key keeps that answer, so a fixed line needs a new key\n2 commands have no outcome: 2 not sent, after one of those for the same entity: fix that one, then run the same file again, keys that took effect are replayed"},
-		"refused":       {submitSummary{Failed: 1, Refused: 1}, "1 command has no outcome: 1 refused, and not executed: fix them, the same lines will be refused again"},
-		"expired":       {submitSummary{Failed: 3, Expired: 2, Held: 1}, "3 commands have no outcome: 2 were issued so long ago that their keys may have been forgotten: whether they took effect is not known, and running the file again does not help; find out, then remove their lines; 1 not sent, after one of those for the same entity: run the same file again, keys that took effect are replayed"},
-		"unknown":       {submitSummary{Failed: 2, Unknown: 2}, "2 commands have no outcome: 2 may have been executed: run the same file again, keys that took effect are replayed"},
-		"all":           {submitSummary{Failed: 6, Refused: 1, Unknown: 2}, "6 commands have no outcome: 1 refused, and not executed: fix them, the same lines will be refused again; 2 may have been executed, 3 not executed, they timed out: run the same file again, keys that took effect are replayed"},
-	} {
-		got := ""
-		if err := tt.sum.verdict(); err != nil {
-			got = err.Error()
-		}
-		if got != tt.want {
-			t.Errorf("%s: %q, want %q", name, got, tt.want)
-		}
 	}
 }

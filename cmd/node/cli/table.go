@@ -1,12 +1,17 @@
 package cli
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
 	"text/tabwriter"
 
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
 	adminclient "writ/internal/admin/client"
+	"writ/internal/plural"
 	"writ/internal/userjson"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -29,3 +34,31 @@ func oneLine(text string) string { return userjson.OneLine(text) }
 func shellWord(text string) string { return adminclient.ShellWord(text) }
 
 func nameOf(r *recordv1.Ref) string { return adminclient.NameOf(r) }
+
+// printMessage writes a message as indented JSON.
+func printMessage(w io.Writer, m proto.Message) error {
+	return printJSON(w, adminclient.MessageJSON(m))
+}
+
+// printJSON writes v as indented JSON with a newline.
+func printJSON(w io.Writer, v any) error {
+	text, err := json.MarshalIndent(v, "", "  ")
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(w, string(text))
+	return err
+}
+
+// printLine writes a message as one line of JSON.
+func printLine(out io.Writer, m proto.Message) error {
+	text, err := protojson.Marshal(m)
+	if err == nil {
+		_, err = fmt.Fprintln(out, string(text))
+	}
+	return err
+}
+
+func count[N plural.Integer](n N, noun string) string { return plural.Count(n, noun) }
+
+func number(n uint64, one, many string) string { return plural.Of(n, one, many) }

@@ -12,17 +12,17 @@ import (
 
 // timersCommand looks at timers.
 type timersCommand struct {
-	List timersListCommand `cmd:"" default:"withargs" help:"List timers: when they are due, what they do, how late they are."`
+	List timersListCommand `cmd:"" default:"withargs" help:"List timers with their due time, action and delay."`
 }
 
 // timersListCommand lists timers.
 type timersListCommand struct {
 	target `embed:""`
-	Tenant string  `help:"Only timers of this tenant; with --entity \"default\" unless given."`
+	Tenant string  `help:"Only timers of this tenant. With --entity, the default is \"default\"."`
 	Entity string  `placeholder:"KIND/ID" help:"Only timers of this entity, parked ones included."`
 	Kind   string  `help:"Only timers of entities of this kind."`
 	Shard  *uint32 `help:"Only timers of this shard."`
-	Late   bool    `help:"Only timers whose time has passed."`
+	Late   bool    `help:"Only overdue timers."`
 	Parked bool    `help:"Only parked timers: those that have failed too often."`
 	Limit  uint32  `default:"1000" help:"Print at most this many timers per shard."`
 	JSON   bool    `name:"json" help:"Print one JSON object per line."`
@@ -42,16 +42,11 @@ func (c *timersListCommand) request() (*nodev1.ListTimersRequest, error) {
 
 // Run implements the subcommand. Timers of one shard come in the order of their
 // time.
-func (c *timersListCommand) Run(ctx context.Context, std streams) error {
+func (c *timersListCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	req, err := c.request()
 	if err != nil {
 		return err
 	}
-	admin, closeConn, err := c.admin(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
 	table := newTable(std.out)
 	if !c.JSON {
 		fmt.Fprintln(table, "SHARD\tTENANT\tENTITY\tTIMER\tDUE\tLATE\tDOES\tEVERY\tSTATUS\tFAILURES\tREASON")

@@ -10,19 +10,19 @@ import (
 
 // certFlags give a node TLS.
 type certFlags struct {
-	Cert     string `name:"tls-cert" env:"WRIT_TLS_CERT" type:"path" placeholder:"FILE" help:"Certificate of this node, PEM, for gRPC, HTTP and Raft. All three files are read again when they change."`
-	Key      string `name:"tls-key" env:"WRIT_TLS_KEY" type:"path" placeholder:"FILE" help:"Private key of --tls-cert, PEM."`
-	CA       string `name:"tls-ca" env:"WRIT_TLS_CA" type:"path" placeholder:"FILE" help:"Authorities, PEM, that vouch for nodes."`
-	NodeName string `name:"tls-node-name" env:"WRIT_TLS_NODE_NAME" type:"word" placeholder:"NAME" help:"DNS name that the certificates of all nodes have, and no others. Default: writ-node."`
-	Optional bool   `name:"tls-optional" env:"WRIT_TLS_OPTIONAL" help:"Also take and make plain connections, while a running cluster changes over to TLS."`
+	Cert     string `name:"tls-cert" env:"WRIT_TLS_CERT" type:"path" placeholder:"FILE" help:"PEM certificate of this node, for gRPC, HTTP and Raft. The certificate, key and CA files are reloaded when they change."`
+	Key      string `name:"tls-key" env:"WRIT_TLS_KEY" type:"path" placeholder:"FILE" help:"PEM private key for --tls-cert."`
+	CA       string `name:"tls-ca" env:"WRIT_TLS_CA" type:"path" placeholder:"FILE" help:"PEM certificates of the CAs that sign node certificates."`
+	NodeName string `name:"tls-node-name" env:"WRIT_TLS_NODE_NAME" type:"word" placeholder:"NAME" help:"DNS name that identifies a node certificate. Every node's certificate must have it, and no other certificate may. Default: writ-node."`
+	Optional bool   `name:"tls-optional" env:"WRIT_TLS_OPTIONAL" help:"Also accept and make plaintext connections, while migrating a running cluster to TLS."`
 }
 
 // tlsFlags say how to reach nodes, or a proxy, by TLS.
 type tlsFlags struct {
 	TLS     bool   `name:"tls" env:"WRIT_TLS" help:"Connect with TLS."`
-	CA      string `name:"ca" env:"WRIT_CA" type:"path" placeholder:"FILE" help:"Certificates, PEM, that vouch for the other end; without it those of this machine. Implies --tls."`
-	Cert    string `name:"cert" env:"WRIT_CERT" type:"path" placeholder:"FILE" help:"Certificate of this client, PEM, where the other end asks for one. Implies --tls."`
-	CertKey string `name:"cert-key" env:"WRIT_CERT_KEY" type:"path" placeholder:"FILE" help:"Private key of --cert, PEM, unless it is in the same file."`
+	CA      string `name:"ca" env:"WRIT_CA" type:"path" placeholder:"FILE" help:"PEM certificates of the CAs that verify the server. Default: the system's CAs. Implies --tls."`
+	Cert    string `name:"cert" env:"WRIT_CERT" type:"path" placeholder:"FILE" help:"PEM client certificate, if the server requires one. Implies --tls."`
+	CertKey string `name:"cert-key" env:"WRIT_CERT_KEY" type:"path" placeholder:"FILE" help:"PEM private key for --cert, unless it is in the same file."`
 }
 
 // config is nil where TLS is not asked for.

@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"writ/internal/exitcode"
 )
 
 // A node behind a proxy that ends TLS is reached by both kinds of calls: those of
@@ -30,7 +32,7 @@ func TestThroughTLS(t *testing.T) {
 
 	call(t, "read", "--addr", front, "--ca", ca, "--kind", "account", "--id", "tls").says(t, 0, "version 0")
 	call(t, "cluster", "status", "--addr", front, "--ca", ca).says(t, 0, "n1")
-	call(t, "read", "--addr", front, "--tls", "--kind", "account", "--id", "tls").says(t, statusNotExecuted, "not trusted")
+	call(t, "read", "--addr", front, "--tls", "--kind", "account", "--id", "tls").says(t, exitcode.NotExecuted, "not trusted")
 	call(t, "cluster", "status", "--addr", front).says(t, 1, "give --tls")
 	call(t, "read", "--addr", front, "--ca", os.DevNull, "--kind", "account", "--id", "tls").says(t, 2, "no certificate in PEM")
 	call(t, "read", "--addr", front, "--cert-key", ca, "--kind", "account", "--id", "tls").says(t, 2, "needs --cert")

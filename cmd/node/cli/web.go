@@ -4,14 +4,14 @@ import "writ/cmd/node/node"
 
 // browserFlags say which web pages may use the HTTP API.
 type browserFlags struct {
-	Origins []string `name:"http-origins" env:"WRIT_HTTP_ORIGINS" placeholder:"ORIGIN" help:"Web pages that may call the HTTP API, e.g. http://localhost:3000. Default: none."`
-	Hosts   []string `name:"http-hosts" env:"WRIT_HTTP_HOSTS" placeholder:"NAME" help:"Names under which a node without tokens serves the HTTP API, besides localhost, its host name and IP addresses."`
+	Origins []string `name:"http-origins" env:"WRIT_HTTP_ORIGINS" placeholder:"ORIGIN" help:"Origins that may call the HTTP API from a browser (CORS), e.g. http://localhost:3000. Default: none."`
+	Hosts   []string `name:"http-hosts" env:"WRIT_HTTP_HOSTS" placeholder:"NAME" help:"Additional host names under which a node without tokens serves the HTTP API. localhost, the node's host name and IP addresses are always allowed."`
 }
 
 // webFlags say where a node takes commands over HTTP.
 type webFlags struct {
-	API   string `name:"http-api" type:"word" env:"WRIT_HTTP_API" placeholder:"on|off|ADDR" help:"Commands as HTTP and JSON: on the port of --http, off, or at an address of their own. Default: on with --tokens, else off."`
-	Hooks string `type:"word" env:"WRIT_HOOKS" placeholder:"ADDR" help:"Address that serves nothing but signed webhooks. Default: they come to the port of --http."`
+	API   string `name:"http-api" type:"word" env:"WRIT_HTTP_API" placeholder:"on|off|ADDR" help:"Serve the HTTP API and the console: on (at the --http address), off, or a separate listen address. Default: on with --tokens, otherwise off."`
+	Hooks string `type:"word" env:"WRIT_HOOKS" placeholder:"ADDR" help:"Separate listen address that serves only signed webhooks. Default: webhooks use the --http address."`
 }
 
 func (b browserFlags) web(w webFlags) node.WebConfig {

@@ -5,14 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-
 	"writ/actors/entity"
+	adminclient "writ/internal/admin/client"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -35,29 +32,16 @@ func (c *Cluster) Quiesce() {
 
 // Audit quiesces and recounts. The test fails unless each key has one effect, no event is lost
 // or made up, and the replicas on all running nodes are equal.
-func (c *Cluster) Audit() (counts Counts) {
+func (c *Cluster) Audit() Counts {
 	c.tb.Helper()
-	for _, s := range c.quiesced() {
-		counts.Effects += s.GetEffects()
-		counts.Applied += s.GetApplied()
-		findings := slices.Concat(s.GetFindings(), s.GetLanes().GetFindings())
-		if keys := s.GetKeysLive() + s.GetKeysExpired(); keys != s.GetEffects() {
-			findings = append(findings, fmt.Sprintf("%d keys have %d effects", keys, s.GetEffects()))
-		}
-		hashes := map[string]bool{}
-		for _, r := range s.GetReplicas() {
-			if r.GetError() == "" {
-				hashes[string(r.GetHash())] = true
-			}
-		}
-		if len(hashes) != 1 {
-			findings = append(findings, fmt.Sprint("the replicas differ: ", s.GetReplicas()))
-		}
-		for _, finding := range findings {
-			c.tb.Errorf("audit of shard %d: %s", s.GetShard(), finding)
-		}
+	report := c.quiesced()
+	for _, finding := range report.Findings {
+		c.tb.Errorf("audit: %s", finding)
 	}
-	return counts
+	if !report.Healthy() && len(report.Findings) == 0 {
+		c.tb.Errorf("audit: %+v", report)
+	}
+	return Counts{Effects: report.Effects, Applied: report.Applied}
 }
 
 // Leader names the running node that leads an entity of the tenant "default": the one to kill.
@@ -85,69 +69,46 @@ func shardsOf(ctx context.Context, admin nodev1.AdminServiceClient) ([]*nodev1.S
 	return status.GetShards(), err
 }
 
-// quiesced recounts until two rounds agree: a shard that rests may have made work in one that
-// was counted before it.
-func (c *Cluster) quiesced() (round []*nodev1.AuditShardResponse) {
+// quiesced audits until two rounds agree: an idle shard may have sent an event to one that was
+// counted before it.
+func (c *Cluster) quiesced() (report *adminclient.AuditReport) {
 	c.tb.Helper()
 	c.eventually(func(ctx context.Context, admin nodev1.AdminServiceClient) (err error) {
 		c.tb.Helper()
-		before := round
-		round, err = c.recount(ctx, admin)
-		if err == nil && !slices.EqualFunc(before, round, func(a, b *nodev1.AuditShardResponse) bool { return a.GetRowsNumbered() == b.GetRowsNumbered() }) {
-			err = errors.New("events are still emitted")
-		}
-		return err
-	})
-	return round
-}
-
-func (c *Cluster) recount(ctx context.Context, admin nodev1.AdminServiceClient) (round []*nodev1.AuditShardResponse, err error) {
-	c.tb.Helper()
-	shards, err := shardsOf(ctx, admin)
-	for _, shard := range shards {
-		err = errors.Join(err, c.drained(ctx, admin, shard.GetShard()))
-	}
-	if err != nil {
-		return nil, err
-	}
-	for _, shard := range shards {
-		s, err := admin.AuditShard(ctx, &nodev1.AuditShardRequest{Shard: shard.GetShard(), Lanes: true})
-		if err != nil {
-			return nil, err
-		}
-		if s.GetRowsPending() > 0 {
-			return nil, fmt.Errorf("%d events are on their way", s.GetRowsPending())
-		}
-		for _, r := range s.GetReplicas() {
-			if r.GetError() != "" && slices.Contains(c.running(), r.GetNode()) {
-				return nil, fmt.Errorf("shard %d on node %s: %s", s.GetShard(), r.GetNode(), r.GetError())
-			}
-		}
-		round = append(round, s)
-	}
-	return round, nil
-}
-
-// drained names a lane of a shard in which events wait, if there is one.
-func (c *Cluster) drained(ctx context.Context, admin nodev1.AdminServiceClient, shard uint32) (waiting error) {
-	c.tb.Helper()
-	lanes, err := admin.ListLanes(ctx, &nodev1.ListLanesRequest{Shard: shard})
-	if err != nil {
-		return err
-	}
-	for {
-		l, err := lanes.Recv()
-		if errors.Is(err, io.EOF) {
-			return waiting
-		} else if err != nil {
+		before := report
+		report = nil
+		if err := c.drained(ctx, admin); err != nil {
 			return err
 		}
-		name := fmt.Sprintf("the lane from %v to %v", persistence.RefOf(l.GetSource()), persistence.RefOf(l.GetDestination()))
-		if l.GetLane().GetStatus() == recordv1.Lane_PARKED {
-			c.tb.Fatalf("%s is parked: %s", name, l.GetLane().GetReason())
+		if report, err = adminclient.Recount(ctx, admin, 0); err != nil {
+			return err
 		}
-		waiting = fmt.Errorf("events wait in %s: %s", name, cmp.Or(l.GetTrouble(), l.GetLane().GetReason(), "they are on their way"))
-	}
+		for _, name := range c.running() {
+			if slices.Contains(report.Unreachable, name) {
+				return fmt.Errorf("the replicas on node %s could not be compared", name)
+			}
+		}
+		if report.OutboxPending > 0 || before == nil || before.Emitted != report.Emitted {
+			return errors.New("events are still being emitted")
+		}
+		return nil
+	})
+	return report
+}
+
+// drained returns an error that names a lane with undelivered events, if there is one.
+func (c *Cluster) drained(ctx context.Context, admin nodev1.AdminServiceClient) error {
+	c.tb.Helper()
+	var waiting error
+	err := adminclient.EachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l adminclient.Lane) error {
+		name := fmt.Sprintf("the lane from %v to %v", persistence.RefOf(l.Info.GetSource()), persistence.RefOf(l.Info.GetDestination()))
+		if l.Info.GetLane().GetStatus() == recordv1.Lane_PARKED {
+			c.tb.Fatalf("%s is parked: %s", name, l.Info.GetLane().GetReason())
+		}
+		waiting = fmt.Errorf("events wait in %s: %s", name, cmp.Or(l.Reason(), "they are in flight"))
+		return nil
+	})
+	return cmp.Or(err, waiting)
 }
 
 // eventually asks a running node until it works. Operators' calls have no stream to wait on.
@@ -157,14 +118,14 @@ func (c *Cluster) eventually(try func(context.Context, nodev1.AdminServiceClient
 	if 2*len(running) <= len(c.names) {
 		c.tb.Fatalf("%d of %d nodes run: restart a majority first", len(running), len(c.names))
 	}
-	conn, err := grpc.NewClient(c.Addresses(running[0]).GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy())
-	c.must(err)
-	defer func() { _ = conn.Close() }()
+	cluster := adminclient.NewCluster(adminclient.Config{Addresses: []string{c.Addresses(running[0]).GRPC}})
+	defer cluster.Close()
+	admin := cluster.Admin()
 	ctx, cancel := context.WithTimeout(c.tb.Context(), timeout)
 	defer cancel()
 	var last error // of a try that the end has not cut short
 	for {
-		err := try(ctx, nodev1.NewAdminServiceClient(conn))
+		err := try(ctx, admin)
 		if err == nil {
 			return
 		}

@@ -1,6 +1,10 @@
-// Package client works out what operators ask and order: why an event waits, which lanes a
-// verb would change, what needs attention. The command line and the console only show it.
+// Package client is the admin client that the command line, the console and nodetest share.
 //
-// It knows a cluster by the operators' service alone, so it can do what the caller's
-// token allows and no more.
+// [Cluster] connects to the nodes and fails over between them. The other functions take an admin
+// service client and implement what operators ask for: the consistency check ([Audit]), why an
+// event is waiting ([Explain]), which lanes an operation would change ([Change]), and what needs
+// attention ([Look]). Their callers only present the results.
+//
+// The package sees a cluster only through its gRPC services, so it can do no more than the
+// caller's token allows.
 package client

@@ -107,7 +107,7 @@ func KnowsShards(s *nodev1.StatusResponse) error {
 	if len(s.GetMeta().GetShards()) > 0 {
 		return nil
 	}
-	return status.Errorf(codes.Unavailable, "node %s knows of no shards: name another one in --addr, or wait until it is ready (its /readyz says for what it waits)", s.GetNode())
+	return status.Errorf(codes.Unavailable, "node %s knows of no shards: name another one in --addr, or wait until it is ready (its /readyz shows what it is waiting for)", s.GetNode())
 }
 
 // CheckKinds refuses kinds that the node does not define; "" is none. It is for

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"writ/internal/plural"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -38,17 +39,6 @@ func ShellWord(text string) string {
 // NameOf is an entity as people write it, KIND/ID.
 func NameOf(r *recordv1.Ref) string { return r.GetKind() + "/" + r.GetId() }
 
-func count[N int | uint32 | uint64](n N, noun string) string {
-	return number(uint64(n), noun, noun+"s")
-}
-
-func number(n uint64, one, many string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return fmt.Sprintf("%d %s", n, many)
-}
-
 // ParseEvent reads KIND/ID#N, or KIND/ID#EPOCH.N as lists print it. The source is left
 // to the caller, who knows the tenant.
 func ParseEvent(text string) (source string, id *recordv1.EventId, err error) {
@@ -69,7 +59,12 @@ func ParseEvent(text string) (source string, id *recordv1.EventId, err error) {
 	return text[:at], id, nil
 }
 
-var grpcWrapping = regexp.MustCompile(`(max retries exhausted: failed after \d+ attempts: )?rpc error: code = \w+ desc = `)
+var grpcWrapping = regexp.MustCompile(`(max retries exhausted: failed after \d+ attempts: )?rpc error: code = \w+ desc = |connection error: desc = "(?:transport: )?([^"]*)"`)
 
-// Plain takes gRPC's own wrapping off the text of an error.
-func Plain(text string) string { return grpcWrapping.ReplaceAllString(text, "") }
+// Plain removes gRPC's wrapping from the text of an error, for display. An error that a node
+// relays from a peer arrives only as text.
+func Plain(text string) string { return grpcWrapping.ReplaceAllString(text, "$2") }
+
+func count[N plural.Integer](n N, noun string) string { return plural.Count(n, noun) }
+
+func number(n uint64, one, many string) string { return plural.Of(n, one, many) }

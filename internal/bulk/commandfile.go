@@ -1,4 +1,4 @@
-package cli
+package bulk
 
 import (
 	"bufio"
@@ -10,8 +10,9 @@ import (
 	"os"
 	"slices"
 
-	"golang.org/x/term"
 	"golang.org/x/text/encoding/unicode"
+
+	"writ/internal/userjson"
 )
 
 // objectMax bounds one object of a command file, in bytes.
@@ -114,13 +115,13 @@ func newObjectReader(r io.Reader) (*objectReader, error) {
 	case begins("\x1f\x8b"):
 		unpacked, err := gzip.NewReader(in)
 		if err != nil {
-			return nil, fmt.Errorf("the file looks packed by gzip, but cannot be unpacked: %w", err)
+			return nil, fmt.Errorf("the file looks like gzip, but cannot be decompressed: %w", err)
 		}
 		return newObjectReader(unpacked)
 	case begins("PK\x03\x04"):
-		return nil, errors.New("the file is a workbook or a zip archive: save its content as text, one JSON object a line")
+		return nil, errors.New("the file is a workbook or a zip archive: save its content as text, one JSON object per line")
 	case begins("\xfd7zX"), begins("BZh"), begins("\x28\xb5\x2f\xfd"):
-		return nil, errors.New("the file is packed: unpack it first, or pack it by gzip")
+		return nil, errors.New("the file uses an unsupported compression: decompress it, or use gzip")
 	case begins("\xff\xfe\x00\x00"), begins("\x00\x00\xfe\xff"):
 		return nil, errors.New("the file is UTF-32: save it as UTF-8")
 	case begins("\xef\xbb\xbf"): // some editors begin a file so
@@ -141,7 +142,7 @@ func (r *objectReader) next() (fileObject, error) {
 		b, err := r.byte()
 		switch {
 		case errors.Is(err, io.EOF) && r.list > 0:
-			o := fileObject{position: position{line: r.list}, err: errors.New("the list that begins here has no end: is the file complete?")}
+			o := fileObject{position: position{line: r.list}, err: errors.New("the list that starts here is not closed: is the file complete?")}
 			r.list = 0
 			return o, nil
 		case err != nil:
@@ -196,7 +197,7 @@ func (r *objectReader) object() (fileObject, error) {
 		case err != nil:
 			return o, err
 		case len(o.text) == objectMax:
-			o.text, o.err = nil, fmt.Errorf("a command has at most %d MiB", objectMax>>20)
+			o.text, o.err = nil, fmt.Errorf("a command may be at most %d MiB", objectMax>>20)
 			return o, r.skipLine(b)
 		}
 		o.text = append(o.text, b)
@@ -261,10 +262,10 @@ func (r *objectReader) other(first byte) (fileObject, error) {
 			o.text = append(o.text, b)
 		}
 	}
-	shown := oneLine(string(bytes.ToValidUTF8(o.text, []byte("?"))))
+	shown := userjson.OneLine(string(bytes.ToValidUTF8(o.text, []byte("?"))))
 	switch {
 	case behind:
-		o.err = fmt.Errorf("behind the object stands %s: write one object a line", shown)
+		o.err = fmt.Errorf("unexpected %s after the object: write one object per line", shown)
 	case first == '#', bytes.HasPrefix(o.text, []byte("//")), bytes.HasPrefix(o.text, []byte("```")):
 	default:
 		o.err = errors.New("no JSON object begins here; " + lineForm)
@@ -284,9 +285,4 @@ func (r *objectReader) skipLine(b byte) (err error) {
 }
 
 // lineForm is what a person is shown who has sent something else.
-const lineForm = `a line looks so: {"kind":"account","id":"alice","key":"order-1","command":{"@type":"type.googleapis.com/writ.account.v1.Deposit","amount_minor":500,"currency":"EUR"}}`
-
-func isTerminal(w io.Writer) bool {
-	f, ok := w.(*os.File)
-	return ok && term.IsTerminal(int(f.Fd()))
-}
+const lineForm = `a line looks like this: {"kind":"account","id":"alice","key":"order-1","command":{"@type":"type.googleapis.com/writ.account.v1.Deposit","amount_minor":500,"currency":"EUR"}}`

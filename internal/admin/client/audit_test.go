@@ -1,4 +1,4 @@
-package cli
+package client
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/api/gateway"
 	nodev1 "writ/proto/writ/node/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
 )
 
 // TestAuditTellsUnequalFromUnreachable covers that a node that is down is no
@@ -23,25 +24,21 @@ func TestAuditTellsUnequalFromUnreachable(t *testing.T) {
 	}
 	down := replica("n1", 0, "", "NOT_EXECUTED: the node could not be reached")
 	for name, test := range map[string]struct {
-		replicas []*nodev1.ReplicaHash
-		verdict  string
+		replicas   []*nodev1.ReplicaHash
+		incomplete bool
 	}{
-		"one is down":                {[]*nodev1.ReplicaHash{down, replica("n2", 7, "a", ""), replica("n3", 7, "a", "")}, "INCOMPLETE: "},
-		"one is down, others differ": {[]*nodev1.ReplicaHash{down, replica("n2", 7, "a", ""), replica("n3", 7, "b", "")}, "NOT OK: "},
-		"other indexes":              {[]*nodev1.ReplicaHash{replica("n2", 7, "a", ""), replica("n3", 8, "a", "")}, "NOT OK: "},
+		"one is down":                {[]*nodev1.ReplicaHash{down, replica("n2", 7, "a", ""), replica("n3", 7, "a", "")}, true},
+		"one is down, others differ": {[]*nodev1.ReplicaHash{down, replica("n2", 7, "a", ""), replica("n3", 7, "b", "")}, false},
+		"other indexes":              {[]*nodev1.ReplicaHash{replica("n2", 7, "a", ""), replica("n3", 8, "a", "")}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := &auditReport{ReplicasEqual: true}
+			r := &AuditReport{ReplicasEqual: true}
 			r.addShard(&nodev1.AuditShardResponse{Effects: 2, KeysLive: 2, Replicas: test.replicas})
 			if r.conclude(); r.OK || r.ReplicasEqual {
 				t.Errorf("ok %v, replicas equal %v: not all were compared", r.OK, r.ReplicasEqual)
 			}
-			var out strings.Builder
-			if err := r.print(&out); err != nil {
-				t.Fatal(err)
-			}
-			if !strings.HasPrefix(out.String(), test.verdict) {
-				t.Errorf("%q in\n%s", test.verdict, &out)
+			if got := r.Healthy() && len(r.Unreachable) > 0; got != test.incomplete {
+				t.Errorf("only incomplete: %v, want %v: %+v", got, test.incomplete, r)
 			}
 		})
 	}
@@ -50,7 +47,7 @@ func TestAuditTellsUnequalFromUnreachable(t *testing.T) {
 // What a leader has found in lanes spoils the verdict.
 func TestAuditAddsUpLanes(t *testing.T) {
 	t.Parallel()
-	r := &auditReport{ReplicasEqual: true}
+	r := &AuditReport{ReplicasEqual: true}
 	for range 2 {
 		r.addShard(&nodev1.AuditShardResponse{ReplicasEqual: true, Lanes: &nodev1.LaneComparison{Phantoms: 1, Lost: 2, Paused: 3, Findings: []string{"x"}, Unlisted: 1}})
 	}
@@ -87,11 +84,37 @@ func (nothing[T]) Recv() (*T, error) { return nil, io.EOF }
 // An election is no finding, and no reason to end a script that audits.
 func TestAuditWaitsForAnElection(t *testing.T) {
 	t.Parallel()
-	report, err := audit(t.Context(), &electing{times: 2}, time.Minute)
+	report, err := Audit(t.Context(), &electing{times: 2}, time.Minute)
 	if err != nil || !report.OK {
 		t.Errorf("got %+v, %v", report, err)
 	}
-	if _, err := audit(t.Context(), &electing{times: 1}, 0); err == nil || !strings.Contains(err.Error(), "has no leader just now") {
+	if _, err := Audit(t.Context(), &electing{times: 1}, 0); err == nil || !strings.Contains(err.Error(), "has no leader just now") {
 		t.Errorf("without patience: got the error %v", err)
+	}
+}
+
+func TestAuditOfSinks(t *testing.T) {
+	t.Parallel()
+	type counts = sinkv1.Counts
+	for name, tt := range map[string]struct {
+		before, after *counts
+		skipped       uint64
+		ratio         float64
+	}{
+		"at rest":                  {&counts{Taken: 7, Declined: 1, Discarded: 1, Skipped: 1}, nil, 1, 1},
+		"while events travel":      {&counts{Taken: 5}, &counts{Taken: 15}, 0, 1},
+		"while they are discarded": {&counts{Taken: 5}, &counts{Taken: 5, Discarded: 20}, 0, 1},
+		"skipped without a ledger": {&counts{Taken: 8}, nil, 2, 1},
+		"a mark without a call":    {&counts{Taken: 9}, nil, 0, 0.9},
+		"a call without a mark":    {&counts{Taken: 11}, nil, 0, 1.1},
+	} {
+		if tt.after == nil {
+			tt.after = tt.before
+		}
+		var r AuditReport
+		r.compareSinks(map[string]*counts{"out": tt.before}, map[string]*counts{"out": tt.after}, map[string]uint64{"out": 10}, map[string]uint64{"out": tt.skipped})
+		if r.Sinks[0].Ratio != tt.ratio || r.Healthy() != (tt.ratio == 1) {
+			t.Errorf("%s: %v, %q", name, r.Sinks, r.Findings)
+		}
 	}
 }

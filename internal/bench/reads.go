@@ -1,4 +1,4 @@
-package cli
+package bench
 
 import (
 	"cmp"
@@ -8,13 +8,15 @@ import (
 	"time"
 
 	"writ/actors/client"
+	adminclient "writ/internal/admin/client"
 	accountv1 "writ/proto/writ/account/v1"
 )
 
-func readsOnly(load string) bool { return strings.HasSuffix(load, "reads") }
+// ReadsOnly reports whether a load sends no commands.
+func ReadsOnly(load string) bool { return strings.HasSuffix(load, "reads") }
 
 // fill gives every account a state to read.
-func (l *benchLoad) fill(ctx context.Context, cl *client.Client) error {
+func (l *load) fill(ctx context.Context, cl *client.Client) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	stream := cl.Stream(ctx, l.config.Clients)
@@ -23,7 +25,7 @@ func (l *benchLoad) fill(ctx context.Context, cl *client.Client) error {
 		err = stream.Submit("account", l.account(i), "fill", &accountv1.Deposit{AmountMinor: 1, Currency: "EUR"}, client.SubmitOptions{},
 			func(_ *client.Outcome, err error) {
 				if err != nil {
-					fail(fmt.Errorf("the accounts to read were not made: %w", inWords(err, "")))
+					fail(fmt.Errorf("the accounts to read could not be created: %w", adminclient.Readable(err)))
 				}
 			})
 	}
@@ -32,7 +34,7 @@ func (l *benchLoad) fill(ctx context.Context, cl *client.Client) error {
 }
 
 // read is one turn of a client that reads.
-func (l *benchLoad) read(ctx context.Context, cl *client.Client, id string) {
+func (l *load) read(ctx context.Context, cl *client.Client, id string) {
 	start, stale := time.Now(), l.config.Load == "stale-reads"
 	state, err := cl.Read(ctx, "account", id, client.ReadOptions{Stale: stale})
 	switch {

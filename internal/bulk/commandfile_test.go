@@ -1,4 +1,4 @@
-package cli
+package bulk
 
 import (
 	"bytes"
@@ -9,6 +9,9 @@ import (
 	"testing"
 
 	"golang.org/x/text/encoding/unicode"
+
+	adminclient "writ/internal/admin/client"
+	_ "writ/proto/writ/account/v1"
 )
 
 func lineOf(id, key string) string {
@@ -22,15 +25,14 @@ func linesIn(t *testing.T, text string) (lines []*commandLine, faults remarks) {
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	types := (&target{}).types(t.Context())
-	defer types.Close()
+	types := adminclient.NewCluster(adminclient.Config{}).Types(t.Context())
 	f, err := openCommandFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
 	if err := f.each(func(o fileObject) error {
-		l, err := types.parseLine(o)
+		l, err := parseLine(types, o)
 		if err != nil {
 			faults.add(o.position, err.Error())
 		} else {
@@ -112,10 +114,10 @@ func TestFaultyLines(t *testing.T) {
 		line int
 		want string
 	}{
-		"garbage behind":               {good + "\n" + good + " garbage", 2, "behind the object stands garbage"},
+		"garbage behind":               {good + "\n" + good + " garbage", 2, "unexpected garbage after the object"},
 		"key is not UTF-8":             {lineOf("a", "k\xff"), 1, "save the file as UTF-8"},
 		"half a character":             {lineOf("a", `k\ud800`), 1, "half a character"},
-		"a lost letter":                {lineOf("M\ufffdller", "k"), 1, `"id" has lost a letter`},
+		"a lost letter":                {lineOf("M\ufffdller", "k"), 1, `"id" contains the replacement character`},
 		"key twice":                    {with(`"key"`, `"key":"2","key"`), 1, `"key" stands there twice`},
 		"field of the command twice":   {with(`"amount_minor":1`, `"amount_minor":1,"amount_minor":2`), 1, `"amount_minor" stands there twice`},
 		"field twice, by two names":    {with(`"amount_minor":1`, `"amount_minor":1,"amountMinor":2`), 1, `only one of "amount_minor" and "amountMinor"`},
@@ -145,8 +147,8 @@ func TestFaultyLines(t *testing.T) {
 		"brace missing":                {good + "\n" + strings.TrimSuffix(good, "}") + "\n" + good, 2, "ends too early"},
 		"quotation mark missing":       {good + "\n" + with(`"EUR"`, `"EUR`) + "\n" + good, 2, "a quotation mark is missing"},
 		"half a line":                  {good + "\n" + good[:40], 2, "a quotation mark is missing"},
-		"list without end":             {"[" + good + ",\n" + good, 1, "the list that begins here has no end"},
-		"a table":                      {"kind,id,key\naccount,a,1", 1, "no JSON object begins here; a line looks so: {"},
+		"list without end":             {"[" + good + ",\n" + good, 1, "the list that starts here is not closed"},
+		"a table":                      {"kind,id,key\naccount,a,1", 1, "no JSON object begins here; a line looks like this: {"},
 		"a workbook":                   {"PK\x03\x04 and so on", 0, "workbook"},
 		"large":                        {"\n\n" + with("EUR", strings.Repeat("x", objectMax)) + "\n" + good, 3, "at most 8 MiB"},
 		"no time":                      {with(`"key"`, `"issued_at":null,"key"`), 1, `"issued_at" must be a time`},

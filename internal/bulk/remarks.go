@@ -1,4 +1,4 @@
-package cli
+package bulk
 
 import (
 	"fmt"
@@ -77,7 +77,7 @@ func (r *remarks) print(out io.Writer, kind string) {
 	}
 }
 
-// tell prints what has come up since the last time, for who sends line by line.
+// report prints what has come up since the last time, for who sends line by line.
 func (r *remarks) tell(out io.Writer, kind string) {
 	for _, text := range r.texts[r.told:] {
 		fmt.Fprintf(out, "%s%s: %s\n", kind, r.lines[text], text)

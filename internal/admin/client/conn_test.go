@@ -1,8 +1,7 @@
-package cli
+package client
 
 import (
 	"context"
-	"io"
 	"net"
 	"strings"
 	"sync/atomic"
@@ -85,7 +84,7 @@ func TestCallsEndWithTheMachine(t *testing.T) {
 				nodev1.RegisterAdminServiceServer(server, n)
 				go func() { _ = server.Serve(m) }()
 				defer server.Stop()
-				conn, err := (&target{wait: newPatience(io.Discard)}).dial("n1:7400", grpc.WithContextDialer(m.dial))
+				conn, err := NewCluster(Config{}).dial(endpoint{"n1:7400", m.dial})
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -1,4 +1,4 @@
-package cli
+package client
 
 import (
 	"testing"
@@ -20,11 +20,11 @@ func TestAuditWaitsForANodeThatHasJustComeBack(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
-				report, err := untilComplete(t.Context(), c.wait, func() (*auditReport, error) {
+				report, err := untilComplete(t.Context(), c.wait, func() (*AuditReport, error) {
 					if time.Since(began) < c.back {
-						return &auditReport{Unreachable: []string{"n2"}, Phantoms: c.phantoms}, nil
+						return &AuditReport{Unreachable: []string{"n2"}, Phantoms: c.phantoms}, nil
 					}
-					return &auditReport{OK: true}, nil
+					return &AuditReport{OK: true}, nil
 				})
 				if took := time.Since(began); err != nil || report.OK != c.ok || took != c.took {
 					t.Errorf("%+v, %v after %v; want OK %v after %v", report, err, took, c.ok, c.took)

@@ -1,4 +1,4 @@
-package cli
+package bulk
 
 import (
 	"errors"
@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/anypb"
 
+	adminclient "writ/internal/admin/client"
 	"writ/internal/commandjson"
 )
 
@@ -45,7 +46,7 @@ func (l *commandLine) commandType() string {
 
 // parseLine checks one object of a command file by itself. If nobody knows the type of
 // its command, there is a line beside the error.
-func (m *messageTypes) parseLine(o fileObject) (*commandLine, error) {
+func parseLine(m *adminclient.Types, o fileObject) (*commandLine, error) {
 	if o.err != nil {
 		return nil, o.err
 	}
@@ -67,12 +68,12 @@ func (m *messageTypes) parseLine(o fileObject) (*commandLine, error) {
 				return nil, fmt.Errorf("%q must be text, in double quotation marks", name)
 			}
 			if strings.ContainsRune(member.Text, unicode.ReplacementChar) {
-				return nil, fmt.Errorf("%q has lost a letter, which now is \ufffd: two names may have become one; write it again", name)
+				return nil, fmt.Errorf("%q contains the replacement character \ufffd, a sign of an encoding error that can merge two names: correct it", name)
 			}
 			*fields[name] = member.Text
 		case "issued_at":
 			if member.Sort != commandjson.Text {
-				return nil, errors.New(`"issued_at" must be a time, as "2026-01-05T10:00:00Z": that of the first attempt, or leave the field out`)
+				return nil, errors.New(`"issued_at" must be a time, e.g. "2026-01-05T10:00:00Z": give the time of the first attempt, or omit the field`)
 			}
 			if l.issuedAt, err = commandjson.IssuedAt(member.Text); err != nil {
 				return nil, fmt.Errorf(`"issued_at": %w`, err)
@@ -82,14 +83,14 @@ func (m *messageTypes) parseLine(o fileObject) (*commandLine, error) {
 				return nil, errors.New(`"command" must be an object: {"@type":…} with the command's fields`)
 			}
 			l.command, err = commandjson.Command(m, "", member)
-			if isUnknownType(err) {
+			if adminclient.IsUnknownType(err) {
 				unknown = fmt.Errorf(`"command": %w`, err)
 			} else if err != nil {
 				return nil, fmt.Errorf(`"command": %w`, err)
 			}
 			l.texts = textsOf(member, name, l.texts)
 		default:
-			return nil, fmt.Errorf("unknown field %q: a line has \"kind\", \"id\", \"key\", \"command\" and may have \"issued_at\", written so", name)
+			return nil, fmt.Errorf("unknown field %q: a line has \"kind\", \"id\", \"key\", \"command\" and optionally \"issued_at\", spelled exactly like this", name)
 		}
 	}
 	switch {
@@ -120,14 +121,14 @@ func textsOf(v *commandjson.Value, field string, all []fieldText) []fieldText {
 	return all
 }
 
-// odd says what is allowed in a text, but seldom meant.
-func (t fieldText) odd() (remarks []string) {
+// suspicious says what is allowed in a text, but seldom meant.
+func (t fieldText) suspicious() (remarks []string) {
 	blank := func(r rune) bool { return unicode.IsSpace(r) || unicode.In(r, unicode.Cc, unicode.Cf) }
 	if strings.TrimFunc(t.text, blank) != t.text {
-		remarks = append(remarks, fmt.Sprintf("%q begins or ends with white space or an invisible character, which counts: without it, it is another name", t.field))
+		remarks = append(remarks, fmt.Sprintf("%q begins or ends with white space or an invisible character, which is significant: without it, the name is a different one", t.field))
 	}
 	if strings.ContainsRune(t.text, unicode.ReplacementChar) {
-		remarks = append(remarks, fmt.Sprintf("%q has lost a letter, which now is \ufffd", t.field))
+		remarks = append(remarks, fmt.Sprintf("%q contains the replacement character \ufffd, a sign of an encoding error", t.field))
 	}
 	return remarks
 }

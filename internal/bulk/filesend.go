@@ -1,4 +1,4 @@
-package cli
+package bulk
 
 import (
 	"context"
@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"writ/actors/client"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/exitcode"
 )
 
 // sender sends the lines of a file: those of one entity in their order, others side by
@@ -18,14 +20,14 @@ type sender struct {
 	client  *client.Client
 	clients int
 	timeout time.Duration
-	// goOn: a line that was refused or rejected does not hold its entity's later ones.
-	goOn bool
+	// keepGoing: a line that was refused or rejected does not hold its entity's later ones.
+	keepGoing bool
 	// answered is called when the cluster has answered.
 	answered func()
 	arrivals *arrivals
 
-	room chan struct{}
-	// order has all lines that are not reported yet, as they stand in the file, and
+	capacity chan struct{}
+	// setState has all lines that are not reported yet, as they stand in the file, and
 	// ready those that nothing has to come before any more.
 	order, ready chan *sending
 
@@ -63,28 +65,28 @@ type sending struct {
 	// waits counts the lines that have to come before it; next are those that wait for it.
 	waits int
 	next  []*sending
-	// heirs wait until what this one sends to their entity has arrived. late is a line of
+	// dependents wait until what this one sends to their entity has arrived. late is a line of
 	// which that was not seen.
-	heirs []*sending
-	late  position
+	dependents []*sending
+	late       position
 
 	done  chan struct{}
 	ended time.Time
 	// cutOff: the run has ended before it was sent.
 	cutOff bool
 	// What has become of it, once done.
-	verdict  verdict
+	result   exitcode.Result
 	accepted time.Time
 	version  uint64
 	attempts int
 }
 
-func newSender(cl *client.Client, c *submitCommand) *sender {
+func newSender(cl *client.Client, cluster *adminclient.Cluster, c Config) *sender {
 	return &sender{
-		client: cl, clients: c.Clients, timeout: c.Timeout, goOn: c.KeepGoing, answered: c.wait.over,
-		room: make(chan struct{}, maxReserved), order: make(chan *sending, maxReserved), ready: make(chan *sending, maxReserved),
+		client: cl, clients: c.Clients, timeout: c.Timeout, keepGoing: c.KeepGoing, answered: cluster.Answered,
+		capacity: make(chan struct{}, maxReserved), order: make(chan *sending, maxReserved), ready: make(chan *sending, maxReserved),
 		last: map[[2]string]*sending{}, failed: map[uint64]position{}, seed: maphash.MakeSeed(), named: map[string][]*sending{},
-		arrivals: newArrivals(&c.target),
+		arrivals: newArrivals(cluster),
 	}
 }
 
@@ -93,7 +95,7 @@ func (s *sender) take(ctx context.Context, l *commandLine) error {
 	w := &sending{commandLine: l, slots: min(1+len(l.command.GetValue())/reservedBytes, maxReserved), done: make(chan struct{})}
 	for range w.slots {
 		select {
-		case s.room <- struct{}{}:
+		case s.capacity <- struct{}{}:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -111,7 +113,7 @@ func (s *sender) take(ctx context.Context, l *commandLine) error {
 		w.waits++
 	}
 	s.last[s.queue(w)] = w
-	s.inherit(ctx, w)
+	s.addDependencies(ctx, w)
 	if w.waits == 0 {
 		s.ready <- w
 	}
@@ -127,9 +129,9 @@ func (s *sender) queue(w *sending) [2]string {
 	return w.entity()
 }
 
-// inherit lets a line wait for earlier ones that name its entity, as a transfer names
+// addDependencies lets a line wait for earlier ones that name its entity, as a transfer names
 // who gets the money. The entity's next lines wait for this one.
-func (s *sender) inherit(ctx context.Context, w *sending) {
+func (s *sender) addDependencies(ctx context.Context, w *sending) {
 	for len(s.naming) > 0 && !s.naming[0].ended.IsZero() && time.Since(s.naming[0].ended) > namedFor {
 		for _, t := range s.naming[0].texts {
 			if same := s.named[t.text]; len(same) > 1 && same[0] == s.naming[0] {
@@ -144,7 +146,7 @@ func (s *sender) inherit(ctx context.Context, w *sending) {
 		switch {
 		case from.entity() == w.entity():
 		case from.ended.IsZero():
-			from.heirs = append(from.heirs, w)
+			from.dependents = append(from.dependents, w)
 			w.waits++
 		case from.sends():
 			w.waits++
@@ -163,7 +165,7 @@ func (s *sender) inherit(ctx context.Context, w *sending) {
 // sends reports whether something may be on its way that the line has sent to another
 // entity. What was done in an earlier run has arrived.
 func (w *sending) sends() bool {
-	return w.verdict.Executed == "yes" && (!w.verdict.Replayed || time.Since(w.accepted) < namedFor)
+	return w.result.Executed == "yes" && (!w.result.Replayed || time.Since(w.accepted) < namedFor)
 }
 
 // arrive lets a line go on when what another one has sent to its entity is there.
@@ -188,9 +190,9 @@ func (s *sender) release(w *sending) {
 
 // refuse lets a line that is not sent be reported in its turn.
 func (s *sender) refuse(l *commandLine, err error) {
-	w := &sending{commandLine: l, slots: 1, done: make(chan struct{}), verdict: verdictOf(&refusedError{err})}
+	w := &sending{commandLine: l, slots: 1, done: make(chan struct{}), result: exitcode.ResultOf(&exitcode.RefusedError{Err: err})}
 	close(w.done)
-	s.room <- struct{}{}
+	s.capacity <- struct{}{}
 	s.order <- w
 }
 
@@ -217,7 +219,7 @@ func (s *sender) outcomes(ctx context.Context) iter.Seq[*sending] {
 				break
 			}
 			for range w.slots {
-				<-s.room
+				<-s.capacity
 			}
 		}
 		s.mu.Lock()
@@ -225,7 +227,6 @@ func (s *sender) outcomes(ctx context.Context) iter.Seq[*sending] {
 		close(s.ready)
 		s.mu.Unlock()
 		workers.Wait()
-		s.arrivals.Close()
 	}
 }
 
@@ -248,29 +249,29 @@ func (s *sender) oldest(ctx context.Context) *sending {
 // with calls.
 func (s *sender) send(ctx, calls context.Context, w *sending) {
 	if at, held := s.holder(w); held {
-		w.verdict = heldBack(fmt.Sprintf("not sent, because %v of the same entity was not executed", at))
+		w.result = heldBack(fmt.Sprintf("not sent, because %v of the same entity was not executed", at))
 		return
 	}
 	if ctx.Err() != nil {
-		w.verdict, w.cutOff = heldBack("not sent, because the run was cut short"), true
+		w.result, w.cutOff = heldBack("not sent, because the run was interrupted"), true
 		return
 	}
-	if w.late.line > 0 && !s.goOn {
-		w.verdict = heldBack(fmt.Sprintf("not sent, because what %v sends to this entity has not arrived yet", w.late))
-		w.verdict.status = statusNotExecuted
+	if w.late.line > 0 && !s.keepGoing {
+		w.result = heldBack(fmt.Sprintf("not sent, because what %v sends to this entity has not arrived yet", w.late))
+		w.result.Status = exitcode.NotExecuted
 		return
 	}
 	calls, cancel := context.WithTimeout(calls, s.timeout)
 	defer cancel()
-	out, err := submitOnce(calls, s.client, w.commandLine)
-	w.verdict = verdictOf(inWords(err, ""))
+	out, err := Submit(calls, s.client, w.kind, w.id, w.key, w.command, w.issuedAt)
+	w.result = exitcode.ResultOf(adminclient.Readable(err))
 	if r, ok := errors.AsType[*client.RejectedError](err); ok {
 		w.accepted, w.version, w.attempts = r.AcceptedAt, r.Version, r.Attempts
 	} else if err == nil {
-		w.verdict.Replayed = out.Replayed
+		w.result.Replayed = out.Replayed
 		w.accepted, w.version, w.attempts = out.AcceptedAt, out.Version, out.Attempts
 	}
-	if w.verdict.status != statusNotExecuted && w.verdict.status != statusUnknown {
+	if w.result.Status != exitcode.NotExecuted && w.result.Status != exitcode.Unknown {
 		s.answered()
 	}
 }
@@ -279,15 +280,15 @@ func (s *sender) send(ctx, calls context.Context, w *sending) {
 const reasonHeld = "HELD"
 
 // heldBack is the verdict on it. Its cause has the status that says more.
-func heldBack(why string) verdict {
-	return verdict{Executed: "no", Reason: reasonHeld, Message: why, status: statusRejected}
+func heldBack(why string) exitcode.Result {
+	return exitcode.Result{Executed: "no", Reason: reasonHeld, Message: why, Status: exitcode.Rejected}
 }
 
 // holds reports whether the later lines of the entity have to wait. One may ask to go
 // on behind a rule of the entity, or a refusal.
-func (v verdict) holds(goOn bool) bool {
-	decided := v.status == statusRejected || v.status == statusRefused
-	return v.Executed != "yes" && (!goOn || !decided)
+func holds(v exitcode.Result, keepGoing bool) bool {
+	decided := v.Status == exitcode.Rejected || v.Status == exitcode.Refused
+	return v.Executed != "yes" && (!keepGoing || !decided)
 }
 
 // holder is the line that holds another one back, if there is one.
@@ -303,7 +304,7 @@ func (s *sender) finish(ctx context.Context, w *sending) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	about := maphash.Comparable(s.seed, w.entity())
-	if _, held := s.failed[about]; !held && w.verdict.holds(s.goOn) {
+	if _, held := s.failed[about]; !held && holds(w.result, s.keepGoing) {
 		s.failed[about] = w.position
 	}
 	if s.last[s.queue(w)] == w {
@@ -312,13 +313,13 @@ func (s *sender) finish(ctx context.Context, w *sending) {
 	for _, next := range w.next {
 		s.release(next)
 	}
-	for _, heir := range w.heirs {
+	for _, dependent := range w.dependents {
 		if w.sends() {
-			go s.arrive(ctx, w, heir)
+			go s.arrive(ctx, w, dependent)
 		} else {
-			s.release(heir)
+			s.release(dependent)
 		}
 	}
-	w.next, w.heirs, w.ended = nil, nil, time.Now()
+	w.next, w.dependents, w.ended = nil, nil, time.Now()
 	close(w.done)
 }

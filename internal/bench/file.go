@@ -1,4 +1,4 @@
-package cli
+package bench
 
 import (
 	"bufio"
@@ -11,10 +11,12 @@ import (
 	"time"
 
 	"writ/actors/client"
+	"writ/internal/bulk"
+	"writ/internal/exitcode"
 )
 
 // sendFile times "submit --file" on a file of deposits, its check of the file included.
-func (l *benchLoad) sendFile(ctx context.Context) (begin time.Time, seconds float64, err error) {
+func (l *load) sendFile(ctx context.Context) (begin time.Time, seconds float64, err error) {
 	f, err := os.CreateTemp("", "writ-bench-*.jsonl")
 	if err != nil {
 		return begin, 0, err
@@ -29,15 +31,13 @@ func (l *benchLoad) sendFile(ctx context.Context) (begin time.Time, seconds floa
 	if err := errors.Join(w.Flush(), f.Close(), ctx.Err()); err != nil {
 		return begin, 0, err
 	}
-	run := &fileRun{std: streams{io.Discard, io.Discard}, submitCommand: &submitCommand{
-		tenantTarget: tenantTarget{target: l.config.target}, Timeout: client.DefaultCallTimeout, fileFlags: fileFlags{File: f.Name(), Clients: l.config.Clients},
-	}}
 	begin = time.Now()
-	if err := run.run(ctx); err != nil {
-		return begin, 0, err
+	sum, err := bulk.Run(ctx, l.cluster, bulk.Config{File: f.Name(), Clients: l.config.Clients, Timeout: client.DefaultCallTimeout, Log: io.Discard})
+	l.acked.Store(sum.Executed)
+	l.counted.Store(sum.Executed)
+	l.retries.Store(sum.Retries)
+	if e, ok := errors.AsType[*exitcode.StatusError](err); ok {
+		err = e.Err // bench has no exit statuses of its own
 	}
-	l.acked.Store(run.sum.Executed)
-	l.counted.Store(run.sum.Executed)
-	l.retries.Store(run.sum.Retries)
-	return begin, time.Since(begin).Seconds(), run.sum.verdict()
+	return begin, sum.Seconds, err
 }

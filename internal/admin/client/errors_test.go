@@ -1,4 +1,4 @@
-package cli
+package client
 
 import (
 	"context"
@@ -15,10 +15,9 @@ import (
 	"writ/internal/api/gateway"
 )
 
-// TestInWords has texts as gRPC really makes them.
-func TestInWords(t *testing.T) {
+// TestReadable has texts as gRPC really makes them.
+func TestReadable(t *testing.T) {
 	t.Parallel()
-	const addr = "10.0.0.1:7400"
 	link := func(desc string) error {
 		return status.Error(codes.Unavailable, `connection error: desc = "`+desc+`"`)
 	}
@@ -27,11 +26,7 @@ func TestInWords(t *testing.T) {
 		err  error
 		want string
 	}{
-		"refused":     {link("transport: Error while dialing: dial tcp 10.0.0.1:7400: connect: connection refused"), "no node answers at 10.0.0.1:7400: connection refused"},
-		"no such":     {link("transport: Error while dialing: dial tcp: lookup n1 on 10.0.0.53:53: no such host"), "no node answers at 10.0.0.1:7400: lookup n1 on 10.0.0.53:53: no such host"},
-		"a peer":      {link("transport: Error while dialing: dial tcp 10.0.0.2:7400: connect: connection refused"), "no node answers at 10.0.0.2:7400: connection refused"},
-		"frozen":      {link("error reading server preface: read tcp 10.0.0.9:1->10.0.0.1:7400: i/o timeout"), "no node answers at 10.0.0.1:7400: i/o timeout"},
-		"HTTP":        {link("error reading server preface: http2: failed reading the frame payload: http2: frame too large, note that the frame header looked like an HTTP/1.1 header"), "what answers at 10.0.0.1:7400 does not speak gRPC: is this a node's gRPC port? Its HTTP port is another one"},
+		"a peer":      {link("transport: Error while dialing: dial tcp 10.0.0.2:7400: connect: connection refused"), "Error while dialing: dial tcp 10.0.0.2:7400: connect: connection refused"},
 		"exhausted":   {fmt.Errorf("rpc error: code = Unavailable desc = max retries exhausted: failed after 5 attempts: %w", noLeader), "shard 7 has no leader just now"},
 		"wrapped":     {status.Error(codes.Unavailable, "max retries exhausted: failed after 5 attempts: rpc error: code = Unavailable desc = shard 7 has no leader just now"), "shard 7 has no leader just now"},
 		"cancelled":   {status.Error(codes.Canceled, context.Canceled.Error()), "interrupted"},
@@ -40,12 +35,12 @@ func TestInWords(t *testing.T) {
 		"of the rest": {errors.New("of the disk"), "of the disk"},
 		"end":         {io.EOF, "EOF"},
 	} {
-		if got := inWords(tt.err, addr); got.Error() != tt.want {
+		if got := Readable(tt.err); got.Error() != tt.want {
 			t.Errorf("%s: %q, want %q", name, got, tt.want)
 		}
 	}
-	words := inWords(noLeader, addr)
-	if status.Code(words) != codes.Unavailable || reasonOf(status.Convert(words)) != "NOT_EXECUTED" || silent(words) || !silent(inWords(link("EOF"), addr)) {
+	words := Readable(noLeader)
+	if status.Code(words) != codes.Unavailable || ReasonOf(status.Convert(words)) != "NOT_EXECUTED" || Unreachable(words) || !Unreachable(Readable(link("EOF"))) {
 		t.Errorf("%v has lost its code or its reason", words)
 	}
 }

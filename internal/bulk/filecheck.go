@@ -1,4 +1,4 @@
-package cli
+package bulk
 
 import (
 	"cmp"
@@ -15,12 +15,13 @@ import (
 	"golang.org/x/text/unicode/norm"
 
 	"writ/actors/client"
+	adminclient "writ/internal/admin/client"
 )
 
 // fileCheck checks the lines of a file against each other and against the cluster,
 // in memory that hardly grows with them.
 type fileCheck struct {
-	types  *messageTypes
+	types  *adminclient.Types
 	client *client.Client
 	// timeout bounds a question to the cluster.
 	timeout time.Duration
@@ -37,7 +38,7 @@ type fileCheck struct {
 	repeated map[position]string
 }
 
-func newFileCheck(types *messageTypes, cl *client.Client, timeout time.Duration) *fileCheck {
+func newFileCheck(types *adminclient.Types, cl *client.Client, timeout time.Duration) *fileCheck {
 	return &fileCheck{types: types, client: cl, timeout: timeout, known: map[[2]string]error{}, accents: map[string]fieldText{}, repeated: map[position]string{}}
 }
 
@@ -67,7 +68,7 @@ func (c *fileCheck) file(ctx context.Context, f *commandFile, passed func()) err
 		return err
 	}
 	return f.each(func(o fileObject) error { // once more, for the lines where the keys stand first
-		l, err := c.types.parseLine(o)
+		l, err := parseLine(c.types, o)
 		if err != nil {
 			return ctx.Err()
 		}
@@ -89,11 +90,11 @@ const twiceMax = 1000
 // line checks one line. The error is what is wrong with it, or an *askError.
 func (c *fileCheck) line(ctx context.Context, o fileObject) (*commandLine, error) {
 	c.lines++
-	l, err := c.types.parseLine(o)
-	if err != nil && silent(err) {
+	l, err := parseLine(c.types, o)
+	if err != nil && adminclient.Unreachable(err) {
 		return nil, &askError{err}
 	}
-	if err != nil && !isUnknownType(err) {
+	if err != nil && !adminclient.IsUnknownType(err) {
 		return nil, err
 	}
 	// A node lists the commands of the kind, for one that nobody knows.
@@ -147,7 +148,7 @@ func (c *fileCheck) registered(ctx context.Context, l *commandLine) error {
 // warn remarks on what is allowed, but seldom meant.
 func (c *fileCheck) warn(l *commandLine) {
 	for _, t := range append([]fieldText{{"id", l.id}, {"key", l.key}}, l.texts...) {
-		for _, odd := range t.odd() {
+		for _, odd := range t.suspicious() {
 			c.warnings.add(l.position, odd)
 		}
 		c.compareAccents(l.position, t)
@@ -164,9 +165,9 @@ func (c *fileCheck) compareAccents(at position, t fieldText) {
 	form := norm.NFC.String(t.text)
 	other, met := c.accents[form]
 	if met && other.text != t.text {
-		c.warnings.add(at, fmt.Sprintf("%q is %q, written before (%s) with its accents stored otherwise: these are two names", t.field, t.text, other.field))
+		c.warnings.add(at, fmt.Sprintf("%q is %q, which appeared earlier (%s) in another Unicode normalization form: these are two different names", t.field, t.text, other.field))
 	} else if form != t.text {
-		c.warnings.add(at, fmt.Sprintf("%q has its accents stored apart from their letters: as a keyboard types it, it is another name", t.field))
+		c.warnings.add(at, fmt.Sprintf("%q is not in Unicode normalization form NFC: the same text typed on a keyboard is a different name", t.field))
 	}
 	if !met && len(c.accents) < accentsMax && !norm.NFD.IsNormalString(form) {
 		c.accents[form] = fieldText{fmt.Sprintf("%v, %q", at, t.field), t.text}

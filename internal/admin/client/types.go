@@ -1,4 +1,4 @@
-package cli
+package client
 
 import (
 	"context"
@@ -22,68 +22,58 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// messageTypes finds the messages of commands, replies and states: those linked
+// Types finds the messages of commands, replies and states: those linked
 // into this program, and those of the kinds of others, which a node tells by gRPC
 // server reflection. It is for one goroutine.
-type messageTypes struct {
-	ctx    context.Context //nolint:containedctx // protojson asks without one; it is that of the subcommand
-	target *target
-	conn   *grpc.ClientConn // nil until a node was asked
-	shut   func()
+type Types struct {
+	ctx  context.Context //nolint:containedctx // protojson asks without one; it is that of the subcommand
+	conn *Conn
 	// files are all that nodes have told, by path, and told what is made of them.
-	files map[string]*descriptorpb.FileDescriptorProto
-	told  *dynamicpb.Types
-	// lost are types that nobody knows: a file may name one in each line.
-	lost map[protoreflect.FullName]bool
-	// silent is why no node could be asked: each further question would wait as long.
-	silent error
+	files     map[string]*descriptorpb.FileDescriptorProto
+	described *dynamicpb.Types
+	// unknown are types that nobody knows: a file may name one in each line.
+	unknown map[protoreflect.FullName]bool
+	// unreachable is why no node could be asked. It is kept, because each lookup would wait as long.
+	unreachable error
 }
 
-// types looks messages up, at the nodes of t where this program lacks them. Close
-// it after use.
-func (t *target) types(ctx context.Context) *messageTypes {
-	return &messageTypes{ctx: ctx, target: t, files: map[string]*descriptorpb.FileDescriptorProto{}, told: dynamicpb.NewTypes(new(protoregistry.Files)), lost: map[protoreflect.FullName]bool{}}
-}
-
-// Close ends the connection, if there is one.
-func (m *messageTypes) Close() {
-	if m.shut != nil {
-		m.shut()
-	}
+// Types returns a resolver that asks the nodes about messages that this binary lacks.
+func (c *Cluster) Types(ctx context.Context) *Types {
+	return &Types{ctx: ctx, conn: c.Conn(AnswersReflection), files: map[string]*descriptorpb.FileDescriptorProto{}, described: dynamicpb.NewTypes(new(protoregistry.Files)), unknown: map[protoreflect.FullName]bool{}}
 }
 
 // FindMessageByName implements protoregistry.MessageTypeResolver.
-func (m *messageTypes) FindMessageByName(name protoreflect.FullName) (protoreflect.MessageType, error) {
+func (m *Types) FindMessageByName(name protoreflect.FullName) (protoreflect.MessageType, error) {
 	if mt, err := protoregistry.GlobalTypes.FindMessageByName(name); err == nil {
 		return mt, nil
 	}
-	if mt, err := m.told.FindMessageByName(name); err == nil {
+	if mt, err := m.described.FindMessageByName(name); err == nil {
 		return mt, nil
 	}
-	if m.lost[name] {
+	if m.unknown[name] {
 		return nil, &unknownTypeError{name}
 	}
 	if err := m.ask(name); err != nil {
-		if isUnknownType(err) {
-			m.lost[name] = true
+		if IsUnknownType(err) {
+			m.unknown[name] = true
 		}
 		return nil, err
 	}
-	return m.told.FindMessageByName(name)
+	return m.described.FindMessageByName(name)
 }
 
 // FindMessageByURL implements protoregistry.MessageTypeResolver.
-func (m *messageTypes) FindMessageByURL(url string) (protoreflect.MessageType, error) {
+func (m *Types) FindMessageByURL(url string) (protoreflect.MessageType, error) {
 	return m.FindMessageByName(protoreflect.FullName(url[strings.LastIndexByte(url, '/')+1:]))
 }
 
 // FindExtensionByName implements protoregistry.ExtensionTypeResolver.
-func (m *messageTypes) FindExtensionByName(name protoreflect.FullName) (protoreflect.ExtensionType, error) {
+func (m *Types) FindExtensionByName(name protoreflect.FullName) (protoreflect.ExtensionType, error) {
 	return protoregistry.GlobalTypes.FindExtensionByName(name)
 }
 
 // FindExtensionByNumber implements protoregistry.ExtensionTypeResolver.
-func (m *messageTypes) FindExtensionByNumber(message protoreflect.FullName, field protoreflect.FieldNumber) (protoreflect.ExtensionType, error) {
+func (m *Types) FindExtensionByNumber(message protoreflect.FullName, field protoreflect.FieldNumber) (protoreflect.ExtensionType, error) {
 	return protoregistry.GlobalTypes.FindExtensionByNumber(message, field)
 }
 
@@ -91,24 +81,19 @@ func (m *messageTypes) FindExtensionByNumber(message protoreflect.FullName, fiel
 type unknownTypeError struct{ name protoreflect.FullName }
 
 func (e *unknownTypeError) Error() string {
-	return fmt.Sprintf("message type %q is known neither to this program nor to the node; give its full name, e.g. writ.account.v1.Deposit", e.name)
+	return fmt.Sprintf("message type %q is known neither to this binary nor to the node; give its full name, e.g. writ.account.v1.Deposit", e.name)
 }
 
 // ask has a node describe a message.
-func (m *messageTypes) ask(name protoreflect.FullName) error {
+func (m *Types) ask(name protoreflect.FullName) error {
 	if !name.IsValid() {
 		return &unknownTypeError{name}
 	}
-	if m.conn == nil {
-		if m.silent != nil {
-			return m.silent
-		}
-		conn, shut, err := m.target.connect(m.ctx, answersReflection)
-		if err != nil {
-			m.silent = err
-			return err
-		}
-		m.conn, m.shut = conn, shut
+	if m.unreachable == nil {
+		m.unreachable = m.conn.Connect(m.ctx)
+	}
+	if m.unreachable != nil {
+		return m.unreachable
 	}
 	files, err := describe(m.ctx, m.conn, name)
 	if err != nil {
@@ -129,12 +114,12 @@ func (m *messageTypes) ask(name protoreflect.FullName) error {
 	if err != nil {
 		return fmt.Errorf("description of %s: %w", name, err)
 	}
-	m.told = dynamicpb.NewTypes(made)
+	m.described = dynamicpb.NewTypes(made)
 	return nil
 }
 
-// answersReflection is a probe: the node answers, and describes itself.
-func answersReflection(ctx context.Context, conn *grpc.ClientConn) error {
+// AnswersReflection is a probe: the node answers, and describes itself.
+func AnswersReflection(ctx context.Context, conn grpc.ClientConnInterface) error {
 	_, err := exchange(ctx, conn, &reflectionv1.ServerReflectionRequest{
 		MessageRequest: &reflectionv1.ServerReflectionRequest_ListServices{},
 	})
@@ -143,7 +128,7 @@ func answersReflection(ctx context.Context, conn *grpc.ClientConn) error {
 
 // describe asks for the file that holds a message; the answer has all files that it
 // needs.
-func describe(ctx context.Context, conn *grpc.ClientConn, name protoreflect.FullName) ([][]byte, error) {
+func describe(ctx context.Context, conn grpc.ClientConnInterface, name protoreflect.FullName) ([][]byte, error) {
 	res, err := exchange(ctx, conn, &reflectionv1.ServerReflectionRequest{
 		MessageRequest: &reflectionv1.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: string(name)},
 	})
@@ -156,7 +141,7 @@ func describe(ctx context.Context, conn *grpc.ClientConn, name protoreflect.Full
 	return nil, &unknownTypeError{name}
 }
 
-func exchange(ctx context.Context, conn *grpc.ClientConn, req *reflectionv1.ServerReflectionRequest) (*reflectionv1.ServerReflectionResponse, error) {
+func exchange(ctx context.Context, conn grpc.ClientConnInterface, req *reflectionv1.ServerReflectionRequest) (*reflectionv1.ServerReflectionResponse, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // ends the stream
 	stream, err := reflectionv1.NewServerReflectionClient(conn).ServerReflectionInfo(ctx)
@@ -171,9 +156,9 @@ func exchange(ctx context.Context, conn *grpc.ClientConn, req *reflectionv1.Serv
 	return stream.Recv()
 }
 
-// json is messageJSON for what package client has received: a message whose type
-// is not linked in comes as an Any.
-func (m *messageTypes) json(message proto.Message) json.RawMessage {
+// JSON is [MessageJSON] for a message received by package actors/client, which delivers a type
+// that is not linked in as an Any.
+func (m *Types) JSON(message proto.Message) json.RawMessage {
 	if packed, ok := message.(*anypb.Any); ok {
 		if known, err := anypb.UnmarshalNew(packed, proto.UnmarshalOptions{Resolver: m}); err == nil {
 			message = known
@@ -182,8 +167,8 @@ func (m *messageTypes) json(message proto.Message) json.RawMessage {
 	return toJSON(message, m)
 }
 
-// payload is an event as JSON, or its bytes in base64 if nobody knows its type.
-func (m *messageTypes) payload(p *recordv1.Payload) string {
+// Payload is an event as JSON, or its bytes in base64 if nobody knows its type.
+func (m *Types) Payload(p *recordv1.Payload) string {
 	if mt, err := m.FindMessageByName(protoreflect.FullName(p.GetType())); err == nil {
 		event := mt.New().Interface()
 		if proto.Unmarshal(p.GetData(), event) == nil {
@@ -195,7 +180,10 @@ func (m *messageTypes) payload(p *recordv1.Payload) string {
 	return base64.StdEncoding.EncodeToString(p.GetData())
 }
 
-func toJSON(m proto.Message, types *messageTypes) json.RawMessage {
+// MessageJSON formats a message with its proto field names, as commands are written. Nil stays null.
+func MessageJSON(m proto.Message) json.RawMessage { return toJSON(m, nil) }
+
+func toJSON(m proto.Message, types *Types) json.RawMessage {
 	if m == nil {
 		return nil
 	}
@@ -214,8 +202,8 @@ func toJSON(m proto.Message, types *messageTypes) json.RawMessage {
 	return text
 }
 
-// isUnknownType reports whether err is about a type that nobody knows.
-func isUnknownType(err error) bool {
+// IsUnknownType reports whether err is about a type that nobody knows.
+func IsUnknownType(err error) bool {
 	_, ok := errors.AsType[*unknownTypeError](err)
 	return ok
 }

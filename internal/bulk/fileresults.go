@@ -1,4 +1,4 @@
-package cli
+package bulk
 
 import (
 	"context"
@@ -8,21 +8,22 @@ import (
 	"os"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"writ/actors/client"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/exitcode"
+	"writ/internal/userjson"
 	writv1 "writ/proto/writ/v1"
 )
 
-// lineResult is what became of a line of a command file, as JSON.
-type lineResult struct {
+// LineResult is what became of a line of a command file, as JSON.
+type LineResult struct {
 	Line    int    `json:"line"`
 	Object  int    `json:"object,omitempty"` // among several that begin in the line
 	Kind    string `json:"kind"`
 	ID      string `json:"id"`
 	Key     string `json:"key"`
 	Command string `json:"command"`
-	verdict
+	exitcode.Result
 	// NeedsNewKey: its key keeps the answer, whatever is fixed.
 	NeedsNewKey bool      `json:"needs_new_key,omitempty"`
 	AcceptedAt  time.Time `json:"accepted_at,omitzero"`
@@ -30,27 +31,27 @@ type lineResult struct {
 }
 
 // needsNewKey reports whether a fixed command would get the same answer under its key.
-func (v verdict) needsNewKey() bool {
-	return v.status == statusRejected && v.Reason != reasonHeld || v.Reason == client.ReasonKeyReused || v.Reason == client.ReasonCancelled
+func needsNewKey(v exitcode.Result) bool {
+	return v.Status == exitcode.Rejected && v.Reason != reasonHeld || v.Reason == client.ReasonKeyReused || v.Reason == client.ReasonCancelled
 }
 
 // String names a line that was not executed.
 func (w *sending) String() string {
 	text := fmt.Sprintf("%v, ", w.position)
 	if w.id != "" {
-		text += fmt.Sprintf("%s/%s, key %q: ", oneLine(w.kind), oneLine(w.id), w.key)
+		text += fmt.Sprintf("%s/%s, key %q: ", userjson.OneLine(w.kind), userjson.OneLine(w.id), w.key)
 	}
-	if w.verdict.status == statusRejected && w.verdict.Reason != reasonHeld {
+	if w.result.Status == exitcode.Rejected && w.result.Reason != reasonHeld {
 		text += "rejected: "
 	}
-	text += w.verdict.Reason + ": " + w.verdict.Message
-	if w.verdict.status == statusRejected {
-		text += detailsText(w.verdict.Details)
+	text += w.result.Reason + ": " + w.result.Message
+	if w.result.Status == exitcode.Rejected {
+		text += exitcode.DetailsText(w.result.Details)
 	}
-	if w.verdict.Replayed {
+	if w.result.Replayed {
 		text += " (replayed: decided " + w.accepted.Format(time.RFC3339) + ")"
 	}
-	if w.verdict.needsNewKey() {
+	if needsNewKey(w.result) {
 		text += "; a fixed line needs a new key"
 	}
 	return text
@@ -64,7 +65,7 @@ type resultsFile struct {
 }
 
 // openResults opens the file of --results, nil if it is not asked for.
-func openResults(path string, commands *commandFile, goOn bool) (*resultsFile, error) {
+func openResults(path string, commands *commandFile, resume bool) (*resultsFile, error) {
 	if path == "" {
 		return nil, nil
 	}
@@ -76,10 +77,10 @@ func openResults(path string, commands *commandFile, goOn bool) (*resultsFile, e
 	if err == nil {
 		var from os.FileInfo
 		if from, err = commands.file.Stat(); err == nil && os.SameFile(info, from) {
-			err = errors.New("it is the file of the commands: give another one")
+			err = errors.New("this is the input file: give another one")
 		}
 	}
-	if err == nil && !goOn && info.Mode().IsRegular() {
+	if err == nil && !resume && info.Mode().IsRegular() {
 		err = file.Truncate(0)
 	}
 	if err != nil {
@@ -95,13 +96,13 @@ func (r *resultsFile) add(w *sending) error {
 	if r == nil {
 		return nil
 	}
-	return r.write(lineResult{
+	return r.write(LineResult{
 		Line: w.line, Object: w.nth, Kind: w.kind, ID: w.id, Key: w.key, Command: w.commandType(),
-		verdict: w.verdict, NeedsNewKey: w.verdict.needsNewKey(), AcceptedAt: w.accepted, Version: w.version,
+		Result: w.result, NeedsNewKey: needsNewKey(w.result), AcceptedAt: w.accepted, Version: w.version,
 	})
 }
 
-// end says where another run goes on.
+// End says where another run goes on.
 func (r *resultsFile) end(line int, why error) error {
 	if r == nil {
 		return nil
@@ -166,20 +167,13 @@ func (r *fileRun) sayUntil(ctx context.Context) {
 	if r.untimed.lines.all == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectFor)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), adminclient.ConnectTimeout)
 	defer cancel()
-	var g *writv1.Guarantee
-	_, closeConn, err := r.connect(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		g, err = writv1.NewGuaranteeServiceClient(conn).Get(ctx, &writv1.GetGuaranteeRequest{Local: true})
-		return err
-	})
+	g, err := r.cluster.Guarantee(ctx, true)
 	when := "for as long as keys are remembered (writ contract show)"
-	if err == nil {
-		closeConn()
-		if g.GetContract() != nil {
-			r.sum.SendAgainUntil = r.untimed.until(g.GetContract()).Truncate(time.Second).UTC()
-			when = "until " + r.sum.SendAgainUntil.Format(time.RFC3339)
-		}
+	if err == nil && g.GetContract() != nil {
+		r.sum.SendAgainUntil = r.untimed.until(g.GetContract()).Truncate(time.Second).UTC()
+		when = "until " + r.sum.SendAgainUntil.Format(time.RFC3339)
 	}
-	fmt.Fprintf(r.std.err, "%v: no \"issued_at\", so the file may be sent again only %s; later, the commands would be executed again\n", &r.untimed.lines, when)
+	fmt.Fprintf(r.Log, "%v: no \"issued_at\", so the file may be sent again only %s; later, the commands would be executed again\n", &r.untimed.lines, when)
 }

@@ -1,8 +1,7 @@
-package cli
+package client
 
 import (
 	"context"
-	"io"
 	"net"
 	"strings"
 	"sync/atomic"
@@ -16,8 +15,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// door is a node that answers as the test says.
-type door struct {
+// fakeNode is a node that answers as the test says.
+type fakeNode struct {
 	nodev1.UnimplementedAdminServiceServer
 	name    string
 	version atomic.Uint64
@@ -26,7 +25,7 @@ type door struct {
 	forming atomic.Bool
 }
 
-func (d *door) Status(ctx context.Context, _ *nodev1.StatusRequest) (*nodev1.StatusResponse, error) {
+func (d *fakeNode) Status(ctx context.Context, _ *nodev1.StatusRequest) (*nodev1.StatusResponse, error) {
 	switch {
 	case d.mute.Load():
 		<-ctx.Done()
@@ -41,12 +40,12 @@ func (d *door) Status(ctx context.Context, _ *nodev1.StatusRequest) (*nodev1.Sta
 	return res, nil
 }
 
-// doors are n1 and n2, and a watch that has both addresses.
-func doors(t *testing.T) (n1, n2 *door, w *watch) {
+// fakeNodes are n1 and n2, and a watch that has both addresses.
+func fakeNodes(t *testing.T) (n1, n2 *fakeNode, w *Observer) {
 	t.Helper()
-	n1, n2 = &door{name: "n1"}, &door{name: "n2"}
-	w = &watch{target: &target{wait: newPatience(io.Discard)}}
-	for _, d := range []*door{n1, n2} {
+	n1, n2 = &fakeNode{name: "n1"}, &fakeNode{name: "n2"}
+	w = NewCluster(Config{}).Observe("")
+	for _, d := range []*fakeNode{n1, n2} {
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
@@ -55,10 +54,10 @@ func doors(t *testing.T) (n1, n2 *door, w *watch) {
 		nodev1.RegisterAdminServiceServer(server, d)
 		go func() { _ = server.Serve(listener) }()
 		t.Cleanup(server.Stop)
-		w.target.Addr = append(w.target.Addr, listener.Addr().String())
+		w.cluster.Addresses = append(w.cluster.Addresses, listener.Addr().String())
 		d.version.Store(5)
 	}
-	t.Cleanup(w.close)
+	t.Cleanup(w.Close)
 	return n1, n2, w
 }
 
@@ -71,32 +70,32 @@ func briefly(t *testing.T) context.Context {
 }
 
 // An order is watched through one node as long as that one can say what has come of it.
-func TestWatch(t *testing.T) {
+func TestObserver(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		change func(n1, n2 *door, w *watch)
+		change func(n1, n2 *fakeNode, w *Observer)
 		want   string
 	}{
-		"n1 answers":             {func(*door, *door, *watch) {}, "n1"},
-		"n1 is broken":           {func(n1, _ *door, _ *watch) { n1.broken.Store(true) }, "n2"},
-		"n1 is mute":             {func(n1, _ *door, _ *watch) { n1.mute.Store(true) }, "n2"},
-		"n1 knows nothing":       {func(n1, _ *door, _ *watch) { n1.forming.Store(true) }, "n2"},
-		"n1 is older than seen":  {func(n1, _ *door, _ *watch) { n1.version.Store(4) }, "n2"},
-		"n1 has not heard of it": {func(_, n2 *door, w *watch) { w.version = 6; n2.version.Store(7) }, "n2"},
-		"n2 is broken":           {func(_, n2 *door, _ *watch) { n2.broken.Store(true) }, "n1"},
+		"n1 answers":             {func(*fakeNode, *fakeNode, *Observer) {}, "n1"},
+		"n1 is broken":           {func(n1, _ *fakeNode, _ *Observer) { n1.broken.Store(true) }, "n2"},
+		"n1 is mute":             {func(n1, _ *fakeNode, _ *Observer) { n1.mute.Store(true) }, "n2"},
+		"n1 knows nothing":       {func(n1, _ *fakeNode, _ *Observer) { n1.forming.Store(true) }, "n2"},
+		"n1 is older than seen":  {func(n1, _ *fakeNode, _ *Observer) { n1.version.Store(4) }, "n2"},
+		"n1 has not heard of it": {func(_, n2 *fakeNode, w *Observer) { w.version = 6; n2.version.Store(7) }, "n2"},
+		"n2 is broken":           {func(_, n2 *fakeNode, _ *Observer) { n2.broken.Store(true) }, "n1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			n1, n2, w := doors(t)
-			if _, err := w.connect(t.Context()); err != nil {
+			n1, n2, w := fakeNodes(t)
+			if _, err := w.Connect(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			if s, err := w.status(t.Context()); err != nil || s.GetNode() != "n1" {
+			if s, err := w.Status(t.Context()); err != nil || s.GetNode() != "n1" {
 				t.Fatalf("%v, %v", s, err)
 			}
 			tt.change(n1, n2, w)
 			for range 2 { // it stays there
-				if s, err := w.status(t.Context()); err != nil || s.GetNode() != tt.want {
+				if s, err := w.Status(t.Context()); err != nil || s.GetNode() != tt.want {
 					t.Errorf("%v, %v, want %s", s, err, tt.want)
 				}
 			}
@@ -108,37 +107,37 @@ func TestWatch(t *testing.T) {
 }
 
 // Once all nodes are well again the watch goes on by itself.
-func TestWatchWithoutAnyNode(t *testing.T) {
+func TestObserverWithoutAnyNode(t *testing.T) {
 	t.Parallel()
-	n1, n2, w := doors(t)
+	n1, n2, w := fakeNodes(t)
 	n1.forming.Store(true) // an order is given to a node that knows the cluster
-	if _, err := w.connect(t.Context()); err != nil || w.version != n2.version.Load() {
+	if _, err := w.Connect(t.Context()); err != nil || w.version != n2.version.Load() {
 		t.Fatal(err, w.version)
 	}
 	n1.broken.Store(true)
 	n2.version.Store(4)
-	if s, err := w.status(briefly(t)); err == nil || !strings.Contains(err.Error(), "node n2 is behind") {
+	if s, err := w.Status(briefly(t)); err == nil || !strings.Contains(err.Error(), "node n2 is behind") {
 		t.Errorf("%v, %v", s, err)
 	}
 	n2.version.Store(5)
-	if s, err := w.status(t.Context()); err != nil || s.GetNode() != "n2" {
+	if s, err := w.Status(t.Context()); err != nil || s.GetNode() != "n2" {
 		t.Errorf("%v, %v", s, err)
 	}
 }
 
 // A node that leaves is not asked whether it is out.
-func TestWatchOfANodeThatLeaves(t *testing.T) {
+func TestObserverOfANodeThatLeaves(t *testing.T) {
 	t.Parallel()
-	_, n2, w := doors(t)
-	w.leaves = "n1"
-	if _, err := w.connect(t.Context()); err != nil {
+	_, n2, w := fakeNodes(t)
+	w.leaving = "n1"
+	if _, err := w.Connect(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if s, err := w.status(t.Context()); err != nil || s.GetNode() != "n2" {
+	if s, err := w.Status(t.Context()); err != nil || s.GetNode() != "n2" {
 		t.Errorf("%v, %v", s, err)
 	}
 	n2.broken.Store(true)
-	if s, err := w.status(briefly(t)); err == nil || !strings.Contains(err.Error(), "name another one in --addr") {
+	if s, err := w.Status(briefly(t)); err == nil || !strings.Contains(err.Error(), "name another one in --addr") {
 		t.Errorf("%v, %v", s, err)
 	}
 }

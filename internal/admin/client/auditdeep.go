@@ -1,4 +1,4 @@
-package cli
+package client
 
 import (
 	"context"
@@ -9,8 +9,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// backgroundAudit is what the background auditor knows of one shard.
-type backgroundAudit struct {
+// BackgroundAudit is what the background auditor knows of one shard.
+type BackgroundAudit struct {
 	Shard        uint32    `json:"shard"`
 	Node         string    `json:"node"`
 	RecountedAt  time.Time `json:"recounted_at,omitzero"`
@@ -20,18 +20,18 @@ type backgroundAudit struct {
 	Findings     []string  `json:"findings,omitempty"`
 }
 
-func (b backgroundAudit) String() string {
+func (b BackgroundAudit) String() string {
 	when := "not recounted yet"
 	if !b.RecountedAt.IsZero() {
 		when = "recounted " + b.RecountedAt.UTC().Format(time.RFC3339)
 	}
-	text := fmt.Sprintf("shard %d, auditor on %s: %s, effects %d, keys %d, ends of lanes compared %d", b.Shard, b.Node, when, b.Effects, b.Keys, b.LanesChecked)
+	text := fmt.Sprintf("shard %d, auditor on %s: %s, effects %d, keys %d, lanes compared %d", b.Shard, b.Node, when, b.Effects, b.Keys, b.LanesChecked)
 	return strings.Join(append([]string{text}, b.Findings...), "\n- ")
 }
 
-// addBackground adds what the auditors of all shards' leaders have found. A finding
+// AddBackground adds what the auditors of all shards' leaders have found. A finding
 // of theirs spoils the verdict like any other.
-func (r *auditReport) addBackground(ctx context.Context, admin nodev1.AdminServiceClient) error {
+func (r *AuditReport) AddBackground(ctx context.Context, admin nodev1.AdminServiceClient) error {
 	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
 	if err != nil {
 		return fmt.Errorf("status: %w", err)
@@ -41,7 +41,7 @@ func (r *auditReport) addBackground(ctx context.Context, admin nodev1.AdminServi
 		if err != nil {
 			return fmt.Errorf("findings of shard %d: %w", s.GetShard(), err)
 		}
-		b := backgroundAudit{
+		b := BackgroundAudit{
 			Shard: res.GetShard(), Node: res.GetNode(), Effects: res.GetEffects(), Keys: res.GetKeys(),
 			LanesChecked: res.GetLanesChecked(), Findings: res.GetFindings(),
 		}

@@ -1,4 +1,4 @@
-package cli
+package client
 
 import (
 	"fmt"
@@ -8,8 +8,8 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// sinkAudit compares the ledgers of a sink with the marks of its lanes.
-type sinkAudit struct {
+// SinkAudit compares the ledgers of a sink with the marks of its lanes.
+type SinkAudit struct {
 	Sink string `json:"sink"`
 	// Taken are the calls that the receiver has decided, the declined ones included.
 	Taken    uint64 `json:"taken"`
@@ -20,24 +20,24 @@ type sinkAudit struct {
 	Ratio   float64 `json:"ratio"`
 }
 
-func (s sinkAudit) String() string {
+func (s SinkAudit) String() string {
 	return fmt.Sprintf("sink %s: calls taken %d ÷ events marked %d = %.3f; declined %d, dropped by operators %d", s.Sink, s.Taken, s.Marked, s.Ratio, s.Declined, s.Dropped)
 }
 
 // compareSinks wants a call for each mark. The ledgers were read before the marks and after
 // them, so while events travel the number of marks lies between the two.
-func (r *auditReport) compareSinks(before, after map[string]*sinkv1.Counts, marks, skips map[string]uint64) {
+func (r *AuditReport) compareSinks(before, after map[string]*sinkv1.Counts, marks, skips map[string]uint64) {
 	for _, name := range slices.Sorted(maps.Keys(after)) {
 		first, last := before[name], after[name]
 		least, most := first.GetTaken()+first.GetDeclined(), last.GetTaken()+last.GetDeclined()
 		// A skip while the sink was not defined is known to its lane alone.
 		dropped := last.GetDiscarded() + max(last.GetSkipped(), skips[name])
-		s := sinkAudit{Sink: name, Declined: last.GetDeclined(), Ratio: 1}
+		s := SinkAudit{Sink: name, Declined: last.GetDeclined(), Ratio: 1}
 		s.Dropped = min(max(marks[name]-min(marks[name], least), first.GetDiscarded()+first.GetSkipped()), dropped, marks[name])
 		s.Marked = marks[name] - s.Dropped
 		if s.Taken = min(max(s.Marked, least), most); s.Taken != s.Marked {
 			s.Ratio = float64(s.Taken) / float64(max(s.Marked, 1))
-			r.Findings = append(r.Findings, fmt.Sprintf("sink %s: its ledgers have %d calls, and %d events are marked", name, s.Taken, s.Marked))
+			r.Findings = append(r.Findings, fmt.Sprintf("sink %s: its ledgers record %d calls, but %d events were consumed", name, s.Taken, s.Marked))
 		}
 		r.Sinks = append(r.Sinks, s)
 	}

@@ -1,0 +1,200 @@
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/status"
+
+	"writ/actors/client"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// AuditReport is the result over all shards.
+type AuditReport struct {
+	Keys          uint64   `json:"keys"`
+	Effects       uint64   `json:"effects"`
+	Ratio         float64  `json:"ratio"`
+	OutboxPending uint64   `json:"outbox_pending"`
+	Parked        uint64   `json:"parked"`
+	Paused        uint64   `json:"paused"`
+	Applied       uint64   `json:"applied"`
+	Phantoms      uint64   `json:"phantoms"`
+	Lost          uint64   `json:"lost"`
+	ReplicasEqual bool     `json:"replicas_equal"`
+	OK            bool     `json:"ok"`
+	Findings      []string `json:"findings,omitempty"`
+	// Emitted counts all events so far. Two audits that agree on it show that the cluster is idle.
+	Emitted uint64 `json:"-"`
+	// Sinks are those that have had an event.
+	Sinks []SinkAudit `json:"sinks,omitempty"`
+	// Unreachable are nodes whose replicas could not be compared. Nothing is wrong
+	// with what was counted; the audit is not ok because it is not complete.
+	Unreachable []string `json:"unreachable,omitempty"`
+	// Background is what the auditor of each shard's leader last saw; with --deep.
+	Background []BackgroundAudit `json:"background,omitempty"`
+}
+
+// redialWithin is how long nodes may take to connect again to one that has come back. It
+// is ready before that, because replication has connections of its own.
+const redialWithin = 3 * time.Second
+
+// Audit counts all shards, and waits for what a node that has just come back causes.
+func Audit(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration) (*AuditReport, error) {
+	return untilComplete(ctx, wait, func() (*AuditReport, error) { return Recount(ctx, admin, wait) })
+}
+
+// untilComplete counts again, for as long as wait at most, while a shard only elects its
+// leader or a node is only out of reach. Never after a finding: the next count might hide it.
+func untilComplete(ctx context.Context, wait time.Duration, count func() (*AuditReport, error)) (*AuditReport, error) {
+	var first time.Time
+	for {
+		report, err := count()
+		var timeout time.Duration
+		switch {
+		case err == nil && report.Healthy() && len(report.Unreachable) > 0:
+			timeout = min(wait, redialWithin)
+		case err != nil && ReasonOf(status.Convert(err)) == client.ReasonNotExecuted:
+			timeout = wait
+		}
+		if first.IsZero() {
+			first = time.Now()
+		}
+		if time.Since(first) >= timeout {
+			return report, err
+		}
+		select {
+		case <-ctx.Done():
+			return report, err
+		case <-time.After(200 * time.Millisecond):
+		}
+	}
+}
+
+// Recount orders a full round from the auditor of each shard's leader, and adds up the results.
+func Recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration) (*AuditReport, error) {
+	if err := AwaitDelivery(ctx, admin, wait); err != nil {
+		return nil, err
+	}
+	callsBefore, err := CountCalls(ctx, admin)
+	if err != nil {
+		return nil, err
+	}
+	r := &AuditReport{ReplicasEqual: true}
+	marks, skips := map[string]uint64{}, map[string]uint64{}
+	if err := EachShard(ctx, admin, func(shard uint32) error {
+		res, err := admin.AuditShard(ctx, &nodev1.AuditShardRequest{Shard: shard, Lanes: true})
+		if res.GetLanes() == nil {
+			return cmp.Or(err, errors.New("its leader runs version 0.1, which does not compare lanes: run the audit with the same binary as the nodes"))
+		}
+		r.addShard(res)
+		for kind, marked := range res.GetLanes().GetMarked() {
+			marks[kind] += marked
+			skips[kind] += res.GetLanes().GetSkipped()[kind]
+		}
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	calls, err := CountCalls(ctx, admin)
+	if err != nil {
+		return nil, err
+	}
+	r.compareSinks(callsBefore, calls, marks, skips)
+	r.conclude()
+	return r, nil
+}
+
+func (r *AuditReport) conclude() {
+	switch {
+	case r.Keys > 0:
+		r.Ratio = float64(r.Effects) / float64(r.Keys)
+	case r.Effects == 0:
+		r.Ratio = 1
+	}
+	r.OK = r.Healthy() && r.ReplicasEqual
+}
+
+// Healthy reports that nothing that was seen contradicts the guarantee.
+func (r *AuditReport) Healthy() bool {
+	return r.Effects == r.Keys && r.Phantoms == 0 && r.Lost == 0 && len(r.Findings) == 0
+}
+
+func (r *AuditReport) addShard(s *nodev1.AuditShardResponse) {
+	r.Keys += s.GetKeysLive() + s.GetKeysExpired()
+	r.Effects += s.GetEffects()
+	r.OutboxPending += s.GetRowsPending()
+	r.Parked += s.GetLanesParked()
+	r.Applied += s.GetApplied()
+	r.Emitted += s.GetRowsNumbered()
+	r.Paused += s.GetLanes().GetPaused()
+	r.Phantoms += s.GetLanes().GetPhantoms()
+	r.Lost += s.GetLanes().GetLost()
+	r.Findings = append(r.Findings, s.GetLanes().GetFindings()...)
+	if more := s.GetLanes().GetUnlisted(); more > 0 {
+		r.Findings = append(r.Findings, fmt.Sprintf("shard %d: source and destination disagree on %d more lanes", s.GetShard(), more))
+	}
+	if s.GetEffects() != s.GetKeysLive()+s.GetKeysExpired() {
+		r.Findings = append(r.Findings, fmt.Sprintf("shard %d: effects %d, keys %d", s.GetShard(), s.GetEffects(), s.GetKeysLive()+s.GetKeysExpired()))
+	}
+	for _, f := range s.GetFindings() {
+		r.Findings = append(r.Findings, fmt.Sprintf("shard %d: %s", s.GetShard(), f))
+	}
+	if !s.GetReplicasEqual() {
+		r.ReplicasEqual = false
+		r.compareReplicas(s)
+	}
+}
+
+// compareReplicas tells replicas that differ from those that were not compared.
+func (r *AuditReport) compareReplicas(s *nodev1.AuditShardResponse) {
+	var first *nodev1.ReplicaHash
+	for _, h := range s.GetReplicas() {
+		switch {
+		case h.GetError() != "":
+			if !slices.Contains(r.Unreachable, h.GetNode()) {
+				r.Unreachable = append(r.Unreachable, h.GetNode())
+			}
+		case first == nil:
+			first = h
+		case h.GetIndex() != first.GetIndex() || !bytes.Equal(h.GetHash(), first.GetHash()):
+			r.Findings = append(r.Findings, fmt.Sprintf("shard %d: at index %d the replica on %s has hash %x, at index %d that on %s has %x",
+				s.GetShard(), h.GetIndex(), h.GetNode(), h.GetHash(), first.GetIndex(), first.GetNode(), first.GetHash()))
+		}
+	}
+	slices.Sort(r.Unreachable)
+}
+
+// AwaitDelivery gives events on their way some time to arrive; rows that stay are
+// counted, not waited for.
+func AwaitDelivery(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration) error {
+	deadline := time.NewTimer(wait)
+	defer deadline.Stop()
+	tick := time.NewTicker(200 * time.Millisecond)
+	defer tick.Stop()
+	for {
+		var pending uint64
+		err := EachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l Lane) error {
+			if lane := l.Info.GetLane(); lane.GetStatus() == recordv1.Lane_ACTIVE {
+				pending += lane.GetNumbered() - lane.GetConfirmed()
+			}
+			return nil
+		})
+		if err != nil || pending == 0 {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-deadline.C:
+			return nil
+		case <-tick.C:
+		}
+	}
+}

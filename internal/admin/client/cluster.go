@@ -1,0 +1,166 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"writ/actors/client"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// Config says how to reach a cluster.
+type Config struct {
+	// Addresses are gRPC addresses, host:port. A host name may resolve to several nodes.
+	Addresses []string
+	Token     string
+	// Tenant is the tenant that commands and queries act for; "" is the token's own.
+	Tenant string
+	// TLS is nil for plaintext.
+	TLS *tls.Config
+	// Unary sends each command in its own gRPC call.
+	Unary bool
+	// Notices receives one line if the cluster does not answer for a while. It may be nil.
+	Notices io.Writer
+}
+
+// Cluster hands out clients for one cluster. They connect on first use, and Close closes them all.
+type Cluster struct {
+	Config
+	notice notice
+	// unanswered is called after an attempt of Client's that reached no node. It may be nil.
+	unanswered func(attempts int)
+
+	mu      sync.Mutex
+	closers []io.Closer
+}
+
+// NewCluster does not connect yet.
+func NewCluster(config Config) *Cluster {
+	return &Cluster{Config: config, notice: notice{out: config.Notices}}
+}
+
+// Close closes every client that the cluster has handed out.
+func (c *Cluster) Close() {
+	c.notice.cancel()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, closer := range c.closers {
+		_ = closer.Close() // nothing is buffered
+	}
+	c.closers = nil
+}
+
+func (c *Cluster) own(closer io.Closer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.closers = append(c.closers, closer)
+}
+
+// Conn returns a connection that uses the first node to pass probe.
+func (c *Cluster) Conn(probe Probe) *Conn {
+	conn := &Conn{cluster: c, probe: probe}
+	c.own(conn)
+	return conn
+}
+
+// Admin returns a client for the admin service of a node that knows the cluster's shards.
+func (c *Cluster) Admin() nodev1.AdminServiceClient {
+	return nodev1.NewAdminServiceClient(c.Conn(HasShards))
+}
+
+// Client returns a client for commands and queries.
+func (c *Cluster) Client() (*client.Client, error) {
+	cl, err := client.New(client.Config{
+		Addresses: c.Addresses, Token: c.Token, Tenant: c.Tenant, TLS: c.TLS, Unary: c.Unary,
+		Troubled: func(e *client.Error) {
+			c.notice.retrying(Readable(&client.Error{Message: e.Message}))
+			if e.Reason == "" && c.unanswered != nil {
+				c.unanswered(e.Attempts)
+			}
+		},
+	})
+	if err == nil {
+		c.own(cl)
+	}
+	return cl, err
+}
+
+// Answered tells the cluster that a call has succeeded, so that no notice of earlier retries is printed.
+func (c *Cluster) Answered() { c.notice.cancel() }
+
+// WithTimeout bounds one call of Client. If timeout is 0, the call gets a minute, which outlasts
+// elections, but only ConnectTimeout if no node answers at all.
+func (c *Cluster) WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if timeout != 0 {
+		return context.WithTimeout(ctx, timeout)
+	}
+	ctx, giveUp := context.WithCancelCause(ctx)
+	began := time.Now()
+	c.unanswered = func(attempts int) {
+		if attempts > 2*len(c.Addresses) && time.Since(began) > ConnectTimeout {
+			giveUp(context.DeadlineExceeded)
+		}
+	}
+	return context.WithTimeout(ctx, time.Minute)
+}
+
+// Ask makes one call that is safe to repeat, on the first node that answers it:
+//
+//	Ask(ctx, c, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.Keys, &nodev1.KeysRequest{})
+func Ask[Service, Req, Res any](ctx context.Context, c *Cluster, service func(grpc.ClientConnInterface) Service,
+	method func(Service, context.Context, *Req, ...grpc.CallOption) (*Res, error), req *Req,
+) (res *Res, err error) {
+	conn, err := c.connect(ctx, 0, func(ctx context.Context, conn grpc.ClientConnInterface) (err error) {
+		res, err = method(service(conn), ctx, req)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return res, conn.Close()
+}
+
+// Status is the view of the first node that answers, even if the cluster has not formed yet.
+func (c *Cluster) Status(ctx context.Context) (*nodev1.StatusResponse, error) {
+	return Ask(ctx, c, nodev1.NewAdminServiceClient, nodev1.AdminServiceClient.Status, &nodev1.StatusRequest{})
+}
+
+// Guarantee is the contract and whether it holds. With local, only the answering node is considered.
+func (c *Cluster) Guarantee(ctx context.Context, local bool) (*writv1.Guarantee, error) {
+	return Ask(ctx, c, writv1.NewGuaranteeServiceClient, writv1.GuaranteeServiceClient.Get, &writv1.GetGuaranteeRequest{Local: local})
+}
+
+// Statuses asks each configured node once for its status, and leaves out those that do not answer.
+func (c *Cluster) Statuses(ctx context.Context) (all []*nodev1.StatusResponse) {
+	for _, at := range c.endpoints(ctx) {
+		conn, err := c.try(ctx, at, func(ctx context.Context, conn grpc.ClientConnInterface) error {
+			s, err := nodev1.NewAdminServiceClient(conn).Status(ctx, &nodev1.StatusRequest{})
+			if err == nil {
+				all = append(all, s)
+			}
+			return err
+		})
+		if err == nil {
+			_ = conn.Close()
+		}
+	}
+	return all
+}
+
+// HasShards is a [Probe] for a node that knows the cluster's shards.
+func HasShards(ctx context.Context, conn grpc.ClientConnInterface) error {
+	s, err := nodev1.NewAdminServiceClient(conn).Status(ctx, &nodev1.StatusRequest{})
+	if err != nil {
+		return err
+	}
+	return Readable(KnowsShards(s))
+}
+
+var errClosed = errors.New("the connection to the cluster is closed")

@@ -1,0 +1,147 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Observer follows the progress of an admin operation. It stays with one node for as long as that
+// node answers and is up to date. It is for one goroutine.
+type Observer struct {
+	cluster *Cluster
+	// leaving is the node that the operation removes, if any. It is never asked, because nobody
+	// tells it when its removal is complete.
+	leaving string
+	// version is the oldest meta state that is acceptable: an older one may predate the operation.
+	version uint64
+	conn    *nodeConn
+}
+
+// Observe returns an observer that avoids the node named leaving. Close it after use.
+func (c *Cluster) Observe(leaving string) *Observer { return &Observer{cluster: c, leaving: leaving} }
+
+// Connect returns a client for the first suitable node, with which to start the operation.
+func (w *Observer) Connect(ctx context.Context) (nodev1.AdminServiceClient, error) {
+	_, err := w.choose(ctx)
+	return nodev1.NewAdminServiceClient(w.conn), err
+}
+
+// Require makes Status skip nodes whose meta state is older than version.
+func (w *Observer) Require(version uint64) { w.version = max(w.version, version) }
+
+// Status asks the node that answered last. If that one fails or is behind, it asks the others.
+func (w *Observer) Status(ctx context.Context) (*nodev1.StatusResponse, error) {
+	if w.conn != nil {
+		asked, cancel := context.WithTimeout(ctx, probeTimeout)
+		s, err := w.ask(asked, w.conn)
+		cancel()
+		if err == nil {
+			return s, nil
+		}
+		w.Close()
+	}
+	return w.choose(ctx)
+}
+
+func (w *Observer) choose(ctx context.Context) (s *nodev1.StatusResponse, err error) {
+	w.conn, err = w.cluster.connect(ctx, 0, func(ctx context.Context, conn grpc.ClientConnInterface) (err error) {
+		s, err = w.ask(ctx, conn)
+		return err
+	})
+	return s, err
+}
+
+func (w *Observer) ask(ctx context.Context, conn grpc.ClientConnInterface) (*nodev1.StatusResponse, error) {
+	s, err := nodev1.NewAdminServiceClient(conn).Status(ctx, &nodev1.StatusRequest{})
+	if err != nil {
+		return nil, err
+	}
+	if err := KnowsShards(s); err != nil {
+		return nil, Readable(err)
+	}
+	switch version := s.GetMeta().GetVersion(); {
+	case w.leaving != "" && s.GetNode() == w.leaving:
+		return nil, unsuitable("node %s is being removed and cannot report when that is complete: name another one in --addr", w.leaving)
+	case version < w.version:
+		return nil, unsuitable("node %s is behind: it has not seen the latest cluster state yet", s.GetNode())
+	default:
+		w.version = version
+		return s, nil
+	}
+}
+
+// Close closes the connection, if there is one.
+func (w *Observer) Close() {
+	if w.conn != nil {
+		_ = w.conn.Close()
+		w.conn = nil
+	}
+}
+
+// unsuitable is the error of a probe that makes connect try another node.
+func unsuitable(format string, args ...any) error {
+	return Readable(status.Errorf(codes.Unavailable, format, args...))
+}
+
+// Progress is how far an admin operation got while it was awaited. The cluster completes the rest
+// in the background.
+type Progress struct {
+	Done bool `json:"done"`
+	// Left counts the shards (for a removal also the meta group) or the steps of a move that
+	// remained at the last poll. It is nil if no poll succeeded.
+	Left    *int    `json:"left"`
+	Seconds float64 `json:"seconds"`
+}
+
+// revertedAfter is how long every status must contradict an operation before it counts as
+// reverted: a leader of an older version does not say which meta state includes the operation.
+const revertedAfter = 5 * time.Second
+
+// Await polls status until left returns 0, for at most wait. An error from left means that the
+// cluster has reverted the operation. It ends the wait if every poll returns one for revertedAfter.
+func Await(ctx context.Context, wait time.Duration, status func(context.Context) (*nodev1.StatusResponse, error), left func(*nodev1.StatusResponse) (int, error)) (Progress, error) {
+	var p Progress
+	if wait == 0 {
+		return p, nil
+	}
+	begin := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	tick := time.NewTicker(250 * time.Millisecond)
+	defer tick.Stop()
+	var revertedSince time.Time
+	for {
+		s, err := status(ctx)
+		p.Seconds = time.Since(begin).Seconds()
+		var reverted error
+		if err == nil {
+			var n int
+			n, reverted = left(s)
+			p.Left, p.Done = &n, n == 0 && reverted == nil
+		}
+		switch {
+		case p.Done:
+			return p, nil
+		case reverted == nil:
+			revertedSince = time.Time{}
+		case revertedSince.IsZero():
+			revertedSince = time.Now()
+		case time.Since(revertedSince) > revertedAfter:
+			return p, reverted
+		}
+		select {
+		case <-ctx.Done():
+			p.Seconds = time.Since(begin).Seconds()
+			return p, errors.Join(fmt.Errorf("not finished within %v; the operation continues in the background: see writ cluster status", wait), err)
+		case <-tick.C:
+		}
+	}
+}

@@ -1,0 +1,235 @@
+package dial
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"strings"
+	"sync"
+	"syscall"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+)
+
+// Cause classifies why there is no connection to a node.
+type Cause int
+
+// The causes of an [Error].
+const (
+	// NoAnswer: the dial failed, or the connection was lost.
+	NoAnswer Cause = iota
+	// ClosedEarly: the server closed a plaintext connection without a reply, as TLS servers do.
+	ClosedEarly
+	// NotGRPC: the server replied in another protocol, usually HTTP/1.
+	NotGRPC
+	// NotGRPCOverTLS: the TLS server does not offer HTTP/2.
+	NotGRPCOverTLS
+	// TLSRequired: a node refused a plaintext connection.
+	TLSRequired
+	// NotTLS: the server answered a TLS handshake in plaintext.
+	NotTLS
+	// Untrusted: the server's certificate did not verify.
+	Untrusted
+)
+
+// Error says why there is no connection to an address.
+type Error struct {
+	Address string
+	Cause   Cause
+	// Err is the underlying error, if there is one.
+	Err error
+}
+
+func (e *Error) Error() string {
+	server := "the server at " + e.Address
+	switch e.Cause {
+	case NotGRPC:
+		return server + " does not speak gRPC: check that this is the node's gRPC port and not its HTTP port; a proxy must speak HTTP/2 to clients"
+	case NotGRPCOverTLS:
+		return server + " speaks HTTP/1 over TLS, not gRPC: a proxy must offer HTTP/2 to clients"
+	case TLSRequired:
+		return "the node at " + e.Address + " requires TLS"
+	case NotTLS:
+		return server + " does not speak TLS: connect without it"
+	case Untrusted:
+		return "the certificate of " + e.Address + " is not trusted: " + e.Err.Error()
+	case ClosedEarly:
+		return "no node answers at " + e.Address + ": the connection was closed, perhaps because the server requires TLS"
+	case NoAnswer:
+	}
+	return "no node answers at " + e.Address + ": " + Reason(e.Err)
+}
+
+// Misconfigured reports whether a server answered that the client cannot use. Retrying does not help.
+func (e *Error) Misconfigured() bool { return e.Cause != NoAnswer && e.Cause != ClosedEarly }
+
+// Reason is the text of a network error without the operation and the addresses.
+func Reason(err error) string {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		err = op.Err
+	}
+	if call, ok := errors.AsType[*os.SyscallError](err); ok {
+		err = call.Err
+	}
+	if errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) {
+		return "the connection was lost"
+	}
+	return err.Error()
+}
+
+// Monitor records why the connections of one gRPC channel fail. gRPC reports such failures only
+// as text, so the monitor observes them where they still have a type: in the dialer, in the TLS
+// handshake and in the first bytes that the server sends.
+type Monitor struct {
+	address string
+
+	mu      sync.Mutex
+	current *monitoredConn // nil once it has failed
+	failure *Error
+}
+
+// NewMonitor returns a monitor for a channel to address.
+func NewMonitor(address string) *Monitor { return &Monitor{address: address} }
+
+// Failure is why the latest connection failed. It is nil before the first attempt, and from the
+// moment that a gRPC server has greeted a new connection.
+func (m *Monitor) Failure() *Error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.failure
+}
+
+// Dialer is the dial option that connects with connect. Use it together with [Monitor.Credentials].
+func (m *Monitor) Dialer(connect func(context.Context, string) (net.Conn, error)) grpc.DialOption {
+	return grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+		conn, err := connect(ctx, address)
+		if err != nil {
+			m.fail(NoAnswer, err)
+		}
+		return conn, err
+	})
+}
+
+// Credentials is the dial option for TLS with config, or for plaintext if config is nil.
+func (m *Monitor) Credentials(config *tls.Config) grpc.DialOption {
+	creds := insecure.NewCredentials()
+	if config != nil {
+		creds = credentials.NewTLS(config)
+	}
+	return grpc.WithTransportCredentials(monitoredCredentials{creds, m, config == nil})
+}
+
+func (m *Monitor) fail(cause Cause, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.current, m.failure = nil, &Error{m.address, cause, err}
+}
+
+type monitoredCredentials struct {
+	credentials.TransportCredentials
+	monitor   *Monitor
+	plaintext bool
+}
+
+// Clone implements credentials.TransportCredentials.
+func (c monitoredCredentials) Clone() credentials.TransportCredentials {
+	c.TransportCredentials = c.TransportCredentials.Clone()
+	return c
+}
+
+// ClientHandshake implements credentials.TransportCredentials.
+func (c monitoredCredentials) ClientHandshake(ctx context.Context, name string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	conn, info, err := c.TransportCredentials.ClientHandshake(ctx, name, raw)
+	if err != nil {
+		c.monitor.fail(handshakeCause(err))
+		return nil, nil, err
+	}
+	monitored := &monitoredConn{Conn: conn, monitor: c.monitor, plaintext: c.plaintext}
+	c.monitor.mu.Lock()
+	defer c.monitor.mu.Unlock()
+	c.monitor.current = monitored
+	return monitored, info, nil
+}
+
+func handshakeCause(err error) (Cause, error) {
+	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
+		return NotTLS, err
+	}
+	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return Untrusted, e.Err
+	}
+	// crypto/tls does not export the type of a received alert, but prints it as it does an AlertError.
+	const noApplicationProtocol = tls.AlertError(120)
+	if op, ok := errors.AsType[*net.OpError](err); ok && strings.HasSuffix(op.Error(), noApplicationProtocol.Error()) {
+		return NotGRPCOverTLS, err
+	}
+	return NoAnswer, err
+}
+
+// The type of an HTTP/2 frame is its fourth byte. A gRPC server starts with SETTINGS; a node that
+// requires TLS answers plaintext with GOAWAY.
+const (
+	frameTypeEnd  = 4
+	frameSettings = 0x4
+	frameGoAway   = 0x7
+)
+
+type monitoredConn struct {
+	net.Conn
+	monitor   *Monitor
+	plaintext bool
+	head      []byte // the server's first bytes; only the reading goroutine uses them
+}
+
+func (c *monitoredConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if missing := frameTypeEnd - len(c.head); missing > 0 {
+		if c.head = append(c.head, b[:min(n, missing)]...); len(c.head) == frameTypeEnd {
+			c.greeted(c.head[frameTypeEnd-1])
+		}
+	}
+	switch {
+	case err == nil:
+	case c.plaintext && len(c.head) == 0 && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)):
+		c.fail(ClosedEarly, err)
+	default:
+		c.fail(NoAnswer, err)
+	}
+	return n, err
+}
+
+// Close also counts as a failure: gRPC closes a connection whose keepalive pings go unanswered.
+func (c *monitoredConn) Close() error {
+	c.fail(NoAnswer, net.ErrClosed)
+	return c.Conn.Close()
+}
+
+func (c *monitoredConn) greeted(frame byte) {
+	switch frame {
+	case frameSettings:
+		c.monitor.mu.Lock()
+		defer c.monitor.mu.Unlock()
+		if c.monitor.current == c {
+			c.monitor.failure = nil
+		}
+	case frameGoAway:
+		c.fail(TLSRequired, nil)
+	default:
+		c.fail(NotGRPC, nil)
+	}
+}
+
+// fail records the first failure of the latest connection.
+func (c *monitoredConn) fail(cause Cause, err error) {
+	m := c.monitor
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.current == c {
+		m.current, m.failure = nil, &Error{m.address, cause, err}
+	}
+}

@@ -1,0 +1,372 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	mrand "math/rand/v2"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/HdrHistogram/hdrhistogram-go"
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/client"
+	adminclient "writ/internal/admin/client"
+	accountv1 "writ/proto/writ/account/v1"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Config describes one run. The fields match the flags of "writ bench".
+type Config struct {
+	// Load is "commands", "reads", "stale-reads" or "file".
+	Load                              string
+	Lines, Clients, Entities, Payload int
+	Duration, Warmup, Every           time.Duration
+	Rate, Duplicates                  float64
+	// OnInterval is called at the end of each interval of length Every. It is optional.
+	OnInterval func(Interval)
+}
+
+// Run generates the load, waits until all its events are applied, and audits the cluster.
+func Run(ctx context.Context, cluster *adminclient.Cluster, config Config) (*Report, error) {
+	admin := cluster.Admin()
+	before, err := probeDisk(ctx, admin)
+	if err != nil {
+		return nil, err
+	}
+	l := &load{config: config, cluster: cluster, run: rand.Text()[:8], latency: newLatency(), interval: newLatency()}
+	report, err := l.measure(ctx, admin)
+	if err != nil {
+		return nil, err
+	}
+	after, err := probeDisk(ctx, admin)
+	if err != nil {
+		return nil, err
+	}
+	report.Fdatasync = newFdatasync(report.LatencyMS.P50, before.busy, after.busy)
+	report.LoneFdatasync = newFdatasync(report.LatencyMS.P50, before.lone, after.lone)
+	report.Audit, err = adminclient.Audit(ctx, admin, 30*time.Second)
+	return report, err
+}
+
+// Report is the result of a run.
+type Report struct {
+	Load        string  `json:"load"`
+	Clients     int     `json:"clients"`
+	Entities    int     `json:"entities"`
+	Payload     int     `json:"payload"`
+	Seconds     float64 `json:"seconds"`
+	Commands    int64   `json:"commands"`
+	AckedPerS   float64 `json:"acked_per_s"`
+	AppliedPerS float64 `json:"applied_per_s"`
+	DrainS      float64 `json:"drain_s"`
+	LatencyMS   struct {
+		P50 float64 `json:"p50"`
+		P90 float64 `json:"p90"`
+		P99 float64 `json:"p99"`
+		Max float64 `json:"max"`
+	} `json:"latency_ms"`
+	// ProcessorS is the CPU time of all nodes for 1,000 calls, their events
+	// included. It is left out unless --addr names every node.
+	ProcessorS float64 `json:"processor_s_per_1000,omitempty"`
+	// Fdatasync is one sync among syncs, LoneFdatasync one after a pause of
+	// lonePause, as a single client's commands make them: what has been idle, disk
+	// or processor, answers later. Each is measured before and after the load.
+	Fdatasync          fdatasync                `json:"fdatasync"`
+	LoneFdatasync      fdatasync                `json:"lone_fdatasync"`
+	Retries            int64                    `json:"retries"`
+	DuplicatesSent     int64                    `json:"duplicates_sent"`
+	DuplicatesMismatch int64                    `json:"duplicates_mismatched"`
+	Failed             int64                    `json:"failed"`
+	Audit              *adminclient.AuditReport `json:"audit"`
+	// Intervals are those of --every that were measured whole.
+	Intervals []Interval `json:"intervals,omitempty"`
+}
+
+// Interval is a part of a run.
+type Interval struct {
+	EndS      float64 `json:"end_s"` // since measuring began
+	AckedPerS float64 `json:"acked_per_s"`
+	P50MS     float64 `json:"p50_ms"`
+	P99MS     float64 `json:"p99_ms"`
+}
+
+// fdatasync is what a sync of 4 KiB takes in the median, and how many of them the
+// median answer takes.
+type fdatasync struct {
+	P50MS       float64 `json:"p50_ms"`
+	AnswerRatio float64 `json:"answer_ratio"`
+}
+
+// newFdatasync takes the mean of two medians, durations of the probe.
+func newFdatasync(answerMS float64, before, after time.Duration) fdatasync {
+	p50 := float64(before+after) / 2 / float64(time.Millisecond)
+	return fdatasync{P50MS: p50, AnswerRatio: answerMS / max(p50, 0.001)}
+}
+
+const (
+	probeSamples = 200
+	lonePause    = time.Millisecond
+)
+
+// diskProbe holds medians.
+type diskProbe struct{ busy, lone time.Duration }
+
+// probeDisk has the node measure its disk.
+func probeDisk(ctx context.Context, admin nodev1.AdminServiceClient) (diskProbe, error) {
+	busy, err := admin.DiskProbe(ctx, &nodev1.DiskProbeRequest{Samples: probeSamples})
+	if err != nil {
+		return diskProbe{}, fmt.Errorf("disk probe: %w", err)
+	}
+	lone, err := admin.DiskProbe(ctx, &nodev1.DiskProbeRequest{Samples: probeSamples, Pause: int64(lonePause)})
+	if err != nil {
+		return diskProbe{}, fmt.Errorf("disk probe: %w", err)
+	}
+	return diskProbe{time.Duration(busy.GetFdatasyncP50()), time.Duration(lone.GetFdatasyncP50())}, nil
+}
+
+// load is one run of the load.
+type load struct {
+	config                        Config
+	cluster                       *adminclient.Cluster
+	run                           string
+	measuring                     atomic.Bool
+	acked                         atomic.Int64
+	counted                       atomic.Int64
+	retries                       atomic.Int64
+	sentTwice, mismatched, failed atomic.Int64
+
+	refuse context.CancelCauseFunc // ends the sending, with the first refusal
+
+	mu        sync.Mutex
+	failure   error                   // of the first command that has timed out
+	latency   *hdrhistogram.Histogram // microseconds
+	interval  *hdrhistogram.Histogram // of the interval that runs
+	intervals []Interval
+}
+
+func newLatency() *hdrhistogram.Histogram {
+	return hdrhistogram.New(1, int64(time.Minute/time.Microsecond), 3)
+}
+
+// milliseconds is a quantile, 0 to 100, of a histogram of microseconds.
+func milliseconds(h *hdrhistogram.Histogram, q float64) float64 {
+	return float64(h.ValueAtQuantile(q)) / 1e3
+}
+
+// measure sends for the configured time and waits until all events are applied.
+func (l *load) measure(ctx context.Context, admin nodev1.AdminServiceClient) (*Report, error) {
+	cl, err := l.cluster.Client()
+	if err != nil {
+		return nil, err
+	}
+	if ReadsOnly(l.config.Load) {
+		if err := l.fill(ctx, cl); err != nil {
+			return nil, err
+		}
+	}
+	used := cpuTimesOf(ctx, l.cluster)
+	begin, seconds, err := l.send(ctx, cl)
+	if err != nil {
+		return nil, err
+	}
+	answered := time.Now()
+	if err := adminclient.AwaitDelivery(ctx, admin, 2*time.Minute); err != nil {
+		return nil, err
+	}
+	drained := time.Now()
+
+	r := &Report{
+		Load: l.config.Load, Clients: l.config.Clients, Entities: l.config.Entities, Payload: l.config.Payload, Seconds: seconds,
+		Commands: l.counted.Load(), Retries: l.retries.Load(), Failed: l.failed.Load(),
+		DuplicatesSent: l.sentTwice.Load(), DuplicatesMismatch: l.mismatched.Load(),
+	}
+	r.AckedPerS = float64(r.Commands) / seconds
+	r.ProcessorS = 1000 * cpuTimesOf(ctx, l.cluster).since(used).Seconds() / float64(max(1, l.acked.Load()))
+	if !ReadsOnly(r.Load) {
+		r.AppliedPerS = float64(l.acked.Load()) / drained.Sub(begin).Seconds()
+	}
+	r.DrainS = drained.Sub(answered).Seconds()
+	r.LatencyMS.P50, r.LatencyMS.P90, r.LatencyMS.P99 = milliseconds(l.latency, 50), milliseconds(l.latency, 90), milliseconds(l.latency, 99)
+	r.LatencyMS.Max = float64(l.latency.Max()) / 1e3
+	r.Intervals = l.intervals
+	return r, nil
+}
+
+// send makes the load. It tells when that began, and for how long it was measured.
+func (l *load) send(ctx context.Context, cl *client.Client) (begin time.Time, seconds float64, err error) {
+	if l.config.Load == "file" {
+		return l.sendFile(ctx)
+	}
+	sending, refuse := context.WithCancelCause(ctx)
+	defer refuse(nil)
+	l.refuse = refuse
+	sendCtx, stop := context.WithTimeout(sending, l.config.Warmup+l.config.Duration)
+	defer stop()
+	var wg sync.WaitGroup
+	begin = time.Now()
+	for range l.config.Clients {
+		wg.Go(func() { l.client(ctx, sendCtx, cl) })
+	}
+	warm := time.NewTimer(l.config.Warmup)
+	select {
+	case <-warm.C:
+	case <-sendCtx.Done():
+	}
+	l.measuring.Store(true)
+	start := time.Now()
+	l.watch(sendCtx, start)
+	l.measuring.Store(false)
+	seconds = time.Since(start).Seconds()
+	wg.Wait()
+	if ctx.Err() == nil {
+		err = cmp.Or(context.Cause(sending), l.nothing())
+	}
+	return begin, seconds, err
+}
+
+// fails takes down a command without an outcome. What package client does not repeat
+// no other command changes either: the run ends, since its clients would go on to be
+// refused as fast as they can ask, and its figures would count what was not done.
+func (l *load) fails(ctx context.Context, err error) {
+	l.failed.Add(1)
+	if ctx.Err() != nil {
+		return
+	}
+	if e, ok := errors.AsType[*client.Error](err); !ok || e.Err == nil {
+		l.refuse(fmt.Errorf("a command was refused: %w", adminclient.Readable(err)))
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.failure = cmp.Or(l.failure, err)
+}
+
+// nothing is the error of a run that has measured nothing: its figures would be 0.
+func (l *load) nothing() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case l.counted.Load() > 0:
+		return nil
+	case l.failure != nil:
+		return fmt.Errorf("no command was executed: %w", adminclient.Readable(l.failure))
+	}
+	return errors.New("no command was answered while measuring: give a longer --duration or a higher --rate")
+}
+
+// Observer returns when sending ends, and takes down interval after interval.
+func (l *load) watch(sendCtx context.Context, start time.Time) {
+	if l.config.Every <= 0 {
+		<-sendCtx.Done()
+		return
+	}
+	tick := time.NewTicker(l.config.Every)
+	defer tick.Stop()
+	for {
+		select {
+		case <-sendCtx.Done():
+			return
+		case <-tick.C:
+		}
+		l.mu.Lock()
+		h := l.interval
+		in := Interval{
+			EndS: time.Since(start).Seconds(), AckedPerS: float64(h.TotalCount()) / l.config.Every.Seconds(),
+			P50MS: milliseconds(h, 50), P99MS: milliseconds(h, 99),
+		}
+		h.Reset()
+		l.intervals = append(l.intervals, in)
+		l.mu.Unlock()
+		if l.config.OnInterval != nil {
+			l.config.OnInterval(in)
+		}
+	}
+}
+
+func (l *load) account(i int) string { return "bench-" + l.run + "-" + strconv.Itoa(i) }
+func (l *load) anyAccount() string   { return l.account(mrand.IntN(l.config.Entities)) }
+
+// answered takes down the answer to a call that began at start.
+func (l *load) answered(start time.Time) {
+	l.acked.Add(1)
+	if !l.measuring.Load() {
+		return
+	}
+	took := time.Since(start)
+	l.counted.Add(1)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_ = l.latency.RecordValue(took.Microseconds())
+	if l.config.Every > 0 {
+		_ = l.interval.RecordValue(took.Microseconds())
+	}
+}
+
+// rateLimiter returns what a client waits for before each command. Clients begin at
+// moments of their own, and one that is behind does not catch up.
+func (l *load) rateLimiter() (wait func(context.Context)) {
+	if l.config.Rate <= 0 {
+		return func(context.Context) {}
+	}
+	const most = 365 * 24 * time.Hour // longer than any run: a rate may be as small as one likes
+	period := time.Duration(min(float64(most), float64(time.Second)*float64(l.config.Clients)/l.config.Rate))
+	next := time.Now().Add(mrand.N(period))
+	return func(ctx context.Context) {
+		due := time.NewTimer(time.Until(next))
+		defer due.Stop()
+		select {
+		case now := <-due.C:
+			next = now.Add(period - now.Sub(next)%period)
+		case <-ctx.Done():
+		}
+	}
+}
+
+// client is one closed loop. A command that was begun is finished.
+func (l *load) client(ctx, sendCtx context.Context, cl *client.Client) {
+	wait := l.rateLimiter()
+	text := strings.Repeat("x", l.config.Payload)
+	for {
+		if wait(sendCtx); sendCtx.Err() != nil {
+			return
+		}
+		id := l.anyAccount()
+		if ReadsOnly(l.config.Load) {
+			l.read(ctx, cl, id)
+			continue
+		}
+		command := &accountv1.Deposit{AmountMinor: 1, Currency: "EUR", Reference: text}
+		key := client.NewKey()
+		start := time.Now()
+		out, err := cl.Submit(ctx, "account", id, key, command, client.SubmitOptions{})
+		if err != nil {
+			l.fails(ctx, err)
+			continue
+		}
+		l.answered(start)
+		l.retries.Add(int64(out.Attempts - 1))
+		if mrand.Float64() < l.config.Duplicates {
+			l.sendAgain(ctx, cl, id, key, command, out)
+		}
+	}
+}
+
+// sendAgain repeats a command: the answer must be the first one, flagged.
+func (l *load) sendAgain(ctx context.Context, cl *client.Client, id, key string, command proto.Message, first *client.Outcome) {
+	l.sentTwice.Add(1)
+	again, err := cl.Submit(ctx, "account", id, key, command, client.SubmitOptions{})
+	if err != nil {
+		l.fails(ctx, err)
+		return
+	}
+	if !again.Replayed || !proto.Equal(first.Reply, again.Reply) || !first.AcceptedAt.Equal(again.AcceptedAt) || first.Version != again.Version {
+		l.mismatched.Add(1)
+	}
+}

@@ -1,0 +1,46 @@
+package bench
+
+import (
+	"context"
+	"testing"
+
+	"writ/actors/client"
+)
+
+func TestFailuresOfBench(t *testing.T) {
+	t.Parallel()
+	late := &client.Error{Reason: client.ReasonOutcomeUnknown, Message: "timed out", Unknown: true, Err: context.DeadlineExceeded}
+	for name, tt := range map[string]struct {
+		counted int64
+		errs    []error
+		refused string // "": the run goes on
+		nothing string
+	}{
+		"timed out":              {0, []error{late}, "", "no command was executed: OUTCOME_UNKNOWN: timed out"},
+		"timed out among others": {1, []error{late}, "", ""},
+		"refused":                {1, []error{late, &client.Error{Reason: client.ReasonDenied, Message: "no"}, &client.Error{Reason: client.ReasonInvalid}}, "a command was refused: DENIED: no", ""},
+		"rejected":               {1, []error{&client.RejectedError{Reason: "SHUT", Message: "not now"}}, "a command was refused: rejected: SHUT: not now", ""},
+	} {
+		ctx, refuse := context.WithCancelCause(t.Context())
+		l := &load{refuse: refuse}
+		l.counted.Store(tt.counted)
+		for _, err := range tt.errs {
+			l.fails(t.Context(), err)
+		}
+		said := func(err error) string {
+			if err == nil {
+				return ""
+			}
+			return err.Error()
+		}
+		if got := said(context.Cause(ctx)); got != tt.refused {
+			t.Errorf("%s: refused: %q, want %q", name, got, tt.refused)
+		}
+		if got := said(l.nothing()); got != tt.nothing {
+			t.Errorf("%s: nothing: %q, want %q", name, got, tt.nothing)
+		}
+		if got := l.failed.Load(); got != int64(len(tt.errs)) {
+			t.Errorf("%s: %d failed", name, got)
+		}
+	}
+}

@@ -1,0 +1,264 @@
+package bulk
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"writ/actors/client"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/exitcode"
+	"writ/internal/plural"
+)
+
+// Config describes one run. The fields match the flags of "writ submit --file".
+type Config struct {
+	// File is the path of the commands, or "-" for standard input.
+	File string
+	// Results is the path of a file that receives one JSON object per command. It is optional.
+	Results string
+	// From is the first line to send.
+	From int
+	// Clients is the number of commands in flight.
+	Clients int
+	// Check validates the file without sending it.
+	Check bool
+	// KeepGoing sends an entity's later commands even after one was refused or rejected.
+	KeepGoing bool
+	// Timeout bounds the retries of one command.
+	Timeout time.Duration
+	// Log receives warnings, and a line for each command that was not executed.
+	Log io.Writer
+	// NewMeter starts a progress display; total is below 1 if unknown. It is optional.
+	NewMeter func(total int, what string) Meter
+}
+
+// Meter displays progress.
+type Meter interface {
+	// Add counts one command.
+	Add()
+	// Aside lets write print to the same terminal.
+	Aside(write func())
+	End()
+}
+
+type noMeter struct{}
+
+func (noMeter) Add()               {}
+func (noMeter) Aside(write func()) { write() }
+func (noMeter) End()               {}
+
+// Run checks and sends a file. Unless every command was executed or replayed, the error is an
+// [exitcode.StatusError] that says what to do. The summary is valid in either case.
+func Run(ctx context.Context, cluster *adminclient.Cluster, config Config) (Summary, error) {
+	if config.NewMeter == nil {
+		config.NewMeter = func(int, string) Meter { return noMeter{} }
+	}
+	r := &fileRun{Config: config, cluster: cluster}
+	start := time.Now()
+	err := r.run(ctx)
+	r.sum.Seconds = time.Since(start).Seconds()
+	if err == nil {
+		err = r.sum.err()
+	}
+	if err != nil {
+		r.sum.Message = err.Error()
+		err = &exitcode.StatusError{Err: err, Status: max(r.sum.status, exitcode.ResultOf(err).Status)}
+	}
+	return r.sum, err
+}
+
+// fileRun is the state of one run.
+type fileRun struct {
+	Config
+	cluster *adminclient.Cluster
+	file    *commandFile
+	check   *fileCheck
+	results *resultsFile
+	sum     Summary
+	shown   int
+	untimed untimed
+}
+
+func (r *fileRun) run(ctx context.Context) (err error) {
+	if r.file, err = openCommandFile(r.File); err != nil {
+		return err
+	}
+	defer r.file.Close()
+	if r.results, err = openResults(r.Results, r.file, r.From > 1); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, r.results.close()) }()
+	cl, err := r.cluster.Client()
+	if err != nil {
+		return err
+	}
+	r.check = newFileCheck(r.cluster.Types(ctx), cl, r.Timeout)
+	if r.file.pipe && !r.Check {
+		return r.send(ctx, cl)
+	}
+	if err := r.checkFile(ctx); err != nil || r.Check || r.check.lines == 0 {
+		return err
+	}
+	return r.send(ctx, cl)
+}
+
+// checkFile checks the file whole. Its error means that nothing is sent.
+func (r *fileRun) checkFile(ctx context.Context) error {
+	c := r.check
+	m := r.NewMeter(-1, "checked")
+	err := c.file(ctx, r.file, m.Add)
+	m.End()
+	c.keys, c.accents = keyFilter{}, nil // nobody asks for them again
+	c.warnings.print(r.Log, "warning: ")
+	c.faults.print(r.Log, "")
+	r.sum.Checked = int64(c.lines)
+	if ctx.Err() != nil {
+		err = errInterrupted()
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("the file could not be checked to its end, so nothing was sent: %w", adminclient.Readable(err))
+	case c.lines == 0:
+		fmt.Fprintln(r.Log, emptyFile)
+		return nil
+	case c.faults.all == 0:
+		return nil
+	}
+	r.sum.Refused, r.sum.Failed, r.sum.status = int64(c.faults.all), int64(c.lines), exitcode.Refused
+	r.sum.Held = r.sum.Failed - r.sum.Refused
+	fault := fmt.Errorf("%s of %d invalid, so nothing was sent: fix the file and send it again", plural.Count(c.faults.all, "command"), c.lines)
+	return errors.Join(fault, r.refuseAll())
+}
+
+const emptyFile = "warning: the file contains no commands"
+
+// refuseAll writes the results of a file of which nothing is sent.
+func (r *fileRun) refuseAll() error {
+	if r.results == nil {
+		return nil
+	}
+	return r.file.each(func(o fileObject) error {
+		l, err := parseLine(r.check.types, o)
+		if l == nil {
+			l = &commandLine{position: o.position}
+		} else if known := r.check.known[[2]string{l.kind, l.commandType()}]; known != nil {
+			err = known
+		} else if again := r.check.repeated[o.position]; again != "" {
+			err = errors.New(again)
+		}
+		w := &sending{commandLine: l, result: heldBack("not sent, because other lines of the file are invalid")}
+		if err != nil {
+			w.result = exitcode.ResultOf(&exitcode.RefusedError{Err: err})
+		}
+		return r.results.add(w)
+	})
+}
+
+// send sends the file, and reports each line in its turn.
+func (r *fileRun) send(whole context.Context, cl *client.Client) error {
+	ctx, stop := context.WithCancelCause(whole)
+	defer stop(nil)
+	s := newSender(cl, r.cluster, r.Config)
+	fed := make(chan error, 1)
+	go func() {
+		fed <- r.feed(ctx, s)
+		close(s.order)
+	}()
+	m := r.NewMeter(r.check.lines, "sent")
+	var cutOff []*sending // by the end of the run: only those count behind which one was sent
+	for w := range s.outcomes(ctx) {
+		if cutOff = append(cutOff, w); w.cutOff {
+			continue
+		}
+		for _, w := range cutOff {
+			m.Add()
+			if err := r.report(m, w); err != nil { // nothing may happen without the record that was asked for
+				stop(err)
+			}
+		}
+		cutOff = cutOff[:0]
+	}
+	m.End()
+	r.sayUntil(ctx)
+	switch {
+	case whole.Err() != nil:
+		return r.cutShort(errInterrupted())
+	case ctx.Err() != nil:
+		return r.cutShort(context.Cause(ctx))
+	}
+	if err := <-fed; err != nil {
+		return r.cutShort(err)
+	}
+	if r.check.lines == 0 {
+		fmt.Fprintln(r.Log, emptyFile)
+	}
+	return nil
+}
+
+func (r *fileRun) report(m Meter, w *sending) error {
+	r.sum.add(w, r.KeepGoing)
+	r.untimed.add(w)
+	if w.result.Executed != "yes" {
+		m.Aside(func() { r.show(w) })
+	}
+	return r.results.add(w)
+}
+
+// errInterrupted is the error of a run that a person has ended.
+func errInterrupted() error {
+	return &exitcode.StatusError{Err: errors.New("interrupted"), Status: exitcode.NotExecuted}
+}
+
+// feed hands the lines over as there is room for them. Those of a pipe are checked here,
+// and so are, for whoever changes a file meanwhile, the lines of a file by themselves.
+func (r *fileRun) feed(ctx context.Context, s *sender) error {
+	return r.file.each(func(o fileObject) error {
+		if o.line < r.From {
+			return nil
+		}
+		l, err := parseLine(r.check.types, o)
+		if r.file.pipe {
+			l, err = r.check.line(ctx, o)
+			r.check.warnings.tell(r.Log, "warning: ")
+		}
+		if ask, ok := errors.AsType[*askError](err); ok {
+			return fmt.Errorf("%v could not be checked, and nothing from there on was sent: %w", o.position, adminclient.Readable(ask.error))
+		}
+		if err == nil {
+			return s.take(ctx, l)
+		}
+		if l == nil {
+			l = &commandLine{position: o.position}
+		}
+		s.refuse(l, err)
+		if r.KeepGoing {
+			return nil
+		}
+		return fmt.Errorf("%v is invalid, and nothing after it was sent", o.position)
+	})
+}
+
+// cutShort says where a run goes on that has not come to the end of its file.
+func (r *fileRun) cutShort(err error) error {
+	r.sum.GoOnFrom = cmp.Or(r.sum.failedFirst, r.sum.last, r.From, 1)
+	err = fmt.Errorf("%w: continue with --from %d, or send the whole file again; commands that were executed are replayed", err, r.sum.GoOnFrom)
+	return errors.Join(r.sum.err(), err, r.results.end(r.sum.GoOnFrom, err))
+}
+
+// shownMax bounds the lines that are named on the screen.
+const shownMax = 1000
+
+// show names a line that was not executed.
+func (r *fileRun) show(w *sending) {
+	r.shown++
+	switch {
+	case r.shown <= shownMax:
+		fmt.Fprintln(r.Log, w)
+	case r.shown == shownMax+1:
+		fmt.Fprintln(r.Log, "and more lines that were not executed: --results FILE names them all")
+	}
+}

@@ -1,0 +1,38 @@
+package bulk
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"writ/actors/client"
+	"writ/internal/commandjson"
+)
+
+// Submit sends one command. It reports an outcome as replayed only if another call decided it, not
+// if an earlier attempt of this call did and its answer was lost. A zero issued means now.
+func Submit(ctx context.Context, cl *client.Client, kind, id, key string, command *anypb.Any, issued time.Time) (*client.Outcome, error) {
+	began := time.Now()
+	if issued.IsZero() {
+		issued = began
+	}
+	own := func(attempts int, accepted time.Time) bool { return attempts > 1 && !accepted.Before(began) }
+	out, err := cl.Submit(ctx, kind, id, key, command, client.SubmitOptions{IssuedAt: issued})
+	if r, ok := errors.AsType[*client.RejectedError](err); ok {
+		r.Replayed = r.Replayed && !own(r.Attempts, r.AcceptedAt)
+	}
+	if err == nil {
+		out.Replayed = out.Replayed && !own(out.Attempts, out.AcceptedAt)
+	}
+	return out, err
+}
+
+// Warnings lists what is valid in a single command but probably unintended, such as invisible characters.
+func Warnings(id, key string, fields *commandjson.Value) (warnings []string) {
+	for _, t := range textsOf(fields, "", []fieldText{{"--id", id}, {"--key", key}}) {
+		warnings = append(warnings, t.suspicious()...)
+	}
+	return warnings
+}

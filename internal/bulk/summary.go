@@ -1,0 +1,112 @@
+package bulk
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"writ/actors/client"
+	"writ/internal/exitcode"
+	"writ/internal/plural"
+)
+
+// Summary is the result of a file of commands.
+type Summary struct {
+	Executed int64 `json:"executed"`
+	Replayed int64 `json:"replayed"`
+	Rejected int64 `json:"rejected"`
+	// Failed are all commands without an outcome: Refused, which the same file
+	// never changes, Expired, whose keys are no longer remembered, Unknown, which
+	// may have been executed, Held, which were not sent, most because one before them
+	// for the same entity was not executed, and those that timed out.
+	Failed  int64   `json:"failed"`
+	Refused int64   `json:"refused"`
+	Expired int64   `json:"expired"`
+	Unknown int64   `json:"unknown"`
+	Held    int64   `json:"held"`
+	Retries int64   `json:"retries"`
+	Seconds float64 `json:"seconds"`
+	// Checked are the commands of a file that was checked before anything was sent.
+	Checked int64 `json:"checked,omitempty"`
+	// Message says what to do, "" if all went well.
+	Message string `json:"message,omitempty"`
+	// GoOnFrom is where a run goes on that was cut short: all lines before it are done.
+	GoOnFrom int `json:"go_on_from,omitempty"`
+	// SendAgainUntil is how long lines without "issued_at" are safe in another run.
+	SendAgainUntil time.Time `json:"send_again_until,omitzero"`
+
+	status int
+	// failedFirst is the first line that has to be sent again, last the last one that
+	// was reported.
+	failedFirst, last int
+}
+
+func (s *Summary) add(w *sending, keepGoing bool) {
+	s.last = w.line
+	s.status = max(s.status, w.result.Status)
+	s.Retries += int64(max(0, w.attempts-1))
+	if s.failedFirst == 0 && holds(w.result, keepGoing) {
+		s.failedFirst = w.line
+	}
+	switch v := w.result; {
+	case v.Executed == "yes" && v.Replayed:
+		s.Replayed++
+		return
+	case v.Executed == "yes":
+		s.Executed++
+		return
+	case v.Reason == reasonHeld:
+		s.Held++
+	case v.Status == exitcode.Rejected:
+		s.Rejected++
+		return
+	case v.Reason == client.ReasonExpired:
+		s.Expired++
+	case v.Status == exitcode.Unknown:
+		s.Unknown++
+	case v.Status == exitcode.Refused:
+		s.Refused++
+	}
+	s.Failed++
+}
+
+// exitcode.Result says what to do about commands that were not executed; nil if there are none.
+func (s *Summary) err() error {
+	var texts []string
+	if s.Refused > 0 {
+		texts = append(texts, fmt.Sprintf("%d refused, and not executed: fix them, the same lines will be refused again", s.Refused))
+	}
+	if s.Expired > 0 {
+		texts = append(texts, fmt.Sprintf("%d were issued so long ago that their keys may have been forgotten: whether they took effect is not known, and running the file again does not help; find out, then remove their lines", s.Expired))
+	}
+	again := make([]string, 0, 3)
+	if s.Unknown > 0 {
+		again = append(again, fmt.Sprintf("%d may have been executed", s.Unknown))
+	}
+	if late := s.Failed - s.Refused - s.Expired - s.Unknown - s.Held; late > 0 {
+		again = append(again, fmt.Sprintf("%d not executed, they timed out", late))
+	}
+	then := "run the same file again, keys that took effect are replayed"
+	if s.Held > 0 {
+		if len(again) == 0 && s.Rejected+s.Refused > 0 {
+			then = "fix that one, then " + then
+		}
+		again = append(again, fmt.Sprintf("%d not sent, after one of those for the same entity", s.Held))
+	}
+	if len(again) > 0 {
+		texts = append(texts, strings.Join(again, ", ")+": "+then)
+	}
+	var errs []error
+	if s.Rejected > 0 {
+		errs = append(errs, fmt.Errorf("%s rejected, and not executed: the rejection is stored under its key, so a fixed line needs a new key", plural.Count(s.Rejected, "command")))
+	}
+	if len(texts) > 0 {
+		have := "have"
+		if s.Failed == 1 {
+			have = "has"
+		}
+		errs = append(errs, fmt.Errorf("%s %s no outcome: %s", plural.Count(s.Failed, "command"), have, strings.Join(texts, "; ")))
+	}
+	return errors.Join(errs...)
+}
