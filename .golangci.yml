@@ -60,6 +60,7 @@ linters:
             - "**/internal/format/*.go"
             - "**/internal/mutant/*.go"
             - "**/internal/platform/**"
+            - "**/internal/plural/*.go"
             - "**/internal/protoref/*.go"
             - "**/internal/scaffold/*.go"
             - "**/internal/sigv4/*.go"
@@ -287,8 +288,12 @@ linters:
           files:
             - "**/internal/admin/client/*.go"
             - "**/internal/admin/console/*.go"
+            - "**/internal/bench/*.go"
+            - "**/internal/bulk/*.go"
+            - "**/internal/exitcode/*.go"
             - "!$test"
           allow: [
+            writ/internal/bulk$, writ/internal/exitcode$, writ/internal/plural$,
             writ/actors/client$, writ/actors/entity$, writ/actors/sink$, writ/internal/admin/client$,
             writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/commandjson$, writ/internal/fault$,
             writ/internal/format$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
@@ -345,7 +350,7 @@ linters:
             - "**/test/pages/*.go"
             - "**/test/servers/*.go"
             - "**/test/sim/*.go"
-            - "**/test/tell/*.go"
+            - "**/test/wait/*.go"
             - "!$test"
           allow: [
             writ/actors/account$, writ/actors/entity$, writ/cmd/node/cli$, writ/connectors$, writ/internal/fault$,
@@ -449,7 +454,7 @@ linters:
       - {path: '_test\.go', linters: [forbidigo], text: 'state machine'}
       - {path: '^(cmd|examples)/', linters: [forbidigo], text: 'slog'}
       # If the terminal is closed, there is nowhere to report the error.
-      - {path: '^(cmd|test/tell|test/compat)/', linters: [errcheck], source: 'fmt\.Fprint'}
+      - {path: '^(cmd|internal/bulk|test/compat)/', linters: [errcheck], source: 'fmt\.Fprint'}
 formatters:
   enable: [gofumpt, goimports]
   settings:

@@ -22,6 +22,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	adminclient "writ/internal/admin/client"
+	"writ/internal/platform/durable"
 	"writ/internal/platform/heap"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -250,12 +251,7 @@ func (c *devCommand) writeReadyFile(ready readyFile) error {
 	if err != nil {
 		return err
 	}
-	// Renamed into place: who waits for the file never reads half of it.
-	temp := c.ReadyFile + ".tmp"
-	if err := os.WriteFile(temp, append(text, '\n'), 0o644); err != nil {
-		return fmt.Errorf("ready file: %w", err)
-	}
-	if err := os.Rename(temp, c.ReadyFile); err != nil {
+	if err := durable.WriteFile(c.ReadyFile, append(text, '\n'), 0o644); err != nil {
 		return fmt.Errorf("ready file: %w", err)
 	}
 	return nil

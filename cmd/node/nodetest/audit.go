@@ -10,7 +10,7 @@ import (
 
 	"writ/actors/entity"
 	adminclient "writ/internal/admin/client"
-	"writ/persistence"
+	"writ/internal/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -101,7 +101,7 @@ func (c *Cluster) drained(ctx context.Context, admin nodev1.AdminServiceClient) 
 	c.tb.Helper()
 	var waiting error
 	err := adminclient.EachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l adminclient.Lane) error {
-		name := fmt.Sprintf("the lane from %v to %v", persistence.RefOf(l.Info.GetSource()), persistence.RefOf(l.Info.GetDestination()))
+		name := fmt.Sprintf("the lane from %v to %v", protoref.Entity(l.Info.GetSource()), protoref.Entity(l.Info.GetDestination()))
 		if l.Info.GetLane().GetStatus() == recordv1.Lane_PARKED {
 			c.tb.Fatalf("%s is parked: %s", name, l.Info.GetLane().GetReason())
 		}
