@@ -308,6 +308,11 @@ func (a *activation) decide(c *call, s *submit) {
 		a.undecided(c, err, span)
 		return
 	}
+	if err := a.checkDiskCap(d); err != nil {
+		endSpan(span, err)
+		c.refuse(err)
+		return
+	}
 	result.Trace = traceAfter(span, "")
 	key := &recordv1.Key{CommandType: s.id.commandType, AcceptedAt: accepted}
 	if !s.handler.AtLeastOnce {

@@ -90,6 +90,9 @@ type Config struct {
 	// IdleBytes is the memory that the idle entities of all shards may take together. It is
 	// asked often and may change at any time. Nil: only Limits bound them.
 	IdleBytes func() int64
+	// DiskCapped is asked after a command's handler has run. Its error is the answer, unless
+	// the command frees space. It may be nil.
+	DiskCapped func() error
 	// Freshness is told by STALE reads. Nil: zero values.
 	Freshness Freshness
 	// InFlightJournal may be nil: then nothing is known of what has ended the process.

@@ -55,13 +55,11 @@ func (p *Parts) HoldBack(req *nodev1.DeliverRequest) error {
 	return checkPaused(p.Meta.State(), req.GetRows()[0].GetDestination())
 }
 
-// Capped refuses commands at either cap.
-func (p *Parts) Capped() error {
-	if err := p.refuseAt(p.node.MemoryCap); err != nil {
-		return err
-	}
-	return p.refuseAt(p.node.DiskCap)
-}
+// Capped refuses commands at the memory cap.
+func (p *Parts) Capped() error { return p.refuseAt(p.node.MemoryCap) }
+
+// DiskCapped is the refusal of commands that need space, at the disk cap.
+func (p *Parts) DiskCapped() error { return p.refuseAt(p.node.DiskCap) }
 
 func (p *Parts) refuseAt(c *caps.Cap) error {
 	if c == nil || !c.Reached() {

@@ -14,7 +14,7 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 )
 
-// heavyKind gives state and reply the sizes that a deposit and a withdrawal name.
+// heavyKind gives state and reply the sizes that a deposit and a withdrawal name. A transfer deletes.
 func heavyKind() []entity.Definer {
 	k := entity.NewKind[*accountv1.Balance]("heavy")
 	entity.Handle(k, func(_ *entity.Context, s *accountv1.Balance, cmd *accountv1.Deposit) (*accountv1.Balance, error) {
@@ -23,6 +23,10 @@ func heavyKind() []entity.Definer {
 	})
 	entity.Handle(k, func(_ *entity.Context, _ *accountv1.Balance, cmd *accountv1.Withdraw) (*accountv1.Balance, error) {
 		return &accountv1.Balance{Currency: strings.Repeat("x", int(cmd.GetAmountMinor()))}, nil
+	})
+	entity.Handle(k, func(c *entity.Context, _ *accountv1.Balance, _ *accountv1.Transfer) (*accountv1.Balance, error) {
+		c.Delete()
+		return &accountv1.Balance{}, nil
 	})
 	return []entity.Definer{k}
 }
@@ -56,6 +60,23 @@ func TestDiskCapEndsWhenKeysExpire(t *testing.T) {
 	})
 	addr := c.nodes["n1"].Addresses().HTTP
 	again := fillUntilRefused(t, addr, "Withdraw", "disk-max-mb")
+	eventually(t, func(ctx context.Context) (string, error) { return again.try(ctx, addr) })
+}
+
+func TestDeletesWorkAtTheDiskCap(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, func(cfg *node.Config) { cfg.Kinds, cfg.Web.API, cfg.Caps.Disk = heavyKind(), "on", 2<<20 })
+	addr := c.nodes["n1"].Addresses().HTTP
+	again := fillUntilRefused(t, addr, "Deposit", "disk-max-mb")
+	expectWeb(t, addr, []webCall{
+		{"POST /v1/heavy/h1/Deposit", "Idempotency-Key: k", again.body, 200, `"replayed":true`},
+		{"POST /v1/heavy/h1/Deposit", "Idempotency-Key: same size", again.body, 429, "disk-max-mb"},
+		{"POST /v1/heavy/absent/Transfer", "Idempotency-Key: k", "{}", 429, "disk-max-mb"},
+		{"POST /v1/heavy/h1/Deposit", "Idempotency-Key: smaller", `{"amount_minor": 1}`, 200, ""},
+	})
+	for i := 1; !strings.Contains(again.request, fmt.Sprintf("/h%d/", i)); i++ {
+		expectWeb(t, addr, []webCall{{fmt.Sprintf("POST /v1/heavy/h%d/Transfer", i), "Idempotency-Key: k", "{}", 200, ""}})
+	}
 	eventually(t, func(ctx context.Context) (string, error) { return again.try(ctx, addr) })
 }
 

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -191,7 +192,11 @@ func CheckID(id string) error {
 type TLSConfig = keys.TLS
 
 func (c Config) keys() keys.Config {
-	return keys.Config{TLS: c.TLS, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens}
+	listeners := []string{c.GRPC, c.Raft}
+	if shared, own := c.apiPlace(); shared || own != "" {
+		listeners = append(listeners, cmp.Or(own, c.HTTP))
+	}
+	return keys.Config{TLS: c.TLS, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Listeners: listeners}
 }
 
 // checkTraces says what is wrong with the settings of tracing.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net"
 	"net/http"
-	"net/http/pprof"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -22,7 +21,7 @@ type Readiness struct {
 }
 
 // healthHandler serves health and metrics.
-func healthHandler(readiness func() Readiness, started, needsRestart func() bool, registry *prometheus.Registry) http.Handler {
+func healthHandler(readiness func() Readiness, started, needsRestart func() bool, registry *prometheus.Registry) *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
 		ok := !needsRestart()
@@ -36,10 +35,6 @@ func healthHandler(readiness func() Readiness, started, needsRestart func() bool
 		r := readiness()
 		writeJSON(w, statusOf(r.Ready), r)
 	})
-	// Profiles, for whoever may reach this port.
-	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
-	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
-	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
 	if faults := fault.Handler(); faults != nil { // a build for tests
 		mux.Handle("POST /debug/fault", faults)
 		mux.Handle("POST /debug/clock", faults)

@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/net/netutil"
-
 	"writ/actors/sink"
 	"writ/actors/source"
 	"writ/connectors"
@@ -110,7 +108,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.cancel = cancel
 	n.wg.Go(func() { n.check(n.server.Serve(n.keys.Network.Listen(n.listeners.grpc, tlsnet.GRPC))) })
 	for _, port := range n.web.ports {
-		bounded := netutil.LimitListener(port.listener, openFilesShare()/len(n.web.ports))
+		bounded := n.web.api.Connections().Listen(port.listener)
 		n.metrics.MeasureHTTP(port.server)
 		n.keys.Network.Guard(port.server, "/healthz", "/startupz", "/readyz")
 		n.wg.Go(func() { n.check(serveHTTP(port.server, n.keys.Network.Listen(bounded, tlsnet.HTTP))) })
@@ -238,7 +236,8 @@ func (n *Node) openGateway() (err error) {
 		return err
 	}
 	n.entities, err = gateway.NewEntityService(gateway.EntityConfig{
-		Registry: n.local.Registry, Forwarder: n.router, Credentials: n.keys.Credentials, Limits: limits, Names: n.cfg.Limits.names(), Tracer: n.tracing.Tracer(), Logger: n.log,
+		Registry: n.local.Registry, Forwarder: n.router, Credentials: n.keys.Credentials, Limits: limits, Names: n.cfg.Limits.names(), Tracer: n.tracing.Tracer(),
+		Audit: n.auditLog, Logger: n.log,
 	})
 	if err != nil {
 		return err

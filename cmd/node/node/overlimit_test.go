@@ -4,16 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"reflect"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
@@ -562,15 +561,22 @@ func limitRows() map[string]limitRow {
 			return nil, answer{}
 		}},
 		"gateway.Connections": {func(l *node.Limits) { l.Gateway.Connections = 1 }, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
-			// The one that there may be has asked for the status already.
-			extra, err := net.Dial("tcp", l.c.nodes["n1"].Addresses().GRPC)
-			if err != nil {
-				l.t.Fatal(err)
+			// Each connection stays in use, so that none can be reclaimed.
+			for range 3 {
+				conn, err := grpc.NewClient("passthrough:///"+l.c.nodes["n1"].Addresses().GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()))
+				if err != nil {
+					l.t.Fatal(err)
+				}
+				defer func() { _ = conn.Close() }()
+				stream, err := writv1.NewCatalogServiceClient(conn).Watch(l.t.Context(), &writv1.WatchRequest{Kind: l.request("a", "none", 0).GetEntity().GetKind()})
+				if err == nil {
+					_, err = stream.Recv()
+				}
+				if status.Code(err) == codes.ResourceExhausted && strings.Contains(err.Error(), "gateway.Connections") {
+					return nil, answer{}
+				}
 			}
-			defer func() { _ = extra.Close() }()
-			if _, err := extra.Read(make([]byte, 1)); !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) {
-				l.t.Errorf("a connection above the limit: %v", err)
-			}
+			l.t.Error("connections above the limit were served")
 			return nil, answer{}
 		}},
 		"store.Unflushed": {func(l *node.Limits) { l.Store.Unflushed = 1 }, func(l *limitWorld) (*writv1.SubmitRequest, answer) {

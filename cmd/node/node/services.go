@@ -17,12 +17,14 @@ import (
 	"writ/internal/security/keys"
 	"writ/internal/telemetry"
 	"writ/internal/verify"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 func (n *Node) openCatalog() {
 	n.catalog = query.New(query.Config{
 		Registry: n.local.Registry, ClusterID: n.local.ClusterID, Shards: n.local.Table.Shards, Format: n.local.ActiveFormat, Replica: n.local.Searchable, Route: n.router.Search,
 		Admit: func(shard uint32) error { return n.local.Parts().Admit(shard) }, Message: n.cfg.Limits.Gateway.Message, Logger: n.log,
+		CaughtUp: func() bool { ok, _ := n.local.Parts().CaughtUp(); return ok },
 	})
 	n.lists = gateway.NewCatalogService(n.entities, n.catalog)
 }
@@ -59,6 +61,18 @@ func (n *Node) openAdmin() {
 	n.metrics.Collect(telemetry.Sources{
 		Node: n.local, Version: Version, Auditor: n.auditor, Journal: n.journal, Sinks: n.sinks,
 		Guarantee: n.admin.Watcher.View, OldestEvents: n.admin.Watcher.OldestEvents,
+	})
+}
+
+// openTenants starts the reports of use by tenant.
+func (n *Node) openTenants(web *gateway.Connections) {
+	tenants := gateway.NewTenantService(gateway.TenantConfig{
+		Node: n.cfg.ID, Nodes: n.admin.KeysCluster().Names, Peers: n.peers, Catalog: n.lists, Stored: n.catalog.Usage,
+		Connections: []*gateway.Connections{n.server.Connections(), web},
+	})
+	nodev1.RegisterTenantServiceServer(n.server.Registrar(), tenants)
+	n.metrics.Registry.MustRegister(telemetry.Callers{
+		Service: n.entities, Tenants: tenants, Connections: map[string]*gateway.Connections{"grpc": n.server.Connections(), "http": web},
 	})
 }
 

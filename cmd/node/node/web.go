@@ -6,13 +6,16 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/http/pprof"
 	"os"
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc"
 
 	adminclient "writ/internal/admin/client"
 	"writ/internal/admin/console"
+	"writ/internal/api/gateway"
 	"writ/internal/api/httpapi"
 )
 
@@ -25,6 +28,22 @@ type WebConfig struct {
 	Origins, Hosts []string
 	// Hooks is an address for webhooks alone. Without it they come to the HTTP port.
 	Hooks string
+	// Profiles says who may fetch /debug/pprof/ on the HTTP port: "on" (the default) asks for a
+	// token with the permission "view" if the node has tokens, "public" never does, "off" is nobody.
+	Profiles string
+}
+
+// serveProfiles adds Go's profiles to the HTTP port.
+func (c WebConfig) serveProfiles(mux *http.ServeMux, api *httpapi.API) {
+	for path, handler := range map[string]http.HandlerFunc{"": pprof.Index, "profile": pprof.Profile, "trace": pprof.Trace} {
+		switch pattern := "GET /debug/pprof/" + path; c.Profiles {
+		case "off":
+		case "public":
+			mux.Handle(pattern, handler)
+		default:
+			mux.Handle(pattern, api.Restrict(gateway.View, handler))
+		}
+	}
 }
 
 // apiPlace says whether the API is on the HTTP port, or has an address of its own.
@@ -54,6 +73,9 @@ func (c Config) checkWeb() error {
 	if _, _, err := net.SplitHostPort(c.Web.Hooks); c.Web.Hooks != "" && err != nil {
 		errs = append(errs, fmt.Errorf("hooks address %q: give host:port or :port", c.Web.Hooks))
 	}
+	if !slices.Contains([]string{"", "on", "public", "off"}, c.Web.Profiles) {
+		errs = append(errs, fmt.Errorf("profiles %q: give on, public or off", c.Web.Profiles))
+	}
 	return errors.Join(errs...)
 }
 
@@ -69,7 +91,7 @@ type webPort struct {
 	listener net.Listener
 }
 
-func (n *Node) openWeb(health http.Handler) error {
+func (n *Node) openWeb(health *http.ServeMux) error {
 	local, err := n.server.Local(grpc.WithDefaultServiceConfig(adminclient.Retries))
 	if err != nil {
 		return err
@@ -78,6 +100,8 @@ func (n *Node) openWeb(health http.Handler) error {
 		Service: n.entities, Catalog: n.lists, Registry: n.local.Registry, Limits: n.cfg.Limits.Gateway, Browsers: n.cfg.browsers(), Version: Version,
 		Console: console.New(console.Config{Conn: local, Registry: n.local.Registry, Node: n.cfg.ID, Cluster: n.cfg.Cluster, Version: Version}),
 	})
+	n.cfg.Web.serveProfiles(health, api)
+	n.openTenants(api.Connections())
 	shared, own := n.cfg.apiPlace()
 	first, hooks := httpapi.Port{Commands: shared, Other: health}, httpapi.Port{Webhooks: n.sources.Receive}
 	if n.cfg.Web.Hooks == "" {

@@ -21,6 +21,10 @@ const (
 	// writeFor is how long an answer waits for its entry. What none waits for is written after a pause.
 	writeFor   = time.Second
 	writePause = 5 * time.Second
+	// linesMax is how many client calls of one caller and method are logged within shareFor.
+	linesMax = 600
+	// allowed is the outcome of a client call, which is recorded before it is carried out.
+	allowed = "ALLOWED"
 )
 
 // Log is one node's part of the audit log. It is safe for concurrent use.
@@ -34,6 +38,15 @@ type Log struct {
 	recent    map[call]*nodev1.Order // replaced, never changed: others may be reading them
 	unwritten nodev1.AuditLog
 	last      int64 // the newest entry's time
+	tallies   map[call]*tally
+}
+
+// tally counts client calls cheaply: an operator's token may send them at full speed.
+type tally struct {
+	since   time.Time
+	seen    int
+	unnoted uint64 // of these, not in an entry yet
+	from    string
 }
 
 // call is what the calls of one entry have in common.
@@ -41,7 +54,7 @@ type call struct{ who, from, method, outcome string }
 
 // New makes the log of a node. Write must [Add] entries to the meta group's.
 func New(node string, write func(context.Context, []*nodev1.Order) error, logger *slog.Logger) *Log {
-	return &Log{node: node, write: write, logger: logger, wake: make(chan struct{}, 1), recent: map[call]*nodev1.Order{}}
+	return &Log{node: node, write: write, logger: logger, wake: make(chan struct{}, 1), recent: map[call]*nodev1.Order{}, tallies: map[call]*tally{}}
 }
 
 // Begin records an order that is about to be carried out.
@@ -69,6 +82,50 @@ func (l *Log) Refused(who, from, method string, request proto.Message, reason st
 	}
 }
 
+// Allowed records a call of the client API. All calls are counted, but only the first ones in
+// a minute are described. It never waits for the meta group.
+func (l *Log) Allowed(who, method string, describe func() (from, request string)) {
+	like, now := call{who: who, method: method, outcome: allowed}, time.Now()
+	l.mu.Lock()
+	t := l.tallies[like]
+	if t == nil || now.Sub(t.since) >= shareFor {
+		l.noteTallies()
+		t = &tally{since: now}
+		l.tallies[like] = t
+	}
+	t.seen++
+	seen := t.seen
+	if seen > requestsMax {
+		t.unnoted++
+	}
+	l.mu.Unlock()
+	l.wakeUp()
+	if seen > linesMax {
+		return
+	}
+	from, request := describe()
+	l.about(who, from, method, request).Info("operator call")
+	if seen <= requestsMax {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		t.from = from
+		l.add(like, from, method, request, 1)
+	}
+}
+
+// noteTallies moves counted calls into entries.
+func (l *Log) noteTallies() {
+	for like, t := range l.tallies {
+		if t.unnoted > 0 {
+			l.add(like, t.from, like.method, "", t.unnoted)
+			t.unnoted = 0
+		}
+		if time.Since(t.since) >= shareFor {
+			delete(l.tallies, like)
+		}
+	}
+}
+
 func (l *Log) about(who, from, method, request string) *slog.Logger {
 	return l.logger.With(slog.String("who", who), slog.String("from", from), slog.String("method", method), slog.String("request", request))
 }
@@ -77,6 +134,11 @@ func (l *Log) about(who, from, method, request string) *slog.Logger {
 func (l *Log) note(like call, from, method, request string) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	return l.add(like, from, method, request, 1)
+}
+
+// add is note for any number of calls. It needs l.mu.
+func (l *Log) add(like call, from, method, request string, calls uint64) uint64 {
 	now := time.Now().UnixNano()
 	maps.DeleteFunc(l.recent, func(_ call, o *nodev1.Order) bool { return time.Duration(now-o.GetFirst()).Abs() >= shareFor })
 	o := proto.CloneOf(l.recent[like])
@@ -84,22 +146,27 @@ func (l *Log) note(like call, from, method, request string) uint64 {
 		l.last = max(now, l.last+1)
 		o = &nodev1.Order{First: l.last, Node: l.node, Who: like.who, From: from, Method: method, Outcome: like.outcome}
 	}
-	if o.Last, o.Count = now, o.GetCount()+1; request != "" && len(o.GetRequests()) < requestsMax {
+	if o.Last, o.Count = now, o.GetCount()+calls; request != "" && len(o.GetRequests()) < requestsMax {
 		o.Requests = append(o.Requests, request)
 	}
 	l.recent[like] = o
 	Add(&l.unwritten, o)
+	l.wakeUp()
+	return o.GetCount()
+}
+
+func (l *Log) wakeUp() {
 	select {
 	case l.wake <- struct{}{}:
 	default:
 	}
-	return o.GetCount()
 }
 
 // Unwritten are the entries that the meta group may lack. They must not be changed.
 func (l *Log) Unwritten() []*nodev1.Order {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.noteTallies()
 	return slices.Clone(l.unwritten.GetOrders())
 }
 

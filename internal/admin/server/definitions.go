@@ -49,6 +49,9 @@ func (a *admin) ChangeDefinitions(ctx context.Context, req *nodev1.ChangeDefinit
 	if err != nil {
 		return nil, gateway.ToStatus(err)
 	}
+	if err := a.node.checkTenantsNamed(ctx, req); err != nil {
+		return nil, gateway.ToStatus(err)
+	}
 	if !p.Meta.IsLeader() {
 		return forwardToNode(ctx, a, p.Meta.Leader(), req, nodev1.AdminServiceClient.ChangeDefinitions)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"writ/internal/admin/guarantee"
+	"writ/internal/api/gateway"
 	"writ/internal/localnode"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -23,13 +24,17 @@ const peerWait = 2 * time.Second
 
 // Get implements GuaranteeService: the views of all nodes, put together.
 func (s *guaranteeService) Get(ctx context.Context, req *writv1.GetGuaranteeRequest) (*writv1.Guarantee, error) {
+	id, err := s.node.Keys.Credentials.Authenticate(ctx)
+	if err != nil {
+		return nil, gateway.ToStatus(err)
+	}
 	own := s.node.Watcher.View()
 	p := s.node.Parts()
 	if req.GetLocal() || p == nil {
-		return own, nil
+		return visibleTo(id, own), nil
 	}
 	views, silent := s.others(ctx, p)
-	return guarantee.Merge(append([]*writv1.Guarantee{own}, views...), silent, s.down, time.Now()), nil
+	return visibleTo(id, guarantee.Merge(append([]*writv1.Guarantee{own}, views...), silent, s.down, time.Now())), nil
 }
 
 // others asks all other nodes of the registry at once.

@@ -23,8 +23,11 @@ type security struct {
 func (s security) WhoAmI(ctx context.Context, _ *nodev1.WhoAmIRequest) (*nodev1.WhoAmIResponse, error) {
 	id, err := s.node.Keys.Credentials.Authenticate(ctx)
 	res := &nodev1.WhoAmIResponse{Name: id.Name, Tenant: id.Tenant, Kinds: id.Kinds, Tenants: id.Tenants, Open: s.node.Open}
-	for _, right := range id.Permissions {
-		res.May = append(res.May, string(right))
+	if !id.Expires().IsZero() {
+		res.Expires = id.Expires().Unix()
+	}
+	for _, permission := range id.Permissions {
+		res.May = append(res.May, string(permission))
 	}
 	return res, gateway.ToStatus(err)
 }

@@ -1,7 +1,9 @@
 package gateway
 
 import (
+	"maps"
 	"sync"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -10,8 +12,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// admission counts calls in progress and the bytes of their requests. It never
-// makes a caller wait: a queue here would only hide the overload.
+// admission counts calls in progress and the bytes of their requests, in total and by tenant.
+// It never makes a caller wait: a queue here would only hide the overload.
 type admission struct {
 	what     string
 	callsMax int
@@ -19,17 +21,51 @@ type admission struct {
 	// callsMax follows from the limit with this name and value.
 	limit      string
 	limitValue int
+	// byteShare is the factor of the fair share of bytes.
+	byteShare float64
+	// streams: the calls are long-lived, so a tenant's limit on streams applies, and no rate.
+	streams bool
+	// credentials tell which tenants there are, and their limits.
+	credentials *Credentials
+	// forwarded: the node that accepted the calls has applied the tenants' limits already.
+	forwarded bool
 
-	mu    sync.Mutex
+	mu      sync.Mutex
+	total   inProgress
+	tenants map[string]*tenantLoad
+	// forgetAt is the number of tenants at which the idle ones are dropped.
+	forgetAt int
+}
+
+type inProgress struct {
 	calls int
 	waits int // of these, reads that may wait for a version
 	bytes int64
 }
 
-// waitShare is the part of the calls in progress that reads which wait for a
-// version may take up. They may wait long, and for something that may never come:
-// without a bound of their own they would keep commands out.
-const waitShare = 4
+// tenantLoad is what one tenant has in progress, and what it has sent so far.
+type tenantLoad struct {
+	inProgress
+	admitted, refused uint64
+	limits            TenantLimits
+	limitsOf          *tokenTable // the table that limits come from
+	// paidUntil is when the calls admitted so far will have been earned at the tenant's rate.
+	paidUntil time.Time
+}
+
+const (
+	// waitShare is the part of the calls in progress that reads which wait for a
+	// version may take up. They may wait long, and for something that may never come:
+	// without a bound of their own they would keep commands out.
+	waitShare = 4
+	// commandByteShare keeps one tenant's requests, local and forwarded together, below
+	// what a single shard accepts with the default limits (entities.ShardBytes).
+	commandByteShare = 0.1
+	// tenantsKept is the number of idle tenants whose counters are kept.
+	tenantsKept = 1024
+	// rateBurst is how much of its rate a tenant may use at once.
+	rateBurst = time.Second
+)
 
 // mayWait reports whether a call is a read that waits for a version.
 func mayWait(request proto.Message) bool {
@@ -43,50 +79,169 @@ func mayWait(request proto.Message) bool {
 }
 
 func newAdmission(what string, limits Limits) *admission {
-	return &admission{what: what, callsMax: limits.InFlight, bytesMax: limits.InFlightBytes, limit: "gateway.InFlight", limitValue: limits.InFlight}
+	return &admission{
+		what: what, callsMax: limits.InFlight, bytesMax: limits.InFlightBytes, limit: "gateway.InFlight", limitValue: limits.InFlight,
+		byteShare: commandByteShare, credentials: OpenCredentials(), tenants: map[string]*tenantLoad{}, forgetAt: tenantsKept,
+	}
 }
 
-// newLastingAdmission is for calls that may stay for good. They cannot fill a connection, or
-// the commands that they wait for would wait for them.
-func newLastingAdmission(what string, limits Limits) *admission {
+// newListAdmission is for calls that are charged for their answers, and reach no entity.
+func newListAdmission(what string, limits Limits, credentials *Credentials) *admission {
 	a := newAdmission(what, limits)
+	a.credentials, a.byteShare = credentials, fairShare
+	return a
+}
+
+// newStreamAdmission is for calls that may stay for good. They cannot fill a connection, or
+// the commands that they wait for would wait for them.
+func newStreamAdmission(what string, limits Limits, credentials *Credentials) *admission {
+	a := newListAdmission(what, limits, credentials)
+	a.streams = true
 	if most := max(1, limits.ConnectionStreams/4*3); most < a.callsMax {
 		a.callsMax, a.limit, a.limitValue = most, "gateway.ConnectionStreams", limits.ConnectionStreams
 	}
 	return a
 }
 
-// enter admits a call or refuses it with RESOURCE_EXHAUSTED. Who is admitted
-// calls leave once.
-func (a *admission) enter(request proto.Message) (leave func(), err error) {
-	size, waits := int64(proto.Size(request)), 0
-	if mayWait(request) {
-		waits = 1
-	}
-	return a.take(size, waits)
+// charge is what one call takes while it is in progress.
+type charge struct {
+	// tenant is "" for work that counts in the total only.
+	tenant string
+	bytes  int64
+	waits  int
+	// decoding marks the preparation of a call that will be admitted itself afterwards.
+	decoding bool
 }
 
-func (a *admission) take(size int64, waits int) (leave func(), err error) {
+// enter admits a call of another node.
+func (a *admission) enter(request proto.Message) (leave func(), err error) {
+	forwarded, _ := request.(*nodev1.ForwardRequest)
+	return a.enterAs(forwarded.GetTenant(), request)
+}
+
+// enterAs admits a tenant's call or refuses it with OVERLOADED. An admitted caller calls
+// leave once.
+func (a *admission) enterAs(tenant string, request proto.Message) (leave func(), err error) {
+	c := charge{tenant: tenant, bytes: int64(proto.Size(request))}
+	if mayWait(request) {
+		c.waits = 1
+	}
+	return a.take(c)
+}
+
+func (a *admission) take(c charge) (leave func(), err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.calls >= a.callsMax {
-		return nil, entity.Overload(a.limit, int64(a.limitValue), "%d %s are in progress on this node", a.calls, a.what)
+	t := a.tenant(c.tenant)
+	if err = a.checkTotal(c); err == nil && c.tenant != "" {
+		err = a.checkTenant(t, c)
 	}
-	if a.bytes+size > a.bytesMax {
-		return nil, entity.Overload("gateway.InFlightBytes", a.bytesMax, "%d bytes of %s are in progress on this node", a.bytes, a.what)
+	if err != nil {
+		t.refused++
+		return nil, err
 	}
-	if waits > 0 && a.waits >= max(1, a.callsMax/waitShare) {
-		return nil, entity.Overload("gateway.InFlight", int64(a.callsMax),
-			"%d reads that wait for a version are in progress among the %s of this node, and may take up one in %d", a.waits, a.what, waitShare)
+	if !c.decoding {
+		t.admitted++
 	}
-	a.calls++
-	a.waits += waits
-	a.bytes += size
+	waits, bytes := c.waits, c.bytes
+	a.total.add(1, waits, bytes)
+	t.add(1, waits, bytes)
 	return func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		a.calls--
-		a.waits -= waits
-		a.bytes -= size
+		a.total.add(-1, -waits, -bytes)
+		t.add(-1, -waits, -bytes)
 	}, nil
+}
+
+func (p *inProgress) add(calls, waits int, bytes int64) {
+	p.calls += calls
+	p.waits += waits
+	p.bytes += bytes
+}
+
+// tenant finds or starts a tenant's counters.
+func (a *admission) tenant(name string) *tenantLoad {
+	t := a.tenants[name]
+	if t == nil {
+		if len(a.tenants) >= a.forgetAt {
+			now := time.Now()
+			maps.DeleteFunc(a.tenants, func(_ string, t *tenantLoad) bool { return t.calls == 0 && !t.paidUntil.After(now) })
+			a.forgetAt = len(a.tenants) + tenantsKept
+		}
+		t = new(tenantLoad)
+		a.tenants[name] = t
+	}
+	if table := a.credentials.table.Load(); table != t.limitsOf && !a.forwarded {
+		t.limits, t.limitsOf = table.limitsOf(name), table
+	}
+	return t
+}
+
+func (a *admission) waitsMax() int { return max(1, a.callsMax/waitShare) }
+
+func (a *admission) checkTotal(c charge) error {
+	switch {
+	case a.total.calls >= a.callsMax:
+		return entity.Overload(a.limit, int64(a.limitValue), "%d %s are in progress on this node", a.total.calls, a.what)
+	case a.total.bytes+c.bytes > a.bytesMax:
+		return entity.Overload("gateway.InFlightBytes", a.bytesMax, "%d bytes of %s are in progress on this node", a.total.bytes, a.what)
+	case c.waits > 0 && a.total.waits >= a.waitsMax():
+		return entity.Overload("gateway.InFlight", int64(a.callsMax),
+			"%d reads that wait for a version are in progress among the %s of this node, and may take up one in %d", a.total.waits, a.what, waitShare)
+	}
+	return nil
+}
+
+// checkTenant applies the tenant's own limits and its fair share. The rate comes last,
+// because a call that passes it has been paid for.
+func (a *admission) checkTenant(t *tenantLoad, c charge) error {
+	name, most := "tenant.in_flight", t.limits.InFlight
+	if a.streams {
+		name, most = "tenant.streams", t.limits.Streams
+	}
+	if most > 0 && t.calls >= most {
+		return entity.Overload(name, int64(most), "tenant %q has %d %s in progress on this node", c.tenant, t.calls, a.what)
+	}
+	if a.credentials.shared(c.tenant) {
+		switch {
+		case overShare(t.calls, a.callsMax-a.total.calls, fairShare):
+			return errShare(a.limit, int64(a.limitValue), c.tenant, a.what)
+		case overShare(t.bytes, a.bytesMax-a.total.bytes, a.byteShare):
+			return errShare("gateway.InFlightBytes", a.bytesMax, c.tenant, "bytes of "+a.what)
+		case c.waits > 0 && overShare(t.waits, a.waitsMax()-a.total.waits, fairShare):
+			return errShare("gateway.InFlight", int64(a.callsMax), c.tenant, "reads that wait for a version")
+		}
+	}
+	if t.limits.Rate == 0 || a.streams || c.decoding {
+		return nil
+	}
+	if wait := t.pay(time.Now()); wait > 0 {
+		return entity.Overload("tenant.rate", int64(t.limits.Rate), "tenant %q sends too many %s per second to this node", c.tenant, a.what).Retry(wait)
+	}
+	return nil
+}
+
+// pay is a token bucket (GCRA). It returns how long to wait, or 0 and charges one call.
+func (t *tenantLoad) pay(now time.Time) time.Duration {
+	if t.paidUntil.Before(now) {
+		t.paidUntil = now
+	}
+	next := t.paidUntil.Add(time.Second / time.Duration(t.limits.Rate))
+	if wait := next.Sub(now) - rateBurst; wait > 0 {
+		return wait
+	}
+	t.paidUntil = next
+	return 0
+}
+
+// eachTenant visits the counters under the lock.
+func (a *admission) eachTenant(visit func(name string, t *tenantLoad)) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for name, t := range a.tenants {
+		if name != "" {
+			visit(name, t)
+		}
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
 
 	"writ/actors/entity"
 	writv1 "writ/proto/writ/v1"
@@ -13,6 +14,16 @@ import (
 // *entity.Error or the context's. Read, Outcome and Cancel are called with the context
 // from Authenticate, and FromStatus translates their errors.
 
+// WithPeer tells where a call comes from, for the logs.
+func WithPeer(ctx context.Context, address string) context.Context {
+	return peer.NewContext(ctx, &peer.Peer{Addr: tcpAddress(address)})
+}
+
+type tcpAddress string
+
+func (tcpAddress) Network() string  { return "tcp" }
+func (a tcpAddress) String() string { return string(a) }
+
 // Authenticate finds out who calls, from the headers of the call.
 func (s *EntityService) Authenticate(ctx context.Context, header func(name string) []string) (context.Context, Identity, error) {
 	ctx = metadata.NewIncomingContext(ctx, metadata.MD{"authorization": header("authorization"), TenantHeader: header(TenantHeader), traceHeader: header(traceHeader)})
@@ -21,12 +32,15 @@ func (s *EntityService) Authenticate(ctx context.Context, header func(name strin
 }
 
 // Admit counts memory that is needed to decode a request among that of the calls in
-// progress. Who is admitted calls leave once.
-func (s *EntityService) Admit(bytes int) (leave func(), err error) {
+// progress. An admitted caller calls leave once.
+func (s *EntityService) Admit(bytes int) (leave func(), err error) { return s.AdmitAs("", bytes) }
+
+// AdmitAs is Admit within a tenant's share.
+func (s *EntityService) AdmitAs(tenant string, bytes int) (leave func(), err error) {
 	if most := s.limits.InFlightBytes; int64(bytes) > most { // no retry would help
 		return nil, entity.OverLimit("decoded request", "gateway.InFlightBytes", bytes, int(most))
 	}
-	return s.admission.take(int64(bytes), 0)
+	return s.admission.take(charge{tenant: tenant, bytes: int64(bytes), decoding: true})
 }
 
 // SubmitAs sends one command for a caller whose tenant is known. A rejection by rule

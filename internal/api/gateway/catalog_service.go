@@ -3,6 +3,7 @@ package gateway
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -18,7 +19,7 @@ type Catalog interface {
 	Watch(ctx context.Context, tenant string, req *writv1.WatchRequest, send func(*writv1.WatchResponse) error) error
 }
 
-// CatalogService is the clients' door to a [Catalog]. It is safe for concurrent use.
+// CatalogService is the clients' entry point to a [Catalog]. It is safe for concurrent use.
 type CatalogService struct {
 	writv1.UnimplementedCatalogServiceServer
 	api     *EntityService
@@ -33,22 +34,38 @@ const answerBytes = 1 << 20
 
 // NewCatalogService makes the service, with the credentials and limits of the other.
 func NewCatalogService(api *EntityService, catalog Catalog) *CatalogService {
-	return &CatalogService{api: api, catalog: catalog, lists: newAdmission("lists", api.limits), streams: newLastingAdmission("streams of changes", api.limits)}
+	return &CatalogService{
+		api: api, catalog: catalog,
+		lists: newListAdmission("lists", api.limits, api.credentials), streams: newStreamAdmission("streams of changes", api.limits, api.credentials),
+	}
 }
 
 // List returns one page.
 func (s *CatalogService) List(ctx context.Context, req *writv1.ListRequest) (*writv1.ListResponse, error) {
-	return find(ctx, s, req, req.GetSelection(), s.catalog.List)
+	return find(ctx, s, "List", req, req.GetSelection(), s.catalog.List)
 }
 
 // Count tells how many entities a selection has.
 func (s *CatalogService) Count(ctx context.Context, req *writv1.CountRequest) (*writv1.CountResponse, error) {
-	return find(ctx, s, req, req.GetSelection(), s.catalog.Count)
+	return find(ctx, s, "Count", req, req.GetSelection(), s.catalog.Count)
 }
 
-// Show returns one entity with its history.
+// Show returns one entity with its history. Lanes name other entities, so it leaves out those
+// of kinds that the caller may not read.
 func (s *CatalogService) Show(ctx context.Context, req *writv1.ShowRequest) (*writv1.ShowResponse, error) {
-	return find(ctx, s, req, req.GetEntity(), s.catalog.Show)
+	res, err := find(ctx, s, "Show", req, req.GetEntity(), s.catalog.Show)
+	if err != nil {
+		return nil, err
+	}
+	id, err := s.api.credentials.Authenticate(ctx)
+	if err != nil {
+		return nil, s.api.status(err)
+	}
+	hidden := func(lane *writv1.ShowResponse_Lane) bool {
+		return s.api.permit(id, Read, lane.GetEntity().GetKind()) != nil
+	}
+	res.Incoming, res.Outgoing = slices.DeleteFunc(res.GetIncoming(), hidden), slices.DeleteFunc(res.GetOutgoing(), hidden)
+	return res, nil
 }
 
 // subject is the part of a request that says what it is about.
@@ -62,12 +79,14 @@ type question interface {
 	GetConsistency() writv1.Consistency
 }
 
-func find[Req question, Res any](ctx context.Context, s *CatalogService, req Req, of subject, answer func(context.Context, string, Req) (*Res, error)) (*Res, error) {
-	tenant, err := s.check(ctx, req, of)
+func find[Req question, Res any](ctx context.Context, s *CatalogService, method string, req Req, of subject,
+	answer func(context.Context, string, Req) (*Res, error),
+) (*Res, error) {
+	tenant, err := s.check(ctx, method, req, of)
 	if err = cmp.Or(err, knownConsistency(req.GetConsistency())); err != nil {
 		return nil, s.api.status(err)
 	}
-	leave, err := s.lists.take(min(answerBytes, s.lists.bytesMax), 0)
+	leave, err := s.lists.take(charge{tenant: tenant, bytes: min(answerBytes, s.lists.bytesMax)})
 	if err != nil {
 		return nil, s.api.status(err)
 	}
@@ -79,14 +98,15 @@ func find[Req question, Res any](ctx context.Context, s *CatalogService, req Req
 	return res, nil
 }
 
-// check finds out who asks, and whether the names are sound.
-func (s *CatalogService) check(ctx context.Context, req proto.Message, of subject) (tenant string, err error) {
-	id, err := s.api.credentials.Allow(ctx, Read, of.GetKind())
+// check finds out who asks, and whether the names are valid.
+func (s *CatalogService) check(ctx context.Context, method string, req proto.Message, of subject) (tenant string, err error) {
+	ref, one := of.(*writv1.EntityRef)
+	id, err := s.api.allow(ctx, Call{Method: method, Permission: Read, Entity: &writv1.EntityRef{Kind: of.GetKind(), Id: ref.GetId()}})
 	if err != nil {
 		return "", err
 	}
 	_, err = s.api.validator.registry.Find(of.GetKind())
-	if ref, one := of.(*writv1.EntityRef); one {
+	if one {
 		_, err = s.api.validator.entity(ref)
 	}
 	if err != nil {
@@ -107,19 +127,23 @@ func (s *CatalogService) Changes(ctx context.Context, req *writv1.WatchRequest, 
 	if req.GetId() != "" {
 		of, size = &writv1.EntityRef{Kind: req.GetKind(), Id: req.GetId()}, 0
 	}
-	tenant, err := s.check(ctx, req, of)
+	tenant, err := s.check(ctx, "Watch", req, of)
 	if err != nil {
 		return err
 	}
-	leave, err := s.streams.take(size, 0)
+	leave, err := s.streams.take(charge{tenant: tenant, bytes: size})
 	if err != nil {
 		return err
 	}
 	defer leave()
 	return s.catalog.Watch(ctx, tenant, req, func(batch *writv1.WatchResponse) error {
-		// A stream must not outlast the right to it.
-		if now, err := s.check(ctx, req, of); now != tenant {
-			return cmp.Or[error](err, entity.Errorf(entity.Denied, "the token belongs to another tenant now"))
+		// A stream must not outlast the permission for it.
+		id, err := s.api.credentials.Authenticate(ctx)
+		if err = cmp.Or(err, s.api.permit(id, Read, of.GetKind())); err != nil {
+			return err
+		}
+		if id.Tenant != tenant {
+			return entity.Errorf(entity.Denied, "the token belongs to another tenant now")
 		}
 		return send(batch)
 	})

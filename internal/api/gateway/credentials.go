@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc/metadata"
 
@@ -26,19 +28,32 @@ const TenantHeader = "writ-tenant"
 type Credentials struct {
 	anybody Identity // while there is no table
 	table   atomic.Pointer[tokenTable]
+	// otherTenantSeen: a caller without a token has named a tenant.
+	otherTenantSeen atomic.Bool
 }
+
+const (
+	// HashPrefix marks a name in the token table as the SHA-256 of a token, in hex.
+	HashPrefix = "sha256:"
+	// shortToken is the length below which a token draws a warning.
+	shortToken = 16
+)
 
 type tokenTable struct {
 	// Looking a hash up takes a time that tells nothing about the tokens.
 	byHash   map[[sha256.Size]byte]Identity
 	hash     [sha256.Size]byte // of all that it means
 	replaced chan struct{}
+	limits   map[string]TenantLimits // by tenant; allTenants has those of all others
+	// onlyTenant is "" if the tokens act for several tenants.
+	onlyTenant string
+	short      []string // names of tokens that could be guessed
 }
 
-// OpenCredentials give every caller all rights until they get a table: for
+// OpenCredentials give every caller all permissions until they get a table: for
 // development, or where the network itself keeps strangers out.
 func OpenCredentials() *Credentials {
-	return &Credentials{anybody: Identity{Name: "anybody", Tenant: DefaultTenant, own: DefaultTenant, Permissions: tokenPermissions(), Tenants: []string{allTenants}}}
+	return &Credentials{anybody: Identity{Name: "anybody", Tenant: DefaultTenant, own: DefaultTenant, Permissions: adminPermissions(), Tenants: []string{allTenants}}}
 }
 
 // ParseCredentials makes credentials that [Credentials.Use] a table.
@@ -50,7 +65,7 @@ func ParseCredentials(data []byte) (*Credentials, error) {
 	return c, nil
 }
 
-// Use takes a token table, a JSON object whose names are tokens:
+// Use takes a token table, a JSON object whose names are tokens or their hashes:
 //
 //	{"token-a": "tenant-a", "token-o": {"name": "on-call", "tenant": "tenant-a", "may": ["lanes"]}}
 //
@@ -59,13 +74,13 @@ func ParseCredentials(data []byte) (*Credentials, error) {
 func (c *Credentials) Use(data []byte) error {
 	data, err := userjson.Object(data)
 	if err != nil {
-		return fmt.Errorf("%w; it looks so: {\"token\": \"tenant\"}", err)
+		return fmt.Errorf("%w; for example: {\"token\": \"tenant\"}", err)
 	}
 	dec := json.NewDecoder(bytes.NewReader(data))
 	if _, err := dec.Token(); err != nil { // the {
 		return err
 	}
-	table := &tokenTable{byHash: map[[sha256.Size]byte]Identity{}, replaced: make(chan struct{})}
+	table := &tokenTable{byHash: map[[sha256.Size]byte]Identity{}, limits: map[string]TenantLimits{}, replaced: make(chan struct{})}
 	for dec.More() {
 		if err := table.add(dec); err != nil {
 			return fmt.Errorf("entry %d: %w", len(table.byHash)+1, err)
@@ -74,16 +89,55 @@ func (c *Credentials) Use(data []byte) error {
 	if len(table.byHash) == 0 {
 		return errors.New("it holds no token")
 	}
-	var lines []string
-	for hash, id := range table.byHash {
-		lines = append(lines, fmt.Sprintf("%x %q %q %q %q", hash, id.Tenant, id.Permissions, id.Kinds, id.Tenants))
-	}
-	slices.Sort(lines)
-	table.hash = sha256.Sum256([]byte(strings.Join(lines, "\n")))
+	table.summarize()
 	if old := c.table.Swap(table); old != nil {
 		close(old.replaced)
 	}
 	return nil
+}
+
+// summarize sets onlyTenant and hash. Nodes of different versions compare the hash, so newer
+// fields enter it only where they are used.
+func (t *tokenTable) summarize() {
+	var lines []string
+	tenants := map[string]bool{}
+	for hash, id := range t.byHash {
+		line := fmt.Sprintf("%x %q %q %q %q", hash, id.Tenant, id.Permissions, id.Kinds, id.Tenants)
+		if !id.expires.IsZero() {
+			line += " " + id.expires.UTC().Format(time.RFC3339Nano)
+		}
+		lines, t.onlyTenant, tenants[id.Tenant] = append(lines, line), id.Tenant, true
+		for _, tenant := range id.Tenants {
+			tenants[tenant] = true
+		}
+	}
+	if len(tenants) > 1 {
+		t.onlyTenant = ""
+	}
+	for tenant, limits := range t.limits {
+		lines = append(lines, fmt.Sprintf("%q %v", tenant, limits))
+	}
+	slices.Sort(lines)
+	t.hash = sha256.Sum256([]byte(strings.Join(lines, "\n")))
+}
+
+// hashOf is the hash of the token that a name in the table stands for.
+func hashOf(name string) (hash [sha256.Size]byte, err error) {
+	hash = sha256.Sum256([]byte(name))
+	if len(name) >= len(HashPrefix) && strings.EqualFold(name[:len(HashPrefix)], HashPrefix) {
+		sum, err := hex.DecodeString(name[len(HashPrefix):])
+		if err != nil || len(sum) != sha256.Size {
+			return hash, fmt.Errorf("%q must be followed by the token's SHA-256, as 64 hex digits", HashPrefix)
+		}
+		hash = [sha256.Size]byte(sum)
+	}
+	switch {
+	case hash == sha256.Sum256(nil), hash == sha256.Sum256([]byte("\n")): // an unset variable was hashed
+		return hash, errors.New("the token is empty")
+	case strings.TrimSpace(name) != name: // no caller could ever send it
+		return hash, errors.New("the token begins or ends with a space: remove it")
+	}
+	return hash, nil
 }
 
 func (t *tokenTable) add(dec *json.Decoder) error {
@@ -93,25 +147,66 @@ func (t *tokenTable) add(dec *json.Decoder) error {
 		return errors.New("not JSON")
 	}
 	token, _ := name.(string)
-	hash := sha256.Sum256([]byte(token))
-	id, err := parseIdentity(value)
+	hash, err := hashOf(token)
+	if err != nil {
+		return err
+	}
+	id, limits, err := parseIdentity(value)
 	switch _, twice := t.byHash[hash]; {
 	case err != nil:
 		return err
-	case token == "":
-		return errors.New("the token is empty")
-	case strings.TrimSpace(token) != token: // no caller could ever send it
-		return errors.New("the token begins or ends with a space: remove it")
 	case twice:
 		return errors.New("the token is already in an earlier entry")
-	case id.Name == token:
+	case sha256.Sum256([]byte(id.Name)) == hash:
 		return errors.New("the name is the token itself, and operators see names: choose another")
 	case id.Name == "": // not by its hash, from which a weak token could be guessed
 		id.Name = fmt.Sprintf("entry %d (%s)", len(t.byHash)+1, id.Tenant)
 	}
-	t.byHash[hash] = id
-	return nil
+	if t.byHash[hash] = id; len(token) < shortToken {
+		t.short = append(t.short, id.Name)
+	}
+	if limits == nil {
+		return nil
+	}
+	return cmp.Or(limits.check(), t.setLimits(id, *limits))
 }
+
+// Warnings name the tokens that are easy to guess, and those that have expired.
+func (c *Credentials) Warnings() (warnings []string) {
+	table := c.table.Load()
+	if table == nil {
+		return nil
+	}
+	var expired []string
+	for _, id := range table.byHash {
+		if id.expired() {
+			expired = append(expired, id.Name)
+		}
+	}
+	warn := func(names []string, text string) {
+		if len(names) > 0 {
+			warnings = append(warnings, text+": "+short(strings.Join(slices.Sorted(slices.Values(names)), ", "), 400))
+		}
+	}
+	warn(table.short, fmt.Sprintf(`tokens shorter than %d characters can be guessed; replace them with "writ security token"`, shortToken))
+	warn(expired, "tokens have expired; remove them from the token table")
+	return warnings
+}
+
+// NextExpiry is when the next valid token expires; zero if none will.
+func (c *Credentials) NextExpiry() (next time.Time) {
+	if table := c.table.Load(); table != nil {
+		for _, id := range table.byHash {
+			if !id.expires.IsZero() && !id.expired() && (next.IsZero() || id.expires.Before(next)) {
+				next = id.expires
+			}
+		}
+	}
+	return next
+}
+
+// Required reports whether callers need a token.
+func (c *Credentials) Required() bool { return c.table.Load() != nil }
 
 // Tokens counts them. The hash is the same for tables that allow the same, nil without a table.
 func (c *Credentials) Tokens() (count int, hash []byte) {
@@ -130,19 +225,10 @@ func (c *Credentials) Authenticate(ctx context.Context) (Identity, error) {
 		return id, err
 	}
 	tenant, err := url.PathUnescape(named[0])
-	if err != nil || len(named) > 1 {
-		return Identity{}, entity.Errorf(entity.Invalid, "send one %s, with %% and what is not ASCII escaped as in a URL", TenantHeader)
+	if err != nil || len(named) > 1 || Folded(named[0]) {
+		return Identity{}, entity.Errorf(entity.Invalid, "send one %s header, with %%, commas and non-ASCII characters escaped as in a URL", TenantHeader)
 	}
 	return id.naming(tenant)
-}
-
-// Allow authenticates a call, and refuses it unless the caller may do this to entities of a kind.
-func (c *Credentials) Allow(ctx context.Context, right Permission, kind string) (Identity, error) {
-	id, err := c.Authenticate(ctx)
-	if err != nil {
-		return id, err
-	}
-	return id, id.Allow(right, kind)
 }
 
 func (c *Credentials) bearer(ctx context.Context) (Identity, error) {
@@ -168,21 +254,29 @@ func (c *Credentials) bearer(ctx context.Context) (Identity, error) {
 		return Identity{}, entity.Errorf(entity.Unauthenticated,
 			"the token is not known here: check it, or have it added to the token table of every node")
 	}
+	if id.expired() {
+		return Identity{}, entity.Errorf(entity.Unauthenticated, "the token %q expired at %s: ask an operator for a new one", id.Name, id.expires.UTC().Format(time.RFC3339))
+	}
 	return id, nil
 }
 
-// awaitLoss returns the refusal as soon as a new table takes a right from the caller, and nil
-// when the context ends.
-func (c *Credentials) awaitLoss(ctx context.Context, right Permission) error {
+// awaitLoss returns the refusal as soon as the caller's token expires or loses a permission,
+// and nil when the context ends.
+func (c *Credentials) awaitLoss(ctx context.Context, permission Permission) error {
 	for {
 		table := c.table.Load()
 		id, err := c.Authenticate(ctx)
-		if err = cmp.Or(err, id.allow(right)); err != nil {
+		if err = cmp.Or(err, id.allow(permission)); err != nil {
 			return err
+		}
+		var expiry <-chan time.Time
+		if !id.expires.IsZero() {
+			expiry = time.After(time.Until(id.expires))
 		}
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-expiry:
 		case <-table.replaced:
 		}
 	}

@@ -19,7 +19,7 @@ type Forwarder interface {
 	Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error)
 }
 
-// EntityConfig holds what an [EntityService] needs. All fields but Names and Tracer
+// EntityConfig holds what an [EntityService] needs. All fields but Names, Tracer and Audit
 // must be set.
 type EntityConfig struct {
 	Registry    *entity.Registry
@@ -30,16 +30,20 @@ type EntityConfig struct {
 	Names NameLimits
 	// Tracer may be nil: then a client's traceparent is passed on and nothing else.
 	Tracer trace.Tracer
+	// Audit records operators' commands; it may be nil.
+	Audit  Orders
 	Logger *slog.Logger
 }
 
-// EntityService is the door for clients. It is safe for concurrent use.
+// EntityService is the entry point for clients. It is safe for concurrent use.
 type EntityService struct {
 	writv1.UnimplementedEntityServiceServer
 	forwarder   Forwarder
 	credentials *Credentials
 	validator   *validator
 	admission   *admission
+	audit       Orders
+	refusals    *refusalLog
 	limits      Limits
 	tracer      trace.Tracer
 	log         *slog.Logger
@@ -58,11 +62,15 @@ func NewEntityService(cfg EntityConfig) (*EntityService, error) {
 	if cfg.Names == (NameLimits{}) {
 		cfg.Names = DefaultNameLimits()
 	}
+	calls := newAdmission("client calls", cfg.Limits)
+	calls.credentials = cfg.Credentials
 	return &EntityService{
 		forwarder:   cfg.Forwarder,
 		credentials: cfg.Credentials,
 		validator:   newValidator(cfg.Registry, cfg.Limits, cfg.Names),
-		admission:   newAdmission("client calls", cfg.Limits),
+		admission:   calls,
+		audit:       cfg.Audit,
+		refusals:    &refusalLog{log: cfg.Logger},
 		limits:      cfg.Limits,
 		tracer:      cfg.Tracer,
 		log:         cfg.Logger,
@@ -100,7 +108,7 @@ func (s *EntityService) sender(ctx context.Context, req *writv1.SubmitRequest) (
 	if err != nil {
 		return id, err
 	}
-	return id, id.Allow(Write, req.GetEntity().GetKind())
+	return id, s.Authorize(ctx, id, Call{Method: "Submit", Permission: Write, Entity: req.GetEntity(), Command: req.GetCommand().GetTypeUrl()})
 }
 
 // submit is one command, from a call or from a stream.
@@ -131,7 +139,7 @@ func (s *EntityService) begin(traceparent, tenant string, req *writv1.SubmitRequ
 
 // forward checks a command and carries it to its leader.
 func (s *EntityService) forward(ctx context.Context, tenant, traceparent string, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
-	leave, err := s.admission.enter(req)
+	leave, err := s.admission.enterAs(tenant, req)
 	if err != nil {
 		return nil, err
 	}
@@ -156,11 +164,11 @@ func (s *EntityService) forward(ctx context.Context, tenant, traceparent string,
 
 // Read returns an entity's state or the answer to a query.
 func (s *EntityService) Read(ctx context.Context, req *writv1.ReadRequest) (*writv1.ReadResponse, error) {
-	id, err := s.credentials.Allow(ctx, Read, req.GetEntity().GetKind())
+	id, err := s.allow(ctx, Call{Method: "Read", Permission: Read, Entity: req.GetEntity()})
 	if err != nil {
 		return nil, s.status(err)
 	}
-	leave, err := s.admission.enter(req)
+	leave, err := s.admission.enterAs(id.Tenant, req)
 	if err != nil {
 		return nil, s.status(err)
 	}
@@ -182,7 +190,7 @@ func (s *EntityService) Read(ctx context.Context, req *writv1.ReadRequest) (*wri
 
 // Outcome tells what became of an idempotency key. It is linearizable.
 func (s *EntityService) Outcome(ctx context.Context, req *writv1.OutcomeRequest) (*writv1.OutcomeResponse, error) {
-	return s.outcome(ctx, Read, req, func(call *nodev1.ForwardRequest, checked *writv1.OutcomeRequest) {
+	return s.outcome(ctx, "Outcome", Read, req, func(call *nodev1.ForwardRequest, checked *writv1.OutcomeRequest) {
 		call.Call = &nodev1.ForwardRequest_Outcome{Outcome: checked}
 	})
 }
@@ -190,19 +198,19 @@ func (s *EntityService) Outcome(ctx context.Context, req *writv1.OutcomeRequest)
 // Cancel makes sure that a key that has not executed never will. If it has, the
 // answer is its outcome.
 func (s *EntityService) Cancel(ctx context.Context, req *writv1.OutcomeRequest) (*writv1.OutcomeResponse, error) {
-	return s.outcome(ctx, Write, req, func(call *nodev1.ForwardRequest, checked *writv1.OutcomeRequest) {
+	return s.outcome(ctx, "Cancel", Write, req, func(call *nodev1.ForwardRequest, checked *writv1.OutcomeRequest) {
 		call.Call = &nodev1.ForwardRequest_Cancel{Cancel: checked}
 	})
 }
 
-func (s *EntityService) outcome(ctx context.Context, right Permission, req *writv1.OutcomeRequest,
+func (s *EntityService) outcome(ctx context.Context, method string, permission Permission, req *writv1.OutcomeRequest,
 	set func(*nodev1.ForwardRequest, *writv1.OutcomeRequest),
 ) (*writv1.OutcomeResponse, error) {
-	id, err := s.credentials.Allow(ctx, right, req.GetEntity().GetKind())
+	id, err := s.allow(ctx, Call{Method: method, Permission: permission, Entity: req.GetEntity(), Command: req.GetCommandType()})
 	if err != nil {
 		return nil, s.status(err)
 	}
-	leave, err := s.admission.enter(req)
+	leave, err := s.admission.enterAs(id.Tenant, req)
 	if err != nil {
 		return nil, s.status(err)
 	}

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/tap"
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
@@ -31,20 +32,70 @@ const (
 
 // Orders is the audit log. Who is "" for a caller without a known token; a request may be nil.
 type Orders interface {
+	// Allowed records a call of the client API. It calls describe for only some of them.
+	Allowed(who, method string, describe func() (from, request string))
 	Begin(who, from, method string, request proto.Message) (end func(outcome string))
 	Refused(who, from, method string, request proto.Message, reason string)
 }
 
-// guard stands before every handler: it admits callers by the table of rights, records
-// orders, and answers for handlers that panic.
+// guard stands before every handler: it admits callers by the table of permissions, records
+// admin operations, and answers for handlers that panic.
 type guard struct {
 	credentials *Credentials
 	secret      *NodeSecret
 	orders      Orders
+	refusals    *refusalLog
 	log         *slog.Logger
 }
 
+// tap sees a call's headers before its message has arrived. A connection that has shown a
+// token must not be closed as anonymous while it uploads a large first message.
+func (g guard) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
+	if conn := connOf(ctx); conn != nil && conn.anonymous() {
+		if who, err := g.caller(ctx, info.FullMethodName); err == nil {
+			_ = conn.identify(who) // hold reports a refusal
+		}
+	}
+	return ctx, nil
+}
+
+// caller finds out who makes a call, for the sake of its connection.
+func (g guard) caller(ctx context.Context, method string) (owner, error) {
+	switch permissions[method] {
+	case Anybody:
+		return owner{}, nil
+	case Nodes:
+		return owner{node: true}, g.node(ctx)
+	default:
+		id, err := g.credentials.bearer(ctx)
+		return g.credentials.ownerOf(id), err
+	}
+}
+
+// hold marks the call's connection as in use, until the caller calls its End method. A call
+// with bad credentials holds nothing, and is refused by what follows.
+func (g guard) hold(ctx context.Context, method string) (*Conn, error) {
+	conn := connOf(ctx)
+	if conn != nil && conn.anonymous() {
+		who, refusal := g.caller(ctx, method)
+		if refusal != nil {
+			return nil, nil //nolint:nilerr,nilnil // see above
+		}
+		if err := conn.claim(who); err != nil {
+			return nil, err
+		}
+	}
+	conn.Begin()
+	return conn, nil
+}
+
 func (g guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (resp any, err error) {
+	conn, err := g.hold(ctx, info.FullMethod)
+	if err != nil {
+		return nil, ToStatus(err)
+	}
+	defer conn.End()
+	defer g.noteRefusal(ctx, info.FullMethod, &err)
 	request, _ := req.(proto.Message)
 	end, err := g.admit(ctx, info.FullMethod, request)
 	if err != nil {
@@ -55,21 +106,27 @@ func (g guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 }
 
 func (g guard) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
+	conn, err := g.hold(stream.Context(), info.FullMethod)
+	if err != nil {
+		return ToStatus(err)
+	}
+	defer conn.End()
+	defer g.noteRefusal(stream.Context(), info.FullMethod, &err)
 	end, err := g.admit(stream.Context(), info.FullMethod, nil)
 	if err != nil {
 		return ToStatus(err)
 	}
 	defer g.finish(info.FullMethod, end, &err)
-	right := permissions[info.FullMethod]
+	permission := permissions[info.FullMethod]
 	// A stream of commands checks each of them: to end it would make outcomes unknown.
-	if right == Anybody || right == Nodes || right == Write || g.credentials.table.Load() == nil {
+	if permission == Anybody || permission == Nodes || permission == Write || !g.credentials.Required() {
 		return handler(srv, stream)
 	}
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
 	withdrawn := make(chan error, 1)
 	go func() {
-		withdrawn <- g.credentials.awaitLoss(ctx, right)
+		withdrawn <- g.credentials.awaitLoss(ctx, permission)
 		cancel()
 	}()
 	err = handler(srv, guardedStream{stream, ctx})
@@ -77,22 +134,22 @@ func (g guard) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 	return cmp.Or(ToStatus(<-withdrawn), err)
 }
 
-// admit checks a call. For an order it returns what records the outcome.
+// admit checks a call. For an admin operation it returns what records the outcome.
 func (g guard) admit(ctx context.Context, method string, request proto.Message) (end func(string), err error) {
-	right, listed := permissions[method]
+	permission, listed := permissions[method]
 	switch {
 	case !listed:
-		return nil, entity.Errorf(entity.Denied, "nobody may call %s: it is not in the gateway's table of rights", method)
-	case right == Nodes:
+		return nil, entity.Errorf(entity.Denied, "nobody may call %s: it is not in the gateway's table of permissions", method)
+	case permission == Nodes:
 		return nil, g.node(ctx)
-	case right == Anybody, strings.HasPrefix(method, "/writ.v1.EntityService/"): // which checks by itself, with the kind
+	case permission == Anybody, strings.HasPrefix(method, "/writ.v1.EntityService/"): // which checks by itself, with the kind
 		return nil, nil
 	}
 	id, err := g.credentials.bearer(ctx)
-	if err == nil {
-		err = id.allow(right)
+	if err == nil && (!id.May(Pause) || !onlyPauses(request)) {
+		err = id.allow(permission)
 	}
-	if !right.Orders() || g.orders == nil || len(metadata.ValueFromIncomingContext(ctx, HopHeader)) > 0 && g.node(ctx) == nil {
+	if !permission.Orders() || g.orders == nil || len(metadata.ValueFromIncomingContext(ctx, HopHeader)) > 0 && g.node(ctx) == nil {
 		return nil, err
 	}
 	method = method[strings.LastIndexByte(method, '/')+1:]
@@ -102,10 +159,18 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 	}
 	noted, _ := request.(*nodev1.NoteBackupRequest) // an increment may copy no shard
 
-	if right == OrderBackup && method != "CopyShard" && noted.GetTimes().GetBackup() == 0 { // the steps around a copy come every second, and must be quick
+	if permission == OrderBackup && method != "CopyShard" && noted.GetTimes().GetBackup() == 0 { // the steps around a copy come every second, and must be quick
 		return nil, nil
 	}
 	return g.orders.Begin(id.Name, origin(ctx), method, request), nil
+}
+
+// noteRefusal must be deferred.
+func (g guard) noteRefusal(ctx context.Context, method string, err *error) {
+	if code := status.Code(*err); code == codes.Unauthenticated || code == codes.PermissionDenied {
+		st := status.Convert(*err) // a kind's rejection may have the same code, but has another reason
+		g.refusals.note(ctx, method, entity.Reason(infoIn(st.Proto()).GetReason()), st.Message())
+	}
 }
 
 // finish must be deferred.

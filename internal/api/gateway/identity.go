@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 	"unicode/utf8"
 
@@ -35,11 +36,19 @@ type Identity struct {
 	// Tenants are those that it may name besides its own.
 	Tenants []string `json:"tenants"`
 
-	own string // the token's tenant
+	own     string    // the token's tenant
+	expires time.Time // zero: never
 }
 
-// May reports whether the caller has a right.
-func (id Identity) May(right Permission) bool { return slices.Contains(id.Permissions, right) }
+// Expires is when the token stops being valid; zero if it never does.
+func (id Identity) Expires() time.Time { return id.expires }
+
+func (id Identity) expired() bool { return !id.expires.IsZero() && !time.Now().Before(id.expires) }
+
+// May reports whether the caller has a permission.
+func (id Identity) May(permission Permission) bool {
+	return slices.Contains(id.Permissions, permission)
+}
 
 // MayKind reports whether the caller may see entities of a kind.
 func (id Identity) MayKind(kind string) bool {
@@ -47,20 +56,20 @@ func (id Identity) MayKind(kind string) bool {
 }
 
 // Allow refuses with DENIED unless the caller may do this to entities of a kind, in its Tenant.
-func (id Identity) Allow(right Permission, kind string) error {
+func (id Identity) Allow(permission Permission, kind string) error {
 	if !id.MayKind(kind) {
 		return entity.Errorf(entity.Denied, "the token may not call the kind %q: its \"kinds\" in the token table are %s", short(kind, 64), strings.Join(id.Kinds, ", "))
 	}
-	return id.allow(right)
+	return id.allow(permission)
 }
 
-func (id Identity) allow(right Permission) error {
+func (id Identity) allow(permission Permission) error {
 	switch {
-	case !id.May(right) && right.operators():
-		return entity.Errorf(entity.Denied, "this call is for operators: use a token whose entry in the token table says \"admin\": true, or has %q under \"may\"", right)
-	case !id.May(right):
-		return entity.Errorf(entity.Denied, "the token may not send or cancel commands: use one that has %q under \"may\" in the token table", right)
-	case right == Write && !id.actsForTenant():
+	case !id.May(permission) && permission.operators():
+		return entity.Errorf(entity.Denied, "this call is for operators: use a token whose entry in the token table says \"admin\": true, or has %q under \"may\"", permission)
+	case !id.May(permission):
+		return entity.Errorf(entity.Denied, "the token may not send or cancel commands: use one that has %q under \"may\" in the token table", permission)
+	case permission == Write && !id.actsForTenant():
 		return id.errTenant()
 	}
 	return nil
@@ -100,46 +109,56 @@ func checkTenant(tenant string) error {
 }
 
 // parseIdentity reads a value of the token table: a tenant, or an object.
-func parseIdentity(value []byte) (Identity, error) {
+func parseIdentity(value []byte) (Identity, *TenantLimits, error) {
 	var entry struct {
 		Identity
-		Admin bool `json:"admin"`
+		Admin   bool          `json:"admin"`
+		Expires *string       `json:"expires"`
+		Limits  *TenantLimits `json:"limits"`
 	}
 	dec := json.NewDecoder(bytes.NewReader(value))
 	dec.DisallowUnknownFields()
 	if json.Unmarshal(value, &entry.Tenant) != nil && dec.Decode(&entry) != nil {
-		return Identity{}, errors.New(`the value must be a tenant, or an object with "tenant" and perhaps "name", "admin": true, and the lists "may", "kinds" and "tenants"`)
+		return Identity{}, nil, errors.New(`the value must be a tenant, or an object with "tenant" and optionally "name", "admin": true, "expires", ` +
+			`the lists "may", "kinds" and "tenants", and "limits" with the whole numbers "rate", "in_flight" and "streams"`)
 	}
 	id := entry.Identity
 	switch {
 	case entry.Admin && id.Permissions != nil:
-		return Identity{}, errors.New(`"admin" gives all rights: leave it out, or "may"`)
+		return Identity{}, nil, errors.New(`"admin" gives all permissions: remove either it or "may"`)
 	case entry.Admin:
-		id.Permissions = tokenPermissions()
+		id.Permissions = adminPermissions()
 	case id.Permissions == nil:
 		id.Permissions = []Permission{Write}
 	}
 	var err error
+	if entry.Expires != nil {
+		if id.expires, err = time.Parse(time.RFC3339, *entry.Expires); err != nil || id.expires.IsZero() {
+			return Identity{}, nil, errors.New(`"expires" must be a time with its zone, such as "2031-01-31T00:00:00Z"`)
+		}
+	}
 	id.Permissions, err = withIncluded(id.Permissions)
 	id.own = id.Tenant
 	slices.Sort(id.Kinds) // nodes compare their tables
 	slices.Sort(id.Tenants)
-	return id, cmp.Or(err, id.check())
+	return id, entry.Limits, cmp.Or(err, id.check())
 }
 
 func withIncluded(given []Permission) ([]Permission, error) {
 	if len(given) == 0 {
 		return nil, fmt.Errorf(`"may" is empty: remove the token, or give it some of %q`, tokenPermissions())
 	}
-	for _, right := range given {
-		if !slices.Contains(tokenPermissions(), right) {
-			return nil, fmt.Errorf("there is no right %.32q: there are %q", right, tokenPermissions())
+	for _, permission := range given {
+		if !slices.Contains(tokenPermissions(), permission) {
+			return nil, fmt.Errorf("there is no permission %.32q: there are %q", permission, tokenPermissions())
 		}
 	}
 	if slices.ContainsFunc(given, Permission.operators) {
 		given = append(given, View)
 	}
-	return slices.DeleteFunc(tokenPermissions(), func(r Permission) bool { return r != Read && !slices.Contains(given, r) }), nil
+	return slices.DeleteFunc(tokenPermissions(), func(p Permission) bool {
+		return p != Read && !slices.Contains(given, p) || p == Pause && slices.Contains(given, OrderDefinitions)
+	}), nil
 }
 
 // check refuses an entry that seems to limit its token and would not.
@@ -150,7 +169,7 @@ func (id Identity) check() error {
 	case id.Kinds != nil && len(id.Kinds) == 0, slices.ContainsFunc(id.Kinds, func(k string) bool { return k == "" || strings.ContainsAny(k, "*, ") }):
 		return errors.New(`"kinds" must name kinds, as in ["order", "stock"]: leave it out to allow all`)
 	case id.May(View) && (id.Kinds != nil || len(id.Tenants) > 0 && !slices.Contains(id.Tenants, allTenants)):
-		return errors.New(`operators' rights hold for all kinds and tenants, whatever "kinds" and "tenants" list: make two tokens`)
+		return errors.New(`operators' permissions hold for all kinds and tenants, whatever "kinds" and "tenants" list: make two tokens`)
 	}
 	for _, tenant := range id.Tenants {
 		if err := checkTenant(tenant); err != nil {

@@ -33,7 +33,8 @@ type Limits struct {
 	StreamInFlight int
 	// ConnectionStreams is the number of concurrent calls on one connection.
 	ConnectionStreams int
-	// Connections is the number of open connections; more are closed at once.
+	// Connections is the number of clients' open connections, for gRPC and for HTTP each.
+	// Nodes and callers without a token yet are counted separately.
 	Connections int
 }
 
@@ -50,7 +51,7 @@ func DefaultLimits() Limits {
 	}
 }
 
-// NameLimits are those of the entities' limits that the door checks, too: what is
+// NameLimits are those of the entities' limits that the gateway checks, too: what is
 // longer is refused before it is routed. The runtime has the last word.
 type NameLimits struct {
 	// Name bounds an entity's id, Key an idempotency key, bytes.

@@ -4,6 +4,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
+	"google.golang.org/protobuf/proto"
 
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -13,7 +14,7 @@ import (
 // Permission is what a method asks of its caller, by its name in a token table.
 type Permission string
 
-// Every token may Read. All rights from View on are operators': they include View, and hold
+// Every token may Read. All permissions from View on are operators': they include View, and hold
 // for all tenants and kinds.
 const (
 	Anybody Permission = "anybody" // no token is needed
@@ -30,22 +31,33 @@ const (
 	OrderDefinitions Permission = "definitions"
 	OrderCrashes     Permission = "crashes"
 	OrderBackup      Permission = "backup"
+	// Pause allows the part of OrderDefinitions that only pauses and resumes.
+	Pause Permission = "pause"
 )
 
 // tokenPermissions are those that a token can have.
-func tokenPermissions() []Permission {
+func tokenPermissions() []Permission { return append(adminPermissions(), Pause) }
+
+// adminPermissions allow everything.
+func adminPermissions() []Permission {
 	return []Permission{Read, Write, View, Audit, OrderCluster, OrderContract, OrderLanes, OrderDefinitions, OrderCrashes, OrderBackup}
 }
 
 func (r Permission) operators() bool { return r != Anybody && r != Nodes && r != Read && r != Write }
 
-// Orders reports whether calls that need this right go into the audit log.
+// Orders reports whether calls that need this permission go into the audit log.
 func (r Permission) Orders() bool { return r.operators() && r != View && r != Audit }
 
 // PermissionOf tells what a method needs, "/package.Service/Method". Nobody may call one that is not listed.
-func PermissionOf(method string) (right Permission, listed bool) {
-	right, listed = permissions[method]
-	return right, listed
+func PermissionOf(method string) (permission Permission, listed bool) {
+	permission, listed = permissions[method]
+	return permission, listed
+}
+
+// onlyPauses reports whether a request does nothing but pause or resume sinks or sources.
+func onlyPauses(request proto.Message) bool {
+	r, ok := request.(*nodev1.ChangeDefinitionsRequest)
+	return ok && proto.Equal(r, &nodev1.ChangeDefinitionsRequest{Class: r.GetClass(), Pause: r.GetPause(), Resume: r.GetResume(), Confirmed: r.GetConfirmed()})
 }
 
 var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant table
@@ -107,6 +119,9 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	nodev1.SecurityService_OwnKeys_FullMethodName:    Nodes,
 	nodev1.SecurityService_NoteOrders_FullMethodName: Nodes,
 	nodev1.SecurityService_WhoAmI_FullMethodName:     Read,
+
+	nodev1.TenantService_ListTenants_FullMethodName: View,
+	nodev1.TenantService_NodeLoad_FullMethodName:    Nodes,
 
 	nodev1.NodeService_Forward_FullMethodName:       Nodes,
 	nodev1.NodeService_DeliverBatch_FullMethodName:  Nodes,

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -40,7 +39,7 @@ const (
 type ServerConfig struct {
 	Entity *EntityService
 	Node   *NodeService
-	// Credentials say which rights a caller has.
+	// Credentials say which permissions a caller has.
 	Credentials *Credentials
 	// Secret guards the service between nodes; nil: every caller counts as a node.
 	Secret *NodeSecret
@@ -56,9 +55,8 @@ type ServerConfig struct {
 type Server struct {
 	grpc         *grpc.Server
 	health       *health.Server
-	connections  int
-	closeStreams func()                          // asks the callers of shared streams to close them
-	listener     atomic.Pointer[boundedListener] // nil before Serve
+	connections  *Connections
+	closeStreams func() // asks the callers of shared streams to close them
 }
 
 // NewServer builds the server and registers the services. Health says
@@ -72,10 +70,11 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	}
 	stopping := make(chan struct{})
 	cfg.Entity.stopping, cfg.Entity.observe = stopping, cfg.Observe
+	cfg.Node.admission.credentials, cfg.Node.admission.forwarded = cfg.Credentials, true
 	s := &Server{
 		grpc:         grpc.NewServer(append(cfg.Observe.options(), options(cfg)...)...),
 		health:       health.NewServer(),
-		connections:  cfg.Limits.Connections,
+		connections:  cfg.Entity.NewConnections(),
 		closeStreams: sync.OnceFunc(func() { close(stopping) }),
 	}
 	writv1.RegisterEntityServiceServer(s.grpc, cfg.Entity)
@@ -92,7 +91,7 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 }
 
 func options(cfg ServerConfig) []grpc.ServerOption {
-	guard := guard{credentials: cfg.Credentials, secret: cfg.Secret, orders: cfg.Orders, log: cfg.Logger}
+	guard := guard{credentials: cfg.Credentials, secret: cfg.Secret, orders: cfg.Orders, refusals: cfg.Entity.refusals, log: cfg.Logger}
 	return []grpc.ServerOption{
 		grpc.ForceServerCodecV2(lenientCodec{encoding.GetCodecV2(proto.Name)}),
 		grpc.MaxRecvMsgSize(cfg.Limits.Message),
@@ -106,10 +105,14 @@ func options(cfg ServerConfig) []grpc.ServerOption {
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: clientPing, Timeout: clientPingTimeout}),
 		// A handler that runs on after Stop would use what has been closed.
 		grpc.WaitForHandlers(true),
+		grpc.InTapHandle(guard.tap),
 		grpc.ChainUnaryInterceptor(guard.unary),
 		grpc.ChainStreamInterceptor(guard.stream),
 	}
 }
+
+// Connections are those of the gRPC port.
+func (s *Server) Connections() *Connections { return s.connections }
 
 // Registrar is for services of the composition root, before Serve.
 func (s *Server) Registrar() grpc.ServiceRegistrar { return s.grpc }
@@ -125,9 +128,7 @@ func (s *Server) SetServing(service string, serving bool) {
 
 // Serve answers calls until Shutdown; then it returns nil.
 func (s *Server) Serve(l net.Listener) error {
-	bounded := newBoundedListener(l, s.connections)
-	s.listener.Store(bounded)
-	err := s.grpc.Serve(bounded)
+	err := s.grpc.Serve(s.connections.Listen(l))
 	if errors.Is(err, grpc.ErrServerStopped) {
 		return nil
 	}
@@ -140,9 +141,7 @@ func (s *Server) Serve(l net.Listener) error {
 func (s *Server) Shutdown(ctx context.Context) {
 	s.health.Shutdown()
 	s.closeStreams()
-	if l := s.listener.Load(); l != nil {
-		l.hangUp()
-	}
+	s.connections.hangUp()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -250,7 +250,6 @@ func TestShutdown(t *testing.T) {
 	}
 }
 
-// TestConnections: one more than allowed is turned away at once, not kept waiting.
 // A connection that has never said a word does not hold the stop up.
 func TestShutdownBesideSilence(t *testing.T) {
 	t.Parallel()
@@ -287,34 +286,6 @@ func TestControlBesideCommands(t *testing.T) {
 	}
 	close(finish)
 	must(t, <-answered)
-}
-
-func TestConnections(t *testing.T) {
-	t.Parallel()
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": echoes(1)}, leader: "n1", limits: func(l *gateway.Limits) { l.Connections = 1 }})
-	address := c.table.addresses["n1"]
-	_, err := c.client("n1").Submit(ctx(t), deposit("k"))
-	must(t, err)
-	extra, err := net.Dial("tcp", address)
-	must(t, err)
-	defer func() { _ = extra.Close() }()
-	if _, err := extra.Read(make([]byte, 1)); err == nil {
-		t.Error("the connection was kept")
-	}
-	// The slot of a closed connection is free again. The server sees the end a
-	// moment later; until then it turns the newcomer away and that dials again.
-	must(t, c.conns["n1"].Close())
-	for {
-		conn := dial(t, address)
-		_, err := writv1.NewEntityServiceClient(conn).Submit(ctx(t), deposit("k"))
-		if err == nil {
-			break
-		}
-		_ = conn.Close() // it would dial again, and take the slot
-		if code, _, _, _ := info(err); code != codes.Unavailable {
-			t.Fatal(err)
-		}
-	}
 }
 
 func TestConfigs(t *testing.T) {

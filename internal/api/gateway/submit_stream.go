@@ -46,6 +46,7 @@ func (c submitCalls) answer(ctx context.Context, req *writv1.SubmitRequest) (pro
 	// For each command: a token that is withdrawn must not live on in its streams.
 	id, err := c.service.sender(ctx, req)
 	if err != nil {
+		c.service.NoteRefusal(ctx, writv1.EntityService_SubmitStream_FullMethodName, err)
 		return nil, err
 	}
 	if err := noUnknownAround(req.GetControl()); err != nil {

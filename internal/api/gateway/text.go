@@ -96,3 +96,21 @@ func boundDetails(details map[string]string) map[string]string {
 	}
 	return bounded
 }
+
+// Folded reports whether a header's value could be several equal headers joined with commas,
+// as in "k1, k1". Proxies and clients may do that, so such a value is ambiguous.
+func Folded(value string) bool {
+	if !strings.Contains(value, ",") {
+		return false
+	}
+	parts := strings.Split(value, ",")
+	for i := range parts {
+		parts[i] = strings.Trim(parts[i], " \t")
+	}
+	for period := 1; period <= len(parts)/2; period++ { // the repeated value may contain commas itself
+		if len(parts)%period == 0 && slices.Equal(parts[period:], parts[:len(parts)-period]) {
+			return true
+		}
+	}
+	return false
+}

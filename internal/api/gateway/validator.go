@@ -59,10 +59,10 @@ func known(find func(name string) *entity.Handler) string {
 		return true
 	})
 	slices.Sort(names)
-	return list(names)
+	return joinNames(names)
 }
 
-func list(names []string) string {
+func joinNames(names []string) string {
 	if len(names) == 0 {
 		return "none"
 	}
@@ -218,6 +218,10 @@ func (f *validator) key(ctx context.Context, req keyed, optional bool) (string, 
 		if header == keyHeader && slices.ContainsFunc(values, func(v string) bool { return strings.Contains(v, "?") }) {
 			return "", entity.Errorf(entity.Invalid,
 				"the key in the metadata %s holds a \"?\", which some clients send in place of other characters: send the key in idempotency_key, or its bytes as metadata %s", keyHeader, keyBytesHeader)
+		}
+		if header == keyHeader && slices.ContainsFunc(values, Folded) {
+			return "", entity.Errorf(entity.Invalid,
+				"the metadata %s repeats a value, separated by commas, as if several equal headers had been joined: send the key once; if the commas belong to it, send it in idempotency_key", keyHeader)
 		}
 		given = append(given, values...)
 	}

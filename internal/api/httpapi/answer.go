@@ -140,12 +140,18 @@ func refusalOf(r *http.Request, err error) error {
 	return err
 }
 
-func refuse(w http.ResponseWriter, err error) {
-	// By way of the gateway's table, which bounds texts and knows when a retry helps.
+// problemOf passes an error through the gateway's table, which bounds texts and knows when
+// a retry helps.
+func problemOf(err error) *entity.Error {
 	e, ok := errors.AsType[*entity.Error](gateway.FromStatus(context.Background(), gateway.ToStatus(err), true))
 	if !ok || entity.ReasonOf(err) == "" {
-		e = entity.Errorf(entity.OutcomeUnknown, "the call ended before its outcome was known: retry with the same key")
+		return entity.Errorf(entity.OutcomeUnknown, "the call ended before its outcome was known: retry with the same key")
 	}
+	return e
+}
+
+func refuse(w http.ResponseWriter, err error) {
+	e := problemOf(err)
 	status, executed := statusOf(e.Reason)
 	if exact, ok := errors.AsType[*statusError](err); ok {
 		status = exact.status

@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"writ/actors/entity"
@@ -41,7 +40,7 @@ type Config struct {
 // API answers requests on any number of ports. It is safe for concurrent use.
 type API struct {
 	cfg         Config
-	connections atomic.Int64
+	connections *gateway.Connections
 
 	mu       sync.Mutex
 	stopping bool // no call is added to calls once it is set
@@ -49,7 +48,15 @@ type API struct {
 }
 
 // New makes the API.
-func New(cfg Config) *API { return &API{cfg: cfg} }
+func New(cfg Config) *API { return &API{cfg: cfg, connections: cfg.Service.NewConnections()} }
+
+// Connections bounds those of all ports together. Serve each port through its Listen method.
+func (a *API) Connections() *gateway.Connections { return a.connections }
+
+func connOf(r *http.Request) *gateway.Conn {
+	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
+	return gateway.ConnAt(local)
+}
 
 // Port says what one port serves.
 type Port struct {
@@ -65,6 +72,9 @@ type Port struct {
 // /v1/account//Deposit, whose id is missing, it would make a read of the account "Deposit".
 func (a *API) Server(p Port) *http.Server {
 	handle := func(w http.ResponseWriter, r *http.Request) {
+		conn := connOf(r)
+		conn.Begin()
+		defer conn.End()
 		first, rest := splitPath(r)
 		switch {
 		case first == "v1" && p.Commands:
@@ -74,7 +84,13 @@ func (a *API) Server(p Port) *http.Server {
 		case (first == "console" || r.URL.Path == "/" && p.Commands) && a.cfg.Console != nil:
 			a.console(w, r, p)
 		case first == "in" && p.Webhooks != nil:
-			a.serve(w, r, func(r *http.Request) error { return a.webhook(w, r, p.Webhooks, rest) })
+			a.serve(w, r, func(r *http.Request) error {
+				err := a.webhook(w, r, p.Webhooks, rest)
+				if err == nil { // its signature was valid
+					conn.ClaimForWebhooks()
+				}
+				return err
+			})
 		case p.Other != nil:
 			p.Other.ServeHTTP(w, r)
 		default:
@@ -82,7 +98,7 @@ func (a *API) Server(p Port) *http.Server {
 		}
 	}
 	return &http.Server{
-		Handler: http.HandlerFunc(handle), ConnState: a.count,
+		Handler:           http.HandlerFunc(handle),
 		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: idleTimeout, MaxHeaderBytes: headerBytes,
 	}
 }
@@ -94,13 +110,39 @@ func splitPath(r *http.Request) (first, rest string) {
 	return first, rest
 }
 
-func (a *API) count(_ net.Conn, state http.ConnState) {
-	switch state {
-	case http.StateNew:
-		a.connections.Add(1)
-	case http.StateClosed, http.StateHijacked:
-		a.connections.Add(-1)
-	case http.StateActive, http.StateIdle:
+// authenticate finds out who calls, and counts the connection for that caller.
+func (a *API) authenticate(w http.ResponseWriter, r *http.Request) (context.Context, gateway.Identity, error) {
+	ctx, id, err := a.cfg.Service.Authenticate(r.Context(), r.Header.Values)
+	if err != nil {
+		w.Header().Set("WWW-Authenticate", "Bearer")
+		return ctx, id, err
+	}
+	if err = connOf(r).Claim(id); err != nil {
+		w.Header().Set("Connection", "close")
+	}
+	return ctx, id, err
+}
+
+// Restrict serves a handler only to callers with a permission. Without tokens all have it.
+func (a *API) Restrict(permission gateway.Permission, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, id, err := a.authenticate(w, r)
+		if err = cmp.Or(err, id.Allow(permission, "")); err != nil {
+			a.fail(w, r.WithContext(gateway.WithPeer(r.Context(), r.RemoteAddr)), err)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// fail answers with an error.
+func (a *API) fail(w http.ResponseWriter, r *http.Request, err error) {
+	if entity.ReasonOf(err) == entity.Unauthenticated {
+		w.Header().Set("Connection", "close")
+	}
+	a.cfg.Service.NoteRefusal(r.Context(), cmp.Or(CallName(r), r.Pattern, "other"), err)
+	if !a.askToReconnect(w, r, err) {
+		refuse(w, refusalOf(r, err))
 	}
 }
 
@@ -112,23 +154,21 @@ func (a *API) serve(w http.ResponseWriter, r *http.Request, call func(*http.Requ
 	_ = control.SetWriteDeadline(time.Now().Add(2 * callTimeout))
 	if err := a.enter(); err != nil {
 		w.Header().Set("Connection", "close")
-		refuse(w, refusalOf(r, err))
+		a.fail(w, r, err)
 		return
 	}
 	defer a.calls.Done()
-	ctx, cancel := context.WithTimeout(r.Context(), callTimeout)
+	ctx, cancel := context.WithTimeout(gateway.WithPeer(r.Context(), r.RemoteAddr), callTimeout)
 	defer cancel()
-	if err := call(r.WithContext(ctx)); err != nil {
-		refuse(w, refusalOf(r, err))
+	r = r.WithContext(ctx)
+	if err := call(r); err != nil {
+		a.fail(w, r, err)
 	}
 	_ = control.Flush() // before Drain returns and the port is closed
 }
 
-// enter turns surplus connections away. The listener does not: health checks share it.
+// enter counts a call, unless the node is stopping.
 func (a *API) enter() error {
-	if open, most := a.connections.Load(), int64(a.cfg.Limits.Connections); open > most {
-		return entity.Overload("gateway.Connections", most, "%d HTTP connections are open on this node", open).Retry(time.Second)
-	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.stopping {

@@ -1,17 +1,12 @@
 package httpapi
 
 import (
-	"cmp"
-	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"writ/actors/entity"
@@ -164,46 +159,4 @@ func found(w http.ResponseWriter, r *http.Request, err error, answer any) error 
 		return entity.Errorf(entity.NotExecuted, "no answer came within %v: retry, or ask for less", callTimeout)
 	}
 	return gateway.FromStatus(r.Context(), err, true)
-}
-
-const eventStream = "text/event-stream"
-
-// watch sends each batch as an event whose id is its cursor, so that a browser goes on by itself.
-func (a *API) watch(w http.ResponseWriter, r *http.Request, s search) error {
-	// A stream outlasts callTimeout. After that, the next write finds out that its client has left.
-	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
-	defer cancel()
-	defer context.AfterFunc(r.Context(), func() {
-		if errors.Is(r.Context().Err(), context.Canceled) {
-			cancel()
-		}
-	})()
-	control, begun := http.NewResponseController(w), false
-	event := func(head string, data any) error {
-		if !begun {
-			_ = control.SetReadDeadline(time.Time{})
-			w.Header().Set("Content-Type", eventStream)
-			w.Header().Set("Cache-Control", "no-store")
-			w.Header().Set("X-Content-Type-Options", "nosniff")
-			w.Header().Set("X-Accel-Buffering", "no") // else nginx holds events back
-			begun = true
-		}
-		_ = control.SetWriteDeadline(time.Now().Add(callTimeout))
-		text, err := json.Marshal(data)
-		if err == nil {
-			_, err = fmt.Fprintf(w, "%s\ndata: %s\n\n", head, text)
-		}
-		return cmp.Or(err, control.Flush())
-	}
-	req := &writv1.WatchRequest{Kind: s.kind, Id: s.Get("id"), Cursor: cmp.Or(r.Header.Get("Last-Event-ID"), s.Get("cursor")), Existing: s.flag("existing")}
-	err := a.cfg.Catalog.Changes(ctx, req, func(batch *writv1.WatchResponse) error {
-		return event("id: "+batch.GetCursor(), catalogjson.Changes{Entities: entitiesJSON(batch.GetEntities()), Cursor: batch.GetCursor(), CaughtUp: batch.GetCaughtUp()})
-	})
-	if !begun {
-		return err
-	}
-	if e, ok := errors.AsType[*entity.Error](err); ok {
-		_ = event("event: end", object{"reason": e.Reason, "detail": e.Message}) // the client may be gone
-	}
-	return nil
 }

@@ -13,6 +13,9 @@ func (a *API) console(w http.ResponseWriter, r *http.Request, p Port) {
 	}
 	a.serve(w, r, func(r *http.Request) error {
 		err := a.cfg.Browsers.admitHost(r)
+		if _, id, unknown := a.cfg.Service.Authenticate(r.Context(), r.Header.Values); err == nil && unknown == nil {
+			err = connOf(r).Claim(id) // the console checks tokens itself, and its page needs none
+		}
 		if err == nil {
 			a.cfg.Console.ServeHTTP(w, r)
 		}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
+	"writ/internal/api/gateway"
 	"writ/internal/commandjson"
 )
 
@@ -38,6 +39,10 @@ func keyOf(h http.Header, optional bool) (string, error) {
 		return "", entity.Errorf(entity.Invalid, "the %s is %s, as JavaScript sends a variable without a value; if that is the key, put it in quotation marks", keyHeader, key)
 	case quoted.MatchString(key):
 		key = strings.NewReplacer(`\"`, `"`, `\\`, `\`).Replace(key[1 : len(key)-1])
+	case gateway.Folded(key):
+		// Taken as it is, a retry whose header was added twice would be a new command.
+		return "", entity.Errorf(entity.Invalid, `the %[1]s repeats a value, separated by commas, as if several equal headers had been joined: `+
+			`send the key once; if the commas belong to the key, put it in quotation marks, as in %[1]s: "a, a"`, keyHeader)
 	case strings.HasPrefix(key, `"`):
 		return "", entity.Errorf(entity.Invalid, `the %s begins with a quotation mark but is not one quoted text: write order-1 or "order-1"`, keyHeader)
 	}
@@ -128,17 +133,17 @@ func readBody(r *http.Request, limit string, most int) ([]byte, error) {
 }
 
 // message reads the body as the message that a handler takes.
-func (a *API) message(r *http.Request, h *entity.Handler) (*anypb.Any, error) {
+func (a *API) message(r *http.Request, c *call) (*anypb.Any, error) {
 	body, err := readBody(r, "gateway.Message", a.cfg.Limits.Message)
 	if err != nil {
 		return nil, err
 	}
-	leave, err := a.cfg.Service.Admit(commandjson.Cost(body))
+	leave, err := a.cfg.Service.AdmitAs(c.caller.Tenant, commandjson.Cost(body))
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
-	of := h.Type.Descriptor()
+	of := c.handler.Type.Descriptor()
 	if len(body) == 0 && of.Fields().Len() == 0 {
 		body = []byte("{}")
 	}

@@ -63,9 +63,8 @@ func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error 
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
-	ctx, id, err := a.cfg.Service.Authenticate(r.Context(), r.Header.Values)
+	ctx, id, err := a.authenticate(w, r)
 	if err != nil {
-		w.Header().Set("WWW-Authenticate", "Bearer")
 		return err
 	}
 	if path == "openapi.json" && r.Method == http.MethodGet {
@@ -132,10 +131,12 @@ func (a *API) check(r *http.Request, rt route, parts []string) (*call, error) {
 }
 
 func (a *API) submit(w http.ResponseWriter, r *http.Request, c *call) error {
-	if err := c.caller.Allow(gateway.Write, c.entity.GetKind()); err != nil {
+	if err := a.cfg.Service.Authorize(r.Context(), c.caller, gateway.Call{
+		Method: "Submit", Permission: gateway.Write, Entity: c.entity, Command: string(c.handler.Type.Descriptor().FullName()),
+	}); err != nil {
 		return err
 	}
-	command, err := a.message(r, c.handler)
+	command, err := a.message(r, c)
 	if err != nil {
 		return err
 	}
@@ -162,7 +163,7 @@ func (a *API) read(w http.ResponseWriter, r *http.Request, c *call) (err error) 
 		req.Consistency = writv1.Consistency_STALE
 	}
 	if c.handler != nil {
-		if req.Query, err = a.message(r, c.handler); err != nil {
+		if req.Query, err = a.message(r, c); err != nil {
 			return err
 		}
 		field = "reply"

@@ -38,6 +38,8 @@ func (c *Service) Search(ctx context.Context, req *nodev1.SearchRequest) (res *n
 		res, err = c.searchList(ctx, r.Store, req.GetTenant(), req.GetList())
 	case req.GetShow() != nil:
 		res, err = c.searchShow(ctx, r.Store, req.GetTenant(), req.GetShow())
+	case req.GetUsage() != nil:
+		res, err = c.searchUsage(ctx, r.Store, req.GetUsage())
 	case changes.GetPlace() != nil:
 		res, err = c.searchChanges(ctx, r.Store, req.GetTenant(), changes)
 	default:

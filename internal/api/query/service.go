@@ -42,8 +42,10 @@ type Config struct {
 	// Shards is 0 until the cluster has formed.
 	Shards func() uint32
 	// Format is the active one.
-	Format  func() uint32
-	Replica func(shard uint32) Replica
+	Format func() uint32
+	// CaughtUp is false while a starting node may still see an old format. Nil: true.
+	CaughtUp func() bool
+	Replica  func(shard uint32) Replica
 	// Route carries a question to a node that can answer it. Nil: all shards are here.
 	Route func(ctx context.Context, req *nodev1.SearchRequest, local Search) (*nodev1.SearchResponse, error)
 	// Admit refuses while a shard should not be written to. It may be nil.
@@ -107,6 +109,9 @@ func (c *Service) shards() (uint32, error) {
 		return 0, entity.Errorf(entity.NotExecuted, `this node does not know the shards yet: "writ health" says what it waits for`)
 	}
 	if active := c.cfg.Format(); active < format.Catalog {
+		if c.cfg.CaughtUp != nil && !c.cfg.CaughtUp() || c.cfg.Format() != active {
+			return 0, entity.Errorf(entity.NotExecuted, "this node is still reading the cluster's state: retry")
+		}
 		return 0, entity.Errorf(entity.Invalid, `lists and streams of changes need format %d, and the cluster writes format %d: run "writ cluster upgrade" once all nodes have this version`, format.Catalog, active)
 	}
 	return n, nil

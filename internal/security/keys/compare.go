@@ -44,6 +44,9 @@ func compare(nodes []*nodev1.NodeKeys) *nodev1.KeysResponse {
 		for _, problem := range n.GetProblems() {
 			res.Problems = append(res.Problems, n.GetNode()+": "+problem)
 		}
+		for _, warning := range n.GetWarnings() {
+			res.Warnings = append(res.Warnings, n.GetNode()+": "+warning)
+		}
 	}
 	return res
 }

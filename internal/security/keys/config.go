@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 )
@@ -27,6 +28,30 @@ type Config struct {
 	// GossipKey stands for the content of a GossipKeyFile that never changes.
 	GossipKey, GossipKeyFile string
 	Tokens                   string
+	// Listeners are the node's TCP addresses for callers and other nodes, as configured.
+	Listeners []string
+}
+
+// exposure warns if other machines can reach a node that lacks tokens or TLS.
+func (c Config) exposure() (warnings []string) {
+	exposed := strings.Join(slices.DeleteFunc(slices.Clone(c.Listeners), isLoopback), ", ")
+	if exposed == "" {
+		return nil
+	}
+	if c.Tokens == "" {
+		warnings = append(warnings, "no tokens are required, and the node listens beyond loopback ("+exposed+
+			"): anyone who can connect can send commands, change the cluster and copy all data; set --tokens, see docs/security.md")
+	}
+	if c.TLS.Cert == "" {
+		warnings = append(warnings, "TLS is off, and the node listens beyond loopback ("+exposed+
+			"): traffic can be read, and anyone who can connect can pose as a node; set --tls-cert, --tls-key and --tls-ca, see docs/security.md")
+	}
+	return warnings
+}
+
+func isLoopback(address string) bool {
+	host, _, _ := net.SplitHostPort(address)
+	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
 }
 
 // Validate names everything that is wrong with the settings. It reads no file.

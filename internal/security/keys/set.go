@@ -56,6 +56,9 @@ func Open(cfg Config, renewed func(ring [][]byte), log *slog.Logger) (*Set, erro
 	add(certificates, func(c [][]byte) error { return s.Network.Use(c[0], c[1], c[2]) }, cfg.TLS.Cert, cfg.TLS.Key, cfg.TLS.CA)
 	add(gossipKeys, s.useRing, cfg.GossipKeyFile)
 	add(tokenTable, s.useTokens, cfg.Tokens)
+	for _, warning := range cfg.exposure() {
+		log.Warn(warning)
+	}
 	return s, errors.Join(errs...)
 }
 
@@ -83,6 +86,9 @@ func (s *Set) useTokens(contents [][]byte) error {
 	}
 	if alike := s.Credentials.LookAlikes(); len(alike) > 0 {
 		s.log.Warn("tenants in the token table look alike, but share no entity: spell them the same if they are one", slog.Any("tenants", alike))
+	}
+	for _, warning := range s.Credentials.Warnings() {
+		s.log.Warn(warning)
 	}
 	return nil
 }
@@ -126,7 +132,7 @@ func (s *Set) Describe() *nodev1.NodeKeys {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	tokens, hash := s.Credentials.Tokens()
-	own := &nodev1.NodeKeys{Tls: off, Tokens: uint32(tokens), TokensHash: hash}
+	own := &nodev1.NodeKeys{Tls: off, Tokens: uint32(tokens), TokensHash: hash, Warnings: append(s.cfg.exposure(), s.Credentials.Warnings()...)}
 	if s.Network != nil {
 		c := s.Network.Summary()
 		own.Certificate, own.Issuer, own.Authorities, own.Expires = c.Certificate, c.Issuer, slices.Clone(c.Authorities), c.Expires.Unix()

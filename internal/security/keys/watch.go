@@ -42,6 +42,10 @@ func NewWatch(set *Set, cluster Cluster, metrics prometheus.Registerer) *Watch {
 	}
 	gauge("writ_tls_expiry_timestamp_seconds", "When this node's certificate, or one that vouches for it, expires; 0 without TLS.",
 		func() int64 { return set.Describe().GetExpires() })
+	gauge("writ_token_expiry_timestamp_seconds", "When the next valid token expires; 0 if none will.",
+		func() int64 { return max(0, set.Credentials.NextExpiry().Unix()) })
+	gauge("writ_security_exposed", "1 if this node listens beyond loopback without tokens or without TLS.",
+		func() int64 { return min(1, int64(len(set.cfg.exposure()))) })
 	gauge("writ_tls_plain_connections", "Open connections without TLS, while it is optional.",
 		func() int64 { return int64(set.Describe().GetPlainConnections()) })
 	gauge("writ_security_files_refused", "How many of certificates, gossip keys and token table have files that this node cannot use.",

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"net"
@@ -58,6 +59,9 @@ func (n *Network) Dial(ctx context.Context, address string) (net.Conn, error) {
 		if !speaksPlain(err) {
 			return nil, err
 		}
+		if _, answered := errors.AsType[tls.RecordHeaderError](err); !n.optional && !answered {
+			return nil, fmt.Errorf("it closed the connection during the TLS handshake; it may be stopping, overloaded or without a certificate, see its log: %w", err)
+		}
 		if !n.optional {
 			return nil, errors.New("it does not answer with TLS: until all nodes have certificates, start them with --tls-optional")
 		}
@@ -70,8 +74,8 @@ func (n *Network) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return c, nil
 }
 
-// speaksPlain knows how the ports of a node without TLS answer a handshake. A certificate
-// that is refused is no reason to do without.
+// speaksPlain reports whether a node without TLS could have answered a handshake like this. A
+// closed connection proves nothing, and a refused certificate is no reason to do without.
 func speaksPlain(err error) bool {
 	_, other := errors.AsType[tls.RecordHeaderError](err)
 	return other || errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)

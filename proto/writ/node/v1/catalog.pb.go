@@ -37,6 +37,7 @@ type SearchRequest struct {
 	//	*SearchRequest_List
 	//	*SearchRequest_Show
 	//	*SearchRequest_Changes
+	//	*SearchRequest_Usage
 	Call          isSearchRequest_Call `protobuf_oneof:"call"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -134,6 +135,15 @@ func (x *SearchRequest) GetChanges() *SearchChanges {
 	return nil
 }
 
+func (x *SearchRequest) GetUsage() *UsagePlace {
+	if x != nil {
+		if x, ok := x.Call.(*SearchRequest_Usage); ok {
+			return x.Usage
+		}
+	}
+	return nil
+}
+
 type isSearchRequest_Call interface {
 	isSearchRequest_Call()
 }
@@ -150,11 +160,142 @@ type SearchRequest_Changes struct {
 	Changes *SearchChanges `protobuf:"bytes,7,opt,name=changes,proto3,oneof"`
 }
 
+type SearchRequest_Usage struct {
+	Usage *UsagePlace `protobuf:"bytes,8,opt,name=usage,proto3,oneof"`
+}
+
 func (*SearchRequest_List) isSearchRequest_Call() {}
 
 func (*SearchRequest_Show) isSearchRequest_Call() {}
 
 func (*SearchRequest_Changes) isSearchRequest_Call() {}
+
+func (*SearchRequest_Usage) isSearchRequest_Call() {}
+
+// UsagePlace is how far a shard's storage has been counted; empty at the start.
+type UsagePlace struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Kind   string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The last entity that is counted.
+	Id string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	// The first key of its tables that is not counted; empty if all are.
+	Entry         []byte `protobuf:"bytes,4,opt,name=entry,proto3" json:"entry,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UsagePlace) Reset() {
+	*x = UsagePlace{}
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UsagePlace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UsagePlace) ProtoMessage() {}
+
+func (x *UsagePlace) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UsagePlace.ProtoReflect.Descriptor instead.
+func (*UsagePlace) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *UsagePlace) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *UsagePlace) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *UsagePlace) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *UsagePlace) GetEntry() []byte {
+	if x != nil {
+		return x.Entry
+	}
+	return nil
+}
+
+// SearchUsage is the storage by tenant in one piece of a shard.
+type SearchUsage struct {
+	state   protoimpl.MessageState    `protogen:"open.v1"`
+	Tenants map[string]*TenantStorage `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Unset at the end.
+	Next          *UsagePlace `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SearchUsage) Reset() {
+	*x = SearchUsage{}
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SearchUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SearchUsage) ProtoMessage() {}
+
+func (x *SearchUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SearchUsage.ProtoReflect.Descriptor instead.
+func (*SearchUsage) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *SearchUsage) GetTenants() map[string]*TenantStorage {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
+func (x *SearchUsage) GetNext() *UsagePlace {
+	if x != nil {
+		return x.Next
+	}
+	return nil
+}
 
 // SearchList asks for a shard's part of a page or of a count.
 type SearchList struct {
@@ -173,7 +314,7 @@ type SearchList struct {
 
 func (x *SearchList) Reset() {
 	*x = SearchList{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[1]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -185,7 +326,7 @@ func (x *SearchList) String() string {
 func (*SearchList) ProtoMessage() {}
 
 func (x *SearchList) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[1]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -198,7 +339,7 @@ func (x *SearchList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchList.ProtoReflect.Descriptor instead.
 func (*SearchList) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{1}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *SearchList) GetSelection() *v1.Selection {
@@ -254,7 +395,7 @@ type ListPlace struct {
 
 func (x *ListPlace) Reset() {
 	*x = ListPlace{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[2]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -266,7 +407,7 @@ func (x *ListPlace) String() string {
 func (*ListPlace) ProtoMessage() {}
 
 func (x *ListPlace) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[2]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -279,7 +420,7 @@ func (x *ListPlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPlace.ProtoReflect.Descriptor instead.
 func (*ListPlace) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{2}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ListPlace) GetValue() string {
@@ -312,7 +453,7 @@ type SearchChanges struct {
 
 func (x *SearchChanges) Reset() {
 	*x = SearchChanges{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[3]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -324,7 +465,7 @@ func (x *SearchChanges) String() string {
 func (*SearchChanges) ProtoMessage() {}
 
 func (x *SearchChanges) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[3]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -337,7 +478,7 @@ func (x *SearchChanges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchChanges.ProtoReflect.Descriptor instead.
 func (*SearchChanges) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{3}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SearchChanges) GetKind() string {
@@ -392,7 +533,7 @@ type ChangePlace struct {
 
 func (x *ChangePlace) Reset() {
 	*x = ChangePlace{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[4]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -404,7 +545,7 @@ func (x *ChangePlace) String() string {
 func (*ChangePlace) ProtoMessage() {}
 
 func (x *ChangePlace) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[4]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -417,7 +558,7 @@ func (x *ChangePlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangePlace.ProtoReflect.Descriptor instead.
 func (*ChangePlace) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{4}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ChangePlace) GetEpoch() uint64 {
@@ -466,7 +607,7 @@ type ChangeCursor struct {
 
 func (x *ChangeCursor) Reset() {
 	*x = ChangeCursor{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[5]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -478,7 +619,7 @@ func (x *ChangeCursor) String() string {
 func (*ChangeCursor) ProtoMessage() {}
 
 func (x *ChangeCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[5]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -491,7 +632,7 @@ func (x *ChangeCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeCursor.ProtoReflect.Descriptor instead.
 func (*ChangeCursor) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{5}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ChangeCursor) GetClusterId() string {
@@ -522,13 +663,14 @@ type SearchResponse struct {
 	Show          *v1.ShowResponse `protobuf:"bytes,7,opt,name=show,proto3" json:"show,omitempty"`
 	Place         *ChangePlace     `protobuf:"bytes,8,opt,name=place,proto3" json:"place,omitempty"`
 	CaughtUp      bool             `protobuf:"varint,9,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`
+	Usage         *SearchUsage     `protobuf:"bytes,10,opt,name=usage,proto3" json:"usage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SearchResponse) Reset() {
 	*x = SearchResponse{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[6]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -540,7 +682,7 @@ func (x *SearchResponse) String() string {
 func (*SearchResponse) ProtoMessage() {}
 
 func (x *SearchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[6]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -553,7 +695,7 @@ func (x *SearchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchResponse.ProtoReflect.Descriptor instead.
 func (*SearchResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{6}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SearchResponse) GetEntities() []*v1.Entity {
@@ -619,11 +761,18 @@ func (x *SearchResponse) GetCaughtUp() bool {
 	return false
 }
 
+func (x *SearchResponse) GetUsage() *SearchUsage {
+	if x != nil {
+		return x.Usage
+	}
+	return nil
+}
+
 var File_writ_node_v1_catalog_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\n" +
-	"\x1awrit/node/v1/catalog.proto\x12\fwrit.node.v1\x1a\x15writ/v1/catalog.proto\"\x91\x02\n" +
+	"\x1awrit/node/v1/catalog.proto\x12\fwrit.node.v1\x1a\x1awrit/node/v1/tenants.proto\x1a\x15writ/v1/catalog.proto\"\xc3\x02\n" +
 	"\rSearchRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -632,8 +781,21 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\x06leader\x18\x04 \x01(\bR\x06leader\x12.\n" +
 	"\x04list\x18\x05 \x01(\v2\x18.writ.node.v1.SearchListH\x00R\x04list\x12*\n" +
 	"\x04show\x18\x06 \x01(\v2\x14.writ.v1.ShowRequestH\x00R\x04show\x127\n" +
-	"\achanges\x18\a \x01(\v2\x1b.writ.node.v1.SearchChangesH\x00R\achangesB\x06\n" +
-	"\x04call\"\xcd\x01\n" +
+	"\achanges\x18\a \x01(\v2\x1b.writ.node.v1.SearchChangesH\x00R\achanges\x120\n" +
+	"\x05usage\x18\b \x01(\v2\x18.writ.node.v1.UsagePlaceH\x00R\x05usageB\x06\n" +
+	"\x04call\"^\n" +
+	"\n" +
+	"UsagePlace\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\x12\x14\n" +
+	"\x05entry\x18\x04 \x01(\fR\x05entry\"\xd6\x01\n" +
+	"\vSearchUsage\x12@\n" +
+	"\atenants\x18\x01 \x03(\v2&.writ.node.v1.SearchUsage.TenantsEntryR\atenants\x12,\n" +
+	"\x04next\x18\x02 \x01(\v2\x18.writ.node.v1.UsagePlaceR\x04next\x1aW\n" +
+	"\fTenantsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x121\n" +
+	"\x05value\x18\x02 \x01(\v2\x1b.writ.node.v1.TenantStorageR\x05value:\x028\x01\"\xcd\x01\n" +
 	"\n" +
 	"SearchList\x120\n" +
 	"\tselection\x18\x01 \x01(\v2\x12.writ.v1.SelectionR\tselection\x12\x1a\n" +
@@ -660,7 +822,7 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\fChangeCursor\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x121\n" +
-	"\x06shards\x18\x02 \x03(\v2\x19.writ.node.v1.ChangePlaceR\x06shards\"\xcc\x02\n" +
+	"\x06shards\x18\x02 \x03(\v2\x19.writ.node.v1.ChangePlaceR\x06shards\"\xfd\x02\n" +
 	"\x0eSearchResponse\x12+\n" +
 	"\bentities\x18\x01 \x03(\v2\x0f.writ.v1.EntityR\bentities\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12+\n" +
@@ -670,7 +832,9 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\tage_nanos\x18\x06 \x01(\x03R\bageNanos\x12)\n" +
 	"\x04show\x18\a \x01(\v2\x15.writ.v1.ShowResponseR\x04show\x12/\n" +
 	"\x05place\x18\b \x01(\v2\x19.writ.node.v1.ChangePlaceR\x05place\x12\x1b\n" +
-	"\tcaught_up\x18\t \x01(\bR\bcaughtUpB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
+	"\tcaught_up\x18\t \x01(\bR\bcaughtUp\x12/\n" +
+	"\x05usage\x18\n" +
+	" \x01(\v2\x19.writ.node.v1.SearchUsageR\x05usageB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
 
 var (
 	file_writ_node_v1_catalog_proto_rawDescOnce sync.Once
@@ -684,37 +848,46 @@ func file_writ_node_v1_catalog_proto_rawDescGZIP() []byte {
 	return file_writ_node_v1_catalog_proto_rawDescData
 }
 
-var file_writ_node_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_writ_node_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_writ_node_v1_catalog_proto_goTypes = []any{
 	(*SearchRequest)(nil),   // 0: writ.node.v1.SearchRequest
-	(*SearchList)(nil),      // 1: writ.node.v1.SearchList
-	(*ListPlace)(nil),       // 2: writ.node.v1.ListPlace
-	(*SearchChanges)(nil),   // 3: writ.node.v1.SearchChanges
-	(*ChangePlace)(nil),     // 4: writ.node.v1.ChangePlace
-	(*ChangeCursor)(nil),    // 5: writ.node.v1.ChangeCursor
-	(*SearchResponse)(nil),  // 6: writ.node.v1.SearchResponse
-	(*v1.ShowRequest)(nil),  // 7: writ.v1.ShowRequest
-	(*v1.Selection)(nil),    // 8: writ.v1.Selection
-	(*v1.Entity)(nil),       // 9: writ.v1.Entity
-	(*v1.ShowResponse)(nil), // 10: writ.v1.ShowResponse
+	(*UsagePlace)(nil),      // 1: writ.node.v1.UsagePlace
+	(*SearchUsage)(nil),     // 2: writ.node.v1.SearchUsage
+	(*SearchList)(nil),      // 3: writ.node.v1.SearchList
+	(*ListPlace)(nil),       // 4: writ.node.v1.ListPlace
+	(*SearchChanges)(nil),   // 5: writ.node.v1.SearchChanges
+	(*ChangePlace)(nil),     // 6: writ.node.v1.ChangePlace
+	(*ChangeCursor)(nil),    // 7: writ.node.v1.ChangeCursor
+	(*SearchResponse)(nil),  // 8: writ.node.v1.SearchResponse
+	nil,                     // 9: writ.node.v1.SearchUsage.TenantsEntry
+	(*v1.ShowRequest)(nil),  // 10: writ.v1.ShowRequest
+	(*v1.Selection)(nil),    // 11: writ.v1.Selection
+	(*v1.Entity)(nil),       // 12: writ.v1.Entity
+	(*v1.ShowResponse)(nil), // 13: writ.v1.ShowResponse
+	(*TenantStorage)(nil),   // 14: writ.node.v1.TenantStorage
 }
 var file_writ_node_v1_catalog_proto_depIdxs = []int32{
-	1,  // 0: writ.node.v1.SearchRequest.list:type_name -> writ.node.v1.SearchList
-	7,  // 1: writ.node.v1.SearchRequest.show:type_name -> writ.v1.ShowRequest
-	3,  // 2: writ.node.v1.SearchRequest.changes:type_name -> writ.node.v1.SearchChanges
-	8,  // 3: writ.node.v1.SearchList.selection:type_name -> writ.v1.Selection
-	2,  // 4: writ.node.v1.SearchList.after:type_name -> writ.node.v1.ListPlace
-	4,  // 5: writ.node.v1.SearchChanges.place:type_name -> writ.node.v1.ChangePlace
-	4,  // 6: writ.node.v1.ChangeCursor.shards:type_name -> writ.node.v1.ChangePlace
-	9,  // 7: writ.node.v1.SearchResponse.entities:type_name -> writ.v1.Entity
-	2,  // 8: writ.node.v1.SearchResponse.last:type_name -> writ.node.v1.ListPlace
-	10, // 9: writ.node.v1.SearchResponse.show:type_name -> writ.v1.ShowResponse
-	4,  // 10: writ.node.v1.SearchResponse.place:type_name -> writ.node.v1.ChangePlace
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	3,  // 0: writ.node.v1.SearchRequest.list:type_name -> writ.node.v1.SearchList
+	10, // 1: writ.node.v1.SearchRequest.show:type_name -> writ.v1.ShowRequest
+	5,  // 2: writ.node.v1.SearchRequest.changes:type_name -> writ.node.v1.SearchChanges
+	1,  // 3: writ.node.v1.SearchRequest.usage:type_name -> writ.node.v1.UsagePlace
+	9,  // 4: writ.node.v1.SearchUsage.tenants:type_name -> writ.node.v1.SearchUsage.TenantsEntry
+	1,  // 5: writ.node.v1.SearchUsage.next:type_name -> writ.node.v1.UsagePlace
+	11, // 6: writ.node.v1.SearchList.selection:type_name -> writ.v1.Selection
+	4,  // 7: writ.node.v1.SearchList.after:type_name -> writ.node.v1.ListPlace
+	6,  // 8: writ.node.v1.SearchChanges.place:type_name -> writ.node.v1.ChangePlace
+	6,  // 9: writ.node.v1.ChangeCursor.shards:type_name -> writ.node.v1.ChangePlace
+	12, // 10: writ.node.v1.SearchResponse.entities:type_name -> writ.v1.Entity
+	4,  // 11: writ.node.v1.SearchResponse.last:type_name -> writ.node.v1.ListPlace
+	13, // 12: writ.node.v1.SearchResponse.show:type_name -> writ.v1.ShowResponse
+	6,  // 13: writ.node.v1.SearchResponse.place:type_name -> writ.node.v1.ChangePlace
+	2,  // 14: writ.node.v1.SearchResponse.usage:type_name -> writ.node.v1.SearchUsage
+	14, // 15: writ.node.v1.SearchUsage.TenantsEntry.value:type_name -> writ.node.v1.TenantStorage
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_catalog_proto_init() }
@@ -722,10 +895,12 @@ func file_writ_node_v1_catalog_proto_init() {
 	if File_writ_node_v1_catalog_proto != nil {
 		return
 	}
+	file_writ_node_v1_tenants_proto_init()
 	file_writ_node_v1_catalog_proto_msgTypes[0].OneofWrappers = []any{
 		(*SearchRequest_List)(nil),
 		(*SearchRequest_Show)(nil),
 		(*SearchRequest_Changes)(nil),
+		(*SearchRequest_Usage)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -733,7 +908,7 @@ func file_writ_node_v1_catalog_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_catalog_proto_rawDesc), len(file_writ_node_v1_catalog_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

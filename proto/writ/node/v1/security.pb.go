@@ -63,14 +63,16 @@ type WhoAmIResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Name   string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Tenant string                 `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Its rights, with those that they include.
+	// Its permissions, with those that they include.
 	May []string `protobuf:"bytes,3,rep,name=may,proto3" json:"may,omitempty"`
 	// Empty: all kinds.
 	Kinds []string `protobuf:"bytes,4,rep,name=kinds,proto3" json:"kinds,omitempty"`
 	// Other tenants that it may name; "*" is all.
 	Tenants []string `protobuf:"bytes,5,rep,name=tenants,proto3" json:"tenants,omitempty"`
 	// The node has no token table.
-	Open          bool `protobuf:"varint,6,opt,name=open,proto3" json:"open,omitempty"`
+	Open bool `protobuf:"varint,6,opt,name=open,proto3" json:"open,omitempty"`
+	// When the token expires, Unix seconds; 0: never.
+	Expires       int64 `protobuf:"varint,7,opt,name=expires,proto3" json:"expires,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -147,6 +149,13 @@ func (x *WhoAmIResponse) GetOpen() bool {
 	return false
 }
 
+func (x *WhoAmIResponse) GetExpires() int64 {
+	if x != nil {
+		return x.Expires
+	}
+	return 0
+}
+
 // Order is an entry of the audit log: calls of one method by one caller at one node, with
 // the same outcome, within a minute.
 type Order struct {
@@ -162,7 +171,7 @@ type Order struct {
 	Method string `protobuf:"bytes,6,opt,name=method,proto3" json:"method,omitempty"`
 	// The first few, in short and without secrets.
 	Requests []string `protobuf:"bytes,7,rep,name=requests,proto3" json:"requests,omitempty"`
-	// "OK", or the reason of the error.
+	// "OK", or the reason of the error; "ALLOWED" for a call of the client API.
 	Outcome       string `protobuf:"bytes,8,opt,name=outcome,proto3" json:"outcome,omitempty"`
 	Count         uint64 `protobuf:"varint,9,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -575,7 +584,9 @@ type KeysResponse struct {
 	// Nodes differ, do not answer or cannot use a file: the next step must wait.
 	Problems []string `protobuf:"bytes,3,rep,name=problems,proto3" json:"problems,omitempty"`
 	// Nodes differ, or a change is unfinished.
-	HalfChanged   bool `protobuf:"varint,4,opt,name=half_changed,json=halfChanged,proto3" json:"half_changed,omitempty"`
+	HalfChanged bool `protobuf:"varint,4,opt,name=half_changed,json=halfChanged,proto3" json:"half_changed,omitempty"`
+	// Risks that do not keep the nodes from working, such as an open port or a short token.
+	Warnings      []string `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -636,6 +647,13 @@ func (x *KeysResponse) GetHalfChanged() bool {
 		return x.HalfChanged
 	}
 	return false
+}
+
+func (x *KeysResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 type OwnKeysRequest struct {
@@ -703,6 +721,7 @@ type NodeKeys struct {
 	TokensHash []byte `protobuf:"bytes,10,opt,name=tokens_hash,json=tokensHash,proto3" json:"tokens_hash,omitempty"`
 	// Why files are not used.
 	Problems      []string `protobuf:"bytes,11,rep,name=problems,proto3" json:"problems,omitempty"`
+	Warnings      []string `protobuf:"bytes,12,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -814,19 +833,27 @@ func (x *NodeKeys) GetProblems() []string {
 	return nil
 }
 
+func (x *NodeKeys) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 var File_writ_node_v1_security_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_security_proto_rawDesc = "" +
 	"\n" +
 	"\x1bwrit/node/v1/security.proto\x12\fwrit.node.v1\"\x0f\n" +
-	"\rWhoAmIRequest\"\x92\x01\n" +
+	"\rWhoAmIRequest\"\xac\x01\n" +
 	"\x0eWhoAmIResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x10\n" +
 	"\x03may\x18\x03 \x03(\tR\x03may\x12\x14\n" +
 	"\x05kinds\x18\x04 \x03(\tR\x05kinds\x12\x18\n" +
 	"\atenants\x18\x05 \x03(\tR\atenants\x12\x12\n" +
-	"\x04open\x18\x06 \x01(\bR\x04open\"\xcf\x01\n" +
+	"\x04open\x18\x06 \x01(\bR\x04open\x12\x18\n" +
+	"\aexpires\x18\a \x01(\x03R\aexpires\"\xcf\x01\n" +
 	"\x05Order\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x03R\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\x03R\x04last\x12\x12\n" +
@@ -853,17 +880,18 @@ const file_writ_node_v1_security_proto_rawDesc = "" +
 	"\x06orders\x18\x02 \x03(\v2\x13.writ.node.v1.OrderR\x06orders\".\n" +
 	"\x12NoteOrdersResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\"\r\n" +
-	"\vKeysRequest\"\x9b\x01\n" +
+	"\vKeysRequest\"\xb7\x01\n" +
 	"\fKeysResponse\x12,\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x16.writ.node.v1.NodeKeysR\x05nodes\x12\x1e\n" +
 	"\n" +
 	"unfinished\x18\x02 \x03(\tR\n" +
 	"unfinished\x12\x1a\n" +
 	"\bproblems\x18\x03 \x03(\tR\bproblems\x12!\n" +
-	"\fhalf_changed\x18\x04 \x01(\bR\vhalfChanged\"/\n" +
+	"\fhalf_changed\x18\x04 \x01(\bR\vhalfChanged\x12\x1a\n" +
+	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"/\n" +
 	"\x0eOwnKeysRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\xc9\x02\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\xe5\x02\n" +
 	"\bNodeKeys\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x10\n" +
 	"\x03tls\x18\x02 \x01(\tR\x03tls\x12 \n" +
@@ -878,7 +906,8 @@ const file_writ_node_v1_security_proto_rawDesc = "" +
 	"\vtokens_hash\x18\n" +
 	" \x01(\fR\n" +
 	"tokensHash\x12\x1a\n" +
-	"\bproblems\x18\v \x03(\tR\bproblems2\xf8\x02\n" +
+	"\bproblems\x18\v \x03(\tR\bproblems\x12\x1a\n" +
+	"\bwarnings\x18\f \x03(\tR\bwarnings2\xf8\x02\n" +
 	"\x0fSecurityService\x12C\n" +
 	"\x06WhoAmI\x12\x1b.writ.node.v1.WhoAmIRequest\x1a\x1c.writ.node.v1.WhoAmIResponse\x12O\n" +
 	"\n" +

@@ -1,0 +1,71 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"writ/actors/entity"
+	"writ/internal/api/gateway"
+	"writ/internal/definitions"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// checkTenantsNamed refuses a definition without a tenant from a caller whose own tenant is
+// not the default one. It would serve the default tenant, and silently miss the caller's events
+// or misplace its commands. A stored definition without a tenant may be replaced by another such.
+func (s *Server) checkTenantsNamed(ctx context.Context, req *nodev1.ChangeDefinitionsRequest) error {
+	id, err := s.Keys.Credentials.Authenticate(ctx)
+	if err != nil || id.Tenant == gateway.DefaultTenant {
+		return err
+	}
+	field, example, stored := "tenants", "[%q]", s.MetaState().GetSinks()
+	if req.GetClass() == nodev1.Definition_SOURCE {
+		field, example, stored = "tenant", "%q", s.MetaState().GetSources()
+	}
+	for _, name := range slices.Sorted(maps.Keys(req.GetSet())) {
+		if lacks(req.GetSet()[name], field) && !lacks(stored[name].GetJson(), field) {
+			return entity.Errorf(entity.Invalid, "%s %.64q names no tenant, so it would serve the tenant %q, but your token's tenant is %q: add %q: "+example+" to its definition, or name %q there if you mean that",
+				definitions.Noun(req.GetClass()), name, gateway.DefaultTenant, id.Tenant, field, id.Tenant, gateway.DefaultTenant)
+		}
+	}
+	return nil
+}
+
+// lacks reports whether a text is a JSON object without a value for a field.
+func lacks(text, field string) bool {
+	var fields map[string]json.RawMessage
+	if json.Unmarshal([]byte(text), &fields) != nil {
+		return false
+	}
+	for name, value := range fields {
+		if strings.EqualFold(name, field) && string(value) != "null" {
+			return false
+		}
+	}
+	return true
+}
+
+// visibleTo removes from the guarantee what only operators may see: evidence and reasons name
+// nodes, secrets and other tenants' sinks.
+func visibleTo(id gateway.Identity, g *writv1.Guarantee) *writv1.Guarantee {
+	if id.May(gateway.View) {
+		return g
+	}
+	g = proto.CloneOf(g)
+	g.Nodes, g.Silent = nil, nil
+	for _, c := range g.GetClauses() {
+		c.Evidence = nil
+	}
+	for _, pre := range g.GetPreconditions() {
+		pre.Reasons = nil
+	}
+	maps.DeleteFunc(g.GetContract().GetWindowByKind(), func(kind string, _ *durationpb.Duration) bool { return !id.MayKind(kind) })
+	return g
+}

@@ -1,0 +1,130 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"writ/actors/entity"
+	writv1 "writ/proto/writ/v1"
+)
+
+// Call is a call of the client API, as far as permissions and the audit log care.
+type Call struct {
+	Method     string
+	Permission Permission
+	// Entity has no id in a call about a whole kind.
+	Entity *writv1.EntityRef
+	// Command is the name or the type URL of the command, if there is one.
+	Command string
+}
+
+// allow authenticates and authorizes a call.
+func (s *EntityService) allow(ctx context.Context, call Call) (Identity, error) {
+	id, err := s.credentials.Authenticate(ctx)
+	if err != nil {
+		return id, err
+	}
+	return id, s.Authorize(ctx, id, call)
+}
+
+// Authorize refuses a call with DENIED unless the caller may make it. It records an operator's
+// commands, and an operator's reads in other tenants, in the audit log.
+func (s *EntityService) Authorize(ctx context.Context, id Identity, call Call) error {
+	if err := s.permit(id, call.Permission, call.Entity.GetKind()); err != nil {
+		return err
+	}
+	if s.audit != nil && s.credentials.Required() && id.May(View) && (call.Permission == Write || id.Tenant != id.own) {
+		s.record(ctx, id.Name, id.Tenant, call)
+	}
+	return nil
+}
+
+func (s *EntityService) record(ctx context.Context, who, tenant string, call Call) {
+	s.audit.Allowed(who, call.Method, func() (from, request string) {
+		request = fmt.Sprintf("entity=%q", short(tenant+"/"+call.Entity.GetKind()+"/"+call.Entity.GetId(), 200))
+		if call.Command != "" {
+			request += fmt.Sprintf(" command=%q", short(call.Command[strings.LastIndexByte(call.Command, '/')+1:], 120))
+		}
+		return origin(ctx), request
+	})
+}
+
+// permit adds to [Identity.Allow] that Writ's own kinds are for operators: they hold what
+// sources have refused, for example.
+func (s *EntityService) permit(id Identity, permission Permission, kind string) error {
+	if permission == Read && !id.May(View) {
+		if def := s.validator.registry.Kind(kind); def != nil && def.Internal() {
+			permission = View
+		}
+	}
+	return id.Allow(permission, kind)
+}
+
+// NoteRefusal counts and logs an error if it is UNAUTHENTICATED or DENIED.
+func (s *EntityService) NoteRefusal(ctx context.Context, method string, err error) {
+	if e, ok := errors.AsType[*entity.Error](err); ok {
+		s.refusals.note(ctx, method, e.Reason, e.Message)
+	}
+}
+
+// Refusals counts the calls that were refused as UNAUTHENTICATED and as DENIED.
+func (s *EntityService) Refusals() (unauthenticated, denied uint64) {
+	s.refusals.mu.Lock()
+	defer s.refusals.mu.Unlock()
+	return s.refusals.unauthenticated, s.refusals.denied
+}
+
+// At most so many refusals are logged per minute: in total, and for one address.
+const (
+	refusalLines        = 60
+	refusalLinesPerHost = 5
+)
+
+// refusalLog tells operators who is being refused, at a rate that no caller can raise.
+type refusalLog struct {
+	log *slog.Logger
+
+	mu                      sync.Mutex
+	unauthenticated, denied uint64
+	minute                  time.Time // when the current one began
+	lines                   int
+	linesByHost             map[string]int
+	unlogged                int
+}
+
+func (l *refusalLog) note(ctx context.Context, method string, reason entity.Reason, message string) {
+	if reason != entity.Unauthenticated && reason != entity.Denied {
+		return
+	}
+	from := origin(ctx)
+	if unlogged, due := l.count(from, reason); due {
+		l.log.Warn("call refused", slog.String("from", from), slog.String("method", method), slog.String("reason", string(reason)),
+			slog.String("detail", short(message, 200)), slog.Int("unlogged_before", unlogged))
+	}
+}
+
+func (l *refusalLog) count(from string, reason entity.Reason) (unlogged int, due bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if reason == entity.Denied {
+		l.denied++
+	} else {
+		l.unauthenticated++
+	}
+	if now := time.Now(); now.Sub(l.minute) >= time.Minute {
+		l.minute, l.lines, l.linesByHost = now, 0, map[string]int{}
+	}
+	if l.lines == refusalLines || l.linesByHost[from] == refusalLinesPerHost {
+		l.unlogged++
+		return 0, false
+	}
+	l.lines++
+	l.linesByHost[from]++
+	unlogged, l.unlogged = l.unlogged, 0
+	return unlogged, true
+}

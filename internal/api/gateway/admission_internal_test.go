@@ -1,0 +1,107 @@
+package gateway
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"writ/actors/entity"
+)
+
+func mustParse(t *testing.T, table string) *Credentials {
+	t.Helper()
+	c, err := ParseCredentials([]byte(table))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+// fill admits calls until one is refused, and gives their number and the limit that was hit.
+func fill(a *admission, c charge) (admitted int, limit string) {
+	for ; ; admitted++ {
+		if _, err := a.take(c); err != nil {
+			e, _ := errors.AsType[*entity.Error](err)
+			return admitted, e.Details["limit"]
+		}
+	}
+}
+
+func TestFairShare(t *testing.T) {
+	t.Parallel()
+	const two = `{"a": "acme", "b": "beta"}`
+	calls := func(c *Credentials) *admission {
+		a := newAdmission("calls", DefaultLimits())
+		a.credentials = c
+		return a
+	}
+	streams := func(c *Credentials) *admission { return newStreamAdmission("streams", DefaultLimits(), c) }
+	for name, tt := range map[string]struct {
+		table string
+		of    func(*Credentials) *admission
+		call  charge
+		first int
+	}{
+		"calls":             {two, calls, charge{}, 6144},
+		"large commands":    {two, calls, charge{bytes: 4 << 20}, 6},
+		"waiting reads":     {two, calls, charge{waits: 1}, 1536},
+		"streams of a kind": {two, streams, charge{bytes: answerBytes}, 192},
+		"named tenants":     {`{"a": {"tenant": "acme", "tenants": ["*"]}}`, calls, charge{}, 6144},
+	} {
+		a := tt.of(mustParse(t, tt.table))
+		for i, tenant := range []string{"acme", "beta", "gamma"} {
+			tt.call.tenant = tenant
+			if n, _ := fill(a, tt.call); n == 0 || i == 0 && n != tt.first {
+				t.Errorf("%s: %s got %d places; the first tenant should get %d, and each some", name, tenant, n, tt.first)
+			}
+		}
+	}
+	for tenant, c := range map[string]*Credentials{"acme": mustParse(t, `{"a": "acme", "b": "acme"}`), DefaultTenant: OpenCredentials()} {
+		if n, _ := fill(calls(c), charge{tenant: tenant}); n != DefaultLimits().InFlight {
+			t.Errorf("the only tenant, %s, got %d places", tenant, n)
+		}
+	}
+}
+
+func TestTenantLimits(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := mustParse(t, `{"a": {"tenant": "acme", "limits": {"rate": 10, "streams": 2}}, "p": {"tenant": "shop", "tenants": ["*"], "limits": {"in_flight": 5}}}`)
+		calls := newListAdmission("calls", DefaultLimits(), c)
+		expect := func(a *admission, tenant string, want int, wantLimit string) {
+			t.Helper()
+			if n, limit := fill(a, charge{tenant: tenant}); n != want || limit != wantLimit {
+				t.Errorf("%s: %d admitted, then %s; want %d, then %s", tenant, n, limit, want, wantLimit)
+			}
+		}
+		expect(calls, "acme", 10, "tenant.rate")
+		time.Sleep(300 * time.Millisecond)
+		expect(calls, "acme", 3, "tenant.rate")
+		time.Sleep(time.Hour)
+		expect(calls, "acme", 10, "tenant.rate")
+		expect(calls, "any other", 5, "tenant.in_flight")
+		expect(newStreamAdmission("streams", DefaultLimits(), c), "acme", 2, "tenant.streams")
+		if err := c.Use([]byte(`{"a": {"tenant": "acme", "limits": {"in_flight": 30}}}`)); err != nil {
+			t.Fatal(err)
+		}
+		expect(calls, "acme", 30-23, "tenant.in_flight")
+	})
+}
+
+func TestIdleTenantsAreForgotten(t *testing.T) {
+	t.Parallel()
+	a := newAdmission("calls", DefaultLimits())
+	_, _ = a.take(charge{tenant: "busy"})
+	for i := range 5 * tenantsKept {
+		leave, err := a.take(charge{tenant: fmt.Sprint(i)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		leave()
+	}
+	if len(a.tenants) > tenantsKept+1 || a.tenants["busy"].calls != 1 {
+		t.Errorf("%d tenants are kept, and of the busy one %+v", len(a.tenants), a.tenants["busy"])
+	}
+}

@@ -1,0 +1,368 @@
+package gateway
+
+import (
+	"container/list"
+	"context"
+	"maps"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/peer"
+
+	"writ/actors/entity"
+	"writ/internal/platform/system"
+)
+
+const (
+	// anonymousIdle is how long a connection without a valid token may stay unused. It is
+	// none of the usual intervals of health checks, which would race with the close.
+	anonymousIdle = 7 * time.Second
+	// reclaimIdle is how long a client's connection must have been unused before it is
+	// closed to make space for another one.
+	reclaimIdle = time.Second
+	// operatorReserve is the number of connections that operators get beyond the limit.
+	operatorReserve = 16
+	// greeting is the least that a client says in gRPC's handshake, in bytes: HTTP/2's
+	// preface and the head of one frame.
+	greeting = 24 + 9
+)
+
+// Connections bounds the open connections of one protocol so that no caller can lock out
+// another. It is safe for concurrent use.
+//
+// A connection is anonymous until a call on it shows a credential. Anonymous connections have
+// spare places of their own, and the oldest is closed for each newcomer beyond these. Nodes'
+// connections are never closed or refused. Clients share the limit fairly by tenant, and at the
+// limit an idle connection gives way.
+type Connections struct {
+	max, spare  int
+	credentials *Credentials
+
+	mu        sync.Mutex
+	anonymous list.List                 // of *Conn, the oldest first
+	tenants   map[string]map[*Conn]bool // the clients' connections
+	stats     ConnectionStats
+	stopping  bool
+}
+
+// ConnectionStats count connections by what they are, and by why they were turned away.
+type ConnectionStats struct {
+	Anonymous, Clients, Nodes int
+	// TimedOut never showed a valid token. Displaced were anonymous, and Reclaimed idle, when
+	// their place was needed. Refused counts calls on connections that found no place.
+	TimedOut, Displaced, Reclaimed, Refused uint64
+}
+
+// NewConnections makes an empty set with the service's credentials and limit.
+func (s *EntityService) NewConnections() *Connections {
+	return &Connections{
+		max: s.limits.Connections, spare: min(max(system.OpenFilesMax()/16, 64), 1024),
+		credentials: s.credentials, tenants: map[string]map[*Conn]bool{},
+	}
+}
+
+// Stats are the current counts.
+func (cs *Connections) Stats() ConnectionStats {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	stats := cs.stats
+	stats.Anonymous = cs.anonymous.Len()
+	return stats
+}
+
+func (cs *Connections) byTenant() map[string]int {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	counts := make(map[string]int, len(cs.tenants))
+	for tenant, conns := range cs.tenants {
+		counts[tenant] = len(conns)
+	}
+	return counts
+}
+
+// Listen adds the connections of a listener to the set.
+func (cs *Connections) Listen(l net.Listener) net.Listener { return listener{l, cs} }
+
+type listener struct {
+	net.Listener
+	set *Connections
+}
+
+// Accept never leaves a caller waiting: one that is turned away can try another node.
+func (l listener) Accept() (net.Conn, error) {
+	for {
+		raw, err := l.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		c := &Conn{Conn: raw, set: l.set, opened: time.Now()}
+		surplus := l.set.add(c)
+		if surplus != nil {
+			_ = surplus.Close()
+		}
+		if surplus != c {
+			return c, nil
+		}
+	}
+}
+
+// add returns the connection that must be closed, if any. That may be the new one.
+func (cs *Connections) add(c *Conn) (surplus *Conn) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if cs.stopping {
+		return c
+	}
+	if cs.anonymous.Len() >= cs.spare+max(0, cs.max-cs.stats.Clients) {
+		surplus, _ = cs.anonymous.Front().Value.(*Conn)
+		cs.remove(surplus)
+		cs.stats.Displaced++
+	}
+	c.waiting = cs.anonymous.PushBack(c)
+	if cs.credentials.Required() {
+		c.timeout = time.AfterFunc(anonymousIdle, c.expire)
+	}
+	return surplus
+}
+
+// remove takes a connection out of whatever counts it.
+func (cs *Connections) remove(c *Conn) {
+	switch {
+	case c.waiting != nil:
+		cs.anonymous.Remove(c.waiting)
+		if c.timeout != nil {
+			c.timeout.Stop()
+		}
+	case c.owner.node:
+		cs.stats.Nodes--
+	case c.owner.tenant != "":
+		cs.stats.Clients--
+		if delete(cs.tenants[c.owner.tenant], c); len(cs.tenants[c.owner.tenant]) == 0 {
+			delete(cs.tenants, c.owner.tenant)
+		}
+	}
+	c.waiting, c.owner = nil, owner{}
+}
+
+// makeSpace finds a place for a client, and returns the connection that must be closed for it.
+func (cs *Connections) makeSpace(who owner) (surplus *Conn, err error) {
+	full := cs.stats.Clients >= cs.max
+	if !full && (!cs.credentials.shared(who.tenant) || !overShare(len(cs.tenants[who.tenant]), cs.max-cs.stats.Clients, fairShare)) {
+		return nil, nil //nolint:nilnil // there is space
+	}
+	if surplus = cs.idlest(len(cs.tenants[who.tenant])); surplus != nil {
+		cs.remove(surplus)
+		cs.stats.Reclaimed++
+		return surplus, nil
+	}
+	switch {
+	case who.operator && cs.stats.Clients < cs.max+operatorReserve:
+		return nil, nil //nolint:nilnil // from the reserve
+	case full:
+		return nil, entity.Overload("gateway.Connections", int64(cs.max), "%d connections of clients are in use on this node", cs.stats.Clients).Retry(reclaimIdle)
+	}
+	return nil, errShare("gateway.Connections", int64(cs.max), who.tenant, "connections")
+}
+
+// idlest is the longest unused connection of the tenants that have at least so many.
+func (cs *Connections) idlest(atLeast int) (idlest *Conn) {
+	longest, now := reclaimIdle, time.Now()
+	for conns := range maps.Values(cs.tenants) {
+		if len(conns) < atLeast {
+			continue
+		}
+		for c := range conns {
+			if idle := c.idle(now); idle >= longest {
+				idlest, longest = c, idle
+			}
+		}
+	}
+	return idlest
+}
+
+// hangUp closes the connections whose handshake is not over, and all that still come:
+// gRPC's stop waits for them first, and answers old connections meanwhile.
+func (cs *Connections) hangUp() {
+	var silent []*Conn
+	cs.mu.Lock()
+	cs.stopping = true
+	for e := cs.anonymous.Front(); e != nil; e = e.Next() {
+		if c, _ := e.Value.(*Conn); c.heard.Load() < greeting {
+			silent = append(silent, c)
+		}
+	}
+	cs.mu.Unlock()
+	for _, c := range silent {
+		_ = c.Close()
+	}
+}
+
+// owner is whose a connection is. The zero value is nobody.
+type owner struct {
+	tenant         string
+	node, operator bool
+}
+
+func (c *Credentials) ownerOf(id Identity) owner {
+	return owner{tenant: id.own, operator: c.Required() && id.May(View)}
+}
+
+// Conn is one of [Connections]. Its exported methods do nothing on a nil Conn, which stands for
+// a call from within the process.
+type Conn struct {
+	net.Conn
+	set    *Connections
+	opened time.Time
+
+	heard      atomic.Int64 // bytes, counted until the handshake is over
+	identified atomic.Bool
+	calls      atomic.Int64
+	lastUsed   atomic.Int64 // a duration since opened
+
+	// Guarded by set.mu.
+	waiting *list.Element // nil unless it is anonymous
+	timeout *time.Timer
+	owner   owner
+}
+
+// LocalAddr leads back to the connection: gRPC and HTTP both tell a handler the address.
+func (c *Conn) LocalAddr() net.Addr { return localAddr{c.Conn.LocalAddr(), c} }
+
+type localAddr struct {
+	net.Addr
+	conn *Conn
+}
+
+// ConnAt finds the connection with a local address; nil if it is none of [Connections].
+func ConnAt(local net.Addr) *Conn {
+	a, _ := local.(localAddr)
+	return a.conn
+}
+
+func connOf(ctx context.Context) *Conn {
+	if p, ok := peer.FromContext(ctx); ok {
+		return ConnAt(p.LocalAddr)
+	}
+	return nil
+}
+
+// Begin keeps the connection from counting as idle until End is called.
+func (c *Conn) Begin() {
+	if c != nil {
+		c.calls.Add(1)
+	}
+}
+
+// End follows each Begin.
+func (c *Conn) End() {
+	if c != nil {
+		c.lastUsed.Store(int64(time.Since(c.opened)))
+		c.calls.Add(-1)
+	}
+}
+
+func (c *Conn) idle(now time.Time) time.Duration {
+	if c.calls.Load() > 0 {
+		return 0
+	}
+	return now.Sub(c.opened) - time.Duration(c.lastUsed.Load())
+}
+
+func (c *Conn) anonymous() bool { return !c.identified.Load() }
+
+// Claim counts the connection for the first caller who authenticates on it. The error is
+// OVERLOADED if there is no place for it.
+func (c *Conn) Claim(id Identity) error {
+	if c == nil || !c.anonymous() {
+		return nil
+	}
+	return c.claim(c.set.credentials.ownerOf(id))
+}
+
+// ClaimForWebhooks counts the connection for the senders of webhooks, who have no token.
+func (c *Conn) ClaimForWebhooks() {
+	if c != nil && c.anonymous() {
+		_ = c.identify(owner{tenant: webhookSenders}) // else it stays anonymous
+	}
+}
+
+// webhookSenders stands in for a tenant. No real one begins with a space.
+const webhookSenders = " webhooks"
+
+func (c *Conn) claim(who owner) error {
+	err := c.identify(who)
+	if err != nil {
+		c.set.mu.Lock()
+		defer c.set.mu.Unlock()
+		c.set.stats.Refused++
+	}
+	return err
+}
+
+func (c *Conn) identify(who owner) error {
+	surplus, err := c.set.assign(c, who)
+	if surplus != nil {
+		_ = surplus.Close()
+	}
+	return err
+}
+
+func (cs *Connections) assign(c *Conn, who owner) (surplus *Conn, err error) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	switch {
+	case c.waiting == nil, who == owner{}: // identified meanwhile, closed, or still anonymous
+		return nil, nil //nolint:nilnil // nothing to do
+	case who.node:
+		cs.stats.Nodes++
+	default:
+		if surplus, err = cs.makeSpace(who); err != nil {
+			return nil, err
+		}
+		if cs.tenants[who.tenant] == nil {
+			cs.tenants[who.tenant] = map[*Conn]bool{}
+		}
+		cs.tenants[who.tenant][c] = true
+		cs.stats.Clients++
+	}
+	cs.remove(c) // from the anonymous ones
+	c.owner = who
+	c.lastUsed.Store(int64(time.Since(c.opened)))
+	c.identified.Store(true)
+	return surplus, nil
+}
+
+// expire closes the connection if it is still anonymous and has been idle for long enough.
+func (c *Conn) expire() {
+	c.set.mu.Lock()
+	left := anonymousIdle - c.idle(time.Now())
+	over := c.waiting != nil && left <= 0
+	if over {
+		c.set.stats.TimedOut++
+	} else if c.waiting != nil {
+		c.timeout.Reset(left)
+	}
+	c.set.mu.Unlock()
+	if over {
+		_ = c.Close()
+	}
+}
+
+// Read reads from the connection.
+func (c *Conn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if c.heard.Load() < greeting {
+		c.heard.Add(int64(n))
+	}
+	return n, err
+}
+
+// Close closes the connection and frees its place.
+func (c *Conn) Close() error {
+	c.set.mu.Lock()
+	c.set.remove(c)
+	c.set.mu.Unlock()
+	return c.Conn.Close()
+}

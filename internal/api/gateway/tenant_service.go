@@ -1,0 +1,137 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+const (
+	// loadWait is how long another node may take to report its load.
+	loadWait = 3 * time.Second
+	// tenantsListed bounds a list of tenants unless the caller sets a limit.
+	tenantsListed = 1000
+)
+
+// TenantConfig holds what a [TenantService] needs.
+type TenantConfig struct {
+	Node string
+	// Nodes names all nodes of the cluster.
+	Nodes       func() []string
+	Peers       *Peers
+	Catalog     *CatalogService
+	Connections []*Connections
+	// Stored tells what each tenant stores in the whole cluster.
+	Stored func(context.Context) (map[string]*nodev1.TenantStorage, error)
+}
+
+// TenantService tells operators what each tenant uses. It is safe for concurrent use.
+type TenantService struct {
+	nodev1.UnimplementedTenantServiceServer
+	cfg TenantConfig
+}
+
+// NewTenantService makes the service; it must be registered with a [Server].
+func NewTenantService(cfg TenantConfig) *TenantService { return &TenantService{cfg: cfg} }
+
+// Load is each tenant's load on this node.
+func (s *TenantService) Load() map[string]*nodev1.TenantLoad {
+	all := map[string]*nodev1.TenantLoad{}
+	for _, a := range []*admission{s.cfg.Catalog.api.admission, s.cfg.Catalog.lists, s.cfg.Catalog.streams} {
+		a.eachTenant(func(tenant string, t *tenantLoad) {
+			load := &nodev1.TenantLoad{Calls: t.admitted, Refused: t.refused, InFlight: uint64(t.calls)}
+			if a.streams {
+				load.InFlight, load.Streams = 0, uint64(t.calls)
+			}
+			addLoad(all, tenant, load)
+		})
+	}
+	for _, set := range s.cfg.Connections {
+		for tenant, n := range set.byTenant() {
+			addLoad(all, tenant, &nodev1.TenantLoad{Connections: uint64(n)})
+		}
+	}
+	delete(all, webhookSenders)
+	return all
+}
+
+func addLoad(all map[string]*nodev1.TenantLoad, tenant string, more *nodev1.TenantLoad) {
+	sum := all[tenant]
+	if sum == nil {
+		all[tenant] = more
+		return
+	}
+	sum.Calls += more.GetCalls()
+	sum.Refused += more.GetRefused()
+	sum.InFlight += more.GetInFlight()
+	sum.Streams += more.GetStreams()
+	sum.Connections += more.GetConnections()
+}
+
+// NodeLoad implements TenantService.
+func (s *TenantService) NodeLoad(context.Context, *nodev1.NodeLoadRequest) (*nodev1.NodeLoadResponse, error) {
+	return &nodev1.NodeLoadResponse{Tenants: s.Load()}, nil
+}
+
+// ListTenants implements TenantService.
+func (s *TenantService) ListTenants(ctx context.Context, req *nodev1.ListTenantsRequest) (*nodev1.ListTenantsResponse, error) {
+	var stored map[string]*nodev1.TenantStorage
+	if !req.GetLoadOnly() {
+		var err error
+		if stored, err = s.cfg.Stored(ctx); err != nil {
+			return nil, s.cfg.Catalog.api.status(err)
+		}
+	}
+	load, silent := s.clusterLoad(ctx)
+	names := slices.AppendSeq(slices.Collect(maps.Keys(load)), maps.Keys(stored))
+	slices.SortFunc(names, func(a, b string) int {
+		size := func(tenant string) uint64 { return stored[tenant].GetStateBytes() + stored[tenant].GetTableBytes() }
+		return cmp.Or(cmp.Compare(size(b), size(a)), cmp.Compare(load[b].GetCalls(), load[a].GetCalls()), cmp.Compare(a, b))
+	})
+	names = slices.Compact(names)
+	shown := min(len(names), int(cmp.Or(req.GetLimit(), tenantsListed)))
+	res := &nodev1.ListTenantsResponse{Silent: silent, More: uint64(len(names) - shown)}
+	table := s.cfg.Catalog.api.credentials.table.Load()
+	for _, name := range names[:shown] {
+		use := &nodev1.TenantUse{Tenant: name, Stored: stored[name], Load: load[name]}
+		if table != nil {
+			l := table.limitsOf(name)
+			use.Limits = &nodev1.TenantLimits{Rate: uint64(l.Rate), InFlight: uint64(l.InFlight), Streams: uint64(l.Streams)}
+		}
+		res.Tenants = append(res.Tenants, use)
+	}
+	return res, nil
+}
+
+// clusterLoad adds up the load of all nodes, and names those that did not report.
+func (s *TenantService) clusterLoad(ctx context.Context) (all map[string]*nodev1.TenantLoad, silent []string) {
+	ctx, cancel := context.WithTimeout(ctx, loadWait)
+	defer cancel()
+	all = s.Load()
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, node := range s.cfg.Nodes() {
+		if node == s.cfg.Node {
+			continue
+		}
+		wg.Go(func() {
+			res, err := invokeOf(ctx, s.cfg.Peers.pool, node, searches, &nodev1.NodeLoadRequest{}, nodev1.NewTenantServiceClient, nodev1.TenantServiceClient.NodeLoad)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				silent = append(silent, node)
+			}
+			for tenant, load := range res.GetTenants() {
+				addLoad(all, tenant, load)
+			}
+		})
+	}
+	wg.Wait()
+	slices.Sort(silent)
+	return all, silent
+}

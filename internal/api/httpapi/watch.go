@@ -1,0 +1,90 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/catalogjson"
+	writv1 "writ/proto/writ/v1"
+)
+
+const eventStream = "text/event-stream"
+
+// watch sends each batch as an event whose id is its cursor, so that a browser resumes by itself.
+func (a *API) watch(w http.ResponseWriter, r *http.Request, s search) error {
+	// A stream outlasts callTimeout. After that, the next write finds out that its client has left.
+	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
+	defer cancel()
+	defer context.AfterFunc(r.Context(), func() {
+		if errors.Is(r.Context().Err(), context.Canceled) {
+			cancel()
+		}
+	})()
+	control, begun := http.NewResponseController(w), false
+	event := func(head string, data any) error {
+		if !begun {
+			_ = control.SetReadDeadline(time.Time{})
+			setStreamHeaders(w.Header())
+			begun = true
+		}
+		_ = control.SetWriteDeadline(time.Now().Add(callTimeout))
+		return cmp.Or(writeEvent(w, head, data), control.Flush())
+	}
+	req := &writv1.WatchRequest{Kind: s.kind, Id: s.Get("id"), Cursor: cmp.Or(r.Header.Get("Last-Event-ID"), s.Get("cursor")), Existing: s.flag("existing")}
+	err := a.cfg.Catalog.Changes(ctx, req, func(batch *writv1.WatchResponse) error {
+		return event("id: "+batch.GetCursor(), catalogjson.Changes{Entities: entitiesJSON(batch.GetEntities()), Cursor: batch.GetCursor(), CaughtUp: batch.GetCaughtUp()})
+	})
+	if !begun {
+		return err
+	}
+	if e, ok := errors.AsType[*entity.Error](err); ok {
+		_ = event("event: end", object{"reason": e.Reason, "detail": e.Message}) // the client may be gone
+	}
+	return nil
+}
+
+func setStreamHeaders(h http.Header) {
+	h.Set("Content-Type", eventStream)
+	h.Set("Cache-Control", "no-store")
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("X-Accel-Buffering", "no") // else nginx holds events back
+}
+
+func writeEvent(w io.Writer, head string, data any) error {
+	text, err := json.Marshal(data)
+	if err == nil {
+		_, err = fmt.Fprintf(w, "%s\ndata: %s\n\n", head, text)
+	}
+	return err
+}
+
+// askToReconnect answers a temporary refusal of an event stream with status 200 and an "end"
+// event, and reports whether it did. A browser's EventSource reconnects when a stream ends, but
+// gives up for good after any other status.
+func (a *API) askToReconnect(w http.ResponseWriter, r *http.Request, err error) bool {
+	if CallName(r) != "watch" || !strings.Contains(strings.ToLower(strings.Join(r.Header.Values("Accept"), ",")), eventStream) {
+		return false
+	}
+	e := problemOf(err)
+	if status, _ := statusOf(e.Reason); status != http.StatusTooManyRequests && status < http.StatusInternalServerError {
+		return false
+	}
+	if a.cfg.Browsers.admit(w, r) != nil { // it sets the CORS headers, which an early refusal lacks
+		return false
+	}
+	head := fmt.Sprintf("event: end\nretry: %d", max(e.RetryAfter, time.Second).Milliseconds())
+	if cursor := r.Header.Get("Last-Event-ID"); cursor != "" {
+		head += "\nid: " + cursor // an event without an id may reset the client's position
+	}
+	setStreamHeaders(w.Header())
+	_ = writeEvent(w, head, object{"reason": e.Reason, "detail": e.Message}) // the client may be gone
+	return true
+}

@@ -1,0 +1,159 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+
+	"writ/actors/entity"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// entryLooks is the cost of one step of the walk, a separate read of the store, relative to a list's.
+const entryLooks = 8
+
+// Usage tells what each tenant stores. It reads every entity on some replica, in short
+// pieces that give way to commands, so the figures are not of a single moment.
+func (c *Service) Usage(ctx context.Context) (map[string]*nodev1.TenantStorage, error) {
+	shards, err := c.shards()
+	if err != nil {
+		return nil, err
+	}
+	var mu sync.Mutex
+	all := map[string]*nodev1.TenantStorage{}
+	return all, together(ctx, shards, func(ctx context.Context, shard uint32) error {
+		for at := new(nodev1.UsagePlace); at != nil; {
+			res, err := c.ask(ctx, &nodev1.SearchRequest{Shard: shard, Call: &nodev1.SearchRequest_Usage{Usage: at}})
+			if err != nil {
+				return err
+			}
+			if res.GetUsage() == nil {
+				return entity.Errorf(entity.Invalid, "a replica of shard %d runs an older version, which cannot report storage by tenant: finish the upgrade, or ask for the load only", shard)
+			}
+			mu.Lock()
+			for tenant, part := range res.GetUsage().GetTenants() {
+				sum := storageOf(all, tenant)
+				sum.Entities += part.GetEntities()
+				sum.Deleted += part.GetDeleted()
+				sum.StateBytes += part.GetStateBytes()
+				sum.TableBytes += part.GetTableBytes()
+			}
+			mu.Unlock()
+			at = res.GetUsage().GetNext()
+		}
+		return nil
+	})
+}
+
+func storageOf(all map[string]*nodev1.TenantStorage, tenant string) *nodev1.TenantStorage {
+	if all[tenant] == nil {
+		all[tenant] = new(nodev1.TenantStorage)
+	}
+	return all[tenant]
+}
+
+// usageScan is one piece of the walk through a shard.
+type usageScan struct {
+	store *persistence.Store
+	// at is the last entity counted. Unless entry is "", its tables are counted up to that key.
+	at     entity.Ref
+	entry  string
+	looked int
+	found  map[string]*nodev1.TenantStorage
+}
+
+func (c *Service) searchUsage(ctx context.Context, store *persistence.Store, from *nodev1.UsagePlace) (*nodev1.SearchResponse, error) {
+	s := usageScan{
+		store: store, at: entity.Ref{Tenant: from.GetTenant(), Kind: from.GetKind(), ID: from.GetId()}, entry: string(from.GetEntry()),
+		found: map[string]*nodev1.TenantStorage{},
+	}
+	res := &nodev1.SearchUsage{Tenants: s.found}
+	for _, kind := range s.kindsLeft() {
+		if kind.Tenant != s.at.Tenant || kind.Kind != s.at.Kind {
+			s.at, s.entry = kind, ""
+		}
+		done, err := s.kind()
+		if err != nil {
+			return nil, err
+		}
+		if !done {
+			res.Next = &nodev1.UsagePlace{Tenant: s.at.Tenant, Kind: s.at.Kind, Id: s.at.ID, Entry: []byte(s.entry)}
+			break
+		}
+	}
+	return &nodev1.SearchResponse{Usage: res}, c.rest(ctx, &partialResult{looked: s.looked * entryLooks})
+}
+
+// kindsLeft are the tenants' kinds from the current one on, in an order that all replicas share.
+func (s *usageScan) kindsLeft() (kinds []entity.Ref) {
+	order := func(a, b entity.Ref) int { return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Kind, b.Kind)) }
+	for stats := range s.store.AllIndexStats {
+		if kind := (entity.Ref{Tenant: stats.Tenant, Kind: stats.Kind}); order(kind, s.at) >= 0 {
+			kinds = append(kinds, kind)
+		}
+	}
+	slices.SortFunc(kinds, order)
+	return kinds
+}
+
+// kind counts the rest of the current kind, or as much as fits into the piece.
+func (s *usageScan) kind() (done bool, err error) {
+	type counted struct {
+		id      string
+		bytes   int
+		deleted bool
+	}
+	sum := storageOf(s.found, s.at.Tenant)
+	if done, err := s.tables(sum); !done {
+		return false, err
+	}
+	for s.looked < maxLook {
+		var batch []counted // the store is locked during the visit, so tables are read afterwards
+		step, err := s.store.Select(persistence.Selection{Tenant: s.at.Tenant, Kind: s.at.Kind, Deleted: true}, persistence.Place{ID: s.at.ID},
+			func(e persistence.Selected) bool {
+				_, state := e.State()
+				batch = append(batch, counted{e.ID, len(e.ID) + len(state), e.Deleted})
+				return true
+			})
+		if err != nil {
+			return false, err
+		}
+		for _, e := range batch {
+			sum.StateBytes += uint64(e.bytes)
+			if e.deleted {
+				sum.Deleted++
+				continue
+			}
+			sum.Entities++
+			s.at.ID, s.entry = e.id, "\x00"
+			if done, err := s.tables(sum); !done {
+				return false, err
+			}
+		}
+		if !step.More {
+			return true, nil
+		}
+		s.at.ID, s.looked = step.Last.ID, s.looked+step.Looked
+	}
+	return false, nil
+}
+
+// tables counts the remaining entries of the current entity.
+func (s *usageScan) tables(sum *nodev1.TenantStorage) (done bool, err error) {
+	for ; s.entry != ""; s.looked++ {
+		if s.looked >= maxLook {
+			return false, nil
+		}
+		e, err := s.store.FirstEntry(s.at, s.entry, entity.EntriesEnd)
+		if err != nil {
+			return false, err
+		}
+		if s.entry = ""; e != nil {
+			sum.TableBytes += uint64(len(e.Key) + len(e.Data))
+			s.entry, s.looked = e.Key+"\x00", s.looked+len(e.Data)>>12
+		}
+	}
+	return true, nil
+}

@@ -1,0 +1,70 @@
+package telemetry
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"writ/internal/api/gateway"
+)
+
+// tenantsExported bounds the tenant label: callers may name any number of tenants.
+const tenantsExported = 100
+
+// Callers exports load by tenant, connections and refused credentials.
+type Callers struct {
+	Service *gateway.EntityService
+	Tenants *gateway.TenantService
+	// Connections by protocol.
+	Connections map[string]*gateway.Connections
+}
+
+// Describe implements prometheus.Collector. Series come and go with tenants.
+func (Callers) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (c Callers) Collect(ch chan<- prometheus.Metric) {
+	metric := func(kind prometheus.ValueType, name, help string, labels ...string) func(float64, ...string) {
+		desc := prometheus.NewDesc(name, help, labels, nil)
+		return func(value float64, values ...string) {
+			ch <- prometheus.MustNewConstMetric(desc, kind, value, values...)
+		}
+	}
+	refusals := metric(prometheus.CounterValue, "writ_auth_refusals_total", "Calls refused for a missing, unknown or expired token, or for lack of a permission.", "reason")
+	unauthenticated, denied := c.Service.Refusals()
+	refusals(float64(unauthenticated), "UNAUTHENTICATED")
+	refusals(float64(denied), "DENIED")
+
+	open := metric(prometheus.GaugeValue, "writ_connections", "Open connections of clients, of nodes, and of callers that have shown no credential.", "protocol", "caller")
+	dropped := metric(prometheus.CounterValue, "writ_connections_dropped_total",
+		"Connections closed for showing no token (timed_out) or to make space (displaced, reclaimed), and calls on connections that found no place (refused).", "protocol", "reason")
+	for protocol, set := range c.Connections {
+		s := set.Stats()
+		for caller, n := range map[string]int{"anonymous": s.Anonymous, "client": s.Clients, "node": s.Nodes} {
+			open(float64(n), protocol, caller)
+		}
+		for reason, n := range map[string]uint64{"timed_out": s.TimedOut, "displaced": s.Displaced, "reclaimed": s.Reclaimed, "refused": s.Refused} {
+			dropped(float64(n), protocol, reason)
+		}
+	}
+
+	calls := metric(prometheus.CounterValue, "writ_tenant_calls_total", "A tenant's calls that this node has admitted. Only the 100 busiest tenants are exported.", "tenant")
+	refused := metric(prometheus.CounterValue, "writ_tenant_refused_total", "A tenant's calls that this node's gateway has refused as OVERLOADED.", "tenant")
+	inFlight := metric(prometheus.GaugeValue, "writ_tenant_in_flight", "A tenant's calls in progress.", "tenant")
+	streams := metric(prometheus.GaugeValue, "writ_tenant_streams", "A tenant's open change streams.", "tenant")
+	connections := metric(prometheus.GaugeValue, "writ_tenant_connections", "A tenant's open connections.", "tenant")
+	load := c.Tenants.Load()
+	busiest := slices.SortedFunc(maps.Keys(load), func(a, b string) int {
+		return cmp.Or(cmp.Compare(load[b].GetCalls()+load[b].GetRefused(), load[a].GetCalls()+load[a].GetRefused()), cmp.Compare(a, b))
+	})
+	for _, tenant := range busiest[:min(len(busiest), tenantsExported)] {
+		l := load[tenant]
+		calls(float64(l.GetCalls()), tenant)
+		refused(float64(l.GetRefused()), tenant)
+		inFlight(float64(l.GetInFlight()), tenant)
+		streams(float64(l.GetStreams()), tenant)
+		connections(float64(l.GetConnections()), tenant)
+	}
+}
