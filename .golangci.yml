@@ -179,6 +179,7 @@ linters:
           list-mode: lax
           files:
             - "**/internal/api/dial/*.go"
+            - "**/internal/api/mesh/*.go"
             - "**/internal/api/mux/*.go"
             - "**/internal/security/tlsnet/*.go"
             - "!$test"
@@ -206,7 +207,7 @@ linters:
             - "**/internal/security/keys/*.go"
             - "!$test"
           allow: [
-            writ/actors/entity$, writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/api/mux$,
+            writ/actors/entity$, writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/api/mesh$, writ/internal/api/mux$,
             writ/internal/catalogjson$, writ/internal/commandjson$, writ/internal/fault$, writ/internal/format$,
             writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$, writ/internal/security/tlsnet$,
             writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/proto/, writ/sharding$,
@@ -260,7 +261,7 @@ linters:
             - "**/internal/localnode/*.go"
             - "!$test"
           allow: [
-            writ/actors$, writ/actors/entity$, writ/internal/admin/guarantee$, writ/internal/api/query$,
+            writ/actors$, writ/actors/entity$, writ/internal/admin/guarantee$, writ/internal/api/mesh$, writ/internal/api/query$,
             writ/internal/backup/restore$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
             writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
             writ/internal/userjson$, writ/persistence$, writ/persistence/replica$, writ/proto/, writ/sharding$,

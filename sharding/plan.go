@@ -13,7 +13,8 @@ import (
 // either: their replicas have to go.
 type Node struct {
 	Name, Incarnation, Zone string
-	// Draining nodes keep what they hold, get nothing new and should not lead.
+	// Draining nodes keep what they hold, get nothing new and should not lead. One
+	// replica leaves them if a shard has no other that could lead.
 	Draining bool
 	// Dead nodes have been out of reach for longer than the grace time.
 	Dead bool
@@ -106,7 +107,8 @@ func Initial(shards uint32, nodes []Node, replication int, nextGeneration func()
 // Next is the next step from the placements in force towards good ones, false
 // if there is nothing to do now. In order of urgency it replaces replicas that
 // are lost (removed, replaced, dead or broken), adds missing ones, names
-// another leader where the preferred one cannot lead, drops surplus replicas,
+// another leader where the preferred one cannot lead, moves one replica of a shard
+// that has all of them on draining nodes, drops surplus replicas,
 // and, only while nothing is under-replicated, evens out zones and load; at last
 // it evens out the leaders.
 //
@@ -117,7 +119,7 @@ func Initial(shards uint32, nodes []Node, replication int, nextGeneration func()
 // order of its lists.
 func Next(v View, nextGeneration func() uint64) (Change, bool) {
 	p := newPlanner(v)
-	steps := []func() (Change, bool){p.replaceLost, p.addMissing, p.fixLeader, p.dropSurplus, p.spreadZones, p.spreadLoad, p.spreadLeaders}
+	steps := []func() (Change, bool){p.replaceLost, p.addMissing, p.fixLeader, p.addLeader, p.dropSurplus, p.spreadZones, p.spreadLoad, p.spreadLeaders}
 	for _, step := range steps {
 		change, ok := step()
 		if !ok {

@@ -101,6 +101,23 @@ func (p *planner) fixLeader() (Change, bool) {
 	return Change{}, false
 }
 
+// addLeader moves one replica of a shard whose replicas are all on draining nodes. Otherwise
+// one of those nodes would have to lead it, and its drain would never finish.
+func (p *planner) addLeader() (Change, bool) {
+	for _, place := range p.places {
+		if len(place.Replicas) == 0 || p.phase(place.Shard) != Settled || p.leader(place) != "" || p.moving() >= p.maxMoving() {
+			continue
+		}
+		from := slices.MaxFunc(place.Replicas, func(a, b Replica) int {
+			return cmp.Or(compareBool(a.Node != place.Preferred, b.Node != place.Preferred), cmp.Compare(p.load[a.Node], p.load[b.Node]), cmp.Compare(a.Node, b.Node))
+		})
+		if n, ok := p.best(place.Shard, without(place.Replicas, from), func(n Node) bool { return !holds(place.Replicas, n.Name) }); ok {
+			return p.swapped(place, from, n, fmt.Sprintf("all replicas are on draining nodes: from %s to %s", from.Node, n.Name)), true
+		}
+	}
+	return Change{}, false
+}
+
 // byUrgency lists the shards with the fewest healthy replicas first.
 func (p *planner) byUrgency() []Placement {
 	places := slices.Clone(p.places)

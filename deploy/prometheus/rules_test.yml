@@ -55,6 +55,7 @@ tests:
       - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="leaders_known"}', values: '1 0 0 0'}
       - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="meta_group"}', values: '1 0 0 0'}
       - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="replicas_complete"}', values: '1 0 0 0'}
+      - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="nodes_connected"}', values: '1 0 0 0'}
       - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="storage_sound"}', values: '1 0 0 0'}
       - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="disk_space"}', values: '1 0 0 0'}
       - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="sinks_ready"}', values: '1 0 0 0'}
@@ -88,6 +89,10 @@ tests:
           - exp_labels: {severity: info, precondition: meta_group}
             exp_annotations:
               summary: Precondition meta_group of the guarantee is not met
+              description: Run "writ contract show"; it names the node and the reason.
+          - exp_labels: {severity: info, precondition: nodes_connected}
+            exp_annotations:
+              summary: Precondition nodes_connected of the guarantee is not met
               description: Run "writ contract show"; it names the node and the reason.
           - exp_labels: {severity: info, precondition: replicas_complete}
             exp_annotations:

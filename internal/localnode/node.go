@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/api/mesh"
 	"writ/internal/platform/caps"
 	"writ/internal/platform/disk"
 	"writ/persistence/replica"
@@ -31,6 +32,7 @@ type Node struct {
 	Formation          *cluster.Formation
 	Gossip             *membership.Gossip
 	Table              *Table
+	Mesh               *mesh.Mesh
 	Disk               *disk.Guard
 	MemoryCap, DiskCap *caps.Cap
 
@@ -127,6 +129,16 @@ func (n *Node) Configured() bool {
 func (n *Node) RaftAddress(node string) (string, bool) {
 	m, ok := n.Gossip.Lookup(node)
 	return m.Raft, ok && m.Raft != ""
+}
+
+// LivePeers lists the other nodes that gossip has alive, for the mesh.
+func (n *Node) LivePeers() (peers []mesh.Peer) {
+	for _, m := range n.Gossip.Members() {
+		if m.Alive && m.Name != n.ID {
+			peers = append(peers, mesh.Peer{Name: m.Name, GRPC: m.GRPC, Raft: m.Raft})
+		}
+	}
+	return peers
 }
 
 // Directory returns the gossip members as package cluster needs them.

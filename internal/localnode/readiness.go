@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
 )
@@ -33,8 +34,47 @@ func (n *Node) AllLed() bool {
 // Readiness says whether the node is ready, and if not why.
 func (n *Node) Readiness() Readiness {
 	r := n.unready()
-	r.Ready = len(r.Reasons)+len(r.Shards) == 0
+	if len(r.Reasons) > 0 {
+		return r
+	}
+	// A shard that has lost its majority is down at every node. If that counted, a load
+	// balancer would drop the nodes that serve the other shards.
+	p, lost := n.Parts(), 0
+	placed := p.Meta.State().GetShards()
+	for _, place := range placed {
+		if r.Shards[place.GetShard()] != "" && n.lostMajority(p, place) {
+			r.Shards[place.GetShard()] = "no leader is known: a majority of the shard's voters is down"
+			lost++
+		}
+	}
+	r.Ready = len(r.Shards) == lost && lost < len(placed)
 	return r
+}
+
+// lostMajority reports whether the local replica of a shard is healthy, and has no leader
+// because too many of the other voters are down.
+func (n *Node) lostMajority(p *Parts, place *nodev1.ShardPlacement) bool {
+	r := p.Host.Replica(place.GetShard())
+	if r == nil {
+		return false
+	}
+	st := r.Status()
+	if st.State != replica.Serving || st.Leader != "" {
+		return false
+	}
+	voters := ServerNodes(st.Voters)
+	if len(voters) == 0 { // a new replica that no leader has filled
+		for _, placed := range place.GetReplicas() {
+			voters = append(voters, placed.GetNode())
+		}
+	}
+	up := 0
+	for _, node := range voters {
+		if n.Alive(node) && !n.Mesh.Unreachable(node, nodev1.Link_RAFT) { // the mesh knows seconds before gossip
+			up++
+		}
+	}
+	return up <= len(voters)/2
 }
 
 // unready collects the reasons.
@@ -141,7 +181,8 @@ func (n *Node) shardReason(p *Parts, place *nodev1.ShardPlacement) string {
 	return ""
 }
 
-// Readiness lists why a node, and each shard on it, is not ready.
+// Readiness lists why a node, and each shard on it, is not ready. A node that is ready may
+// still list shards that have lost their majority.
 type Readiness struct {
 	Ready   bool
 	Node    string

@@ -140,7 +140,7 @@ func (p *Parts) unfit() (state, reason string) {
 
 // Report describes the local replicas, that of the meta group too.
 func (p *Parts) Report() *nodev1.ReportResponse {
-	return &nodev1.ReportResponse{Shards: p.statuses(), MetaLeader: p.Meta.Leader(), MetaVersion: p.Meta.State().GetVersion()}
+	return &nodev1.ReportResponse{Shards: p.statuses(), MetaLeader: p.Meta.Leader(), MetaVersion: p.Meta.State().GetVersion(), BrokenLinks: p.node.Mesh.Broken()}
 }
 
 // statuses describes the local replicas of shards.

@@ -65,6 +65,12 @@ const (
 	ElectionBackoff Safeguard = "election backoff"
 	// A leader keeps the log for a follower that is catching up.
 	FollowerLog Safeguard = "log kept for followers"
+	// Traffic goes through a third node when the direct link is broken.
+	Tunnel Safeguard = "tunnel around a broken link"
+	// A draining leader hands over to any voter if it cannot reach the preferred one.
+	DrainToAny Safeguard = "drain to any voter"
+	// A backup moves on to another node when its own is cut off.
+	BackupFailover Safeguard = "backup failover"
 	// The cut of a backup takes in the causes of all that it holds.
 	CutCauses Safeguard = "causes in a cut"
 )
@@ -72,7 +78,7 @@ const (
 // All are all safeguards.
 func All() []Safeguard {
 	return []Safeguard{
-		ElectionBackoff, FollowerLog,
+		ElectionBackoff, FollowerLog, Tunnel, DrainToAny, BackupFailover,
 		Term, Version, Lane, Applied, Key, SendBeforeMark, OutputGate, TermStart, ReadBarrier, IndexWithContent,
 		DropAtRestore, MonotonicTime, Sync, LogFloor, InFlightKey, AnswerPerLane, OutdatedAnswer, ActiveFormat, Attempt, SkipThere,
 		CallBeforeMark, StableID, KeyWindow, FormerID, DoubtAfterRestore, CutCauses,

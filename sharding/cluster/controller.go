@@ -138,7 +138,7 @@ func (c *Controller) Step(ctx context.Context) (more bool, err error) {
 		return c.update(ctx, c.begin)
 	}
 	seen := c.eyes.look(ctx, c.config, state)
-	memberErr := errors.Join(c.manageMembers(ctx, voters, learners, state, seen), c.leaveLowDisk(ctx, seen))
+	memberErr := errors.Join(c.manageMembers(ctx, voters, learners, state, seen), c.leaveIfUnfit(ctx, seen))
 	if len(state.GetShards()) == 0 {
 		more, err = c.placeInitial(ctx, state)
 		return more, errors.Join(memberErr, err)
@@ -272,7 +272,7 @@ func planNodes(s *nodev1.MetaState, seen *observation) []sharding.Node {
 		}
 		list = append(list, sharding.Node{
 			Name: name, Incarnation: e.GetIncarnation(), Zone: e.GetZone(),
-			Draining: e.GetState() == nodev1.NodeEntry_DRAINING || seen.sick[name], Dead: seen.dead[name],
+			Draining: e.GetState() == nodev1.NodeEntry_DRAINING || seen.sick[name] || seen.unreachable[name], Dead: seen.dead[name],
 		})
 	}
 	return list

@@ -39,6 +39,7 @@ type fakeNode struct {
 	reads      uint32                  // newest format
 	low        bool                    // its disk is
 	deaf       bool                    // its Raft port is out of reach
+	blocked    []string                // nodes whose gRPC port it cannot reach
 	replicas   map[uint32]*fakeReplica // open
 	kept       map[uint32]*fakeReplica // on disk since the last run, not open yet
 	controller *Controller
@@ -347,7 +348,7 @@ func (n *fakeNode) Register(ctx context.Context, node string, req *nodev1.Regist
 
 // Shards implements Reporter.
 func (n *fakeNode) Shards(_ context.Context, node string) ([]*nodev1.ShardStatus, error) {
-	if to := n.w.nodes[node]; to != nil && to.up && n.up {
+	if to := n.w.nodes[node]; to != nil && to.up && n.up && !slices.Contains(n.blocked, node) {
 		return to.Statuses(), nil
 	}
 	return nil, errLink
@@ -360,6 +361,9 @@ func (n *fakeNode) Report(ctx context.Context, node string) (*nodev1.ReportRespo
 		return nil, err
 	}
 	report := &nodev1.ReportResponse{Shards: list}
+	for _, to := range n.w.nodes[node].blocked {
+		report.BrokenLinks = append(report.BrokenLinks, &nodev1.Link{To: to, Port: nodev1.Link_GRPC, State: nodev1.Link_UNREACHABLE})
+	}
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
 	if to := n.w.nodes[node]; !to.deaf && slices.Contains(slices.Concat(n.w.meta.voters, n.w.meta.learners), to.server(MetaGeneration)) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"writ/internal/fault"
+	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -28,7 +29,8 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 	v := groupView{
 		self:   Server{Node: p.r.config.Node, Incarnation: p.r.config.Incarnation, Generation: here.GetReplicaGeneration()},
 		voters: voters, learners: learners, placed: servers(place), preferred: place.GetPreferred(),
-		health: func(s Server) health { return p.health(s, place.GetShard(), here) },
+		draining: func(node string) bool { return p.state.GetNodes()[node].GetState() != nodev1.NodeEntry_ACTIVE },
+		health:   func(s Server) health { return p.health(s, place.GetShard(), here) },
 		// A node that knows a newer placement may have just handed the shard over by it.
 		steady: func(node string) bool {
 			return p.r.steady(node) && p.report(node).GetMetaVersion() <= p.state.GetVersion()
@@ -137,6 +139,7 @@ type groupView struct {
 	preferred        string
 	health           func(Server) health
 	steady           func(node string) bool
+	draining         func(node string) bool
 }
 
 // nextGroupStep decides the next change of a group: out with learners that are
@@ -255,15 +258,19 @@ func (v groupView) handOver() groupStep {
 }
 
 // preferredLeader gives leadership to the node that should lead, once that node
-// has proved steady.
+// has proved steady. If that node is out of reach or behind, a draining leader hands over
+// to any other one that may lead.
 func (v groupView) preferredLeader() groupStep {
 	if v.preferred == v.self.Node {
 		return groupStep{}
 	}
-	for _, s := range v.voters {
-		if s.Node == v.preferred && v.wanted(s) && v.health(s) == caughtUp && v.steady(s.Node) {
-			return groupStep{groupTransfer, s}
-		}
+	fit := func(s Server) bool { return s != v.self && v.wanted(s) && v.health(s) == caughtUp }
+	i := slices.IndexFunc(v.voters, func(s Server) bool { return s.Node == v.preferred && fit(s) })
+	if i < 0 && v.draining(v.self.Node) && !mutant.Off(mutant.DrainToAny) {
+		i = slices.IndexFunc(v.voters, func(s Server) bool { return !v.draining(s.Node) && fit(s) })
 	}
-	return groupStep{}
+	if i < 0 || !v.steady(v.voters[i].Node) {
+		return groupStep{}
+	}
+	return groupStep{groupTransfer, v.voters[i]}
 }

@@ -51,15 +51,18 @@ func (c *Controller) manageMembers(ctx context.Context, voters, learners []Serve
 	return nil
 }
 
-// leaveLowDisk hands the meta group over while this node's disk is low, to a
-// voter whose disk is not by its own word.
-func (c *Controller) leaveLowDisk(ctx context.Context, seen *observation) error {
-	if !seen.lowDisk(c.config.Node) {
+// leaveIfUnfit hands the meta group over while this node's disk is low or no other node
+// reaches it, to a voter that reports enough disk space.
+func (c *Controller) leaveIfUnfit(ctx context.Context, seen *observation) error {
+	why := "the disk is low"
+	if seen.unreachable[c.config.Node] {
+		why = "no other node reaches this one's gRPC port"
+	} else if !seen.lowDisk(c.config.Node) {
 		return nil
 	}
 	voters, _ := c.config.Members.Members()
 	for _, s := range voters {
-		if len(seen.reports[s.Node]) == 0 || seen.lowDisk(s.Node) || !c.alive(s.Node, s.Incarnation) {
+		if s.Node == c.config.Node || len(seen.reports[s.Node]) == 0 || seen.lowDisk(s.Node) || !c.alive(s.Node, s.Incarnation) {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
@@ -67,7 +70,7 @@ func (c *Controller) leaveLowDisk(ctx context.Context, seen *observation) error 
 		if err := c.config.Members.TransferLeadership(ctx, s.Node); err != nil {
 			return fmt.Errorf("meta group: hand leadership to %s: %w", s.Node, err)
 		}
-		c.config.Logger.Info("meta group: leadership handed over, the disk is low", slog.String("to", s.Node))
+		c.config.Logger.Info("meta group: leadership handed over, "+why, slog.String("to", s.Node))
 		return nil
 	}
 	return nil

@@ -18,6 +18,9 @@ type observation struct {
 	dead    map[string]bool                  // out of reach for longer than the grace time
 	broken  map[uint64]bool                  // generations of replicas in quarantine
 	sick    map[string]bool                  // nodes whose replicas break again and again
+	// unreachable are the nodes whose gRPC port no other node reaches. They may win elections,
+	// but commands and events would not get to them.
+	unreachable map[string]bool
 }
 
 // metaReport is what a node says of its replica of the meta group.
@@ -79,6 +82,7 @@ func (o *observer) look(ctx context.Context, c ControllerConfig, state *nodev1.M
 		reports: map[string][]*nodev1.ShardStatus{}, meta: map[string]metaReport{},
 		dead: map[string]bool{}, broken: map[uint64]bool{}, sick: map[string]bool{},
 	}
+	seen.unreachable = unreachableNodes(nodes, answers)
 	for i, n := range nodes {
 		if answered[i] {
 			seen.reports[n.Name] = answers[i].GetShards()
@@ -92,6 +96,31 @@ func (o *observer) look(ctx context.Context, c ControllerConfig, state *nodev1.M
 	}
 	o.findBroken(seen, c.Grace)
 	return seen
+}
+
+// unreachableNodes finds the nodes whose gRPC port all the others that have answered report
+// as unreachable.
+func unreachableNodes(nodes []sharding.Node, answers []*nodev1.ReportResponse) map[string]bool {
+	complaints, answered := map[string]int{}, 0
+	for _, a := range answers {
+		if a != nil {
+			answered++
+		}
+		for _, l := range a.GetBrokenLinks() {
+			if l.GetPort() == nodev1.Link_GRPC && l.GetState() == nodev1.Link_UNREACHABLE {
+				complaints[l.GetTo()]++
+			}
+		}
+	}
+	unreachable := map[string]bool{}
+	for i, n := range nodes {
+		others := answered
+		if answers[i] != nil { // the meta leader asks itself without the network
+			others--
+		}
+		unreachable[n.Name] = others > 0 && complaints[n.Name] == others
+	}
+	return unreachable
 }
 
 // allNodes lists the removed nodes too: they have replicas to drop.

@@ -10,6 +10,10 @@
 // Where the model stands for code of persistence/replica (sync, TermStart, log floor) it
 // obeys that code's mutants.
 //
+// TestSeeds demands safety under random faults, and progress once they have ended.
+// TestProgressDuringFaults holds one fault in place and demands progress while it lasts,
+// with the real choice of paths (internal/api/mesh).
+//
 // All choices of the world come from a seed; a failing seed is printed with the hash
 // of its history, and SIM_SEED=n runs it alone. Decision 13 says how exactly
 // a seed repeats.

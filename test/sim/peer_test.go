@@ -17,6 +17,7 @@ import (
 	"writ/internal/mutant"
 	"writ/persistence"
 	"writ/persistence/consensus"
+	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
@@ -209,7 +210,8 @@ func (p *peer) sync() {
 	if p.world.slow || p.dice.IntN(30) == 0 && !p.world.settings.calm {
 		delay += p.chance(30 * time.Millisecond)
 	}
-	p.after(delay, func() {
+	held, _ := p.world.network.slowness(p.node.number, p.node.number)
+	p.after(delay+held, func() {
 		p.disk.sync(len(done))
 		if p.waiting = p.waiting[len(done):]; len(p.waiting) > 0 {
 			p.sync()
@@ -229,14 +231,15 @@ func (p *peer) send(to int, f func(*peer)) {
 		delay += p.chance(100 * time.Millisecond)
 	}
 	if w.settings.calm { // as over one connection
-		delay = max(delay, time.Until(p.arrival[to])+time.Microsecond)
+		_, held := w.network.slowness(p.node.number, to)
+		delay = max(delay+held, time.Until(p.arrival[to])+time.Microsecond)
 		p.arrival[to] = time.Now().Add(delay)
 	}
 	if lost || w.silent(p.shard) {
 		return
 	}
 	arrive := func() {
-		if !w.reach(p.node.number, to) {
+		if !w.reach(p.node.number, to) || !w.passes(p.node.number, to, nodev1.Link_RAFT) {
 			return
 		}
 		if q := w.nodes[to].peer(p.shard); q != nil {

@@ -51,6 +51,7 @@ type world struct {
 	trace  uint64
 
 	placements [shards]placement
+	network    faultyNetwork
 }
 
 // settings are what a world may have otherwise than TestSeeds.
@@ -59,6 +60,8 @@ type settings struct {
 	change func(*actors.Config)
 	// calm: no faults, and disks and processors that are never slow.
 	calm bool
+	// mesh: nodes route around held faults.
+	mesh bool
 	// flush is the interval of flushes, 0 as the dice say.
 	flush time.Duration
 	// slice is how long keys go into one generation, 0 an hour.
@@ -99,6 +102,9 @@ func newWorld(t *testing.T, seed uint64, dir string, s settings) *world {
 	}
 	for n := range nodes {
 		w.nodes = append(w.nodes, newNode(w, n))
+	}
+	if s.mesh {
+		w.makeMeshes()
 	}
 	for _, n := range w.nodes {
 		n.start()
@@ -276,7 +282,7 @@ func (w *world) carry(ctx context.Context, dice *rand.Rand, from, to int, call f
 	if w.lucky(dice, 20) {
 		pause(w.span(dice, 400*time.Millisecond))
 	}
-	if !w.reach(from, to) || w.lucky(dice, 25) {
+	if !w.reach(from, to) || !w.passes(from, to, nodev1.Link_GRPC) || w.lucky(dice, 25) {
 		w.count("calls lost")
 		<-ctx.Done()
 		return errNetwork

@@ -11,7 +11,6 @@ import (
 
 	adminclient "writ/internal/admin/client"
 	"writ/internal/backup"
-	nodev1 "writ/proto/writ/node/v1"
 )
 
 type backupCommand struct {
@@ -53,12 +52,12 @@ func (c *backupFlags) with(ctx context.Context, std streams, cluster *adminclien
 	if err != nil {
 		return err
 	}
-	conn := cluster.Conn(adminclient.HasShards)
-	if err := conn.Connect(ctx); err != nil {
+	conns, err := cluster.Conns(ctx, adminclient.HasShards)
+	if err != nil {
 		return err
 	}
 	return do(archive, backup.Options{
-		Cluster: nodev1.NewBackupServiceClient(conn), Full: c.Full, Share: c.Share,
+		Cluster: backup.Failover(conns...), Full: c.Full, Share: c.Share,
 		Progress: backupProgress(std.err, isTerminal(std.err)), Remark: func(text string) { fmt.Fprintln(std.err, oneLine(text)) },
 	})
 }

@@ -38,7 +38,7 @@ type clusterStatusCommand struct {
 
 // Run implements the subcommand.
 func (c *clusterStatusCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	s, err := cluster.Status(ctx)
+	s, err := adminclient.Ask(ctx, cluster, nodev1.NewAdminServiceClient, nodev1.AdminServiceClient.Status, &nodev1.StatusRequest{Links: true})
 	if err != nil {
 		return err
 	}
@@ -47,6 +47,9 @@ func (c *clusterStatusCommand) Run(ctx context.Context, std streams, cluster *ad
 	}
 	fmt.Fprintf(std.out, "cluster %s, %s, %s, replication %d, meta leader %s (as %s sees it)\n",
 		s.GetClusterId(), count(len(s.GetMeta().GetNodes()), "node"), count(len(s.GetMeta().GetShards()), "shard"), s.GetMeta().GetReplication(), or(s.GetMetaLeader(), "unknown"), s.GetNode())
+	for _, link := range s.GetBrokenLinks() {
+		fmt.Fprintf(std.out, "network: %s\n", oneLine(link))
+	}
 	for _, remark := range s.GetSecurity() {
 		fmt.Fprintf(std.out, "security: %s\n", oneLine(remark))
 	}

@@ -47,7 +47,7 @@ func (c *clusterDrainCommand) Run(ctx context.Context, std streams, cluster *adm
 	if c.Undo { // done as soon as it is ordered: nothing is taken back by force
 		return c.setState(ctx, std, cluster.Observe(""), c.Node, nodev1.NodeEntry_ACTIVE, nil)
 	}
-	return c.setState(ctx, std, cluster.Observe(""), c.Node, nodev1.NodeEntry_DRAINING, adminclient.LeadsOf)
+	return c.setState(ctx, std, cluster.Observe(""), c.Node, nodev1.NodeEntry_DRAINING, adminclient.DrainLeft)
 }
 
 // clusterRemoveCommand takes a node out.
@@ -58,11 +58,13 @@ type clusterRemoveCommand struct {
 
 // Run implements the subcommand.
 func (c *clusterRemoveCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	return c.setState(ctx, std, cluster.Observe(c.Node), c.Node, nodev1.NodeEntry_REMOVED, adminclient.HoldsOf)
+	return c.setState(ctx, std, cluster.Observe(c.Node), c.Node, nodev1.NodeEntry_REMOVED, func(s *nodev1.StatusResponse, node string) (int, error) {
+		return adminclient.HoldsOf(s, node), nil
+	})
 }
 
 // setState sets a node's state and waits until left says 0, or for nothing without left.
-func (f waitFlags) setState(ctx context.Context, std streams, w *adminclient.Observer, node string, state nodev1.NodeEntry_State, left func(s *nodev1.StatusResponse, node string) int) error {
+func (f waitFlags) setState(ctx context.Context, std streams, w *adminclient.Observer, node string, state nodev1.NodeEntry_State, left func(s *nodev1.StatusResponse, node string) (int, error)) error {
 	admin, err := w.Connect(ctx)
 	if err != nil {
 		return err
@@ -75,7 +77,7 @@ func (f waitFlags) setState(ctx context.Context, std streams, w *adminclient.Obs
 	done := adminclient.Progress{Done: true, Left: new(0)}
 	if left != nil {
 		w.Require(ordered.GetVersion())
-		done, err = f.await(ctx, std, "shards", w, func(s *nodev1.StatusResponse) (int, error) { return left(s, node), nil })
+		done, err = f.await(ctx, std, "shards", w, func(s *nodev1.StatusResponse) (int, error) { return left(s, node) })
 	}
 	return f.report(std, done, nodeResult{Node: node, State: strings.ToLower(state.String()), Progress: done}, err)
 }

@@ -114,6 +114,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 		n.wg.Go(func() { n.check(serveHTTP(port.server, n.keys.Network.Listen(bounded, tlsnet.HTTP))) })
 	}
 	n.wg.Go(func() { n.watchGossip(ctx) })
+	n.wg.Go(func() { n.local.Mesh.Run(ctx) })
 	n.wg.Go(func() { n.check(n.form(ctx)) })
 	n.wg.Go(func() { n.keepServing(ctx) })
 	n.wg.Go(func() { n.admin.Watcher.Run(ctx, n.checkStart) })
@@ -225,10 +226,12 @@ func (n *Node) advertised(l net.Listener) string {
 
 func (n *Node) openGateway() (err error) {
 	limits := n.cfg.Limits.Gateway
-	if n.pool, err = gateway.NewPool(gateway.PoolConfig{Addresses: n.local.Table, Network: n.keys.Network, Secret: n.keys.Secret, Limits: limits}); err != nil {
+	if n.pool, err = gateway.NewPool(gateway.PoolConfig{
+		Addresses: n.local.Table, Peers: n.local.LivePeers, Network: n.keys.Network, Secret: n.keys.Secret, Limits: limits, Logger: n.log,
+	}); err != nil {
 		return err
 	}
-	n.peers = gateway.NewPeers(n.pool)
+	n.peers, n.local.Mesh = gateway.NewPeers(n.pool), n.pool.Mesh()
 	local := n.local.Host()
 	if n.router, err = gateway.NewRouter(gateway.RouterConfig{
 		Node: n.cfg.ID, ClusterID: n.local.ClusterID, Host: local, Table: n.local.Table, Peers: n.peers,
@@ -250,7 +253,7 @@ func (n *Node) openGateway() (err error) {
 		return err
 	}
 	if n.server, err = gateway.NewServer(gateway.ServerConfig{
-		Entity: n.entities, Node: nodes, Observe: n.metrics.ObserveGRPC, Credentials: n.keys.Credentials, Secret: n.keys.Secret, Orders: n.auditLog, Limits: limits, Logger: n.log,
+		Entity: n.entities, Node: nodes, Mesh: n.local.Mesh, Observe: n.metrics.ObserveGRPC, Credentials: n.keys.Credentials, Secret: n.keys.Secret, Orders: n.auditLog, Limits: limits, Logger: n.log,
 	}); err != nil {
 		return err
 	}

@@ -70,6 +70,22 @@ func (c *Cluster) Conn(probe Probe) *Conn {
 	return conn
 }
 
+// Conns returns one connection for each node that the addresses resolve to. Each prefers its own
+// node, and uses another if that one cannot be reached. Only the first is connected now.
+func (c *Cluster) Conns(ctx context.Context, probe Probe) ([]grpc.ClientConnInterface, error) {
+	first := c.Conn(probe)
+	if err := first.Connect(ctx); err != nil {
+		return nil, err
+	}
+	conns := []grpc.ClientConnInterface{first}
+	for i := range len(c.endpoints(ctx)) - 1 {
+		conn := c.Conn(probe)
+		conn.first = i + 1
+		conns = append(conns, conn)
+	}
+	return conns, nil
+}
+
 // Admin returns a client for the admin service of a node that knows the cluster's shards.
 func (c *Cluster) Admin() nodev1.AdminServiceClient {
 	return nodev1.NewAdminServiceClient(c.Conn(HasShards))

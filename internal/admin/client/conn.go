@@ -37,6 +37,7 @@ type Probe func(context.Context, grpc.ClientConnInterface) error
 type Conn struct {
 	cluster *Cluster
 	probe   Probe
+	first   int // the endpoint to try first
 
 	mu     sync.Mutex
 	node   *nodeConn // nil before the first call
@@ -81,7 +82,7 @@ func (c *Conn) call(ctx context.Context, repeatable bool, do func(*nodeConn) err
 func (c *Conn) pick(ctx context.Context) (*nodeConn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	first := 0
+	first := c.first
 	switch {
 	case c.closed:
 		return nil, errClosed

@@ -1,7 +1,10 @@
 package client
 
 import (
+	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -15,6 +18,42 @@ func LeadsOf(s *nodev1.StatusResponse, node string) int {
 		}
 	}
 	return n
+}
+
+// DrainLeft counts the shards that a drain of a node waits for. The error says why it cannot
+// finish until other nodes are back.
+func DrainLeft(s *nodev1.StatusResponse, node string) (left int, blocked error) {
+	down := func(name string) bool {
+		return slices.ContainsFunc(s.GetMembers(), func(m *nodev1.MemberStatus) bool { return m.GetName() == name && !m.GetAlive() })
+	}
+	inactive := func(name string) bool { return s.GetMeta().GetNodes()[name].GetState() != nodev1.NodeEntry_ACTIVE }
+	left = LeadsOf(s, node)
+	for _, p := range s.GetMeta().GetShards() {
+		var holders, lost []string
+		for _, r := range p.GetReplicas() {
+			if holders = append(holders, r.GetNode()); down(r.GetNode()) {
+				lost = append(lost, r.GetNode())
+			}
+		}
+		successors := slices.DeleteFunc(slices.Clone(holders), inactive)
+		if len(successors) == 0 { // a replica moves to an active node
+			successors = slices.DeleteFunc(slices.Sorted(maps.Keys(s.GetMeta().GetNodes())), inactive)
+		}
+		leader := ShardOf(s, p.GetShard()).GetLeader()
+		noMajority := leader == "" && len(lost) > 0 && 2*len(lost) >= len(holders)
+		switch {
+		case noMajority && !placedOn(p, node):
+			left--
+		case noMajority:
+			blocked = fmt.Errorf("shard %d has no leader, because too many of its replicas are down (%s)", p.GetShard(), strings.Join(lost, ", "))
+		case leader == node && len(successors) > 0 && !slices.ContainsFunc(successors, func(name string) bool { return !down(name) }):
+			blocked = fmt.Errorf("every active node that could lead shard %d is down (%s)", p.GetShard(), strings.Join(successors, ", "))
+		}
+	}
+	if blocked != nil {
+		blocked = fmt.Errorf("the drain of %s cannot finish: %w; it continues in the background once they are started again", node, blocked)
+	}
+	return left, blocked
 }
 
 // HoldsOf counts the shards, and the meta group, of which a node may still hold a replica. The

@@ -136,3 +136,38 @@ func TestAwait(t *testing.T) {
 		})
 	}
 }
+
+func TestDrainSaysWhyItCannotFinish(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		holders, leader, draining, down string
+		left                            int
+		blocked                         string
+	}{
+		"a successor is up":             {"n1 n2 n3", "n1", "n1", "n2", 1, ""},
+		"an election is under way":      {"n1 n2 n3", "", "n1", "n2", 1, ""},
+		"no majority":                   {"n1 n2 n3", "", "n1", "n2 n3", 1, "shard 0 has no leader, because too many of its replicas are down (n2, n3)"},
+		"no majority on other nodes":    {"n2 n3 n4", "", "n1", "n2 n3", 0, ""},
+		"the only successor is down":    {"n1 n2 n3", "n1", "n1 n2", "n3", 1, "could lead shard 0 is down (n3)"},
+		"a replica can move":            {"n1 n2 n3", "n1", "n1 n2 n3", "", 1, ""},
+		"a replica has nowhere to move": {"n1 n2 n3", "n1", "n1 n2 n3", "n4", 1, "could lead shard 0 is down (n4)"},
+	} {
+		s := &nodev1.StatusResponse{
+			Meta:   &nodev1.MetaState{Nodes: map[string]*nodev1.NodeEntry{}, Shards: []*nodev1.ShardPlacement{{}}},
+			Shards: []*nodev1.ShardStatus{{Leader: tt.leader}},
+		}
+		for _, node := range []string{"n1", "n2", "n3", "n4"} {
+			s.Meta.Nodes[node] = &nodev1.NodeEntry{State: nodev1.NodeEntry_ACTIVE}
+			if strings.Contains(tt.draining, node) {
+				s.Meta.Nodes[node].State = nodev1.NodeEntry_DRAINING
+			}
+			if strings.Contains(tt.holders, node) {
+				s.Meta.Shards[0].Replicas = append(s.Meta.Shards[0].Replicas, &nodev1.ReplicaPlacement{Node: node})
+			}
+			s.Members = append(s.Members, &nodev1.MemberStatus{Name: node, Alive: !strings.Contains(tt.down, node)})
+		}
+		if left, err := DrainLeft(s, "n1"); left != tt.left || (err == nil) != (tt.blocked == "") || err != nil && !strings.Contains(err.Error(), tt.blocked) {
+			t.Errorf("%s: %d left, %v; want %d, %q", name, left, err, tt.left, tt.blocked)
+		}
+	}
+}

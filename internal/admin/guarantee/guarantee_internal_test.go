@@ -53,6 +53,7 @@ func TestEveryPreconditionCanBreak(t *testing.T) {
 		"meta_group":            {func(o *Observation) { o.Meta = "no leader" }},
 		"replicas_complete":     {func(o *Observation) { o.Shards[0].Live = 2 }, func(o *Observation) { o.Shards[1].Dead = []string{"n3"} }},
 		"storage_sound":         {func(o *Observation) { o.Shards[1].Trouble = "quarantined: truncated" }},
+		"nodes_connected":       {func(o *Observation) { o.BrokenLinks = []*nodev1.Link{{To: "n2", Via: "n3"}} }},
 		"disk_space":            {func(o *Observation) { o.Disk = "full" }},
 		"sinks_ready": {func(o *Observation) {
 			o.Sinks = []sink.Status{{DefinitionInfo: &nodev1.DefinitionInfo{Problems: []string{"no secret"}}}}
@@ -83,7 +84,7 @@ func TestEveryPreconditionCanBreak(t *testing.T) {
 // runs, break each precondition.
 func TestEveryPreconditionAlerts(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile("../../deploy/prometheus/rules_test.yml")
+	text, err := os.ReadFile("../../../deploy/prometheus/rules_test.yml")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -235,5 +236,16 @@ func TestContractIsChecked(t *testing.T) {
 		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v", name, err)
 		}
+	}
+}
+
+func TestBrokenLinksAreNamed(t *testing.T) {
+	t.Parallel()
+	o := Observation{Shards: []ObservedShard{{Shard: 4, Leader: "n2"}, {Shard: 5, Leader: "n4"}}, BrokenLinks: []*nodev1.Link{
+		{To: "n2", Port: nodev1.Link_GRPC, Via: "n3"}, {To: "n2", Port: nodev1.Link_RAFT, Via: "n3"}, {To: "n4", Port: nodev1.Link_GRPC},
+	}}
+	const want = "cannot reach n2 directly, and goes through n3; cannot reach the gRPC port of n4, directly or through another node, and n4 leads shard 5"
+	if got := nodesConnected(o); got != want {
+		t.Errorf("got %q", got)
 	}
 }

@@ -52,6 +52,8 @@ type Observation struct {
 	Audits    []verify.View
 	Sinks     []sink.Status
 	Replicate int // replicas that each shard should have
+	// BrokenLinks are this node's links to live nodes that are not direct, ordered by node.
+	BrokenLinks []*nodev1.Link
 }
 
 // ObservedShard is one shard as this node sees it.
@@ -79,6 +81,9 @@ type precondition struct {
 	unmet func(Observation) string
 }
 
+// NodesConnected is the precondition whose reasons name the broken links.
+const NodesConnected = "nodes_connected"
+
 // preconditions are all of them. Their names are labels and stand in alerts.
 func preconditions() []precondition {
 	return []precondition{
@@ -89,6 +94,7 @@ func preconditions() []precondition {
 		{"leaders_known", clauseDegradation, "every shard has a leader", false, leadersKnown},
 		{"meta_group", clauseDegradation, "the meta group answers", false, func(o Observation) string { return o.Meta }},
 		{"replicas_complete", clauseDegradation, "every shard has all its voters, and they are alive", true, replicasComplete},
+		{NodesConnected, clauseDegradation, "every node reaches the gRPC and Raft ports of every other live node directly", true, nodesConnected},
 		{"storage_sound", clauseDegradation, "no replica is in quarantine or has failed", true, storageHealthy},
 		{"disk_space", clauseDegradation, "the data disk has room", true, func(o Observation) string { return o.Disk }},
 		{"sinks_ready", clauseDegradation, "the node has the connector and the secrets of every sink", true, sinksReady},
@@ -170,6 +176,34 @@ func replicasComplete(o Observation) string {
 		case len(s.Dead) > 0: // the leader knows better, if there is one
 			reasons = append(reasons, fmt.Sprintf("shard %d: not alive: %s", s.Shard, strings.Join(s.Dead, ", ")))
 		}
+	}
+	return list(reasons)
+}
+
+func nodesConnected(o Observation) string {
+	var reasons []string
+	for i, l := range o.BrokenLinks {
+		alike := func(j int) bool {
+			return j >= 0 && j < len(o.BrokenLinks) && o.BrokenLinks[j].GetTo() == l.GetTo() && o.BrokenLinks[j].GetVia() == l.GetVia()
+		}
+		what := "the gRPC port of " + l.GetTo()
+		switch {
+		case alike(i - 1):
+			continue
+		case alike(i + 1):
+			what = l.GetTo()
+		case l.GetPort() == nodev1.Link_RAFT:
+			what = "the Raft port of " + l.GetTo()
+		}
+		if l.GetVia() != "" {
+			reasons = append(reasons, fmt.Sprintf("cannot reach %s directly, and goes through %s", what, l.GetVia()))
+			continue
+		}
+		reason := fmt.Sprintf("cannot reach %s, directly or through another node", what)
+		if led := slices.IndexFunc(o.Shards, func(s ObservedShard) bool { return s.Leader == l.GetTo() }); led >= 0 {
+			reason += fmt.Sprintf(", and %s leads shard %d", l.GetTo(), o.Shards[led].Shard)
+		}
+		reasons = append(reasons, reason)
 	}
 	return list(reasons)
 }

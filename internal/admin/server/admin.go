@@ -37,7 +37,7 @@ var process = rand.Text() //nolint:gochecknoglobals // one for the process
 
 // Status implements AdminService. For a shard without a replica here, or with one that
 // does not serve, it reports whom the shard's leader knows as its replicas.
-func (a *admin) Status(ctx context.Context, _ *nodev1.StatusRequest) (*nodev1.StatusResponse, error) {
+func (a *admin) Status(ctx context.Context, req *nodev1.StatusRequest) (*nodev1.StatusResponse, error) {
 	n := a.node
 	readiness := n.Readiness()
 	res := &nodev1.StatusResponse{Node: n.ID, ClusterId: n.ClusterID(), Version: n.Version, Ready: readiness.Ready, FormatMax: format.Max, Kinds: n.Registry.Kinds()}
@@ -54,6 +54,11 @@ func (a *admin) Status(ctx context.Context, _ *nodev1.StatusRequest) (*nodev1.St
 	res.MetaVoters, res.MetaLearners = localnode.ServerNodes(voters), localnode.ServerNodes(learners)
 	for _, placed := range res.GetMeta().GetShards() {
 		res.Shards = append(res.Shards, a.shardStatus(p, placed.GetShard()))
+	}
+	var links sync.WaitGroup
+	defer links.Wait()
+	if req.GetLinks() {
+		links.Go(func() { res.BrokenLinks = n.brokenLinks(ctx, p) })
 	}
 	askLeaders(ctx, reporter{n}, n.ID, res.GetShards())
 	return res, nil

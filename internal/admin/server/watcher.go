@@ -101,7 +101,7 @@ func (w *Watcher) lookAtRows(ctx context.Context) {
 
 // observe collects what the preconditions are judged by.
 func (n *Server) observe() guarantee.Observation {
-	o := guarantee.Observation{Disk: n.Disk.Reason(), Audits: n.Auditor.Views(), Sinks: n.Sinks.Statuses()}
+	o := guarantee.Observation{Disk: n.Disk.Reason(), Audits: n.Auditor.Views(), Sinks: n.Sinks.Statuses(), BrokenLinks: n.Mesh.Broken()}
 	p := n.Parts()
 	if p == nil {
 		o.Meta = "this node has not joined its cluster yet"

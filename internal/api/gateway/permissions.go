@@ -135,4 +135,9 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	nodev1.NodeService_Search_FullMethodName:        Nodes,
 
 	nodev1.ForwardService_ForwardStream_FullMethodName: Nodes,
+
+	nodev1.MeshService_Tunnel_FullMethodName: Nodes,
+
+	nodev1.MonitorService_Activity_FullMethodName:    View,
+	nodev1.MonitorService_OwnActivity_FullMethodName: Nodes,
 }

@@ -1,8 +1,11 @@
 package gateway
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,6 +16,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/api/dial"
+	"writ/internal/api/mesh"
 	"writ/internal/security/tlsnet"
 )
 
@@ -36,9 +40,8 @@ const (
 	redialJitter = 0.2
 )
 
-// traffic separates connections: a batch of large events must not stand in the
-// way of a command, nor commands, which wait when a connection has all its streams in
-// use, in the way of what keeps the cluster together.
+// traffic separates connections, so that a batch of large events does not delay commands,
+// and commands that have used up a connection's streams do not delay control calls.
 type traffic int
 
 const (
@@ -47,11 +50,16 @@ const (
 	control
 	searches
 	backups
+	tunnels // always direct
 )
 
 // PoolConfig says how to connect to other nodes.
 type PoolConfig struct {
 	Addresses Addresses
+	// Peers lists the other live nodes for [Pool.Mesh]; nil: none.
+	Peers func() []mesh.Peer
+	// Logger may be nil.
+	Logger *slog.Logger
 	// Network makes the connections; nil: plain text.
 	Network *tlsnet.Network
 	// Secret is shown with every call; nil: none.
@@ -59,10 +67,12 @@ type PoolConfig struct {
 	Limits Limits
 }
 
-// Pool keeps up to four connections to each node that was called, one for each kind of
-// traffic. It is safe for concurrent use.
+// Pool keeps one connection for each kind of traffic to each node that was called. It is
+// safe for concurrent use.
 type Pool struct {
 	addresses Addresses
+	network   *tlsnet.Network
+	mesh      *mesh.Mesh
 	options   []grpc.DialOption
 
 	mu     sync.Mutex
@@ -119,14 +129,20 @@ func NewPool(cfg PoolConfig) (*Pool, error) {
 			MinConnectTimeout: dialTimeout,
 		}),
 	}
-	if cfg.Network != nil {
-		options = append(options, grpc.WithContextDialer(cfg.Network.Dial))
-	}
 	if cfg.Secret != nil {
 		options = append(options, grpc.WithPerRPCCredentials(cfg.Secret))
 	}
-	return &Pool{addresses: cfg.Addresses, links: make(map[linkKey]*link), options: options}, nil
+	if cfg.Peers == nil {
+		cfg.Peers = func() []mesh.Peer { return nil }
+	}
+	p := &Pool{addresses: cfg.Addresses, network: cfg.Network, links: make(map[linkKey]*link)}
+	p.mesh = mesh.New(cfg.Peers, meshTransport{p}, cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)))
+	p.options = slices.Concat(options, []grpc.DialOption{grpc.WithContextDialer(p.mesh.Dial)})
+	return p, nil
 }
+
+// Mesh chooses the paths of the pool's connections. They are direct unless it runs.
+func (p *Pool) Mesh() *mesh.Mesh { return p.mesh }
 
 // Close ends all connections. Calls in progress fail with OUTCOME_UNKNOWN.
 func (p *Pool) Close() error {
@@ -144,15 +160,24 @@ func (p *Pool) Close() error {
 
 // Renew has further calls make new connections, which show the present certificate and secret.
 // Calls in progress end on the old ones.
-func (p *Pool) Renew() {
+func (p *Pool) Renew() { p.retire(func(*link) bool { return true }, false) }
+
+// retire replaces some links for further calls. With abort, their calls in progress fail at
+// once, as after any broken connection.
+func (p *Pool) retire(which func(*link) bool, abort bool) {
 	p.mu.Lock()
 	var old []*link
-	for _, l := range p.links {
-		l.retired, l.users, old = true, l.users+1, append(old, l)
+	for key, l := range p.links {
+		if which(l) {
+			l.retired, l.users, old = true, l.users+1, append(old, l)
+			delete(p.links, key)
+		}
 	}
-	clear(p.links)
 	p.mu.Unlock()
 	for _, l := range old {
+		if abort {
+			_ = l.conn.Close() // the link's last user closes the rest
+		}
 		p.release(l)
 	}
 }
@@ -191,7 +216,11 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 		l = nil
 	}
 	if l == nil {
-		conn, err := p.Connect(address)
+		var direct []grpc.DialOption
+		if key.traffic == tunnels {
+			direct = append(direct, grpc.WithContextDialer(p.network.Dial))
+		}
+		conn, err := p.Connect(address, direct...)
 		if err != nil {
 			delete(p.links, key)
 			return nil, old, fmt.Errorf("address %q: %w", address, err)
@@ -206,8 +235,8 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 // Connect prepares a connection that its caller closes; it dials at the first call, without
 // a resolver. An operator's call is passed on over one of its own: nobody repeats that call,
 // and a kept connection to a node that has just come back fails until it is dialled again.
-func (p *Pool) Connect(address string) (*grpc.ClientConn, error) {
-	return grpc.NewClient("passthrough:///"+address, p.options...)
+func (p *Pool) Connect(address string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
+	return grpc.NewClient("passthrough:///"+address, slices.Concat(p.options, more)...)
 }
 
 // Pings ends calls to a machine that has vanished without a word. With idle, a connection

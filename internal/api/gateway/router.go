@@ -322,8 +322,13 @@ func (r *Router) waitForOther(ctx context.Context, shard uint32, tried []candida
 // connection for example, would send people the wrong way.
 func (r *Router) hint(shard uint32, err error) error {
 	located := r.located(shard, err)
-	if e, ok := errors.AsType[*entity.Error](located); ok && e.Details[leaderDetail] == "" {
-		e.Message = fmt.Sprintf("shard %d has no leader just now: see \"writ cluster status\"", shard)
+	if e, ok := errors.AsType[*entity.Error](located); ok {
+		switch leader := e.Details[leaderDetail]; {
+		case leader == "":
+			e.Message = fmt.Sprintf("shard %d has no leader just now: see \"writ cluster status\"", shard)
+		case r.cfg.Peers.pool.mesh.Unreachable(leader, nodev1.Link_GRPC):
+			e.Message = fmt.Sprintf("%s cannot reach %s, which leads shard %d: see \"writ cluster status\"", r.cfg.Node, leader, shard)
+		}
 	}
 	return located
 }

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 
+	"writ/internal/api/mesh"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -39,6 +40,8 @@ const (
 type ServerConfig struct {
 	Entity *EntityService
 	Node   *NodeService
+	// Mesh, if set, lets other nodes tunnel through this one.
+	Mesh *mesh.Mesh
 	// Credentials say which permissions a caller has.
 	Credentials *Credentials
 	// Secret guards the service between nodes; nil: every caller counts as a node.
@@ -80,6 +83,9 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	writv1.RegisterEntityServiceServer(s.grpc, cfg.Entity)
 	nodev1.RegisterNodeServiceServer(s.grpc, cfg.Node)
 	nodev1.RegisterForwardServiceServer(s.grpc, forwardService{node: cfg.Node, secret: cfg.Secret, stopping: stopping})
+	if cfg.Mesh != nil {
+		nodev1.RegisterMeshServiceServer(s.grpc, meshService{mesh: cfg.Mesh, stopping: stopping})
+	}
 	grpc_health_v1.RegisterHealthServer(s.grpc, s.health)
 	for _, service := range []string{"", writv1.EntityService_ServiceDesc.ServiceName} {
 		s.SetServing(service, false)

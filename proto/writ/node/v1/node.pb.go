@@ -2159,7 +2159,9 @@ func (x *MetaCommand) GetFormat() uint32 {
 }
 
 type StatusRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Also ask the other nodes for StatusResponse.broken_links.
+	Links         bool `protobuf:"varint,10,opt,name=links,proto3" json:"links,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2194,6 +2196,13 @@ func (*StatusRequest) Descriptor() ([]byte, []int) {
 	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{25}
 }
 
+func (x *StatusRequest) GetLinks() bool {
+	if x != nil {
+		return x.Links
+	}
+	return false
+}
+
 // StatusResponse is one node's view.
 type StatusResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -2218,7 +2227,9 @@ type StatusResponse struct {
 	Process        string `protobuf:"bytes,20,opt,name=process,proto3" json:"process,omitempty"`
 	ProcessorNanos int64  `protobuf:"varint,21,opt,name=processor_nanos,json=processorNanos,proto3" json:"processor_nanos,omitempty"`
 	// What SecurityService.Keys has lately found to be wrong or unfinished.
-	Security      []string `protobuf:"bytes,40,rep,name=security,proto3" json:"security,omitempty"`
+	Security []string `protobuf:"bytes,40,rep,name=security,proto3" json:"security,omitempty"`
+	// The links between nodes that are broken, as "node: reason", if they were asked for.
+	BrokenLinks   []string `protobuf:"bytes,50,rep,name=broken_links,json=brokenLinks,proto3" json:"broken_links,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2354,6 +2365,13 @@ func (x *StatusResponse) GetProcessorNanos() int64 {
 func (x *StatusResponse) GetSecurity() []string {
 	if x != nil {
 		return x.Security
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetBrokenLinks() []string {
+	if x != nil {
+		return x.BrokenLinks
 	}
 	return nil
 }
@@ -5823,8 +5841,10 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\vMetaCommand\x12!\n" +
 	"\fbase_version\x18\x01 \x01(\x04R\vbaseVersion\x12+\n" +
 	"\x04next\x18\x02 \x01(\v2\x17.writ.node.v1.MetaStateR\x04next\x12\x16\n" +
-	"\x06format\x18\x03 \x01(\rR\x06format\"\x0f\n" +
-	"\rStatusRequest\"\x84\x04\n" +
+	"\x06format\x18\x03 \x01(\rR\x06format\"%\n" +
+	"\rStatusRequest\x12\x14\n" +
+	"\x05links\x18\n" +
+	" \x01(\bR\x05links\"\xa7\x04\n" +
 	"\x0eStatusResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1d\n" +
 	"\n" +
@@ -5845,7 +5865,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\rmeta_learners\x18\f \x03(\tR\fmetaLearners\x12\x18\n" +
 	"\aprocess\x18\x14 \x01(\tR\aprocess\x12'\n" +
 	"\x0fprocessor_nanos\x18\x15 \x01(\x03R\x0eprocessorNanos\x12\x1a\n" +
-	"\bsecurity\x18( \x03(\tR\bsecurity\"\xdb\x03\n" +
+	"\bsecurity\x18( \x03(\tR\bsecurity\x12!\n" +
+	"\fbroken_links\x182 \x03(\tR\vbrokenLinks\"\xdb\x03\n" +
 	"\vShardStatus\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +

@@ -1,0 +1,71 @@
+package backup
+
+import (
+	"context"
+	"sync"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"writ/internal/mutant"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Failover returns a client that calls the first of several nodes, and moves on to the next
+// when a call finds the cluster unavailable there. A node that is cut off from the others
+// keeps its connections, so only the failed calls show it. The caller repeats them.
+func Failover(conns ...grpc.ClientConnInterface) nodev1.BackupServiceClient {
+	return nodev1.NewBackupServiceClient(&failover{conns: conns, current: map[string]int{}})
+}
+
+type failover struct {
+	conns []grpc.ClientConnInterface
+
+	mu sync.Mutex
+	// current is the connection in use. KeepLog has one for each node that it is meant for:
+	// a node that is down must not move the other calls, and one that is cut off must be
+	// told directly. All other calls share the key "".
+	current map[string]int
+}
+
+// pick returns the connection for a key, and a function that takes the call's result.
+func (f *failover) pick(key string) (grpc.ClientConnInterface, func(error) error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	used := f.current[key]
+	return f.conns[used], func(err error) error {
+		if code := status.Code(err); (code == codes.Unavailable || code == codes.DeadlineExceeded) && !mutant.Off(mutant.BackupFailover) {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			if f.current[key] == used { // calls that fail together move once
+				f.current[key] = (used + 1) % len(f.conns)
+			}
+		}
+		return err
+	}
+}
+
+// Invoke implements grpc.ClientConnInterface.
+func (f *failover) Invoke(ctx context.Context, method string, req, res any, opts ...grpc.CallOption) error {
+	keep, _ := req.(*nodev1.KeepLogRequest)
+	conn, done := f.pick(keep.GetNode())
+	return done(conn.Invoke(ctx, method, req, res, opts...))
+}
+
+// NewStream implements grpc.ClientConnInterface.
+func (f *failover) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	conn, done := f.pick("")
+	stream, err := conn.NewStream(ctx, desc, method, opts...)
+	if err != nil {
+		return nil, done(err)
+	}
+	return failoverStream{stream, done}, nil
+}
+
+type failoverStream struct {
+	grpc.ClientStream
+	done func(error) error
+}
+
+func (s failoverStream) RecvMsg(m any) error { return s.done(s.ClientStream.RecvMsg(m)) }
