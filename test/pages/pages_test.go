@@ -49,14 +49,16 @@ func TestPagesNameTestsThatExist(t *testing.T) {
 	}
 }
 
-// walkPages shows README.md and the pages in docs, by their paths from the root.
+// walkPages shows the pages at the root and in docs, by their paths from the root.
 func walkPages(t *testing.T, show func(path, text string)) {
 	t.Helper()
-	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
-	if err != nil {
-		t.Fatal(err)
+	for _, page := range []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md"} {
+		text, err := os.ReadFile(filepath.Join(root, page))
+		if err != nil {
+			t.Fatal(err)
+		}
+		show(page, string(text))
 	}
-	show("README.md", string(readme))
 	walk(t, filepath.Join(root, "docs"), ".md", func(path, text string) {
 		show(strings.TrimPrefix(path, root+"/"), text)
 	})
