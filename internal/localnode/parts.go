@@ -96,5 +96,5 @@ func (p *Parts) Store(shard uint32) (*persistence.Store, error) {
 }
 
 func (p *Parts) ErrGone(shard uint32) error {
-	return entity.Errorf(entity.NotExecuted, "shard %d is not open on node %s any more", shard, p.node.ID)
+	return entity.Errorf(entity.NotExecuted, "shard %d is no longer open on node %s", shard, p.node.ID)
 }

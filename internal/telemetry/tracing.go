@@ -185,7 +185,7 @@ type loggingExporter struct {
 func (e *loggingExporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
 	err := e.SpanExporter.ExportSpans(ctx, spans)
 	if was := e.fail.Swap(err != nil); err != nil && !was {
-		e.log.Warn("traces are not sent: spans are dropped until the collector answers", slog.Any("error", err))
+		e.log.Warn("cannot send traces: spans are dropped until the collector answers", slog.Any("error", err))
 	} else if err == nil && was {
 		e.log.Info("traces are sent again")
 	}

@@ -78,7 +78,7 @@ func NewFormation(c FormationConfig) (*Formation, error) {
 	}
 	f := &Formation{config: c, list: list, listHash: hashList(list), notice: newNotice(c.Logger)}
 	if r := c.Identity.snapshot(); !r.Member && r.ClusterID != "" && r.ListHash != f.listHash {
-		return nil, fmt.Errorf("initial nodes: node %s has promised itself to cluster %s with another list than %s: give it that list again, or clear its data directory",
+		return nil, fmt.Errorf("initial nodes: node %s has already agreed to form cluster %s with a different list than %s: start it with the original list, or clear its data directory",
 			r.Name, r.ClusterID, strings.Join(list, ","))
 	}
 	return f, nil
@@ -213,7 +213,7 @@ func (f *Formation) collect(ctx context.Context, r identityRecord) (bool, error)
 	if err := f.config.Identity.found(servers); err != nil {
 		return false, err
 	}
-	f.config.Logger.Info("all initial nodes have promised: the cluster begins", slog.String("cluster", r.ClusterID))
+	f.config.Logger.Info("all initial nodes have agreed: forming the cluster", slog.String("cluster", r.ClusterID))
 	return true, nil
 }
 
@@ -260,7 +260,7 @@ func (f *Formation) ask(ctx context.Context, req *nodev1.PromiseRequest) []answe
 			defer cancel()
 			a.promise, a.err = f.config.Peers.Promise(callCtx, a.node, req)
 			if a.err == nil && (a.promise.GetNode() != a.node || a.promise.GetIncarnation() == "") {
-				a.err = entity.Errorf(entity.Denied, "another node, %q, answers in its place", a.promise.GetNode())
+				a.err = entity.Errorf(entity.Denied, "a different node, %q, answers at its address", a.promise.GetNode())
 			}
 		}
 		answers[i] = a

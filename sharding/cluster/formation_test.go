@@ -126,7 +126,7 @@ func TestListMismatchIsNamed(t *testing.T) {
 	w.nodes["n3"].stop()
 	w.nodes["n3"].list = []string{"n3"}
 	w.nodes["n3"].start()
-	if err := w.nodes["n3"].err; err == nil || !strings.Contains(err.Error(), "another list") {
+	if err := w.nodes["n3"].err; err == nil || !strings.Contains(err.Error(), "a different list") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -86,7 +86,7 @@ func lockDir(dir string) (*Identity, error) {
 	case err != nil:
 		return nil, dirError(dir, err)
 	case !locked:
-		return nil, fmt.Errorf("data directory %s is in use by another process: one directory, one process", dir)
+		return nil, fmt.Errorf("data directory %s is in use by another process: stop that process or choose another directory", dir)
 	}
 	return &Identity{dir: dir, lock: lock}, nil
 }
@@ -122,7 +122,7 @@ func (id *Identity) create(name string) error {
 		case err != nil:
 			return dirError(id.dir, err)
 		default:
-			return fmt.Errorf("data directory %s holds data (%s) but no %s: bring that file back, or clear the directory to let the node join again", id.dir, data, identityFile)
+			return fmt.Errorf("data directory %s holds data (%s) but no %s: restore that file, or clear the directory to let the node join again", id.dir, data, identityFile)
 		}
 	}
 	incarnation, err := randomHex()
@@ -135,7 +135,7 @@ func (id *Identity) create(name string) error {
 func randomHex() (string, error) {
 	b := make([]byte, 8)
 	if _, err := rand.Read(b); err != nil {
-		return "", fmt.Errorf("draw random bytes: %w", err)
+		return "", fmt.Errorf("generate random bytes: %w", err)
 	}
 	return hex.EncodeToString(b), nil
 }
@@ -152,7 +152,7 @@ func (id *Identity) Incarnation() string { return id.snapshot().Incarnation }
 func (id *Identity) UseClusterName(name string) error {
 	return id.change(func(r *identityRecord) error {
 		if r.ClusterID != "" && r.ClusterName != "" && r.ClusterName != name {
-			return fmt.Errorf("data directory %s belongs to cluster %q and this node is of cluster %q: give each cluster directories of its own", id.dir, r.ClusterName, name)
+			return fmt.Errorf("data directory %s belongs to cluster %q but this node is configured for cluster %q: give each cluster its own directories", id.dir, r.ClusterName, name)
 		}
 		r.ClusterName = name
 		return nil
@@ -201,11 +201,11 @@ func (id *Identity) InPlace() error {
 		found, err := os.Stat(filepath.Join(id.dir, name))
 		switch {
 		case errors.Is(err, os.ErrNotExist):
-			return fmt.Errorf("data directory %s was deleted or moved while the node ran (%s is gone): bring it back as it is now, or start the node on an empty directory to let it join again", id.dir, name)
+			return fmt.Errorf("data directory %s was deleted or moved while the node ran (%s is gone): move it back unchanged, or start the node on an empty directory to let it join again", id.dir, name)
 		case err != nil:
 			return nil // trouble with the disk, which others notice
 		case name == identityLock && !os.SameFile(opened, found):
-			return fmt.Errorf("data directory %s was replaced by another one while the node ran: bring the old one back, or start the node on an empty directory to let it join again", id.dir)
+			return fmt.Errorf("data directory %s was replaced by another one while the node ran: move the original back, or start the node on an empty directory to let it join again", id.dir)
 		}
 	}
 	return nil
@@ -256,7 +256,7 @@ func (id *Identity) promise(clusterID, listHash string) error {
 func (id *Identity) found(bootstrap []Server) error {
 	return id.change(func(r *identityRecord) error {
 		if r.Member || r.ClusterID == "" {
-			return errors.New("found a cluster: not promised to one")
+			return errors.New("cannot form a cluster: this node has not agreed to form one")
 		}
 		r.Bootstrap = bootstrap
 		return nil

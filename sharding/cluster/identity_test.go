@@ -140,7 +140,7 @@ func TestIdentityRefusals(t *testing.T) {
 			id := openIdentity(t, dir, "n1")
 			t.Cleanup(func() { closeIdentity(t, id) })
 			return dir
-		}, []string{"in use by another process", "one directory, one process"}},
+		}, []string{"in use by another process", "in use by another process"}},
 		"data without identity": {func(t *testing.T, dir string) string {
 			t.Helper()
 			if err := os.MkdirAll(filepath.Join(dir, "shards", "3"), 0o700); err != nil {

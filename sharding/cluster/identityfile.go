@@ -19,13 +19,13 @@ func readIdentity(path string) (identityRecord, error) {
 		return r, err
 	}
 	if err := json.Unmarshal(b, &r); err != nil {
-		return r, fmt.Errorf("%s is damaged (%w): bring it back from a copy, or clear its directory to let the node join again", path, err)
+		return r, fmt.Errorf("%s is damaged (%w): restore it from a copy, or clear its directory to let the node join again", path, err)
 	}
 	switch {
 	case r.Format != identityFormat:
 		return r, fmt.Errorf("%s has format %d and this program reads %d", path, r.Format, identityFormat)
 	case r.Name == "" || r.Incarnation == "":
-		return r, fmt.Errorf("%s is damaged (no name or incarnation): bring it back from a copy, or clear its directory to let the node join again", path)
+		return r, fmt.Errorf("%s is damaged (no name or incarnation): restore it from a copy, or clear its directory to let the node join again", path)
 	}
 	return r, nil
 }

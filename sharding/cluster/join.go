@@ -106,14 +106,14 @@ func (f *Formation) rejoin(ctx context.Context, r identityRecord) (bool, error) 
 		if r.Loss.Promised {
 			never = fmt.Sprintf("; if that cluster was never formed (none of its nodes has ever served), clear the directory %s and start the node again", f.config.Identity.dir)
 		}
-		f.notice.say(fmt.Sprintf("%s; the data was set aside in %s, and the node waits for cluster %s to take it in again: %s; start the other nodes (most of them must have their data)%s; if that cannot be, docs/operations.md tells more under Damage to a file",
+		f.notice.say(fmt.Sprintf("%s; the data was moved to %s, and the node is waiting to rejoin cluster %s: %s; start the other nodes (a majority must still have its data)%s; if that is not possible, see Damage to a file in docs/operations.md",
 			r.Loss.Reason, directory, r.ClusterID, cause(err), never))
 		return false, nil
 	}
 	if err := f.config.Identity.rejoined(); err != nil {
 		return false, err
 	}
-	f.config.Logger.Info("taken in again after a loss of memory", slog.String("cluster", r.ClusterID), slog.String("former", r.Loss.Former))
+	f.config.Logger.Info("rejoined the cluster after log corruption", slog.String("cluster", r.ClusterID), slog.String("former", r.Loss.Former))
 	return true, nil
 }
 

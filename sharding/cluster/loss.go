@@ -66,9 +66,9 @@ func (id *Identity) NoteLoss(reason string) error {
 		case r.Loss != nil && !r.Loss.SetAside:
 			return nil // noted already
 		case r.ClusterID == "":
-			return errors.New("the node belongs to no cluster that could take it in again")
+			return errors.New("the node belongs to no cluster that it could rejoin")
 		case r.rejoins():
-			return fmt.Errorf("the data directory %s was damaged again before the cluster has taken the node in: is its disk sound?", id.dir)
+			return fmt.Errorf("the data directory %s was damaged again before the node had rejoined its cluster: check the disk for faults", id.dir)
 		}
 		there, err := id.Quarantine()
 		if err != nil {
@@ -147,7 +147,7 @@ func (id *Identity) move(name, to string) error {
 	case errors.Is(err, syscall.EBUSY), errors.Is(err, syscall.EXDEV), errors.Is(err, fs.ErrExist): // the last: a person moves it
 		return id.leave(from, to)
 	case err != nil:
-		return dirError(id.dir, fmt.Errorf("set the damaged data aside: %w", err))
+		return dirError(id.dir, fmt.Errorf("move the damaged data to quarantine: %w", err))
 	}
 	return nil
 }
@@ -158,9 +158,9 @@ func (id *Identity) leave(from, to string) error {
 	empty, err := isEmpty(from)
 	switch {
 	case err != nil:
-		return dirError(id.dir, fmt.Errorf("set the damaged data aside: %w", err))
+		return dirError(id.dir, fmt.Errorf("move the damaged data to quarantine: %w", err))
 	case !empty:
-		return fmt.Errorf("data directory %s: what is in %s is damaged and cannot be set aside, since that is a disk of its own or a link: move all that is in it to %s, or to another place, and start the node again, with that directory or link in place", id.dir, from, to)
+		return fmt.Errorf("data directory %s: the content of %s is damaged and cannot be moved to quarantine, because that is a mount point or a link: move all its content to %s or elsewhere, keep the directory or link itself, and restart the node", id.dir, from, to)
 	}
 	// It must not come back after a power failure, as the log of a new incarnation.
 	if err := durable.SyncDir(from); err != nil {
@@ -179,7 +179,7 @@ func isEmpty(dir string) (bool, error) {
 // explain leaves what a person needs who finds the directory: why it is there, and the
 // identity that goes with the data.
 func (id *Identity) explain(to string, r identityRecord) error {
-	text := fmt.Sprintf("Set aside by node %s of cluster %s, incarnation %s, because of this:\n\n%s\n\nThe node is taken in again by its cluster and filled by the other nodes. Keep this directory for as long as\nthat is not done; docs/operations.md, \"Damage to a file\", says what it is good for.\n",
+	text := fmt.Sprintf("Moved to quarantine by node %s of cluster %s, incarnation %s, for this reason:\n\n%s\n\nThe node rejoins its cluster and replicates from the other nodes. Keep this directory until that\nhas finished. See \"Damage to a file\" in docs/operations.md.\n",
 		r.Name, r.ClusterID, r.Loss.Former, r.Loss.Reason)
 	r.Loss = nil
 	identity, err := encodeIdentity(r)

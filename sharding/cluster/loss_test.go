@@ -165,7 +165,7 @@ func TestLossWhereAFolderCannotBeMoved(t *testing.T) {
 				lose(t, dir, "the log is damaged")
 				for range 2 { // as often as it is started
 					_, err := OpenIdentity(dir, "n1")
-					if err == nil || !strings.Contains(err.Error(), path+" is damaged and cannot be set aside") {
+					if err == nil || !strings.Contains(err.Error(), path+" is damaged and cannot be moved to quarantine") {
 						t.Fatalf("%s is not empty: %v", name, err)
 					}
 					if _, err := os.Stat(filepath.Join(path, "data")); err != nil {

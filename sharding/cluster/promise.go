@@ -43,7 +43,7 @@ func (f *Formation) judge(r identityRecord, req *nodev1.PromiseRequest) error {
 	sameList := hex.EncodeToString(req.GetListHash()) == f.listHash
 	switch {
 	case r.rejoins():
-		return f.refuse(r, "it has lost its data and waits for cluster %s to take it in again", r.ClusterID)
+		return f.refuse(r, "it has lost its data and is waiting to rejoin cluster %s", r.ClusterID)
 	case r.ClusterID != "" && r.ClusterID != req.GetClusterId():
 		return f.refuse(r, "it belongs to cluster %s", r.ClusterID)
 	case req.GetClusterId() == "":
@@ -52,7 +52,7 @@ func (f *Formation) judge(r identityRecord, req *nodev1.PromiseRequest) error {
 		return f.refuse(r, "it was started with another list of initial nodes")
 	case r.ClusterID == "":
 		if other := f.elsewhere(req.GetClusterId()); other != "" {
-			return f.refuse(r, "it sees nodes of cluster %s, which is there already", other)
+			return f.refuse(r, "it sees nodes of cluster %s, which already exists", other)
 		}
 	}
 	return nil

@@ -185,7 +185,7 @@ func (p *pass) shard(place *nodev1.ShardPlacement) (bool, error) {
 		}
 		opened, err := p.r.config.Replicas.Reopen(p.config(place, here.GetReplicaGeneration()))
 		if opened {
-			p.r.config.Logger.Info("a failed replica is opened again", slog.Int("shard", int(place.GetShard())), slog.String("reason", here.GetReason()))
+			p.r.config.Logger.Info("reopening a failed replica", slog.Int("shard", int(place.GetShard())), slog.String("reason", here.GetReason()))
 		}
 		return false, err
 	case here.GetLeader() != p.r.config.Node:
@@ -234,7 +234,7 @@ func (p *pass) open(place *nodev1.ShardPlacement, mine *nodev1.ReplicaPlacement)
 	err := p.r.config.Replicas.Open(c)
 	if errors.Is(err, ErrOutOfDate) {
 		if p.ready {
-			return false, fmt.Errorf("replica %d of this node was dropped before and cannot be opened: move the shard from it (writ cluster move), or clear its data directory", generation)
+			return false, fmt.Errorf("replica %d of this node was dropped before and cannot be opened: move the shard to another node (writ cluster move), or clear its data directory", generation)
 		}
 		return false, nil // after a restart the placement is read again, step by step
 	}

@@ -41,7 +41,7 @@ func register(s *nodev1.MetaState, req *nodev1.RegisterRequest, alive bool) erro
 	case replaces != "" && old.GetIncarnation() != replaces:
 		return entity.Errorf(entity.Denied, "node %s now runs on another data directory (incarnation %s): clear this one, which is out of date", name, old.GetIncarnation())
 	case alive && old.GetState() != nodev1.NodeEntry_REMOVED:
-		return entity.Errorf(entity.NotExecuted, "node %s is alive as incarnation %s: two processes must not have one name", name, old.GetIncarnation())
+		return entity.Errorf(entity.NotExecuted, "node %s is alive as incarnation %s: two processes must not use the same name", name, old.GetIncarnation())
 	case replaces != "":
 		state = old.GetState() // a drain goes on
 	}
@@ -126,9 +126,9 @@ func moveShard(s *nodev1.MetaState, req *nodev1.MoveShardRequest) error {
 	case holds && from < 0:
 		return nil // done before: its answer was lost
 	case holds:
-		return entity.Errorf(entity.Invalid, "node %s holds a replica of shard %d already: name a node that holds none, or name no node that gives its replica up to hand the leadership to %s", req.GetTo(), req.GetShard(), req.GetTo())
+		return entity.Errorf(entity.Invalid, "node %s holds a replica of shard %d already: choose a node without one, or omit the source node to transfer only the leadership to %s", req.GetTo(), req.GetShard(), req.GetTo())
 	case req.GetFrom() == "":
-		return entity.Errorf(entity.Invalid, "node %s holds no replica of shard %d and cannot lead it: name the node that gives its replica up, one of %s", req.GetTo(), req.GetShard(), strings.Join(holders(place), ", "))
+		return entity.Errorf(entity.Invalid, "node %s holds no replica of shard %d and cannot lead it: specify the node to move the replica from, one of %s", req.GetTo(), req.GetShard(), strings.Join(holders(place), ", "))
 	case from < 0:
 		return entity.Errorf(entity.Invalid, "node %q holds no replica of shard %d: %s do", req.GetFrom(), req.GetShard(), strings.Join(holders(place), ", "))
 	}

@@ -72,7 +72,7 @@ func (r *Restoring) clear() error {
 		}
 	}
 	if len(found) > 0 && !r.again {
-		return fmt.Errorf("data directory %s holds a node (%s), and nothing is overwritten: give an empty directory", dir, found[0])
+		return fmt.Errorf("data directory %s already holds a node (%s) and will not be overwritten: give an empty directory", dir, found[0])
 	}
 	for _, name := range found {
 		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
@@ -113,7 +113,7 @@ func (r *Restoring) Close() error { return errors.Join(os.RemoveAll(r.Work), r.i
 func OpenStopped(dir string) (*Identity, error) {
 	record, err := readIdentity(filepath.Join(dir, identityFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%s is no data directory of a node: it has no %s", dir, identityFile)
+		return nil, fmt.Errorf("%s is not a node's data directory: it has no %s", dir, identityFile)
 	} else if err != nil {
 		return nil, err
 	}

@@ -55,7 +55,7 @@ func upgrade(s *nodev1.MetaState) error {
 		}
 	}
 	if newest > active {
-		return entity.Errorf(entity.Invalid, "the active format stays %d: format %d is not read by %s: start the newer version there, or remove the node", active, newest, strings.Join(behind, ", "))
+		return entity.Errorf(entity.Invalid, "the active format stays %d: format %d is not supported by %s: start the newer version there, or remove the node", active, newest, strings.Join(behind, ", "))
 	}
 	return nil
 }
@@ -73,7 +73,7 @@ func (c *Controller) Upgrade(ctx context.Context) (from, to uint32, err error) {
 		return 0, 0, err
 	}
 	if to > from {
-		c.config.Logger.Info("the active format has risen: no node can go back to the version before", slog.Uint64("from", uint64(from)), slog.Uint64("to", uint64(to)))
+		c.config.Logger.Info("the active format was raised: nodes can no longer be rolled back to the previous version", slog.Uint64("from", uint64(from)), slog.Uint64("to", uint64(to)))
 	}
 	return from, to, nil
 }

@@ -33,7 +33,7 @@ func TestUpgrade(t *testing.T) {
 		"nothing newer":                 {state: &nodev1.MetaState{Nodes: map[string]*nodev1.NodeEntry{"a": entry(1, active), "b": entry(0, active)}}, want: 1},
 		"all":                           {state: &nodev1.MetaState{Nodes: map[string]*nodev1.NodeEntry{"a": entry(3, active), "b": entry(2, active)}}, want: 2},
 		"it never falls":                {state: &nodev1.MetaState{ActiveFormat: 3, Nodes: map[string]*nodev1.NodeEntry{"a": entry(3, active)}}, want: 3},
-		"one is missing":                {state: &nodev1.MetaState{Nodes: map[string]*nodev1.NodeEntry{"a": entry(2, active), "b": entry(1, active), "c": entry(0, active)}}, want: 1, text: "format 2 is not read by b, c"},
+		"one is missing":                {state: &nodev1.MetaState{Nodes: map[string]*nodev1.NodeEntry{"a": entry(2, active), "b": entry(1, active), "c": entry(0, active)}}, want: 1, text: "format 2 is not supported by b, c"},
 		"a draining one counts":         {state: &nodev1.MetaState{Nodes: map[string]*nodev1.NodeEntry{"a": entry(2, active), "b": entry(1, draining)}}, want: 1, text: "by b"},
 		"a removed one does not":        {state: &nodev1.MetaState{Nodes: map[string]*nodev1.NodeEntry{"a": entry(2, active), "b": entry(1, removed)}}, want: 2},
 		"unless it still holds a shard": {state: &nodev1.MetaState{Shards: on("a", "b"), Nodes: map[string]*nodev1.NodeEntry{"a": entry(2, active), "b": entry(1, removed)}}, want: 1, text: "by b"},

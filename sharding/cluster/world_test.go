@@ -528,12 +528,12 @@ func TestFailedReplicaThatStaysIsNotOpened(t *testing.T) {
 		n.log.Reset()
 		n.replicas[3].failed, n.replicas[3].newer = true, true
 		w.rounds(30)
-		if text := n.log.String(); strings.Contains(text, "opened again") {
+		if text := n.log.String(); strings.Contains(text, "reopening a failed replica") {
 			t.Errorf("the log says:\n%s", text)
 		}
 		n.replicas[3].newer = false
 		w.settle("it is another failure")
-		if text := n.log.String(); !strings.Contains(text, "a failed replica is opened again") {
+		if text := n.log.String(); !strings.Contains(text, "reopening a failed replica") {
 			t.Errorf("the log does not say that it was opened:\n%s", text)
 		}
 	})

@@ -121,7 +121,7 @@ func (g *Gossip) settleConflict(ctx context.Context, addr string) {
 	}
 	g.beaten.Store(true)
 	select {
-	case g.failed <- fmt.Errorf("node %q is running already, at %s: two processes must not have one name, nor a copy of one data directory", g.name, addr):
+	case g.failed <- fmt.Errorf("node %q is running already, at %s: two processes must not use the same name or copies of one data directory", g.name, addr):
 	default:
 	}
 }

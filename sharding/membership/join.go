@@ -56,7 +56,7 @@ func (j *joiner) pause(ctx context.Context) bool {
 	case <-timer.C:
 	case <-j.g.poke: // the cluster id has been set
 		if err := j.g.list.UpdateNode(time.Second); err != nil {
-			j.g.logger.Debug("gossip: new entry not spread yet", slog.Any("error", err))
+			j.g.logger.Debug("gossip: this node's updated entry has not been broadcast yet", slog.Any("error", err))
 		}
 		j.sync = true // fetches the hints that were dropped before
 	}

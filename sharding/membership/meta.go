@@ -82,7 +82,7 @@ func decodeEntry(n *memberlist.Node) (Member, entry, error) {
 		return Member{}, e, fmt.Errorf("the entry of node %q has format %d, not %d", n.Name, e.Format, entryFormat)
 	}
 	if n.Name == "" || len(n.Name) > nameBytesMax || e.Incarnation == "" {
-		return Member{}, e, errors.New("a node without a proper name and incarnation")
+		return Member{}, e, errors.New("a node has no valid name or incarnation")
 	}
 	m := Member{Name: n.Name, Incarnation: e.Incarnation, Gossip: n.Address(), Zone: e.Zone, ClusterID: e.ClusterID}
 	gossipHost := n.Addr.String()

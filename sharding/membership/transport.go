@@ -91,7 +91,7 @@ func advertised(ctx context.Context, c Config, bound int) (netip.AddrPort, error
 	if unspecified(host) {
 		private, err := sockaddr.GetPrivateIP()
 		if err != nil || private == "" {
-			return netip.AddrPort{}, fmt.Errorf("gossip listens on %s and this machine has no private address that others could use: say which one to advertise", c.Bind)
+			return netip.AddrPort{}, fmt.Errorf("gossip listens on %s and this machine has no private address that others could use: set the address to advertise", c.Bind)
 		}
 		host = private
 	}

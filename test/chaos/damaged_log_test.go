@@ -150,7 +150,7 @@ func TestProcessDamageToTheLog(t *testing.T) {
 		must(t, eventually(within(t, time.Minute), "the damaged nodes to wait", func(ctx context.Context) error {
 			for _, node := range hit {
 				ok, text := Ready(ctx, r.cluster, node)
-				if ok || !Alive(ctx, r.cluster, node) || !strings.Contains(text, "set aside in") {
+				if ok || !Alive(ctx, r.cluster, node) || !strings.Contains(text, "the data was moved to") {
 					return fmt.Errorf("%s: %s", node, text)
 				}
 			}

@@ -182,10 +182,10 @@ func TestProcessStopOnAFrozenDisk(t *testing.T) {
 		cancel()
 		must(t, err)
 		// The steps before the files may take most of the time, and on a busy machine all.
-		_, step, cut := strings.Cut(r.process.Since(node), "stopped before the end, while ")
-		files := strings.HasPrefix(step, "files were closed")
+		_, step, cut := strings.Cut(r.process.Since(node), "the stop did not finish in time, while ")
+		files := strings.HasPrefix(step, "closing files")
 		named = named || files
-		if code != 0 || took > stopWithin+turns*machine.slowest(begin) || !cut || files && !strings.HasPrefix(step, "files were closed: not flushed are shards") {
+		if code != 0 || took > stopWithin+turns*machine.slowest(begin) || !cut || files && !strings.HasPrefix(step, "closing files: shards ") {
 			t.Errorf("%s: exit code %d after %v: %s", node, code, took, r.cluster.Logs(node, 5))
 		}
 		t.Logf("%s, hanging at %v, stopped in %v; while files were closed: %v", node, points, took.Round(time.Millisecond), files)
@@ -210,7 +210,7 @@ func TestProcessFailedFlush(t *testing.T) {
 	ctx := within(t, 3*time.Minute)
 	nodes := r.cluster.Nodes()
 	r.deposits(ctx, "flush-", 64)
-	const node, reopened = "n2", "a failed replica is opened again"
+	const node, reopened = "n2", "reopening a failed replica"
 	r.arm(node, "before-flush", "error")
 	var wg sync.WaitGroup
 	defer wg.Wait()

@@ -31,7 +31,7 @@ func TestProcessForcedRecovery(t *testing.T) {
 	if report := r.fillFolder("b", append(recovery, "--yes")...); !report.Done || report.Epoch <= 1 || len(report.Lanes)+len(report.Damage) > 0 {
 		t.Fatalf("report: %+v", report)
 	}
-	r.refuses("nothing is overwritten", append(into, "--yes")...)
+	r.refuses("will not be overwritten", append(into, "--yes")...)
 
 	must(t, r.cluster.Start("b"))
 	must(t, r.awaitRefusal(ctx, "b", "has 1 of 3 replicas"))

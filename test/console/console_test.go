@@ -19,11 +19,11 @@ func TestABadDay(t *testing.T) {
 	t.Parallel()
 	nodes := start(t, "n1,n2,n3", "--tokens", file(t, tokens))
 	n, b := nodes[0], newTab(t, nodes[0])
-	b.look("sign-in", "This cluster wants a token")
+	b.look("sign-in", "This cluster requires a token")
 	b.enter("Token", "wrong")
 	b.see("the token is not known")
 	b.enter("Token", "viewer-token")
-	b.look("overview-well", "Nothing needs attention", "3 of 3", "4 of 4", "read-only")
+	b.look("overview-healthy", "Nothing needs attention", "3 of 3", "4 of 4", "read-only")
 
 	locked, lost := failure{423, "account is locked"}, failure{504, "upstream timed out"}
 	bank := newBank(t, map[int]failure{11: locked, 12: locked, 13: locked, 14: {422, markup}, 21: lost, 22: lost, 23: lost})
@@ -43,16 +43,16 @@ func TestABadDay(t *testing.T) {
 	b.page.MustInsertText("ali").Keyboard.MustType(input.Enter)
 	b.press("account/alice")
 	b.look("entity", `"amount_minor": "489"`, "invoice-7", "opening")
-	b.press("Show its way")
+	b.press("Show trace")
 	b.look("explain-key", "Command with the key", "bank/bob", "parked", "account is locked", "on what may come of other commands")
 	b.press("Open lane")
 	b.look("lane", "account is locked", `"amount_minor": "11"`)
 	b.press("Replay…")
-	b.look("read-only", `lacks the right "lanes"`, "writ lanes replay --entity account/bob --destination bank/bob --yes")
+	b.look("read-only", `lacks the permission "lanes"`, "writ lanes replay --entity account/bob --destination bank/bob --yes")
 	b.holds("it cannot be confirmed", `document.querySelector("dialog .primary").disabled`)
 	b.page.MustEval(`() => { document.querySelector("dialog .primary").disabled = false }`)
 	b.press("Replay now")
-	b.see("It was refused")
+	b.see("The operation was refused")
 	b.page.Keyboard.MustType(input.Escape)
 	bank.wantCalls(t, 11, 0)
 
@@ -60,14 +60,14 @@ func TestABadDay(t *testing.T) {
 	b.press("Sign out")
 	b.page.MustReload().MustWaitLoad()
 	b.enter("Token", "operator-token")
-	b.press("Show its way")
-	b.look("explain-event", "Its way", "of account/bob, writ.account.v1.Posted", "parked")
+	b.press("Show trace")
+	b.look("explain-event", "Causal trace", "of account/bob, writ.account.v1.Posted", "parked")
 	b.press("Open lane")
 	b.press("Replay…")
 	b.look("replay", "Nothing has been changed")
 	bank.wantCalls(t, 11, 0)
 	b.press("Replay now")
-	b.look("mended", "Replayed.", "Nothing waits in this lane", "taken")
+	b.look("replayed", "Replayed.", "No events are waiting in this lane", "taken")
 	bank.wantCalls(t, 11, 1)
 
 	t.Log("a preview binds: a lane that parks after it is left alone")
@@ -86,7 +86,7 @@ func TestABadDay(t *testing.T) {
 	b.await(`() => document.querySelector("main").textContent.includes("Parked 3")`)
 	bank.accept(12, 13, 14, 21, 22, 23)
 	b.press("Replay now")
-	b.look("hostile-effects", "Replayed 2 lanes", "All 4", "On their way", "Parked 1", hostile)
+	b.look("hostile-effects", "Replayed 2 lanes", "All 4", "In transit", "Parked 1", hostile)
 
 	t.Log("hostile text stays text, and its event is skipped")
 	b.press("account/" + hostile)
@@ -99,7 +99,7 @@ func TestABadDay(t *testing.T) {
 	b.open("effects?state=parked")
 	b.press("Skip…")
 	b.look("skip", "cannot be undone", hostile)
-	b.press("Skip for good")
+	b.press("Skip permanently")
 	b.see("Skipped.", "All 3")
 	bank.wantCalls(t, 14, 0)
 
@@ -109,9 +109,9 @@ func TestABadDay(t *testing.T) {
 		b.press("Settle…")
 		b.focus(verdict)
 		b.page.Keyboard.MustType(input.Space)
-		b.look("settle", "Id at the receiver", "upstream timed out")
+		b.look("settle", "ID at the receiver", "upstream timed out")
 		b.press("Settle now")
-		b.see("Settled.", "Nothing waits in this lane")
+		b.see("Settled.", "No events are waiting in this lane")
 	}
 	for amount, want := range map[int]int{12: 1, 13: 1, 21: 1, 22: 2, 23: 1} {
 		bank.wantCalls(t, amount, want)
@@ -133,10 +133,10 @@ func TestABadDay(t *testing.T) {
 		b.press("Resume…")
 		b.look(fmt.Sprint("resume-", i), "Nothing has been changed")
 		b.press("Resume now")
-		b.see("Resumed.", "Nothing waits in this lane")
+		b.see("Resumed.", "No events are waiting in this lane")
 		bank.wantCalls(t, 31+i, 1)
 	}
-	b.press("Who did what")
+	b.press("Audit log")
 	b.look("orders", "on-call", "support", "DENIED", "ChangeLane", "SettleCall", "PauseDestination", "from 127.0.0.1")
 	n.writ(t, "audit")
 
@@ -164,7 +164,7 @@ func TestABadDay(t *testing.T) {
 	b.press("Overview")
 	b.look("overview-down", "4 shards down", "Node n2 does not answer", "could not be looked at")
 	_ = n.process.Process.Kill()
-	b.see("This node does not answer")
+	b.see("This node does not respond")
 }
 
 func TestWithoutTokens(t *testing.T) {
@@ -186,7 +186,7 @@ func TestWithoutTokens(t *testing.T) {
 	b.press("Next page")
 	b.see("account/a50")
 	for link, want := range map[string]string{
-		"constructor": "no such page", "entity?entity=alice": "give KIND/ID", "entity?entity=account/nobody": "no command and no event", "lane": "give KIND/ID",
+		"constructor": "no such page", "entity?entity=alice": "give KIND/ID", "entity?entity=account/nobody": "not received a command or an event", "lane": "give KIND/ID",
 		"effects?to=bnak": "not registered", "entities?kind=account&index=colour": "no index", "explain?entity=account/a01&event=x": "numbered from 1",
 		"explain?entity=account/a01&key=other": "Nothing is stored",
 	} {

@@ -132,7 +132,7 @@ func TestOrders(t *testing.T) {
 		}
 		return shard != ""
 	})
-	call(t, "cluster", "move", shard, "--from", from, "--to", to).says(t, 1, "node "+to+" holds a replica of shard "+shard+" already", "to hand the leadership to "+to)
+	call(t, "cluster", "move", shard, "--from", from, "--to", to).says(t, 1, "node "+to+" holds a replica of shard "+shard+" already", "to transfer only the leadership to "+to)
 	call(t, "cluster", "move", shard, "--to", "n9").says(t, 1, `there is no node "n9"; registered: n1, n2, n3`)
 	var m moveResult
 	call.object(t, 0, &m, "cluster", "move", shard, "--to", to, "--wait", "30s")

@@ -19,10 +19,10 @@ const memoryCapMin = 256 << 20
 
 func (c Caps) check() error {
 	if c.Memory != 0 && c.Memory < memoryCapMin {
-		return fmt.Errorf("memory max is %d MiB: the least is %d MiB; 0 is no cap", c.Memory>>20, memoryCapMin>>20)
+		return fmt.Errorf("memory max is %d MiB: the minimum is %d MiB, or 0 for no cap", c.Memory>>20, memoryCapMin>>20)
 	}
 	if most := max(c.Memory, c.Disk); most > 1<<60 {
-		return fmt.Errorf("a cap of %d MiB is beyond every machine: 0 is no cap", most>>20)
+		return fmt.Errorf("a cap of %d MiB is larger than any machine: use 0 for no cap", most>>20)
 	}
 	return nil
 }

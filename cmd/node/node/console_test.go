@@ -31,16 +31,16 @@ func TestWhoGetsToTheConsole(t *testing.T) {
 		"the API's own port":    {api, "GET api/overview", "", "", 200, `"name":"n1"`},
 		"an unknown name":       {api, "GET api/overview", "", "Host: rebound.example", 403, "--http-hosts"},
 		"not from the page":     {api, "GET api/overview", "", "Writ-Console: ", 403, "own page"},
-		"a node without tokens": {api, "POST api/mend", "operator", "", 403, "read-only"},
+		"a node without tokens": {api, "POST api/repair", "operator", "", 403, "read-only"},
 		"no token":              {guarded, "GET api/caller", "", "", 401, "token"},
 		"a client looks":        {guarded, "GET api/lanes", "client", "", 403, "detail"},
 		"a viewer looks":        {guarded, "GET api/lanes", "viewer", "", 200, "lanes"},
 		"another tenant":        {guarded, "GET api/entities?tenant=%C3%A4%25", "viewer", "", 200, "account"},
 		"a foreign tenant":      {guarded, "GET api/entities?tenant=other", "client", "", 403, "tenant"},
-		"a viewer orders":       {guarded, "POST api/mend", "viewer", "", 403, "lanes"},
-		"an operator orders":    {guarded, "POST api/mend", "operator", "", 200, "done"},
-		"another site orders":   {guarded, "POST api/mend", "operator", "Origin: http://other.example", 403, "origin"},
-		"an order by a link":    {guarded, "GET api/mend", "operator", "", 404, ""},
+		"a viewer orders":       {guarded, "POST api/repair", "viewer", "", 403, "lanes"},
+		"an operator orders":    {guarded, "POST api/repair", "operator", "", 200, "done"},
+		"another site orders":   {guarded, "POST api/repair", "operator", "Origin: http://other.example", 403, "origin"},
+		"an order by a link":    {guarded, "GET api/repair", "operator", "", 404, ""},
 	} {
 		method, path, _ := strings.Cut(tt.call, " ")
 		req, err := http.NewRequestWithContext(t.Context(), method, "http://"+tt.addr+"/console/"+path, strings.NewReader(`{"verb": "resume", "destination": {"kind": "account"}}`))

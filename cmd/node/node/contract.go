@@ -57,11 +57,11 @@ func (n *Node) checkStart() {
 		return
 	}
 	if err := guarantee.Drift(contract, n.cfg.Window, n.cfg.RetryHorizon); err != nil {
-		n.log.Warn("settings of this node are not the cluster's, which hold", slog.Any("reason", err))
+		n.log.Warn("this node's settings differ from the cluster's; the cluster's settings apply", slog.Any("reason", err))
 	}
 	if n.cfg.Shards != 0 && n.cfg.Shards != shards {
-		n.log.Warn("settings of this node are not the cluster's, which hold",
-			slog.String("reason", fmt.Sprintf("--shards is %d, and the cluster has formed with %d, for good: leave it out", n.cfg.Shards, shards)))
+		n.log.Warn("this node's settings differ from the cluster's; the cluster's settings apply",
+			slog.String("reason", fmt.Sprintf("--shards is %d, but the cluster was formed with %d shards, which cannot be changed: remove the flag", n.cfg.Shards, shards)))
 	}
 	n.agreed.Store(true)
 }

@@ -63,15 +63,15 @@ func ParseLimits(text []byte) (Limits, error) {
 		return l, fmt.Errorf("limits: %w", err)
 	}
 	if name := userjson.Twice(text); name != "" {
-		return l, fmt.Errorf("limits: %q stands there twice: leave one out", name)
+		return l, fmt.Errorf("limits: %q appears twice: remove one", name)
 	}
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&l); err != nil {
 		if value, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-			return l, fmt.Errorf("limits: %s must be a whole number, written with digits alone, and is a %s", value.Field, value.Value)
+			return l, fmt.Errorf("limits: %s must be a whole number in plain digits, not a %s", value.Field, value.Value)
 		}
-		return l, fmt.Errorf("limits: %s; there are entities: {%s}, gateway: {%s}, store: {%s}",
+		return l, fmt.Errorf("limits: %s; the valid fields are entities: {%s}, gateway: {%s}, store: {%s}",
 			strings.TrimPrefix(err.Error(), "json: "), fieldNames(l.Entities), fieldNames(l.Gateway), fieldNames(l.Store))
 	}
 	return l, l.Validate()

@@ -31,7 +31,7 @@ func TestParseLimits(t *testing.T) {
 		`nonsense`:                                        "limits: names and texts need double quotation marks",
 		`{"entities": {"Rows": 30.0}}`:                    "entities.Rows must be a whole number",
 		`{"entities": {"Rows": "30"}}`:                    "entities.Rows must be a whole number",
-		`{"entities": {"Rows": 3, "Name": 9, "Rows": 4}}`: `"Rows" stands there twice`,
+		`{"entities": {"Rows": 3, "Name": 9, "Rows": 4}}`: `"Rows" appears twice`,
 		"```json\n{}\n```":                                "remove the lines with ```",
 		"// ours\n{}":                                     "no comments",
 		`{"entities": {"Rows": NaN}}`:                     "are no numbers",

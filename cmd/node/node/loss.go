@@ -22,12 +22,12 @@ func (n *Node) noteLoss(err error) error {
 	if !lost {
 		return err
 	}
-	n.log.Error("what this node has voted and acknowledged is not known any more: its data will be set aside", slog.Any("reason", loss))
+	n.log.Error("the log is corrupt, so this node no longer knows its votes and acknowledgements: its data will be moved to quarantine", slog.Any("reason", loss))
 	if noteErr := n.local.Identity.NoteLoss(loss.Reason); noteErr != nil {
 		return errors.Join(err, noteErr)
 	}
 	if loss.InUse {
-		return fmt.Errorf("start the process again, to have the damaged data set aside: %w", err)
+		return fmt.Errorf("restart the process to move the damaged data to quarantine: %w", err)
 	}
 	return fmt.Errorf("%w: %w", ErrMemoryLost, err)
 }
@@ -38,9 +38,9 @@ func (n *Node) tidyQuarantine() {
 	pruneErr := n.local.Identity.Prune()
 	directories, listErr := n.local.Identity.Quarantine()
 	if err := cmp.Or(pruneErr, listErr); err != nil {
-		n.log.Warn("the quarantine could not be tidied; see to its directory in the data directory", slog.Any("error", err))
+		n.log.Warn("cannot clean up the quarantine; check the quarantine directory inside the data directory", slog.Any("error", err))
 	}
 	for _, directory := range directories {
-		n.log.Warn("damaged data was set aside; delete it when the node is ready and you have no more use for it", slog.String("folder", directory))
+		n.log.Warn("damaged data was moved to quarantine; delete it once the node is ready and you no longer need it", slog.String("folder", directory))
 	}
 }

@@ -118,7 +118,7 @@ func TestNodeAloneWithADamagedLogWaits(t *testing.T) {
 	c.startAnew("n1")
 	says := eventually(t, func(context.Context) (string, error) {
 		r := c.nodes["n1"].Readiness()
-		if reason := r.Reasons["memory"]; strings.Contains(reason, "set aside") {
+		if reason := r.Reasons["memory"]; strings.Contains(reason, "the data was moved to") {
 			return reason, nil
 		}
 		return "", fmt.Errorf("%+v", r)

@@ -12,7 +12,7 @@ func openFilesShare() int { return system.OpenFilesMax() / 4 }
 
 func (l *Limits) fitOpenFiles(log *slog.Logger) {
 	if share := openFilesShare(); l.Gateway.Connections > share {
-		log.Warn("the limit of open files lowers gateway.Connections: raise it (ulimit -n, LimitNOFILE)",
+		log.Warn("gateway.Connections was lowered to fit the open file limit: raise that limit (ulimit -n, LimitNOFILE)",
 			slog.Int("connections", share), slog.Int("open_files_needed", 4*l.Gateway.Connections))
 		l.Gateway.Connections = share
 	}

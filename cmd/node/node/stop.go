@@ -20,7 +20,7 @@ const (
 // ErrUnfinished is wrapped by the error of a Stop that ran out of time. The process
 // may end all the same: what is acknowledged is synced in the log, and the next start
 // replays what did not get into the files.
-var ErrUnfinished = errors.New("stopped before the end")
+var ErrUnfinished = errors.New("the stop did not finish in time")
 
 // Stop ends the node in order: not ready, leaderships handed over, calls in
 // progress finished, gossip left, files closed. It may be called more than once;
@@ -44,10 +44,10 @@ func (n *Node) Stop(ctx context.Context) error {
 
 // The steps of a stop that may take their time.
 const (
-	stepHandOver = "leaderships were handed over"
-	stepCalls    = "calls in progress were finished"
-	stepGossip   = "gossip was left"
-	stepFiles    = "files were closed"
+	stepHandOver = "handing over leaderships"
+	stepCalls    = "finishing calls in progress"
+	stepGossip   = "leaving gossip"
+	stepFiles    = "closing files"
 )
 
 // stopping says what a stop is doing.
@@ -58,7 +58,7 @@ func (n *Node) stopping() string {
 		return step
 	}
 	if open := p.Host.Unclosed(); len(open) > 0 {
-		return fmt.Sprintf("%s: not flushed are shards %v, which the next start replays from the log", step, open)
+		return fmt.Sprintf("%s: shards %v are not flushed; the next start replays them from the log", step, open)
 	}
 	return step
 }
@@ -83,7 +83,7 @@ func (n *Node) stop(ctx context.Context) error {
 	n.step.Store(stepGossip)
 	if err := n.local.Gossip.Leave(leaveTimeout); err != nil {
 		// Nobody heard; they will notice.
-		n.log.Warn("gossip was not told of the stop", slog.Any("error", err))
+		n.log.Warn("cannot announce the stop by gossip", slog.Any("error", err))
 	}
 	n.cancel()
 	n.step.Store(stepFiles)

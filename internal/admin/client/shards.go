@@ -13,7 +13,7 @@ import (
 // Shard is how a shard is.
 type Shard struct {
 	Shard uint32 `json:"shard"`
-	// State is "well", "degraded" if it serves with less than it should have, or "down".
+	// State is "healthy", "degraded" if it serves with less than it should have, or "down".
 	State    string   `json:"state"`
 	Why      []string `json:"why"`
 	Leader   string   `json:"leader"`
@@ -26,7 +26,7 @@ type Shard struct {
 // guarantee: only its own node knows that a replica is damaged.
 func Shards(cluster *nodev1.StatusResponse, g *writv1.Guarantee) (shards []Shard) {
 	for i, seen := range cluster.GetShards() {
-		s := Shard{Shard: seen.GetShard(), State: "well", Leader: seen.GetLeader(), Term: seen.GetTerm(), Applied: seen.GetAppliedIndex()}
+		s := Shard{Shard: seen.GetShard(), State: "healthy", Leader: seen.GetLeader(), Term: seen.GetTerm(), Applied: seen.GetAppliedIndex()}
 		for _, r := range cluster.GetMeta().GetShards()[i].GetReplicas() {
 			node := r.GetNode()
 			s.Replicas = append(s.Replicas, node)

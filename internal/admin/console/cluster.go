@@ -54,7 +54,7 @@ func (c *console) overview(ctx context.Context, _ url.Values) (any, error) {
 	defer cancel()
 	keys, _ := c.security.Keys(ctx, &nodev1.KeysRequest{}) // nodes that do not answer have been named
 	if texts := slices.Concat(keys.GetProblems(), keys.GetUnfinished()); len(texts) > 0 && len(g.GetSilent()) == 0 {
-		o.Warnings = append(o.Warnings, adminclient.Warning{Title: "Keys, tokens or certificates need a look", Text: strings.Join(texts, "; ")})
+		o.Warnings = append(o.Warnings, adminclient.Warning{Title: "Keys, tokens or certificates need attention", Text: strings.Join(texts, "; ")})
 	}
 	return o, nil
 }

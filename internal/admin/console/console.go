@@ -64,7 +64,7 @@ func New(cfg Config) http.Handler {
 	} {
 		mux.Handle("GET /console/api/"+name, call(func(ctx context.Context, r *http.Request) (any, error) { return view(ctx, r.URL.Query()) }))
 	}
-	mux.Handle("POST /console/api/mend", http.MaxBytesHandler(call(c.repair), orderBytes))
+	mux.Handle("POST /console/api/repair", http.MaxBytesHandler(call(c.repair), orderBytes))
 	guarded := http.NewCrossOriginProtection().Handler(mux)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
@@ -92,7 +92,7 @@ func (c call) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (c call) run(r *http.Request) (any, error) {
 	if r.Header.Get(ownHeader) == "" {
-		return nil, status.Error(codes.PermissionDenied, "only the console's own page may ask this: programs use gRPC or /v1/")
+		return nil, status.Error(codes.PermissionDenied, "only the console's own page may call this endpoint: programs should use gRPC or /v1/")
 	}
 	return c(metadata.NewOutgoingContext(r.Context(), metadata.MD{"authorization": r.Header.Values("Authorization"), gateway.FromHeader: {r.RemoteAddr}}), r)
 }

@@ -11,7 +11,7 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// preview says what a verb would do. Nothing is changed until one of its orders comes back.
+// preview says what an action would do. Nothing is changed until the page posts one of its choices.
 type preview struct {
 	Title string   `json:"title"`
 	Notes []string `json:"notes"`
@@ -19,7 +19,7 @@ type preview struct {
 	Rows  []object `json:"rows"`
 	Call  *message `json:"call"`
 	// Permission is what the token needs for it.
-	Permission string `json:"right"`
+	Permission string `json:"permission"`
 	// Choices is empty if there is nothing to do.
 	Choices []choice `json:"choices"`
 }
@@ -45,7 +45,7 @@ func (c *console) preview(ctx context.Context, q url.Values) (any, error) {
 	case action == "skip" || action == "settle":
 		return c.previewRow(ctx, q, action)
 	}
-	return nil, invalid("the verb must be replay, resume, skip or settle")
+	return nil, invalid("the action must be replay, resume, skip or settle")
 }
 
 func (c *console) previewLanes(ctx context.Context, q url.Values, action string) (*preview, error) {
@@ -60,11 +60,11 @@ func (c *console) previewLanes(ctx context.Context, q url.Values, action string)
 	p, o := &preview{Title: "Replay parked lanes", Permission: "lanes"}, order{Action: action}
 	follows := "Each lane starts again with its first event, in order and under the same ids. If the cause is still there, it parks again."
 	if action == "resume" {
-		p.Title, follows = "Resume what is paused", "The events that wait are sent, in order."
+		p.Title, follows = "Resume paused lanes", "The waiting events are delivered in order."
 		for _, d := range cluster.GetMeta().GetPaused() {
 			if d.GetTenant() == filter.GetTenant() && d.GetKind() == filter.GetDestinationKind() && d.GetId() == filter.GetDestinationId() && !q.Has("from") && !q.Has("reason") {
 				o.Destination = d
-				p.note("All events to %s go on. They were paused with the reason: %s", q.Get("to"), d.GetReason())
+				p.note("All events to %s resume. They were paused with this reason: %s", q.Get("to"), d.GetReason())
 			}
 		}
 	}
@@ -91,7 +91,7 @@ func (c *console) previewLanes(ctx context.Context, q url.Values, action string)
 	return p, err
 }
 
-// previewRow is for the verbs that cannot be undone. They are about one event, which is shown.
+// previewRow is for the actions that cannot be undone. They are about one event, which is shown.
 func (c *console) previewRow(ctx context.Context, q url.Values, action string) (*preview, error) {
 	l, err := c.show(ctx, q, 1)
 	if err != nil {
@@ -106,23 +106,23 @@ func (c *console) previewRow(ctx context.Context, q url.Values, action string) (
 	case !slices.Contains(actionsFor(l.Lane), action):
 	case action == "skip":
 		if l.State() == adminclient.Unknown {
-			p.note("This call may have taken effect. Settle it instead, so that its emitter can learn what came of it.")
+			p.note("This call may have taken effect. Settle it instead, so that the entity that emitted it can learn the outcome.")
 		}
 		p.Choices = []choice{{
-			Follows: "The event is dropped for good, and its emitter is not told. This cannot be undone. The lane goes on with the next event.",
+			Follows: "The event is dropped permanently, and the entity that emitted it is not told. This cannot be undone. The lane continues with the next event.",
 			Command: "writ lanes skip " + adminclient.Flags(adminclient.Only(l.Info.GetSource(), to)) + " --replay --yes", Order: o,
 		}}
 	case l.call == nil:
 		p.note("The sink's ledger cannot be read just now: try again.")
 	default:
-		p.note("Writ cannot know what came of this call. Look its id up at the receiver before you choose: a wrong answer does it twice, or never.")
+		p.note("Writ cannot know whether this call took effect. Look up its ID at the receiver before you choose: a wrong choice makes it happen twice or not at all.")
 		offer := func(verdict sinkv1.Call_State, flag, label, follows string) {
 			o.Event, o.Attempts, o.Verdict = l.call.GetEventId(), l.call.GetAttempts(), verdict
 			p.Choices = append(p.Choices, choice{label, follows, fmt.Sprintf("writ sinks settle %s %s --%s", to.GetKind(), o.Event, flag), o})
 		}
-		offer(sinkv1.Call_TAKEN, "happened", "It happened", "The event counts as taken, and the call is not repeated.")
+		offer(sinkv1.Call_TAKEN, "happened", "It happened", "The event counts as delivered, and the call is not repeated.")
 		offer(sinkv1.Call_OPEN, "not-happened", "It did not happen: call again", "The call is made again, under the same id.")
-		offer(sinkv1.Call_REFUSED, "failed", "It did not happen: give it up", "The event counts as declined. An emitter that takes answers is told.")
+		offer(sinkv1.Call_REFUSED, "failed", "It did not happen: give it up", "The event counts as declined. The entity that emitted it is told, if it handles answers.")
 	}
 	return p, nil
 }
@@ -139,13 +139,13 @@ func (c *console) previewDefinition(ctx context.Context, q url.Values) (*preview
 		return p, err
 	}
 	p.Notes = list[0].GetProblems()
-	follows := "It takes commands in again."
+	follows := "The source submits commands again."
 	if q.Has("sink") {
 		backlog, err := adminclient.BacklogOf(ctx, c.admin, o.Name)
 		if err != nil {
 			return nil, err
 		}
-		follows = fmt.Sprintf("It sends to %s again. Waiting now: %v.", list[0].GetTarget(), backlog)
+		follows = fmt.Sprintf("The sink sends to %s again. Waiting now: %v.", list[0].GetTarget(), backlog)
 	}
 	p.Choices = []choice{{Follows: follows, Command: fmt.Sprintf("writ %ss resume %s", noun, o.Name), Order: o}}
 	return p, nil

@@ -61,7 +61,7 @@ func (c *console) repair(ctx context.Context, r *http.Request) (any, error) {
 	}
 	var o order
 	if err := json.NewDecoder(r.Body).Decode(&o); err != nil {
-		return nil, invalid("the order cannot be read: %v", err)
+		return nil, invalid("the request cannot be read: %v", err)
 	}
 	switch {
 	case o.Name != "":
@@ -69,7 +69,7 @@ func (c *console) repair(ctx context.Context, r *http.Request) (any, error) {
 	case o.Destination != nil:
 		_, err = c.admin.PauseDestination(ctx, &nodev1.PauseDestinationRequest{Destination: o.Destination, Resume: true})
 	case len(o.Lanes) == 0:
-		err = invalid("the order names nothing")
+		err = invalid("the request has no target")
 	}
 	if err != nil {
 		return nil, err

@@ -111,7 +111,7 @@ func scopeEvidence(node string, o Observation) []string {
 		}
 	}
 	if counted == 0 {
-		return []string{node + ": no shard led here has been recounted yet"}
+		return []string{node + ": none of the shards that this node leads has been checked yet"}
 	}
 	return []string{fmt.Sprintf("%s: effects %d, keys %d, shards led here %d, recounted since %s", node, effects, keys, counted, oldest.UTC().Format(time.RFC3339))}
 }

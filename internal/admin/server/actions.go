@@ -19,7 +19,7 @@ func UpdateFor(req *nodev1.ChangeLaneRequest, lane *recordv1.Lane) (*recordv1.La
 	case action == nodev1.ChangeLaneRequest_RESUME && status == recordv1.Lane_PARKED:
 		return nil, entity.Errorf(entity.Invalid, "the lane is parked (%s): replay it, or skip its first row", lane.GetReason())
 	case action == nodev1.ChangeLaneRequest_PAUSE && status == recordv1.Lane_PARKED:
-		return nil, entity.Errorf(entity.Invalid, "the lane is parked (%s) and stands still already", lane.GetReason())
+		return nil, entity.Errorf(entity.Invalid, "the lane is parked (%s) and is already stopped", lane.GetReason())
 	case action == nodev1.ChangeLaneRequest_PAUSE && status == recordv1.Lane_PAUSED:
 		return nil, nil
 	case action == nodev1.ChangeLaneRequest_PAUSE:
@@ -30,7 +30,7 @@ func UpdateFor(req *nodev1.ChangeLaneRequest, lane *recordv1.Lane) (*recordv1.La
 		}
 		return resume, nil
 	}
-	return nil, entity.Errorf(entity.Invalid, "say what to do with the lane")
+	return nil, entity.Errorf(entity.Invalid, "the request must specify an action for the lane")
 }
 
 // skipFor lets the first row of a standing lane be skipped. Whether it has taken
@@ -39,9 +39,9 @@ func skipFor(sequence uint64, lane *recordv1.Lane) (*recordv1.LaneUpdate, error)
 	first := lane.GetConfirmed() + 1
 	switch {
 	case lane.GetStatus() == recordv1.Lane_ACTIVE:
-		return nil, entity.Errorf(entity.Invalid, "the lane is active, its rows are on their way: pause it first")
+		return nil, entity.Errorf(entity.Invalid, "the lane is active and its events are being delivered: pause it first")
 	case sequence != first || first > lane.GetNumbered():
-		return nil, entity.Errorf(entity.Invalid, "row %d is not the first of the lane: it is confirmed up to %d of %d", sequence, lane.GetConfirmed(), lane.GetNumbered())
+		return nil, entity.Errorf(entity.Invalid, "row %d is not the first waiting row of the lane, which is confirmed up to row %d of %d", sequence, lane.GetConfirmed(), lane.GetNumbered())
 	}
 	return &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Skip{Skip: sequence}}, nil
 }

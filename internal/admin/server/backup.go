@@ -69,7 +69,7 @@ func atLeader[Req, Resp any](ctx context.Context, s *backupService, of *nodev1.S
 }
 
 func (s *backupService) errOtherCluster() error {
-	return entity.Errorf(entity.Invalid, "node %s is of another cluster or epoch than the backup: look at --addr, and give a restored cluster a directory of its own", s.node.ID)
+	return entity.Errorf(entity.Invalid, "node %s belongs to a different cluster or epoch than the backup: check --addr, and back up a restored cluster to a new directory", s.node.ID)
 }
 
 // NoteIndex implements BackupService.
@@ -148,7 +148,7 @@ func (s *backupService) NoteBackup(ctx context.Context, req *nodev1.NoteBackupRe
 	}
 	return &nodev1.NoteBackupResponse{}, gateway.ToStatus(p.Meta.Update(ctx, func(state *nodev1.MetaState) error {
 		if replica.ActiveFormat(state) < format.Backups {
-			return entity.Errorf(entity.Invalid, "the cluster remembers backups from format %d on: see \"writ cluster upgrade\"", format.Backups)
+			return entity.Errorf(entity.Invalid, "the cluster records backup times only from format %d on: see \"writ cluster upgrade\"", format.Backups)
 		}
 		// A backup clears the log's time: who still archives it says so at once, and who has
 		// given that up is not alerted for ever.

@@ -17,7 +17,7 @@ import (
 func (a *admin) Inspect(ctx context.Context, req *nodev1.InspectRequest) (*nodev1.InspectResponse, error) {
 	ref := protoref.Entity(req.GetEntity())
 	if ref.Tenant == "" || ref.Kind == "" || ref.ID == "" {
-		return nil, gateway.ToStatus(entity.Errorf(entity.Invalid, "name the entity by tenant, kind and id"))
+		return nil, gateway.ToStatus(entity.Errorf(entity.Invalid, "the entity needs a tenant, kind and id"))
 	}
 	if a.node.Table.Shards() == 0 {
 		return nil, gateway.ToStatus(a.node.ErrNotFormed())

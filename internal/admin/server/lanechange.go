@@ -19,7 +19,7 @@ func (a *admin) laneOf(ctx context.Context, name *nodev1.LaneName) (p *localnode
 	at = persistence.LaneName{Source: protoref.Entity(name.GetSource()), Destination: protoref.Entity(name.GetDestination())}
 	for _, ref := range []entity.Ref{at.Source, at.Destination} {
 		if ref.Tenant == "" || ref.Kind == "" || ref.ID == "" {
-			return nil, 0, at, nil, entity.Errorf(entity.Invalid, "name the lane by tenant, kind and id of its source and of its destination")
+			return nil, 0, at, nil, entity.Errorf(entity.Invalid, "the lane needs the tenant, kind and id of both its source and its destination")
 		}
 	}
 	if a.node.Table.Shards() == 0 {

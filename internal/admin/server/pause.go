@@ -29,9 +29,9 @@ func Pause(s *nodev1.MetaState, req *nodev1.PauseDestinationRequest, findKinds f
 	case req.GetResume():
 		return nil
 	case d.GetKind() == "":
-		return entity.Errorf(entity.Invalid, "name the destination's kind")
+		return entity.Errorf(entity.Invalid, "the destination needs a kind")
 	case len(s.GetPaused()) >= maxPaused:
-		return entity.Errorf(entity.Invalid, "%d destinations are paused, which is the most: pause a kind as a whole", maxPaused)
+		return entity.Errorf(entity.Invalid, "%d destinations are paused, which is the maximum: pause a whole kind instead", maxPaused)
 	}
 	d.Reason = truncate.UTF8(d.GetReason(), maxReason)
 	s.Paused = append(s.Paused, d)

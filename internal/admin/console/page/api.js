@@ -10,8 +10,8 @@ export const token = {
 export const caller = {};
 
 // may only chooses what to offer. The node decides.
-export const may = (right) => caller.who.may.includes(right);
-export const mayMend = (right) => !caller.who.open && may(right);
+export const may = (permission) => caller.who.may.includes(permission);
+export const mayRepair = (permission) => !caller.who.open && may(permission);
 
 export function query(params) {
   const text = new URLSearchParams(Object.entries(params).filter(([, value]) => value)).toString();
@@ -22,10 +22,10 @@ async function request(path, options) {
   const headers = {"Writ-Console": "1"};
   if (token.get()) headers.Authorization = "Bearer " + token.get();
   const response = await fetch("api/" + path, {...options, headers, signal: AbortSignal.timeout(40_000)}).catch(() => null);
-  if (!response) throw new Error("This node does not answer. Every other node serves the console too.");
+  if (!response) throw new Error("This node does not respond. Try the console on another node.");
   const body = await response.json().catch(() => null);
   if (response.ok && body) return body;
-  throw Object.assign(new Error(body?.detail ?? `The answer cannot be read (status ${response.status}).`), {status: response.status});
+  throw Object.assign(new Error(body?.detail ?? `The response cannot be read (status ${response.status}).`), {status: response.status});
 }
 
 export const get = (name, params = {}) => request(name + query(params));

@@ -1,6 +1,6 @@
-// The cluster at a glance, its shards, and who did what.
+// The cluster at a glance, its shards, and the audit log.
 import {get} from "./api.js";
-import {mendButton} from "./mend.js";
+import {repairButton} from "./repair.js";
 import {badge, capital, count, field, filters, h, heading, href, link, nameOf, note, section, table, when} from "./parts.js";
 
 export function concerns(list) {
@@ -10,7 +10,7 @@ export function concerns(list) {
     c.shards && open("Show shards", "shards"),
     c.lanes && open("Show lanes", "effects", {to: c.lanes, state: c.state}),
     c.entity && open("Show entity", "entity", {tenant: c.entity.tenant, entity: nameOf(c.entity)}),
-    c.paused && mendButton("resume", c.paused))));
+    c.paused && repairButton("resume", c.paused))));
 }
 
 const figure = (name, value) => h("div.card", h("span.quiet", name), h("strong", value));
@@ -26,11 +26,11 @@ export const overview = {
       o.concerns ? section("Needs attention", concerns(o.concerns)) : h("p.note.good", "Nothing needs attention."),
       h("div.figures",
         figure("Nodes up", share(o.nodes, (n) => n.state !== "down")),
-        figure("Shards well", link("shards", {}, share(o.shards, (s) => s.state === "well"))),
+        figure("Healthy shards", link("shards", {}, share(o.shards, (s) => s.state === "healthy"))),
         figure("Events waiting", link("effects", {}, o.waiting.toLocaleString("en"), o.partial && " or more")),
-        figure("The guarantee", o.held ? "Holds" : "Not all held")),
+        figure("The guarantee", o.held ? "Holds" : "Degraded")),
       section("Nodes", table(["Node", "State", "Zone", "Replicas", "Leads"], o.nodes.map((n) => [n.name, badge(n.state), n.zone || "none", n.replicas, count(n.leads, "shard")]))),
-      o.definitions && section("Sinks and sources", table(["Name", "State", "Type", "Speaks to"], o.definitions.map((d) =>
+      o.definitions && section("Sinks and sources", table(["Name", "State", "Type", "Target"], o.definitions.map((d) =>
         [d.class === "sink" ? link("effects", {to: d.name}, d.name) : d.name, badge(d.state), `${d.type} ${d.class}`, d.target]))),
     ];
   },
@@ -39,9 +39,9 @@ export const overview = {
 export const shards = {
   title: "Shards",
   live: true,
-  top: () => heading("Shards", "A shard takes commands while a majority of its replicas answers. Those that are not well come first."),
+  top: () => heading("Shards", "A shard accepts commands while a majority of its replicas is reachable. Unhealthy shards come first."),
   async body() {
-    const rank = (s) => ["down", "degraded", "well"].indexOf(s.state);
+    const rank = (s) => ["down", "degraded", "healthy"].indexOf(s.state);
     const list = (await get("shards")).sort((a, b) => rank(a) - rank(b));
     return table(["Shard", "State", "Leader", "Replicas", "Term", "Applied", "Why"], list.map((s) =>
       [s.shard, badge(s.state), s.leader || "none", s.replicas?.join(", "), s.term, s.applied, s.why?.map((text) => h("p", text))]));
@@ -49,24 +49,24 @@ export const shards = {
 };
 
 export const orders = {
-  title: "Who did what",
+  title: "Audit log",
   live: true,
   top: (params) => [
-    heading("Who did what", "Orders of operators, from the console and the command line alike. The latest comes first."),
-    filters("orders", "Filter", field("Name of the token", "who", params)),
+    heading("Audit log", "Admin operations from the console and the command line, newest first."),
+    filters("orders", "Filter", field("Token name", "who", params)),
   ],
   async body(params) {
     const log = await get("orders", params);
     return [
-      table(["When", "Who", "Order", "Outcome"], log.orders.map((o) => [
+      table(["When", "Who", "Operation", "Outcome"], log.orders.map((o) => [
         when(o.first),
         [o.who ? link("orders", {who: o.who}, o.who) : "No known token", h("p.quiet", `from ${o.from}, at ${o.node}`)],
         [h("strong", o.method), o.count > 1 && `, ${o.count} times within a minute`, o.requests.map((text) => h("pre.request", text)),
           o.count > o.requests.length && h("p.quiet", "The node's log has each of them.")],
         badge(o.outcome, o.outcome === "OK" ? "good" : "bad"),
-      ]), "No such order is recorded."),
+      ]), "No matching operation is recorded."),
       log.more > 0 && note(`${log.more} earlier ones are not shown.`),
-      log.dropped > 0 && note(`Older orders that the cluster no longer keeps: ${log.dropped}. The nodes' logs have them.`),
+      log.dropped > 0 && note(`Older operations that the cluster no longer keeps: ${log.dropped}. The nodes' logs have them.`),
     ];
   },
 };

@@ -1,32 +1,32 @@
 // Lanes whose events have not arrived, and one such lane.
 import {caller, get} from "./api.js";
 import {concerns} from "./cluster.js";
-import {callFacts, eventCard, mendButton} from "./mend.js";
+import {callFacts, eventCard, repairButton} from "./repair.js";
 import {badge, capital, entityLink, facts, field, filters, h, heading, href, link, note, section, table, when} from "./parts.js";
 
 const meanings = {
-  unknown: "A call may have taken effect. Ask its receiver, then settle it.",
+  unknown: "A call may have taken effect. Check with its receiver, then settle it.",
   parked: "The first waiting event was refused. Replay it once the cause is gone, or skip it.",
-  paused: "An operator has stopped it, until it is resumed.",
-  delayed: "It is tried again by itself, and goes on once the cause is gone.",
-  waiting: "Its events are on their way.",
+  paused: "An operator has paused this lane. Its events wait until it is resumed.",
+  delayed: "Delivery is retried automatically and continues once the cause is fixed.",
+  waiting: "Its events are being delivered.",
 };
 
 const named = ({tenant, from, to}) => ({tenant, from, to});
-const buttons = (l) => l.verbs.length > 0 && h("div.actions", l.verbs.map((verb) => mendButton(verb, named(l))));
+const buttons = (l) => l.verbs.length > 0 && h("div.actions", l.verbs.map((verb) => repairButton(verb, named(l))));
 
 export const effects = {
   title: "Effects",
   live: true,
   top: (params) => [
-    heading("Effects", "Events that have not arrived yet. Those from one entity to another form a lane, and wait for its first."),
+    heading("Effects", "Events that have not been delivered yet. The events from one entity to another form a lane and are delivered in order."),
     filters("effects", "Filter", field("From", "from", params, {placeholder: "kind or kind/id"}), field("To", "to", params, {placeholder: "sink, kind or kind/id"}),
       field("Reason contains", "reason", params), field("Tenant", "tenant", params, {placeholder: "all"})),
   ],
   async body(params) {
     const {lanes, counts, more, cut, missed, pauses} = await get("lanes", params);
-    const tab = (state, n) => h("a", {href: href("effects", {...params, state}), ariaCurrent: state === params.state ? "true" : null}, `${state === "waiting" ? "On their way" : capital(state ?? "all")} ${n}`);
-    const all = (verb, state) => counts[state] > 1 && (params.state ?? state) === state && mendButton(verb, params, `${capital(verb)} all ${state}`);
+    const tab = (state, n) => h("a", {href: href("effects", {...params, state}), ariaCurrent: state === params.state ? "true" : null}, `${state === "waiting" ? "In transit" : capital(state ?? "all")} ${n}`);
+    const all = (verb, state) => counts[state] > 1 && (params.state ?? state) === state && repairButton(verb, params, `${capital(verb)} all ${state}`);
     return [
       concerns(pauses),
       missed && note("This list is not complete. ", missed.join("; ")),
@@ -36,7 +36,7 @@ export const effects = {
       table(["Lane", "State", "Events", "Why", ""], lanes.map((l) => [
         [link("lane", named(l), h("bdi", l.from), " → ", h("bdi", l.to)), l.tenant !== caller.who.tenant && h("p.quiet", "Tenant ", l.tenant)],
         badge(l.state), l.waiting, l.reason, buttons(l),
-      ]), "No such lane has events that wait."),
+      ]), "No matching lane has waiting events."),
       (more > 0 || cut) && note(cut ? "There are more lanes than were counted" : `${more} more are not shown`, ": narrow the filter."),
     ];
   },
@@ -53,12 +53,12 @@ export const lane = {
     return [
       concerns(pauses),
       h("div.card",
-        h("div.line", h("p", badge(lane.state), " ", meanings[lane.state] ?? "Nothing waits in this lane."), buttons(lane)),
+        h("div.line", h("p", badge(lane.state), " ", meanings[lane.state] ?? "No events are waiting in this lane."), buttons(lane)),
         facts({Why: lane.reason, Events: `${counts.numbered} emitted, ${lane.waiting} waiting, ${counts.skipped} skipped`})),
-      call && section("The call to the outside", h("div.card", callFacts(call))),
-      rows && section("Events that wait", rows.map((row) => eventCard(row, link("explain", {tenant: lane.tenant, entity: lane.from, event: row.event}, "Show its way"))),
+      call && section("External call", h("div.card", callFacts(call))),
+      rows && section("Waiting events", rows.map((row) => eventCard(row, link("explain", {tenant: lane.tenant, entity: lane.from, event: row.event}, "Show trace"))),
         lane.waiting > rows.length && note(`${lane.waiting - rows.length} more wait behind these.`)),
-      ledger.ended.length > 0 && section("The latest calls that have ended", table(["Row", "Outcome", "Answer", "When", "Id at the receiver"], ledger.ended.toReversed().map((c) =>
+      ledger.ended.length > 0 && section("Recently completed calls", table(["Row", "Outcome", "Answer", "When", "ID at the receiver"], ledger.ended.toReversed().map((c) =>
         [c.lane_sequence, badge(c.state.toLowerCase()), c.settled ? "settled by an operator" : c.reason || c.status || "", when(c.last_at), h("code", c.event_id)]))),
     ];
   },

@@ -13,12 +13,12 @@ export const entities = {
     offer(params.kind);
     return [heading("Entities"), filters("entities", "Search",
       choose("Kind", "kind", params, "All kinds", Object.keys(caller.kinds), {onchange: (event) => offer(event.target.value)}),
-      field("Id begins with", "prefix", params), indexes, field("Tenant", "tenant", params),
-      h("label.check", h("input", {type: "checkbox", name: "deleted", checked: !!params.deleted}), "Deleted too"))];
+      field("ID prefix", "prefix", params), indexes, field("Tenant", "tenant", params),
+      h("label.check", h("input", {type: "checkbox", name: "deleted", checked: !!params.deleted}), "Include deleted"))];
   },
   async body(params) {
     const found = (await get("entities", params)).filter((page) => page.entities.length || page.next);
-    if (!found.length) return empty(`No entity of tenant ${params.tenant} matches. Ids are compared from their beginning, and case counts.`);
+    if (!found.length) return empty(`No entity of tenant ${params.tenant} matches. IDs are matched by prefix and are case-sensitive.`);
     return found.map(({kind, entities, next}) => section(kind,
       table(["Entity", "Version", "Content"], entities.map((e) =>
         [entityLink(params.tenant, kind + "/" + e.id), e.version, e.deleted ? badge("deleted") : h("code.brief", e.state)]), "Nothing on this page."),
@@ -34,7 +34,7 @@ export const entity = {
   top: (params) => heading(params.entity, [`Tenant ${params.tenant}`, may("view") && [" · ", link("explain", params, "Explain this entity")]]),
   async body({tenant, entity}) {
     const {version, deleted, state, history} = await get("entity", {tenant, entity});
-    if (!version && !history.commands.length) return empty("It has had no command and no event yet. Are id and tenant right?");
+    if (!version && !history.commands.length) return empty("This entity has not received a command or an event yet. Check the ID and the tenant.");
     const forOperators = (view, params, text) => may("view") && link(view, {tenant, ...params}, text);
     const list = (title, name, columns, row) => history[name].length > 0 &&
       section(title, table(columns, history[name].map(row)), history.more.includes(name) && note("There are more than are shown."));
@@ -45,13 +45,13 @@ export const entity = {
       section(`State at version ${version}`, h("div.card", deleted ? badge("deleted") : h("pre", state), facts(history.indexes))),
       list("Commands whose keys are remembered", "commands", ["When", "Command", "Key", "Outcome", "Version", ""], (c) => [
         when(c.accepted_at), c.type, c.key || `${c.key_bytes} (base64)`, [badge(c.state.toLowerCase()), " ", c.reason], c.version,
-        c.key && forOperators("explain", {entity, key: c.key, command: c.type}, "Show its way")]),
-      history.commands_sampled && note("It has too many keys to look at all: later commands may be missing here."),
-      list("Events from it", "outgoing", ["To", "State", "Emitted", "Waiting", ""], (l) => [
+        c.key && forOperators("explain", {entity, key: c.key, command: c.type}, "Show trace")]),
+      history.commands_sampled && note("This entity has too many keys to scan: recent commands may be missing here."),
+      list("Outgoing events", "outgoing", ["To", "State", "Emitted", "Waiting", ""], (l) => [
         entityLink(tenant, nameOf(l.entity)), badge(laneState(l)), l.events, l.waiting,
         forOperators("lane", {from: entity, to: nameOf(l.entity)}, "Open lane")]),
-      list("Events to it", "incoming", ["From", "Applied"], (l) => [entityLink(tenant, nameOf(l.entity)), l.events]),
-      h("p.more", forOperators("effects", {to: entity}, "Look for events that have not reached it")),
+      list("Incoming events", "incoming", ["From", "Applied"], (l) => [entityLink(tenant, nameOf(l.entity)), l.events]),
+      h("p.more", forOperators("effects", {to: entity}, "Find undelivered events to this entity")),
       list("Timers", "timers", ["Timer", "Message", "Due", "Every", "State"], (t) => [t.name, t.type, when(t.due), t.every, badge(t.parked ? "parked" : "set")]),
     ];
   },

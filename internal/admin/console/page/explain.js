@@ -43,15 +43,15 @@ export const explain = {
   ofTenant: true,
   top: (params) => [
     heading("Explain", "What became of a command or an event, and what it waits for."),
-    filters("explain", "Show the way", field("Entity", "entity", params, {placeholder: "kind/id", required: true}),
-      field("Idempotency key", "key", params), field("Or number of an event", "event", params), field("Tenant", "tenant", params)),
+    filters("explain", "Show trace", field("Entity", "entity", params, {placeholder: "kind/id", required: true}),
+      field("Idempotency key", "key", params), field("Or event number", "event", params), field("Tenant", "tenant", params)),
   ],
   async body(params) {
-    if (!params.entity) return empty("Name an entity. If you do not know the key, find the entity first: its page lists its commands.");
+    if (!params.entity) return empty("Enter an entity. If you do not know the key, find the entity first: its page lists its commands.");
     const {way, text} = await get("explain", params);
     return h("div.beside",
-      section("Its way", h("ul.way", draw(way)),
-        guessed(way) && h("p.quiet.more", "Dashed: what these entities have emitted besides. It may come of this command, or of another one.")),
-      section("In words", h("div.card.words", words(text))));
+      section("Causal trace", h("ul.way", draw(way)),
+        guessed(way) && h("p.quiet.more", "Dashed: other events that these entities emitted. They may result from this command or from another one.")),
+      section("Explanation", h("div.card.words", words(text))));
   },
 };

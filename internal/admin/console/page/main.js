@@ -2,7 +2,7 @@
 //
 // A view has a title, top(params) for what needs no answer of the node, and body(params).
 // The body of a live view is asked for again while the tab is in sight.
-import {caller, get, may, mayMend, token} from "./api.js";
+import {caller, get, may, mayRepair, token} from "./api.js";
 import {orders, overview, shards} from "./cluster.js";
 import {effects, lane} from "./effects.js";
 import {entities, entity} from "./entities.js";
@@ -28,9 +28,9 @@ function signIn(error) {
   fill(header, h("div.bar", brand()));
   fill(footer);
   fill(main, form("card.sign-in", (given) => { token.set(given.token); show(); },
-    heading("Sign in", "This cluster wants a token. It is kept until you close this tab."),
+    heading("Sign in", "This cluster requires a token. It is kept until you close this tab."),
     refused && failure(error.message),
-    field("Token", "token", {}, {type: "password", required: true, pattern: "[ -~]+", title: "Letters, digits and signs of ASCII"}),
+    field("Token", "token", {}, {type: "password", required: true, pattern: "[ -~]+", title: "Printable ASCII characters only"}),
     h("button.primary", "Sign in")));
   main.ariaBusy = false;
   main.querySelector("input").focus();
@@ -50,7 +50,7 @@ function frame(current, params) {
     h("nav", tabs.map(([name, view]) => h("a", {href: href(name), ariaCurrent: name === current ? "page" : null}, view.title))),
     form("find", ({text}) => find(text, params.tenant ?? who.tenant),
       h("input", {name: "text", type: "search", placeholder: "Find an id or kind/id", ariaLabel: "Find", ariaKeyShortcuts: "/", autocapitalize: "off"})),
-    h("div.who", !who.open && h("span", who.name), !mayMend("lanes") && !mayMend("definitions") && badge("read-only"),
+    h("div.who", !who.open && h("span", who.name), !mayRepair("lanes") && !mayRepair("definitions") && badge("read-only"),
       !who.open && h("button", {onclick: () => signIn()}, "Sign out"))));
 }
 
@@ -69,7 +69,7 @@ async function show() {
   const view = views.get(name) ?? {title: "Not found", top: () => heading("There is no such page"), body: () => null};
   const params = Object.fromEntries(new URLSearchParams(search));
   if (view.ofTenant) params.tenant ||= caller.who.tenant;
-  shown = {view, params, body: h("div", h("p.quiet", "Asking the cluster…"))};
+  shown = {view, params, body: h("div", h("p.quiet", "Loading…"))};
   document.title = `${view.title} · Writ`;
   frame(view.under ?? name, params);
   fill(main, view.top(params), shown.body).focus({preventScroll: true});

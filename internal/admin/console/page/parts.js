@@ -37,7 +37,7 @@ export const entityView = (entity) => Object.hasOwn(caller.kinds, entity.split("
 export const entityLink = (tenant, entity) => link(entityView(entity), {tenant, entity}, entity);
 
 const tones = {
-  good: /^(well|active|ready|confirmed|executed|taken|OK)$/,
+  good: /^(healthy|active|ready|confirmed|executed|taken|OK)$/,
   bad: /down|parked|unknown|refused|not ready/,
   warn: /degraded|draining|paused|delayed|rejected|open/,
 };

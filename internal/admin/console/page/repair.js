@@ -1,12 +1,12 @@
-// The dialog of all verbs. The node makes the preview, and gets one of its orders back.
-import {caller, get, mayMend, post, query} from "./api.js";
+// The dialog for replay, resume, skip and settle. The node builds the preview, and gets back the chosen operation.
+import {caller, get, mayRepair, post, query} from "./api.js";
 import {badge, capital, count, facts, failure, fill, form, h, note, notify, refresh, table, when} from "./parts.js";
 
 const dialog = document.querySelector("dialog");
 const done = {replay: "Replayed", skip: "Skipped", settle: "Settled", resume: "Resumed"};
 
 export const callFacts = (call) => facts({
-  "Id at the receiver": h("code", call.event_id),
+  "ID at the receiver": h("code", call.event_id),
   "Attempts": [call.attempts, call.last_at > 0 && [", the latest at ", when(call.last_at)]],
   "Latest answer": call.reason || call.status,
   "Next attempt": call.state === "OPEN" && when(call.not_before),
@@ -16,7 +16,7 @@ export const eventCard = (row, more) => h("div.card",
   h("div.line", h("p", h("strong", row.type || "Skipped by an operator"), h("span.quiet", ` · row ${row.row} · `, when(row.at))), more),
   row.payload && h("pre", row.payload));
 
-export const mendButton = (verb, params, text = capital(verb)) =>
+export const repairButton = (verb, params, text = capital(verb)) =>
   h("button", {value: verb + query(params), onclick: () => ask(verb, params)}, text + "…");
 
 const closer = (text) => h("button", {type: "button", onclick: () => dialog.close()}, text);
@@ -29,7 +29,7 @@ function tell(box, title, ...content) {
 async function ask(verb, params) {
   const box = h("div"); // its own, so that a late answer cannot fill a later dialog
   fill(dialog, box).showModal();
-  tell(box, "Making a preview…", closer("Cancel"));
+  tell(box, "Preparing a preview…", closer("Cancel"));
   try {
     const p = await get("preview", {...params, verb});
     tell(box, p.title, h("p.quiet", "This is a preview. Nothing has been changed."),
@@ -43,14 +43,14 @@ async function ask(verb, params) {
 }
 
 function choices(box, verb, p) {
-  const allowed = mayMend(p.right);
+  const allowed = mayRepair(p.permission);
   return form("choices", ({choice = 0}) => order(box, verb, p.choices[choice].order),
     p.choices.map((c, i) => c.label
       ? h("label.check.card", h("input", {type: "radio", name: "choice", value: i, required: true}), h("div", h("strong", c.label), h("p.quiet", c.follows)))
       : h("p", c.follows)),
-    !allowed && note("The console is read-only: ", caller.who.open ? "this node has no tokens. Use the command line, or start it with --tokens." : `your token lacks the right "${p.right}".`),
-    h("details", {open: !allowed}, h("summary", "At the command line"), h("pre", p.choices.map((c) => c.command).join("\n"))),
-    h("div.actions", closer("Cancel"), h(verb === "skip" ? "button.primary.bad" : "button.primary", {disabled: !allowed}, verb === "skip" ? "Skip for good" : capital(verb) + " now")));
+    !allowed && note("The console is read-only: ", caller.who.open ? "this node has no tokens. Use the command line, or start it with --tokens." : `your token lacks the permission "${p.permission}".`),
+    h("details", {open: !allowed}, h("summary", "Equivalent command"), h("pre", p.choices.map((c) => c.command).join("\n"))),
+    h("div.actions", closer("Cancel"), h(verb === "skip" ? "button.primary.bad" : "button.primary", {disabled: !allowed}, verb === "skip" ? "Skip permanently" : capital(verb) + " now")));
 }
 
 async function order(box, verb, what) {
@@ -60,15 +60,15 @@ async function order(box, verb, what) {
     tell(box, title, content, closer("Close"));
   };
   try {
-    const result = await post("mend", what);
+    const result = await post("repair", what);
     if (result.failed.length) {
       fail(`${done[verb]} ${result.done} of ${count(what.lanes.length, "lane")}`, result.failed.map((text) => failure(text)));
     } else {
       if (box.isConnected) dialog.close();
-      notify(`${done[verb]}${result.done > 1 ? " " + count(result.done, "lane") : ""}. This page shows what follows.`);
+      notify(`${done[verb]}${result.done > 1 ? " " + count(result.done, "lane") : ""}. This page will show the result.`);
     }
   } catch (error) {
-    fail(error.status < 500 ? "It was refused" : "It is unknown whether this was done", failure(error.message));
+    fail(error.status < 500 ? "The operation was refused" : "The outcome of the operation is unknown", failure(error.message));
   }
   refresh();
 }
