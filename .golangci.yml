@@ -53,6 +53,10 @@ linters:
         utilities: # Small packages without knowledge of the cluster.
           list-mode: lax
           files:
+            - "**/internal/*.go"
+            - "**/internal/admin/*.go"
+            - "**/internal/api/*.go"
+            - "**/internal/security/*.go"
             - "**/internal/catalogjson/*.go"
             - "**/internal/commandjson/*.go"
             - "**/internal/definitions/*.go"

@@ -1,6 +1,5 @@
-// Package entity holds the words of Writ and the contract between Writ and the
-// developer of an entity kind. It imports the standard library and protobuf
-// only, so every other package may import it.
+// Package entity is the API for writing entity kinds: states, commands, events, handlers and errors. It
+// imports only the standard library and protobuf, so every other package may import it.
 //
 // A kind is defined from its state message with [NewKind] and the functions
 // [Handle] (commands), [On] (events) and [Read] (queries):
@@ -25,9 +24,9 @@
 // callers share. A [Table] holds what is too large for a state, [Upgrade] replaces a state's
 // message, and [Singleton] gives an entity a schedule.
 //
-// A handler runs on the leader only and on a copy of the state: what it changes
-// counts if it returns nil, and is dropped if it rejects or panics. It may read
-// the time from its context. It must not do I/O, must not keep the state or the
-// message after it returns, and cannot ask another entity; it emits an event
-// instead, and the other answers with an event of its own.
+// A handler works on a copy of the state. Its changes count if it returns nil, and are dropped if it
+// rejects or panics. Command and event handlers run only on the shard's leader; a query handler also
+// runs on a follower, for a stale read. A handler may read the time from its context. It must not do
+// I/O, must not keep the state or the message after it returns, and cannot call another entity: it
+// emits an event instead, and the other entity answers with an event of its own.
 package entity

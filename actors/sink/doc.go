@@ -1,6 +1,6 @@
-// Package sink decides what leaves the cluster, and when. A sink is a kind that an operator
-// defines: a connector stands in the place of its handler, and the state of each of its
-// entities is a ledger of calls.
+// Package sink decides when an event is sent to an external system, and what its outcome means. A sink
+// is a kind that an operator defines: a connector takes the place of its handler, and the state of each
+// of its entities is a ledger of calls.
 //
 // The package knows neither actors nor the log. [Set.Begin] and [Attempt.End] turn a ledger
 // and the next rows of a lane into a [Step], which package actors commits and carries out.

@@ -1,8 +1,3 @@
-// Package source turns what other systems send into commands.
-//
-// A webhook becomes a command whose key is the webhook's id. Topics and tables are read at
-// the node that leads their intake, an ordinary entity. It commits the position together
-// with one event for each record, and that event carries the command to its entity.
 package source
 
 import (

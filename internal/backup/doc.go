@@ -1,4 +1,6 @@
-// Package backup keeps copies of a running cluster in an archive: a directory or a bucket.
+// Package backup backs up a running cluster to an archive, which is a directory or an S3 bucket, and
+// archives its log for point-in-time recovery. Package restore, below it, creates a cluster from an
+// archive.
 //
 // A cut is one log index for each shard, such that no shard knows of something that another
 // has not done yet (cut.go). The archive holds each shard as a copy of its file and the log

@@ -1,5 +1,3 @@
-// Package catalogjson is the catalog's answers as JSON, the same over HTTP and on the command
-// line. Protobuf's own JSON would write versions as text, unlike every other answer of Writ.
 package catalogjson
 
 import (

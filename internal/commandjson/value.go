@@ -1,5 +1,3 @@
-// Package commandjson reads commands from JSON, wherever they come from: a file, a flag,
-// a request or a record. It refuses what could be meant otherwise, and says what to write.
 package commandjson
 
 import (

@@ -1,9 +1,10 @@
-// Package crashloop counts what handlers had in hand when a process ended.
+// Package crashloop detects commands, queries and events whose handler crashes the process, so that
+// they can be stopped instead of crashing one node after another.
 //
-// Such a thing is not proven guilty: other handlers ran beside it. Only what is found again
-// and again is stopped, and its count is cleared once its handler has ended and the process
-// has not, whatever the handler answered.
+// It journals the work in flight and counts it after a crash. One crash proves nothing, because other
+// handlers ran at the same time. Only work that is found repeatedly is stopped, and its count is
+// cleared once its handler returns without a crash, whatever the result.
 //
-// The counts of all nodes stand in the meta group. Each node also keeps its own in a file,
-// because a handler that ends every process leaves no majority to write to.
+// The counts of all nodes are stored in the meta group. Each node also keeps its own in a file, because
+// a handler that crashes every node leaves no majority to write to.
 package crashloop

@@ -1,4 +1,3 @@
-// Package plural formats a number with its noun.
 package plural
 
 import "fmt"

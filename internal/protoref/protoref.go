@@ -1,4 +1,3 @@
-// Package protoref converts between an entity's name in Go and its form in log records.
 package protoref
 
 import (

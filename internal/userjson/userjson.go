@@ -1,5 +1,3 @@
-// Package userjson reads JSON files as people save them, and says what to fix in those
-// that are none.
 package userjson
 
 import (

@@ -1,9 +1,9 @@
-// Package verify recounts the shards that a node leads: effects against keys in each store,
-// the replicas' content against each other, and each end of a lane against the other one.
-// What it finds it counts, logs and keeps until it is gone. It never repairs: a repair would
-// hide what has gone wrong.
+// Package verify is the consistency check behind "writ audit". For each shard that a node leads, it
+// compares effects with idempotency keys, the replicas with each other, and the two ends of each lane.
+// It counts, logs and keeps each finding until it disappears. It never repairs anything, because that
+// would hide the cause.
 //
-// In the background it takes a slice of the lanes in each round, uses at most some two parts
-// in a hundred of one core, and leaves shards alone that have not changed since they were
-// found sound. [Auditor.Order] does the same work at once and in full.
+// In the background it checks some of the lanes in each round, uses about 2% of one CPU at most, and
+// skips shards that have not changed since they were last found consistent. [Auditor.Order] runs a full
+// check at once.
 package verify

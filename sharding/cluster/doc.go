@@ -1,7 +1,6 @@
-// Package cluster forms a cluster out of nodes and tends it: who belongs to it,
-// which node holds which replica, and the steps that lead there. It knows the
-// meta group, the replicas of a node, gossip and the other nodes through small
-// interfaces, and what a good placement is from package sharding.
+// Package cluster forms a cluster and manages it: which nodes belong to it, which node holds which
+// replica, and the steps that move replicas there. It reaches the meta group, the local replicas,
+// gossip and other nodes through small interfaces. Package sharding computes the placement.
 //
 // The parts, in the order in which a node needs them:
 //
@@ -31,25 +30,25 @@
 //
 // # Placement
 //
-// The placement is a wish; a group's committed configuration is the truth. The
-// controller changes the wish by one step of sharding.Next, a bounded number of
+// The placement is the desired state; a group's committed configuration is the actual one. The
+// controller changes the placement by one step of sharding.Next, a bounded number of
 // shards at a time. The leader of a shard follows with one change of its group at
 // a time: add a learner, wait until it has caught up, promote it, remove the
 // replica that is not wanted. A node drops a replica only when the leader's
-// committed configuration is rid of it; until then it opens the replica again at
+// committed configuration no longer includes it; until then it opens the replica again at
 // every start, placed or not, for the group may need its vote.
 //
 // A replica is a node, an incarnation and a generation, and none of these ever
 // comes back once replaced. A new incarnation under a known name takes the old
 // one's place; an old one that turns up again is refused.
 //
-// Nobody is condemned by gossip alone: a node counts as dead when gossip has lost
+// Gossip alone never removes a node: a node counts as dead when gossip has lost
 // it and it has not answered either, for the whole grace time.
 //
 // # Failures
 //
 // All steps are computed from what is seen at that moment and may be repeated,
 // so a crash between any two of them is repaired by the next step of whoever
-// leads then. Errors are logged once, until the trouble changes, and told by the
+// leads then. Errors are logged once, until they change, and reported by the
 // State methods.
 package cluster

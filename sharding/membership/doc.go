@@ -3,7 +3,7 @@
 // behind one small type, [Gossip], and nothing else in the program imports that
 // library.
 //
-// Gossip never gives the right to do anything. It is a failure detector without
+// Gossip never authorizes anything. It is a failure detector without
 // a quorum: a member may be alive and believed dead for a while, and the other
 // way round. Leader hints save a hop, no more. What must be decided is decided
 // in Raft groups.
@@ -12,7 +12,7 @@
 //
 //   - Every node asks its seeds and every member it has ever seen and lost to
 //     meet again, for ever, so that a partition heals whichever side the seeds
-//     were on. A name that cannot be resolved is trouble on the way, not an
+//     were on. A name that cannot be resolved is retried, and is not an
 //     error.
 //   - Members of another cluster are refused, and counted ([Gossip.ForeignNodes]):
 //     two clusters must not go by one name. A node that belongs to no cluster
@@ -27,5 +27,5 @@
 //     they are told and return.
 //
 // The cluster name is sent in clear text and proves nothing. Give a key to keep
-// strangers out.
+// foreign nodes out.
 package membership

@@ -1,10 +1,9 @@
-// Package node puts one node of Writ together: gossip, formation, Raft groups,
-// actors and the doors for clients. It is the composition root; it decides
-// nothing itself but the order in which parts start and stop, which node answers
-// a call, and whether the parts together are ready.
+// Package node runs one Writ node. It validates the configuration, creates the components, connects
+// them, and starts and stops them in order. Admission control and readiness are in internal/localnode,
+// the admin services in internal/admin/server, and metrics and traces in internal/telemetry.
 //
-// Start binds all listeners first, so that a port in use is an error at once,
-// then opens the parts from the inside out and returns before the cluster is
-// formed. Stop turns the node not ready, hands leaderships over, finishes what
-// is in flight, leaves the gossip and closes the files, in this order.
+// [Start] binds all listeners first, so that a port in use fails at once. It then opens the components
+// and returns before the cluster is formed; see [Node.AwaitReady]. [Node.Stop] marks the node as not
+// ready, hands over its leaderships, finishes the calls in flight, leaves gossip and closes the files,
+// in that order.
 package node

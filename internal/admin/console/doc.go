@@ -1,9 +1,9 @@
-// Package console serves the web page for operators, and the JSON that the page asks for.
+// Package console serves the web console for operators, and the JSON that it requests.
 //
-// It has no rights of its own. Each request becomes gRPC calls to this node with the
-// browser's token, the same that the command line makes, so the node's guard admits and
-// records them. The JSON belongs to the page and may change with every version.
+// The console has no permissions of its own. Each request becomes gRPC calls to this node with the
+// browser's token, the same calls that the command line makes, so they are authorized and audited in
+// the same way. The JSON is private to the page and may change in any release.
 //
-// The directory page holds the files as the browser gets them. They only show: what an
-// explanation says and what a verb would change is worked out in Go, by package tend.
+// The directory page holds the static files. They only render: internal/admin/client computes
+// explanations and previews.
 package console

@@ -1,10 +1,11 @@
-// Package gateway is the edge of a node: gRPC for clients and between nodes.
+// Package gateway authorizes and routes every command. It is a node's gRPC server, for clients and for
+// other nodes: it authenticates the token (credentials.go), checks its permissions (guard.go,
+// permissions.go), validates the request (validator.go), and sends it to the leader of the entity's
+// shard (router.go), where package actors executes it.
 //
-// A call enters through [EntityService], which finds the tenant from the
-// credential, checks the form of the request and hands it to the [Router]. The
-// router carries it to the leader of the entity's shard: to the local [Host] or,
-// in one hop, to the [NodeService] of another node. A forwarded call is never
-// forwarded again; the node that accepted it follows one redirect.
+// A call enters through [EntityService]. The [Router] passes it to the local [Host] or, in one hop, to
+// the [NodeService] of another node. A forwarded call is never forwarded again; the node that accepted
+// it follows one redirect.
 //
 // Contract:
 //
@@ -19,7 +20,7 @@
 //   - Texts are cut at 2 KiB, details are bounded, so that the trailers of an
 //     error fit the 8 KiB that the strictest gRPC clients accept.
 //   - The tenant is the credential's, or one that the credential may name.
-//   - Each method needs the right that rights.go lists for it; others are denied.
+//   - Each method needs the permission that permissions.go lists for it; others are denied.
 //   - Strings of protobuf are UTF-8, and gRPC refuses others before a service
 //     sees them. So kinds and ids are UTF-8. An idempotency key that is not goes
 //     into idempotency_key_bytes or the metadata idempotency-key-bin.

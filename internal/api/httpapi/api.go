@@ -1,5 +1,3 @@
-// Package httpapi serves the client API as HTTP and JSON, and receives webhooks. It only
-// translates: tokens, limits, admission and outcomes are those of [gateway.EntityService].
 package httpapi
 
 import (

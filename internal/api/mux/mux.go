@@ -1,9 +1,3 @@
-// Package mux carries the commands of many callers on one gRPC stream: from the Go client
-// to a node, and from node to node. proto/writ/v1/entity.proto has the protocol.
-//
-// The stream only saves work, and nobody waits for one. A command that it cannot take
-// just now is declined, and its caller makes a unary call. So an older node, or a proxy
-// that does not pass streams, costs speed and nothing else.
 package mux
 
 import (

@@ -1,11 +1,10 @@
-// Package query tells what there is: lists, counts, histories and streams of changes. It
-// reads stores and activates no entity.
+// Package query lists and counts entities, and serves their histories and change streams. It reads the
+// stores directly and activates no entity.
 //
-// The node that a client calls asks one replica of each shard for a bounded piece
-// ([Catalog.Search]) and puts the pieces together. No node keeps anything between two pieces:
-// page tokens and cursors say all, so they hold everywhere. A replica reads in steps of some
-// hundred entities, between which Apply goes on, and rests after long pieces while commands
-// flow.
+// The node that a client calls asks one replica of each shard for a bounded partial result
+// ([Service.Search]) and merges the results. Nodes keep no state between requests: page tokens and
+// cursors are self-contained and valid on any node. A replica reads a few hundred entities at a time so
+// that it does not block Apply, and throttles long scans while commands are running.
 //
-// The only thing written is the index values of entities that lack them ([Catalog.Run]).
+// Its only writes backfill missing index values ([Service.Run]).
 package query

@@ -1,4 +1,3 @@
-// Package caps tells whether a node uses more of something than its operator allows.
 package caps
 
 import (

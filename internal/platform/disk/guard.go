@@ -1,4 +1,3 @@
-// Package disk watches the room on a node's data disk, and measures its syncs.
 package disk
 
 import (

@@ -1,5 +1,3 @@
-// Package pace makes long work give way while commands flow. Go has no priorities: a scan
-// that never waits takes a whole processor from them.
 package pace
 
 import (

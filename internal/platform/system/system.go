@@ -1,7 +1,3 @@
-// Package system is what nodes need of the operating system and Go's own library does
-// not have: all that differs between systems. Nodes are made for Linux. They also run
-// on macOS, for developers, with portable means, which the build tag "portable" selects
-// on Linux for tests. On other systems only clients run.
 package system
 
 import (

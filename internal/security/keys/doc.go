@@ -1,7 +1,8 @@
-// Package keys keeps a node's certificates, gossip keys and tokens as their files say, and
-// compares them with those of the other nodes.
+// Package keys loads a node's certificates, gossip keys and tokens from their files, reloads them when
+// they change, and compares them with those of the other nodes.
 //
-// All three rotate alike: the operator changes a file on every node, and waits until all agree
-// before the next step. Files are compared by content, since Kubernetes swaps links and leaves
-// no time to go by. A file that cannot be used changes nothing, and is named until it is fixed.
+// All three rotate in the same way: the operator changes a file on every node, and waits until all
+// nodes agree before the next step. Changes are detected by content, because Kubernetes swaps symbolic
+// links and modification times are unreliable. An invalid file changes nothing, and is reported until
+// it is fixed.
 package keys

@@ -1,0 +1,3 @@
+// Package pace throttles background work while commands are running. Goroutines have no priorities, so
+// a scan that never waits would take a whole CPU from them.
+package pace

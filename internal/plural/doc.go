@@ -1,0 +1,2 @@
+// Package plural formats a number with its noun.
+package plural

@@ -1,0 +1,2 @@
+// Package protoref converts between an entity's name in Go and its form in log records.
+package protoref
