@@ -8,6 +8,7 @@ BUF_VERSION                := v1.75.0
 PROTOC_GEN_GO_VERSION      := v1.36.12
 PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
 GOLANGCI_LINT_VERSION      := v2.15.0
+GOTESTSUM_VERSION          := v1.13.0
 VERSITYGW_VERSION          := v1.8.0
 BENCHSTAT_VERSION          := v0.0.0-20250813145418-2f7363a06fe1
 
@@ -45,7 +46,7 @@ define install
 endef
 
 .PHONY: tools
-tools: tools-generate tools-lint ## Install the pinned tools into ./bin
+tools: tools-generate tools-lint tools-test ## Install the pinned tools into ./bin
 
 .PHONY: tools-generate
 tools-generate:
@@ -56,6 +57,10 @@ tools-generate:
 .PHONY: tools-lint
 tools-lint:
 	$(call install,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,$(GOLANGCI_LINT_VERSION))
+
+.PHONY: tools-test
+tools-test:
+	$(call install,gotest.tools/gotestsum,$(GOTESTSUM_VERSION))
 
 # An S3 server that checks signatures. It takes minutes to build.
 .PHONY: tools-servers
@@ -113,23 +118,32 @@ build: ## Build the program, dist/writ, a static binary; dist/node is its name o
 ## Tests. The -timeout of a package is for what hangs, some times what it takes: each test
 ## bounds itself. -vet=off: "make lint" vets all of it, once.
 
-# Tests that "make test" leaves to "make test-full", because they take long or need more
-# than Go. "make sim" has TestSeedsRepeat.
-LATER := TestWhatEndsTheProcessIsStopped|TestBrokenStoresShow|TestPrometheusFiresAnAlert|TestRecipesSurviveALostAnswer|TestOutage
-LATER := $(LATER)|TestSeedsRepeatWithManyCallers|TestDeployUpgradesIndexesAndStartsSingletons|TestOneLineSoldOutReleasesTheOthers|TestKilledNodesComeBackWithTheirData
+# Tests mostly wait, so packages run concurrently, with the slowest ones first.
+gotestsum = WRIT_NODE='$(CURDIR)/dist/writ' bin/gotestsum --format pkgname-and-test-fails --format-hide-empty-pkg --format-icons text
+test-flags = -vet=off -shuffle=on -count=1 -p 4 -parallel 8 -timeout=15m
+test-packages = ./cmd/node/node ./cmd/node/cli ./test/sim $(packages)
 
-# Tests wait more than they work: packages run beside each other, the longest first.
-tell = WRIT_NODE='$(CURDIR)/dist/writ' go run ./test/tell -vet=off -shuffle=on -count=1 -p 4 -parallel 8 -timeout=15m
-
+# A test that takes more than five seconds, or needs more than Go, skips itself if testing.Short().
 .PHONY: test
-test: build ## The quick tests, two to three minutes: actors, stores, replicas, real clusters, simulated crashes
+test: build tools-test ## The quick tests, two to three minutes: actors, stores, replicas, real clusters, simulated crashes
 	@echo 'Testing actors, stores, replicas, clusters of real nodes and simulated crashes: two to three minutes.'
-	@$(tell) -skip '^($(LATER)|TestSeedsRepeat)$$' ./cmd/node/node ./cmd/node/cli ./test/sim $(packages)
+	@$(gotestsum) --hide-summary skipped --jsonfile dist/test.json -- $(test-flags) -short $(test-packages)
+
+.PHONY: test-slow
+test-slow: build tools-test ## The tests that the last "make test" skipped
+	@skipped=$$(scripts/skipped-tests dist/test.json); $(gotestsum) -- $(test-flags) $$skipped
+
+.PHONY: test-next
+test-next: tools-test ## The stores with a format that is newer than this version's
+	@$(gotestsum) -- $(test-flags) -tags next -run 'Format|Newer|Note' ./persistence/...
 
 .PHONY: test-full
-test-full: build ## What "make test" and "make race" leave out
-	@$(tell) -run '^($(LATER))$$' ./cmd/node/node ./test/sim ./actors/entitytest ./cmd/node/nodetest ./examples/shop/kinds
-	@$(tell) -tags next -run 'Format|Newer|Note' ./persistence/...
+test-full: build tools-test ## The quick and the slow tests in one run
+	@$(gotestsum) -- $(test-flags) $(test-packages)
+
+.PHONY: timing
+timing: build tools-test ## "make test-full" with its limits on wall-clock time enforced; needs an idle machine
+	@WRIT_LONG= WRIT_TIMING=1 $(gotestsum) -- $(test-flags) -p 1 -parallel 4 $(test-packages)
 
 .PHONY: portable
 portable: ## What nodes do on macOS in place of Linux's own calls, run on Linux
@@ -138,7 +152,7 @@ portable: ## What nodes do on macOS in place of Linux's own calls, run on Linux
 # Never the long forms, not at night either: they measure, and would measure the detector.
 .PHONY: race
 race: ## The concurrent packages under the race detector
-	WRIT_LONG= CGO_ENABLED=1 go test -race -shuffle=on -vet=off -count=1 -parallel=8 -timeout=20m $(RACE)
+	WRIT_LONG= CGO_ENABLED=1 go test -race $(if $(WRIT_LONG),,-short) -shuffle=on -vet=off -count=1 -parallel=8 -timeout=20m $(RACE)
 
 .PHONY: cover
 cover: ## Test coverage by function, in coverage.out
@@ -241,33 +255,37 @@ peers: build ## Writ in turns with PostgreSQL, Redis, etcd and JetStream, on a q
 	go build -C test/peers -o ../../dist/peers .
 	@dist/peers $(PEERS)
 
-# What "make ci" runs besides "make test", two at a time (scripts/stages says what + and -
-# are). One of them waits more than it works: three clusters that do nothing take half a
-# processor, and what has none for a second elects new leaders.
-CI := chaos-beside lint test-full faults mutants -sim -model -check-generate -compat -portable pages ship console +race +chaos-alone
+# What "make ci" runs after "make test", two stages at a time; scripts/stages explains + and -.
+# The first stage mostly waits, so it starts early. Tests that judge wall-clock time run nightly.
+CI := chaos-beside lint test-slow test-next faults mutants -sim -model -check-generate -compat pages console +race
 
 .PHONY: ci
 ci: tools build ## Everything that must pass for each change
 	@scripts/stages 2 +test $(CI)
 
 .PHONY: ci-rest
-ci-rest: tools build ## "make ci" without "make test", for who has just run that
+ci-rest: tools build ## "make ci" without "make test", after that has just run
 	@scripts/stages 2 $(CI)
 
-# Every night the same tests have their full numbers, and there is time for chance:
-# - chaos: more rounds, longer faults, and the cases on containers. They fill two cores:
-#   beside another stage they run out of time
-# - faults: all actions, also those that others include; 100,000 events for each connector
-# - mutants: whether the simulation notices them, too
-# - sim: thousands of worlds that nobody has seen
-# - fuzz: inputs that nobody has tried; those kept with the tests run for each change
-# - race: stores and replicas, too
-# - ship: a whole release, and a new project in containers
-# - long: hot entities, poison and alerts for minutes
+# The nightly run repeats tests at full size and with new random inputs, and judges wall-clock time:
+# - chaos-beside: more rounds, longer faults, and the cases in containers; they need both cores
+# - faults: all actions, and 100,000 events for each connector
+# - mutants: also checks that the simulation detects each mutant
+# - sim, fuzz: new seeds and inputs
+# - ship: manifests, packages, a whole release, and a new project in containers
+# - portable: the code paths of macOS
+# - race: also the stores, the replicas and the slow tests
+# - timing, chaos-alone, backup-cost, long: limits on latency, pauses and CPU, on an idle machine
+NIGHTLY := +chaos-beside faults -mutants -sim -fuzz -ship -portable race +timing +chaos-alone +backup-cost +long
+nightly-names  = $(patsubst +%,%,$(patsubst -%,%,$(NIGHTLY)))
+nightly-stages = $(if $(STAGES),$(filter $(foreach s,$(STAGES),$(s) +$(s) -$(s)),$(NIGHTLY)),$(NIGHTLY))
+nightly-typos  = $(filter-out $(nightly-names),$(STAGES))
+
 .PHONY: nightly
-nightly: tools tools-servers build ## What takes longer than a change may wait: full numbers, new seeds, fuzzing
+nightly: tools $(if $(filter +chaos-beside faults +timing,$(nightly-stages)),tools-servers) build ## Full-size runs, new seeds, fuzzing and timing; STAGES='sim fuzz' runs only those stages
+	$(if $(nightly-typos),$(error no nightly stage $(nightly-typos); the stages are: $(nightly-names)))
 	@WRIT_LONG=1 CHAOS_LONG=1 SIM_FIRST=$$(date +%s) SEEDS=5000 RACE='./actors/... ./persistence/... ./sharding/...' \
-	  scripts/stages 2 +chaos-beside faults -mutants -sim -fuzz -ship race +chaos-alone +backup-cost +long
+	  scripts/stages 2 $(nightly-stages)
 
 ## Shipping it: docs/install.md.
 

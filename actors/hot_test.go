@@ -208,14 +208,14 @@ func (w *world) fill(kind string, n int) {
 	for i := 0; i < n; {
 		var records []*recordv1.Record
 		for ; i < n && len(records) < 1000; i++ {
-			records = append(records, &recordv1.Record{Epoch: 1, Term: leadership.term, Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
+			records = append(records, &recordv1.Record{Epoch: 1, Term: leadership.Term(), Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
 				Entity: &recordv1.Ref{Tenant: "t", Kind: kind, Id: fmt.Sprint(i)},
 				Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{
 					Type: "google.protobuf.Int64Value", Schema: 1, Data: state,
 				}}},
 			}}})
 		}
-		for _, err := range w.logs[0].apply(leadership.term, leadership.LogTime(), records...) {
+		for _, err := range w.logs[0].apply(leadership.Term(), leadership.LogTime(), records...) {
 			if err != nil {
 				w.t.Fatal(err)
 			}

@@ -2,15 +2,14 @@ package actors_test
 
 import (
 	"cmp"
-	"context"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/fakeleader"
 	"writ/internal/format"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -58,10 +57,9 @@ func (l *log) newLeadership() *leadership {
 	l.term++
 	term := l.term
 	l.mu.Unlock()
-	le := &leadership{log: l, term: term, base: l.store.Meta().GetLogTime(), began: time.Now(), more: make(chan struct{}, 1), quit: make(chan struct{})}
+	le := &leadership{log: l, more: make(chan struct{}, 1), quit: make(chan struct{})}
 	l.t.Cleanup(le.stop)
-	ctx, cancel := context.WithCancel(context.Background())
-	le.ctx, le.cancel = func() context.Context { return ctx }, cancel
+	le.Leadership = fakeleader.New(term, l.store.Meta().GetLogTime(), func() { le.wake(); l.poke() })
 	start := &recordv1.Record{Epoch: 1, Body: &recordv1.Record_TermStart{TermStart: &recordv1.TermStart{Node: "n1"}}}
 	if err := l.apply(term, le.LogTime(), start)[0]; err != nil {
 		l.t.Errorf("term start: %v", err)
@@ -73,59 +71,27 @@ func (l *log) newLeadership() *leadership {
 // leadership applies what is proposed, entry by entry, from one goroutine. A test can
 // hold it, fail records, and end it.
 type leadership struct {
-	log    *log
-	term   uint64
-	base   int64
-	began  time.Time
-	ctx    func() context.Context
-	cancel context.CancelFunc
-	more   chan struct{}
-	quit   chan struct{}
-	once   sync.Once // closes quit
-	wg     sync.WaitGroup
-	jump   atomic.Int64 // of the log time
+	*fakeleader.Leadership
+	log  *log
+	more chan struct{}
+	quit chan struct{}
+	once sync.Once // closes quit
+	wg   sync.WaitGroup
+	jump atomic.Int64 // of the log time
 
 	mu           sync.Mutex
-	queue        []proposed
 	held         func(*recordv1.Record) bool // nil: nothing is held back
 	over         error                       // commitResult of what is left when the leadership ends
 	load         int
 	commitResult func(*recordv1.Record) (err error, apply bool)
 }
 
-type proposed struct {
-	rec  *recordv1.Record // nil: a barrier
-	done func(error)
-}
-
-func (l *leadership) Context() context.Context { return l.ctx() }
-func (l *leadership) Epoch() uint64            { return 1 }
-func (l *leadership) Term() uint64             { return l.term }
-func (l *leadership) LogTime() int64           { return l.base + int64(time.Since(l.began)) + l.jump.Load() }
+func (l *leadership) LogTime() int64 { return l.Leadership.LogTime() + l.jump.Load() }
 
 func (l *leadership) Load() (int, int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.load + len(l.queue), 0
-}
-
-func (l *leadership) Propose(rec *recordv1.Record, done func(error)) {
-	rec.Epoch, rec.Term = 1, l.term
-	l.add(proposed{rec, done})
-}
-
-func (l *leadership) ProposeWithin(_ time.Duration, rec *recordv1.Record, done func(error)) {
-	l.Propose(rec, done)
-}
-
-func (l *leadership) Barrier(done func(error)) { l.add(proposed{nil, done}) }
-
-func (l *leadership) add(p proposed) {
-	l.mu.Lock()
-	l.queue = append(l.queue, p)
-	l.mu.Unlock()
-	l.wake()
-	l.log.poke()
+	return l.load + l.Len(), 0
 }
 
 func (l *leadership) wake() {
@@ -157,11 +123,7 @@ func (l *leadership) fail(commitResult func(*recordv1.Record) (err error, apply 
 }
 
 // waiting is the number of records and barriers that are held back.
-func (l *leadership) waiting() int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.queue)
-}
+func (l *leadership) waiting() int { return l.Len() }
 
 // end ends the leadership. What waits gets the given verdict, NOT_EXECUTED if nil.
 func (l *leadership) end(commitResult error) {
@@ -169,7 +131,7 @@ func (l *leadership) end(commitResult error) {
 		commitResult = entity.Errorf(entity.NotExecuted, "the lease has ended")
 	}
 	l.set(func() { l.over = cmp.Or(l.over, commitResult) })
-	l.cancel()
+	l.Cancel()
 }
 
 // stop ends the leadership's goroutine; what is proposed later has no verdict.
@@ -182,19 +144,11 @@ func (l *leadership) stop() {
 func (l *leadership) run() {
 	for {
 		l.mu.Lock()
-		batch, over, commitResult := l.queue, l.over, l.commitResult
-		l.queue = nil
-		if l.held != nil && over == nil {
-			all := batch
-			batch = nil
-			for _, p := range all {
-				if l.held(p.rec) {
-					l.queue = append(l.queue, p)
-				} else {
-					batch = append(batch, p)
-				}
-			}
+		held, over, commitResult := l.held, l.over, l.commitResult
+		if over != nil {
+			held = nil
 		}
+		batch := l.Take(held)
 		l.mu.Unlock()
 		if len(batch) == 0 {
 			select {
@@ -208,10 +162,10 @@ func (l *leadership) run() {
 	}
 }
 
-func (l *leadership) commit(batch []proposed, over error, commitResult func(*recordv1.Record) (error, bool)) {
+func (l *leadership) commit(batch []fakeleader.Proposal, over error, commitResult func(*recordv1.Record) (error, bool)) {
 	if over != nil {
 		for _, p := range batch {
-			p.done(over)
+			p.Done(over)
 		}
 		return
 	}
@@ -220,22 +174,22 @@ func (l *leadership) commit(batch []proposed, over error, commitResult func(*rec
 	var at []int
 	for i, p := range batch {
 		apply := true
-		if commitResult != nil && p.rec != nil {
-			errs[i], apply = commitResult(p.rec)
+		if commitResult != nil && p.Record != nil {
+			errs[i], apply = commitResult(p.Record)
 		}
-		if p.rec != nil && apply {
-			records, at = append(records, p.rec), append(at, i)
+		if p.Record != nil && apply {
+			records, at = append(records, p.Record), append(at, i)
 		}
 	}
 	if len(records) > 0 {
-		for i, err := range l.log.apply(l.term, l.LogTime(), records...) {
+		for i, err := range l.log.apply(l.Term(), l.LogTime(), records...) {
 			if errs[at[i]] == nil {
 				errs[at[i]] = err
 			}
 		}
 	}
 	for i, p := range batch {
-		p.done(errs[i])
+		p.Done(errs[i])
 	}
 	l.log.poke()
 }

@@ -28,7 +28,7 @@ func (w *World) newCatalog(registry *entity.Registry) *query.Service {
 func (w *World) buildIndexes(n *node) {
 	for def := range n.registry.All() {
 		if len(def.Indexes()) > 0 {
-			go w.newCatalog(n.registry).Run(n.leadership.life)
+			go w.newCatalog(n.registry).Run(n.leadership.Context())
 			return
 		}
 	}

@@ -2,74 +2,48 @@ package entitytest
 
 import (
 	"cmp"
-	"context"
 	"slices"
-	"sync"
 	"testing/synctest"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/fakeleader"
 	"writ/internal/format"
 	"writ/internal/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-const epoch = 1
+const epoch = fakeleader.Epoch
 
-// leadership is an actors.Lease whose records wait for the scheduler.
-type leadership struct {
-	world  *World
-	term   uint64
-	life   context.Context //nolint:containedctx // a leadership is a lifetime
-	cancel context.CancelFunc
-
-	mu    sync.Mutex
-	queue []*proposal
-}
+// leadership is an actors.Leadership whose records wait for the scheduler.
+type leadership struct{ *fakeleader.Leadership }
 
 type proposal struct {
-	record       *recordv1.Record // nil: a barrier
-	done         func(error)
+	fakeleader.Proposal
 	commitResult error
 }
 
-func (l *leadership) Context() context.Context   { return l.life }
-func (l *leadership) Epoch() uint64              { return epoch }
-func (l *leadership) Term() uint64               { return l.term }
-func (l *leadership) LogTime() int64             { return int64(time.Since(l.world.began)) }
+// Load is always zero: how long records wait is the scheduler's choice, not overload.
 func (l *leadership) Load() (records, bytes int) { return 0, 0 }
-func (l *leadership) Barrier(done func(error))   { l.Propose(nil, done) }
-
-func (l *leadership) ProposeWithin(_ time.Duration, rec *recordv1.Record, done func(error)) {
-	l.Propose(rec, done)
-}
-
-func (l *leadership) Propose(rec *recordv1.Record, done func(error)) {
-	l.mu.Lock()
-	l.queue = append(l.queue, &proposal{record: rec, done: done})
-	l.mu.Unlock()
-	l.world.scheduler.poke()
-}
 
 func (l *leadership) take() (round []*proposal) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	round, l.queue = l.queue, nil
+	for _, p := range l.Take(nil) {
+		round = append(round, &proposal{Proposal: p})
+	}
 	return round
 }
 
 // end leaves the fate of a round unknown, and of whatever is proposed because of that.
 func (l *leadership) end(round []*proposal) {
-	l.cancel()
+	l.Cancel()
 	for {
 		synctest.Wait()
 		if round = append(round, l.take()...); len(round) == 0 {
 			return
 		}
 		for _, p := range round {
-			p.done(entity.Errorf(entity.OutcomeUnknown, "the node has crashed"))
+			p.Done(entity.Errorf(entity.OutcomeUnknown, "the node has crashed"))
 		}
 		round = nil
 	}
@@ -77,13 +51,13 @@ func (l *leadership) end(round []*proposal) {
 
 // owner orders the records of actors that have run at the same time.
 func (p *proposal) owner() string {
-	if lane := p.record.GetLane(); lane != nil {
+	if lane := p.Record.GetLane(); lane != nil {
 		return "lane " + protoref.Entity(lane.GetSource()).String() + protoref.Entity(lane.GetDestination()).String()
 	}
-	if p.record.GetReindex() != nil {
+	if p.Record.GetReindex() != nil {
 		return "index"
 	}
-	return protoref.Entity(p.record.GetCommit().GetEntity()).String()
+	return protoref.Entity(p.Record.GetCommit().GetEntity()).String()
 }
 
 // commit applies what has been proposed, unless the node crashes, and reports whether there
@@ -95,13 +69,13 @@ func (w *World) commit() bool {
 	}
 	round := n.leadership.take()
 	for _, p := range slices.SortedStableFunc(slices.Values(round), func(a, b *proposal) int { return cmp.Compare(a.owner(), b.owner()) }) {
-		if p.record == nil {
+		if p.Record == nil {
 			continue
 		}
-		if w.crashes(round, "before the commit of: "+w.journal.describe(p.record)) {
+		if w.crashes(round, "before the commit of: "+w.journal.describe(p.Record)) {
 			return true
 		}
-		p.commitResult = w.apply(n.leadership, p.record)
+		p.commitResult = w.apply(n.leadership, p.Record)
 		synctest.Wait() // for those who watch the store
 		if w.crashes(round, "after that commit, before anybody has heard of it") {
 			return true
@@ -111,8 +85,8 @@ func (w *World) commit() bool {
 	// with what their entities tell them.
 	for _, relays := range []bool{true, false} {
 		for _, p := range round {
-			if (p.record.GetLane() != nil) == relays {
-				p.done(p.commitResult)
+			if (p.Record.GetLane() != nil) == relays {
+				p.Done(p.commitResult)
 				synctest.Wait()
 			}
 		}
@@ -140,12 +114,12 @@ func (w *World) crashes(round []*proposal, where string) bool {
 // apply gives a record a log entry of its own.
 func (w *World) apply(l *leadership, rec *recordv1.Record) error {
 	if rec.Epoch = epoch; rec.GetTermStart() == nil {
-		rec.Term = l.term
+		rec.Term = l.Term()
 	}
 	entry, err := proto.Marshal(&recordv1.Entry{Format: format.Max, LogTime: l.LogTime(), Records: []*recordv1.Record{rec}})
 	var verdicts []error
 	if err == nil {
-		verdicts, err = w.store.Apply(w.index.Add(1), l.term, entry)
+		verdicts, err = w.store.Apply(w.index.Add(1), l.Term(), entry)
 	}
 	if err != nil {
 		w.journal.fault("the store has failed: " + err.Error())

@@ -85,10 +85,10 @@ func reach[R any](ctx context.Context, w *World, name string, call func(*node) (
 			return nil, err
 		}
 		n := w.node.Load()
-		if n.leadership.life.Err() != nil {
+		if n.leadership.Context().Err() != nil {
 			return nil, entity.Errorf(entity.NotExecuted, "the node has not started")
 		}
-		if res, err := call(n); err == nil || n.leadership.life.Err() == nil {
+		if res, err := call(n); err == nil || n.leadership.Context().Err() == nil {
 			return res, err
 		}
 	}
@@ -127,7 +127,7 @@ func (n *network) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequ
 	// What an ended term has sent is lost: the next one sends it under the same name.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(n.world.node.Load().leadership.life, cancel)()
+	defer context.AfterFunc(n.world.node.Load().leadership.Context(), cancel)()
 	var lanes sync.WaitGroup
 	var answering sync.Mutex
 	for i, lane := range req.GetLanes() {

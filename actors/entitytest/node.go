@@ -11,6 +11,7 @@ import (
 	"writ/actors/sink"
 	"writ/actors/source"
 	"writ/connectors"
+	"writ/internal/fakeleader"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -57,8 +58,7 @@ func (w *World) start() error {
 
 // lead begins a term, in which the runtime reads everything again.
 func (w *World) lead(n node) error {
-	n.leadership = &leadership{world: w, term: w.index.Load() + 1}
-	n.leadership.life, n.leadership.cancel = context.WithCancel(context.Background())
+	n.leadership = &leadership{fakeleader.New(w.index.Load()+1, int64(time.Since(w.began)), w.scheduler.poke)}
 	err := w.apply(n.leadership, &recordv1.Record{Body: &recordv1.Record_TermStart{TermStart: &recordv1.TermStart{Node: nodeName}}})
 	w.node.Store(&n)
 	n.runtime.Lead(0, n.leadership)

@@ -177,6 +177,9 @@ func TestMistakesOfTheTestAreNamed(t *testing.T) {
 }
 
 func TestSeedsRepeatWithManyCallers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	runs := map[uint64]string{}
 	for range 2 {

@@ -140,6 +140,9 @@ func TestQuiesceLeavesWhatIsNotYet(t *testing.T) {
 }
 
 func TestDeployUpgradesIndexesAndStartsSingletons(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	const tallies entity.Name[*text] = "counter"
 	next := func() []entity.Definer {

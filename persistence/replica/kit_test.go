@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/wait"
 	"writ/persistence/consensus"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -259,20 +260,7 @@ func attempt(t *testing.T, times int, scenario func() (void string)) {
 	t.Errorf("void %d times in a row", times)
 }
 
-func eventually(tb testing.TB, what string, condition func() bool) {
-	tb.Helper()
-	limit := time.NewTimer(timeout)
-	defer limit.Stop()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for !condition() {
-		select {
-		case <-tick.C:
-		case <-limit.C:
-			tb.Fatalf("waited %v for %s", timeout, what)
-		}
-	}
-}
+var eventually = wait.Until
 
 // propose proposes a record and waits for its outcome.
 func propose(l *Leadership, rec *recordv1.Record) error {

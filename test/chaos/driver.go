@@ -2,9 +2,9 @@ package chaos
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"time"
+
+	"writ/internal/wait"
 )
 
 // Addrs are the addresses by which a node is reached from here, host:port.
@@ -61,29 +61,8 @@ type Network interface {
 // pollInterval is how often a condition is looked at.
 const pollInterval = 50 * time.Millisecond
 
-// eventually asks check again and again until it returns nil; it fails with the
-// last error when ctx ends.
 func eventually(ctx context.Context, what string, check func(context.Context) error) error {
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
-	var last error
-	for {
-		err := check(ctx)
-		if err == nil {
-			return nil
-		}
-		if last == nil || ctx.Err() == nil {
-			last = err
-		}
-		if final, ok := errors.AsType[*finalError](err); ok {
-			return fmt.Errorf("%s: %w", what, final.err)
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("%s: %w (last: %w)", what, ctx.Err(), last)
-		case <-tick.C:
-		}
-	}
+	return wait.Poll(ctx, what, check)
 }
 
 // pause waits for d of real time, or until ctx ends: for the world outside this
@@ -101,6 +80,7 @@ func pause(ctx context.Context, d time.Duration) {
 type finalError struct{ err error }
 
 func (e *finalError) Error() string { return e.err.Error() }
+func (e *finalError) Unwrap() error { return &wait.FinalError{Err: e.err} }
 
 // endpoints are the gRPC addresses of nodes.
 func endpoints(v View, nodes ...string) []string {

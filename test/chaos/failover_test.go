@@ -21,7 +21,7 @@ const (
 	// disturbed is how long something else, a disk or other processes, may hold the
 	// machine up. If the p99 at other shards is already longer before the kill, or
 	// none of them answers for longer after it, or the machine was held up by its own
-	// account, the round is run again, and its pauses and retries do not count. That
+	// account, the round's pauses and retries do not count. That
 	// does not hide a failover that holds up other shards: each of their clients would
 	// have one slow call in forty, and their p99 is compared in every round that was
 	// undisturbed before its kill and on a machine that was not held up half as long.
@@ -217,32 +217,25 @@ func TestProcessFailoverTime(t *testing.T) {
 	machine := watchMachine(t)
 	var sum cost
 	judged, compared := 0, 0
-	for range pick(1, 10) {
-		for _, node := range nodes {
-			done, felt, unfelt := false, 0, false
-			for n := 0; n < tries && (!done || !unfelt); n++ {
-				c, calm, comparable := r.failover(ctx, u, machine, node)
-				if calm && !done {
-					done = true
-					sum.add(c)
-				}
-				switch {
-				case !comparable:
-				case p99(c.after) > mostly(p99(c.before)):
-					felt++
-				default:
-					unfelt = true
-				}
-			}
-			if done {
+	for _, node := range nodes {
+		felt, unfelt := 0, 0
+		for range pick(enough, 10) {
+			c, calm, comparable := r.failover(ctx, u, machine, node)
+			if calm {
 				judged++
+				sum.add(c)
 			}
-			if unfelt {
-				compared++
-			} else if felt >= enough {
-				compared++
-				t.Errorf("shards with other leaders felt it each time that %s was killed, %d times: see their p99 above", node, felt)
+			switch {
+			case !comparable:
+			case p99(c.after) > mostly(p99(c.before)):
+				felt++
+			default:
+				unfelt++
 			}
+		}
+		compared += felt + unfelt
+		if felt >= enough && unfelt == 0 {
+			t.Errorf("shards with other leaders felt it each time that %s was killed, %d times: see their p99 above", node, felt)
 		}
 	}
 	r.served(u)
@@ -291,7 +284,7 @@ func (r *rig) failover(ctx context.Context, u *users, machine *machine, node str
 	comparable = before <= disturbed && slowest <= heldUp/2
 	calm = before <= disturbed && rest <= disturbed && slowest <= heldUp
 	if !calm {
-		r.t.Logf("disturbed: once more")
+		r.t.Logf("the machine was disturbed, so this round does not count")
 	}
 	return c, calm, comparable
 }
@@ -318,8 +311,7 @@ func (r *rig) hostLost(rounds int, lose, back func(node string) error) {
 	all := r.users(ctx, "all", 2, nodes...)
 	machine := watchMachine(r.t)
 	var pauses []time.Duration
-	// One loss; false if the machine was held up meanwhile.
-	one := func(node, name string) bool {
+	one := func(node, name string) {
 		r.awaitPreferred(ctx)
 		u := r.users(ctx, name, 2, others(r.cluster, node)...)
 		must(r.t, u.reach(ctx, time.Now()))
@@ -343,8 +335,8 @@ func (r *rig) hostLost(rounds int, lose, back func(node string) error) {
 			r.t.Errorf("%s led no shard: the round proves nothing", node)
 		}
 		if slowest > heldUp {
-			r.t.Logf("disturbed: once more")
-			return false
+			r.t.Logf("the machine was disturbed, so this round does not count")
+			return
 		}
 		pauses = append(pauses, c.pauses...)
 		for _, op := range slices.Concat(c.worst, known.worst) {
@@ -353,15 +345,10 @@ func (r *rig) hostLost(rounds int, lose, back func(node string) error) {
 		if r.t.Failed() {
 			r.t.Logf("what the clients were told:\n%s\n\n%s", u.troubles(), all.troubles())
 		}
-		return true
 	}
 	for round := range rounds {
 		for _, node := range nodes {
-			for n := range tries {
-				if one(node, fmt.Sprintf("lost-%s-%d-%d", node, round, n)) {
-					break
-				}
-			}
+			one(node, fmt.Sprintf("lost-%s-%d", node, round))
 		}
 	}
 	r.served(all)

@@ -18,7 +18,7 @@ const (
 	plannedPause = 500 * time.Millisecond
 	// heldUp tells a machine that is held up by something else: a sync of the disk
 	// and a turn of the processor, which take a few ms together, take as long. Such
-	// a round is run again. It is measured beside Writ, so a move that holds shards
+	// a round does not count. It is measured beside Writ, so a move that holds shards
 	// up is never taken for a disturbance.
 	heldUp = 100 * time.Millisecond
 	// turns of the machine, one after the other, are what a move or a transfer takes:
@@ -100,35 +100,33 @@ func (r *rig) planned(probes map[uint32]*Probe, judged bool) *planned {
 	return &planned{rig: r, judged: judged, machine: watchMachine(r.t), probes: probes}
 }
 
-// round makes one move, again if the machine was held up meanwhile, and notes the
+// round makes one move and, unless the machine was held up meanwhile, notes the
 // pause of each shard from its begin to the answers that follow its end.
 func (p *planned) round(ctx context.Context, name string, move func() (what string)) {
 	p.t.Helper()
-	for range tries {
-		begin := time.Now()
-		what := move()
-		end := time.Now()
-		must(p.t, eventually(ctx, "answers behind "+name, func(context.Context) error {
-			for shard, probe := range p.probes {
-				if !probe.Past(end) {
-					return fmt.Errorf("shard %d: none", shard)
-				}
+	begin := time.Now()
+	what := move()
+	end := time.Now()
+	must(p.t, eventually(ctx, "answers behind "+name, func(context.Context) error {
+		for shard, probe := range p.probes {
+			if !probe.Past(end) {
+				return fmt.Errorf("shard %d: none", shard)
 			}
-			return nil
-		}))
-		var pauses []time.Duration
-		for _, probe := range p.probes {
-			pauses = append(pauses, probe.Pause(begin))
 		}
-		median, greatest := spread(pauses)
-		slowest := p.machine.slowest(begin)
-		p.t.Logf("%s: %s; pause per shard: median %v, greatest %v; the machine's longest turn %v", name, what, millis(median), millis(greatest), millis(slowest))
-		if slowest <= heldUp || !p.judged {
-			p.pauses, p.slowest = append(p.pauses, pauses...), max(p.slowest, slowest)
-			return
-		}
-		p.t.Logf("%s: the machine was held up: once more", name)
+		return nil
+	}))
+	var pauses []time.Duration
+	for _, probe := range p.probes {
+		pauses = append(pauses, probe.Pause(begin))
 	}
+	median, greatest := spread(pauses)
+	slowest := p.machine.slowest(begin)
+	p.t.Logf("%s: %s; pause per shard: median %v, greatest %v; the machine's longest turn %v", name, what, millis(median), millis(greatest), millis(slowest))
+	if slowest <= heldUp || !p.judged {
+		p.pauses, p.slowest = append(p.pauses, pauses...), max(p.slowest, slowest)
+		return
+	}
+	p.t.Logf("%s: the machine was held up, so this round does not count", name)
 }
 
 // judge ends the test's look at pauses: it skips the test if there was none.

@@ -22,35 +22,24 @@ const stopWithin = 10 * time.Second
 // flight, and never close them: the leader ends in order all the same, and each
 // command has executed once.
 func TestProcessStopWithOpenStreams(t *testing.T) {
-	beside(t)
+	alone(t)
 	r := start(t, ProcessConfig{})
 	ctx := within(t, 4*time.Minute)
 	home := r.deposits(ctx, "stream-", 1)
 	machine := watchMachine(t)
 	for _, majority := range []bool{true, false} {
-		var s *openStreams
-		var sent []*openStreams
-		for n, ready := 0, false; !ready; n++ {
-			if n == tries {
-				t.Skip("SKIP: the machine was held up each time: no command was in flight while the node had its lease")
-			}
-			leaders, err := r.links.Leaders(ctx, r.cluster.Nodes())
-			must(t, err)
-			s = &openStreams{rig: r, node: leaders[home["stream-0"]], prefix: fmt.Sprintf("majority-%v-%d", majority, n)}
-			sent = append(sent, s)
-			s.open(ctx)
-			if ready = majority; ready {
-				break
-			}
+		leaders, err := r.links.Leaders(ctx, r.cluster.Nodes())
+		must(t, err)
+		s := &openStreams{rig: r, node: leaders[home["stream-0"]], prefix: fmt.Sprint("majority-", majority)}
+		s.open(ctx)
+		if !majority {
 			// What is in flight now cannot be committed while the node stops.
 			for _, other := range others(r.cluster, s.node) {
 				must(t, r.cluster.Pause(other))
 			}
-			if ready = s.flight(ctx); !ready { // its leadership may have ended before the command came
-				for _, other := range others(r.cluster, s.node) {
-					must(t, r.cluster.Resume(other))
-				}
+			if !s.flight(ctx) {
 				s.close()
+				t.Skip("SKIP: the machine was held up, and the node lost its leadership before a command was in flight")
 			}
 		}
 		node := s.node
@@ -75,9 +64,7 @@ func TestProcessStopWithOpenStreams(t *testing.T) {
 		}
 		r.up(node)
 		must(t, AwaitReady(within(t, time.Minute), r.cluster, r.cluster.Nodes()...))
-		for _, s := range sent {
-			s.again(ctx)
-		}
+		s.again(ctx)
 	}
 	want := int64(100)
 	for _, op := range r.side.Ops() {

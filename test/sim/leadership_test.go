@@ -2,7 +2,6 @@ package sim_test
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"math/rand/v2"
 	"slices"
@@ -10,6 +9,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/fakeleader"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -22,51 +22,39 @@ var errBusy = entity.Errorf(entity.NotExecuted, "not proposed: the log is busy")
 // leadership is the right to lead as a runtime sees it: the contract of
 // persistence/replica over the real core.
 type leadership struct {
-	peer  *peer
-	term  uint64
-	base  int64
-	began time.Time
-	dice  *rand.Rand
+	*fakeleader.Leadership
+	peer *peer
+	dice *rand.Rand
 
-	ctx    context.Context //nolint:containedctx // it is the leadership: see Context
-	cancel context.CancelFunc
-	more   chan struct{}
-	sent   chan *flight
-	over   chan struct{} // everything is answered
+	more chan struct{}
+	sent chan *flight
+	over chan struct{} // everything is answered
 
 	mu      sync.Mutex
-	queue   []proposed
 	verdict error // of what is left when the leadership ends
-	done    bool
-}
-
-type proposed struct {
-	rec  *recordv1.Record // nil: a barrier
-	done func(error)
-	at   time.Duration // of the leadership
 }
 
 // order is the one in which an entry has what was proposed at one instant: by entity,
 // an entity's decisions before its relay's lanes. Whose goroutine came first is Go's
 // choice, and would make another history of a seed.
-func order(a, b proposed) int {
-	lane := func(p proposed) int {
-		if p.rec.GetLane() != nil {
+func order(a, b fakeleader.Proposal) int {
+	lane := func(p fakeleader.Proposal) int {
+		if p.Record.GetLane() != nil {
 			return 1
 		}
 		return 0
 	}
 	name := func(r *recordv1.Ref) string { return r.GetKind() + "/" + r.GetId() }
-	of := func(p proposed) string {
-		return name(cmp.Or(p.rec.GetCommit().GetEntity(), p.rec.GetLane().GetSource()))
+	of := func(p fakeleader.Proposal) string {
+		return name(cmp.Or(p.Record.GetCommit().GetEntity(), p.Record.GetLane().GetSource()))
 	}
-	to := func(p proposed) string { return name(p.rec.GetLane().GetDestination()) }
-	return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(of(a), of(b)), cmp.Compare(lane(a), lane(b)), cmp.Compare(to(a), to(b)))
+	to := func(p fakeleader.Proposal) string { return name(p.Record.GetLane().GetDestination()) }
+	return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(of(a), of(b)), cmp.Compare(lane(a), lane(b)), cmp.Compare(to(a), to(b)))
 }
 
 // flight is an entry on its way.
 type flight struct {
-	batch   []proposed
+	batch   []fakeleader.Proposal
 	landed  chan struct{}
 	results []error
 	err     error
@@ -74,50 +62,17 @@ type flight struct {
 
 func newLeadership(p *peer, term uint64) *leadership {
 	l := &leadership{
-		peer: p, term: term, base: p.store.Meta().GetLogTime(), began: time.Now(),
+		peer: p,
 		dice: p.world.dice("lease %d %d", p.shard, term), more: make(chan struct{}, 1),
 		sent: make(chan *flight, inFlight-1), over: make(chan struct{}),
 	}
-	l.ctx, l.cancel = context.WithCancel(context.Background())
+	l.Leadership = fakeleader.New(term, p.store.Meta().GetLogTime(), func() {
+		select {
+		case l.more <- struct{}{}:
+		default:
+		}
+	})
 	return l
-}
-
-func (l *leadership) Context() context.Context { return l.ctx }
-func (l *leadership) Epoch() uint64            { return 1 }
-func (l *leadership) Term() uint64             { return l.term }
-func (l *leadership) LogTime() int64           { return l.base + int64(time.Since(l.began)) }
-
-func (l *leadership) Load() (records, bytes int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.queue), 0
-}
-
-func (l *leadership) Propose(rec *recordv1.Record, done func(error)) {
-	rec.Epoch, rec.Term = 1, l.term
-	l.add(proposed{rec, done, time.Since(l.began)})
-}
-
-func (l *leadership) ProposeWithin(_ time.Duration, rec *recordv1.Record, done func(error)) {
-	l.Propose(rec, done)
-}
-
-func (l *leadership) Barrier(done func(error)) { l.add(proposed{nil, done, time.Since(l.began)}) }
-
-func (l *leadership) add(p proposed) {
-	l.mu.Lock()
-	if l.done {
-		verdict := l.verdict
-		l.mu.Unlock()
-		p.done(verdict)
-		return
-	}
-	l.queue = append(l.queue, p)
-	l.mu.Unlock()
-	select {
-	case l.more <- struct{}{}:
-	default:
-	}
 }
 
 func (l *leadership) end(verdict error) {
@@ -126,7 +81,7 @@ func (l *leadership) end(verdict error) {
 		l.verdict = verdict
 	}
 	l.mu.Unlock()
-	l.cancel()
+	l.Cancel()
 }
 
 // run proposes batch after batch until the leadership ends.
@@ -135,21 +90,18 @@ func (l *leadership) run() {
 	for {
 		select {
 		case <-l.more:
-		case <-l.ctx.Done():
+		case <-l.Context().Done():
 		}
-		if isClosed(l.ctx.Done()) {
+		if isClosed(l.Context().Done()) {
 			return // whatever else is ready: Go would choose
 		}
-		if l.empty() {
+		if l.Len() == 0 {
 			continue // what has rung was taken along with the batch before
 		}
 		// Where two things are ready at once Go chooses one: what ends the leadership must
 		// end it at that instant whatever is chosen.
-		wait(l.ctx.Done(), 100*time.Microsecond+l.peer.world.span(l.dice, 1500*time.Microsecond))
-		l.mu.Lock()
-		batch := l.queue
-		l.queue = nil
-		l.mu.Unlock()
+		wait(l.Context().Done(), 100*time.Microsecond+l.peer.world.span(l.dice, 1500*time.Microsecond))
+		batch := l.Take(nil)
 		often := 15
 		if l.peer.world.busy {
 			often = 3
@@ -165,17 +117,11 @@ func (l *leadership) run() {
 	}
 }
 
-func (l *leadership) empty() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.queue) == 0
-}
-
-func (l *leadership) launch(batch []proposed) *flight {
+func (l *leadership) launch(batch []fakeleader.Proposal) *flight {
 	var records []*recordv1.Record
 	for _, p := range batch {
-		if p.rec != nil {
-			records = append(records, p.rec)
+		if p.Record != nil {
+			records = append(records, p.Record)
 		}
 	}
 	f := &flight{batch: batch, landed: make(chan struct{})}
@@ -184,7 +130,7 @@ func (l *leadership) launch(batch []proposed) *flight {
 		data = encode(l.LogTime(), records...)
 	}
 	l.peer.do(func() {
-		l.peer.propose(l.term, data, func(results []error, err error) {
+		l.peer.propose(l.Term(), data, func(results []error, err error) {
 			f.results, f.err = results, err
 			close(f.landed)
 		})
@@ -208,25 +154,16 @@ func (l *leadership) settle() {
 			l.end(entity.Errorf(entity.NotExecuted, "the leadership is lost"))
 		}
 		for _, p := range f.batch {
-			if f.err == nil && p.rec != nil {
-				p.done(f.results[0])
+			if f.err == nil && p.Record != nil {
+				p.Done(f.results[0])
 				f.results = f.results[1:]
 			} else {
-				p.done(f.err)
+				p.Done(f.err)
 			}
 		}
 	}
-	for {
-		l.mu.Lock()
-		batch, verdict := l.queue, l.verdict
-		l.queue = nil
-		l.done = len(batch) == 0
-		l.mu.Unlock()
-		if len(batch) == 0 {
-			return
-		}
-		for _, p := range batch {
-			p.done(verdict)
-		}
-	}
+	l.mu.Lock()
+	verdict := l.verdict
+	l.mu.Unlock()
+	l.Close(verdict)
 }

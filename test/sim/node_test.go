@@ -296,7 +296,7 @@ func (w *world) appoint(n int, shard uint32) {
 		w.elect(n, shard)
 		pause(100 * time.Millisecond)
 		answer := make(chan bool, 1)
-		p.do(func() { answer <- p.leadership != nil && p.leadership.term == p.leads })
+		p.do(func() { answer <- p.leadership != nil && p.leadership.Term() == p.leads })
 		leads = <-answer
 	}
 }

@@ -147,6 +147,9 @@ type ranOutage struct {
 // are not sent for nothing, all other lanes are as quick as without it, and when
 // it is back the backlog drains at once, in order, each row applied once.
 func TestOutage(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	calm := runOutage(t, way{begin: func(*outage) {}, end: func(*outage) {}})
 	t.Logf("no outage: %+v", calm)
 	for name, w := range ways() {

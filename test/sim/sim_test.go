@@ -86,6 +86,9 @@ func TestSeeds(t *testing.T) {
 // repeats such a seed. Were it more of them, something in the worlds would not come
 // from the seed.
 func TestSeedsRepeat(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	const seeds, enough = 20, 18
 	dir := memory(t)
 	var mu sync.Mutex

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"writ/actors/client"
-	"writ/cmd/node/node"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -18,24 +17,9 @@ import (
 // the receiver to the statement, when no row of it is left anywhere.
 func TestExplainWhatIsConfirmed(t *testing.T) {
 	t.Parallel()
-	n, err := node.Start(t.Context(), node.Config{
-		ID: "n1", Dir: t.TempDir(), GRPC: "127.0.0.1:0", HTTP: "127.0.0.1:0", Gossip: "127.0.0.1:0", Raft: "127.0.0.1:0", Cluster: "test", InitialNodes: []string{"n1"},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
-		defer cancel()
-		if err := n.Stop(ctx); err != nil {
-			t.Error(err)
-		}
-	})
+	n := startNode(t, nil)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := n.AwaitReady(ctx); err != nil {
-		t.Fatal(err)
-	}
 	at := clusterAt(t, n.Addresses().GRPC)
 	cl, err := at.Client()
 	if err != nil {

@@ -32,6 +32,9 @@ import (
 // and that mending it flips them back. TestBrokenPreconditionsShow has those that
 // break in a running cluster.
 func TestBrokenStoresShow(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	prometheus, err := exec.LookPath("prometheus")
 	if err != nil {

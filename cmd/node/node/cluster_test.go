@@ -4,11 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"log/slog"
 	"maps"
-	"os"
-	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -17,7 +13,9 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"writ/actors/client"
+	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
+	"writ/internal/wait"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -45,10 +43,8 @@ func newCluster(t *testing.T, size int, conf func(*node.Config)) *testCluster {
 }
 
 func (c *testCluster) config(name string) node.Config {
-	cfg := node.Config{
-		ID: name, Dir: filepath.Join(c.dir, name), GRPC: "127.0.0.1:0", HTTP: "127.0.0.1:0", Gossip: "127.0.0.1:0", Raft: "127.0.0.1:0",
-		InitialNodes: c.names, Join: c.join, Cluster: "test", Shards: 4, Logger: testLogger(c.t, name),
-	}
+	cfg := testnode.Config(c.dir, "test", name, c.names)
+	cfg.Join, cfg.Logger = c.join, testnode.Logger(c.t, name)
 	if c.conf != nil {
 		c.conf(&cfg)
 	}
@@ -58,16 +54,7 @@ func (c *testCluster) config(name string) node.Config {
 // start starts all nodes and waits until every shard is served.
 func (c *testCluster) start() {
 	c.t.Helper()
-	c.join = nil
-	for _, name := range c.names {
-		n, err := node.Start(c.t.Context(), c.config(name))
-		if err != nil {
-			c.t.Fatalf("start %s: %v", name, err)
-		}
-		c.nodes[name] = n
-		c.join = append(c.join, n.Addresses().Gossip)
-	}
-	c.awaitReady()
+	c.restart(c.names...)
 }
 
 // restart starts nodes that were stopped, with the ports that they get now, and
@@ -79,23 +66,16 @@ func (c *testCluster) restart(names ...string) {
 		c.join = append(c.join, n.Addresses().Gossip)
 	}
 	for _, name := range names {
-		n, err := node.Start(c.t.Context(), c.config(name))
-		if err != nil {
-			c.t.Fatalf("start %s: %v", name, err)
-		}
-		c.nodes[name] = n
+		c.nodes[name] = testnode.Start(c.t, c.config(name))
+		c.join = append(c.join, c.nodes[name].Addresses().Gossip)
 	}
 	c.awaitReady()
 }
 
 func (c *testCluster) awaitReady() {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
-	defer cancel()
-	for name, n := range c.nodes {
-		if err := n.AwaitReady(ctx); err != nil {
-			c.t.Fatalf("%s is not ready: %v: %+v", name, err, n.Readiness())
-		}
+	for _, n := range c.nodes {
+		testnode.AwaitReady(c.t, n)
 	}
 }
 
@@ -227,30 +207,9 @@ func compared(ctx context.Context, admin nodev1.AdminServiceClient, shard uint32
 	return res, err
 }
 
-// eventually tries until it works; the last error fails the test. It is patient: a
-// shard's leadership is handed over once in ten seconds at most, and a busy machine
-// takes some times as long for everything.
 func eventually[T any](t *testing.T, try func(context.Context) (T, error)) T {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	var last error // of a try that the end has not cut short
-	for {
-		v, err := try(ctx)
-		if err == nil {
-			return v
-		}
-		if last == nil || ctx.Err() == nil {
-			last = err
-		}
-		select {
-		case <-ctx.Done():
-			t.Fatalf("gave up: %v", last)
-		case <-tick.C:
-		}
-	}
+	return wait.For(t, try)
 }
 
 func eur(amount int64) *accountv1.Deposit {
@@ -272,22 +231,4 @@ func reasonOf(err error) string {
 		return e.Reason
 	}
 	return ""
-}
-
-// testLogger writes to a file that is shown if the test fails.
-func testLogger(t *testing.T, name string) *slog.Logger {
-	t.Helper()
-	f, err := os.CreateTemp(t.TempDir(), name+"-*.log")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if t.Failed() {
-			_, _ = f.Seek(0, io.SeekStart)
-			text, _ := io.ReadAll(f)
-			t.Logf("log of %s:\n%s", name, text[max(0, len(text)-8000):])
-		}
-		_ = f.Close()
-	})
-	return slog.New(slog.NewTextHandler(f, nil)).With(slog.String("node", name))
 }

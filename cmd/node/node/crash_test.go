@@ -225,6 +225,9 @@ func (s *supervised) submit(ctx context.Context, cl *client.Client, id, what str
 // A command, an event, a timer and a query that end the process are each stopped
 // after three times; then the node lives, and nothing else has been lost.
 func TestWhatEndsTheProcessIsStopped(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()

@@ -118,6 +118,9 @@ func TestRules(t *testing.T) {
 // TestPrometheusFiresAnAlert covers the whole way: a real Prometheus scrapes nodes,
 // a quorum is lost, and the alerts fire.
 func TestPrometheusFiresAnAlert(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	prometheus, err := exec.LookPath("prometheus")
 	if err != nil {

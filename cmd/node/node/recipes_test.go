@@ -27,6 +27,9 @@ import (
 )
 
 func TestRecipesSurviveALostAnswer(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Web.API = "on" })
 	issued := time.Now().In(time.FixedZone("", 3600)).Format(time.RFC3339) // with a "+"

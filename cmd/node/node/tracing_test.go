@@ -21,6 +21,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/cmd/node/node"
+	"writ/internal/wait"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -147,28 +148,27 @@ type trial struct {
 	void  bool
 }
 
-// undisturbed runs a scenario until no leader changes meanwhile, and no call is
-// refused because there is none: what is sent again leaves spans of its own.
+// undisturbed runs a scenario once. A leader change causes retries, which leave spans of their own,
+// so a scenario that fails across one is skipped. On an idle machine (wait.Timed) it fails.
 func (c *testCluster) undisturbed(col *collector, scenario func(*trial)) {
 	c.t.Helper()
-	for round := range 10 {
-		before := eventually(c.t, c.written).terms
-		r := &trial{t: c.t, col: col, trace: fmt.Sprintf("%032x", round+1)}
-		r.calm = func(ctx context.Context) bool {
-			now, err := c.written(ctx)
-			return err != nil || maps.Equal(before, now.terms)
-		}
-		scenario(r)
-		if r.void || len(r.wrong) > 0 && !r.calm(c.t.Context()) {
-			c.t.Logf("disturbed, so once more: %v", r.wrong)
-			continue
-		}
-		for _, text := range r.wrong {
-			c.t.Error(text)
-		}
-		return
+	c.settle()
+	before := eventually(c.t, c.written).terms
+	r := &trial{t: c.t, col: col, trace: fmt.Sprintf("%032x", 1)}
+	r.calm = func(ctx context.Context) bool {
+		now, err := c.written(ctx)
+		return err != nil || maps.Equal(before, now.terms)
 	}
-	c.t.Error("disturbed each time")
+	scenario(r)
+	if r.void || len(r.wrong) > 0 && !r.calm(c.t.Context()) {
+		if !wait.Timed() {
+			c.t.Skipf("SKIP: a leader changed during the scenario: %v", r.wrong)
+		}
+		c.t.Error("a leader changed during the scenario")
+	}
+	for _, text := range r.wrong {
+		c.t.Error(text)
+	}
 }
 
 func (r *trial) errorf(format string, args ...any) {
@@ -509,7 +509,5 @@ func TestCollectorAway(t *testing.T) {
 	}
 	began := time.Now()
 	c.stop()
-	if took := time.Since(began); took > 9*time.Second { // what "writ serve" allows
-		t.Errorf("the stop took %v", took)
-	}
+	wait.AtMost(t, "the stop", time.Since(began), 9*time.Second) // what "writ serve" allows
 }

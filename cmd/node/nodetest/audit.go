@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"writ/actors/entity"
 	adminclient "writ/internal/admin/client"
 	"writ/internal/protoref"
+	"writ/internal/wait"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -121,21 +121,8 @@ func (c *Cluster) eventually(try func(context.Context, nodev1.AdminServiceClient
 	cluster := adminclient.NewCluster(adminclient.Config{Addresses: []string{c.Addresses(running[0]).GRPC}})
 	defer cluster.Close()
 	admin := cluster.Admin()
-	ctx, cancel := context.WithTimeout(c.tb.Context(), timeout)
-	defer cancel()
-	var last error // of a try that the end has not cut short
-	for {
-		err := try(ctx, admin)
-		if err == nil {
-			return
-		}
-		if last == nil || ctx.Err() == nil {
-			last = err
-		}
-		select {
-		case <-ctx.Done():
-			c.tb.Fatalf("gave up after %v: %v", timeout, last)
-		case <-time.After(50 * time.Millisecond):
-		}
-	}
+	wait.For(c.tb, func(ctx context.Context) (struct{}, error) {
+		c.tb.Helper()
+		return struct{}{}, try(ctx, admin)
+	})
 }

@@ -5,25 +5,15 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
-)
-
-const (
-	// timeout is for what hangs: a busy machine takes many times as long for everything.
-	timeout = 2 * time.Minute
-	// logShown is how many bytes of each node's log a failed test prints.
-	logShown = 6 << 10
-	anyPort  = "127.0.0.1:0"
 )
 
 // Cluster is the nodes n1, n2, … of one test, and ends with it. Call its methods from the
@@ -56,7 +46,7 @@ func Start(tb testing.TB, size int, kinds func() []entity.Definer, changes ...fu
 	c := &Cluster{tb: tb, name: "test-" + client.NewKey(), dir: tb.TempDir(), members: map[string]*member{}, kinds: kinds, changes: changes}
 	for i := range size {
 		name := fmt.Sprint("n", i+1)
-		c.names, c.members[name] = append(c.names, name), &member{log: c.openLog(name)}
+		c.names, c.members[name] = append(c.names, name), &member{log: testnode.Logger(tb, name)}
 	}
 	tb.Cleanup(c.end)
 	c.Restart(c.names...)
@@ -69,21 +59,6 @@ func (c *Cluster) must(err error) {
 	if err != nil {
 		c.tb.Fatal(err)
 	}
-}
-
-func (c *Cluster) openLog(name string) *slog.Logger {
-	c.tb.Helper()
-	file, err := os.Create(filepath.Join(c.dir, name+".log"))
-	c.must(err)
-	c.tb.Cleanup(func() {
-		c.must(file.Close())
-		if c.tb.Failed() {
-			text, err := os.ReadFile(file.Name())
-			c.must(err)
-			c.tb.Logf("the log of %s ends:\n%s", name, text[max(0, len(text)-logShown):])
-		}
-	})
-	return slog.New(slog.NewTextHandler(file, nil))
 }
 
 // connect makes a client that finds each node under its first address, whatever port it has now.
@@ -112,7 +87,13 @@ func (c *Cluster) Client() *client.Client { return c.client }
 // Addresses are where a running node listens. A restart changes them.
 func (c *Cluster) Addresses(name string) node.Addresses {
 	c.tb.Helper()
-	return c.member(name, true).running.Load().Addresses()
+	return c.Node(name).Addresses()
+}
+
+// Node is a running node. A restart replaces it.
+func (c *Cluster) Node(name string) *node.Node {
+	c.tb.Helper()
+	return c.member(name, true).running.Load()
 }
 
 func (c *Cluster) member(name string, running bool) *member {
@@ -146,29 +127,18 @@ func (c *Cluster) Restart(names ...string) {
 	c.tb.Helper()
 	for _, name := range names {
 		m := c.member(name, false)
-		cfg := node.Config{
-			ID: name, Dir: filepath.Join(c.dir, name), Cluster: c.name, InitialNodes: c.names, Shards: 4, Kinds: c.kinds(),
-			GRPC: anyPort, HTTP: anyPort, Gossip: anyPort, Raft: anyPort, Logger: m.log,
-		}
+		cfg := testnode.Config(c.dir, c.name, name, c.names)
+		cfg.Kinds, cfg.Logger = c.kinds(), m.log
 		for _, other := range c.running() {
 			cfg.Join = append(cfg.Join, c.Addresses(other).Gossip)
 		}
 		for _, change := range c.changes {
 			change(&cfg)
 		}
-		n, err := node.Start(c.tb.Context(), cfg)
-		if err != nil {
-			c.tb.Fatalf("start node %s: %v", name, err)
-		}
-		m.running.Store(n)
+		m.running.Store(testnode.Start(c.tb, cfg))
 	}
-	ctx, cancel := context.WithTimeout(c.tb.Context(), timeout)
-	defer cancel()
 	for _, name := range names {
-		n := c.members[name].running.Load()
-		if err := n.AwaitReady(ctx); err != nil {
-			c.tb.Fatalf("node %s does not serve: %v: %+v", name, err, n.Readiness())
-		}
+		testnode.AwaitReady(c.tb, c.Node(name))
 	}
 }
 

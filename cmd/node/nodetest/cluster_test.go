@@ -17,6 +17,9 @@ import (
 var euro = &accountv1.Deposit{AmountMinor: 1, Currency: "EUR"}
 
 func TestKilledNodesComeBackWithTheirData(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	c := nodetest.Start(t, 3, account.Kinds)
 	entitytest.Call(t, c.Client(), account.Deposit, "ann", euro)

@@ -39,6 +39,9 @@ func TestPaidOrderLeavesTheShelf(t *testing.T) {
 }
 
 func TestOneLineSoldOutReleasesTheOthers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	entitytest.Explore(t, shop.Kinds, func(t *testing.T, w *entitytest.World) {
 		c := w.Client()

@@ -1,0 +1,99 @@
+// Package wait polls for a condition in tests. Prefer an event or testing/synctest where one is
+// available; this package is for state that announces no change, such as that of a real cluster.
+package wait
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"testing"
+	"time"
+)
+
+// Timeout catches a hang. It says nothing about speed: a busy machine is many times slower.
+const Timeout = 2 * time.Minute
+
+const (
+	callInterval      = 50 * time.Millisecond
+	conditionInterval = 2 * time.Millisecond
+)
+
+// For calls try until it succeeds, and returns its result. After Timeout, the last error fails the test.
+func For[T any](tb testing.TB, try func(context.Context) (T, error)) (result T) {
+	tb.Helper()
+	ctx, cancel := context.WithTimeout(tb.Context(), Timeout)
+	defer cancel()
+	if err := Poll(ctx, "waiting", func(ctx context.Context) (err error) {
+		result, err = try(ctx)
+		return err
+	}); err != nil {
+		tb.Fatal(err)
+	}
+	return result
+}
+
+// Until waits for a condition that is cheap to check. It also works in a test's cleanup.
+func Until(tb testing.TB, what string, condition func() bool) {
+	tb.Helper()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(tb.Context()), Timeout)
+	defer cancel()
+	if poll(ctx, conditionInterval, func(context.Context) error {
+		if !condition() {
+			return errors.New("false")
+		}
+		return nil
+	}) != nil {
+		tb.Fatalf("waited %v for %s", Timeout, what)
+	}
+}
+
+// Poll calls check until it succeeds, it returns a [FinalError], or ctx ends.
+func Poll(ctx context.Context, what string, check func(context.Context) error) error {
+	if err := poll(ctx, callInterval, check); err != nil {
+		return fmt.Errorf("%s: %w", what, err)
+	}
+	return nil
+}
+
+func poll(ctx context.Context, interval time.Duration, check func(context.Context) error) error {
+	tick := time.NewTicker(interval)
+	defer tick.Stop()
+	var last error // preferably of a check that the deadline did not interrupt
+	for {
+		err := check(ctx)
+		if err == nil {
+			return nil
+		}
+		if final, ok := errors.AsType[*FinalError](err); ok {
+			return final.Err
+		}
+		if last == nil || ctx.Err() == nil {
+			last = err
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("%w (last: %w)", ctx.Err(), last)
+		case <-tick.C:
+		}
+	}
+}
+
+// FinalError is a result that waiting will not change.
+type FinalError struct{ Err error }
+
+func (e *FinalError) Error() string { return e.Err.Error() }
+
+// Timed reports whether tests may judge wall-clock time. "make timing", a nightly stage that has
+// the machine to itself, sets WRIT_TIMING.
+func Timed() bool { return os.Getenv("WRIT_TIMING") != "" }
+
+// AtMost logs how long something took. If [Timed], it fails the test when that exceeds limit.
+func AtMost(tb testing.TB, what string, took, limit time.Duration) {
+	tb.Helper()
+	report := tb.Logf
+	if Timed() && took > limit {
+		report = tb.Errorf
+	}
+	report("%s took %v; the limit is %v", what, took, limit)
+}
