@@ -282,7 +282,7 @@ func TestReplicaThatEndsLateIsOpenedAnew(t *testing.T) {
 // then the other has to stand, without waiting for a timeout.
 func TestTakeoverWhenTheFirstInLineIsBehind(t *testing.T) {
 	t.Parallel()
-	attempt(t, 3, func() string { return takeoverPastTheFirst(t) })
+	attempt(t, func() string { return takeoverPastTheFirst(t) })
 }
 
 func takeoverPastTheFirst(t *testing.T) (void string) {
@@ -400,7 +400,7 @@ func TestHangingFlushMovesLeadershipAndComesBack(t *testing.T) {
 			c.wantEverywhere(0, "e", "x")
 			version := uint64(0)
 			r := c.host("a").Replica(0)
-			attempt(t, 5, func() (void string) {
+			attempt(t, func() (void string) {
 				l := c.moveTo(leader)
 				frozen := make(chan struct{})
 				hang.Store(&frozen)

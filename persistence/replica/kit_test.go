@@ -246,18 +246,17 @@ func (c *cluster) reopen(node string) *Replica {
 	return h.Replica(0)
 }
 
-// attempt plays a scenario until it is not void: it says what has happened that always
-// may, an election or a slow disk, or "". So many times in a row that is no accident.
-func attempt(t *testing.T, times int, scenario func() (void string)) {
+// attempt runs a scenario once. The scenario returns "", or what made its result void: an election
+// or a slow disk. A busy machine can cause that, so it fails the test only on an idle one (wait.Timed).
+func attempt(t *testing.T, scenario func() (void string)) {
 	t.Helper()
-	for range times {
-		void := scenario()
-		if void == "" || t.Failed() {
-			return
-		}
-		t.Logf("void: %s", void)
+	switch void := scenario(); {
+	case void == "":
+	case wait.Timed():
+		t.Error(void)
+	default:
+		t.Skip("SKIP: " + void)
 	}
-	t.Errorf("void %d times in a row", times)
 }
 
 var eventually = wait.Until

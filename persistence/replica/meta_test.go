@@ -62,7 +62,7 @@ func put(t *testing.T, metas map[string]*Meta, node, zone string) {
 
 func TestMetaUpdatesAreCompareAndSet(t *testing.T) {
 	t.Parallel()
-	attempt(t, 3, func() string { return compareAndSet(t) })
+	attempt(t, func() string { return compareAndSet(t) })
 }
 
 // compareAndSet is void if the leader changes: then the fate of updates is unknown.

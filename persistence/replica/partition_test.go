@@ -112,7 +112,7 @@ func TestSilentLeaderIsReplacedAndCannotAnswer(t *testing.T) {
 	c.write(0, "e", 0, "x")
 	c.wantEverywhere(0, "e", "x")
 	version := uint64(0)
-	attempt(t, 3, func() (void string) {
+	attempt(t, func() (void string) {
 		version++
 		value := fmt.Sprint(version)
 		node, old := c.leadership(0, 0)
@@ -150,7 +150,7 @@ func TestReturningFollowerDoesNotDisturb(t *testing.T) {
 	c.write(0, "e", 0, "x")
 	c.wantEverywhere(0, "e", "x")
 	version := uint64(0)
-	attempt(t, 3, func() (void string) {
+	attempt(t, func() (void string) {
 		version++
 		value := fmt.Sprint(version)
 		node, l := c.leadership(0, 0)

@@ -150,7 +150,7 @@ func TestTransferOfLeadership(t *testing.T) {
 	c.wantEverywhere(0, "e", "one")
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	attempt(t, 5, func() (void string) {
+	attempt(t, func() (void string) {
 		node, l := c.leadership(0, 0)
 		to := "c" // raft by itself would choose the first of equals
 		if node == "c" {
@@ -246,7 +246,7 @@ func TestBarriersWriteNothing(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
 	c.startAll(1)
-	attempt(t, 3, func() (void string) {
+	attempt(t, func() (void string) {
 		node, l := c.leadership(0, 0)
 		r := c.host(node).Replica(0)
 		before := r.Status().LastLogIndex

@@ -26,8 +26,6 @@ const (
 	// have one slow call in forty, and their p99 is compared in every round that was
 	// undisturbed before its kill and on a machine that was not held up half as long.
 	disturbed = killedPause / 2
-	// tries is how often a round may be run.
-	tries = 4
 	// lostPause is the same as killedPause for a leader that falls silent: its
 	// followers' patience has to end first.
 	lostPause = 3 * time.Second

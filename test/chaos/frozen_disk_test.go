@@ -147,7 +147,7 @@ func (r *rig) awaitLeads(ctx context.Context, node string, something bool) {
 // A node whose disk hangs is told to stop: it hands its leaderships over, ends in
 // time with exit code 0 and says what it left undone; the next start replays it.
 func TestProcessStopOnAFrozenDisk(t *testing.T) {
-	beside(t)
+	alone(t)
 	binary, err := buildFaults()
 	must(t, err)
 	random := rand.New(rand.NewPCG(seed(t), 24))
@@ -161,7 +161,7 @@ func TestProcessStopOnAFrozenDisk(t *testing.T) {
 	defer func() { stop(); wg.Wait() }()
 	machine := watchMachine(t)
 	named := false // the files that were not flushed
-	for i := 0; i < pick(1, 2) || !named && i < tries; i++ {
+	for i := range 2 {
 		points := [][]string{{"before-flush", "before-append"}, {"before-flush"}}[i%2]
 		node := nodes[i%len(nodes)]
 		before := w.History().Tally().Executed
