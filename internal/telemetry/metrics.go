@@ -41,6 +41,9 @@ func NewMetrics() *Metrics {
 // Runtime returns the counters of the entity runtime.
 func (m *Metrics) Runtime() actors.Metrics { return m.runtime }
 
+// History returns the samples of the last hour.
+func (m *Metrics) History() *History { return &m.requests.history }
+
 // MeasureProposals wraps a shard's leadership so that its proposals are timed.
 func (m *Metrics) MeasureProposals(l *replica.Leadership, shard uint32) actors.Leadership {
 	return m.meter.leadership(l, shard)

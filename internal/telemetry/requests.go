@@ -21,6 +21,7 @@ type requests struct {
 	seconds *prometheus.HistogramVec
 	// submitted is nearly every answer of a busy node: it needs no search.
 	submitted requestSeries
+	history   History
 }
 
 type requestSeries struct {
@@ -58,6 +59,9 @@ func (r *requests) grpc(method string, code codes.Code, took time.Duration) {
 		s = r.grpcSeries(method, code, took >= 0)
 	}
 	s.total.Inc()
+	if method == writv1.EntityService_Submit_FullMethodName {
+		r.history.command(took, code == codes.Unavailable || code == codes.ResourceExhausted || code == codes.DeadlineExceeded || code == codes.Internal)
+	}
 	if s.seconds != nil {
 		s.seconds.Observe(took.Seconds())
 	}
@@ -90,6 +94,9 @@ func (a *meteredAnswer) count(status int) {
 	method := cmp.Or(httpapi.CallName(a.request), a.request.Pattern, "other")
 	a.requests.total.WithLabelValues("http", method, strconv.Itoa(status)).Inc()
 	a.requests.seconds.WithLabelValues("http", method).Observe(time.Since(a.began).Seconds())
+	if method == "submit" {
+		a.requests.history.command(time.Since(a.began), status == http.StatusTooManyRequests || status >= http.StatusInternalServerError)
+	}
 }
 
 func (a *meteredAnswer) WriteHeader(status int) {

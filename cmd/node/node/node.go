@@ -115,6 +115,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	}
 	n.wg.Go(func() { n.watchGossip(ctx) })
 	n.wg.Go(func() { n.local.Mesh.Run(ctx) })
+	n.wg.Go(func() { n.metrics.History().Run(ctx, n.local.Backlog) })
 	n.wg.Go(func() { n.check(n.form(ctx)) })
 	n.wg.Go(func() { n.keepServing(ctx) })
 	n.wg.Go(func() { n.admin.Watcher.Run(ctx, n.checkStart) })

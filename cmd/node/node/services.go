@@ -56,7 +56,7 @@ func (n *Node) openAdmin() {
 	n.admin.Register(n.server.Registrar(), adminserver.Deps{
 		Version: Version, Open: n.cfg.Tokens == "", Window: n.cfg.Window, RetryHorizon: n.cfg.RetryHorizon,
 		Pool: n.pool, Peers: n.peers, Keys: n.keys, KeyWatch: n.keyWatch, AuditLog: n.auditLog,
-		Journal: n.journal, Auditor: n.auditor, Sinks: n.sinks, Sources: n.sources, Secrets: n.secrets,
+		Journal: n.journal, Auditor: n.auditor, Sinks: n.sinks, Sources: n.sources, Secrets: n.secrets, Samples: n.metrics.History().Samples,
 	})
 	n.metrics.Collect(telemetry.Sources{
 		Node: n.local, Version: Version, Auditor: n.auditor, Journal: n.journal, Sinks: n.sinks,

@@ -69,6 +69,11 @@ func (c *console) shards(ctx context.Context, _ url.Values) (any, error) {
 	return adminclient.Shards(cluster, g), err
 }
 
+func (c *console) activity(ctx context.Context, q url.Values) (any, error) {
+	res, err := nodev1.NewMonitorServiceClient(c.Conn).Activity(ctx, &nodev1.ActivityRequest{LinksOnly: q.Has("links_only")})
+	return message{res}, err
+}
+
 func (c *console) orders(ctx context.Context, q url.Values) (any, error) {
 	res, err := c.security.ListOrders(ctx, &nodev1.ListOrdersRequest{Limit: ordersShown, Who: q.Get("who")})
 	return message{res}, err

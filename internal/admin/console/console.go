@@ -58,7 +58,7 @@ func New(cfg Config) http.Handler {
 	mux.Handle("GET /{$}", http.RedirectHandler("/console/", http.StatusFound))
 	mux.Handle("GET /console/", http.StripPrefix("/console/", http.FileServerFS(files)))
 	for name, view := range map[string]func(context.Context, url.Values) (any, error){
-		"caller": c.caller, "overview": c.overview, "shards": c.shards, "orders": c.orders,
+		"caller": c.caller, "overview": c.overview, "activity": c.activity, "shards": c.shards, "orders": c.orders,
 		"entities": c.entities, "entity": c.entity, "explain": c.explain,
 		"lanes": c.lanes, "lane": c.lane, "preview": c.preview,
 	} {

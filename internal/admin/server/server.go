@@ -47,6 +47,8 @@ type Deps struct {
 	Sinks    *sink.Set
 	Sources  *source.Sources
 	Secrets  connectors.Secrets
+	// Samples returns this node's last hour.
+	Samples func() []*nodev1.Sample
 }
 
 // New returns a server that cannot answer until Register is called. Several of its dependencies
@@ -64,6 +66,7 @@ func (s *Server) Register(r grpc.ServiceRegistrar, deps Deps) {
 	nodev1.RegisterAdminServiceServer(r, a)
 	nodev1.RegisterSecurityServiceServer(r, security{node: s})
 	nodev1.RegisterBackupServiceServer(r, &backupService{admin: a, node: s, backupServer: backup.NewServer(s.Replicas)})
+	nodev1.RegisterMonitorServiceServer(r, monitorService{node: s})
 	sourcev1.RegisterSourceServiceServer(r, &sourceService{node: s})
 	writv1.RegisterGuaranteeServiceServer(r, &guaranteeService{node: s})
 }

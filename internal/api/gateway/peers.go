@@ -58,6 +58,11 @@ func (p *Peers) OwnKeys(ctx context.Context, node string, req *nodev1.OwnKeysReq
 	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.OwnKeys)
 }
 
+// OwnActivity asks for a node's recent samples and its links.
+func (p *Peers) OwnActivity(ctx context.Context, node string, req *nodev1.OwnActivityRequest) (*nodev1.NodeActivity, error) {
+	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewMonitorServiceClient, nodev1.MonitorServiceClient.OwnActivity)
+}
+
 // NoteOrders asks the leader of the meta group to write to the audit log.
 func (p *Peers) NoteOrders(ctx context.Context, node string, req *nodev1.NoteOrdersRequest) (*nodev1.NoteOrdersResponse, error) {
 	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.NoteOrders)

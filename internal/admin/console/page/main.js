@@ -2,6 +2,7 @@
 //
 // A view has a title, top(params) for what needs no answer of the node, and body(params).
 // The body of a live view is asked for again while the tab is in sight.
+import {activity, network} from "./activity.js";
 import {caller, get, may, mayRepair, token} from "./api.js";
 import {orders, overview, shards} from "./cluster.js";
 import {effects, lane} from "./effects.js";
@@ -9,7 +10,7 @@ import {entities, entity} from "./entities.js";
 import {explain} from "./explain.js";
 import {badge, entityView, failure, field, fill, form, go, h, heading, href, notify, when} from "./parts.js";
 
-const views = new Map(Object.entries({overview, shards, entities, entity, explain, effects, lane, orders}));
+const views = new Map(Object.entries({overview, activity, shards, network, entities, entity, explain, effects, lane, orders}));
 const [header, main, footer, dialog] = ["header", "main", "footer", "dialog"].map((name) => document.querySelector(name));
 const pause = 5000;
 

@@ -1,0 +1,65 @@
+package server
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	"writ/internal/api/gateway"
+	"writ/internal/format"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// monitorService reports the nodes' recent samples and their links.
+type monitorService struct {
+	nodev1.UnimplementedMonitorServiceServer
+	node *Server
+}
+
+// Activity implements MonitorService.
+func (s monitorService) Activity(ctx context.Context, req *nodev1.ActivityRequest) (*nodev1.ActivityResponse, error) {
+	entries := s.node.MetaState().GetNodes()
+	if len(entries) == 0 {
+		return nil, gateway.ToStatus(s.node.ErrNotFormed())
+	}
+	ctx, cancel := context.WithTimeout(ctx, peerWait)
+	defer cancel()
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(entries)), func(name string) bool { return entries[name].GetState() == nodev1.NodeEntry_REMOVED })
+	res := &nodev1.ActivityResponse{Nodes: make([]*nodev1.NodeActivity, len(names))}
+	own := &nodev1.OwnActivityRequest{ClusterId: s.node.ClusterID(), LinksOnly: req.GetLinksOnly()}
+	var calls sync.WaitGroup
+	for i, name := range names {
+		calls.Go(func() {
+			if name == s.node.ID {
+				res.Nodes[i] = s.own(own)
+				return
+			}
+			var err error
+			if res.Nodes[i], err = s.node.Peers.OwnActivity(ctx, name, own); err != nil {
+				res.Nodes[i] = &nodev1.NodeActivity{Node: name, Error: "does not answer"}
+				if entries[name].GetFormatMax() < format.Max {
+					res.Nodes[i].Error = "runs an older version"
+				}
+			}
+		})
+	}
+	calls.Wait()
+	return res, nil
+}
+
+// OwnActivity implements MonitorService.
+func (s monitorService) OwnActivity(_ context.Context, req *nodev1.OwnActivityRequest) (*nodev1.NodeActivity, error) {
+	if err := (security{node: s.node}).checkCluster(req.GetClusterId()); err != nil {
+		return nil, gateway.ToStatus(err)
+	}
+	return s.own(req), nil
+}
+
+func (s monitorService) own(req *nodev1.OwnActivityRequest) *nodev1.NodeActivity {
+	a := &nodev1.NodeActivity{Node: s.node.ID, Links: s.node.Mesh.Links()}
+	if !req.GetLinksOnly() {
+		a.Samples = s.node.Samples()
+	}
+	return a
+}
