@@ -8,7 +8,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
-	"writ/internal/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -177,6 +176,3 @@ func after(prefix string) string {
 	}
 	return ""
 }
-
-// RefOf is [protoref.Entity].
-func RefOf(r *recordv1.Ref) entity.Ref { return protoref.Entity(r) }

@@ -24,14 +24,14 @@ func (p *planner) replaceLost() (Change, bool) {
 			keep := without(place.Replicas, r)
 			if p.countHealthy(place) >= max(p.Replication, 1) {
 				place.Replicas = keep
-				return p.change(place, "a lost replica too many on "+r.Node), true
+				return p.change(place, "removing a surplus lost replica on "+r.Node), true
 			}
 			if n, ok := p.substitute(place.Shard, keep, r); ok {
 				return p.swapped(place, r, n, fmt.Sprintf("replica on %s is lost: replaced on %s", r.Node, n.Name)), true
 			}
 			if !p.registered(r) && len(keep) > 0 {
 				place.Replicas = keep
-				return p.change(place, fmt.Sprintf("node %s#%s is gone and there is no other", r.Node, r.Incarnation)), true
+				return p.change(place, fmt.Sprintf("node %s#%s is gone and no other node can take its replica", r.Node, r.Incarnation)), true
 			}
 		}
 	}

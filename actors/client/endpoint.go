@@ -1,7 +1,6 @@
 package client
 
 import (
-	"context"
 	"sync/atomic"
 	"time"
 
@@ -9,7 +8,6 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/stats"
 
 	"writ/internal/api/dial"
 	writv1 "writ/proto/writ/v1"
@@ -69,7 +67,7 @@ func newEndpoint(address string, nth int, cfg Config) (*endpoint, error) {
 		monitor.Dialer(connect), // no proxy of the environment takes part
 		grpc.WithDisableRetry(), // the client's own loop knows what is safe
 		grpc.WithDisableServiceConfig(),
-		grpc.WithStatsHandler(sentRecorder{}),
+		dial.RecordSent(),
 		grpc.WithMaxHeaderListSize(headerBytes),
 		grpc.WithStaticStreamWindowSize(streamWindow),
 		grpc.WithStaticConnWindowSize(connectionWindow),
@@ -129,33 +127,3 @@ func (e *endpoint) down() bool {
 	}
 	return true
 }
-
-// sentRecorder notes for each attempt whether gRPC has handed its message to a
-// connection. Before that no node can have it: headers alone, which go first, execute
-// nothing.
-type sentRecorder struct{}
-
-type sentKey struct{}
-
-func withSent(ctx context.Context) (context.Context, *atomic.Bool) {
-	sent := new(atomic.Bool)
-	return context.WithValue(ctx, sentKey{}, sent), sent
-}
-
-// HandleRPC implements stats.Handler.
-func (sentRecorder) HandleRPC(ctx context.Context, s stats.RPCStats) {
-	if _, payload := s.(*stats.OutPayload); payload {
-		if sent, ok := ctx.Value(sentKey{}).(*atomic.Bool); ok {
-			sent.Store(true)
-		}
-	}
-}
-
-// TagRPC implements stats.Handler.
-func (sentRecorder) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context { return ctx }
-
-// TagConn implements stats.Handler.
-func (sentRecorder) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
-
-// HandleConn implements stats.Handler.
-func (sentRecorder) HandleConn(context.Context, stats.ConnStats) {}

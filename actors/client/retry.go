@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"writ/internal/api/dial"
 	"writ/internal/api/mux"
 	writv1 "writ/proto/writ/v1"
 )
@@ -174,7 +175,7 @@ func (k *call) send(ctx context.Context, node *endpoint) (bool, error) {
 			return true, err
 		}
 	}
-	ctx, sent := withSent(k.client.cfg.authorize(ctx))
+	ctx, sent := dial.WithSent(k.client.cfg.authorize(ctx))
 	if k.search != nil {
 		err := k.search(ctx, writv1.NewCatalogServiceClient(node.conn))
 		return sent.Load(), err

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
 	"github.com/robfig/cron/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -69,7 +70,8 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 		due = p.Schedule(l.Backups[len(l.Backups)-1].Until)
 		broken, stop = a.follow(ctx, o, last, p.LogEvery)
 	}
-	for again := againLeast; ; {
+	retry := backoff.ExponentialBackOff{InitialInterval: againLeast, Multiplier: 2, MaxInterval: maxAgain}
+	for {
 		if time.Until(due) > 0 {
 			o.Remark("the next backup is due at " + due.UTC().Format(time.RFC3339))
 		}
@@ -87,11 +89,12 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 			return err
 		case err != nil:
 			o.Remark(fmt.Sprintf("the backup has failed: %v", err))
-			due, again = time.Now().Add(again), min(2*again, maxAgain)
+			due = time.Now().Add(retry.NextBackOff())
 		default:
 			stop()
 			broken, stop = a.follow(ctx, o, made, p.LogEvery)
-			last, due, again = made, p.Schedule(made.Until), againLeast
+			last, due = made, p.Schedule(made.Until)
+			retry.Reset()
 			p.Made(made)
 		}
 	}

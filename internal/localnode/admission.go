@@ -17,7 +17,7 @@ import (
 // is taken now are remembered.
 func (p *Parts) Admit(shard uint32) error {
 	if ok, reason := p.CaughtUp(); !ok {
-		return entity.Errorf(entity.NotExecuted, "node %s may have an old contract: the meta group: %s", p.node.ID, reason)
+		return entity.Errorf(entity.NotExecuted, "node %s cannot accept commands until it has the current contract from the meta group: %s", p.node.ID, reason)
 	}
 	if err := p.node.Disk.Admit(); err != nil {
 		return err
@@ -33,7 +33,7 @@ func (p *Parts) Admit(shard uint32) error {
 		}
 	}
 	if size, most := r.Store().UnflushedBytes(), p.node.MaxUnflushed; size > most {
-		return entity.Overload("store.Unflushed", most, "shard %d holds %d bytes that are not in its file yet", shard, size).Retry(time.Second)
+		return entity.Overload("store.Unflushed", most, "shard %d has %d bytes that are not flushed to disk yet", shard, size).Retry(time.Second)
 	}
 	return nil
 }
@@ -65,7 +65,7 @@ func (p *Parts) refuseAt(c *caps.Cap) error {
 	if c == nil || !c.Reached() {
 		return nil
 	}
-	return entity.Overload(c.Name, int64(c.Max>>20), "node %s has reached its cap, and uses %d MiB", p.node.ID, c.Used()>>20).Retry(time.Second)
+	return entity.Overload(c.Name, int64(c.Max>>20), "node %s has reached its cap and uses %d MiB", p.node.ID, c.Used()>>20).Retry(time.Second)
 }
 
 // StoredBytes is what the shard files hold, and what is on its way into them.
@@ -97,7 +97,7 @@ func (p *Parts) RestoredAt() int64 { return p.restored().GetRestoredAt() }
 // Until then an answer would rest on one disk, where the operator counts on three.
 func (p *Parts) Spreading(shard uint32, voters int) string {
 	if want := min(p.node.InitialNodes, int(p.Meta.State().GetReplication())); voters < want && p.restored().GetPaused() {
-		return fmt.Sprintf("restored shard %d has %d of %d replicas so far: the other initial nodes must run, on empty directories", shard, voters, want)
+		return fmt.Sprintf("restored shard %d has %d of %d replicas so far: start the other initial nodes on empty data directories", shard, voters, want)
 	}
 	return ""
 }
@@ -106,10 +106,10 @@ func (p *Parts) Spreading(shard uint32, voters int) string {
 func checkPaused(s *nodev1.MetaState, to *recordv1.Ref) error {
 	for _, paused := range s.GetPaused() {
 		if paused.GetKind() == "*" {
-			return entity.Errorf(entity.NotExecuted, `all events are paused (%s): "writ cluster resume" lets them go on`, paused.GetReason())
+			return entity.Errorf(entity.NotExecuted, `all events are paused (%s): "writ cluster resume" resumes them`, paused.GetReason())
 		}
 		if covers(paused, to) {
-			return entity.Errorf(entity.NotExecuted, "events to %s are paused (%s): \"writ lanes resume --destination %[1]s\" lets them go on", nameOfPaused(paused), paused.GetReason())
+			return entity.Errorf(entity.NotExecuted, "events to %s are paused (%s): \"writ lanes resume --destination %[1]s\" resumes them", nameOfPaused(paused), paused.GetReason())
 		}
 	}
 	return nil

@@ -104,7 +104,7 @@ func (n *Node) ActiveFormat() uint32 {
 // ErrNotFormed answers while the shards are not known here.
 func (n *Node) ErrNotFormed() *entity.Error {
 	if n.Identity.Member() {
-		return entity.Errorf(entity.NotExecuted, "this node has started just now and does not know the shards of its cluster yet: retry, or ask another node")
+		return entity.Errorf(entity.NotExecuted, "this node has just started and does not know the shards of its cluster yet: retry, or ask another node")
 	}
 	return entity.Errorf(entity.NotExecuted, "the cluster is not formed yet: \"writ health\" says which nodes it waits for")
 }

@@ -153,7 +153,7 @@ func (n *Node) splitBrain() string {
 	strangers := n.Gossip.ForeignNodes()
 	for _, id := range slices.Sorted(maps.Keys(strangers)) {
 		if names := strangers[id]; len(names) >= own && !cluster.Replaces(self, id) {
-			return fmt.Sprintf("this node belongs to cluster %s, and %s, under the same name, to cluster %s: keep one cluster, and start the nodes of the other on empty directories with --join", self, strings.Join(names, ", "), id)
+			return fmt.Sprintf("split brain: this node belongs to cluster %s, but %s to cluster %s, which has the same name: keep one cluster, and start the nodes of the other on empty directories with --join", self, strings.Join(names, ", "), id)
 		}
 	}
 	return ""
@@ -202,7 +202,7 @@ func (n *Node) NeedsRestart() bool {
 func (n *Node) CheckReplaced() error {
 	for id, names := range n.Gossip.ForeignNodes() {
 		if cluster.Replaces(id, n.ClusterID()) {
-			return fmt.Errorf("data directory %s is of cluster %s, which a forced recovery has replaced by cluster %s (%s): keep the directory, which may hold what is missing there, and start this node on an empty one",
+			return fmt.Errorf("data directory %s belongs to cluster %s, which a forced recovery has replaced by cluster %s (%s): keep the directory, since it may hold data that the new cluster lacks, and start this node on an empty one",
 				n.Dir, n.ClusterID(), id, strings.Join(names, ", "))
 		}
 	}

@@ -201,14 +201,14 @@ func (n *Node) HandOver(ctx context.Context) {
 		}
 		wg.Go(func() {
 			if err := r.TransferLeadership(ctx, ""); err != nil {
-				n.Log.Warn("leadership not handed over", slog.Uint64("shard", uint64(r.Shard())), slog.Any("error", err))
+				n.Log.Warn("cannot hand over a shard's leadership", slog.Uint64("shard", uint64(r.Shard())), slog.Any("error", err))
 			}
 		})
 	}
 	if voters, _ := p.Meta.Members(); p.Meta.IsLeader() && len(voters) > 1 {
 		wg.Go(func() {
 			if err := p.Meta.TransferLeadership(ctx, ""); err != nil {
-				n.Log.Warn("leadership of the meta group not handed over", slog.Any("error", err))
+				n.Log.Warn("cannot hand over the meta group's leadership", slog.Any("error", err))
 			}
 		})
 	}

@@ -130,12 +130,12 @@ func (c Config) Validate() error {
 		}
 	}
 	if len(c.InitialNodes) == 0 && len(c.Join) == 0 {
-		errs = append(errs, errors.New("no initial nodes and nobody to join: name the nodes that form the cluster (--initial-nodes, WRIT_INITIAL_NODES), even if it is this one alone, or the gossip address of a node whose cluster this one joins (--join, WRIT_JOIN)"))
+		errs = append(errs, errors.New("no initial nodes and no node to join: list the nodes that form a new cluster (--initial-nodes, WRIT_INITIAL_NODES), even if there is only this one, or give the gossip address of a node in an existing cluster (--join, WRIT_JOIN)"))
 	}
 	seen := map[string]bool{}
 	for _, name := range c.InitialNodes {
 		if !nodeName.MatchString(name) {
-			errs = append(errs, fmt.Errorf("initial node %q is not a node's name", name))
+			errs = append(errs, fmt.Errorf("initial node %q is not a valid node name", name))
 		}
 		if seen[name] {
 			errs = append(errs, fmt.Errorf("initial node %q is listed twice", name))
@@ -151,19 +151,19 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("shards is %d: the limit is %d", c.Shards, shardsMax))
 	}
 	if c.Window != 0 && (c.Window < guarantee.WindowMin || c.Window > guarantee.WindowMax) {
-		errs = append(errs, fmt.Errorf("window is %v: the least is %v, the most %v", c.Window, guarantee.WindowMin, guarantee.WindowMax))
+		errs = append(errs, fmt.Errorf("window is %v: it must be between %v and %v", c.Window, guarantee.WindowMin, guarantee.WindowMax))
 	}
 	if c.AuditInterval < 0 {
 		errs = append(errs, fmt.Errorf("audit interval is %v: it must be positive", c.AuditInterval))
 	}
 	if c.DeadNodeGrace != 0 && c.DeadNodeGrace < graceMin {
-		errs = append(errs, fmt.Errorf("dead grace is %v: the least is %v; with less, every hiccup would move replicas", c.DeadNodeGrace, graceMin))
+		errs = append(errs, fmt.Errorf("dead grace is %v: the minimum is %v, so that a brief outage does not move replicas", c.DeadNodeGrace, graceMin))
 	}
 	if c.FreeMin > freeMinMax {
-		errs = append(errs, fmt.Errorf("free min is %d MiB: the most is %d MiB", c.FreeMin>>20, freeMinMax>>20))
+		errs = append(errs, fmt.Errorf("free min is %d MiB: the maximum is %d MiB", c.FreeMin>>20, freeMinMax>>20))
 	}
 	if c.RetryHorizon < 0 || c.RetryHorizon > guarantee.WindowMax || (c.Window != 0 && c.RetryHorizon > c.Window) {
-		errs = append(errs, fmt.Errorf("retry horizon is %v, the window %v: a retry must find its key", c.RetryHorizon, c.Window))
+		errs = append(errs, fmt.Errorf("retry horizon is %v and the window is %v: the horizon must be between 0 and the window, or a late retry would not find its key", c.RetryHorizon, c.Window))
 	}
 	if err := c.Limits.Validate(); err != nil && c.Limits != (Limits{}) {
 		errs = append(errs, err)

@@ -63,8 +63,8 @@ func TestDurationsOutsideTheirBounds(t *testing.T) {
 		word  string
 	}{
 		"dead grace negative":   {func(c *Config) { c.DeadNodeGrace = -5 * time.Minute }, "-5m"},
-		"dead grace tiny":       {func(c *Config) { c.DeadNodeGrace = time.Millisecond }, "the least is 1s"},
-		"window without end":    {func(c *Config) { c.Window = math.MaxInt64 }, "the most"},
+		"dead grace tiny":       {func(c *Config) { c.DeadNodeGrace = time.Millisecond }, "the minimum is 1s"},
+		"window without end":    {func(c *Config) { c.Window = math.MaxInt64 }, "must be between"},
 		"horizon without end":   {func(c *Config) { c.RetryHorizon = math.MaxInt64 }, "retry horizon"},
 		"audit without a pause": {func(c *Config) { c.AuditInterval = -1 }, "audit interval"},
 		"free min over all":     {func(c *Config) { c.FreeMin = math.MaxUint64 }, "free min"},

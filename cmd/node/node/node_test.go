@@ -143,7 +143,7 @@ func TestBadStartIsRefusedByName(t *testing.T) {
 		"id with a slash":     {func(c *node.Config) { c.ID = "a/b" }, "a node's name is"},
 		"no cluster name":     {func(c *node.Config) { c.Cluster = "" }, "cluster is empty"},
 		"address":             {func(c *node.Config) { c.GRPC = "7400" }, "give host:port"},
-		"nobody to form with": {func(c *node.Config) { c.InitialNodes = nil }, "nobody to join"},
+		"nobody to form with": {func(c *node.Config) { c.InitialNodes = nil }, "no node to join"},
 		"listed twice":        {func(c *node.Config) { c.InitialNodes = []string{"n1", "n1"} }, "listed twice"},
 		"too many shards":     {func(c *node.Config) { c.Shards = 1 << 20 }, "the limit is"},
 		"gossip key":          {func(c *node.Config) { c.GossipKey = "short" }, "16, 24 or 32 random bytes"},

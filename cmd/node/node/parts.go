@@ -50,7 +50,7 @@ func (n *Node) watchMeta(ctx context.Context, p *localnode.Parts) {
 		n.routesChanged() // a destination may take events again
 		err := n.local.Identity.NoteFormat(replica.ActiveFormat(p.Meta.State()))
 		if err != nil {
-			n.log.Warn("the active format could not be noted; it is tried again", slog.Any("error", err))
+			n.log.Warn("cannot save the active format; will retry", slog.Any("error", err))
 		}
 		return err
 	})

@@ -79,7 +79,7 @@ func (n *Node) openTenants(web *gateway.Connections) {
 func (n *Node) openKeys() (err error) {
 	n.keys, err = keys.Open(n.cfg.keys(), func(ring [][]byte) {
 		if err := n.local.Gossip.UseKeys(ring); err != nil {
-			n.log.Error("gossip has not taken its keys", slog.Any("error", err))
+			n.log.Error("cannot install the new gossip keys", slog.Any("error", err))
 		}
 		n.pool.Renew()
 	}, n.log)

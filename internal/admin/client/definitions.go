@@ -80,7 +80,7 @@ func DefinitionState(info *nodev1.DefinitionInfo, lanes Survey) string {
 		}
 	}
 	if len(lanes.Missed) > 0 || lanes.Cut && len(words) == 0 {
-		words = append(words, "not all lanes seen")
+		words = append(words, "not all lanes were read")
 	}
 	return cmp.Or(strings.Join(words, ", "), "ready")
 }

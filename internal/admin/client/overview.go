@@ -69,7 +69,7 @@ func Look(ctx context.Context, admin nodev1.AdminServiceClient, cluster *nodev1.
 		o.timers(ctx, admin, cluster)
 	}
 	if crashes := cluster.GetMeta().GetCrashes(); len(crashes) > 0 {
-		o.add(Warning{Title: "Processes have ended while handlers ran", Text: fmt.Sprintf(`The latest had in hand: %s. See "writ crashes list".`, crashes[0].GetWhat())})
+		o.add(Warning{Title: "Nodes crashed while handlers were running", Text: fmt.Sprintf(`In flight during the latest crash: %s. See "writ crashes list".`, crashes[0].GetWhat())})
 	}
 	o.definitions(ctx, admin, nodev1.Definition_SINK, lanes)
 	o.definitions(ctx, admin, nodev1.Definition_SOURCE, Survey{})
@@ -93,7 +93,7 @@ func (o *Overview) health(g *writv1.Guarantee) {
 	}
 	for _, p := range g.GetPreconditions() {
 		if !p.GetMet() && !p.GetUnknown() && !toldByStatus(p) && p.GetName() != "sinks_ready" { // each sink says so itself
-			o.add(Warning{Urgent: true, Title: "It does not hold that " + p.GetAbout(), Text: strings.Join(p.GetReasons(), "; ")})
+			o.add(Warning{Urgent: true, Title: "This precondition of the guarantee is not met: " + p.GetAbout(), Text: strings.Join(p.GetReasons(), "; ")})
 		}
 	}
 }
@@ -114,7 +114,7 @@ func (o *Overview) lanes(s Survey) {
 		o.add(c)
 	}
 	if len(s.Missed) > 0 {
-		o.add(Warning{Shards: true, Title: "The lanes of " + count(len(s.Missed), "shard") + " could not be looked at", Text: s.Missed[0]})
+		o.add(Warning{Shards: true, Title: "The lanes of " + count(len(s.Missed), "shard") + " could not be checked", Text: s.Missed[0]})
 	}
 }
 
@@ -135,7 +135,7 @@ func Pauses(meta *nodev1.MetaState) (list []Warning) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(meta.GetSources())) {
 		if meta.GetSources()[name].GetPaused() {
-			list = append(list, Warning{Title: "Source " + name + " is paused", Text: "It takes nothing in until it is resumed.", Paused: &Pause{Source: name}})
+			list = append(list, Warning{Title: "Source " + name + " is paused", Text: "It submits no commands until it is resumed.", Paused: &Pause{Source: name}})
 		}
 	}
 	return list
@@ -147,7 +147,7 @@ func (o *Overview) definitions(ctx context.Context, admin nodev1.AdminServiceCli
 	noun := strings.ToLower(class.String())
 	list, err := Definitions(ctx, admin, class, "", false)
 	if err != nil {
-		o.add(Warning{Title: "The " + noun + "s could not be looked at", Text: Plain(err.Error())})
+		o.add(Warning{Title: "The " + noun + "s could not be checked", Text: Plain(err.Error())})
 	}
 	for _, info := range list {
 		// A node that is down is one concern, not one for each sink.
@@ -172,7 +172,7 @@ func (o *Overview) timers(ctx context.Context, admin nodev1.AdminServiceClient, 
 		t := parked[0]
 		o.add(Warning{
 			Urgent: true, Entity: t.GetEntity(), Title: "Timers are parked",
-			Text: fmt.Sprintf(`%s of %s: %s. "writ timers list --parked" has all.`, t.GetName(), NameOf(t.GetEntity()), t.GetTimer().GetReason()),
+			Text: fmt.Sprintf(`%s of %s: %s. "writ timers list --parked" lists them all.`, t.GetName(), NameOf(t.GetEntity()), t.GetTimer().GetReason()),
 		})
 	}
 }

@@ -33,7 +33,7 @@ func Shards(cluster *nodev1.StatusResponse, g *writv1.Guarantee) (shards []Shard
 			if !answers(cluster, g, node) {
 				s.Why = append(s.Why, fmt.Sprintf("Node %s, which has a replica, does not answer.", node))
 			} else if seen.GetByLeader() && !slices.Contains(seen.GetVoters(), node) {
-				s.Why = append(s.Why, fmt.Sprintf("The replica on %s is being filled, and does not vote yet.", node))
+				s.Why = append(s.Why, fmt.Sprintf("The replica on %s is catching up, and does not vote yet.", node))
 			}
 		}
 		// A cluster that has never had more nodes is as small as it was meant to be.

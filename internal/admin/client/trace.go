@@ -82,7 +82,7 @@ func (x *explainer) draw(ctx context.Context, from, to *recordv1.Ref, l *nodev1.
 	case lane.GetConfirmed() >= last:
 		stop.State, stop.Via, stop.Text, stop.event = Confirmed, events(last), "", ""
 		if lane.GetSkipped() > 0 {
-			stop.Text = fmt.Sprintf("Of this lane an operator has skipped %s.", events(lane.GetSkipped()))
+			stop.Text = fmt.Sprintf("An operator has skipped %s in this lane.", events(lane.GetSkipped()))
 		}
 	case len(l.GetRows()) == 0:
 		stop.State = stateOf(lane, "")

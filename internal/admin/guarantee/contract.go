@@ -45,7 +45,7 @@ func CheckContract(c *nodev1.Contract, registry *entity.Registry) error {
 	var errs []error
 	horizon := time.Duration(c.GetRetryHorizon())
 	if window := time.Duration(c.GetWindow()); window < WindowMin {
-		errs = append(errs, fmt.Errorf("window is %v: the least is %v", window, WindowMin))
+		errs = append(errs, fmt.Errorf("window is %v: the minimum is %v", window, WindowMin))
 	} else if window < horizon {
 		errs = append(errs, fmt.Errorf("window is %v, but clients may retry a key for %v: a late retry would be executed again; raise --window or lower --retry-horizon", window, horizon))
 	}
@@ -58,7 +58,7 @@ func CheckContract(c *nodev1.Contract, registry *entity.Registry) error {
 	all := Windows(c, registry)
 	for _, kind := range slices.Sorted(maps.Keys(all)) {
 		if d := all[kind]; d != time.Duration(c.GetWindow()) && (d < WindowMin || d < horizon) {
-			errs = append(errs, fmt.Errorf("window of kind %s is %v, but clients may retry a key for %v, and the least is %v", kind, d, horizon, WindowMin))
+			errs = append(errs, fmt.Errorf("window of kind %s is %v, but clients may retry a key for %v, and the minimum is %v", kind, d, horizon, WindowMin))
 		}
 	}
 	return errors.Join(errs...)
@@ -72,7 +72,7 @@ func CheckAmended(c *nodev1.Contract, registry *entity.Registry) error {
 	if d := time.Duration(c.GetRetryHorizon()); d < 0 {
 		errs = append(errs, fmt.Errorf("retry horizon is %v: it must not be negative", d))
 	} else if d == 0 {
-		errs = append(errs, errors.New("retry horizon is 0: clients do retry; give the longest time for which they may, 1m for example"))
+		errs = append(errs, errors.New("retry horizon is 0: set it to the longest time for which clients may retry, for example 1m"))
 	}
 	for _, kind := range slices.Sorted(maps.Keys(c.GetWindowByKind())) {
 		if d := time.Duration(c.GetWindowByKind()[kind]); d <= 0 {
@@ -80,12 +80,12 @@ func CheckAmended(c *nodev1.Contract, registry *entity.Registry) error {
 		}
 	}
 	if d := time.Duration(c.GetWindow()); d > WindowMax {
-		errs = append(errs, fmt.Errorf("window is %v: the most is %v", d, WindowMax))
+		errs = append(errs, fmt.Errorf("window is %v: the maximum is %v", d, WindowMax))
 	}
 	all := Windows(c, registry)
 	for _, kind := range slices.Sorted(maps.Keys(all)) {
 		if d := all[kind]; d != time.Duration(c.GetWindow()) && d > WindowMax {
-			errs = append(errs, fmt.Errorf("window of kind %s is %v: the most is %v", kind, d, WindowMax))
+			errs = append(errs, fmt.Errorf("window of kind %s is %v: the maximum is %v", kind, d, WindowMax))
 		}
 	}
 	return errors.Join(errs...)
@@ -96,11 +96,11 @@ func CheckAmended(c *nodev1.Contract, registry *entity.Registry) error {
 func Drift(contract *nodev1.Contract, window, horizon time.Duration) error {
 	var errs []error
 	if window != 0 && window != time.Duration(contract.GetWindow()) {
-		errs = append(errs, fmt.Errorf("this node was given --window %v, the cluster's contract says %v, which holds: leave it out, or change the contract with \"writ contract set --window\"",
+		errs = append(errs, fmt.Errorf("this node was given --window %v, but the cluster's contract says %v and takes precedence: remove the flag, or change the contract with \"writ contract set --window\"",
 			window, time.Duration(contract.GetWindow())))
 	}
 	if horizon != 0 && horizon != time.Duration(contract.GetRetryHorizon()) {
-		errs = append(errs, fmt.Errorf("this node was given --retry-horizon %v, the cluster's contract says %v, which holds: leave it out, or change the contract with \"writ contract set --retry-horizon\"",
+		errs = append(errs, fmt.Errorf("this node was given --retry-horizon %v, but the cluster's contract says %v and takes precedence: remove the flag, or change the contract with \"writ contract set --retry-horizon\"",
 			horizon, time.Duration(contract.GetRetryHorizon())))
 	}
 	return errors.Join(errs...)

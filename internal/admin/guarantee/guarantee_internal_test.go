@@ -223,8 +223,8 @@ func TestContractIsChecked(t *testing.T) {
 	}{
 		"good":                    {func(*nodev1.Contract) {}, ""},
 		"the longest window":      {func(c *nodev1.Contract) { c.Window = int64(WindowMax) }, ""},
-		"a longer window":         {func(c *nodev1.Contract) { c.Window = math.MaxInt64 }, "the most is 87600h"},
-		"negative window":         {func(c *nodev1.Contract) { c.Window = -1 }, "the least is 1s"},
+		"a longer window":         {func(c *nodev1.Contract) { c.Window = math.MaxInt64 }, "the maximum is 87600h"},
+		"negative window":         {func(c *nodev1.Contract) { c.Window = -1 }, "the minimum is 1s"},
 		"negative horizon":        {func(c *nodev1.Contract) { c.RetryHorizon = -5 }, "must not be negative"},
 		"horizon over all":        {func(c *nodev1.Contract) { c.RetryHorizon = math.MaxInt64 }, "late retry"},
 		"negative window, a kind": {func(c *nodev1.Contract) { c.WindowByKind["account"] = -int64(time.Hour) }, "window of kind account is -1h"},

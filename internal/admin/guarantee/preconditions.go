@@ -34,9 +34,9 @@ func promises() []struct {
 	}{
 		{clauseScope, "one execution per (tenant, kind, id, command type, idempotency key)"},
 		{clauseWindow, "a key is remembered for at least its window, counted in log time from its acceptance"},
-		{clauseReplay, "the first outcome, verbatim and flagged; the same key with another payload is refused"},
-		{clauseDegradation, "fail closed: what cannot be kept is refused, nothing is executed on a guess; held means that nothing is degraded now"},
-		{clauseBoundary, "events between entities are applied once, for ever; effects outside are made by sinks alone, each with the promise of its receiver, and an unknown outcome is never guessed"},
+		{clauseReplay, "a retry gets the first outcome unchanged and marked as a replay; the same key with a different payload is refused"},
+		{clauseDegradation, "fail closed: a command is refused if the guarantee cannot be kept for it; this clause is held while nothing is degraded"},
+		{clauseBoundary, "events between entities are applied exactly once, with no time limit; only sinks cause external effects, each with the guarantee that its receiver supports, and an unknown outcome is never guessed"},
 	}
 }
 
@@ -87,7 +87,7 @@ const NodesConnected = "nodes_connected"
 // preconditions are all of them. Their names are labels and stand in alerts.
 func preconditions() []precondition {
 	return []precondition{
-		{"effects_match_keys", clauseScope, "the auditor's recount finds as many effects as keys, and no contradiction in the stores", true, found(verify.Recount)},
+		{"effects_match_keys", clauseScope, "the consistency check finds as many effects as keys, and no inconsistency in the stores", true, found(verify.Recount)},
 		{"window_agreed", clauseWindow, "this node's settings equal the contract's", true, windowAgreed},
 		{"window_covers_retries", clauseWindow, "no kind's window is shorter than the time for which clients may retry", false, windowCovers},
 		{"replicas_equal", clauseReplay, "all replicas of a shard have the same content at one index, so that any of them would replay the same", true, found(verify.Replicas)},
@@ -96,7 +96,7 @@ func preconditions() []precondition {
 		{"replicas_complete", clauseDegradation, "every shard has all its voters, and they are alive", true, replicasComplete},
 		{NodesConnected, clauseDegradation, "every node reaches the gRPC and Raft ports of every other live node directly", true, nodesConnected},
 		{"storage_sound", clauseDegradation, "no replica is in quarantine or has failed", true, storageHealthy},
-		{"disk_space", clauseDegradation, "the data disk has room", true, func(o Observation) string { return o.Disk }},
+		{"disk_space", clauseDegradation, "the data disk has enough free space", true, func(o Observation) string { return o.Disk }},
 		{"sinks_ready", clauseDegradation, "the node has the connector and the secrets of every sink", true, sinksReady},
 		{"lanes_agree", clauseBoundary, "both ends of every lane agree: nothing is applied that was not sent, nothing confirmed that was not applied", true, found(verify.Phantom, verify.Lost)},
 	}
@@ -171,7 +171,7 @@ func replicasComplete(o Observation) string {
 	for _, s := range o.Shards {
 		switch {
 		case s.Leads && s.Live < o.Replicate:
-			reasons = append(reasons, fmt.Sprintf("shard %d: %d of %d voters are alive, %d are wanted", s.Shard, s.Live, s.Voters, o.Replicate))
+			reasons = append(reasons, fmt.Sprintf("shard %d: %d of %d voters are alive, %d are required", s.Shard, s.Live, s.Voters, o.Replicate))
 		case s.Leads:
 		case len(s.Dead) > 0: // the leader knows better, if there is one
 			reasons = append(reasons, fmt.Sprintf("shard %d: not alive: %s", s.Shard, strings.Join(s.Dead, ", ")))

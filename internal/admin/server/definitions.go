@@ -24,7 +24,7 @@ func (a *admin) classOf(class nodev1.Definition_Class) (*localnode.Parts, defini
 	case class == nodev1.Definition_SOURCE:
 		return p, a.node.Sources, nil
 	}
-	return nil, nil, entity.Errorf(entity.Invalid, "say whether sinks or sources are meant")
+	return nil, nil, entity.Errorf(entity.Invalid, "the request must specify sinks or sources")
 }
 
 // ListDefinitions implements AdminService.

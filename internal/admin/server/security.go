@@ -57,7 +57,7 @@ func (s security) KeysOf(ctx context.Context, node string) (*nodev1.NodeKeys, er
 	case node == s.node.ID:
 		return s.OwnKeys(ctx, req)
 	case s.node.MetaState().GetNodes()[node].GetFormatMax() < format.Orders:
-		return nil, entity.Errorf(entity.NotExecuted, "it runs an older version, which rotates nothing but tokens")
+		return nil, entity.Errorf(entity.NotExecuted, "it runs an older version, which can rotate only tokens")
 	}
 	return s.node.Peers.OwnKeys(ctx, node, req)
 }
@@ -70,7 +70,7 @@ func (s security) OwnKeys(_ context.Context, req *nodev1.OwnKeysRequest) (*nodev
 
 func (s security) checkCluster(id string) error {
 	if id != s.node.ClusterID() {
-		return entity.Errorf(entity.NotExecuted, "the caller's cluster is not that of node %s", s.node.ID)
+		return entity.Errorf(entity.NotExecuted, "the caller belongs to a different cluster than node %s", s.node.ID)
 	}
 	return nil
 }
@@ -82,7 +82,7 @@ func (s security) keeping() (*localnode.Parts, error) {
 		return nil, s.node.ErrNotFormed()
 	}
 	if s.node.ActiveFormat() < format.Orders {
-		return nil, entity.Errorf(entity.Invalid, "the cluster keeps an audit log from format %d on: run \"writ cluster upgrade\"; until then orders are in the nodes' logs", format.Orders)
+		return nil, entity.Errorf(entity.Invalid, "the cluster keeps an audit log from format %d on: run \"writ cluster upgrade\"; until then, admin operations are recorded only in the nodes' logs", format.Orders)
 	}
 	return p, nil
 }
