@@ -24,11 +24,11 @@ func (p *Parts) Admit(shard uint32) error {
 	}
 	r := p.Host.Replica(shard)
 	if r == nil || r.Store() == nil {
-		return nil // the gate knows better what to answer
+		return nil // the shard actor gives the more precise error
 	}
 	if p.restored().GetPaused() {
 		voters, _ := r.Members()
-		if reason := p.Spreading(shard, len(voters)); reason != "" {
+		if reason := p.UnderReplicated(shard, len(voters)); reason != "" {
 			return entity.Errorf(entity.NotExecuted, "%s", reason)
 		}
 	}
@@ -93,9 +93,9 @@ func (p *Parts) restored() *nodev1.Restore {
 
 func (p *Parts) RestoredAt() int64 { return p.restored().GetRestoredAt() }
 
-// Spreading says that a restored shard has not reached the initial nodes yet, "" if it has.
+// UnderReplicated says that a restored shard has not reached the initial nodes yet, "" if it has.
 // Until then an answer would rest on one disk, where the operator counts on three.
-func (p *Parts) Spreading(shard uint32, voters int) string {
+func (p *Parts) UnderReplicated(shard uint32, voters int) string {
 	if want := min(p.node.InitialNodes, int(p.Meta.State().GetReplication())); voters < want && p.restored().GetPaused() {
 		return fmt.Sprintf("restored shard %d has %d of %d replicas so far: start the other initial nodes on empty data directories", shard, voters, want)
 	}

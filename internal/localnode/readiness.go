@@ -150,9 +150,9 @@ func (n *Node) splitBrain() string {
 			own++
 		}
 	}
-	strangers := n.Gossip.ForeignNodes()
-	for _, id := range slices.Sorted(maps.Keys(strangers)) {
-		if names := strangers[id]; len(names) >= own && !cluster.Replaces(self, id) {
+	foreign := n.Gossip.ForeignNodes()
+	for _, id := range slices.Sorted(maps.Keys(foreign)) {
+		if names := foreign[id]; len(names) >= own && !cluster.Replaces(self, id) {
 			return fmt.Sprintf("split brain: this node belongs to cluster %s, but %s to cluster %s, which has the same name: keep one cluster, and start the nodes of the other on empty directories with --join", self, strings.Join(names, ", "), id)
 		}
 	}
@@ -165,7 +165,7 @@ func (n *Node) shardReason(p *Parts, place *nodev1.ShardPlacement) string {
 	if r := p.Host.Replica(place.GetShard()); r != nil {
 		_, reason := r.Ready()
 		voters, _ := r.Members()
-		return cmp.Or(reason, p.Spreading(place.GetShard(), len(voters)))
+		return cmp.Or(reason, p.UnderReplicated(place.GetShard(), len(voters)))
 	}
 	for _, r := range place.GetReplicas() {
 		switch {

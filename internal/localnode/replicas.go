@@ -12,7 +12,7 @@ import (
 	"writ/sharding/cluster"
 )
 
-// Replicas opens and drops replicas together with their gates.
+// Replicas opens and drops replicas together with their shard actors.
 type Replicas struct {
 	parts *Parts
 
@@ -27,18 +27,18 @@ func NewReplicas(p *Parts, wrap func(l *replica.Leadership, shard uint32) actors
 	return &Replicas{parts: p, wrap: wrap, leaderships: map[uint32]*replica.Leadership{}}
 }
 
-// Lead hands a leadership to the gate, each one once. A leadership that comes before its
-// gate is open is handed over by Open.
+// Lead hands a leadership to the shard actor, each one once. A leadership that comes before its
+// shard actor is open is handed over by Open.
 func (r *Replicas) Lead(shard uint32, leadership *replica.Leadership) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, open := r.leaderships[shard]; open {
-		r.hand(shard, leadership)
+		r.leadLocked(shard, leadership)
 	}
 }
 
-// hand is lead for a shard whose gate is open. The caller holds mu.
-func (r *Replicas) hand(shard uint32, leadership *replica.Leadership) {
+// leadLocked is lead for a shard whose shard actor is open. The caller holds mu.
+func (r *Replicas) leadLocked(shard uint32, leadership *replica.Leadership) {
 	if leadership == nil || r.leaderships[shard] == leadership {
 		return
 	}
@@ -55,10 +55,10 @@ func (r *Replicas) Open(c cluster.ReplicaConfig) error {
 	if err != nil {
 		return err
 	}
-	return r.gate(c)
+	return r.openActor(c)
 }
 
-// Reopen implements cluster.Replicas. The gate of the failed replica goes first:
+// Reopen implements cluster.Replicas. The shard actor of the failed replica goes first:
 // it has the old store.
 func (r *Replicas) Reopen(c cluster.ReplicaConfig) (opened bool, err error) {
 	if !r.parts.Host.Reopenable(c.Shard) {
@@ -74,14 +74,14 @@ func (r *Replicas) Reopen(c cluster.ReplicaConfig) (opened bool, err error) {
 		}
 		return false, err
 	}
-	return true, r.gate(c)
+	return true, r.openActor(c)
 }
 
-// gate opens the gate of a replica that has just been opened.
-func (r *Replicas) gate(c cluster.ReplicaConfig) error {
+// openActor opens the shard actor of a replica that has just been opened.
+func (r *Replicas) openActor(c cluster.ReplicaConfig) error {
 	opened := r.parts.Host.Replica(c.Shard)
 	if opened == nil || opened.Store() == nil {
-		return nil // quarantined: it has no gate
+		return nil // quarantined: it has no shard actor
 	}
 	if err := r.parts.Runtime.Open(c.Shard, opened.Store()); err != nil {
 		return err
@@ -89,7 +89,7 @@ func (r *Replicas) gate(c cluster.ReplicaConfig) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.leaderships[c.Shard] = nil
-	r.hand(c.Shard, opened.Leadership()) // read under the lock: a newer one may come through lead
+	r.leadLocked(c.Shard, opened.Leadership()) // read under the lock: a newer one may come through lead
 	return nil
 }
 
@@ -120,15 +120,15 @@ func (r *Replicas) Group(shard uint32) cluster.Group {
 	return nil
 }
 
-// States of a replica that is sound, on a node that should lead nothing: others
+// States of a replica that is healthy, on a node that should lead nothing: others
 // give a replica that is not "serving" no leadership and no vote.
 const (
 	stateLowDisk  = cluster.StateLowDisk
 	stateStopping = "stopping"
 )
 
-// unfit says why this node should lead nothing, "" if it may.
-func (p *Parts) unfit() (state, reason string) {
+// unfitToLead says why this node should lead nothing, "" if it may.
+func (p *Parts) unfitToLead() (state, reason string) {
 	if p.node.Stopping() {
 		return stateStopping, "the node is stopping"
 	}
@@ -146,7 +146,7 @@ func (p *Parts) Report() *nodev1.ReportResponse {
 // statuses describes the local replicas of shards.
 func (p *Parts) statuses() []*nodev1.ShardStatus {
 	var list []*nodev1.ShardStatus
-	state, reason := p.unfit()
+	state, reason := p.unfitToLead()
 	for _, r := range p.Host.Replicas() {
 		view := ReplicaStatus(r)
 		if state != "" && view.GetReason() == "" {
@@ -180,9 +180,9 @@ func ServerNodes(servers []replica.Server) []string {
 	return names
 }
 
-// LeaveLeading has leaderships handed over at once, while the node goes on: the
+// ShedLeaderships has leaderships handed over at once, while the node goes on: the
 // agent gives each one, then and later, to a node that is better off.
-func (n *Node) LeaveLeading() {
+func (n *Node) ShedLeaderships() {
 	if p := n.Parts(); p != nil {
 		p.Agent.Poke()
 	}

@@ -30,7 +30,7 @@ func newMeter(registry *prometheus.Registry) *meter {
 	buckets := prometheus.ExponentialBuckets(0.0005, 2, 16)
 	m := &meter{
 		commit: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "writ_commit_seconds", Help: "From the proposal of a record to its verdict: committed and applied here, refused, or unknown. Confirmations that wait for others to share their entry are left out.", Buckets: buckets,
+			Name: "writ_commit_seconds", Help: "From the proposal of a record to its result: committed and applied here, refused, or unknown. Confirmations that wait for others to share their entry are left out.", Buckets: buckets,
 		}),
 		pending: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "writ_idempotency_pending_age_seconds", Help: "How long an idempotency key was in flight: decided, but its record not yet committed.",
@@ -89,24 +89,24 @@ type meteredLeadership struct {
 	meter *meter
 
 	mu sync.Mutex
-	// pending are the times at which keys went into flight, in order: verdicts
+	// pending are the times at which keys went into flight, in order: results
 	// come in the order of proposals.
 	pending []time.Time
 }
 
-// Propose implements actors.Lease.
+// Propose implements actors.Leadership.
 func (l *meteredLeadership) Propose(rec *recordv1.Record, done func(error)) {
 	l.Leadership.Propose(rec, l.measured(rec, done, false))
 }
 
-// ProposeWithin implements actors.Lease. The patience of a handled event counts as
+// ProposeWithin implements actors.Leadership. The batching delay of a handled event counts as
 // latency. That of a lane's mark is so long that it would say nothing of the log.
 func (l *meteredLeadership) ProposeWithin(timeout time.Duration, rec *recordv1.Record, done func(error)) {
 	l.Leadership.ProposeWithin(timeout, rec, l.measured(rec, done, true))
 }
 
-// measured returns what takes note of a proposal's verdict.
-func (l *meteredLeadership) measured(rec *recordv1.Record, done func(error), patient bool) func(error) {
+// measured returns what takes note of a proposal's result.
+func (l *meteredLeadership) measured(rec *recordv1.Record, done func(error), deferred bool) func(error) {
 	began, keyed := time.Now(), rec.GetCommit().GetKey() != nil
 	_, mark := rec.GetBody().(*recordv1.Record_Lane)
 	if keyed {
@@ -114,7 +114,7 @@ func (l *meteredLeadership) measured(rec *recordv1.Record, done func(error), pat
 	}
 	return func(err error) {
 		took := time.Since(began).Seconds()
-		if !patient || !mark {
+		if !deferred || !mark {
 			l.meter.commit.Observe(took)
 		}
 		if keyed {
@@ -149,7 +149,7 @@ func (l *meteredLeadership) oldest() (since time.Time, ok bool) {
 	return l.pending[0], true
 }
 
-// countRefused counts a verdict if it is a refusal by the state machine. The
+// countRefused counts a result if it is a refusal by the state machine. The
 // checks are words of package persistence: a closed list.
 func (m *meter) countRefused(err error, mark bool) {
 	var e *entity.Error

@@ -21,7 +21,7 @@ type runtimeMetrics struct {
 // counterHelp describes the counters; those with a label name it.
 func counterHelp() map[actors.Counter]struct{ help, label string } {
 	return map[actors.Counter]struct{ help, label string }{
-		actors.Executed:     {"Commands executed under this node's leases.", ""},
+		actors.Executed:     {"Commands executed by shards that this node leads.", ""},
 		actors.Rejected:     {"Commands rejected by rule, decided once and stored.", ""},
 		actors.Replayed:     {"Answers given from a stored outcome.", ""},
 		actors.Attached:     {"Calls that joined an execution in flight.", ""},
@@ -56,7 +56,7 @@ func newRuntimeMetrics(registry *prometheus.Registry) *runtimeMetrics {
 		v := prometheus.NewCounterVec(opts, []string{about.label})
 		m.labelled[name] = v
 		registry.MustRegister(v)
-		for _, value := range initially(name) {
+		for _, value := range initialLabels(name) {
 			v.WithLabelValues(value)
 		}
 	}
@@ -69,9 +69,9 @@ func newRuntimeMetrics(registry *prometheus.Registry) *runtimeMetrics {
 	return m
 }
 
-// initially are labels that stand at 0 from the start, so that a first one is seen
+// initialLabels are labels that stand at 0 from the start, so that a first one is seen
 // as an increase.
-func initially(name actors.Counter) []string {
+func initialLabels(name actors.Counter) []string {
 	if name == actors.Refused {
 		return []string{string(entity.NotExecuted), string(entity.Overloaded), string(entity.OutcomeUnknown), string(entity.KeyReused), string(entity.Expired)}
 	}

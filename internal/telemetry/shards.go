@@ -68,7 +68,7 @@ func shardMetrics() []shardMetric {
 		return func(s *shardScrape) (float64, bool) { return read(s), true }
 	}
 	return []shardMetric{
-		metric("writ_shard_leads", "1 if this node holds the shard's lease.", gauge, false, always(func(s *shardScrape) float64 { return boolToFloat(s.replica.Leadership() != nil) })),
+		metric("writ_shard_leads", "1 if this node leads the shard.", gauge, false, always(func(s *shardScrape) float64 { return boolToFloat(s.replica.Leadership() != nil) })),
 		metric("writ_shard_term", "Raft term of the local replica.", gauge, false, always(func(s *shardScrape) float64 { return float64(s.status.Term) })),
 		metric("writ_shard_applied_index", "Raft index applied by the local replica.", gauge, false, always(func(s *shardScrape) float64 { return float64(s.status.AppliedIndex) })),
 		metric("writ_shard_file_bytes", "Size of the shard file.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.total) })),

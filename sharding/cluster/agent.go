@@ -32,7 +32,7 @@ const (
 	// asks all nodes about all shards.
 	calmSteps, calmIntervals = 10, 3
 	// A step that may have more to do comes again this soon.
-	agentHaste = 20 * time.Millisecond
+	agentBusyInterval = 20 * time.Millisecond
 )
 
 // NewAgent makes an agent.
@@ -99,7 +99,7 @@ func (a *Agent) loop(ctx context.Context, poke <-chan struct{}, step stepFunc) {
 		next := a.config.Interval
 		switch {
 		case more:
-			next, calm = agentHaste, 0
+			next, calm = agentBusyInterval, 0
 		case err != nil:
 			calm = 0
 		case calm >= calmSteps:

@@ -129,7 +129,7 @@ func (c *Controller) State() string { return c.notice.text() }
 func (c *Controller) Step(ctx context.Context) (more bool, err error) {
 	if !c.config.Meta.IsLeader() {
 		c.eyes.forget()
-		c.notice.say("")
+		c.notice.set("")
 		return false, nil
 	}
 	voters, learners := c.config.Members.Members() // first: the state knows all of them then
@@ -137,7 +137,7 @@ func (c *Controller) Step(ctx context.Context) (more bool, err error) {
 	if state.GetClusterId() == "" {
 		return c.update(ctx, c.begin)
 	}
-	seen := c.eyes.look(ctx, c.config, state)
+	seen := c.eyes.observe(ctx, c.config, state)
 	memberErr := errors.Join(c.manageMembers(ctx, voters, learners, state, seen), c.leaveIfUnfit(ctx, seen))
 	if len(state.GetShards()) == 0 {
 		more, err = c.placeInitial(ctx, state)
@@ -197,7 +197,7 @@ func (c *Controller) placeInitial(ctx context.Context, state *nodev1.MetaState) 
 		}
 	}
 	if len(missing) > 0 {
-		c.notice.say("placing the shards: waiting for " + strings.Join(missing, ", "))
+		c.notice.set("placing the shards: waiting for " + strings.Join(missing, ", "))
 		return false, nil
 	}
 	more, err := c.update(ctx, func(s *nodev1.MetaState) error {
@@ -219,7 +219,7 @@ func (c *Controller) placeInitial(ctx context.Context, state *nodev1.MetaState) 
 		return nil
 	})
 	if more {
-		c.notice.say("")
+		c.notice.set("")
 		c.config.Logger.Info("shards placed", slog.Int("shards", int(c.config.Shards)), slog.Int("nodes", len(state.GetNodes())))
 	}
 	return more, err

@@ -38,7 +38,7 @@ type FormationConfig struct {
 const (
 	formationInterval = 500 * time.Millisecond
 	callTimeout       = 3 * time.Second
-	// A node that gossip holds for dead is asked too, with less patience.
+	// A node that gossip holds for dead is asked too, with a shorter timeout.
 	callTimeoutDead = time.Second
 )
 
@@ -110,7 +110,7 @@ func (f *Formation) Run(ctx context.Context) (Formed, error) {
 			return Formed{}, err
 		}
 		if done {
-			f.notice.say("")
+			f.notice.set("")
 			return formed, nil
 		}
 		select {
@@ -162,14 +162,14 @@ func (f *Formation) begin(ctx context.Context, r identityRecord) (bool, error) {
 		case bound.state == boundPromised && bound.listHash == f.listHash && (promised == "" || promised == bound.clusterID):
 			promised = bound.clusterID
 		default:
-			waiting = append(waiting, a.trouble())
+			waiting = append(waiting, a.problem())
 		}
 	}
 	if id := f.elsewhere(""); id != "" {
 		return f.join(ctx, r, id)
 	}
 	if len(waiting) > 0 {
-		f.notice.say("forming a cluster: waiting for " + strings.Join(waiting, "; "))
+		f.notice.set("forming a cluster: waiting for " + strings.Join(waiting, "; "))
 		return false, nil
 	}
 	if promised == "" {
@@ -199,13 +199,13 @@ func (f *Formation) collect(ctx context.Context, r identityRecord) (bool, error)
 	var waiting []string
 	for _, a := range answers {
 		if a.err != nil {
-			waiting = append(waiting, a.trouble())
+			waiting = append(waiting, a.problem())
 			continue
 		}
 		servers = append(servers, Server{Node: a.node, Incarnation: a.promise.GetIncarnation(), Generation: MetaGeneration})
 	}
 	if len(waiting) > 0 {
-		f.notice.say(fmt.Sprintf("forming cluster %s: waiting for %s", r.ClusterID, strings.Join(waiting, "; ")))
+		f.notice.set(fmt.Sprintf("forming cluster %s: waiting for %s", r.ClusterID, strings.Join(waiting, "; ")))
 		return false, nil
 	}
 	// The others become learners when they register.
@@ -224,9 +224,9 @@ type answer struct {
 	err     error
 }
 
-// trouble names the node and what is wrong with it, without details that change
+// problem names the node and what is wrong with it, without details that change
 // from one attempt to the next.
-func (a answer) trouble() string {
+func (a answer) problem() string {
 	var e *entity.Error
 	if errors.As(a.err, &e) && e.Reason == entity.Denied {
 		return a.node + ": " + e.Message

@@ -112,7 +112,7 @@ func (id *Identity) load(name string) error {
 	if err := id.write(record); err != nil {
 		return err
 	}
-	return id.setAside()
+	return id.moveToQuarantine()
 }
 
 func (id *Identity) create(name string) error {
@@ -203,7 +203,7 @@ func (id *Identity) InPlace() error {
 		case errors.Is(err, os.ErrNotExist):
 			return fmt.Errorf("data directory %s was deleted or moved while the node ran (%s is gone): move it back unchanged, or start the node on an empty directory to let it join again", id.dir, name)
 		case err != nil:
-			return nil // trouble with the disk, which others notice
+			return nil // problem with the disk, which others notice
 		case name == identityLock && !os.SameFile(opened, found):
 			return fmt.Errorf("data directory %s was replaced by another one while the node ran: move the original back, or start the node on an empty directory to let it join again", id.dir)
 		}

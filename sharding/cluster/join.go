@@ -24,16 +24,16 @@ func (f *Formation) joinAny(ctx context.Context, r identityRecord) (bool, error)
 	}
 	switch {
 	case len(clusters) > 1:
-		f.notice.say(fmt.Sprintf("joining: there are %d clusters under this cluster's name, and this node cannot choose", len(clusters)))
+		f.notice.set(fmt.Sprintf("joining: there are %d clusters under this cluster's name, and this node cannot choose", len(clusters)))
 		return false, nil
 	case len(clusters) == 1:
 		for id := range clusters {
 			return f.join(ctx, r, id)
 		}
 	case f.listed(r.Name):
-		f.notice.say(fmt.Sprintf("forming a cluster: waiting for node %s, the first of %s%s", f.list[0], strings.Join(f.list, ","), f.unseen()))
+		f.notice.set(fmt.Sprintf("forming a cluster: waiting for node %s, the first of %s%s", f.list[0], strings.Join(f.list, ","), f.unseen()))
 	default:
-		f.notice.say("joining: waiting to meet a node that belongs to a cluster")
+		f.notice.set("joining: waiting to meet a node that belongs to a cluster")
 	}
 	return false, nil
 }
@@ -69,7 +69,7 @@ func (f *Formation) join(ctx context.Context, r identityRecord, clusterID string
 	case errors.As(err, &refusal) && refusal.Reason == entity.Denied:
 		return false, fmt.Errorf("join cluster %s: %s", clusterID, refusal.Message)
 	case err != nil:
-		f.notice.say(fmt.Sprintf("joining cluster %s: %s", clusterID, cause(err)))
+		f.notice.set(fmt.Sprintf("joining cluster %s: %s", clusterID, cause(err)))
 		return false, nil
 	case resp.GetClusterId() == "":
 		return false, fmt.Errorf("join cluster %s: registered, but no cluster id came back", clusterID)
@@ -106,7 +106,7 @@ func (f *Formation) rejoin(ctx context.Context, r identityRecord) (bool, error) 
 		if r.Loss.Promised {
 			never = fmt.Sprintf("; if that cluster was never formed (none of its nodes has ever served), clear the directory %s and start the node again", f.config.Identity.dir)
 		}
-		f.notice.say(fmt.Sprintf("%s; the data was moved to %s, and the node is waiting to rejoin cluster %s: %s; start the other nodes (a majority must still have its data)%s; if that is not possible, see Damage to a file in docs/operations.md",
+		f.notice.set(fmt.Sprintf("%s; the data was moved to %s, and the node is waiting to rejoin cluster %s: %s; start the other nodes (a majority must still have its data)%s; if that is not possible, see Damage to a file in docs/operations.md",
 			r.Loss.Reason, directory, r.ClusterID, cause(err), never))
 		return false, nil
 	}

@@ -94,10 +94,10 @@ func (id *Identity) Loss() (reason, directory string, ok bool) {
 // taken it in since.
 func (r identityRecord) rejoins() bool { return r.Loss != nil && r.Loss.SetAside }
 
-// setAside moves the data of an incarnation that has lost its memory out of the
+// moveToQuarantine moves the data of an incarnation that has lost its memory out of the
 // way, if that was noted, and draws a new incarnation. Until the last step the
 // directory has the old one, whose log is known to be missing: no program serves it.
-func (id *Identity) setAside() error {
+func (id *Identity) moveToQuarantine() error {
 	r := id.record
 	if r.Loss == nil || r.Loss.SetAside {
 		return nil

@@ -131,7 +131,7 @@ func TestLossCrashAtEveryStep(t *testing.T) {
 				}
 				return nil
 			}
-			if err := id.setAside(); !errors.Is(err, crash) {
+			if err := id.moveToQuarantine(); !errors.Is(err, crash) {
 				t.Fatalf("it did not crash: %v", err)
 			}
 			closeIdentity(t, id)

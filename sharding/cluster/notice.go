@@ -16,8 +16,8 @@ type notice struct {
 
 func newNotice(logger *slog.Logger) *notice { return &notice{logger: logger} }
 
-// say takes the present state, "" for nothing to tell.
-func (n *notice) say(text string) {
+// set takes the present state, "" for nothing to tell.
+func (n *notice) set(text string) {
 	n.mu.Lock()
 	changed := n.last != text
 	n.last = text

@@ -61,9 +61,9 @@ func (o *observer) forget() {
 	clear(o.broken)
 }
 
-// look asks all nodes about their replicas. A node counts as seen if gossip
+// observe asks all nodes about their replicas. A node counts as seen if gossip
 // holds it for alive or if it answers: gossip alone condemns nobody.
-func (o *observer) look(ctx context.Context, c ControllerConfig, state *nodev1.MetaState) *observation {
+func (o *observer) observe(ctx context.Context, c ControllerConfig, state *nodev1.MetaState) *observation {
 	nodes := allNodes(state)
 	members := c.Directory.Members()
 	answers := make([]*nodev1.ReportResponse, len(nodes))
@@ -148,7 +148,7 @@ func (o *observer) since(key string, now bool) time.Duration {
 }
 
 // States of a replica. A quarantined one will never work again, a failed one may
-// when it is opened again. StateLowDisk is that of a sound one on a node that takes
+// when it is opened again. StateLowDisk is that of a healthy one on a node that takes
 // no commands, for its disk is nearly full: what it leads should be led elsewhere.
 const (
 	stateServing     = "serving"

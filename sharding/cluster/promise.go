@@ -26,7 +26,7 @@ const (
 func (f *Formation) Promise(_ context.Context, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error) {
 	id := f.config.Identity
 	r := id.snapshot()
-	if err := f.judge(r, req); err != nil {
+	if err := f.checkPromise(r, req); err != nil {
 		return nil, err
 	}
 	if req.GetClusterId() != "" {
@@ -38,8 +38,8 @@ func (f *Formation) Promise(_ context.Context, req *nodev1.PromiseRequest) (*nod
 	return &nodev1.PromiseResponse{Node: r.Name, Incarnation: r.Incarnation, Zone: f.config.Zone}, nil
 }
 
-// judge says why a promise is refused, nil if it is given.
-func (f *Formation) judge(r identityRecord, req *nodev1.PromiseRequest) error {
+// checkPromise says why a promise is refused, nil if it is given.
+func (f *Formation) checkPromise(r identityRecord, req *nodev1.PromiseRequest) error {
 	sameList := hex.EncodeToString(req.GetListHash()) == f.listHash
 	switch {
 	case r.rejoins():

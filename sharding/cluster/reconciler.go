@@ -107,9 +107,9 @@ func (r *Reconciler) Step(ctx context.Context) (more bool, err error) {
 	})
 	err = errors.Join(errs...)
 	if err != nil && ctx.Err() == nil {
-		r.notice.say("replicas: " + err.Error())
+		r.notice.set("replicas: " + err.Error())
 	} else {
-		r.notice.say("")
+		r.notice.set("")
 	}
 	return slices.Contains(moved, true), err
 }
@@ -164,18 +164,18 @@ func (r *Reconciler) steady(node string) bool {
 
 // shard takes a step for one shard.
 func (p *pass) shard(place *nodev1.ShardPlacement) (bool, error) {
-	mine := p.mine(place)
+	localReplica := p.localReplica(place)
 	here := reportOf(p.local, place.GetShard())
 	switch {
 	case here == nil:
-		return p.open(place, mine)
+		return p.open(place, localReplica)
 	case p.older(here.GetReplicaGeneration()):
 		return false, nil // this state does not know the replica yet
-	case mine == nil || here.GetReplicaGeneration() < mine.GetGeneration():
+	case localReplica == nil || here.GetReplicaGeneration() < localReplica.GetGeneration():
 		if dropped, err := p.drop(place, here); dropped || err != nil {
 			return dropped, err
 		}
-	case here.GetReplicaGeneration() > mine.GetGeneration():
+	case here.GetReplicaGeneration() > localReplica.GetGeneration():
 		return false, nil // this state is older than the replica
 	}
 	switch {
@@ -201,8 +201,8 @@ func (p *pass) shard(place *nodev1.ShardPlacement) (bool, error) {
 // step by step, and one of these knows nothing of what came later.
 func (p *pass) older(generation uint64) bool { return generation > p.state.GetReplicaGeneration() }
 
-// mine is this node's replica of a shard by the placement, nil if it has none.
-func (p *pass) mine(place *nodev1.ShardPlacement) *nodev1.ReplicaPlacement {
+// localReplica is this node's replica of a shard by the placement, nil if it has none.
+func (p *pass) localReplica(place *nodev1.ShardPlacement) *nodev1.ReplicaPlacement {
 	for _, r := range place.GetReplicas() {
 		if r.GetNode() == p.r.config.Node && r.GetIncarnation() == p.r.config.Incarnation {
 			return r
@@ -216,16 +216,16 @@ func (p *pass) mine(place *nodev1.ShardPlacement) *nodev1.ReplicaPlacement {
 // away; only drop ends a replica. For a new one, only a state that is surely not
 // out of date may bootstrap a group: the group may have been formed, and moved
 // away, since.
-func (p *pass) open(place *nodev1.ShardPlacement, mine *nodev1.ReplicaPlacement) (bool, error) {
+func (p *pass) open(place *nodev1.ShardPlacement, localReplica *nodev1.ReplicaPlacement) (bool, error) {
 	generation := p.r.config.Replicas.Kept(place.GetShard(), place.GetEpoch())
 	switch {
-	case generation == 0 && mine == nil:
+	case generation == 0 && localReplica == nil:
 		return false, nil
 	case generation == 0:
-		generation = mine.GetGeneration()
+		generation = localReplica.GetGeneration()
 	}
 	c := p.config(place, generation)
-	if !place.GetFormed() && mine.GetGeneration() == generation {
+	if !place.GetFormed() && localReplica.GetGeneration() == generation {
 		if !p.ready {
 			return false, nil
 		}

@@ -53,7 +53,7 @@ func (r *Registrar) Step(ctx context.Context) (more bool, err error) {
 	req := &nodev1.RegisterRequest{Node: id.Name(), Incarnation: id.Incarnation(), Zone: r.config.Zone, FormatMax: r.config.FormatMax}
 	known := registered(state, req)
 	if known && r.config.Meta.Leader() != "" {
-		r.notice.say("")
+		r.notice.set("")
 		return false, nil
 	}
 	if id.Member() {
@@ -63,14 +63,14 @@ func (r *Registrar) Step(ctx context.Context) (more bool, err error) {
 	var refusal *entity.Error
 	switch {
 	case errors.As(err, &refusal) && refusal.Reason == entity.Denied:
-		r.notice.say("the registry refuses this node: " + refusal.Message)
+		r.notice.set("the registry refuses this node: " + refusal.Message)
 	case known:
 		// No leader of the meta group is heard here. Nobody tells a removed node of
 		// its removal either, once it is out: only asking tells the two apart.
-		r.notice.say("")
+		r.notice.set("")
 		return false, nil
 	case err != nil:
-		r.notice.say("not registered yet: " + cause(err))
+		r.notice.set("not registered yet: " + cause(err))
 	}
 	return err == nil, err
 }

@@ -135,13 +135,13 @@ func NewClusterID(replaces string) (string, error) {
 	if err != nil || replaces == "" {
 		return id, err
 	}
-	return heirID(id, replaces), nil
+	return successorID(id, replaces), nil
 }
 
-func heirID(id, former string) string {
+func successorID(id, former string) string {
 	sum := sha256.Sum256([]byte(id[:8] + former))
 	return id[:8] + hex.EncodeToString(sum[:4])
 }
 
 // Replaces reports whether a cluster has replaced another one by forced recovery.
-func Replaces(id, former string) bool { return len(id) > 8 && id == heirID(id, former) }
+func Replaces(id, former string) bool { return len(id) > 8 && id == successorID(id, former) }

@@ -114,7 +114,7 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	if err != nil {
 		return err
 	}
-	if own, strange := d.g.table.strange(m.ClusterID); strange {
+	if own, isForeign := d.g.table.isForeign(m.ClusterID); isForeign {
 		d.g.table.foreign(m.Name, m.ClusterID)
 		d.g.signal()
 		return fmt.Errorf("it belongs to cluster %s, this node to %s", m.ClusterID, own)
@@ -140,8 +140,8 @@ func (d delegate) NotifyMerge(peers []*memberlist.Node) error {
 		if err != nil {
 			continue
 		}
-		own, strange := d.g.table.strange(m.ClusterID)
-		if !strange {
+		own, isForeign := d.g.table.isForeign(m.ClusterID)
+		if !isForeign {
 			welcome = true
 			continue
 		}

@@ -38,14 +38,14 @@ type joiner struct {
 
 // How long to the next attempt while there is reason for haste: nobody has been
 // found, or the others still hold the ghost of this node's last run.
-const hasteInterval = time.Second
+const fastRejoinInterval = time.Second
 
 // pause waits for the next round, give or take a quarter of the interval.
 func (j *joiner) pause(ctx context.Context) bool {
 	d := j.g.config.RejoinInterval
 	contested := j.g.contested.Load()
 	if contested || (len(j.g.config.Join) > 0 && j.g.table.size() == 1) {
-		d = min(d, hasteInterval)
+		d = min(d, fastRejoinInterval)
 	}
 	j.sync = contested
 	timer := time.NewTimer(d - d/4 + rand.N(d/2+1))

@@ -16,7 +16,7 @@ type table struct {
 	self    Member
 	members map[string]*known
 	refused map[string]foreignNode // by name
-	life    time.Duration          // of what was heard of a stranger
+	life    time.Duration          // of what was heard of a foreign node
 }
 
 // foreignNode is a node of another cluster under this one's name, when it was last
@@ -127,8 +127,8 @@ func (t *table) foreignNodes() map[string][]string {
 	return clusters
 }
 
-// strange reports whether a cluster id is another one than this node's.
-func (t *table) strange(clusterID string) (own string, strange bool) {
+// isForeign reports whether a cluster id is another one than this node's.
+func (t *table) isForeign(clusterID string) (own string, isForeign bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.self.ClusterID, differ(t.self.ClusterID, clusterID)

@@ -43,7 +43,7 @@ func TestWhoGetsToTheConsole(t *testing.T) {
 		"an order by a link":    {guarded, "GET api/repair", "operator", "", 404, ""},
 	} {
 		method, path, _ := strings.Cut(tt.call, " ")
-		req, err := http.NewRequestWithContext(t.Context(), method, "http://"+tt.addr+"/console/"+path, strings.NewReader(`{"verb": "resume", "destination": {"kind": "account"}}`))
+		req, err := http.NewRequestWithContext(t.Context(), method, "http://"+tt.addr+"/console/"+path, strings.NewReader(`{"action": "resume", "destination": {"kind": "account"}}`))
 		if err != nil {
 			t.Fatal(err)
 		}

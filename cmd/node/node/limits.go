@@ -43,13 +43,13 @@ func DefaultLimits() Limits {
 // which are not refused. Nor is a log that a replica catches up with: whatever the
 // limits, that must fit in between two flushes.
 func (l Limits) maxUnflushed() int64 {
-	return max(unflushedLeast, l.Store.Unflushed+2*int64(l.Entities.ProposalBytes))
+	return max(minUnflushedLimit, l.Store.Unflushed+2*int64(l.Entities.ProposalBytes))
 }
 
-// unflushedLeast is several times what is kept of a log.
-const unflushedLeast = 256 << 20
+// minUnflushedLimit is several times what is kept of a log.
+const minUnflushedLimit = 256 << 20
 
-// names are what the door checks of the entities' limits.
+// names are what the gateway checks of the entities' limits.
 func (l Limits) names() gateway.NameLimits {
 	return gateway.NameLimits{Name: l.Entities.Name, Key: l.Entities.Key}
 }

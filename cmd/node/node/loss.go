@@ -15,9 +15,9 @@ import (
 // data aside and is taken in again by its cluster.
 var ErrMemoryLost = errors.New("the node must start again")
 
-// noteLoss notes a loss of memory for the next start. Other errors it returns as
+// recordCorruption records log corruption for the next start. Other errors it returns as
 // they are.
-func (n *Node) noteLoss(err error) error {
+func (n *Node) recordCorruption(err error) error {
 	loss, lost := errors.AsType[*replica.LogCorruptionError](err)
 	if !lost {
 		return err
@@ -32,9 +32,9 @@ func (n *Node) noteLoss(err error) error {
 	return fmt.Errorf("%w: %w", ErrMemoryLost, err)
 }
 
-// tidyQuarantine says at the start what was set aside, now or before, and deletes
+// pruneQuarantine says at the start what was set aside, now or before, and deletes
 // what is too much of it. Trouble with it keeps no node from starting.
-func (n *Node) tidyQuarantine() {
+func (n *Node) pruneQuarantine() {
 	pruneErr := n.local.Identity.Prune()
 	directories, listErr := n.local.Identity.Quarantine()
 	if err := cmp.Or(pruneErr, listErr); err != nil {

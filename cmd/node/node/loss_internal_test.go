@@ -26,7 +26,7 @@ func TestQuarantineThatCannotBeReadIsTold(t *testing.T) {
 	defer func() { _ = id.Close() }()
 	var log bytes.Buffer
 	n := &Node{local: &localnode.Node{Identity: id}, log: slog.New(slog.NewTextHandler(&log, nil))}
-	n.tidyQuarantine()
+	n.pruneQuarantine()
 	if text := log.String(); strings.Count(text, "level=WARN") != 1 || !strings.Contains(text, "quarantine") {
 		t.Errorf("it says:\n%s", text)
 	}

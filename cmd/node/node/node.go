@@ -62,7 +62,7 @@ type Node struct {
 	sources  *source.Sources
 	secrets  connectors.Secrets
 
-	healthDue *time.Timer // of keepServing
+	healthDue *time.Timer // of syncHealth
 	agreed    atomic.Bool // the contract is one that this node can keep
 	failed    chan error
 	cancel    context.CancelFunc
@@ -117,7 +117,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.local.Mesh.Run(ctx) })
 	n.wg.Go(func() { n.metrics.History().Run(ctx, n.local.Backlog) })
 	n.wg.Go(func() { n.check(n.form(ctx)) })
-	n.wg.Go(func() { n.keepServing(ctx) })
+	n.wg.Go(func() { n.syncHealth(ctx) })
 	n.wg.Go(func() { n.admin.Watcher.Run(ctx, n.checkStart) })
 	n.wg.Go(func() { n.sources.Run(ctx) })
 	n.wg.Go(func() { n.catalog.Run(ctx) })
@@ -142,7 +142,7 @@ func (n *Node) open() (err error) {
 	if err := n.local.Identity.UseClusterName(n.cfg.Cluster); err != nil {
 		return err
 	}
-	n.tidyQuarantine()
+	n.pruneQuarantine()
 	if n.journal, err = crashloop.Open(n.cfg.Dir, n.cfg.ID, n.cfg.Clock(), n.admin.CrashMeta(), n.log); err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func (n *Node) open() (err error) {
 	}); err != nil {
 		return err
 	}
-	n.local.Disk = disk.NewGuard(n.cfg.Dir, n.cfg.FreeMin, n.log, n.local.LeaveLeading)
+	n.local.Disk = disk.NewGuard(n.cfg.Dir, n.cfg.FreeMin, n.log, n.local.ShedLeaderships)
 	if err := n.checkNewCluster(); err != nil {
 		return err
 	}

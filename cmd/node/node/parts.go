@@ -33,10 +33,10 @@ func (n *Node) form(ctx context.Context) error {
 	}
 	p, err := n.openParts(formed)
 	if err != nil {
-		return n.noteLoss(err)
+		return n.recordCorruption(err)
 	}
 	n.local.SetParts(p)
-	n.wg.Go(func() { n.check(n.noteLoss(p.Host.AwaitLogCorruption(ctx))) })
+	n.wg.Go(func() { n.check(n.recordCorruption(p.Host.AwaitLogCorruption(ctx))) })
 	n.wg.Go(func() { n.watchMeta(ctx, p) })
 	n.wg.Go(func() { n.journal.Run(ctx) })
 	p.Agent.Run(ctx)
@@ -45,7 +45,7 @@ func (n *Node) form(ctx context.Context) error {
 
 // watchMeta passes changes of the meta group on.
 func (n *Node) watchMeta(ctx context.Context, p *localnode.Parts) {
-	atChanges(ctx, p.Meta.Changed, func() error {
+	onChange(ctx, p.Meta.Changed, func() error {
 		n.checkStart()
 		n.routesChanged() // a destination may take events again
 		err := n.local.Identity.NoteFormat(replica.ActiveFormat(p.Meta.State()))
@@ -56,13 +56,13 @@ func (n *Node) watchMeta(ctx context.Context, p *localnode.Parts) {
 	})
 }
 
-// againAfter is the pause before what has failed is tried again.
-const againAfter = 10 * time.Second
+// retryInterval is the pause before what has failed is tried again.
+const retryInterval = 10 * time.Second
 
-// atChanges calls do at every change until the context ends, and again after a
+// onChange calls do at every change until the context ends, and again after a
 // pause if it has failed: the next change may never come.
-func atChanges(ctx context.Context, changed func() <-chan struct{}, do func() error) {
-	again := time.NewTimer(againAfter)
+func onChange(ctx context.Context, changed func() <-chan struct{}, do func() error) {
+	again := time.NewTimer(retryInterval)
 	again.Stop()
 	defer again.Stop()
 	for {
@@ -74,7 +74,7 @@ func atChanges(ctx context.Context, changed func() <-chan struct{}, do func() er
 		}
 		again.Stop()
 		if err := do(); err != nil {
-			again.Reset(againAfter)
+			again.Reset(retryInterval)
 		}
 	}
 }

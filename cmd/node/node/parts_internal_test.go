@@ -19,7 +19,7 @@ func TestWhatFailsAtAChangeIsDoneAgain(t *testing.T) {
 		changes := make(chan struct{})
 		const bad = 2
 		var done atomic.Int64
-		go atChanges(ctx, func() <-chan struct{} { return changes }, func() error {
+		go onChange(ctx, func() <-chan struct{} { return changes }, func() error {
 			if done.Add(1) <= bad {
 				return errors.New("no space left on device")
 			}
@@ -32,8 +32,8 @@ func TestWhatFailsAtAChangeIsDoneAgain(t *testing.T) {
 		}{
 			{pass: time.Hour}, // nothing has changed yet
 			{change: true, want: 1},
-			{pass: againAfter + 1, want: 2},
-			{pass: againAfter, want: 3},
+			{pass: retryInterval + 1, want: 2},
+			{pass: retryInterval, want: 3},
 			{pass: time.Hour, want: 3}, // it did not fail
 			{change: true, want: 4},
 		} {

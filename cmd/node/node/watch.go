@@ -51,11 +51,11 @@ const (
 	healthReady = "readiness"
 )
 
-// keepServing keeps the gRPC health service in step with what HTTP says.
-func (n *Node) keepServing(ctx context.Context) {
+// syncHealth keeps the gRPC health service in step with what HTTP says.
+func (n *Node) syncHealth(ctx context.Context) {
 	for {
 		n.healthDue.Reset(readyCheck)
-		if !n.sayHealth() {
+		if !n.publishHealth() {
 			n.healthDue.Reset(unreadyCheck)
 		}
 		select {
@@ -66,8 +66,8 @@ func (n *Node) keepServing(ctx context.Context) {
 	}
 }
 
-// sayHealth names no reasons: the protocol has no room for them, /readyz does.
-func (n *Node) sayHealth() (ready bool) {
+// publishHealth names no reasons: the protocol has no room for them, /readyz does.
+func (n *Node) publishHealth() (ready bool) {
 	r := n.Readiness()
 	n.server.SetServing("", !n.local.NeedsRestart())
 	n.server.SetServing(healthAlive, !n.local.NeedsRestart())

@@ -33,15 +33,15 @@ func Add(log *nodev1.AuditLog, entries ...*nodev1.Order) {
 	}
 }
 
-// dropOne drops an entry if the refused orders, or else the others, take more than their room.
-func dropOne(log *nodev1.AuditLog, refused bool, room int) bool {
+// dropOne drops an entry if the refused operations, or else the others, exceed their byte budget.
+func dropOne(log *nodev1.AuditLog, refused bool, budget int) bool {
 	counts, oldest := map[call]int{}, map[call]int{}
 	var most call
 	for i, o := range log.GetOrders() {
 		if reason := entity.Reason(o.GetOutcome()); refused != (reason == entity.Denied || reason == entity.Unauthenticated) {
 			continue
 		}
-		room -= proto.Size(o)
+		budget -= proto.Size(o)
 		like := call{who: o.GetWho(), outcome: o.GetOutcome()}
 		if !refused {
 			like.method = o.GetMethod()
@@ -53,10 +53,10 @@ func dropOne(log *nodev1.AuditLog, refused bool, room int) bool {
 			most = like
 		}
 	}
-	if room < 0 {
+	if budget < 0 {
 		log.Orders = slices.Delete(log.GetOrders(), oldest[most], oldest[most]+1)
 	}
-	return room < 0
+	return budget < 0
 }
 
 // List answers from a log and from entries that are not in it yet.

@@ -71,7 +71,7 @@ func (l *Log) Begin(who, from, method string, request proto.Message) (end func(o
 }
 
 // Refused records an order that its caller may not give. However many come, they cost a few
-// lines a minute and one write in writePause. What a stranger has sent is not kept.
+// lines a minute and one write in writePause. What an unauthenticated caller sent is not kept.
 func (l *Log) Refused(who, from, method string, request proto.Message, reason string) {
 	like, text := call{outcome: reason}, ""
 	if who != "" {

@@ -7,7 +7,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Change is an operator's verb for lanes.
+// Change is an operator's action for lanes.
 type Change struct {
 	Action nodev1.ChangeLaneRequest_Verb
 	// GoOn replays or resumes a lane after a skip.
@@ -27,7 +27,7 @@ func (c Change) Lanes(ctx context.Context, admin nodev1.AdminServiceClient, filt
 	})
 }
 
-// Fits reports whether the verb is one for such a lane.
+// Fits reports whether the action applies to the lane.
 func (c Change) Fits(l Lane) bool {
 	switch status := l.Info.GetLane().GetStatus(); c.Action {
 	case nodev1.ChangeLaneRequest_REPLAY:

@@ -28,7 +28,7 @@ func (x *explainer) calls(depth int, stop *Hop, maybe bool, l *sinkv1.Ledger, so
 		if n := call.GetLaneSequence(); EmitterOf(call) == NameOf(source) && first <= n && n <= last {
 			found = true
 			stop.call(call, maybe)
-			if x.untold(call) {
+			if x.firstMention(call) {
 				x.say(depth, "%s", x.call(call))
 			}
 		}
@@ -53,10 +53,10 @@ func (x *explainer) call(c *sinkv1.Call) string {
 	if c.GetLastAt() != 0 {
 		text += fmt.Sprintf(" after %s, the latest at %s", count(c.GetAttempts(), "attempt"), x.ago(c.GetLastAt()))
 	}
-	return strings.Join(append([]string{text}, remarksOn(c)...), "; ") + "."
+	return strings.Join(append([]string{text}, callDetails(c)...), "; ") + "."
 }
 
-func remarksOn(c *sinkv1.Call) (parts []string) {
+func callDetails(c *sinkv1.Call) (parts []string) {
 	answer, reason := fmt.Sprint(c.GetStatus()), c.GetReason()
 	if c.GetStatus() != 0 && (strings.HasPrefix(reason+" ", answer+" ") || strings.HasPrefix(reason, answer+":")) {
 		answer, reason = reason, ""
@@ -78,8 +78,8 @@ func remarksOn(c *sinkv1.Call) (parts []string) {
 	return parts
 }
 
-// untold is true once for each call.
-func (x *explainer) untold(c *sinkv1.Call) bool {
+// firstMention is true once for each call.
+func (x *explainer) firstMention(c *sinkv1.Call) bool {
 	if slices.Contains(x.told, c.GetEventId()) {
 		return false
 	}
@@ -90,7 +90,7 @@ func (x *explainer) untold(c *sinkv1.Call) bool {
 // sayWhy writes what a row waits for. All rows of a lane to a sink wait for one call.
 func (x *explainer) sayWhy(depth int, l *nodev1.InspectedLane, row *recordv1.Row, there *destinationView) {
 	text := x.why(l, row, there)
-	if call := pendingCall(there.seen.GetLedger(), row); call != nil && text == x.call(call) && !x.untold(call) {
+	if call := pendingCall(there.seen.GetLedger(), row); call != nil && text == x.call(call) && !x.firstMention(call) {
 		text = fmt.Sprintf("It waits for the call of row %d.", call.GetLaneSequence())
 	}
 	x.say(depth, "%s", text)

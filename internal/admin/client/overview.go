@@ -92,7 +92,7 @@ func (o *Overview) health(g *writv1.Guarantee) {
 		}
 	}
 	for _, p := range g.GetPreconditions() {
-		if !p.GetMet() && !p.GetUnknown() && !toldByStatus(p) && p.GetName() != "sinks_ready" { // each sink says so itself
+		if !p.GetMet() && !p.GetUnknown() && !coveredByStatus(p) && p.GetName() != "sinks_ready" { // each sink says so itself
 			o.add(Warning{Urgent: true, Title: "This precondition of the guarantee is not met: " + p.GetAbout(), Text: strings.Join(p.GetReasons(), "; ")})
 		}
 	}

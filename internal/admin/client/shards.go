@@ -55,7 +55,7 @@ func Shards(cluster *nodev1.StatusResponse, g *writv1.Guarantee) (shards []Shard
 // findings picks one shard's out of reasons such as "n1: shard 2: this; shard 3: that".
 func findings(g *writv1.Guarantee, shard uint32) (found []string) {
 	for _, p := range g.GetPreconditions() {
-		if toldByStatus(p) {
+		if coveredByStatus(p) {
 			continue
 		}
 		for _, reason := range p.GetReasons() {
@@ -70,7 +70,7 @@ func findings(g *writv1.Guarantee, shard uint32) (found []string) {
 	return found
 }
 
-func toldByStatus(p *writv1.Precondition) bool {
+func coveredByStatus(p *writv1.Precondition) bool {
 	return p.GetName() == "leaders_known" || p.GetName() == "replicas_complete"
 }
 

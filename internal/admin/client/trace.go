@@ -113,7 +113,7 @@ func (s *Hop) call(c *sinkv1.Call, maybe bool) {
 	s.Role = "sink"
 	stop := s.next(&Hop{
 		Role: "receiver", Name: c.GetEventId(), Maybe: true, row: c.GetLaneSequence(), State: State(strings.ToLower(c.GetState().String())),
-		Via: fmt.Sprintf("Row %d, %s", c.GetLaneSequence(), count(c.GetAttempts(), "attempt")), Text: strings.Join(remarksOn(c), "; "),
+		Via: fmt.Sprintf("Row %d, %s", c.GetLaneSequence(), count(c.GetAttempts(), "attempt")), Text: strings.Join(callDetails(c), "; "),
 	})
 	stop.Maybe = stop.Maybe && maybe
 }

@@ -34,7 +34,7 @@ func filterOf(q url.Values) (*nodev1.LaneFilter, error) {
 func laneJSON(l adminclient.Lane) object {
 	return object{
 		"tenant": l.Info.GetSource().GetTenant(), "from": adminclient.NameOf(l.Info.GetSource()), "to": adminclient.NameOf(l.Info.GetDestination()),
-		"state": l.State(), "waiting": l.Waiting(), "reason": l.Reason(), "verbs": actionsFor(l),
+		"state": l.State(), "waiting": l.Waiting(), "reason": l.Reason(), "actions": actionsFor(l),
 	}
 }
 

@@ -37,7 +37,7 @@ func (p *preview) note(format string, args ...any) {
 }
 
 func (c *console) preview(ctx context.Context, q url.Values) (any, error) {
-	switch action := q.Get("verb"); {
+	switch action := q.Get("action"); {
 	case action == "resume" && (q.Has("sink") || q.Has("source")):
 		return c.previewDefinition(ctx, q)
 	case action == "resume" || action == "replay":

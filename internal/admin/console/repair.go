@@ -20,7 +20,7 @@ const orderBytes = 1 << 20
 // order names exactly what a preview has shown: a lane that has parked since, or an event
 // that has become the first since, is not touched.
 type order struct {
-	Action string     `json:"verb"`
+	Action string     `json:"action"`
 	Lanes  []seenLane `json:"lanes,omitempty"`
 	// To settle.
 	Event    string            `json:"event,omitempty"`

@@ -41,7 +41,7 @@ func (j *Judge) View(o Observation, now time.Time) *writv1.Guarantee {
 		st, known := j.stand[pre.name]
 		if !known || (st.reason == "") != (reason == "") {
 			st.since = now
-			j.tell(pre.name, reason, known)
+			j.logChange(pre.name, reason, known)
 		}
 		st.reason = reason
 		j.stand[pre.name] = st
@@ -58,7 +58,7 @@ func (j *Judge) View(o Observation, now time.Time) *writv1.Guarantee {
 	return g
 }
 
-func (j *Judge) tell(name, reason string, known bool) {
+func (j *Judge) logChange(name, reason string, known bool) {
 	switch {
 	case reason != "" && known:
 		j.log.Warn("a precondition of the guarantee is not met", slog.String("precondition", name), slog.String("reason", reason))

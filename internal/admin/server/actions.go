@@ -7,7 +7,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// UpdateFor makes the record of an operator's verb; nil if nothing is to be done.
+// UpdateFor makes the record of an operator's action; nil if nothing is to be done.
 func UpdateFor(req *nodev1.ChangeLaneRequest, lane *recordv1.Lane) (*recordv1.LaneUpdate, error) {
 	resume := &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Resume{Resume: true}}
 	status := lane.GetStatus()

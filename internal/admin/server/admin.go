@@ -20,7 +20,7 @@ import (
 )
 
 // admin answers operators. What only a shard's leader can tell is asked there:
-// any node will do as the door.
+// any node can be the entry point.
 type admin struct {
 	nodev1.UnimplementedAdminServiceServer
 	node *Server

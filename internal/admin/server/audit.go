@@ -13,17 +13,19 @@ import (
 	"writ/sharding"
 )
 
-// audited is the cluster as the auditor sees it: an audit.Cluster.
-type audited struct{ reporter }
+// verifyCluster is the cluster as the auditor sees it: an audit.Cluster.
+type verifyCluster struct{ reporter }
 
-func (a audited) Locate(ref entity.Ref) uint32 { return sharding.Locate(a.node.Table.Shards(), ref) }
+func (a verifyCluster) Locate(ref entity.Ref) uint32 {
+	return sharding.Locate(a.node.Table.Shards(), ref)
+}
 
-func (a audited) ReplicaStatus(ctx context.Context, node string, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
+func (a verifyCluster) ReplicaStatus(ctx context.Context, node string, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
 	req.ClusterId = a.node.ClusterID()
 	return ask(ctx, a.node, node, req, control.ReplicaStatus, a.node.Peers.ReplicaStatus)
 }
 
-func (a audited) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
+func (a verifyCluster) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
 	req.ClusterId = a.node.ClusterID()
 	leader, _ := a.node.Table.Leader(req.GetShard())
 	return ask(ctx, a.node, leader, req, control.LookupLanes, a.node.Peers.LookupLanes)
@@ -83,6 +85,6 @@ func (a *admin) AuditFindings(ctx context.Context, req *nodev1.AuditFindingsRequ
 	return res, nil
 }
 
-func (a audited) Alive(node string) bool { return a.node.Alive(node) }
+func (a verifyCluster) Alive(node string) bool { return a.node.Alive(node) }
 
-func (a audited) Replicas() []*replica.Replica { return a.node.Replicas() }
+func (a verifyCluster) Replicas() []*replica.Replica { return a.node.Replicas() }

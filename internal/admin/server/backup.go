@@ -24,11 +24,11 @@ type backupService struct {
 	backupServer *backup.Server
 }
 
-// passOn has another node answer.
-func passOn[Req, Resp any](ctx context.Context, s *backupService, node, what string, req *Req,
+// forwardBackup has another node answer.
+func forwardBackup[Req, Resp any](ctx context.Context, s *backupService, node, what string, req *Req,
 	call func(nodev1.BackupServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error),
 ) (*Resp, error) {
-	ctx, err := s.admin.onward(ctx, node, what)
+	ctx, err := s.admin.forwardContext(ctx, node, what)
 	if err != nil {
 		return nil, gateway.ToStatus(err)
 	}
@@ -56,7 +56,7 @@ func atLeader[Req, Resp any](ctx context.Context, s *backupService, of *nodev1.S
 	r := s.node.Parts().Host.Replica(of.GetShard())
 	if store == nil || r == nil || r.Store() != store {
 		leader, _ := s.node.Table.Leader(of.GetShard())
-		return passOn(ctx, s, leader, shardName(of.GetShard()), req, call)
+		return forwardBackup(ctx, s, leader, shardName(of.GetShard()), req, call)
 	}
 	if head := store.Meta(); head.GetClusterId() != of.GetClusterId() || head.GetEpoch() != of.GetEpoch() {
 		return nil, gateway.ToStatus(s.errOtherCluster())
@@ -117,7 +117,7 @@ func (s *backupService) CopyShard(req *nodev1.CopyShardRequest, out grpc.ServerS
 // KeepLog implements BackupService.
 func (s *backupService) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest) (*nodev1.KeepLogResponse, error) {
 	if node := cmp.Or(req.GetNode(), s.node.ID); node != s.node.ID {
-		return passOn(ctx, s, node, "itself", req, nodev1.BackupServiceClient.KeepLog)
+		return forwardBackup(ctx, s, node, "itself", req, nodev1.BackupServiceClient.KeepLog)
 	}
 	s.backupServer.KeepLog(ctx, req)
 	return &nodev1.KeepLogResponse{}, nil
@@ -129,7 +129,7 @@ func (s *backupService) ReadMeta(ctx context.Context, req *nodev1.ReadMetaReques
 	case p == nil:
 		return nil, gateway.ToStatus(s.node.ErrNotFormed())
 	case !p.Meta.IsLeader():
-		return passOn(ctx, s, p.Meta.Leader(), "the cluster", req, nodev1.BackupServiceClient.ReadMeta)
+		return forwardBackup(ctx, s, p.Meta.Leader(), "the cluster", req, nodev1.BackupServiceClient.ReadMeta)
 	default:
 		return &nodev1.ReadMetaResponse{Meta: p.Meta.State()}, nil
 	}
@@ -144,7 +144,7 @@ func (s *backupService) NoteBackup(ctx context.Context, req *nodev1.NoteBackupRe
 	case req.GetClusterId() != s.node.ClusterID():
 		return nil, gateway.ToStatus(s.errOtherCluster())
 	case !p.Meta.IsLeader():
-		return passOn(ctx, s, p.Meta.Leader(), "the cluster", req, nodev1.BackupServiceClient.NoteBackup)
+		return forwardBackup(ctx, s, p.Meta.Leader(), "the cluster", req, nodev1.BackupServiceClient.NoteBackup)
 	}
 	return &nodev1.NoteBackupResponse{}, gateway.ToStatus(p.Meta.Update(ctx, func(state *nodev1.MetaState) error {
 		if replica.ActiveFormat(state) < format.Backups {

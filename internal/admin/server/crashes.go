@@ -23,7 +23,7 @@ func (m crashMeta) Note(ctx context.Context, req *nodev1.NoteCrashesRequest) err
 	req.ClusterId = n.ClusterID()
 	res, err := ask(ctx, n, p.Meta.Leader(), req, control.NoteCrashes, n.Peers.NoteCrashes)
 	for err == nil && p.Meta.State().GetVersion() < res.GetVersion() {
-		<-time.After(spreadPoll)
+		<-time.After(propagationPoll)
 		err = ctx.Err()
 	}
 	return err

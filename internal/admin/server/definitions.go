@@ -64,20 +64,20 @@ func (a *admin) ChangeDefinitions(ctx context.Context, req *nodev1.ChangeDefinit
 		return nil, gateway.ToStatus(err)
 	}
 	if res.GetDone() {
-		res.Behind = a.node.awaitSpread(ctx, p.Meta.State())
+		res.Behind = a.node.awaitPropagation(ctx, p.Meta.State())
 	}
 	return res, nil
 }
 
 const (
-	spreadWait = 10 * time.Second
-	spreadPoll = 50 * time.Millisecond
+	propagationTimeout = 10 * time.Second
+	propagationPoll    = 50 * time.Millisecond
 )
 
-// awaitSpread waits until all living nodes have a state of the meta group, and names the
+// awaitPropagation waits until all living nodes have a state of the meta group, and names the
 // nodes that may not. A leader that has not heard of a subscription makes no copies for it.
-func (n *Server) awaitSpread(ctx context.Context, state *nodev1.MetaState) (behind []string) {
-	ctx, cancel := context.WithTimeout(ctx, spreadWait)
+func (n *Server) awaitPropagation(ctx context.Context, state *nodev1.MetaState) (behind []string) {
+	ctx, cancel := context.WithTimeout(ctx, propagationTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -90,7 +90,7 @@ func (n *Server) awaitSpread(ctx context.Context, state *nodev1.MetaState) (behi
 				if report, err := (reporter{n}).Report(ctx, name); err == nil && report.GetMetaVersion() >= state.GetVersion() {
 					return
 				}
-				<-time.After(spreadPoll)
+				<-time.After(propagationPoll)
 			}
 			mu.Lock()
 			defer mu.Unlock()

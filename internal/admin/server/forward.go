@@ -25,7 +25,7 @@ const hopHeader = gateway.HopHeader
 // node leads what the call is about, a shard or the cluster, as far as it is
 // known here.
 func (a *admin) clientOf(ctx context.Context, node, what string) (context.Context, nodev1.AdminServiceClient, func(), error) {
-	out, err := a.onward(ctx, node, what)
+	out, err := a.forwardContext(ctx, node, what)
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -40,8 +40,8 @@ func (a *admin) clientOf(ctx context.Context, node, what string) (context.Contex
 	return out, nodev1.NewAdminServiceClient(conn), func() { _ = conn.Close() }, nil
 }
 
-// onward is the context in which a call is passed on, if it may be.
-func (a *admin) onward(ctx context.Context, node, what string) (context.Context, error) {
+// forwardContext is the context in which a call is passed on, if it may be.
+func (a *admin) forwardContext(ctx context.Context, node, what string) (context.Context, error) {
 	if node == "" || node == a.node.ID || len(metadata.ValueFromIncomingContext(ctx, hopHeader)) > 0 {
 		return nil, entity.Errorf(entity.NotExecuted, "%s has no leader just now: see \"writ cluster status\"", what)
 	}

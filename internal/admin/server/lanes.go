@@ -57,7 +57,7 @@ func (s Lanes) Show(req *nodev1.ShowLaneRequest, at persistence.LaneName, lane *
 	rows, err := s.Store.Rows(at.Source, at.Destination, lane.GetConfirmed()+1, limitOf(req.GetLimit(), showRows, pageRows), pageBytes)
 	if !req.GetPayloads() {
 		for i, row := range rows {
-			rows[i], _ = bare(row)
+			rows[i], _ = withoutPayload(row)
 		}
 	}
 	return &nodev1.ShowLaneResponse{Lane: s.Info(at, lane), Rows: rows}, err
@@ -80,7 +80,7 @@ func (s Lanes) each(which persistence.Which, filter *nodev1.LaneFilter, visit fu
 		}
 		for _, l := range lanes {
 			at = l.LaneName
-			if info := s.Info(at, l.Lane); picks(filter, at, l.Lane.GetReason(), info.GetTrouble()) {
+			if info := s.Info(at, l.Lane); laneMatches(filter, at, l.Lane.GetReason(), info.GetTrouble()) {
 				if more, err := visit(l, info); !more || err != nil {
 					return err
 				}
@@ -98,7 +98,7 @@ func eachRow(store *persistence.Store, l persistence.LaneState, limit int, visit
 			return err
 		}
 		for _, row := range rows {
-			if err := visit(bare(row)); err != nil {
+			if err := visit(withoutPayload(row)); err != nil {
 				return err
 			}
 		}
@@ -107,8 +107,8 @@ func eachRow(store *persistence.Store, l persistence.LaneState, limit int, visit
 	return nil
 }
 
-// picks reports whether a lane passes an operator's filter.
-func picks(f *nodev1.LaneFilter, at persistence.LaneName, reasons ...string) bool {
+// laneMatches reports whether a lane passes an operator's filter.
+func laneMatches(f *nodev1.LaneFilter, at persistence.LaneName, reasons ...string) bool {
 	for _, part := range []struct{ want, have string }{
 		{f.GetTenant(), at.Source.Tenant},
 		{f.GetSourceKind(), at.Source.Kind},
@@ -123,9 +123,9 @@ func picks(f *nodev1.LaneFilter, at persistence.LaneName, reasons ...string) boo
 	return slices.ContainsFunc(reasons, func(reason string) bool { return strings.Contains(reason, f.GetReason()) })
 }
 
-// bare is a row without its event's bytes, and their number. The row is the
+// withoutPayload is a row without its event's bytes, and their number. The row is the
 // caller's own copy.
-func bare(row *recordv1.Row) (out *recordv1.Row, bytes uint64) {
+func withoutPayload(row *recordv1.Row) (out *recordv1.Row, bytes uint64) {
 	if row.GetEvent() != nil {
 		bytes = uint64(len(row.GetEvent().GetData()))
 		row.Event.Data = nil

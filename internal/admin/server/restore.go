@@ -17,7 +17,7 @@ func (a *admin) Resume(ctx context.Context, req *nodev1.ResumeRequest) (*nodev1.
 			return nil, err
 		}
 		for _, s := range status.GetShards() {
-			if reason := p.Spreading(s.GetShard(), len(s.GetVoters())); reason != "" {
+			if reason := p.UnderReplicated(s.GetShard(), len(s.GetVoters())); reason != "" {
 				return nil, entity.Errorf(entity.NotExecuted, "%s", reason)
 			}
 		}

@@ -75,8 +75,8 @@ func (s security) checkCluster(id string) error {
 	return nil
 }
 
-// keeping returns the parts if the cluster keeps an audit log.
-func (s security) keeping() (*localnode.Parts, error) {
+// auditLogParts returns the parts if the cluster keeps an audit log.
+func (s security) auditLogParts() (*localnode.Parts, error) {
 	p := s.node.Parts()
 	if p == nil || len(p.Meta.State().GetShards()) == 0 {
 		return nil, s.node.ErrNotFormed()
@@ -89,7 +89,7 @@ func (s security) keeping() (*localnode.Parts, error) {
 
 // ListOrders implements SecurityService. Any node answers, also without a majority.
 func (s security) ListOrders(_ context.Context, req *nodev1.ListOrdersRequest) (*nodev1.ListOrdersResponse, error) {
-	p, err := s.keeping()
+	p, err := s.auditLogParts()
 	if err != nil {
 		return nil, gateway.ToStatus(err)
 	}
@@ -99,13 +99,13 @@ func (s security) ListOrders(_ context.Context, req *nodev1.ListOrdersRequest) (
 
 // write returns when this node's replica of the meta group has the entries.
 func (s security) write(ctx context.Context, entries []*nodev1.Order) error {
-	p, err := s.keeping()
+	p, err := s.auditLogParts()
 	if err != nil {
 		return err
 	}
 	res, err := ask(ctx, s.node, p.Meta.Leader(), &nodev1.NoteOrdersRequest{ClusterId: s.node.ClusterID(), Orders: entries}, control.noteOrders, s.node.Peers.NoteOrders)
 	for err == nil && p.Meta.State().GetVersion() < res.GetVersion() {
-		<-time.After(spreadPoll)
+		<-time.After(propagationPoll)
 		err = ctx.Err()
 	}
 	return err
@@ -121,7 +121,7 @@ func (s security) NoteOrders(ctx context.Context, req *nodev1.NoteOrdersRequest)
 }
 
 func (c control) noteOrders(ctx context.Context, req *nodev1.NoteOrdersRequest) (*nodev1.NoteOrdersResponse, error) {
-	p, err := security{node: c.node}.keeping()
+	p, err := security{node: c.node}.auditLogParts()
 	if err != nil {
 		return nil, err
 	}

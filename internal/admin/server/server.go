@@ -84,7 +84,7 @@ func (s *Server) CrashMeta() crashloop.Meta { return crashMeta{s} }
 func (s *Server) KeysCluster() keys.Cluster { return security{node: s} }
 
 // VerifyCluster lets the consistency checker reach other shards and replicas.
-func (s *Server) VerifyCluster() verify.Cluster { return audited{reporter{s}} }
+func (s *Server) VerifyCluster() verify.Cluster { return verifyCluster{reporter{s}} }
 
 // WriteAuditLog appends entries to the cluster's audit log.
 func (s *Server) WriteAuditLog(ctx context.Context, entries []*nodev1.Order) error {

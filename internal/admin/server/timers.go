@@ -34,7 +34,7 @@ func ListTimers(store *persistence.Store, req *nodev1.ListTimersRequest, now int
 		}
 		for _, t := range page {
 			position = t.position
-			if !picksTimer(req, t, now) {
+			if !timerMatches(req, t, now) {
 				continue
 			}
 			if err := send(timerInfo(t, now)); err != nil {
@@ -78,7 +78,7 @@ func timerPage(store *persistence.Store, req *nodev1.ListTimersRequest, position
 	return page, err
 }
 
-func picksTimer(req *nodev1.ListTimersRequest, t timerAt, now int64) bool {
+func timerMatches(req *nodev1.ListTimersRequest, t timerAt, now int64) bool {
 	for _, part := range []struct{ want, have string }{
 		{req.GetTenant(), t.ref.Tenant}, {req.GetKind(), t.ref.Kind}, {req.GetId(), t.ref.ID},
 	} {

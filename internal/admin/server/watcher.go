@@ -18,10 +18,10 @@ import (
 type Watcher struct {
 	node *Server
 
-	last    atomic.Pointer[writv1.Guarantee] // never changed once stored
-	ticked  atomic.Bool
-	looking sync.Mutex
-	judge   *guarantee.Judge
+	last     atomic.Pointer[writv1.Guarantee] // never changed once stored
+	ticked   atomic.Bool
+	checking sync.Mutex
+	judge    *guarantee.Judge
 	// oldest are the acceptance times of the oldest rows, by shards led here.
 	oldest atomic.Pointer[map[uint32]time.Time]
 }
@@ -41,8 +41,8 @@ func (w *Watcher) Run(ctx context.Context, after func()) {
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
 	for {
-		w.look(time.Now())
-		w.lookAtRows(ctx)
+		w.check(time.Now())
+		w.findOldestEvents(ctx)
 		after()
 		select {
 		case <-ctx.Done():
@@ -56,7 +56,7 @@ func (w *Watcher) Run(ctx context.Context, after func()) {
 // View is this node's view. It must not be changed.
 func (w *Watcher) View() *writv1.Guarantee {
 	if !w.ticked.Load() { // a node may be ready before the second look
-		w.look(time.Now())
+		w.check(time.Now())
 	}
 	return w.last.Load()
 }
@@ -65,14 +65,14 @@ func (w *Watcher) View() *writv1.Guarantee {
 // The map must not be changed.
 func (w *Watcher) OldestEvents() map[uint32]time.Time { return *w.oldest.Load() }
 
-func (w *Watcher) look(now time.Time) {
-	w.looking.Lock()
-	defer w.looking.Unlock()
+func (w *Watcher) check(now time.Time) {
+	w.checking.Lock()
+	defer w.checking.Unlock()
 	w.last.Store(w.judge.View(w.node.observe(), now))
 }
 
-// lookAtRows finds the oldest row of every shard led here.
-func (w *Watcher) lookAtRows(ctx context.Context) {
+// findOldestEvents finds the oldest row of every shard led here.
+func (w *Watcher) findOldestEvents(ctx context.Context) {
 	p := w.node.Parts()
 	if p == nil {
 		return

@@ -13,7 +13,7 @@ const meanings = {
 };
 
 const named = ({tenant, from, to}) => ({tenant, from, to});
-const buttons = (l) => l.verbs.length > 0 && h("div.actions", l.verbs.map((verb) => repairButton(verb, named(l))));
+const buttons = (l) => l.actions.length > 0 && h("div.actions", l.actions.map((action) => repairButton(action, named(l))));
 
 export const effects = {
   title: "Effects",
@@ -26,7 +26,7 @@ export const effects = {
   async body(params) {
     const {lanes, counts, more, cut, missed, pauses} = await get("lanes", params);
     const tab = (state, n) => h("a", {href: href("effects", {...params, state}), ariaCurrent: state === params.state ? "true" : null}, `${state === "waiting" ? "In transit" : capital(state ?? "all")} ${n}`);
-    const all = (verb, state) => counts[state] > 1 && (params.state ?? state) === state && repairButton(verb, params, `${capital(verb)} all ${state}`);
+    const all = (action, state) => counts[state] > 1 && (params.state ?? state) === state && repairButton(action, params, `${capital(action)} all ${state}`);
     return [
       concerns(pauses),
       missed && note("This list is not complete. ", missed.join("; ")),

@@ -16,8 +16,8 @@ export const eventCard = (row, more) => h("div.card",
   h("div.line", h("p", h("strong", row.type || "Skipped by an operator"), h("span.quiet", ` · row ${row.row} · `, when(row.at))), more),
   row.payload && h("pre", row.payload));
 
-export const repairButton = (verb, params, text = capital(verb)) =>
-  h("button", {value: verb + query(params), onclick: () => ask(verb, params)}, text + "…");
+export const repairButton = (action, params, text = capital(action)) =>
+  h("button", {value: action + query(params), onclick: () => ask(action, params)}, text + "…");
 
 const closer = (text) => h("button", {type: "button", onclick: () => dialog.close()}, text);
 
@@ -26,34 +26,34 @@ function tell(box, title, ...content) {
   fill(box, h("h2", {id: "question", tabIndex: -1}, title), content).firstChild.focus();
 }
 
-async function ask(verb, params) {
+async function ask(action, params) {
   const box = h("div"); // its own, so that a late answer cannot fill a later dialog
   fill(dialog, box).showModal();
   tell(box, "Preparing a preview…", closer("Cancel"));
   try {
-    const p = await get("preview", {...params, verb});
+    const p = await get("preview", {...params, action});
     tell(box, p.title, h("p.quiet", "This is a preview. Nothing has been changed."),
       table(["From", "To", "Tenant", "State", "Events", ...p.rows ? [] : ["Why"]],
         p.lanes?.map((l) => [l.from, l.to, l.tenant, badge(l.state), l.waiting, ...p.rows ? [] : [l.reason]])),
       p.rows?.map((row) => eventCard(row)), p.call && callFacts(p.call), p.notes?.map((text) => note(text)),
-      p.choices ? choices(box, verb, p) : [note(`There is nothing to ${verb} now.`), closer("Close")]);
+      p.choices ? choices(box, action, p) : [note(`There is nothing to ${action} now.`), closer("Close")]);
   } catch (error) {
     tell(box, "No preview", failure(error.message), closer("Close"));
   }
 }
 
-function choices(box, verb, p) {
+function choices(box, action, p) {
   const allowed = mayRepair(p.permission);
-  return form("choices", ({choice = 0}) => order(box, verb, p.choices[choice].order),
+  return form("choices", ({choice = 0}) => order(box, action, p.choices[choice].order),
     p.choices.map((c, i) => c.label
       ? h("label.check.card", h("input", {type: "radio", name: "choice", value: i, required: true}), h("div", h("strong", c.label), h("p.quiet", c.follows)))
       : h("p", c.follows)),
     !allowed && note("The console is read-only: ", caller.who.open ? "this node has no tokens. Use the command line, or start it with --tokens." : `your token lacks the permission "${p.permission}".`),
     h("details", {open: !allowed}, h("summary", "Equivalent command"), h("pre", p.choices.map((c) => c.command).join("\n"))),
-    h("div.actions", closer("Cancel"), h(verb === "skip" ? "button.primary.bad" : "button.primary", {disabled: !allowed}, verb === "skip" ? "Skip permanently" : capital(verb) + " now")));
+    h("div.actions", closer("Cancel"), h(action === "skip" ? "button.primary.bad" : "button.primary", {disabled: !allowed}, action === "skip" ? "Skip permanently" : capital(action) + " now")));
 }
 
-async function order(box, verb, what) {
+async function order(box, action, what) {
   tell(box, "Waiting for the cluster…");
   const fail = (title, ...content) => {
     if (!fill(dialog, box).open) dialog.showModal();
@@ -62,10 +62,10 @@ async function order(box, verb, what) {
   try {
     const result = await post("repair", what);
     if (result.failed.length) {
-      fail(`${done[verb]} ${result.done} of ${count(what.lanes.length, "lane")}`, result.failed.map((text) => failure(text)));
+      fail(`${done[action]} ${result.done} of ${count(what.lanes.length, "lane")}`, result.failed.map((text) => failure(text)));
     } else {
       if (box.isConnected) dialog.close();
-      notify(`${done[verb]}${result.done > 1 ? " " + count(result.done, "lane") : ""}. This page will show the result.`);
+      notify(`${done[action]}${result.done > 1 ? " " + count(result.done, "lane") : ""}. This page will show the result.`);
     }
   } catch (error) {
     fail(error.status < 500 ? "The operation was refused" : "The outcome of the operation is unknown", failure(error.message));
