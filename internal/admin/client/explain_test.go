@@ -75,7 +75,7 @@ func TestWhyARowWaits(t *testing.T) {
 		"skipped, another tenant": {
 			ofTenant("acme", skipped(recordv1.Lane_PARKED)), 0, applied(1), `until "writ lanes replay --tenant acme --entity account/a --destination account/b".`,
 		},
-		"skipped and replayed": {skipped(recordv1.Lane_ACTIVE), 0, applied(1), "The lane continues without it; the confirmation is on its way back."},
+		"skipped and replayed": {skipped(recordv1.Lane_ACTIVE), 0, applied(1), "The lane goes on without it; the confirmation is on its way back."},
 	} {
 		if got := (&explainer{}).why(tt.lane, tt.lane.GetRows()[tt.row], tt.there); !strings.Contains(got, tt.want) {
 			t.Errorf("%s: %q does not say %q", name, got, tt.want)
@@ -190,7 +190,7 @@ func TestExplainWhatStillWaits(t *testing.T) {
 	x.emitted(t.Context(), ref("a"), from, outcome)
 	for _, want := range []string{
 		"Rows 4 to 5 in its lane to account/b: applied there, once", "account/b has emitted 3 events to account/d: 1 event waits.",
-		"Row 1 in its lane to account/c: confirmed; an operator has skipped 1 in this lane.", "1 event waits downstream and may result from it.",
+		"Row 1 in its lane to account/c: confirmed; of this lane an operator has skipped 1.", "1 event waits downstream and may come of it.",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("nothing says %q in:\n%s", want, out.String())
@@ -219,7 +219,7 @@ func TestExplainWhatStillWaits(t *testing.T) {
 	by["b"].CutIncoming = true
 	out.Reset()
 	x.emitted(t.Context(), ref("a"), from, outcome)
-	if got := out.String(); !strings.Contains(got, "\nNothing waits downstream: everything that it caused has been applied.\n") {
+	if got := out.String(); !strings.Contains(got, "\nNothing waits downstream: all that came of it has been applied.\n") {
 		t.Errorf("a destination with many sources:\n%s", got)
 	}
 	by["d"].Cut = true
