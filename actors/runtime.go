@@ -37,15 +37,16 @@ type Runtime struct {
 
 // shard is one hosted shard, as the front door and the gate share it.
 type shard struct {
-	number     uint32
-	store      Store
-	shardActor *actor.PID
-	calls      gauge        // client calls in progress
-	events     gauge        // deliveries in progress
-	outside    gauge        // those to sinks, which may hang: they leave the others their room
-	waits      gauge        // reads that wait for a version
-	timers     gauge        // timers that fire
-	states     atomic.Int64 // encoded bytes of the states in memory
+	number      uint32
+	store       Store
+	shardActor  *actor.PID
+	calls       gauge        // client calls in progress
+	events      gauge        // deliveries in progress
+	outside     gauge        // those to sinks, which may hang: they leave the others their room
+	waits       gauge        // reads that wait for a version
+	timers      gauge        // timers that fire
+	activations atomic.Int64 // that have not terminated
+	states      atomic.Int64 // encoded bytes of the states in memory
 	// crowded is written by the gate and read by the front door.
 	crowded crowded
 	// transientErrors is written by relays and read for operators.
@@ -209,6 +210,16 @@ func (r *Runtime) keepTime() {
 			r.mu.RUnlock()
 		}
 	}
+}
+
+// MemoryBytes estimates the heap that activations hold.
+func (r *Runtime) MemoryBytes() (sum int64) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	for _, s := range r.shards {
+		sum += s.activations.Load()*activationBytes + s.states.Load()*stateFactor
+	}
+	return sum
 }
 
 // shard is a hosted shard, nil if it is not.

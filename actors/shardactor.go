@@ -290,6 +290,7 @@ func (g *shardActor) activate(c actor.Context, ref entity.Ref, starting bool) (*
 	e.list, e.place = &g.probation, g.probation.PushBack(e)
 	g.entries[ref] = e
 	g.children[pid.Id] = e
+	g.shard.activations.Add(1)
 	g.rt.cfg.Metrics.Add(Activations, "", 1)
 	return e, nil
 }
@@ -301,6 +302,7 @@ func (g *shardActor) onTerminated(c actor.Context, who *actor.PID) {
 		return
 	}
 	delete(g.children, who.Id)
+	g.shard.activations.Add(-1)
 	g.shard.states.Add(-e.bytes.Load())
 	if e.starting {
 		g.started(c, e)

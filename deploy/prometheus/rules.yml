@@ -88,6 +88,12 @@ groups:
         labels: {severity: page}
         annotations:
           summary: Node {{ $labels.instance }} uses over 80 % of its {{ $labels.cap }} cap
+      - alert: WritMemoryPressure
+        expr: avg_over_time(writ_memory_pressure[10m]) > 0.8
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: Node {{ $labels.instance }} has given up most of its caches to stay within its memory budget
       - alert: WritCommitSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(writ_commit_seconds_bucket[5m]))) > 0.5
         for: 5m

@@ -319,6 +319,17 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, cap: disk, instance: n1}
             exp_annotations: {summary: Node n1 uses over 80 % of its disk cap}
+  - name: memory pressure that lasts
+    interval: 1m
+    input_series:
+      - {series: 'writ_memory_pressure{instance="n1"}', values: 1x20}
+      - {series: 'writ_memory_pressure{instance="n2"}', values: 0x10 1x2 0x7}
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: WritMemoryPressure
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1}
+            exp_annotations: {summary: Node n1 has given up most of its caches to stay within its memory budget}
   - name: backups have stopped
     interval: 1m
     input_series:

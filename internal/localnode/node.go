@@ -9,6 +9,7 @@ import (
 	"writ/internal/api/mesh"
 	"writ/internal/platform/caps"
 	"writ/internal/platform/disk"
+	"writ/internal/platform/heap"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
@@ -35,10 +36,12 @@ type Node struct {
 	Mesh               *mesh.Mesh
 	Disk               *disk.Guard
 	MemoryCap, DiskCap *caps.Cap
+	Memory             *heap.Budget
 
 	inner    atomic.Pointer[Parts]
 	placed   atomic.Pointer[placement]
 	stopping atomic.Bool
+	stores   atomic.Int64 // as of the last MeasureMemory
 }
 
 // Parts returns nil until the cluster is formed.

@@ -98,6 +98,11 @@ func (m *Metrics) Collect(s Sources) {
 		m.gauge("writ_cap_used_bytes", "What counts towards a cap that is set.", labels, func() float64 { return float64(c.Used()) })
 		m.gauge("writ_cap_reached", "1 while commands are refused because of a cap.", labels, func() float64 { return boolToFloat(c.Reached()) })
 	}
+	m.gauge("writ_memory_pressure", "How far the node has shrunk its caches to stay within its memory budget: 0 not at all, 1 completely.", nil, s.Memory.Pressure)
+	for part, bytes := range map[string]func() int64{"heap": s.Memory.Live, "stores": s.StoreBytes, "entities": s.EntityBytes} {
+		m.gauge("writ_memory_bytes", "The live heap, and estimates of what stores and active entities hold of it.", prometheus.Labels{"part": part},
+			func() float64 { return float64(bytes()) })
+	}
 }
 
 func (m *Metrics) gauge(name, help string, labels prometheus.Labels, value func() float64) {

@@ -23,7 +23,6 @@ import (
 	"writ/cmd/node/node"
 	adminclient "writ/internal/admin/client"
 	"writ/internal/platform/durable"
-	"writ/internal/platform/heap"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -75,7 +74,6 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 		}
 	}
 	fmt.Fprintf(std.err, "starting %s with data in %s\n", count(c.Nodes, "node"), c.Dir)
-	heap.SetFloor(uint64(c.HeapFloorMB) << 20)
 	level := new(slog.LevelVar)
 	level.Set(slog.LevelError) // a cluster that forms warns of much that passes
 	if c.Verbose {
@@ -213,6 +211,7 @@ func (c *devCommand) start(ctx context.Context, kinds definers, logs io.Writer, 
 		names   []string
 		join    []string
 	)
+	caps := node.Caps{Memory: c.limitMemory(c.logger(logs, "dev", level))} // the nodes share one heap
 	for i := range c.Nodes {
 		at := func(offset int) string { return fmt.Sprintf("127.0.0.1:%d", c.BasePort+10*i+offset) }
 		id := fmt.Sprintf("n%d", i+1)
@@ -221,7 +220,7 @@ func (c *devCommand) start(ctx context.Context, kinds definers, logs io.Writer, 
 		configs = append(configs, node.Config{
 			ID: id, Dir: filepath.Join(c.Dir, id), GRPC: at(0), HTTP: at(1), Gossip: at(2), Raft: at(3), Web: c.web(webFlags{API: "on"}),
 			Cluster: c.Cluster, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
-			Kinds: kinds, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
+			Caps: caps, Kinds: kinds, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
 			Logger: c.logger(logs, id, level),
 		})
 	}

@@ -34,7 +34,6 @@ type serveCommand struct {
 	browserFlags `embed:""`
 	clusterFlags `embed:""`
 	FreeMinMB    uint64        `name:"free-min-mb" default:"256" env:"WRIT_FREE_MIN_MB" help:"Minimum free disk space, in MiB. Below it, the node refuses commands and transfers its leaderships."`
-	MemoryMaxMB  uint32        `name:"memory-max-mb" env:"WRIT_MEMORY_MAX_MB" help:"Memory limit, in MiB, not counting memory-mapped shard files. The node refuses commands that would exceed it. At least 256. Default: no limit."`
 	DiskMaxMB    uint32        `name:"disk-max-mb" env:"WRIT_DISK_MAX_MB" help:"Limit on the data in this node's shard files, in MiB. At the limit, the node refuses commands and events. Default: no limit."`
 	DeadGrace    time.Duration `default:"5m" env:"WRIT_DEAD_GRACE" help:"How long a node may be unreachable before its replicas are moved to other nodes."`
 	Limits       string        `env:"WRIT_LIMITS" type:"existingfile" help:"JSON file that overrides default limits. See docs/limits.md."`
@@ -54,10 +53,23 @@ type clusterFlags struct {
 	Window        time.Duration `env:"WRIT_WINDOW" help:"Minimum time for which idempotency keys are remembered. Default for a new cluster: 24h. To change it later, use \"writ contract set\"."`
 	RetryFor      time.Duration `name:"retry-horizon" env:"WRIT_RETRY_HORIZON" help:"How long clients may retry one key; at most the window. Default for a new cluster: 1m. To change it later, use \"writ contract set\"."`
 
-	HeapFloorMB uint32 `name:"heap-floor-mb" default:"128" env:"WRIT_HEAP_FLOOR_MB" help:"Size, in MiB, that the heap may reach before garbage collection runs. Capped at a quarter of GOMEMLIMIT or of the available memory. With 0, or if GOGC is set, Go's own pacing applies."`
+	MemoryMaxMB uint32 `name:"memory-max-mb" env:"WRIT_MEMORY_MAX_MB" help:"Memory budget of the process, in MiB, not counting the page cache. Caches shrink to fit; commands are refused only if that is not enough. At least 128. Default: GOMEMLIMIT, or half of the container's or machine's memory."`
+	HeapFloorMB uint32 `name:"heap-floor-mb" default:"128" env:"WRIT_HEAP_FLOOR_MB" help:"Size, in MiB, that the heap may reach before garbage collection runs. Capped at a quarter of the memory budget. With 0, or if GOGC is set, Go's own pacing applies."`
 
 	TraceEndpoint string  `env:"WRIT_TRACE_ENDPOINT,OTEL_EXPORTER_OTLP_TRACES_ENDPOINT,OTEL_EXPORTER_OTLP_ENDPOINT" placeholder:"URL" help:"OTLP/gRPC endpoint for traces, e.g. http://localhost:4317. Default: tracing is off."`
 	TraceRatio    float64 `default:"1" env:"WRIT_TRACE_RATIO" help:"Fraction of commands to trace, from 0 to 1. A caller's traceparent overrides it."`
+}
+
+// limitMemory sets the memory budget of the process and returns it.
+func (c *clusterFlags) limitMemory(log *slog.Logger) uint64 {
+	limit := heap.SetLimit(uint64(c.MemoryMaxMB) << 20)
+	heap.SetFloor(uint64(c.HeapFloorMB) << 20)
+	level := slog.LevelInfo
+	if limit.Bytes < uint64(c.MemoryMaxMB)<<20 {
+		level = slog.LevelWarn
+	}
+	log.Log(context.Background(), level, "memory budget", slog.Uint64("mib", limit.Bytes>>20), slog.String("from", limit.Source))
+	return limit.Bytes
 }
 
 // drainTimeout bounds an orderly stop; after it the process ends all the same.
@@ -97,9 +109,7 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 		Kinds: kinds, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
 		Logger: log,
 	}
-	config.Caps = node.Caps{Memory: uint64(c.MemoryMaxMB) << 20, Disk: uint64(c.DiskMaxMB) << 20}
-	heap.Limit(config.Caps.Memory)
-	heap.SetFloor(uint64(c.HeapFloorMB) << 20)
+	config.Caps = node.Caps{Memory: c.limitMemory(log), Disk: uint64(c.DiskMaxMB) << 20}
 	var last time.Time
 	for {
 		recreate, err := c.serve(ctx, config)

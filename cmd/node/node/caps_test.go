@@ -82,17 +82,18 @@ func TestDeletesWorkAtTheDiskCap(t *testing.T) {
 
 // Not parallel: the heap is that of the whole process.
 func TestMemoryCapShedsEntities(t *testing.T) {
-	ballast := make([]byte, 200<<20) // never touched; it brings the least cap within reach
+	ballast := make([]byte, 100<<20) // never touched; it brings the least cap within reach
 	c := newCluster(t, 1, func(cfg *node.Config) {
 		cfg.Kinds, cfg.Web.API = heavyKind(), "on"
-		cfg.Caps.Memory = new(goheap.Need).Measure(true) + 128<<20
+		runtime.GC()
+		cfg.Caps.Memory = 2 * uint64(new(goheap.Budget).Live())
 	})
 	addr := c.nodes["n1"].Addresses().HTTP
 	deposit := webCall{"POST /v1/heavy/h/Deposit", "Idempotency-Key: k", `{"amount_minor": 1}`, 200, ""}
 	expectWeb(t, addr, []webCall{deposit})
-	more := make([]byte, 128<<20)
+	more := make([]byte, new(goheap.Budget).Live())
 	runtime.GC()
-	for _, metric := range []string{`writ_cap_reached{cap="memory"} 1`, "writ_passivations_total 1"} {
+	for _, metric := range []string{`writ_cap_reached{cap="memory"} 1`, "writ_memory_pressure 1", "writ_passivations_total 1"} {
 		eventually(t, func(ctx context.Context) (string, error) {
 			return webCall{"GET /metrics", "", "", 200, metric}.try(ctx, addr)
 		})

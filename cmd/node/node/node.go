@@ -88,6 +88,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 		return nil, err
 	}
 	cfg.Limits.fitOpenFiles(cfg.Logger)
+	cfg.Limits.fitMemory(cfg.Caps.Memory, cfg.Logger)
 	registry, err := source.NewRegistry(cfg.Kinds...)
 	if err != nil {
 		return nil, fmt.Errorf("kinds: %w", err)
@@ -96,8 +97,9 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.local = &localnode.Node{
 		ID: cfg.ID, Dir: cfg.Dir, Registry: registry, Clock: cfg.Clock, Log: cfg.Logger,
 		InitialNodes: len(cfg.InitialNodes), MaxUnflushed: cfg.Limits.Store.Unflushed,
-		MemoryCap: &caps.Cap{Name: "memory-max-mb", Max: cfg.Caps.Memory, Measure: new(heap.Need).Measure},
+		Memory: heap.NewBudget(cfg.Caps.Memory, cfg.Logger),
 	}
+	n.local.MemoryCap = &caps.Cap{Name: "memory-max-mb", Max: cfg.Caps.Memory, Measure: n.local.MeasureMemory}
 	n.local.DiskCap = &caps.Cap{Name: "disk-max-mb", Max: cfg.Caps.Disk, Measure: n.local.StoredBytes}
 	n.admin = adminserver.New(n.local)
 	n.healthDue = time.NewTimer(0)

@@ -53,9 +53,9 @@ func (c *Cap) look(log *slog.Logger) {
 	switch {
 	case !was && used >= c.Max:
 		c.reached.Store(true)
-		log.Error("a cap is reached: no commands are taken", slog.String("cap", c.Name), slog.Uint64("used", used), slog.Uint64("max", c.Max))
+		log.Error("a cap is reached: commands are refused", slog.String("cap", c.Name), slog.Uint64("used", used), slog.Uint64("max", c.Max))
 	case was && used < c.Max-c.Max/8:
 		c.reached.Store(false)
-		log.Info("there is room under the cap again", slog.String("cap", c.Name), slog.Uint64("used", used))
+		log.Info("usage is below the cap again: commands are accepted", slog.String("cap", c.Name), slog.Uint64("used", used))
 	}
 }

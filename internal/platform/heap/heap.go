@@ -16,6 +16,8 @@ const (
 	// goPercent and goMinimum are Go's own GOGC and its least heap, which it scales by GOGC.
 	goPercent = 100
 	goMinimum = 4 << 20
+	// maxHeadroom bounds the garbage that is tolerated beyond what Go would.
+	maxHeadroom = 512 << 20
 )
 
 var once sync.Once //nolint:gochecknoglobals // a process has one collector
@@ -31,8 +33,6 @@ func SetFloor(floor uint64) {
 	})
 }
 
-func goLimit() (uint64, error) { return uint64(debug.SetMemoryLimit(-1)), nil }
-
 // within lowers the floor to its share of each limit that there is.
 func within(floor uint64, limits ...memlimit.Provider) uint64 {
 	for _, limit := range limits {
@@ -43,19 +43,28 @@ func within(floor uint64, limits ...memlimit.Provider) uint64 {
 	return floor
 }
 
-// keep aims the next collection at the floor, and does so again after each one: a
+// keep aims the next collection at its goal, and does so again after each one: a
 // percentage that suits a small heap would multiply a large one.
 func keep(floor uint64) {
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"}}
 	metrics.Read(samples)
-	debug.SetGCPercent(percent(floor, samples[0].Value.Uint64(), samples[1].Value.Uint64()+samples[2].Value.Uint64()))
+	live := samples[0].Value.Uint64()
+	limit, _ := goLimit()
+	debug.SetGCPercent(percent(goal(floor, live, limit), live, samples[1].Value.Uint64()+samples[2].Value.Uint64()))
 	runtime.AddCleanup(new(*byte), keep, floor) // a pointer, since tiny objects without one are freed in groups
 }
 
-// percent solves Go's formula, goal = live + (live + roots) · percent / 100, for the floor.
-func percent(floor, live, roots uint64) int {
-	if live >= floor {
+// goal is the heap size at which to collect: four times the live heap, as far as that is cheap.
+// It stays clear of the limit, near which Go returns pages to the system only to fault them in again.
+func goal(floor, live, limit uint64) uint64 {
+	return max(floor, min(live+min(3*live, maxHeadroom), limit-limit/4))
+}
+
+// percent solves Go's formula, goal = live + (live + roots) · percent / 100. The result is
+// never below Go's default.
+func percent(goal, live, roots uint64) int {
+	if live >= goal {
 		return goPercent
 	}
-	return int(max(goPercent, (floor-live)*100/max(live+roots, goMinimum)))
+	return int(max(goPercent, (goal-live)*100/max(live+roots, goMinimum)))
 }

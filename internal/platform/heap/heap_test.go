@@ -20,7 +20,8 @@ func TestFloorStaysWithinLimits(t *testing.T) {
 	}
 }
 
-// The real collector aims at the floor while the heap is small, and doubles a large one.
+// The real collector aims at the floor while the heap is small, and at three quarters of the
+// limit when it is large.
 func TestGoalFollowsTheHeap(t *testing.T) {
 	t.Setenv("GOGC", "")
 	debug.SetMemoryLimit(256 << 20)
@@ -39,7 +40,7 @@ func TestGoalFollowsTheHeap(t *testing.T) {
 	}
 	await(56, 65)
 	large := make([]byte, 70<<20)
-	await(140, 150)
+	await(185, 200)
 	runtime.KeepAlive(large)
 	await(56, 65)
 }

@@ -1,33 +1,64 @@
 package heap
 
 import (
-	"runtime"
+	"math"
 	"runtime/debug"
-	"runtime/metrics"
-	"time"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
 )
 
-// Limit has Go keep the process's memory under so many bytes, unless GOMEMLIMIT is lower.
-// With 0 it does nothing. Call it before [SetFloor], which stays within it.
-func Limit(bytes uint64) {
-	if now, _ := goLimit(); bytes > 0 && bytes < now {
-		debug.SetMemoryLimit(int64(bytes))
-	}
+// MinBudget leaves room beside the buffers of the Raft log, which a node never frees.
+const MinBudget = 128 << 20
+
+// Limit is a memory budget with its origin.
+type Limit struct {
+	Bytes uint64
+	// Source names what decided it, for the log.
+	Source string
 }
 
-// Need measures the memory that the process cannot do without.
-type Need struct{ next time.Time }
-
-// Measure gives the live heap and the stacks, and half as much again: with less room the
-// collector would run all the time. The figure is that of the last collection, and a process
-// that refuses work makes none. So with fresh it collects, for a tenth of its time at most.
-func (n *Need) Measure(fresh bool) uint64 {
-	if began := time.Now(); fresh && began.After(n.next) {
-		runtime.GC()
-		n.next = began.Add(10 * time.Since(began))
+// SetLimit decides the memory budget of the process and has Go's collector keep under it.
+// requested is the operator's choice, or 0. Call it before [SetFloor].
+func SetLimit(requested uint64) Limit {
+	now, _ := goLimit()
+	l := derive(requested, now, orNone(memlimit.FromCgroup), orNone(memlimit.FromSystem))
+	if MinBudget <= l.Bytes && l.Bytes < now { // a node refuses to start with less
+		debug.SetMemoryLimit(int64(l.Bytes))
 	}
-	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
-	metrics.Read(samples)
-	live := samples[0].Value.Uint64() + samples[1].Value.Uint64()
-	return live + live/2
+	return l
 }
+
+func orNone(limit memlimit.Provider) uint64 {
+	bytes, err := limit()
+	if err != nil {
+		return 0
+	}
+	return bytes
+}
+
+// derive chooses a budget. Each argument is 0, or math.MaxInt64 for Go's, if it is not set.
+func derive(requested, goLimit, container, machine uint64) Limit {
+	const unknownMemory = 4 << 30
+	total, of := machine, "the machine's memory"
+	switch {
+	case container > 0 && (machine == 0 || container < machine):
+		total, of = container, "the container's memory limit"
+	case machine == 0:
+		total, of = unknownMemory, "an assumed 4 GiB"
+	}
+	l := Limit{requested, "--memory-max-mb"}
+	if goLimit > 0 && goLimit < math.MaxInt64 && (requested == 0 || goLimit < requested) {
+		l = Limit{max(goLimit, MinBudget), "GOMEMLIMIT"}
+	}
+	// The page cache of the shard files counts against a container's limit too, and a node
+	// whose files are not cached reads the disk for every command.
+	if l.Bytes == 0 {
+		return Limit{max(total/2, MinBudget), "half of " + of}
+	}
+	if most := max(total-total/4, MinBudget); l.Bytes > most && (machine > 0 || container > 0) {
+		return Limit{most, "three quarters of " + of + ", which is less than " + l.Source}
+	}
+	return l
+}
+
+func goLimit() (uint64, error) { return uint64(debug.SetMemoryLimit(-1)), nil }

@@ -1,0 +1,44 @@
+package localnode
+
+// minFlushBytes keeps a store from flushing after every entry when memory is exhausted.
+const minFlushBytes = 256 << 10
+
+// MeasureMemory fits the caches into the memory budget and returns what counts against it.
+func (n *Node) MeasureMemory(bool) uint64 {
+	if p := n.Parts(); p != nil {
+		n.stores.Store(int64(len(p.Host.Replicas())))
+	}
+	return n.Memory.Measure()
+}
+
+// FlushBytes is the unflushed data at which a store flushes. It stays well below the size at
+// which commands are refused, since one flush is still running while the next batch grows.
+func (n *Node) FlushBytes() int64 {
+	return min(max(n.perStore(n.Memory.UnflushedBytes()), minFlushBytes), max(n.MaxUnflushed/4, 1))
+}
+
+// FilterBytes is the memory that a store may take for its filters.
+func (n *Node) FilterBytes() int64 { return n.perStore(n.Memory.FilterBytes()) }
+
+// perStore is called with a store's lock held, so it must not ask the host.
+func (n *Node) perStore(bytes int64) int64 { return bytes / max(1, n.stores.Load()) }
+
+// StoreBytes estimates the heap that all stores hold.
+func (n *Node) StoreBytes() (sum int64) {
+	if p := n.Parts(); p != nil {
+		for _, r := range p.Host.Replicas() {
+			if store := r.Store(); store != nil {
+				sum += store.MemoryBytes()
+			}
+		}
+	}
+	return sum
+}
+
+// EntityBytes estimates the heap that active entities hold.
+func (n *Node) EntityBytes() int64 {
+	if p := n.Parts(); p != nil {
+		return p.Runtime.MemoryBytes()
+	}
+	return 0
+}
