@@ -52,6 +52,11 @@ func comparison() []row {
 		{writThree, writ(3)},
 		{onEtcd, peer("etcd", startThree("etcd"))},
 		{onJetStream, peer("nats", startThree("nats"))},
+	}
+}
+
+func extremes() []row {
+	return []row{
 		{writOne + oneHotEntity, writ(1, "--entities=1")},
 		{writOne + loneClient, writ(1, "--clients=1")},
 		{writThree + loneClient, writ(3, "--clients=1")},
@@ -75,8 +80,8 @@ func otherLoads() (rows []row) {
 // row that fails is named in the error and has no figures.
 func compare(ctx context.Context, o options, rows []row, w io.Writer) error {
 	rows = slices.DeleteFunc(rows, func(r row) bool { return !o.only.MatchString(r.name) })
-	if len(rows) == 0 || o.rounds < 1 || o.duration <= 0 {
-		return errors.New("nothing to measure: -only must match a row, and -rounds and -duration must be positive")
+	if len(rows) == 0 || o.rounds < 1 || o.entities < 1 || o.duration <= 0 {
+		return errors.New("nothing to measure: -only must match a row, and -rounds, -entities and -duration must be positive")
 	}
 	all := results{}
 	var errs []error
@@ -96,7 +101,16 @@ func compare(ctx context.Context, o options, rows []row, w io.Writer) error {
 			all[r.name] = append(all[r.name], f)
 		}
 	}
-	text := fmt.Sprintf("Medians of %d rounds of %s on %d cores.\n\n", o.rounds, o.duration, runtime.NumCPU()) + all.table(rows) + all.targets()
+	targets := all.shortTargets()
+	if o.long {
+		targets = all.longTargets()
+	}
+	verdicts, missed := judge(targets)
+	if missed && o.strict {
+		errs = append(errs, errors.New("a target is missed"))
+	}
+	text := fmt.Sprintf("Medians of %d rounds of %s after %s of warm-up, with %d entities, on %d cores.\n\n",
+		o.rounds, o.duration, o.warmup, o.entities, runtime.NumCPU()) + all.table(rows) + verdicts
 	_, err := io.WriteString(w, text)
 	return errors.Join(append(errs, err, ctx.Err())...)
 }
@@ -140,19 +154,32 @@ func (r results) table(rows []row) string {
 	return b.String()
 }
 
-// targets lists those whose rows were measured.
-func (r results) targets() string {
+// target is a figure with its bound. The value is NaN if one of its rows was not measured.
+type target struct {
+	name   string
+	value  float64
+	sign   string
+	target float64
+}
+
+func (r results) longTargets() []target {
+	ratio := func(a, b string, figure int) float64 { return r.median(a, figure) / r.median(b, figure) }
+	return []target{
+		{"one node ÷ PostgreSQL", ratio(writOne, onPostgres, perSecond), "≥", 2.7},
+		{"one node ÷ PostgreSQL: p99", ratio(writOne, onPostgres, p99), "≤", 0.5},
+		{"three nodes ÷ etcd", ratio(writThree, onEtcd, perSecond), "≥", 2},
+		{"three nodes ÷ etcd: p99", ratio(writThree, onEtcd, p99), "≤", 1},
+		{"three nodes ÷ JetStream", ratio(writThree, onJetStream, perSecond), "≥", 2},
+		{"three nodes ÷ JetStream: p99", ratio(writThree, onJetStream, p99), "≤", 1},
+	}
+}
+
+func (r results) shortTargets() []target {
 	rate := func(name string) float64 { return r.median(name, perSecond) }
 	lone := func(name string) string {
 		return fmt.Sprintf("lone client's p50 ÷ one fdatasync (%.2f ms)", r.median(name+loneClient, syncMS))
 	}
-	var b strings.Builder
-	for _, t := range []struct {
-		name   string
-		value  float64
-		sign   string
-		target float64
-	}{
+	return []target{
 		{"one node ÷ bare log", rate(writOne) / rate(onLog), "≥", 0.55},
 		{"one node ÷ Redis", rate(writOne) / rate(onRedis), "≥", 0.8},
 		{"one node ÷ PostgreSQL", rate(writOne) / rate(onPostgres), "≥", 2.7},
@@ -164,18 +191,24 @@ func (r results) targets() string {
 		{"one node: CPU seconds per 1,000", r.median(writOne, processor), "≤", 0.12},
 		{"three nodes: CPU seconds per 1,000", r.median(writThree, processor), "≤", 0.45},
 		{"one hot entity: thousands per second", rate(writOne+oneHotEntity) / 1e3, "≥", 14},
-	} {
+	}
+}
+
+// judge makes the table of the targets whose rows were measured.
+func judge(targets []target) (table string, missed bool) {
+	var b strings.Builder
+	for _, t := range targets {
 		if math.IsNaN(t.value) {
 			continue
 		}
 		met := "yes"
 		if t.sign == "≥" && t.value < t.target || t.sign == "≤" && t.value > t.target {
-			met = "no"
+			met, missed = "no", true
 		}
 		fmt.Fprintf(&b, "| %s | %.4g | %s %g | %s |\n", t.name, t.value, t.sign, t.target, met)
 	}
 	if b.Len() == 0 {
-		return ""
+		return "", false
 	}
-	return "\n| Writ | measured | target | met |\n|---|---|---|---|\n" + b.String()
+	return "\n| Writ | measured | target | met |\n|---|---|---|---|\n" + b.String(), missed
 }

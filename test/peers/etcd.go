@@ -37,7 +37,7 @@ var errOtherWriter = errors.New("a conditional write has failed, though nobody e
 // etcdStore has the keys a/ACCOUNT, s/STATEMENT, k/c/COMMAND, k/e/EVENT and o/EVENT.
 type etcdStore struct {
 	client               *etcd.Client
-	accounts, statements [entities]cached
+	accounts, statements []cached
 }
 
 func openEtcd(ctx context.Context, endpoints []string) (store, error) {
@@ -51,7 +51,7 @@ func openEtcd(ctx context.Context, endpoints []string) (store, error) {
 		return nil, err
 	}
 	_, err = c.Get(ctx, "ready") // waits for a leader
-	return &etcdStore{client: c}, err
+	return &etcdStore{c, make([]cached, entities), make([]cached, entities)}, err
 }
 
 func at(key string, revision int64) etcd.Cmp {
@@ -130,16 +130,29 @@ func (s *etcdStore) apply(ctx context.Context, events []command, applied chan<- 
 }
 
 func (s *etcdStore) audit(ctx context.Context) (a audit, _ error) {
-	all, count := etcd.WithPrefix(), etcd.WithCountOnly()
-	txn, err := s.client.Txn(ctx).Then(etcd.OpGet("a/", all), etcd.OpGet("s/", all), etcd.OpGet("k/", all, count), etcd.OpGet("o/", all, count)).Commit()
-	if err != nil {
-		return a, err
-	}
-	for i, sum := range []*tally{&a.Accounts, &a.Statements} {
-		for _, kv := range txn.Responses[i].GetResponseRange().Kvs {
-			*sum = sum.plus(tallyOf(kv.Value))
+	for _, c := range []struct {
+		prefix string
+		count  *int64
+	}{{"o/", &a.Outbox}, {"k/", &a.Keys}} {
+		found, err := s.client.Get(ctx, c.prefix, etcd.WithPrefix(), etcd.WithCountOnly())
+		if err != nil {
+			return a, err
+		}
+		if *c.count = found.Count; a.Outbox > 0 {
+			return a, nil // the rest would hold up a relay that is behind
 		}
 	}
-	a.Keys, a.Outbox = txn.Responses[2].GetResponseRange().Count, txn.Responses[3].GetResponseRange().Count
+	for prefix, sum := range map[string]*tally{"a/": &a.Accounts, "s/": &a.Statements} {
+		for from, more := prefix, true; more; {
+			piece, err := s.client.Get(ctx, from, etcd.WithRange(etcd.GetPrefixRangeEnd(prefix)), etcd.WithLimit(auditPiece))
+			if err != nil {
+				return a, err
+			}
+			for _, kv := range piece.Kvs {
+				*sum, from = sum.plus(tallyOf(kv.Value)), string(kv.Key)+"\x00"
+			}
+			more = piece.More
+		}
+	}
 	return a, nil
 }

@@ -42,11 +42,11 @@ type jetStreamStore struct {
 	streams              [2]jetstream.Stream
 	outbox               jetstream.Consumer
 	batches              atomic.Int64
-	accounts, statements [entities]cached
+	accounts, statements []cached
 }
 
 func openJetStream(ctx context.Context, endpoints []string) (store, error) {
-	s := new(jetStreamStore)
+	s := &jetStreamStore{accounts: make([]cached, entities), statements: make([]cached, entities)}
 	if err := eventually(ctx, func() (err error) {
 		s.conn, err = nats.Connect(strings.Join(endpoints, ","))
 		return err
@@ -178,22 +178,35 @@ func (s *jetStreamStore) audit(ctx context.Context) (a audit, _ error) {
 		return a, nil
 	}
 	for i, sum := range []*tally{&a.Accounts, &a.Statements} {
-		info, err := s.streams[i].Info(ctx, jetstream.WithSubjectFilter(">"))
+		name := s.streams[i].CachedInfo().Config.Name
+		keys, err := s.reader(ctx, i, name+".key.>")
 		if err != nil {
 			return a, err
 		}
-		for subject := range info.State.Subjects {
-			switch strings.Split(subject, ".")[1] {
-			case "key":
-				a.Keys++
-			case "state":
-				m, err := s.streams[i].GetLastMsgForSubject(ctx, subject)
-				if err != nil {
-					return a, err
-				}
-				*sum = sum.plus(tallyOf(m.Data))
+		a.Keys += int64(keys.CachedInfo().NumPending)
+		states, err := s.reader(ctx, i, name+".state.>")
+		if err != nil {
+			return a, err
+		}
+		for left := int(states.CachedInfo().NumPending); left > 0 && ctx.Err() == nil; {
+			piece, err := states.Fetch(min(left, auditPiece))
+			if err != nil {
+				return a, err
+			}
+			for m := range piece.Messages() {
+				*sum, left = sum.plus(tallyOf(m.Data())), left-1
+			}
+			if err := piece.Error(); err != nil {
+				return a, err
 			}
 		}
 	}
-	return a, nil
+	return a, ctx.Err()
+}
+
+// reader is a temporary consumer of some subjects of a stream.
+func (s *jetStreamStore) reader(ctx context.Context, stream int, subjects string) (jetstream.Consumer, error) {
+	return s.streams[stream].CreateConsumer(ctx, jetstream.ConsumerConfig{
+		FilterSubject: subjects, AckPolicy: jetstream.AckNonePolicy, Replicas: 1, MemoryStorage: true, InactiveThreshold: time.Minute,
+	})
 }

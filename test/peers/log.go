@@ -50,11 +50,14 @@ type logStep struct {
 type logState struct {
 	answers              map[[16]byte]tally
 	applied, outbox      map[[16]byte]bool
-	accounts, statements [entities]tally
+	accounts, statements []tally
 }
 
 func newLogState() *logState {
-	return &logState{answers: map[[16]byte]tally{}, applied: map[[16]byte]bool{}, outbox: map[[16]byte]bool{}}
+	return &logState{
+		answers: map[[16]byte]tally{}, applied: map[[16]byte]bool{}, outbox: map[[16]byte]bool{},
+		accounts: make([]tally, entities), statements: make([]tally, entities),
+	}
 }
 
 func (s *logState) take(kind byte, c command) (fresh bool) {

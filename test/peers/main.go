@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/signal"
 	"regexp"
+	"strconv"
 	"syscall"
 	"time"
 )
@@ -20,22 +21,29 @@ import (
 // The load, which is that of "writ bench" by default.
 const (
 	clients    = 64
-	entities   = 1000
 	payload    = 256
 	duplicates = 0.01
 )
+
+// entities is the number of accounts. A service gets it from its environment.
+var entities = 1000
+
+const entitiesEnv = "PEERS_ENTITIES"
 
 // options are those of a whole comparison.
 type options struct {
 	writ, dir        string
 	only             *regexp.Regexp
 	rounds, port     int
+	entities         int
+	long, strict     bool
 	warmup, duration time.Duration
 }
 
 func main() {
 	log.SetFlags(0)
 	if len(os.Args) > 2 && os.Args[1] == "child" {
+		entities, _ = strconv.Atoi(os.Getenv(entitiesEnv))
 		log.Fatalf("%s: %v", os.Args[2], child(os.Args[2], os.Args[3:]))
 	}
 	o := options{only: regexp.MustCompile("")}
@@ -47,8 +55,17 @@ func main() {
 	flag.DurationVar(&o.warmup, "warmup", time.Second, "load before each measurement")
 	flag.DurationVar(&o.duration, "duration", 4*time.Second, "length of each measurement")
 	loads := flag.Bool("loads", false, "measure Writ alone: 1 to 1,024 clients, reads and a file")
+	flag.IntVar(&o.entities, "entities", entities, "accounts that the load chooses from")
+	flag.BoolVar(&o.long, "long", false, "the steady state: changes the defaults to -entities 1000000 -warmup 45s -duration 45s -rounds 1")
+	flag.BoolVar(&o.strict, "strict", false, "exit with status 1 if a target is missed")
 	flag.Parse()
 	rows := comparison()
+	if o.long {
+		o.entities, o.warmup, o.duration, o.rounds = 1_000_000, 45*time.Second, 45*time.Second, 1
+		flag.Parse() // flags that were given still count
+	} else {
+		rows = append(rows, extremes()...)
+	}
 	if *loads {
 		rows = otherLoads()
 	}

@@ -38,13 +38,19 @@ return 0`
 	redisConfirm = `
 redis.call('XACK', 'outbox', 'relay', unpack(ARGV))
 return redis.call('XDEL', 'outbox', unpack(ARGV))`
+	// ARGV has the cursor and the size of a piece. No key changes meanwhile, so SCAN gives each once.
 	redisAudit = `
-local function sum(pattern, field)
-  local n = 0
-  for _, key in ipairs(redis.call('KEYS', pattern)) do n = n + redis.call('HGET', key, field) end
-  return n
+local piece = redis.call('SCAN', ARGV[1], 'COUNT', ARGV[2])
+local sums = {tonumber(piece[1]), 0, 0, 0, 0, 0}
+for _, key in ipairs(piece[2]) do
+  local at = ({['a:'] = 2, ['s:'] = 4})[key:sub(1, 2)]
+  if at then
+    sums[at], sums[at+1] = sums[at] + redis.call('HGET', key, 'n'), sums[at+1] + redis.call('HGET', key, 't')
+  elseif key ~= 'outbox' then
+    sums[6] = sums[6] + 1
+  end
 end
-return {sum('a:*', 'n'), sum('a:*', 't'), sum('s:*', 'n'), sum('s:*', 't'), #redis.call('KEYS', '[kp]:*'), redis.call('XLEN', 'outbox')}`
+return sums`
 )
 
 type redisStore struct {
@@ -98,9 +104,15 @@ func (s *redisStore) audit(ctx context.Context) (audit, error) {
 	if left, err := s.client.Do(ctx, s.client.B().Xlen().Key("outbox").Build()).AsInt64(); err != nil || left > 0 {
 		return audit{Outbox: left}, err
 	}
-	n, err := rueidis.NewLuaScript(redisAudit).Exec(ctx, s.client, nil, nil).AsIntSlice()
-	if err != nil {
-		return audit{}, err
+	var a audit
+	for script, cursor := rueidis.NewLuaScript(redisAudit), int64(0); ; {
+		n, err := script.Exec(ctx, s.client, nil, []string{strconv.FormatInt(cursor, 10), strconv.Itoa(auditPiece)}).AsIntSlice()
+		if err != nil {
+			return a, err
+		}
+		a.Accounts, a.Statements, a.Keys = a.Accounts.plus(tally{n[1], n[2]}), a.Statements.plus(tally{n[3], n[4]}), a.Keys+n[5]
+		if cursor = n[0]; cursor == 0 {
+			return a, nil
+		}
 	}
-	return audit{tally{n[0], n[1]}, tally{n[2], n[3]}, n[4], n[5]}, nil
 }

@@ -31,7 +31,7 @@ func runOnce(ctx context.Context, o options, row row) (f figures, err error) {
 		return f, err
 	}
 	defer r.stop()
-	ctx, cancel := context.WithTimeout(ctx, o.warmup+o.duration+time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, o.warmup+o.duration+5*time.Minute)
 	defer cancel()
 	if f, err = row.measure(ctx, r); err != nil {
 		said, _ := os.ReadFile(r.output.Name())
@@ -60,7 +60,9 @@ func (r *run) start(cmd *exec.Cmd) error {
 }
 
 func (r *run) startChild(args ...string) error {
-	return r.start(exec.Command("/proc/self/exe", append([]string{"child"}, args...)...))
+	cmd := exec.Command("/proc/self/exe", append([]string{"child"}, args...)...)
+	cmd.Env = append(os.Environ(), entitiesEnv+"="+strconv.Itoa(r.entities))
+	return r.start(cmd)
 }
 
 // startThree starts a cluster of a server that is linked in.

@@ -16,13 +16,14 @@ type store interface {
 	// relay takes events in batches, for ever. One transaction records their keys and adds
 	// them to their statements; another one takes them out of the outbox.
 	relay(ctx context.Context) error
-	// audit reads back what is stored.
+	// audit reads back what is stored, in pieces.
 	audit(ctx context.Context) (audit, error)
 }
 
 const (
 	relays     = 2
 	relayBatch = 100
+	auditPiece = 5000
 )
 
 // command is a key of 16 bytes, an account of 4, an amount of 1 and the payload. The same
@@ -33,7 +34,7 @@ const commandHead = 21
 
 func (c command) key() [16]byte { return [16]byte(c) }
 func (c command) name() string  { return hex.EncodeToString(c[:16]) }
-func (c command) entity() int   { return int(binary.LittleEndian.Uint32(c[16:]) % entities) }
+func (c command) entity() int   { return int(binary.LittleEndian.Uint32(c[16:]) % uint32(entities)) }
 func (c command) effect() tally { return tally{1, int64(c[20])} }
 
 // tally is the state of an account or statement, and the answer to a command.

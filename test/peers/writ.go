@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 )
 
@@ -18,6 +19,7 @@ func writ(nodes int, flags ...string) func(context.Context, *run) (figures, erro
 		}
 		bench := exec.CommandContext(ctx, r.writ, append([]string{
 			"bench", "--json", "--addr", strings.Join(addresses, ","), "--warmup", r.warmup.String(), "--duration", r.duration.String(),
+			"--entities", strconv.Itoa(r.entities),
 		}, flags...)...)
 		bench.Stderr = r.output
 		out, err := bench.Output() // fails unless its audit passes

@@ -1,0 +1,99 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"writ/actors/client"
+	"writ/actors/entity"
+	"writ/cmd/node/cli"
+)
+
+// churnNodeEnv makes this binary a node with the kinds of the row churn.
+const churnNodeEnv = "WRIT_SOAK_NODE"
+
+const churnWindow = 10 * time.Second
+
+type count = wrapperspb.Int64Value
+
+// serveChurn is a node whose orders tell one ledger of themselves, and are deleted.
+func serveChurn() {
+	order, ledger := entity.NewKind[*count]("order"), entity.NewKind[*count]("ledger")
+	entity.Handle(order, func(c *entity.Context, _, n *count) (*count, error) {
+		c.Emit(entity.To("ledger", "all"), n)
+		c.Delete()
+		return n, nil
+	})
+	entity.On(ledger, func(_ *entity.Context, total, n *count) error {
+		total.Value += n.GetValue()
+		return nil
+	})
+	cli.Main(order, ledger)
+}
+
+// churn checks that deleted entities leave nothing behind.
+func churn(ctx context.Context, o options) (_ []result, err error) {
+	if o.writ, err = os.Executable(); err != nil {
+		return nil, err
+	}
+	o.memoryMB = 0
+	return withNode(ctx, o, func(n *node) ([]result, error) {
+		n.env, n.flags = []string{churnNodeEnv + "=1"}, []string{"--window", churnWindow.String(), "--retry-horizon", (churnWindow / 2).String()}
+		if _, err := n.start(ctx); err != nil {
+			return nil, err
+		}
+		var results []result
+		for round := 1; round <= 3; round++ {
+			stored, err := n.churnRound(ctx, round)
+			if err != nil {
+				return nil, err
+			}
+			log.Printf("round %d leaves %.0f kB", round, stored/1e3)
+			results = append(results, result{name: fmt.Sprintf("stored after round %d, kB", round), value: stored / 1e3})
+		}
+		return append(results, result{"stored after round 3 ÷ after round 1", results[2].value / results[0].value, "≤", 1.1, false}), nil
+	})
+}
+
+// churnRound returns the bytes that are stored once the window has passed.
+func (n *node) churnRound(ctx context.Context, round int) (_ float64, err error) {
+	cl, err := n.client()
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, cl.Close()) }()
+	const clients = 64
+	work, workCtx := errgroup.WithContext(ctx)
+	for first := range clients {
+		work.Go(func() (err error) {
+			for i := first; i < n.churn && err == nil; i += clients {
+				_, err = cl.Submit(workCtx, "order", fmt.Sprint(round, "-", i), client.NewKey(), &count{Value: 1}, client.SubmitOptions{})
+			}
+			return err
+		})
+	}
+	if err := work.Wait(); err != nil {
+		return 0, err
+	}
+	// Nothing is left to do when no key is remembered and a whole window changes no shard.
+	var m map[string]float64
+	if err := n.await(ctx, churnWindow, func() bool {
+		before := m["writ_shard_applied_index"]
+		m, _ = n.metrics(ctx)
+		return before > 0 && m["writ_shard_applied_index"] == before && m["writ_idempotency_keys_live"]+m["writ_outbox_rows"] == 0
+	}); err != nil {
+		return 0, fmt.Errorf("wait for keys and entities to be forgotten: %w", err)
+	}
+	if applied := m["writ_events_applied_total"]; applied != float64(n.churn) {
+		return 0, fmt.Errorf("%.0f events were applied, want %d", applied, n.churn)
+	}
+	m, err = n.flushed(ctx)
+	return m["writ_shard_file_live_bytes"], err
+}

@@ -1,0 +1,116 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log"
+	"os/exec"
+	"strconv"
+	"time"
+)
+
+// trace is what happened during a load. It is saved as JSON.
+type trace struct {
+	Label     string
+	PerSecond float64 `json:"acked_per_s"`
+	Latency   struct {
+		P99 float64 `json:"p99"`
+	} `json:"latency_ms"`
+	CPU       float64    `json:"processor_s_per_1000"`
+	Retries   float64    `json:"retries"`
+	Failed    float64    `json:"failed"`
+	Intervals []interval `json:"intervals"`
+	Usage     []usage
+}
+
+// interval is a part of the load, as the clients saw it.
+type interval struct {
+	End       float64 `json:"end_s"`
+	PerSecond float64 `json:"acked_per_s"`
+	P99       float64 `json:"p99_ms"`
+}
+
+// usage is what the node used at one moment.
+type usage struct {
+	Seconds, Commands                float64
+	Anonymous, Disk, Written, Stored float64 // bytes
+	Pressure                         float64
+}
+
+// load runs "writ bench", which fails unless its audit passes, and samples the node meanwhile.
+func (n *node) load(ctx context.Context, entities int, duration time.Duration) (*trace, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	every := max(time.Second, (duration / 120).Round(time.Second))
+	var out, said bytes.Buffer
+	bench := exec.CommandContext(ctx, n.writ, "bench", "--json", "--addr", n.address(grpcPort),
+		"--entities", strconv.Itoa(entities), "--duration", duration.String(), "--every", every.String())
+	bench.Stdout, bench.Stderr = &out, &said
+	if err := bench.Start(); err != nil {
+		return nil, err
+	}
+	t := &trace{}
+	err := n.sample(ctx, t, duration, every)
+	if err != nil {
+		cancel()
+	}
+	if benchErr := bench.Wait(); err != nil || benchErr != nil {
+		return nil, fmt.Errorf("load: %w: %s%.2000s", errors.Join(err, benchErr), &said, &out)
+	}
+	return t, errors.Join(json.Unmarshal(out.Bytes(), t), n.alive())
+}
+
+func (n *node) sample(ctx context.Context, t *trace, duration, every time.Duration) error {
+	began, tick := time.Now(), time.NewTicker(every)
+	defer tick.Stop()
+	for i := 1; time.Since(began) < duration; i++ {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-n.exited:
+			return n.alive()
+		case <-tick.C:
+		}
+		metrics, err := n.metrics(ctx)
+		anonymousKB, statusErr := n.proc("status", "RssAnon")
+		written, ioErr := n.proc("io", "write_bytes")
+		if err := errors.Join(err, statusErr, ioErr); err != nil {
+			return err
+		}
+		u := usage{
+			Seconds: time.Since(began).Seconds(), Commands: metrics["writ_executed_total"], Pressure: metrics["writ_memory_pressure"],
+			Anonymous: anonymousKB * 1024, Disk: n.diskBytes(), Written: written, Stored: metrics["writ_shard_file_live_bytes"],
+		}
+		if t.Usage = append(t.Usage, u); i%10 == 0 {
+			log.Printf("%4.0f s: %.0f commands, memory %.0f MB, pressure %.2f, disk %.0f MB, written %.0f MB",
+				u.Seconds, u.Commands, u.Anonymous/1e6, u.Pressure, u.Disk/1e6, u.Written/1e6)
+		}
+	}
+	return nil
+}
+
+// rate is the mean throughput between two fractions of the run.
+func (t *trace) rate(from, to float64) (mean float64) {
+	n := float64(len(t.Intervals))
+	part := t.Intervals[int(from*n):max(int(to*n), int(from*n)+1)]
+	for _, in := range part {
+		mean += in.PerSecond / float64(len(part))
+	}
+	return mean
+}
+
+// writtenPerCommand is measured over the second half of the run, when the files are largest.
+func (t *trace) writtenPerCommand() float64 {
+	first, last := t.Usage[(len(t.Usage)-1)/2], t.Usage[len(t.Usage)-1]
+	return (last.Written - first.Written) / (last.Commands - first.Commands)
+}
+
+func (t *trace) peakMemory() (peak float64) {
+	for _, u := range t.Usage {
+		peak = max(peak, u.Anonymous)
+	}
+	return peak
+}

@@ -1,0 +1,156 @@
+// Command soak measures Writ in the steady state: under minutes of load, with a million entities,
+// tens of millions of remembered keys and a memory limit. It prints each figure beside its target,
+// exits with status 1 if one is missed, and draws the plot of docs/performance.md.
+//
+// Run it with "make soak" on a quiet Linux machine with Docker. SOAK=-h lists the options.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// options are the flags.
+type options struct {
+	writ, peers, dir, out string
+	port, memoryMB        int
+	entities, keys, churn int
+	duration, brief       time.Duration
+	// survival: judge only what does not depend on the machine's speed.
+	survival bool
+}
+
+// row is one experiment. An error means that it has no result: a node died, or an audit failed.
+type row struct {
+	name, about string
+	run         func(context.Context, options) ([]result, error)
+}
+
+func rows() []row {
+	return []row{
+		{"steady", "one node in a container, -duration of load, then SIGKILL and a restart", steady},
+		{"keys", "the same, starting with -keys remembered keys; compared with the last run of steady", manyKeys},
+		{"restart", "2,000,000 remembered keys, -brief of load, SIGKILL and a restart", restart},
+		{"disk", "disk space per remembered command, after -brief of load on 1,000 entities", disk},
+		{"churn", "three rounds in which -churn new entities emit an event and are deleted", churn},
+		{"one-node", "the long run of make peers: one node and PostgreSQL", peers("-long", "-only", "one node|PostgreSQL")},
+		{"three-nodes", "the long run of make peers: three nodes, etcd and JetStream", peers("-long", "-only", "three")},
+		{"short", "the 3-second run of make peers: one node and a bare log", peers("-duration", "3s", "-only", "one node$|bare log")},
+	}
+}
+
+func main() {
+	log.SetFlags(log.Ltime)
+	if os.Getenv(churnNodeEnv) != "" {
+		serveChurn()
+		return
+	}
+	var o options
+	flag.StringVar(&o.writ, "writ", "dist/writ", "the binary to measure; it must be static")
+	flag.StringVar(&o.peers, "peers", "dist/peers", "the binary of test/peers")
+	flag.StringVar(&o.dir, "dir", "/var/tmp", "a directory on the disk to measure")
+	flag.StringVar(&o.out, "out", "dist/soak-results", "directory for soak.svg and the samples behind it")
+	flag.IntVar(&o.port, "port", 22200, "the first of 4 free ports on loopback")
+	flag.IntVar(&o.memoryMB, "memory-mb", 1024, "memory limit of the container; 0 runs the node without Docker")
+	flag.IntVar(&o.entities, "entities", 1_000_000, "accounts that the load chooses from")
+	flag.IntVar(&o.keys, "keys", 50_000_000, "remembered keys that the row keys starts with")
+	flag.IntVar(&o.churn, "churn", 300_000, "entities in each round of the row churn")
+	flag.DurationVar(&o.duration, "duration", 20*time.Minute, "load of the rows steady and keys")
+	flag.DurationVar(&o.brief, "brief", time.Minute, "load of the rows restart and disk")
+	flag.BoolVar(&o.survival, "survival", false, "fail only on kills, refusals and wrong results, not on speed")
+	about := "comma-separated rows to run (default all):"
+	for _, r := range rows() {
+		about += fmt.Sprintf("\n  %-12s %s", r.name, r.about)
+	}
+	names := flag.String("rows", "", about)
+	flag.Parse()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := run(ctx, o, *names, os.Stdout)
+	stop()
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+func choose(names string) (chosen []row, _ error) {
+	all := rows()
+	if names == "" {
+		return all, nil
+	}
+	for name := range strings.SplitSeq(names, ",") {
+		i := slices.IndexFunc(all, func(r row) bool { return r.name == name })
+		if i < 0 {
+			return nil, fmt.Errorf("there is no row %q: -h lists them", name)
+		}
+		chosen = append(chosen, all[i])
+	}
+	return chosen, nil
+}
+
+func run(ctx context.Context, o options, names string, w io.Writer) error {
+	chosen, err := choose(names)
+	if err != nil {
+		return err
+	}
+	if min(o.duration, o.brief) < 4*time.Second || min(o.entities, o.keys, o.churn) < 1 || o.memoryMB < 0 {
+		return errors.New("-duration and -brief must be at least 4s, and -entities, -keys and -churn at least 1")
+	}
+	if err := os.MkdirAll(o.out, 0o755); err != nil {
+		return err
+	}
+	var errs []error
+	table := "| row | figure | measured | target | met |\n|---|---|---|---|---|\n"
+	for _, r := range chosen {
+		log.Printf("%s: %s", r.name, r.about)
+		results, err := r.run(ctx, o)
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", r.name, err))
+			table += fmt.Sprintf("| %s | failed | | | no |\n", r.name)
+		}
+		for _, one := range results {
+			table += fmt.Sprintf("| %s | %s |\n", r.name, one)
+			if !one.met() && (!one.speed || !o.survival) {
+				errs = append(errs, fmt.Errorf("%s: the target is missed: %s", r.name, one.name))
+			}
+		}
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	_, err = io.WriteString(w, "\n"+table)
+	return errors.Join(append(errs, err, drawSaved(o.out))...)
+}
+
+// result is a figure, with its target if it has one.
+type result struct {
+	name   string
+	value  float64
+	sign   string // "≥", "≤" or none
+	target float64
+	speed  bool // it depends on the machine, and on what else runs there
+}
+
+func (r result) met() bool {
+	return r.sign == "" || r.sign == "≥" && r.value >= r.target || r.sign == "≤" && r.value <= r.target
+}
+
+func (r result) String() string {
+	value := fmt.Sprintf("%.3g", r.value)
+	if r.value >= 100 {
+		value = fmt.Sprintf("%.0f", r.value)
+	}
+	if r.sign == "" {
+		return fmt.Sprintf("%s | %s | |", r.name, value)
+	}
+	return fmt.Sprintf("%s | %s | %s %g | %s", r.name, value, r.sign, r.target, map[bool]string{true: "yes", false: "no"}[r.met()])
+}
