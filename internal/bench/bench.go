@@ -75,9 +75,9 @@ type Report struct {
 	// ProcessorS is the CPU time of all nodes for 1,000 calls, their events
 	// included. It is left out unless --addr names every node.
 	ProcessorS float64 `json:"processor_s_per_1000,omitempty"`
-	// Fdatasync is one sync among syncs, LoneFdatasync one after a pause of
-	// lonePause, as a single client's commands make them: what has been idle, disk
-	// or processor, answers later. Each is measured before and after the load.
+	// Fdatasync measures back-to-back syncs. LoneFdatasync measures a sync after lonePause, as a
+	// single client causes them: an idle disk or CPU responds more slowly. Both are measured before
+	// and after the load.
 	Fdatasync          fdatasync                `json:"fdatasync"`
 	LoneFdatasync      fdatasync                `json:"lone_fdatasync"`
 	Retries            int64                    `json:"retries"`
@@ -97,8 +97,7 @@ type Interval struct {
 	P99MS     float64 `json:"p99_ms"`
 }
 
-// fdatasync is what a sync of 4 KiB takes in the median, and how many of them the
-// median answer takes.
+// fdatasync is the median time of a 4 KiB sync, and the median latency as a multiple of it.
 type fdatasync struct {
 	P50MS       float64 `json:"p50_ms"`
 	AnswerRatio float64 `json:"answer_ratio"`
@@ -231,9 +230,8 @@ func (l *load) send(ctx context.Context, cl *client.Client) (begin time.Time, se
 	return begin, seconds, err
 }
 
-// fails takes down a command without an outcome. What package client does not repeat
-// no other command changes either: the run ends, since its clients would go on to be
-// refused as fast as they can ask, and its figures would count what was not done.
+// fails records a command without an outcome. An error that the client does not retry would hit
+// every command, so it ends the run.
 func (l *load) fails(ctx context.Context, err error) {
 	l.failed.Add(1)
 	if ctx.Err() != nil {
@@ -293,7 +291,7 @@ func (l *load) watch(sendCtx context.Context, start time.Time) {
 func (l *load) account(i int) string { return "bench-" + l.run + "-" + strconv.Itoa(i) }
 func (l *load) anyAccount() string   { return l.account(mrand.IntN(l.config.Entities)) }
 
-// answered takes down the answer to a call that began at start.
+// answered records the answer to a call that began at start.
 func (l *load) answered(start time.Time) {
 	l.acked.Add(1)
 	if !l.measuring.Load() {
@@ -309,8 +307,8 @@ func (l *load) answered(start time.Time) {
 	}
 }
 
-// rateLimiter returns what a client waits for before each command. Clients begin at
-// moments of their own, and one that is behind does not catch up.
+// rateLimiter returns the function that a client calls before each command. Clients start at
+// random offsets, and one that falls behind does not catch up.
 func (l *load) rateLimiter() (wait func(context.Context)) {
 	if l.config.Rate <= 0 {
 		return func(context.Context) {}

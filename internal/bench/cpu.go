@@ -8,11 +8,11 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// cpuTimes are what processes have used since they started. Nodes may share one.
+// cpuTimes maps each process to its CPU time so far. Several nodes may share a process.
 type cpuTimes map[string]time.Duration
 
-// cpuTimesOf asks the nodes of --addr. It is nil unless their processes are known to
-// be those of all living nodes: a part would pass for the cost of the whole.
+// cpuTimesOf asks the configured nodes. It returns nil unless they include every live node,
+// because a partial sum would look like the total.
 func cpuTimesOf(ctx context.Context, cluster *adminclient.Cluster) cpuTimes {
 	times, asked := cpuTimes{}, map[string]bool{}
 	var members []*nodev1.MemberStatus

@@ -18,8 +18,7 @@ import (
 // objectMax bounds one object of a command file, in bytes.
 const objectMax = 8 << 20
 
-// commandFile is where commands come from: a regular file, which can be read more
-// than once, or a pipe.
+// commandFile is the input: a regular file, which can be read more than once, or a pipe.
 type commandFile struct {
 	file *os.File
 	// from and size are the part of a regular file that there was at the start.
@@ -63,7 +62,7 @@ func (f *commandFile) read() (*objectReader, error) {
 	return newObjectReader(io.NewSectionReader(f.file, f.from, f.size))
 }
 
-// each visits every object from the start on. Its own error is one of reading.
+// each visits every object from the start. It returns the first error of reading or of visit.
 func (f *commandFile) each(visit func(fileObject) error) error {
 	r, err := f.read()
 	for err == nil {
@@ -86,9 +85,9 @@ type fileObject struct {
 	err error
 }
 
-// objectReader finds the objects in a text: one in each line as a rule, but also those
-// of a JSON list, or spread over several lines. It yields each as soon as its end has
-// come, for a pipe may stand open.
+// objectReader splits a text into JSON objects: usually one per line, but also the elements of
+// a JSON array, or objects that span lines. It yields each as soon as it is complete, because a
+// pipe may stay open.
 type objectReader struct {
 	in   *bufio.Reader
 	line int
@@ -101,7 +100,7 @@ type objectReader struct {
 	returned bool
 }
 
-// newObjectReader finds out how a text is stored: as UTF-8 or UTF-16, or packed by gzip.
+// newObjectReader detects the encoding: UTF-8 or UTF-16, optionally compressed with gzip.
 func newObjectReader(r io.Reader) (*objectReader, error) {
 	in := bufio.NewReaderSize(r, 64<<10)
 	head, err := in.Peek(4)
@@ -164,7 +163,7 @@ func (r *objectReader) next() (fileObject, error) {
 	}
 }
 
-// byte is the next byte. It counts the lines, whose ends are those of any system.
+// byte reads one byte and counts lines, which may end in LF, CRLF or CR.
 func (r *objectReader) byte() (byte, error) {
 	b, err := r.in.ReadByte()
 	if err != nil {
@@ -178,8 +177,8 @@ func (r *objectReader) byte() (byte, error) {
 	return b, nil
 }
 
-// object reads on to the end of the object that has begun, or to the end of a line
-// behind which it cannot go on: that line lacks something, and not the next one.
+// object reads to the end of the current object. It stops early at a line break after which the
+// object cannot continue, so that the error is reported for this line and not the next.
 func (r *objectReader) object() (fileObject, error) {
 	r.nth++
 	o := fileObject{position: position{line: r.line}, text: append(make([]byte, 0, 256), '{')}
@@ -226,8 +225,7 @@ func (r *objectReader) object() (fileObject, error) {
 	return o, nil
 }
 
-// goesOn reports whether an object that is open at the end of a line can go on in the
-// next one, which then does not begin as an object does.
+// goesOn reports whether an object that is open at the end of a line continues on the next one.
 func (r *objectReader) goesOn(last, open byte) bool {
 	if last == ':' || last == '[' || last == ',' && open == '[' {
 		return true
@@ -245,8 +243,7 @@ func (r *objectReader) goesOn(last, open byte) bool {
 	}
 }
 
-// other reads the rest of a line in which no object begins. Comments and the fences
-// around code in a document are no commands, and nothing else could be meant by them.
+// other reads the rest of a line that starts no object. Comments and Markdown code fences are ignored.
 func (r *objectReader) other(first byte) (fileObject, error) {
 	o := fileObject{position: position{line: r.line}, text: []byte{first}}
 	behind := r.behind
@@ -284,5 +281,5 @@ func (r *objectReader) skipLine(b byte) (err error) {
 	return err
 }
 
-// lineForm is what a person is shown who has sent something else.
+// lineForm is the example shown after a line that is not a command.
 const lineForm = `a line looks like this: {"kind":"account","id":"alice","key":"order-1","command":{"@type":"type.googleapis.com/writ.account.v1.Deposit","amount_minor":500,"currency":"EUR"}}`

@@ -19,7 +19,7 @@ type commandLine struct {
 	kind, id, key string
 	issuedAt      time.Time // zero: when it is sent
 	command       *anypb.Any
-	// texts are all that the command says in words, names of other entities among them.
+	// texts are the command's string fields, which may name other entities.
 	texts []fieldText
 }
 
@@ -44,8 +44,8 @@ func (l *commandLine) commandType() string {
 	return l.command.GetTypeUrl()[strings.LastIndexByte(l.command.GetTypeUrl(), '/')+1:]
 }
 
-// parseLine checks one object of a command file by itself. If nobody knows the type of
-// its command, there is a line beside the error.
+// parseLine validates one object on its own. If only the command's type is unknown, it returns
+// both the line and the error.
 func parseLine(m *adminclient.Types, o fileObject) (*commandLine, error) {
 	if o.err != nil {
 		return nil, o.err
@@ -106,7 +106,7 @@ func parseLine(m *adminclient.Types, o fileObject) (*commandLine, error) {
 	return l, unknown
 }
 
-// textsOf adds what an object says in words.
+// textsOf appends the string fields of v to all.
 func textsOf(v *commandjson.Value, field string, all []fieldText) []fieldText {
 	for i := range v.Members {
 		if v.Sort == commandjson.Object {
@@ -121,7 +121,7 @@ func textsOf(v *commandjson.Value, field string, all []fieldText) []fieldText {
 	return all
 }
 
-// suspicious says what is allowed in a text, but seldom meant.
+// suspicious lists what is valid in a text but probably unintended.
 func (t fieldText) suspicious() (remarks []string) {
 	blank := func(r rune) bool { return unicode.IsSpace(r) || unicode.In(r, unicode.Cc, unicode.Cf) }
 	if strings.TrimFunc(t.text, blank) != t.text {

@@ -18,8 +18,7 @@ import (
 	adminclient "writ/internal/admin/client"
 )
 
-// fileCheck checks the lines of a file against each other and against the cluster,
-// in memory that hardly grows with them.
+// fileCheck validates lines against each other and against the cluster, in bounded memory.
 type fileCheck struct {
 	types  *adminclient.Types
 	client *client.Client
@@ -28,13 +27,13 @@ type fileCheck struct {
 	// known are the answers of the cluster, by kind and command.
 	known map[[2]string]error
 	keys  keyFilter
-	// accents holds texts with accents, by the form that all ways to store them share.
+	// accents maps the NFC form of each non-ASCII text to its first spelling.
 	accents map[string]fieldText
 
 	lines    int
 	faults   remarks
 	warnings remarks
-	// repeated are the faults that no look at a single line finds.
+	// repeated holds the errors of lines that reuse an earlier line's key.
 	repeated map[position]string
 }
 
@@ -42,8 +41,7 @@ func newFileCheck(types *adminclient.Types, cl *client.Client, timeout time.Dura
 	return &fileCheck{types: types, client: cl, timeout: timeout, known: map[[2]string]error{}, accents: map[string]fieldText{}, repeated: map[position]string{}}
 }
 
-// askError is a question to the cluster that has no answer: nothing is known of the
-// line that it was about, nor of the next ones.
+// askError means that the cluster did not answer, so neither this line nor later ones were checked.
 type askError struct{ error }
 
 func (e *askError) Unwrap() error { return e.error }
@@ -110,7 +108,7 @@ func (c *fileCheck) line(ctx context.Context, o fileObject) (*commandLine, error
 
 var errKeyTwice = errors.New("it has the key of an earlier line, for the same entity and command: give each command a key of its own")
 
-// scope is what a key is used for, as bytes: no two scopes have the same.
+// scope encodes the entity, the command type and the key unambiguously.
 func (l *commandLine) scope() []byte {
 	var b []byte
 	for _, part := range []string{l.kind, l.id, l.commandType(), l.key} {
@@ -120,8 +118,8 @@ func (l *commandLine) scope() []byte {
 	return b
 }
 
-// registered asks the cluster, once for all lines with the same kind and command,
-// whether it knows them. To ask what became of a key changes nothing.
+// registered asks the cluster whether it knows the kind and the command, once per pair. It uses
+// an outcome lookup, which has no side effects.
 func (c *fileCheck) registered(ctx context.Context, l *commandLine) error {
 	const short = 255 // longer names are asked for one by one: a limit may refuse them
 	about := [2]string{l.kind, l.commandType()}
@@ -145,7 +143,7 @@ func (c *fileCheck) registered(ctx context.Context, l *commandLine) error {
 	return &askError{err}
 }
 
-// warn remarks on what is allowed, but seldom meant.
+// warn records what is valid but probably unintended.
 func (c *fileCheck) warn(l *commandLine) {
 	for _, t := range append([]fieldText{{"id", l.id}, {"key", l.key}}, l.texts...) {
 		for _, odd := range t.suspicious() {
@@ -174,8 +172,7 @@ func (c *fileCheck) compareAccents(at position, t fieldText) {
 	}
 }
 
-// keyFilter remembers keys in seven bytes each. It takes a new one for an old one once
-// in 10^12 times.
+// keyFilter remembers keys in seven bytes each, with a false positive rate of 1 in 10^12.
 type keyFilter struct {
 	all []*bloom.BloomFilter
 	n   int
@@ -187,7 +184,7 @@ const (
 	keyFilters = 16
 )
 
-// again reports whether a key was there before, and remembers it.
+// again reports whether a key has been seen before, and remembers it.
 func (f *keyFilter) again(scope []byte) bool {
 	if f.n%keyFilterSize == 0 {
 		f.begin()

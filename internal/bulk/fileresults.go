@@ -15,7 +15,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// LineResult is what became of a line of a command file, as JSON.
+// LineResult is the JSON object that --results writes for each line.
 type LineResult struct {
 	Line    int    `json:"line"`
 	Object  int    `json:"object,omitempty"` // among several that begin in the line
@@ -24,7 +24,7 @@ type LineResult struct {
 	Key     string `json:"key"`
 	Command string `json:"command"`
 	exitcode.Result
-	// NeedsNewKey: its key keeps the answer, whatever is fixed.
+	// NeedsNewKey is set if the outcome is stored under the key, so a corrected line needs a new one.
 	NeedsNewKey bool      `json:"needs_new_key,omitempty"`
 	AcceptedAt  time.Time `json:"accepted_at,omitzero"`
 	Version     uint64    `json:"version,omitempty"`
@@ -57,8 +57,7 @@ func (w *sending) String() string {
 	return text
 }
 
-// resultsFile has an object for each line. Each is written at once, so that the file
-// tells what has happened however the program ends.
+// resultsFile receives one object per line. It is unbuffered, so it is accurate even after a crash.
 type resultsFile struct {
 	file *os.File
 	json *json.Encoder
@@ -127,8 +126,8 @@ func (r *resultsFile) close() error {
 	return r.file.Close()
 }
 
-// untimed are the lines without "issued_at". Another run is safe for them only while
-// their keys are remembered.
+// untimed tracks the lines without "issued_at". Resending them is safe only while their keys
+// are remembered.
 type untimed struct {
 	lines remarkedLines
 	// first is when the first of them was accepted, by kind.
@@ -162,7 +161,7 @@ func (u *untimed) until(c *writv1.Contract) (until time.Time) {
 	return until
 }
 
-// sayUntil says for how long the file may be sent again, also after an interruption.
+// sayUntil tells the user until when the file can safely be sent again.
 func (r *fileRun) sayUntil(ctx context.Context) {
 	if r.untimed.lines.all == 0 {
 		return

@@ -14,8 +14,8 @@ import (
 	"writ/internal/exitcode"
 )
 
-// sender sends the lines of a file: those of one entity in their order, others side by
-// side. It holds as many lines as room has slots, however long the file is.
+// sender sends the lines of each entity in order, and different entities concurrently. The
+// capacity channel bounds how many lines it holds in memory.
 type sender struct {
 	client  *client.Client
 	clients int
@@ -33,12 +33,12 @@ type sender struct {
 
 	mu   sync.Mutex
 	last map[[2]string]*sending // of each entity, while it is under way
-	// failed are the lines that hold the later ones of their entity, by its hash: the
-	// names of all that may fail would not fit into memory.
+	// failed maps an entity's hash to the line that blocks its later lines. Hashes are used because
+	// the names might not fit in memory.
 	failed map[uint64]position
 	seed   maphash.Seed
-	// naming are the lines whose commands say something, in their order, and named the
-	// same by what they say: an entity's name makes its next line wait for them.
+	// naming lists the recent lines that have string fields, and named indexes them by those strings.
+	// A line waits for earlier lines that mention its entity's ID.
 	naming []*sending
 	named  map[string][]*sending
 	ended  bool
@@ -51,22 +51,22 @@ const (
 	reservedBytes = 2 << 10
 	// failedMax bounds the entities whose later lines are held.
 	failedMax = 1_000_000
-	// namedFor is how long after its answer a line is still waited for: what it has sent
-	// to another entity has arrived long before, or that one's shard is in trouble.
+	// namedFor is how long after its answer a line is still waited for. By then its events have
+	// arrived, unless the destination's shard is unavailable.
 	namedFor = 2 * time.Second
-	// answeredWithin is how long an answer is waited for when the run is cut short.
+	// answeredWithin is how long calls in flight may take to finish after an interruption.
 	answeredWithin = 2 * time.Second
 )
 
-// sending is a line on its way.
+// sending is a line in flight.
 type sending struct {
 	*commandLine
 	slots int // in sender.room
 	// waits counts the lines that have to come before it; next are those that wait for it.
 	waits int
 	next  []*sending
-	// dependents wait until what this one sends to their entity has arrived. late is a line of
-	// which that was not seen.
+	// dependents wait until this line's events have reached their entity. late is an earlier line
+	// whose events were not seen to arrive in time.
 	dependents []*sending
 	late       position
 
@@ -90,7 +90,7 @@ func newSender(cl *client.Client, cluster *adminclient.Cluster, c Config) *sende
 	}
 }
 
-// take lets a line follow those before it. It waits for room.
+// take queues a line after the earlier ones. It blocks while the sender is full.
 func (s *sender) take(ctx context.Context, l *commandLine) error {
 	w := &sending{commandLine: l, slots: min(1+len(l.command.GetValue())/reservedBytes, maxReserved), done: make(chan struct{})}
 	for range w.slots {
@@ -121,7 +121,7 @@ func (s *sender) take(ctx context.Context, l *commandLine) error {
 	return nil
 }
 
-// queue is what a line stands in: that of its entity, or the only one.
+// queue identifies the lines that must be sent in order: those of one entity, or all with one client.
 func (s *sender) queue(w *sending) [2]string {
 	if s.clients == 1 {
 		return [2]string{}
@@ -129,8 +129,8 @@ func (s *sender) queue(w *sending) [2]string {
 	return w.entity()
 }
 
-// addDependencies lets a line wait for earlier ones that name its entity, as a transfer names
-// who gets the money. The entity's next lines wait for this one.
+// addDependencies makes a line wait for earlier lines that mention its entity, as a transfer
+// mentions its recipient.
 func (s *sender) addDependencies(ctx context.Context, w *sending) {
 	for len(s.naming) > 0 && !s.naming[0].ended.IsZero() && time.Since(s.naming[0].ended) > namedFor {
 		for _, t := range s.naming[0].texts {
@@ -162,13 +162,12 @@ func (s *sender) addDependencies(ctx context.Context, w *sending) {
 	}
 }
 
-// sends reports whether something may be on its way that the line has sent to another
-// entity. What was done in an earlier run has arrived.
+// sends reports whether the line's events may still be in flight. Those of an earlier run have arrived.
 func (w *sending) sends() bool {
 	return w.result.Executed == "yes" && (!w.result.Replayed || time.Since(w.accepted) < namedFor)
 }
 
-// arrive lets a line go on when what another one has sent to its entity is there.
+// arrive releases w once the events that from sent to its entity have been applied.
 func (s *sender) arrive(ctx context.Context, from, w *sending) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
@@ -181,14 +180,14 @@ func (s *sender) arrive(ctx context.Context, from, w *sending) {
 	s.release(w)
 }
 
-// release takes away one of the lines that have to come before another.
+// release removes one of a line's dependencies.
 func (s *sender) release(w *sending) {
 	if w.waits--; w.waits == 0 && !s.ended {
 		s.ready <- w
 	}
 }
 
-// refuse lets a line that is not sent be reported in its turn.
+// refuse reports an invalid line in file order, without sending it.
 func (s *sender) refuse(l *commandLine, err error) {
 	w := &sending{commandLine: l, slots: 1, done: make(chan struct{}), result: exitcode.ResultOf(&exitcode.RefusedError{Err: err})}
 	close(w.done)
@@ -276,16 +275,16 @@ func (s *sender) send(ctx, calls context.Context, w *sending) {
 	}
 }
 
-// reasonHeld is that of a line that was not sent.
+// reasonHeld is the reason for a line that was not sent.
 const reasonHeld = "HELD"
 
-// heldBack is the verdict on it. Its cause has the status that says more.
+// heldBack is the result of a line that was not sent. The line that caused it decides the exit status.
 func heldBack(why string) exitcode.Result {
 	return exitcode.Result{Executed: "no", Reason: reasonHeld, Message: why, Status: exitcode.Rejected}
 }
 
-// holds reports whether the later lines of the entity have to wait. One may ask to go
-// on behind a rule of the entity, or a refusal.
+// holds reports whether the entity's later lines must not be sent. With keepGoing, a rejection
+// or a refusal does not block them.
 func holds(v exitcode.Result, keepGoing bool) bool {
 	decided := v.Status == exitcode.Rejected || v.Status == exitcode.Refused
 	return v.Executed != "yes" && (!keepGoing || !decided)
@@ -299,7 +298,7 @@ func (s *sender) holder(w *sending) (position, bool) {
 	return at, held
 }
 
-// finish lets the lines go on that have waited for this one.
+// finish releases the lines that have waited for this one.
 func (s *sender) finish(ctx context.Context, w *sending) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -208,13 +208,13 @@ func (r *fileRun) report(m Meter, w *sending) error {
 	return r.results.add(w)
 }
 
-// errInterrupted is the error of a run that a person has ended.
+// errInterrupted is the error of a run that the user has interrupted.
 func errInterrupted() error {
 	return &exitcode.StatusError{Err: errors.New("interrupted"), Status: exitcode.NotExecuted}
 }
 
-// feed hands the lines over as there is room for them. Those of a pipe are checked here,
-// and so are, for whoever changes a file meanwhile, the lines of a file by themselves.
+// feed passes lines to the sender. It fully checks those of a pipe, and parses those of a regular
+// file again in case the file has changed since it was checked.
 func (r *fileRun) feed(ctx context.Context, s *sender) error {
 	return r.file.each(func(o fileObject) error {
 		if o.line < r.From {
@@ -242,7 +242,7 @@ func (r *fileRun) feed(ctx context.Context, s *sender) error {
 	})
 }
 
-// cutShort says where a run goes on that has not come to the end of its file.
+// cutShort adds to err where to resume a run that stopped early.
 func (r *fileRun) cutShort(err error) error {
 	r.sum.GoOnFrom = cmp.Or(r.sum.failedFirst, r.sum.last, r.From, 1)
 	err = fmt.Errorf("%w: continue with --from %d, or send the whole file again; commands that were executed are replayed", err, r.sum.GoOnFrom)

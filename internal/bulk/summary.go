@@ -16,10 +16,8 @@ type Summary struct {
 	Executed int64 `json:"executed"`
 	Replayed int64 `json:"replayed"`
 	Rejected int64 `json:"rejected"`
-	// Failed are all commands without an outcome: Refused, which the same file
-	// never changes, Expired, whose keys are no longer remembered, Unknown, which
-	// may have been executed, Held, which were not sent, most because one before them
-	// for the same entity was not executed, and those that timed out.
+	// Failed counts all commands without an outcome: Refused (invalid), Expired (key no longer
+	// remembered), Unknown (may have been executed), Held (not sent), and those that timed out.
 	Failed  int64   `json:"failed"`
 	Refused int64   `json:"refused"`
 	Expired int64   `json:"expired"`
@@ -31,7 +29,7 @@ type Summary struct {
 	Checked int64 `json:"checked,omitempty"`
 	// Message says what to do, "" if all went well.
 	Message string `json:"message,omitempty"`
-	// GoOnFrom is where a run goes on that was cut short: all lines before it are done.
+	// GoOnFrom is the line at which to resume an interrupted run. All earlier lines are done.
 	GoOnFrom int `json:"go_on_from,omitempty"`
 	// SendAgainUntil is how long lines without "issued_at" are safe in another run.
 	SendAgainUntil time.Time `json:"send_again_until,omitzero"`

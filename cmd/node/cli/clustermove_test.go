@@ -1,18 +1,15 @@
 package cli
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"writ/cmd/node/node"
+	"writ/cmd/node/nodetest"
 	adminclient "writ/internal/admin/client"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -20,39 +17,8 @@ import (
 // startThree runs a cluster of three nodes, for calls.
 func startThree(t *testing.T) caller {
 	t.Helper()
-	dir, names := t.TempDir(), []string{"n1", "n2", "n3"}
-	var (
-		nodes       []*node.Node
-		join, addrs []string
-	)
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-		defer cancel()
-		for _, n := range nodes {
-			if err := n.Stop(ctx); err != nil {
-				t.Error(err)
-			}
-		}
-	})
-	for _, name := range names {
-		n, err := node.Start(t.Context(), node.Config{
-			ID: name, Dir: filepath.Join(dir, name), Cluster: "test", InitialNodes: names, Join: join, Shards: 4, Kinds: ownKinds(),
-			GRPC: "127.0.0.1:0", HTTP: "127.0.0.1:0", Gossip: "127.0.0.1:0", Raft: "127.0.0.1:0",
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		nodes = append(nodes, n)
-		join = append(join, n.Addresses().Gossip)
-		addrs = append(addrs, n.Addresses().GRPC)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	for _, n := range nodes {
-		if err := n.AwaitReady(ctx); err != nil {
-			t.Fatal(err)
-		}
-	}
+	c := nodetest.Start(t, 3, ownKinds)
+	addrs := []string{c.Addresses("n1").GRPC, c.Addresses("n2").GRPC, c.Addresses("n3").GRPC}
 	return towards("--addr", strings.Join(addrs, ","))
 }
 

@@ -34,24 +34,24 @@ type AuditReport struct {
 	Emitted uint64 `json:"-"`
 	// Sinks are those that have had an event.
 	Sinks []SinkAudit `json:"sinks,omitempty"`
-	// Unreachable are nodes whose replicas could not be compared. Nothing is wrong
-	// with what was counted; the audit is not ok because it is not complete.
+	// Unreachable lists the nodes whose replicas could not be compared, which makes the audit incomplete.
 	Unreachable []string `json:"unreachable,omitempty"`
 	// Background is what the auditor of each shard's leader last saw; with --deep.
 	Background []BackgroundAudit `json:"background,omitempty"`
 }
 
-// redialWithin is how long nodes may take to connect again to one that has come back. It
-// is ready before that, because replication has connections of its own.
+// redialWithin is how long nodes may take to reconnect to one that has restarted. That node is
+// ready earlier, because replication has its own connections.
 const redialWithin = 3 * time.Second
 
-// Audit counts all shards, and waits for what a node that has just come back causes.
+// Audit checks keys, effects, events and replicas in all shards. It waits up to wait for events
+// in flight, for elections, and for a node that has just restarted.
 func Audit(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration) (*AuditReport, error) {
 	return untilComplete(ctx, wait, func() (*AuditReport, error) { return Recount(ctx, admin, wait) })
 }
 
-// untilComplete counts again, for as long as wait at most, while a shard only elects its
-// leader or a node is only out of reach. Never after a finding: the next count might hide it.
+// untilComplete repeats the count, for at most wait, while a shard is electing a leader or a node is
+// unreachable. It never repeats after a finding, which the next count might hide.
 func untilComplete(ctx context.Context, wait time.Duration, count func() (*AuditReport, error)) (*AuditReport, error) {
 	var first time.Time
 	for {
@@ -77,7 +77,7 @@ func untilComplete(ctx context.Context, wait time.Duration, count func() (*Audit
 	}
 }
 
-// Recount orders a full round from the auditor of each shard's leader, and adds up the results.
+// Recount has each shard's leader audit its shard once, and adds up the results.
 func Recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration) (*AuditReport, error) {
 	if err := AwaitDelivery(ctx, admin, wait); err != nil {
 		return nil, err
@@ -171,8 +171,7 @@ func (r *AuditReport) compareReplicas(s *nodev1.AuditShardResponse) {
 	slices.Sort(r.Unreachable)
 }
 
-// AwaitDelivery gives events on their way some time to arrive; rows that stay are
-// counted, not waited for.
+// AwaitDelivery waits up to wait until no active lane has undelivered events.
 func AwaitDelivery(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration) error {
 	deadline := time.NewTimer(wait)
 	defer deadline.Stop()

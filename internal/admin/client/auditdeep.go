@@ -29,8 +29,7 @@ func (b BackgroundAudit) String() string {
 	return strings.Join(append([]string{text}, b.Findings...), "\n- ")
 }
 
-// AddBackground adds what the auditors of all shards' leaders have found. A finding
-// of theirs spoils the verdict like any other.
+// AddBackground adds the findings of each shard's background auditor. Any finding fails the audit.
 func (r *AuditReport) AddBackground(ctx context.Context, admin nodev1.AdminServiceClient) error {
 	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
 	if err != nil {

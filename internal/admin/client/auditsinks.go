@@ -8,7 +8,7 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// SinkAudit compares the ledgers of a sink with the marks of its lanes.
+// SinkAudit compares the calls in a sink's ledgers with the consumer offsets of its lanes.
 type SinkAudit struct {
 	Sink string `json:"sink"`
 	// Taken are the calls that the receiver has decided, the declined ones included.
@@ -24,8 +24,8 @@ func (s SinkAudit) String() string {
 	return fmt.Sprintf("sink %s: calls taken %d ÷ events marked %d = %.3f; declined %d, dropped by operators %d", s.Sink, s.Taken, s.Marked, s.Ratio, s.Declined, s.Dropped)
 }
 
-// compareSinks wants a call for each mark. The ledgers were read before the marks and after
-// them, so while events travel the number of marks lies between the two.
+// compareSinks expects one call per consumed event. The ledgers were read before and after the
+// offsets, so while events are in flight the offsets lie between the two readings.
 func (r *AuditReport) compareSinks(before, after map[string]*sinkv1.Counts, marks, skips map[string]uint64) {
 	for _, name := range slices.Sorted(maps.Keys(after)) {
 		first, last := before[name], after[name]

@@ -1,8 +1,7 @@
 package client
 
-// Retries lets gRPC repeat an operator's call while a shard changes its
-// leader. All of them may be repeated: they read, or set what is to be. Status is left
-// out: who looks for a node with it has a loop of its own.
+// Retries is the service config with which gRPC repeats an admin call while a shard changes its
+// leader. Every admin call is idempotent. Status is excluded, because it is used to probe nodes.
 const Retries = `{"methodConfig": [{
 	"name": [{"service": "writ.node.v1.AdminService", "method": "Status"}]
 }, {

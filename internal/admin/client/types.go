@@ -22,13 +22,12 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Types finds the messages of commands, replies and states: those linked
-// into this program, and those of the kinds of others, which a node tells by gRPC
-// server reflection. It is for one goroutine.
+// Types resolves message types: first those linked into this binary, then those that a node
+// describes through gRPC server reflection. It is for one goroutine.
 type Types struct {
 	ctx  context.Context //nolint:containedctx // protojson asks without one; it is that of the subcommand
 	conn *Conn
-	// files are all that nodes have told, by path, and told what is made of them.
+	// files holds the descriptors received from nodes, by path, and described the types built from them.
 	files     map[string]*descriptorpb.FileDescriptorProto
 	described *dynamicpb.Types
 	// unknown are types that nobody knows: a file may name one in each line.
