@@ -67,7 +67,7 @@ linters:
             - "**/internal/plural/*.go"
             - "**/internal/protoref/*.go"
             - "**/internal/scaffold/*.go"
-            - "**/internal/sigv4/*.go"
+            - "**/internal/awsauth/*.go"
             - "**/internal/trace/*.go"
             - "**/internal/truncate/*.go"
             - "**/internal/userjson/*.go"
@@ -156,7 +156,7 @@ linters:
           files:
             - "**/connectors/**"
             - "!$test"
-          allow: [writ/connectors$, writ/connectors/, writ/internal/sigv4$, writ/internal/truncate$]
+          allow: [writ/connectors$, writ/connectors/, writ/internal/awsauth$, writ/internal/format$, writ/internal/truncate$]
           deny: *other-layers
         sink: # Decisions about outgoing calls, without actors or log.
           list-mode: strict
@@ -243,7 +243,7 @@ linters:
           allow: [
             writ/actors$, writ/actors/entity$, writ/actors/sink$, writ/internal/backup/objectstore$, writ/internal/fault$,
             writ/internal/format$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
-            writ/internal/sigv4$, writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$,
+            writ/internal/awsauth$, writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$,
             writ/internal/verify$, writ/persistence$, writ/persistence/, writ/proto/, writ/sharding$,
           ]
           deny: *other-layers
@@ -392,6 +392,10 @@ linters:
           list-mode: lax
           files: [$all, "!$test", "!**/connectors/postgres/*.go", "!**/examples/checkout/*.go", "!**/test/**"]
           deny: [{pkg: github.com/jackc/pgx, desc: only connectors/postgres}]
+        aws-in-awsauth:
+          list-mode: lax
+          files: [$all, "!**/internal/awsauth/*.go"]
+          deny: [{pkg: github.com/aws, desc: only internal/awsauth}]
         nats-in-its-connector:
           list-mode: lax
           files: [$all, "!$test", "!**/connectors/nats/*.go", "!**/test/**"]

@@ -10,6 +10,7 @@ PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
 GOLANGCI_LINT_VERSION      := v2.15.0
 GOTESTSUM_VERSION          := v1.13.0
 VERSITYGW_VERSION          := v1.8.0
+NATS_SERVER_VERSION        := v2.10.29
 BENCHSTAT_VERSION          := v0.0.0-20250813145418-2f7363a06fe1
 
 IMAGE    ?= writ:dev
@@ -25,6 +26,8 @@ GROWTH   ?= 5
 # One way to build for program, tests and image, so that each package is compiled
 # once. The race detector needs cgo and sets it itself.
 export CGO_ENABLED := 0
+# Without credentials, the AWS SDK asks the instance metadata service. No test may do that.
+export AWS_EC2_METADATA_DISABLED := true
 
 # Unit, transcript and in-process cluster tests: everything but what runs the program from outside.
 packages = $$(go list ./... | grep -vE '/test/(chaos|pages)')
@@ -41,7 +44,7 @@ help: ## Show this list
 
 # $(call install,path of the command,version of its module)
 define install
-	@go version -m bin/$(notdir $(patsubst %/,%,$(1))) 2>/dev/null | awk '$$1 == "mod" { print $$3 }' | grep -qxF '$(2)' || \
+	@go version -m bin/$(notdir $(patsubst %/v2,%,$(1))) 2>/dev/null | awk '$$1 == "mod" { print $$3 }' | grep -qxF '$(2)' || \
 	  for try in 1 2 3; do echo 'install $(1)@$(2)'; GOBIN='$(CURDIR)/bin' go install $(1)@$(2) && break; [ $$try != 3 ]; done
 endef
 
@@ -62,10 +65,12 @@ tools-lint:
 tools-test:
 	$(call install,gotest.tools/gotestsum,$(GOTESTSUM_VERSION))
 
-# An S3 server that checks signatures. It takes minutes to build.
+# An S3 server that checks signatures, and the NATS release whose replicated streams acknowledge
+# messages that they have not stored. They take minutes to build.
 .PHONY: tools-servers
 tools-servers:
 	$(call install,github.com/versity/versitygw/cmd/versitygw,$(VERSITYGW_VERSION))
+	$(call install,github.com/nats-io/nats-server/v2,$(NATS_SERVER_VERSION))
 
 ## Code.
 
@@ -229,7 +234,7 @@ sim: ## Simulated clusters under virtual time, SEEDS=300, or SEED= for one of th
 faults: ## Kill processes at every named boundary, lose messages and verdicts there
 	go test -tags faults -vet=off -count=1 -parallel 6 -timeout=30m -v ./test/faults | grep -a --line-buffered -vE '^=== '
 	go test -tags faults -vet=off -count=1 -timeout=10m -v -run '^TestFault' ./cmd/node/node | grep -a --line-buffered -vE '^=== '
-	go test -tags faults -vet=off -count=1 -timeout=60m -v -run '^TestKilledLeaders$(if $(WRIT_LONG),|^TestContract)' ./test/connectors | grep -a --line-buffered -vE '^=== '
+	go test -tags faults -vet=off -count=1 -timeout=60m -v -run '^TestKilledLeaders$(if $(WRIT_LONG),|^TestContract|^TestNATSReplicatedStream|^TestBucketOfBackups)' ./test/connectors | grep -a --line-buffered -vE '^=== '
 
 .PHONY: mutants
 mutants: ## Switch off one safeguard at a time: a test must notice

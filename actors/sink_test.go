@@ -216,7 +216,7 @@ func TestSinkRetryAfterHoldsAllLanes(t *testing.T) {
 	w.emit(teller, 1)
 	w.awaitTrouble(teller, "429")
 	w.emit(asker, 1)
-	w.awaitTrouble(asker, "left alone")
+	w.awaitTrouble(asker, "backing off")
 	w.wantRequests(1, 1)
 }
 

@@ -1,8 +1,8 @@
-// Package connectors is what a sink needs of the system that it sends to. Each package
-// below it speaks to one such system, and package all lists them.
+// Package connectors defines the interface between a sink and the external system that it
+// sends to. Each subpackage implements it for one system, and package all lists them.
 //
-// A connector makes one attempt and says truthfully what came of it. It remembers
-// nothing: retries, pauses, the ledger and parking are the sink's.
+// A connector makes one attempt and reports its outcome. The sink is responsible for retries,
+// rate limits, the ledger of calls and parking.
 package connectors
 
 import (
@@ -25,10 +25,25 @@ type Connector interface {
 	// only the last may be other than Taken or Replayed. The events after those are to be
 	// sent again; if the promise has OpenMark, they have surely not left.
 	Send(ctx context.Context, events []Event) []Result
-	// Check reads the secrets and reaches the system, without any effect there.
+	// Check tests what Send needs (secrets, connection, destination and permissions) without
+	// any effect on the system. Nodes also call it periodically while a sink is idle.
 	Check(ctx context.Context) error
 	// Close ends the connections. Send and Check must have returned.
 	Close()
+}
+
+// SampleChecker is a Connector whose destination depends on the event.
+type SampleChecker interface {
+	// CheckSamples is called instead of Check. Each sample stands for events that the sink will
+	// get; a field that is not known in advance is empty.
+	CheckSamples(ctx context.Context, samples []Event) error
+}
+
+// Legacy is a Connector whose defaults changed in format 4.
+type Legacy interface {
+	// UseLegacyDefaults is called directly after Open for a definition that was stored before
+	// format 4. It returns a warning for each old default that is in effect.
+	UseLegacyDefaults() (warnings []string)
 }
 
 // Promise says what the system does about an event that reaches it twice.
@@ -50,9 +65,16 @@ type Promise struct {
 	Duplicates string
 	// Secrets are the names of the secrets that every node needs.
 	Secrets []string
+	// MaxRepeats, if not 0, is how often an event of unknown outcome is sent again before its
+	// lane parks. RepeatAfter is the shortest time before each of these repetitions.
+	MaxRepeats  int
+	RepeatAfter time.Duration
+	// Format is the oldest cluster format whose nodes all understand the settings; 0 means any.
+	Format uint32
 }
 
-// Event is one event of a lane. Every field but TraceParent is the same in every attempt.
+// Event is one event of a lane. Every field but TraceParent and InDoubt is the same in every
+// attempt.
 type Event struct {
 	ID                   string // a UUID in its usual form
 	Cluster              string // tells a cluster from an earlier one, whose lanes had the same names
@@ -68,6 +90,9 @@ type Event struct {
 	Method, Path string
 	Headers      map[string]string
 	TraceParent  string // of W3C Trace Context, or empty
+	// InDoubt is set if an earlier attempt may have taken effect. It is reliable only if the
+	// promise has OpenMark.
+	InDoubt bool
 }
 
 // Outcome is what came of one attempt at one event.
@@ -96,11 +121,19 @@ type Result struct {
 	Reason string
 	// Park says of a refusal, or of an unknown outcome, that to ask again is useless.
 	Park bool
-	// RetryAfter is how long the receiver wants to be left alone, by all lanes.
+	// RetryAfter is how long the receiver wants to be left alone: by all lanes of the event's
+	// tenant, or with LaneOnly by the event's own lane.
 	RetryAfter time.Duration
 	// Answer is the receiver's last word on the event, if it gave one. A refusal without
 	// an answer is not the emitter's business.
 	Answer *Answer
+	// LaneOnly limits RetryAfter to the event's lane.
+	LaneOnly bool
+	// Throttled says that the receiver's rate limit was exceeded. The sink slows down.
+	Throttled bool
+	// Setup says that a refusal is due to the sink's settings or the receiver's configuration,
+	// not to the event. The sink is then reported as not ready.
+	Setup bool
 }
 
 // AnswerMax is the size at which the body of an answer is cut: an effect that has
@@ -141,4 +174,11 @@ func Unfit(why error) Result {
 	result := Refused.Because("not sent: %v", why)
 	result.Park = true
 	return result
+}
+
+// Misconfigured turns a result into a refusal that is the operator's to fix: the lane parks,
+// and the emitter gets no answer.
+func (r Result) Misconfigured() Result {
+	r.Outcome, r.Park, r.Setup, r.Answer = Refused, true, true, nil
+	return r
 }

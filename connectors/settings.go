@@ -52,6 +52,18 @@ func Decode(object []byte, into any) error {
 	return missing
 }
 
+// FormatOf is the value for [Promise.Format]: the highest tag `format:"N"` among the fields of
+// a struct that are set. settings is a pointer, as for [Decode].
+func FormatOf(settings any) (format uint32) {
+	value := reflect.ValueOf(settings).Elem()
+	for _, field := range reflect.VisibleFields(value.Type()) {
+		if n, err := strconv.ParseUint(field.Tag.Get("format"), 10, 32); err == nil && !value.FieldByIndex(field.Index).IsZero() {
+			format = max(format, uint32(n))
+		}
+	}
+	return format
+}
+
 func decodeValue(raw []byte, value reflect.Value) error {
 	if string(raw) == "null" {
 		return errors.New("give it a value, or leave it out")
@@ -63,7 +75,12 @@ func decodeValue(raw []byte, value reflect.Value) error {
 	if value.Type() == reflect.TypeFor[Duration]() {
 		return errDuration
 	}
-	if _, isText := reflect.TypeAssert[encoding.TextUnmarshaler](value.Addr()); isText {
+	if value.Type() == reflect.TypeFor[[]int]() {
+		return errors.New("write a list of whole numbers, without quotation marks")
+	}
+	if value.Type() == reflect.TypeFor[*int]() {
+		value = reflect.ValueOf(0)
+	} else if _, isText := reflect.TypeAssert[encoding.TextUnmarshaler](value.Addr()); isText {
 		value = reflect.ValueOf("")
 	}
 	return errors.New("write " + cmp.Or(map[reflect.Kind]string{
@@ -129,6 +146,18 @@ func (a Address) Dial(ctx context.Context, secure bool) (net.Conn, error) {
 		return new(tls.Dialer).DialContext(ctx, "tcp", string(a))
 	}
 	return new(net.Dialer).DialContext(ctx, "tcp", string(a))
+}
+
+// DialWith is Dial with a connector's certificates.
+func (a Address) DialWith(ctx context.Context, secure bool, certificates Certificates, secrets Secrets) (net.Conn, error) {
+	if !secure {
+		return a.Dial(ctx, false)
+	}
+	config, err := certificates.TLSConfig(secrets)
+	if err != nil {
+		return nil, err
+	}
+	return (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", string(a))
 }
 
 // OneOf checks that a setting has one of the values that it can have.

@@ -3,6 +3,7 @@ package sink
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/http"
 	"time"
 
@@ -26,8 +27,12 @@ type Attempt struct {
 	call *sinkv1.Call
 	// expires is when a repetition stops being safe; zero for never.
 	expires time.Time
-	results []connectors.Result
+	// notBefore is its start after the receiver has asked for a lower rate; zero otherwise.
+	notBefore time.Time
+	results   []connectors.Result
 }
+
+func (a *Attempt) tenant() string { return a.rows[0].GetDestination().GetTenant() }
 
 // Send makes the call. It blocks until the receiver has answered, its time is over or ctx
 // has ended.
@@ -38,11 +43,24 @@ func (a *Attempt) Send(ctx context.Context) {
 		ctx, cancel = context.WithDeadline(ctx, a.expires)
 		defer cancel()
 	}
+	release, err := k.limiter.acquire(ctx, a)
+	defer release()
+	if reason, overtaken := k.throttle.overtaken(a); overtaken {
+		err = fmt.Errorf("%s: %s", waitingForReceiver, reason)
+	}
+	if err != nil { // nothing was sent, so there is nothing to count
+		a.results = []connectors.Result{connectors.Trouble.Because("%s", k.printable(err.Error()))}
+		return
+	}
 	a.results = a.send(ctx)
 	for i := range a.results {
 		r := &a.results[i]
 		r.Reason = k.printable(r.Reason)
 		k.breaker.note(*r)
+		k.throttle.note(a.tenant(), *r)
+		if r.Outcome.Done() || ctx.Err() == nil { // a change of leader is not the receiver's failure
+			k.health.called(*r)
+		}
 		k.cfg.Count(k.name, r.Outcome, i == 0 && a.call.GetInDoubt())
 	}
 }
@@ -51,15 +69,6 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 	k := a.sink
 	one := func(o connectors.Outcome, reason any) []connectors.Result {
 		return []connectors.Result{o.Because("%v", reason)}
-	}
-	timeout := cmp.Or(k.promise.Timeout, defaultTimeout)
-	select {
-	case k.slots <- struct{}{}:
-		defer func() { <-k.slots }()
-	case <-time.After(timeout):
-		return one(connectors.Trouble, "too many calls are under way")
-	case <-ctx.Done():
-		return one(connectors.Trouble, ctx.Err())
 	}
 	if !k.inUse.TryRLock() {
 		return one(connectors.Trouble, "the sink has just changed")
@@ -75,7 +84,7 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 	if err := cmp.Or(fault.Point(fault.BeforeCall), ctx.Err()); err != nil {
 		return one(connectors.Trouble, err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(k.promise.Timeout, defaultTimeout))
 	defer cancel()
 	defer func() { // else the event would end every node that leads its shard, in turn
 		if p := recover(); p != nil {
@@ -147,6 +156,11 @@ func knowsKey(reply *connectors.Answer) bool {
 // postpone notes an attempt that has failed, and when the next one may follow.
 func (k *sink) postpone(d draft, call *sinkv1.Call, r connectors.Result) error {
 	wait := max(pause(call.GetAttempts(), k.promise), min(r.RetryAfter, retryAfterMax))
+	if r.Outcome == connectors.Unknown && k.promise.MaxRepeats > 0 {
+		if call.UnknownAttempts++; !k.repeatsExhausted(call) {
+			wait = max(wait, min(k.promise.RepeatAfter, retryAfterMax))
+		}
+	}
 	call.NotBefore = k.cfg.Clock().Add(wait).UnixNano()
 	call.InDoubt = call.GetInDoubt() || r.Outcome == connectors.Unknown
 	d.keep(call) // a guarded call has its place already

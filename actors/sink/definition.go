@@ -1,7 +1,6 @@
 package sink
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"writ/connectors"
+	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -27,7 +27,16 @@ type definition struct {
 	subscribe map[string][]string // names of events, by the kind that emits them
 	tenants   []string
 	discard   bool
+	// The limits of the whole cluster; 0 if they were left out.
+	rate        float64 // events per second
+	concurrency int
 }
+
+// The bounds of "rate" and "concurrency".
+const (
+	rateMin, rateMax = 0.001, 1e6
+	concurrencyMax   = 10_000
+)
 
 func includes(list []string, name string) bool {
 	return slices.Contains(list, name) || slices.Contains(list, every)
@@ -42,20 +51,28 @@ func (s *Set) parse(text string) (definition, error) {
 		return d, errors.New("it must be a JSON object")
 	}
 	var errs []error
-	take := func(name string, into any, example string) {
-		if value, given := fields[name]; given && (string(value) == "null" || json.Unmarshal(value, into) != nil) {
+	take := func(name string, into any, example string) (ok bool) {
+		value, given := fields[name]
+		if ok = given && string(value) != "null" && json.Unmarshal(value, into) == nil; given && !ok {
 			errs = append(errs, fmt.Errorf("%q must look like %s", name, example))
 		}
 		delete(fields, name)
+		return ok
 	}
 	take("subscribe", &d.subscribe, `{"account": ["writ.account.v1.Posted"]}`)
 	take("tenants", &d.tenants, `["default"]`)
 	take("discard", &d.discard, "true or false, without quotation marks")
+	if take("rate", &d.rate, "25, a number of events per second without quotation marks") && (d.rate < rateMin || d.rate > rateMax) {
+		errs = append(errs, fmt.Errorf(`"rate" is in events per second, from %v to %.0f; leave it out for no limit`, rateMin, rateMax))
+	}
+	if take("concurrency", &d.concurrency, "8, a whole number without quotation marks") && (d.concurrency < 1 || d.concurrency > concurrencyMax) {
+		errs = append(errs, fmt.Errorf(`"concurrency" is the number of calls at a time, from 1 to %d`, concurrencyMax))
+	}
 	known := strings.Join(slices.Sorted(maps.Keys(s.cfg.Connectors)), ", ")
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		switch {
 		case s.cfg.Connectors[name] == nil:
-			errs = append(errs, fmt.Errorf("%.64q is not known: a sink has subscribe, tenants, discard and one connector (%s)", name, known))
+			errs = append(errs, fmt.Errorf("%.64q is not known: a sink has subscribe, tenants, rate, concurrency, discard and one connector (%s)", name, known))
 		case d.connector != "":
 			errs = append(errs, fmt.Errorf("it has two connectors, %s and %s: define a sink for each", d.connector, name))
 		default:
@@ -121,7 +138,7 @@ func (s *Set) connect(text string) (definition, connectors.Connector, error) {
 }
 
 // Describe implements definitions.Class.
-func (s *Set) Describe(name, text string, _ *nodev1.MetaState) (*nodev1.DefinitionInfo, error) {
+func (s *Set) Describe(name, text string, state *nodev1.MetaState) (*nodev1.DefinitionInfo, error) {
 	if s.cfg.Registry.Kind(name) != nil {
 		return nil, errors.New("a kind has this name: give the sink another one")
 	}
@@ -133,6 +150,13 @@ func (s *Set) Describe(name, text string, _ *nodev1.MetaState) (*nodev1.Definiti
 	if err := s.checkNames(d); err != nil {
 		return nil, err
 	}
+	needed := connector.Promise().Format
+	if d.rate > 0 || d.concurrency > 0 {
+		needed = max(needed, format.SinkSettings)
+	}
+	if state.GetActiveFormat() < needed { // older nodes would stop sending
+		return nil, fmt.Errorf(`it uses a setting that needs format %d: run this version on all nodes, then "writ cluster upgrade"`, needed)
+	}
 	return d.info(connector.Promise()), nil
 }
 
@@ -141,19 +165,6 @@ func (d definition) info(p connectors.Promise) *nodev1.DefinitionInfo {
 		return &nodev1.DefinitionInfo{Type: d.connector, Target: "none: events are discarded", Promise: "nothing is sent: events are discarded"}
 	}
 	return &nodev1.DefinitionInfo{Type: d.connector, Target: p.Target, Promise: p.Duplicates, Secrets: p.Secrets}
-}
-
-// Check implements definitions.Class.
-func (s *Set) Check(ctx context.Context, name string) error {
-	k := s.view().sinks[name]
-	if k == nil || k.broken != nil || !k.inUse.TryRLock() {
-		return errors.New("the sink has just changed: check again")
-	}
-	defer k.inUse.RUnlock()
-	if err := k.out.Check(ctx); err != nil {
-		return errors.New(k.printable(err.Error()))
-	}
-	return nil
 }
 
 // Consequences implements definitions.Class.
@@ -173,7 +184,7 @@ func (s *Set) Consequences(name, old, next string) []string {
 		list = append(list, "Waiting and later events are dropped for good, without being sent.")
 	}
 	if is.connector != was.connector || is.settings != was.settings {
-		list = append(list, "Waiting events are sent by the new settings, with the ids that they have. Another receiver cannot know which of them the old one has taken.")
+		list = append(list, "Waiting events are sent with the new settings and keep their ids. A different receiver cannot know which of them the old one has accepted.")
 		if k := s.view().sinks[name]; k != nil && k.promise.OpenMark {
 			list = append(list, `A call whose outcome is in doubt is not repeated: its lane parks until "writ sinks settle".`)
 		}

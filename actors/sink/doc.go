@@ -1,13 +1,17 @@
-// Package sink decides when an event is sent to an external system, and what its outcome means. A sink
-// is a kind that an operator defines: a connector takes the place of its handler, and the state of each
+// Package sink decides which events are sent to external systems, and when. A sink is a kind
+// that an operator defines: a connector takes the place of its handler, and the state of each
 // of its entities is a ledger of calls.
 //
-// The package knows neither actors nor the log. [Set.Begin] and [Attempt.End] turn a ledger
+// The package depends on neither actors nor the log. [Set.Begin] and [Attempt.End] turn a ledger
 // and the next rows of a lane into a [Step], which package actors commits and carries out.
-// Three rules keep an effect from being lost or doubled:
+// Three rules keep an effect from being lost or duplicated:
 //
-//   - An event is marked only after the receiver has answered.
+//   - An event is marked as applied only after the receiver has answered.
 //   - Every attempt at an event has the same id and the same bytes.
-//   - If the receiver forgets its keys, the ledger says "in doubt" before the call leaves.
-//     A call in doubt is repeated only while the receiver still knows its key.
+//   - If the receiver forgets its keys, the ledger records the call as in doubt before it is
+//     sent. A call in doubt is repeated only while the receiver still knows its key.
+//
+// Each node also keeps some state in memory: the limiter applies the operator's limits, the
+// throttle follows the receiver's requests to slow down, the breaker backs off from a receiver
+// that is down, and health records whether the sink works.
 package sink

@@ -65,19 +65,29 @@ func newCall(id string, row *recordv1.Row) *sinkv1.Call {
 // the ledger only with its event's mark.
 func guarded(call *sinkv1.Call) bool { return call.GetInDoubt() && len(call.GetRequestSha256()) > 0 }
 
+// expendable reports that forgetting a call loses only its count of attempts.
+func expendable(call *sinkv1.Call) bool { return !guarded(call) && call.GetUnknownAttempts() == 0 }
+
+func sameEmitter(a, b *sinkv1.Call) bool {
+	return a.GetSourceId() == b.GetSourceId() && a.GetSourceKind() == b.GetSourceKind()
+}
+
+// hasRoom reports whether keep would succeed.
+func (d draft) hasRoom(call *sinkv1.Call) bool {
+	return len(d.Pending) < pendingMax || slices.ContainsFunc(d.Pending, func(other *sinkv1.Call) bool { return expendable(other) || sameEmitter(other, call) })
+}
+
 // drop removes the pending call of an emitter.
 func (d draft) drop(of *sinkv1.Call) {
-	d.Pending = slices.DeleteFunc(d.Pending, func(call *sinkv1.Call) bool {
-		return call.GetSourceId() == of.GetSourceId() && call.GetSourceKind() == of.GetSourceKind()
-	})
+	d.Pending = slices.DeleteFunc(d.Pending, func(call *sinkv1.Call) bool { return sameEmitter(call, of) })
 }
 
 // keep makes a call its emitter's pending one. A full ledger forgets the oldest call that is
-// not guarded, which costs only its count of attempts; false: all are guarded.
+// expendable; false: there is none.
 func (d draft) keep(call *sinkv1.Call) bool {
 	d.drop(call)
 	if len(d.Pending) >= pendingMax {
-		at := slices.IndexFunc(d.Pending, func(other *sinkv1.Call) bool { return !guarded(other) })
+		at := slices.IndexFunc(d.Pending, expendable)
 		if at < 0 {
 			return false
 		}
@@ -120,7 +130,7 @@ func Settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, er
 	// A call that is over stays guarded until its mark, so that the verdict is not forgotten.
 	call.State, call.Settled, call.NotBefore, call.Reason = state, true, 0, ""
 	if state == sinkv1.Call_OPEN {
-		call.InDoubt, call.FirstAt, call.LastAt = false, 0, 0
+		call.InDoubt, call.FirstAt, call.LastAt, call.UnknownAttempts = false, 0, 0, 0
 	}
 	d := edit(l)
 	d.keep(call)

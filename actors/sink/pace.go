@@ -31,7 +31,7 @@ func pause(attempts uint32, p connectors.Promise) time.Duration {
 	return d - rand.N(d/4+1)
 }
 
-// breaker keeps the lanes of a node from a receiver that is down, or has asked for a rest.
+// breaker keeps the lanes of a node from a receiver that is down.
 // Without it every lane would try on its own, at the cost of a commit each time.
 type breaker struct {
 	mu       sync.Mutex
@@ -56,13 +56,13 @@ func (b *breaker) admit() (time.Duration, string) {
 func (b *breaker) note(r connectors.Result) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if r.Throttled { // the throttle handles it, for one tenant
+		return
+	}
 	if r.Outcome.Done() || r.Outcome == connectors.Refused {
 		b.failures = 0
 		return
 	}
 	b.failures++
 	b.reason = r.Reason
-	if until := time.Now().Add(min(r.RetryAfter, retryAfterMax)); until.After(b.until) {
-		b.until = until
-	}
 }

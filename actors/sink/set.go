@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/connectors"
+	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -34,6 +36,8 @@ type Set struct {
 	latest  atomic.Pointer[view]
 	mu      sync.Mutex // held while latest is replaced
 	closing sync.WaitGroup
+	life    context.Context //nolint:containedctx // ends background checks at Close
+	cancel  context.CancelFunc
 }
 
 // view is the sinks of one state of the meta group. It is immutable.
@@ -47,25 +51,27 @@ type view struct {
 // sink is one revision of a definition, with its connector.
 type sink struct {
 	definition
-	cfg     *Config
-	name    string
-	stored  *nodev1.Definition
-	lineage *nodev1.MetaState // for birthplace, which is the same in every state
-	broken  error             // why this node has no connector
-	out     connectors.Connector
-	promise connectors.Promise
-	slots   chan struct{} // one element for each call under way
-	breaker breaker
+	cfg      *Config
+	name     string
+	stored   *nodev1.Definition
+	lineage  *nodev1.MetaState // for birthplace, which is the same in every state
+	broken   error             // why this node has no connector
+	out      connectors.Connector
+	promise  connectors.Promise
+	warnings []string
+	nodes    int // that share the limits
+	limiter  *limiter
+	throttle throttle
+	breaker  breaker
+	health   health
 	// inUse is held for reading during calls, and for writing from the revision's end on.
 	inUse sync.RWMutex
 }
 
-// callsMax bounds the calls of one sink that a node has under way, and so its connections.
-const callsMax = 256
-
 // NewSet opens nothing yet. End the set with Close.
 func NewSet(cfg Config) *Set {
 	s := &Set{cfg: cfg}
+	s.life, s.cancel = context.WithCancel(context.Background())
 	s.latest.Store(&view{})
 	return s
 }
@@ -86,11 +92,8 @@ func (s *Set) view() *view {
 			continue // a later program has taken the name; Describe tells the operator
 		}
 		k, stored := old.sinks[name], state.GetSinks()[name]
-		if k == nil || k.stored.GetRevision() != stored.GetRevision() {
-			k = &sink{cfg: &s.cfg, name: name, stored: stored, lineage: state, slots: make(chan struct{}, callsMax)}
-			if k.definition, k.out, k.broken = s.connect(stored.GetJson()); k.broken == nil {
-				k.promise = k.out.Promise()
-			}
+		if k == nil || k.stored.GetRevision() != stored.GetRevision() || (k.rate > 0 || k.concurrency > 0) && k.nodes != sharers(state) {
+			k = s.open(name, state)
 		}
 		v.sinks[name] = k
 		for kind := range k.subscribe {
@@ -99,6 +102,18 @@ func (s *Set) view() *view {
 	}
 	s.replace(v)
 	return v
+}
+
+func (s *Set) open(name string, state *nodev1.MetaState) *sink {
+	k := &sink{cfg: &s.cfg, name: name, stored: state.GetSinks()[name], lineage: state, nodes: sharers(state)}
+	if k.definition, k.out, k.broken = s.connect(k.stored.GetJson()); k.broken == nil {
+		if legacy, ok := k.out.(connectors.Legacy); ok && k.stored.GetCreatedFormat() < format.SafeDefaults {
+			k.warnings = legacy.UseLegacyDefaults()
+		}
+		k.promise = k.out.Promise()
+	}
+	k.limiter, k.throttle.tenants = k.newLimiter(), map[string]*tenantThrottle{}
+	return k
 }
 
 // replace closes the connectors that v does not have, each when its calls have ended.
@@ -115,6 +130,7 @@ func (s *Set) replace(v *view) {
 
 // Close waits for the calls under way and closes all connectors.
 func (s *Set) Close() {
+	s.cancel()
 	s.mu.Lock()
 	s.replace(&view{closed: true})
 	s.mu.Unlock()
@@ -163,11 +179,14 @@ func (s *Set) Subscribers(source entity.Ref, event, to string) (names []string, 
 	return names, nil
 }
 
-// Status is how a sink stands on one node.
+// Status is the state of a sink on one node.
 type Status struct {
+	// Its problems are a missing connector or secret.
 	*nodev1.DefinitionInfo
 	// Calls are under way.
 	Calls int
+	// Failure says why the latest calls or the latest check failed, and is empty if they did not.
+	Failure string
 }
 
 // Statuses are those of all sinks, in the order of their names.
@@ -181,9 +200,16 @@ func (s *Set) Statuses() []Status {
 		if err := k.unready(); err != nil && !k.discard {
 			info.Problems = []string{err.Error()}
 		}
-		list = append(list, Status{info, len(k.slots)})
+		list = append(list, Status{info, len(k.limiter.slots), k.health.problem()})
 	}
 	return list
+}
+
+// Probe starts a background check of each sink of which nothing recent is known.
+func (s *Set) Probe() {
+	for _, k := range s.view().sinks {
+		s.probe(k)
+	}
 }
 
 // unready says what this node lacks to make a call.

@@ -124,6 +124,13 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row) Step {
 		return Step{Refusal: refusal(nodev1.Refusal_UNDELIVERABLE, "event %s cannot be written as JSON: %v", first.Type, err)}
 	}
 	now := k.cfg.Clock().UnixNano()
+	if k.repeatsExhausted(call) {
+		return k.unknown(d, call, fmt.Sprintf("it has been sent %d times", call.GetUnknownAttempts()))
+	}
+	if k.promise.MaxRepeats > 0 && !d.hasRoom(call) { // its repetitions could not be counted
+		return k.full()
+	}
+	first.InDoubt = call.GetInDoubt()
 	a := &Attempt{sink: k, rows: rows, events: []connectors.Event{first}, call: call}
 	if guarded(call) && !mutant.Off(mutant.KeyWindow) {
 		left, why := k.repeatable(call, &first, now)
@@ -144,11 +151,17 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row) Step {
 	if wait := time.Duration(call.GetNotBefore() - now); wait > 0 && wait <= retryAfterMax && call.GetRevision() == k.stored.GetRevision() {
 		return Step{Trouble: k.retry(wait, call)}
 	}
-	if wait, reason := k.breaker.admit(); wait > 0 {
+	if k.promise.OpenMark {
+		if !d.hasRoom(call) {
+			return k.full()
+		}
+		a.rows = rows[:1] // a crash puts in doubt all that the open call stands for
+	}
+	if wait, reason := k.admit(a); wait > 0 {
 		if call.GetInDoubt() {
 			return Step{Trouble: k.retry(wait, call)}
 		}
-		return Step{Trouble: k.trouble(wait, "the receiver is left alone for now: %s", reason)}
+		return Step{Trouble: k.trouble(wait, "%s", reason)}
 	}
 	if call.GetFirstAt() == 0 || call.GetState() == sinkv1.Call_REFUSED && !guarded(call) {
 		call.FirstAt = now
@@ -161,14 +174,29 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row) Step {
 	if !k.promise.OpenMark {
 		return Step{Attempt: a}
 	}
-	// One event alone: a crash puts in doubt all that the open call stands for.
-	a.rows, call.RequestSha256 = rows[:1], k.digest(&first)
+	call.RequestSha256 = k.digest(&first)
 	open := proto.CloneOf(call)
 	open.InDoubt, open.Reason = true, "no reply is recorded"
-	if !d.keep(open) {
-		return k.full()
-	}
+	d.keep(open)
 	return Step{Ledger: d.Ledger, Attempt: a}
+}
+
+const waitingForReceiver = "backing off after the receiver's last failure"
+
+// admit says how long an attempt's lane must wait, and why; 0 lets it go.
+func (k *sink) admit(a *Attempt) (time.Duration, string) {
+	wait, reason := k.throttle.admit(a)
+	if wait <= 0 {
+		wait, reason = k.breaker.admit()
+	}
+	if wait > 0 {
+		return wait, waitingForReceiver + ": " + reason
+	}
+	return k.limiter.admit(a)
+}
+
+func (k *sink) repeatsExhausted(call *sinkv1.Call) bool {
+	return k.promise.MaxRepeats > 0 && int(call.GetUnknownAttempts()) > k.promise.MaxRepeats
 }
 
 // repeatable says for how much longer the receiver recognises a guarded call, or why it
@@ -192,7 +220,7 @@ func (k *sink) repeatable(call *sinkv1.Call, e *connectors.Event, now int64) (le
 
 // full has a lane wait for room in the ledger.
 func (k *sink) full() Step {
-	return Step{Trouble: k.trouble(0, "%d calls under this id are open or unknown, which is the most", pendingMax)}
+	return Step{Trouble: k.trouble(0, "this key has reached its limit of %d open or unknown calls", pendingMax)}
 }
 
 // unknown parks the lane of a call that may have taken effect.

@@ -1,5 +1,5 @@
-// Package httpcall is the connector "http": it calls an API that knows a repeated request
-// by its idempotency key, and brings the answer back.
+// Package httpcall is the connector "http": it calls an API that recognizes a repeated request
+// by its idempotency key, and returns the response to the emitter.
 package httpcall
 
 import (
@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,17 +24,25 @@ type settings struct {
 	KeyWindow      connectors.Duration `json:"key_window"`
 	ReplayedHeader string              `json:"replayed_header"`
 	Unknown        string              `json:"unknown"`
+	Declined       []int               `json:"declined" format:"4"`
 }
 
 type caller struct {
 	settings
-	web.Client
+	*web.Client
 	secrets connectors.Secrets
+	legacy  bool // every 4xx that is not retried declines, and 409 is always unknown
 }
+
+// Stripe spells the header one way, Writ's own API the other.
+const (
+	replayedHeader    = "Idempotent-Replayed"
+	replayedHeaderAlt = "Idempotency-Replayed"
+)
 
 // Open implements [connectors.Open].
 func Open(object []byte, secrets connectors.Secrets) (connectors.Connector, error) {
-	s := settings{KeyHeader: "Idempotency-Key", ReplayedHeader: "Idempotent-Replayed", Unknown: "repeat"}
+	s := settings{KeyHeader: "Idempotency-Key", ReplayedHeader: replayedHeader, Unknown: "repeat"}
 	if err := connectors.Decode(object, &s); err != nil {
 		return nil, err
 	}
@@ -41,6 +50,8 @@ func Open(object []byte, secrets connectors.Secrets) (connectors.Connector, erro
 		return nil, err
 	}
 	switch {
+	case slices.ContainsFunc(s.Declined, func(status int) bool { return status/100 != 4 || unread(status) }):
+		return nil, errors.New(`"declined": list statuses from 400 to 499, except 401, 407, 408, 425 and 429, which are always retried`)
 	case !httpguts.ValidHeaderFieldName(s.KeyHeader) || !httpguts.ValidHeaderFieldName(s.ReplayedHeader):
 		return nil, errors.New(`"key_header" and "replayed_header" are names of headers: letters, digits and "-"`)
 	case s.Unknown == "repeat" && s.KeyWindow == 0:
@@ -50,12 +61,20 @@ func Open(object []byte, secrets connectors.Secrets) (connectors.Connector, erro
 	}
 	// A request on an idle connection that the receiver is just closing has an unknown
 	// outcome. Where that takes an operator, a new connection is cheaper.
-	return &caller{s, web.NewClient(s.KeyWindow > 0), secrets}, nil
+	return &caller{settings: s, Client: web.NewClient(s.KeyWindow > 0, s.Certificates, secrets), secrets: secrets}, nil
+}
+
+// UseLegacyDefaults implements [connectors.Legacy].
+func (c *caller) UseLegacyDefaults() []string {
+	if c.legacy = c.Declined == nil; !c.legacy {
+		return nil
+	}
+	return []string{`a 404 or 405 from a wrong URL counts as declined by the receiver: list the statuses that mean that, such as "declined": [400, 402, 409, 422]`}
 }
 
 func (c *caller) Promise() connectors.Promise {
 	p := c.Endpoint.Promise()
-	p.OpenMark, p.KeyWindow = true, time.Duration(c.KeyWindow)
+	p.OpenMark, p.KeyWindow, p.Format = true, time.Duration(c.KeyWindow), connectors.FormatOf(&c.settings)
 	p.Duplicates = fmt.Sprintf("the receiver stops duplicates by %s for %v; after that an unknown outcome parks its lane", c.KeyHeader, p.KeyWindow)
 	if c.KeyWindow == 0 {
 		p.Duplicates = "at most once: an unknown outcome parks its lane"
@@ -85,14 +104,18 @@ func (c *caller) Send(ctx context.Context, events []connectors.Event) []connecto
 		if reply == nil {
 			return failure
 		}
-		return c.judge(reply)
+		return c.judge(reply, e.InDoubt)
 	})
 }
 
-func (c *caller) judge(reply *web.Reply) connectors.Result {
+func (c *caller) judge(reply *web.Reply, inDoubt bool) connectors.Result {
 	flag := strings.ToLower(reply.Headers[strings.ToLower(c.ReplayedHeader)])
+	if flag == "" && c.ReplayedHeader == replayedHeader {
+		flag = strings.ToLower(reply.Headers[strings.ToLower(replayedHeaderAlt)])
+	}
 	reply.Replayed = flag == "true" || flag == "1" || flag == "?1"
 	status, retry := reply.Status, reply.Headers["stripe-should-retry"]
+	again := retry == "true" || reply.Headers["retry-after"] != ""
 	switch {
 	case reply.Broken && c.KeyWindow > 0: // a repetition brings the whole of it
 		return connectors.Unknown.Because("the answer broke off after its status, %d", status)
@@ -106,15 +129,37 @@ func (c *caller) judge(reply *web.Reply) connectors.Result {
 		result.Park = reply.Replayed || retry == "false"
 		return result
 	case reply.Replayed: // the verdict on the first attempt, whatever its status
-	case status == http.StatusConflict && c.KeyWindow > 0 && retry != "false": // an earlier attempt still runs
-		return reply.Failure(connectors.Unknown)
-	case reply.Busy(), retry == "true", status < 400,
-		status == http.StatusUnauthorized, status == http.StatusForbidden, status == http.StatusProxyAuthRequired:
+	case status == http.StatusConflict && c.KeyWindow > 0 && retry != "false" && (inDoubt || again || c.legacy):
+		return reply.Failure(connectors.Unknown) // a request with this key may still be running
+	case unread(status), retry == "true", status < 400, status == http.StatusForbidden && !slices.Contains(c.Declined, status),
+		again && retry != "false" && !c.legacy && (status == http.StatusConflict || !c.declines(status)):
 		// The receiver has not looked at the key. As an answer this would tell the emitter
 		// "not charged" about a charge that an earlier attempt may have made.
 		return reply.Failure(connectors.Trouble)
 	}
 	result := reply.Failure(connectors.Refused)
+	if !c.declines(status) {
+		result.Reason = fmt.Sprintf(`%s (check "url", or add %d to "declined" if it is the receiver's decision)`, result.Reason[:min(len(result.Reason), 300)], status)
+		return result.Misconfigured()
+	}
 	result.Answer = &reply.Answer
 	return result
+}
+
+// unread reports whether a status means that the receiver did not process the request.
+func unread(status int) bool {
+	return slices.Contains([]int{
+		http.StatusUnauthorized, http.StatusProxyAuthRequired, http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests,
+	}, status)
+}
+
+// declines reports whether a status is the receiver's decision about the event. The others can
+// come from a wrong URL, a proxy or a retired API version.
+func (c *caller) declines(status int) bool {
+	if c.Declined != nil {
+		return slices.Contains(c.Declined, status)
+	}
+	return c.legacy || slices.Contains([]int{
+		http.StatusBadRequest, http.StatusPaymentRequired, http.StatusConflict, http.StatusPreconditionFailed, http.StatusUnprocessableEntity,
+	}, status)
 }

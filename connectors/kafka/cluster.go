@@ -4,16 +4,22 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/aws"
+	sasloauth "github.com/twmb/franz-go/pkg/sasl/oauth"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"writ/connectors"
+	"writ/connectors/internal/oauth"
+	"writ/internal/awsauth"
+	"writ/internal/format"
 )
 
 // Cluster is the settings that say how to reach the brokers.
@@ -23,23 +29,54 @@ type Cluster struct {
 	SASL     string               `json:"sasl"`
 	User     connectors.Text      `json:"user"`
 	Password connectors.Secret    `json:"password"`
+	OAuth    *oauth.Client        `json:"oauth" format:"4"`
+	connectors.Certificates
 }
+
+// The SASL mechanisms without a user and password.
+const (
+	saslIAM   = "AWS_MSK_IAM"
+	saslOAuth = "OAUTHBEARER"
+)
+
+const dialTimeout = 10 * time.Second
 
 // Validate checks how the settings go together.
 func (c *Cluster) Validate() error {
-	hasUser := c.User != connectors.Text{}
+	hasUser, mechanism := c.User != connectors.Text{}, strings.ToUpper(c.SASL)
+	needsUser := mechanism != "" && mechanism != saslIAM && mechanism != saslOAuth
+	if mechanism != "" {
+		if err := connectors.OneOf("sasl", mechanism, "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", saslIAM, saslOAuth); err != nil {
+			return err
+		}
+	}
 	switch {
 	case slices.Contains(c.Brokers, ""):
 		return errors.New(`"brokers": write each as "host:port"`)
-	case hasUser != (c.SASL != "") || hasUser != (c.Password != ""):
-		return errors.New(`"sasl", "user" and "password" go together: give all three, or none`)
-	case hasUser:
-		return connectors.OneOf("sasl", strings.ToUpper(c.SASL), "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
+	case hasUser != needsUser || hasUser != (c.Password != ""):
+		return errors.New(`"user", "password" and a "sasl" of PLAIN or SCRAM go together: give all three, or none`)
+	case (mechanism == saslOAuth) != (c.OAuth != nil):
+		return errors.New(`"sasl": "OAUTHBEARER" and "oauth" go together`)
+	case mechanism == saslIAM && !c.TLS:
+		return errors.New(`"sasl": "AWS_MSK_IAM" needs "tls": true`)
 	}
-	return nil
+	return c.ValidateTLS(c.TLS || c.OAuth != nil, `add "tls": true`)
 }
 
-// Options are those of a client of the cluster. Every new connection reads the secrets.
+// Secrets names the secrets that the settings need.
+func (c *Cluster) Secrets() []string {
+	return c.SecretNames(append(c.OAuth.Secrets(), c.User.Secret, c.Password)...)
+}
+
+// Format is the oldest cluster format whose nodes all understand the settings; 0 means any.
+func (c *Cluster) Format() uint32 {
+	if strings.EqualFold(c.SASL, saslIAM) {
+		return format.SinkSettings
+	}
+	return connectors.FormatOf(c)
+}
+
+// Options configure a client of the cluster. Every new connection reads the secrets again.
 func (c *Cluster) Options(secrets connectors.Secrets) []kgo.Opt {
 	var seeds []string
 	for _, broker := range c.Brokers {
@@ -48,9 +85,11 @@ func (c *Cluster) Options(secrets connectors.Secrets) []kgo.Opt {
 	options := []kgo.Opt{
 		kgo.SeedBrokers(seeds...), kgo.ClientID("writ"), kgo.DisableClientMetrics(),
 		kgo.MetadataMinAge(250 * time.Millisecond), // a partition waits this long after an error
-	}
-	if c.TLS {
-		options = append(options, kgo.DialTLS())
+		kgo.Dialer(func(ctx context.Context, _, host string) (net.Conn, error) {
+			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+			defer cancel()
+			return connectors.Address(host).DialWith(ctx, c.TLS, c.Certificates, secrets)
+		}),
 	}
 	if c.SASL != "" {
 		options = append(options, kgo.SASL(c.mechanism(secrets)))
@@ -71,6 +110,19 @@ func (c *Cluster) mechanism(secrets connectors.Secrets) sasl.Mechanism {
 		return scram.Sha256(login)
 	case "SCRAM-SHA-512":
 		return scram.Sha512(login)
+	case saslIAM:
+		var chain awsauth.Chain
+		return aws.ManagedStreamingIAM(func(ctx context.Context) (aws.Auth, error) {
+			key, err := chain.Credentials(ctx)
+			return aws.Auth{AccessKey: key.AccessKey, SecretKey: key.SecretKey, SessionToken: key.SessionToken, UserAgent: "writ"}, err
+		})
+	case saslOAuth:
+		return sasloauth.Oauth(func(ctx context.Context) (sasloauth.Auth, error) {
+			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+			defer cancel()
+			token, err := c.OAuth.Token(ctx, secrets, c.Certificates)
+			return sasloauth.Auth{Token: token}, err
+		})
 	}
 	return plain.Plain(func(ctx context.Context) (plain.Auth, error) {
 		auth, err := login(ctx)

@@ -17,10 +17,12 @@ import (
 
 type producer struct {
 	Cluster
-	Topic   connectors.Template `json:"topic"`
-	Timeout connectors.Duration `json:"timeout"`
+	Topic       connectors.Template `json:"topic"`
+	Timeout     connectors.Duration `json:"timeout"`
+	Compression string              `json:"compression" format:"4"`
 
 	secrets connectors.Secrets
+	codec   kgo.CompressionCodec
 	client  func() (*kgo.Client, error) // made at first use: it has goroutines
 }
 
@@ -40,11 +42,19 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 	if !topicForm.MatchString(p.Topic.Fill("x")) {
 		return nil, errors.New(`"topic": ` + topicRule)
 	}
+	var known bool
+	if p.codec, known = map[string]kgo.CompressionCodec{
+		"": kgo.NoCompression(), "none": kgo.NoCompression(), "gzip": kgo.GzipCompression(),
+		"snappy": kgo.SnappyCompression(), "lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
+	}[p.Compression]; !known {
+		return nil, errors.New(`"compression": write "none", "gzip", "snappy", "lz4" or "zstd"`)
+	}
 	p.client = sync.OnceValues(func() (*kgo.Client, error) {
 		// The defaults are acks=all and Java's hash of the key.
 		return kgo.NewClient(append(p.Options(secrets),
 			kgo.AllowAutoTopicCreation(), // if the brokers allow it, as for Java's producer
 			kgo.ProducerLinger(0),
+			kgo.ProducerBatchCompression(p.codec),
 			// Give up soon, with the cause: the sink retries, and tells the operator why.
 			kgo.RecordRetries(3),
 			// An idempotent producer that has given up a record may use its number again.
@@ -55,12 +65,22 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 	return p, nil
 }
 
+// UseLegacyDefaults implements [connectors.Legacy].
+func (p *producer) UseLegacyDefaults() []string {
+	if p.Compression != "" {
+		return nil
+	}
+	p.codec = kgo.SnappyCompression()
+	return []string{`batches are compressed with snappy, which Azure Event Hubs refuses: set "compression" to "none" or "snappy"`}
+}
+
 func (p *producer) Promise() connectors.Promise {
 	return connectors.Promise{
 		Timeout:    p.Timeout.Or(connectors.DefaultTimeout),
 		Target:     fmt.Sprintf("topic %s at %s", p.Topic, p.Brokers[0]),
 		Duplicates: "at least once: readers must drop duplicates by the header id",
-		Secrets:    connectors.Names(p.User.Secret, p.Password),
+		Secrets:    p.Secrets(),
+		Format:     max(p.Format(), connectors.FormatOf(p)),
 	}
 }
 
@@ -111,14 +131,6 @@ func (p *producer) ready() (*kgo.Client, error) {
 		return nil, err
 	}
 	return p.client()
-}
-
-func (p *producer) Check(ctx context.Context) error {
-	client, err := p.ready()
-	if err != nil {
-		return err
-	}
-	return client.Ping(ctx)
 }
 
 func (p *producer) Close() {

@@ -49,7 +49,7 @@ func OpenReader(settings []byte, secrets connectors.Secrets) (connectors.Reader,
 }
 
 func (r *reader) Describe() (string, []string) {
-	return "topic " + r.Topic, connectors.Names(r.User.Secret, r.Password)
+	return "topic " + r.Topic, r.Secrets()
 }
 
 func (r *reader) Check(ctx context.Context) error {

@@ -8,31 +8,42 @@ package mail
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"net"
 	"net/smtp"
-	"net/textproto"
 	"slices"
 	"strings"
 	"time"
 
 	"writ/connectors"
+	"writ/connectors/internal/oauth"
 )
 
-// sessionsMax is below what servers usually allow one client.
-const sessionsMax = 8
+const (
+	// sessionsMax is below what servers usually allow one client.
+	sessionsMax = 8
+	// finalReplyTimeout is how long RFC 5321, 4.5.3.2.6, lets a server take to accept a mail.
+	finalReplyTimeout = 10 * time.Minute
+	// With "unknown": "repeat", a mail is sent again this often and this far apart.
+	defaultRepeats     = 3
+	defaultRepeatAfter = 2 * time.Minute
+)
 
 type mailer struct {
-	Server   connectors.Address  `json:"server" need:"its address, such as smtp.example.com:587"`
-	From     addresses           `json:"from" need:"the sender, such as Shop <shop@example.com>"`
-	To       addresses           `json:"to"`
-	TLS      string              `json:"tls"`
-	User     string              `json:"user"`
-	Password connectors.Secret   `json:"password"`
-	Unknown  string              `json:"unknown"`
-	Timeout  connectors.Duration `json:"timeout"`
+	Server      connectors.Address  `json:"server" need:"its address, such as smtp.example.com:587"`
+	From        addresses           `json:"from" need:"the sender, such as Shop <shop@example.com>"`
+	To          addresses           `json:"to"`
+	TLS         string              `json:"tls"`
+	User        string              `json:"user"`
+	Password    connectors.Secret   `json:"password"`
+	OAuth       *oauth.Client       `json:"oauth" format:"4"`
+	Unknown     string              `json:"unknown"`
+	Repeats     *int                `json:"repeats" format:"4"`
+	RepeatAfter connectors.Duration `json:"repeat_after" format:"4"`
+	Timeout     connectors.Duration `json:"timeout"`
+	connectors.Certificates
 
 	secrets  connectors.Secrets
 	sessions chan struct{}
@@ -46,34 +57,53 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 		return nil, err
 	case len(m.From) > 1:
 		return nil, errors.New(`"from": write one address`)
-	case (m.User == "") != (m.Password == ""):
-		return nil, errors.New(`"user" and "password" go together`)
+	case (m.User == "") != (m.Password == "" && m.OAuth == nil), m.Password != "" && m.OAuth != nil:
+		return nil, errors.New(`"user" and either "password" or "oauth" go together`)
 	case m.TLS == "starttls" && strings.HasSuffix(string(m.Server), ":465"):
-		return nil, errors.New(`port 465 speaks TLS from the start: write "tls": "implicit"`)
+		return nil, errors.New(`port 465 uses TLS from the start: write "tls": "implicit"`)
+	case m.Unknown == "park" && (m.Repeats != nil || m.RepeatAfter != 0):
+		return nil, errors.New(`"repeats" and "repeat_after" need "unknown": "repeat"`)
+	case m.Repeats != nil && (*m.Repeats < 1 || *m.Repeats > 100), m.RepeatAfter.Or(0) > time.Hour:
+		return nil, errors.New(`"repeats" is from 1 to 100, and "repeat_after" at most "1h"`)
 	}
-	if err := errors.Join(connectors.OneOf("tls", m.TLS, "starttls", "implicit", "none"), connectors.OneOf("unknown", m.Unknown, "park", "repeat")); err != nil {
+	if err := errors.Join(
+		connectors.OneOf("tls", m.TLS, "starttls", "implicit", "none"), connectors.OneOf("unknown", m.Unknown, "park", "repeat"),
+		m.ValidateTLS(m.TLS != "none" || m.OAuth != nil, `set "tls" to "starttls" or "implicit"`),
+	); err != nil {
 		return nil, err
 	}
 	return m, nil
 }
 
+// UseLegacyDefaults implements [connectors.Legacy].
+func (m *mailer) UseLegacyDefaults() []string {
+	if m.Timeout != 0 {
+		return nil
+	}
+	m.Timeout = connectors.Duration(connectors.DefaultTimeout)
+	return []string{`a server that takes more than 30s to accept a mail leaves its outcome unknown: set "timeout", such as "10m"`}
+}
+
 func (m *mailer) Promise() connectors.Promise {
 	p := connectors.Promise{
 		OpenMark:   m.Unknown == "park",
-		Timeout:    m.Timeout.Or(connectors.DefaultTimeout),
+		Timeout:    m.Timeout.Or(connectors.DefaultTimeout + finalReplyTimeout),
 		Target:     string(m.Server),
-		Duplicates: "at least once: a mail may come twice, with the same Message-ID",
-		Secrets:    connectors.Names(m.Password),
+		Duplicates: "at most once: an unknown outcome parks its lane",
+		Secrets:    m.SecretNames(append(m.OAuth.Secrets(), m.Password)...),
+		Format:     connectors.FormatOf(m),
 	}
-	if p.OpenMark {
-		p.Duplicates = "at most once: an unknown outcome parks its lane"
+	if !p.OpenMark {
+		p.MaxRepeats, p.RepeatAfter = *cmp.Or(m.Repeats, new(defaultRepeats)), m.RepeatAfter.Or(defaultRepeatAfter)
+		p.Duplicates = fmt.Sprintf("at least once: after a lost reply a mail is sent up to %d more times with the same Message-ID, then its lane parks", p.MaxRepeats)
 	}
 	return p
 }
 
 func (m *mailer) Send(ctx context.Context, events []connectors.Event) (results []connectors.Result) {
-	err := m.session(ctx, func(c *smtp.Client) {
+	err := m.session(ctx, func(c *client) error {
 		results = connectors.OneByOne(ctx, events, func(e *connectors.Event) connectors.Result { return m.deliver(c, e) })
+		return nil
 	})
 	if err != nil {
 		return []connectors.Result{connectors.Trouble.Because("no session with %s: %v", m.Server, err)}
@@ -81,14 +111,44 @@ func (m *mailer) Send(ctx context.Context, events []connectors.Event) (results [
 	return results
 }
 
-// Check logs in and leaves.
-func (m *mailer) Check(ctx context.Context) error { return m.session(ctx, func(*smtp.Client) {}) }
+// Check logs in, names the sender and the sink's own recipients, and leaves without a mail.
+func (m *mailer) Check(ctx context.Context) error {
+	return m.session(ctx, func(c *client) error {
+		if err := c.Mail(path(m.From[0])); err != nil {
+			return fmt.Errorf("sender %s: %w", m.From[0].Address, err)
+		}
+		for _, to := range m.To {
+			if err := c.Rcpt(path(to)); err != nil && failure(err, atRecipient).Outcome == connectors.Refused {
+				return fmt.Errorf("recipient %s: %w", to.Address, err)
+			}
+		}
+		return nil
+	})
+}
 
 func (m *mailer) Close() {}
 
-// session connects, logs in and calls use. After an error, use has not been called.
-func (m *mailer) session(ctx context.Context, use func(*smtp.Client)) error {
-	password, err := m.Password.Read(m.secrets)
+// client is an SMTP session.
+type client struct {
+	*smtp.Client
+	conn net.Conn
+}
+
+// allow sets the time for the next steps. The context of the session still ends it.
+func (c *client) allow(d time.Duration) { _ = c.conn.SetDeadline(time.Now().Add(d)) }
+
+// session connects, logs in and calls use.
+func (m *mailer) session(ctx context.Context, use func(*client) error) error {
+	step := m.Timeout.Or(connectors.DefaultTimeout)
+	setup, cancel := context.WithTimeout(ctx, step)
+	defer cancel()
+	auth := &login{user: m.User, token: m.OAuth != nil}
+	var err error
+	if auth.token {
+		auth.secret, err = m.OAuth.Token(setup, m.secrets, m.Certificates)
+	} else {
+		auth.secret, err = m.Password.Read(m.secrets)
+	}
 	if err != nil {
 		return err
 	}
@@ -96,33 +156,33 @@ func (m *mailer) session(ctx context.Context, use func(*smtp.Client)) error {
 	select {
 	case m.sessions <- struct{}{}:
 		defer func() { <-m.sessions }()
-	case <-time.After(m.Timeout.Or(connectors.DefaultTimeout) / 4):
+	case <-time.After(step / 4):
 		return fmt.Errorf("all %d sessions are busy", sessionsMax)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	conn, err := m.Server.Dial(ctx, m.TLS == "implicit")
-	if err != nil {
+	c := &client{}
+	if c.conn, err = m.Server.DialWith(setup, m.TLS == "implicit", m.Certificates, m.secrets); err != nil {
 		return err
 	}
-	hangUp := func() { _ = conn.Close() }
+	hangUp := func() { _ = c.conn.Close() }
 	defer hangUp()
 	defer context.AfterFunc(ctx, hangUp)()
-	c, err := smtp.NewClient(conn, m.Server.Host())
-	if err == nil {
-		err = m.greet(c, password)
+	c.allow(step)
+	if c.Client, err = smtp.NewClient(c.conn, m.Server.Host()); err == nil {
+		err = m.greet(c, auth)
 	}
 	if err != nil {
-		encoded := base64.StdEncoding.EncodeToString([]byte("\x00" + m.User + "\x00" + password))
-		return errors.New(connectors.Redact(cmp.Or(ctx.Err(), err).Error(), password, encoded))
+		encode := base64.StdEncoding.EncodeToString
+		return errors.New(connectors.Redact(cmp.Or(ctx.Err(), err).Error(), encode([]byte(auth.initial())), encode([]byte(auth.secret)), auth.secret))
 	}
-	use(c)
-	_ = conn.SetDeadline(time.Now().Add(time.Second)) // the outcomes are known, and wait to be committed
+	err = use(c)
+	c.allow(time.Second) // the outcomes are known, and wait to be committed
 	_ = c.Quit()
-	return nil
+	return err
 }
 
-func (m *mailer) greet(c *smtp.Client, password string) error {
+func (m *mailer) greet(c *client, auth *login) error {
 	if err := c.Hello(domain(m.From[0])); err != nil {
 		return err
 	}
@@ -130,30 +190,40 @@ func (m *mailer) greet(c *smtp.Client, password string) error {
 		if offered, _ := c.Extension("STARTTLS"); !offered {
 			return errors.New(`the server does not offer STARTTLS; to send without encryption, write "tls": "none"`)
 		}
-		if err := c.StartTLS(&tls.Config{ServerName: m.Server.Host()}); err != nil {
+		config, err := m.TLSConfig(m.secrets)
+		if err != nil {
+			return err
+		}
+		config.ServerName = m.Server.Host()
+		if err := c.StartTLS(config); err != nil {
 			return err
 		}
 	}
 	if m.User == "" {
 		return nil
 	}
-	return c.Auth(smtp.PlainAuth("", m.User, password, m.Server.Host()))
+	err := c.Auth(auth)
+	if err != nil {
+		m.OAuth.Forget()
+	}
+	return err
 }
 
 // deliver sends a mail to all of its recipients or to none, so that it has one outcome.
-func (m *mailer) deliver(c *smtp.Client, e *connectors.Event) connectors.Result {
+func (m *mailer) deliver(c *client, e *connectors.Event) connectors.Result {
 	var l letter
 	if len(m.To) > 0 { // a notice of any event
 		l = letter{To: m.To, Subject: fmt.Sprintf("%s %d from %s", e.Type, e.Sequence, e.Source()), Text: string(e.Body)}
 	} else if err := connectors.Decode(e.Body, &l); err != nil {
 		return connectors.Unfit(fmt.Errorf(`the sink has no "to", and the event is no mail: %w`, err))
 	}
+	c.allow(m.Timeout.Or(connectors.DefaultTimeout))
 	if err := c.Mail(path(m.From[0])); err != nil {
 		return connectors.Trouble.Because("sender %s: %v", m.From[0].Address, err)
 	}
 	for _, to := range slices.Concat(l.To, l.Cc) {
 		if err := c.Rcpt(path(to)); err != nil {
-			return failure(fmt.Errorf("recipient %s: %w", to.Address, err), connectors.Trouble)
+			return failure(fmt.Errorf("recipient %s: %w", to.Address, err), atRecipient)
 		}
 	}
 	data, err := c.Data()
@@ -161,24 +231,11 @@ func (m *mailer) deliver(c *smtp.Client, e *connectors.Event) connectors.Result 
 		_, err = data.Write(l.compose(m.From[0], e))
 	}
 	if err != nil {
-		return failure(err, connectors.Trouble)
+		return failure(err, atData)
 	}
+	c.allow(m.Timeout.Or(finalReplyTimeout))
 	if err := data.Close(); err != nil { // sends the final dot, with which the server takes the mail
-		return failure(fmt.Errorf("after the end of the mail: %w", err), connectors.Unknown)
+		return failure(fmt.Errorf("after the end of the mail: %w", err), afterData)
 	}
 	return connectors.Result{Outcome: connectors.Taken}
-}
-
-// failure is the result of the server's reply, or has the outcome silent if there was none.
-func failure(err error, silent connectors.Outcome) connectors.Result {
-	switch reply, replied := errors.AsType[*textproto.Error](err); {
-	case !replied || reply.Code < 400:
-		return silent.Because("%v", err)
-	case reply.Code < 500 || reply.Code == 530: // 530 asks for a login
-		return connectors.Trouble.Because("%v", err)
-	default:
-		result := connectors.Refused.Because("%v", err)
-		result.Answer = &connectors.Answer{Status: reply.Code, Body: []byte(reply.Msg)}
-		return result
-	}
 }

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/net/idna"
+
 	"writ/connectors"
 )
 
@@ -37,6 +39,13 @@ func (a *addresses) UnmarshalText(text []byte) (err error) {
 		return fmt.Errorf(`write "a@example.com" or "Name <a@example.com>", with commas between several: %w`, err)
 	}
 	for _, address := range *a {
+		if host := domain(address); strings.ContainsFunc(host, func(r rune) bool { return r > '~' }) {
+			ascii, err := idna.Lookup.ToASCII(host) // not every server offers SMTPUTF8
+			if err != nil {
+				return fmt.Errorf("the domain of an address is not valid: %w", err)
+			}
+			address.Address = strings.TrimSuffix(address.Address, host) + ascii
+		}
 		if len(address.String()) > lineMax {
 			return errors.New("an address with its name is too long for a line of a mail")
 		}

@@ -26,6 +26,7 @@ type publisher struct {
 	Token       connectors.Secret    `json:"token"`
 	Credentials connectors.Secret    `json:"credentials"`
 	Timeout     connectors.Duration  `json:"timeout"`
+	connectors.Certificates
 
 	secrets connectors.Secrets
 	conn    chan *nats.Conn // holds the connection, or nil; empty while somebody looks at it or dials
@@ -38,7 +39,8 @@ const (
 	// connection of all lanes.
 	subjectMax = 3 << 10
 
-	messageTooLarge nats.ErrorCode = 10054
+	messageTooLarge    nats.ErrorCode = 10054
+	duplicateInProcess nats.ErrorCode = 10158
 )
 
 // Open implements [connectors.Open].
@@ -52,10 +54,10 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 		return nil, errors.New(`"servers": write each as "host:port"`)
 	case !subjectForm.MatchString(p.Subject.Fill("x")):
 		return nil, errors.New(`"subject": write words with "." between them, without spaces, wildcards or a "$" in front`)
-	case (p.User == "") != (p.Password == "") || len(p.Promise().Secrets) > 1:
+	case (p.User == "") != (p.Password == "") || len(connectors.Names(p.Password, p.Token, p.Credentials)) > 1:
 		return nil, errors.New(`log in one way: with "user" and "password", with "token", or with "credentials"`)
 	}
-	return p, nil
+	return p, p.ValidateTLS(p.TLS, `add "tls": true`)
 }
 
 func (p *publisher) Promise() connectors.Promise {
@@ -63,11 +65,12 @@ func (p *publisher) Promise() connectors.Promise {
 		Timeout:    p.Timeout.Or(connectors.DefaultTimeout),
 		Target:     fmt.Sprintf("subject %s at %s", p.Subject, p.Servers[0]),
 		Duplicates: "the stream stops duplicates within its duplicate window; after that readers must, by the header id",
-		Secrets:    connectors.Names(p.Password, p.Token, p.Credentials),
+		Secrets:    p.SecretNames(p.Password, p.Token, p.Credentials),
+		Format:     connectors.FormatOf(p),
 	}
 }
 
-// dial makes a connection that does not fix itself: it would send what it had buffered.
+// dial makes a connection that does not reconnect by itself: it would send what it had buffered.
 func (p *publisher) dial() (*nats.Conn, error) {
 	secret, err := cmp.Or(p.Password, p.Token, p.Credentials).Read(p.secrets)
 	if err != nil {
@@ -87,7 +90,11 @@ func (p *publisher) dial() (*nats.Conn, error) {
 		options = append(options, nats.UserCredentialBytes([]byte(secret+"\n")))
 	}
 	if p.TLS {
-		options = append(options, nats.Secure())
+		config, err := p.TLSConfig(p.secrets)
+		if err != nil {
+			return nil, err
+		}
+		options = append(options, nats.Secure(config))
 	}
 	var servers []string
 	for _, server := range p.Servers {
@@ -141,6 +148,10 @@ func (p *publisher) Send(ctx context.Context, events []connectors.Event) []conne
 		ack, err := stream.PublishMsg(message, nats.MsgId(e.ID), nats.Context(ctx), nats.RetryAttempts(0))
 		refusal, refused := errors.AsType[*nats.APIError](err)
 		switch {
+		case err == nil && ack.Duplicate && ack.Sequence == 0, refused && refusal.ErrorCode == duplicateInProcess:
+			// A replicated stream notes an id before it stores the message, and NATS 2.10 keeps
+			// the id if storing fails. A retry is stored once the duplicate window has passed.
+			return connectors.Unknown.Because("the stream knows the message's id but has not stored it, perhaps because it is full: retrying until its duplicate window has passed")
 		case err == nil && ack.Duplicate:
 			return connectors.Result{Outcome: connectors.Replayed}
 		case err == nil:
@@ -153,27 +164,11 @@ func (p *publisher) Send(ctx context.Context, events []connectors.Event) []conne
 			return connectors.Trouble.Because("%v", err)
 		}
 		// A missing permission is told to the connection, and the request gets no answer.
-		return connectors.Unknown.Because("no acknowledgement: %v", cmp.Or(conn.LastError(), err))
-	})
-}
-
-// Check asks for a stream that listens to the subject.
-func (p *publisher) Check(ctx context.Context) error {
-	conn, err := p.connect(ctx)
-	if err != nil {
-		return err
-	}
-	words := strings.Split(p.Subject.Fill("*"), ".")
-	for i, word := range words {
-		if strings.Contains(word, "*") {
-			words[i] = "*"
+		if !deniedQuestion(conn) {
+			err = cmp.Or(conn.LastError(), err)
 		}
-	}
-	stream, _ := conn.JetStream()
-	if _, err := stream.StreamNameBySubject(strings.Join(words, "."), nats.Context(ctx)); err != nil {
-		return fmt.Errorf("find the stream of %s: %w", p.Subject, err)
-	}
-	return nil
+		return connectors.Unknown.Because("no acknowledgement: %v", err)
+	})
 }
 
 func (p *publisher) Close() {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"writ/connectors"
@@ -59,6 +60,13 @@ func (d *database) current(url connectors.Secret, secrets connectors.Secrets) (*
 	if err != nil {
 		return nil, err
 	}
+	keep := config.ConnConfig.OnPgError
+	config.ConnConfig.OnPgError = func(conn *pgconn.PgConn, e *pgconn.PgError) bool {
+		if e.Code == readOnlyTransaction {
+			d.reconnect()
+		}
+		return keep(conn, e)
+	}
 	pool, err := pgxpool.NewWithConfig(context.Background(), config)
 	if err != nil {
 		return nil, err
@@ -68,6 +76,14 @@ func (d *database) current(url connectors.Secret, secrets connectors.Secrets) (*
 	}
 	d.url, d.pool = config.ConnString(), pool
 	return pool, nil
+}
+
+// reconnect discards all connections, each when it is released. After a failover they may lead
+// to a standby, although the server's name leads to the new primary by now.
+func (d *database) reconnect() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.pool.Reset()
 }
 
 func (d *database) Close() {

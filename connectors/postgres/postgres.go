@@ -33,7 +33,9 @@ const (
 		set_config('statement_timeout', $1, true),
 		set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true)`
 
-	undefinedTable = "42P01"
+	undefinedTable        = "42P01"
+	insufficientPrivilege = "42501"
+	readOnlyTransaction   = "25006"
 )
 
 type writer struct {
@@ -155,7 +157,7 @@ func rollback(ctx context.Context, conn *pgconn.PgConn) {
 }
 
 // failure is a refusal if the event is to blame, and otherwise has the given outcome. A
-// missing table or right is no refusal: once it is fixed, no lane should need a replay.
+// missing table or permission is no refusal: once it is fixed, no lane should need a replay.
 func failure(err error, otherwise connectors.Outcome) connectors.Result {
 	state := sqlState(err)
 	switch state[:min(len(state), 2)] {
@@ -170,21 +172,4 @@ func sqlState(err error) string {
 		return e.Code
 	}
 	return ""
-}
-
-// Check has the server parse both statements, and runs neither.
-func (w *writer) Check(ctx context.Context) error {
-	held, err := w.acquire(ctx, w.URL, w.secrets)
-	if err != nil {
-		return err
-	}
-	defer held.Release()
-	conn := held.Conn().PgConn()
-	if _, err := conn.Prepare(ctx, "", w.mark, nil); err != nil && sqlState(err) != undefinedTable {
-		return fmt.Errorf(`table %s is not as Writ makes it; name another in "processed_table": %w`, w.Table, err)
-	}
-	if _, err := conn.Prepare(ctx, "", w.Statement.sql, w.Statement.types); err != nil {
-		return fmt.Errorf(`"statement": %w`, err)
-	}
-	return nil
 }

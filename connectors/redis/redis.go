@@ -1,7 +1,7 @@
 // Package redis is the connector "redis": it adds events to a stream.
 //
-// Redis is a destination, not a boundary: in a crash or a failover it may lose what it has
-// acknowledged, and Writ does not send that again.
+// Redis may lose entries that it has acknowledged in a crash or a failover, and Writ does not
+// send those again.
 package redis
 
 import (
@@ -10,16 +10,37 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"writ/connectors"
 )
 
 // script adds an entry unless the lane has got that far. It runs as one step, so a stream
-// can be shared by lanes, and be trimmed, and still takes no event twice.
+// can be shared by lanes, and be trimmed, and still takes no event twice. Redis does not undo a
+// script that fails halfway, so the first HSET, which changes nothing, proves that the last works.
 const script = `
-if (redis.call('HGET', KEYS[2], ARGV[1]) or '') >= ARGV[2] then return 0 end
+local reached = redis.call('HGET', KEYS[2], ARGV[1]) or ''
+if reached >= ARGV[2] then return 0 end
+redis.call('HSET', KEYS[2], ARGV[1], reached)
 redis.call('XADD', KEYS[1], unpack(ARGV, 3))
 redis.call('HSET', KEYS[2], ARGV[1], ARGV[2])
+return 1`
+
+// checkScript calls the commands of script. The writes have invalid arguments, which Redis
+// notices after it has checked permissions, memory and that it is no replica. ARGV[3] is set if
+// the keys are only examples, which an ACL need not allow.
+const checkScript = `
+for _, command in ipairs({{'HGET', ARGV[2], ''}, {'HSET', ARGV[2], '', '', ''}, {'XADD', ARGV[1], '0-0', '', ''}}) do
+	local reply = redis.pcall(unpack(command))
+	local err = type(reply) == 'table' and reply.err
+	if err and not (err:find('wrong number') or err:find('0-0', 1, true) or ARGV[3] ~= '' and err:find('key')) then
+		return redis.error_reply('ERR ' .. command[1] .. ' ' .. command[2] .. ': ' .. err)
+	end
+end
+local kind = redis.pcall('TYPE', ARGV[1]).ok
+if kind and kind ~= 'none' and kind ~= 'stream' then
+	return redis.error_reply('WRONGTYPE ' .. ARGV[1] .. ' holds a ' .. kind .. ', not a stream')
+end
 return 1`
 
 const connectionsMax = 8
@@ -33,9 +54,10 @@ type adder struct {
 	User      string              `json:"user"`
 	Password  connectors.Secret   `json:"password"`
 	Timeout   connectors.Duration `json:"timeout"`
+	connectors.Certificates
 
 	secrets connectors.Secrets
-	idle    chan *conn // nil is leave to dial
+	idle    chan *conn // nil stands for a connection that may be opened
 }
 
 // Open implements [connectors.Open].
@@ -52,15 +74,16 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 	for range connectionsMax {
 		a.idle <- nil
 	}
-	return a, nil
+	return a, a.ValidateTLS(a.TLS, `add "tls": true`)
 }
 
 func (a *adder) Promise() connectors.Promise {
 	return connectors.Promise{
 		Timeout:    a.Timeout.Or(connectors.DefaultTimeout),
 		Target:     fmt.Sprintf("stream %s at %s", a.Stream, a.Server),
-		Duplicates: "Redis stops duplicates, but may lose what it has acknowledged: it is a destination, not a boundary",
-		Secrets:    connectors.Names(a.Password),
+		Duplicates: "Redis stops duplicates, but may lose entries that it has acknowledged",
+		Secrets:    a.SecretNames(a.Password),
+		Format:     connectors.FormatOf(a),
 	}
 }
 
@@ -69,7 +92,7 @@ func (a *adder) dial(ctx context.Context) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	socket, err := a.Server.Dial(ctx, a.TLS)
+	socket, err := a.Server.DialWith(ctx, a.TLS, a.Certificates, a.secrets)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +102,7 @@ func (a *adder) dial(ctx context.Context) (*conn, error) {
 	} else if password != "" {
 		_, err = c.do(ctx, "AUTH", password)
 	}
-	if err == nil {
+	if err == nil && a.Database != 0 {
 		_, err = c.do(ctx, "SELECT", strconv.Itoa(a.Database))
 	}
 	if err != nil {
@@ -99,7 +122,8 @@ func (a *adder) Send(ctx context.Context, events []connectors.Event) []connector
 	}
 	if c != nil {
 		// After a restart of Redis every idle connection is dead, and would cost an attempt.
-		if _, err := c.do(ctx, "PING"); err != nil {
+		_, err := c.do(ctx, "PING")
+		if refusal, _ := errors.AsType[serverError](err); err != nil && !strings.HasPrefix(string(refusal), "NOPERM") {
 			_, c = c.Close(), nil
 		}
 	}
@@ -126,7 +150,7 @@ func (a *adder) Send(ctx context.Context, events []connectors.Event) []connector
 
 func (a *adder) command(e *connectors.Event) []string {
 	stream := a.Stream.Expand(e, func(value string) string { return connectors.Escape(value, ".@") })
-	command := []string{"EVAL", script, "2", stream, "writ:lanes:{" + stream + "}", e.Lane(), e.Position()}
+	command := []string{"EVAL", script, "2", stream, lanesKey(stream), e.Lane(), e.Position()}
 	if a.MaxLength > 0 {
 		command = append(command, "MAXLEN", "~", strconv.Itoa(a.MaxLength))
 	}
@@ -137,14 +161,21 @@ func (a *adder) command(e *connectors.Event) []string {
 	return command
 }
 
-// Check logs in and runs an empty script.
+// lanesKey names the hash with the position of each lane of a stream.
+func lanesKey(stream string) string { return "writ:lanes:{" + stream + "}" }
+
+// Check logs in and tests the commands that Send needs.
 func (a *adder) Check(ctx context.Context) error {
 	c, err := a.dial(ctx)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = c.Close() }()
-	_, err = c.do(ctx, "EVAL", "return 1", "0")
+	stream, example := a.Stream.Fill("writ-check"), ""
+	if stream != string(a.Stream) {
+		example = "example"
+	}
+	_, err = c.do(ctx, "EVAL", checkScript, "0", stream, lanesKey(stream), example)
 	return err
 }
 

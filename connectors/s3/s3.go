@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/xml"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -17,20 +18,23 @@ import (
 
 	"writ/connectors"
 	"writ/connectors/internal/web"
-	"writ/internal/sigv4"
+	"writ/internal/awsauth"
+	"writ/internal/format"
 )
 
 type bucket struct {
 	URL          string              `json:"url" need:"the bucket's address, such as https://BUCKET.s3.eu-west-1.amazonaws.com or http://HOST:9000/BUCKET"`
 	Region       string              `json:"region"`
-	AccessKey    connectors.Text     `json:"access_key" need:"the id of the access key"`
-	SecretKey    connectors.Secret   `json:"secret_key" need:"secret:NAME, for the secret access key"`
+	AccessKey    connectors.Text     `json:"access_key"`
+	SecretKey    connectors.Secret   `json:"secret_key"`
 	SessionToken connectors.Secret   `json:"session_token"`
 	Object       connectors.Template `json:"object"`
 	Timeout      connectors.Duration `json:"timeout"`
+	connectors.Certificates
 
-	web.Client
+	*web.Client
 	secrets connectors.Secrets
+	chain   awsauth.Chain // used if the settings have no key
 }
 
 const (
@@ -40,7 +44,7 @@ const (
 
 // Open implements [connectors.Open].
 func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, error) {
-	b := &bucket{Region: "us-east-1", Object: "{tenant}/{key}/{position}-{id}.json", Client: web.NewClient(true), secrets: secrets}
+	b := &bucket{Region: "us-east-1", Object: "{tenant}/{key}/{position}-{id}.json", secrets: secrets}
 	if err := connectors.Decode(settings, b); err != nil {
 		return nil, err
 	}
@@ -48,8 +52,10 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 	switch u, err := web.ParseURL(b.URL); {
 	case err != nil:
 		return nil, err
+	case (b.AccessKey == connectors.Text{}) != (b.SecretKey == "") || b.SessionToken != "" && b.SecretKey == "":
+		return nil, errors.New(`"access_key" and "secret_key" go together, and "session_token" needs both; leave all out to use the node's AWS credentials`)
 	case strings.Contains(b.URL, "?") || strings.Count(u.Path, "/") > 1:
-		return nil, errors.New(`"url" ends with the bucket: a directory in it belongs into "object"`)
+		return nil, errors.New(`"url" ends with the bucket: put a prefix into "object"`)
 	case b.Region == "" || connectors.Escape(b.Region, "") != b.Region:
 		return nil, errors.New(`"region": write its code, such as "eu-west-1"`)
 	case !fs.ValidPath(b.Object.Fill("x")):
@@ -57,16 +63,22 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 	case !strings.Contains(string(b.Object), "{id}") && !strings.Contains(string(b.Object), "{position}"):
 		return nil, errors.New(`"object" needs {id} or {position}: each event has an object of its own`)
 	}
-	return b, nil
+	b.Client = web.NewClient(true, b.Certificates, secrets)
+	return b, b.ValidateTLS(strings.HasPrefix(strings.ToLower(b.URL), "https:"), `begin "url" with https://`)
 }
 
 func (b *bucket) Promise() connectors.Promise {
-	return connectors.Promise{
+	p := connectors.Promise{
 		Timeout:    b.Timeout.Or(connectors.DefaultTimeout),
 		Target:     b.URL,
 		Duplicates: "one object for each event: its key stops duplicates for as long as it exists",
-		Secrets:    connectors.Names(b.AccessKey.Secret, b.SecretKey, b.SessionToken),
+		Secrets:    b.SecretNames(b.AccessKey.Secret, b.SecretKey, b.SessionToken),
+		Format:     connectors.FormatOf(b),
 	}
+	if b.SecretKey == "" {
+		p.Format = format.SinkSettings
+	}
+	return p
 }
 
 func (b *bucket) Send(ctx context.Context, events []connectors.Event) []connectors.Result {
@@ -90,7 +102,7 @@ func (b *bucket) put(ctx context.Context, e *connectors.Event) connectors.Result
 	header.Set(idHeader, e.ID)
 	header.Set("x-amz-meta-writ-type", e.Type)
 	header.Set("x-amz-meta-writ-source", e.Source())
-	switch reply, failure := b.call(ctx, http.MethodPut, key, header, e.Body); {
+	switch reply, failure := b.call(ctx, http.MethodPut, key, "", header, e.Body); {
 	case reply == nil:
 		return failure
 	case reply.OK():
@@ -98,8 +110,10 @@ func (b *bucket) put(ctx context.Context, e *connectors.Event) connectors.Result
 	case reply.Status == http.StatusPreconditionFailed:
 		return b.recognise(ctx, key, e.ID)
 	case reply.Status >= 500:
-		return reply.Failure(connectors.Unknown)
-	case bytes.Contains(reply.Body, []byte("<Code>KeyTooLong")), bytes.Contains(reply.Body, []byte("<Code>EntityTooLarge")):
+		result := reply.Failure(connectors.Unknown)
+		result.Throttled = errorCode(reply) == "SlowDown"
+		return result
+	case strings.HasPrefix(errorCode(reply), "KeyTooLong"), errorCode(reply) == "EntityTooLarge":
 		return reply.Failure(connectors.Refused)
 	default: // the bucket, the region or the credentials: not this event's fault
 		return reply.Failure(connectors.Trouble)
@@ -117,7 +131,7 @@ func contentType(e *connectors.Event) string {
 
 // recognise finds out whether the object that is in the way is this event's.
 func (b *bucket) recognise(ctx context.Context, key, id string) connectors.Result {
-	switch reply, failure := b.call(ctx, http.MethodHead, key, http.Header{}, nil); {
+	switch reply, failure := b.call(ctx, http.MethodHead, key, "", http.Header{}, nil); {
 	case reply == nil:
 		return connectors.Trouble.Because("%s", failure.Reason)
 	case !reply.OK():
@@ -128,33 +142,67 @@ func (b *bucket) recognise(ctx context.Context, key, id string) connectors.Resul
 	return connectors.Result{Outcome: connectors.Replayed}
 }
 
-func (b *bucket) call(ctx context.Context, method, key string, header http.Header, body []byte) (*web.Reply, connectors.Result) {
+func errorCode(reply *web.Reply) string {
+	var body struct{ Code string }
+	_ = xml.Unmarshal(reply.Body, &body) // any other body has no code
+	return body.Code
+}
+
+func (b *bucket) credentials(ctx context.Context) (awsauth.Credentials, error) {
+	if b.SecretKey == "" {
+		return b.chain.Credentials(ctx)
+	}
 	access, noAccess := b.AccessKey.Read(b.secrets)
 	secret, noSecret := b.SecretKey.Read(b.secrets)
 	token, noToken := b.SessionToken.Read(b.secrets)
-	r, err := http.NewRequestWithContext(ctx, method, b.URL+"/"+connectors.Escape(key, "./~"), bytes.NewReader(body))
-	if err := cmp.Or(noAccess, noSecret, noToken, err); err != nil {
-		return nil, connectors.Trouble.Because("%v", err)
-	}
-	r.Header = header
-	sigv4.Signer{Region: b.Region, AccessKey: access, SecretKey: secret, SessionToken: token}.Sign(r, body, time.Now())
-	request := web.Request{Request: r}
-	if method == http.MethodPut { // its errors quote the request
-		request.Secrets = []string{secret, token}
-		if b.AccessKey.Secret != "" {
-			request.Secrets = append(request.Secrets, access)
-		}
-	}
-	return b.Do(request)
+	return awsauth.Credentials{AccessKey: access, SecretKey: secret, SessionToken: token}, cmp.Or(noAccess, noSecret, noToken)
 }
 
-// Check asks whether the bucket exists.
+func (b *bucket) call(ctx context.Context, method, key, query string, header http.Header, body []byte) (*web.Reply, connectors.Result) {
+	credentials, noCredentials := b.credentials(ctx)
+	r, err := http.NewRequestWithContext(ctx, method, b.URL+"/"+connectors.Escape(key, "./~"), bytes.NewReader(body))
+	if err = cmp.Or(noCredentials, err); err == nil {
+		r.Header, r.URL.RawQuery = header, query
+		err = credentials.SignS3(r, body, b.Region, time.Now())
+	}
+	if err != nil {
+		return nil, connectors.Trouble.Because("%v", err)
+	}
+	request := web.Request{Request: r}
+	if method == http.MethodPut { // its errors quote the request
+		request.Secrets = []string{credentials.SecretKey, credentials.SessionToken}
+		if b.AccessKey.Secret != "" {
+			request.Secrets = append(request.Secrets, credentials.AccessKey)
+		}
+	}
+	reply, failure := b.Do(request)
+	if reply != nil && awsauth.Rejected(errorCode(reply)) {
+		b.chain.Reset()
+	}
+	return reply, failure
+}
+
 func (b *bucket) Check(ctx context.Context) error {
-	switch reply, failure := b.call(ctx, http.MethodHead, "", http.Header{}, nil); {
+	return b.CheckSamples(ctx, []connectors.Event{{}})
+}
+
+// CheckSamples tests that the bucket exists and accepts uploads. It sends a part of an upload that
+// does not exist, which needs s3:PutObject and stores nothing.
+func (b *bucket) CheckSamples(ctx context.Context, samples []connectors.Event) error {
+	switch reply, failure := b.call(ctx, http.MethodHead, "", "", http.Header{}, nil); {
 	case reply == nil:
 		return errors.New(failure.Reason)
-	case !reply.OK():
-		return fmt.Errorf(`the bucket answers %d %s: look at "url", "region" and the keys; this check needs s3:ListBucket`, reply.Status, http.StatusText(reply.Status))
+	case !reply.OK() && reply.Status != http.StatusForbidden: // only this request needs s3:ListBucket
+		return fmt.Errorf(`the bucket answers %d %s: check "url", "region" and the credentials`, reply.Status, http.StatusText(reply.Status))
+	}
+	sample := samples[0]
+	sample.Time = time.Now()
+	key := b.Object.Expand(&sample, func(value string) string { return segment(cmp.Or(value, "writ-check")) })
+	switch reply, failure := b.call(ctx, http.MethodPut, key, "partNumber=1&uploadId=writ-check", http.Header{}, nil); {
+	case reply == nil:
+		return errors.New(failure.Reason)
+	case reply.Status == http.StatusForbidden, reply.Status == http.StatusUnauthorized, errorCode(reply) == "NoSuchBucket":
+		return fmt.Errorf("cannot write %s; the sink needs valid credentials with s3:PutObject: %s", key, reply.Failure(connectors.Trouble).Reason)
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ type settings struct {
 
 type sender struct {
 	settings
-	web.Client
+	*web.Client
 	secrets connectors.Secrets
 }
 
@@ -39,7 +39,7 @@ func Open(object []byte, secrets connectors.Secrets) (connectors.Connector, erro
 	if err := s.Init("Webhook-Id", "Webhook-Timestamp", "Webhook-Signature"); err != nil {
 		return nil, err
 	}
-	return &sender{s, web.NewClient(true), secrets}, nil
+	return &sender{s, web.NewClient(true, s.Certificates, secrets), secrets}, nil
 }
 
 func (s *sender) Promise() connectors.Promise {
@@ -143,9 +143,7 @@ func judge(reply *web.Reply) connectors.Result {
 	case reply.OK():
 		return connectors.Result{Outcome: connectors.Taken, Answer: &reply.Answer}
 	case reply.Status == http.StatusGone:
-		result := reply.Failure(connectors.Refused)
-		result.Park = true
-		return result
+		return reply.Failure(connectors.Refused).Misconfigured()
 	case reply.Status >= 500:
 		return reply.Failure(connectors.Unknown)
 	}

@@ -34,7 +34,7 @@ type Class interface {
 
 // Monitor is a [Class] that knows how its definitions are doing at run time.
 type Monitor interface {
-	// Health adds problems and warnings to info. It does not contact the outside system.
+	// Health adds problems and warnings to info. It does not wait long for the outside system.
 	Health(ctx context.Context, info *nodev1.DefinitionInfo)
 }
 
@@ -239,15 +239,14 @@ func List(ctx context.Context, s *nodev1.MetaState, class Class, secrets func(st
 
 // examine adds what is known of a valid definition at run time, and what a check finds.
 func examine(ctx context.Context, class Class, info *nodev1.DefinitionInfo, check bool) {
+	if check { // first, since it may show that a known problem is over
+		if err := class.Check(ctx, info.GetName()); err != nil {
+			info.Problems = append(info.Problems, strings.ToValidUTF8(err.Error(), "?"))
+		}
+	}
 	if monitor, ok := class.(Monitor); ok {
 		monitor.Health(ctx, info)
 	}
-	if !check {
-		return
-	}
-	if err := class.Check(ctx, info.GetName()); err != nil {
-		if problem := strings.ToValidUTF8(err.Error(), "?"); !slices.Contains(info.GetProblems(), problem) {
-			info.Problems = append(info.Problems, problem)
-		}
-	}
+	slices.Sort(info.Problems)
+	info.Problems = slices.Compact(info.Problems)
 }

@@ -32,6 +32,8 @@ const (
 	Backups uint32 = 3
 	// Orders is the first format in which the cluster keeps who ordered what.
 	Orders uint32 = 3
+	// SinkSettings is the first format with sinks' rate limits, certificates, OAuth and AWS roles.
+	SinkSettings uint32 = 4
 	// SafeDefaults is the first format in which a definition records the format it was created in.
 	SafeDefaults uint32 = 4
 	// SourceProblems is the first format in which a source keeps its problems, with their

@@ -35,7 +35,7 @@ func newSinkMetrics() *sinkMetrics {
 			Help: "Calls of sinks that were repeated after a recorded attempt of unknown outcome, and that the receiver took without calling them repetitions. Each may be a duplicate.",
 		}),
 		open:   desc("writ_sink_open_calls", "Calls that this node has under way."),
-		ready:  desc("writ_sink_ready", "1 if this node has the sink's connector and secrets."),
+		ready:  desc("writ_sink_ready", "1 if this node has the sink's connector and secrets, and its latest calls and check have not failed."),
 		paused: desc("writ_sink_paused", "1 if an operator has paused the sink."),
 		parked: desc("writ_sink_parked_lanes", "Parked lanes to a sink from shards led here, by cause: unknown or refused.", "cause"),
 	}
@@ -60,6 +60,7 @@ func (m *sinkMetrics) Describe(out chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (m *sinkMetrics) Collect(out chan<- prometheus.Metric) {
+	m.node.Sinks.Probe() // a later scrape has the results
 	sinks := m.node.Sinks.Statuses()
 	if len(sinks) == 0 {
 		return
@@ -71,7 +72,7 @@ func (m *sinkMetrics) Collect(out chan<- prometheus.Metric) {
 	for _, s := range sinks {
 		name := s.GetName()
 		gauge(m.open, float64(s.Calls), name)
-		gauge(m.ready, boolToFloat(len(s.GetProblems()) == 0), name)
+		gauge(m.ready, boolToFloat(len(s.GetProblems()) == 0 && s.Failure == ""), name)
 		gauge(m.paused, boolToFloat(s.GetDefinition().GetPaused()), name)
 		gauge(m.parked, unknown[name], name, "unknown")
 		gauge(m.parked, refused[name], name, "refused")

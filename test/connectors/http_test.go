@@ -36,9 +36,18 @@ func TestHTTPStatuses(t *testing.T) {
 		{status: 401, call: "trouble", webhook: "trouble"},
 		{status: 402, call: "refused", webhook: "trouble", answer: true},
 		{status: 400, header: "Stripe-Should-Retry: true", call: "trouble", webhook: "trouble"},
-		{status: 409, call: "unknown", webhook: "trouble"},
+		{status: 404, call: "refused", webhook: "trouble", park: true},
+		{status: 404, header: "Idempotent-Replayed: true", call: "refused", webhook: "trouble", park: true},
+		{status: 405, call: "refused", webhook: "trouble", park: true},
+		{status: 415, call: "refused", webhook: "trouble", park: true},
+		{status: 422, call: "refused", webhook: "trouble", answer: true},
+		{status: 423, header: "Retry-After: 7", call: "trouble", webhook: "trouble", wait: 7 * time.Second},
+		{status: 409, call: "refused", webhook: "trouble", answer: true},
+		{status: 409, header: "Retry-After: 7", call: "unknown", webhook: "trouble", wait: 7 * time.Second},
+		{status: 409, header: "Stripe-Should-Retry: true", call: "unknown", webhook: "trouble"},
+		{status: 200, header: "Idempotency-Replayed: true", call: "replayed", webhook: "taken", answer: true},
 		{status: 409, header: "Idempotent-Replayed: true", call: "refused", webhook: "trouble", answer: true},
-		{status: 410, call: "refused", webhook: "refused", answer: true},
+		{status: 410, call: "refused", webhook: "refused", park: true},
 		{status: 429, header: "Retry-After: 7", call: "trouble", webhook: "trouble", wait: 7 * time.Second},
 		{status: 429, header: "Retry-After: 99999999999999999999", call: "trouble", webhook: "trouble", wait: time.Hour},
 		{status: 500, call: "unknown", webhook: "unknown"},
@@ -58,6 +67,9 @@ func TestHTTPStatuses(t *testing.T) {
 			got := send(t, open(t, "http", `{"url": "http://`+addr+`", "key_window": "1d"}`, nil), c.call, lane("a", 1)...)
 			equal(t, "answer, park, wait", []any{got.Answer != nil, got.Park, got.RetryAfter}, []any{c.answer, c.park, c.wait})
 			got = send(t, open(t, "webhook", `{"url": "http://`+addr+`"}`, nil), c.webhook, lane("a", 1)...)
+			if c.wait > 0 {
+				equal(t, "only its own lane waits", got.LaneOnly, c.status != 429 && c.status != 503)
+			}
 			equal(t, "the webhook parks", got.Park, c.status == http.StatusGone)
 			equal(t, "requests", requests.Load(), 2)
 		})

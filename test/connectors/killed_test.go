@@ -145,7 +145,7 @@ func hostileProcessor(t *testing.T, failures *atomic.Int64) receiver {
 		if n%5000 == 9 {
 			w.Header().Set("Retry-After", "1")
 		}
-		if n%10 == 9 {
+		if n%100 == 9 {
 			w.WriteHeader(http.StatusTooManyRequests)
 			return
 		}

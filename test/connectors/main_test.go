@@ -42,10 +42,21 @@ func TestMain(m *testing.M) {
 		err = errors.Join(pem.Encode(file, &pem.Block{Type: "CERTIFICATE", Bytes: certificate}),
 			pem.Encode(file, &pem.Block{Type: "PRIVATE KEY", Bytes: private}), file.Close(), os.Setenv("SSL_CERT_FILE", file.Name()))
 	}
-	if err != nil {
+	if err = errors.Join(err, isolateFromAWS()); err != nil {
 		panic(err)
 	}
 	m.Run()
+}
+
+// isolateFromAWS keeps the AWS SDK from the machine's credentials and from the metadata service.
+func isolateFromAWS() (err error) {
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") {
+			err = errors.Join(err, os.Unsetenv(name))
+		}
+	}
+	return errors.Join(err, os.Setenv("AWS_EC2_METADATA_DISABLED", "true"),
+		os.Setenv("AWS_CONFIG_FILE", os.DevNull), os.Setenv("AWS_SHARED_CREDENTIALS_FILE", os.DevNull))
 }
 
 // trusted is that certificate, for a server.

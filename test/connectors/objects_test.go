@@ -31,7 +31,7 @@ func TestBucketOfBackups(t *testing.T) {
 		return store
 	}
 	store, ctx := open(), t.Context()
-	content := make([]byte, 16<<20)
+	content := make([]byte, 32<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(content)
 	put := func(name string, size int, failure error) error {
 		return store.Put(ctx, name, func(w io.Writer) error {
@@ -39,7 +39,7 @@ func TestBucketOfBackups(t *testing.T) {
 			return cmp.Or(err, failure)
 		})
 	}
-	for _, size := range []int{1, 8<<20 + 1, len(content)} {
+	for _, size := range []int{1, 16<<20 + 1, len(content)} {
 		if err := put("x/file", size, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -51,7 +51,7 @@ func TestBucketOfBackups(t *testing.T) {
 			t.Fatalf("%d bytes of %d came back: %v", len(got), size, err)
 		}
 	}
-	if err := put("x/half", 9<<20, io.ErrClosedPipe); !errors.Is(err, io.ErrClosedPipe) {
+	if err := put("x/half", 17<<20, io.ErrClosedPipe); !errors.Is(err, io.ErrClosedPipe) {
 		t.Errorf("a file that breaks off: %v", err)
 	}
 	for i := range 1001 {

@@ -21,6 +21,10 @@ func TestPostgres(t *testing.T) {
 			test(t, open(t, "postgres", fmt.Sprintf(`{"url": "secret:db", "statement": %q}`, statement), secrets("db", db.URL+"&search_path="+name)), query)
 		})
 	}
+	t.Run("setup", func(t *testing.T) {
+		t.Parallel()
+		postgresSetup(t, db)
+	})
 	const insert = "insert into t values (@sequence)"
 
 	run("parameters", "v text", `-- all of them

@@ -219,7 +219,7 @@ func bucketInMemory(t *testing.T, next func() fate) receiver {
 		switch id, exists := ids[r.URL.Path]; {
 		case r.Method == http.MethodHead && exists:
 			w.Header().Set("x-amz-meta-writ-id", id)
-		case r.Method != http.MethodPut:
+		case r.Method != http.MethodPut, r.URL.Query().Has("uploadId"):
 			w.WriteHeader(http.StatusNotFound)
 		case exists && r.Header.Get("If-None-Match") == "*":
 			w.WriteHeader(http.StatusPreconditionFailed)
@@ -258,7 +258,7 @@ func mailbox(t *testing.T, next func() fate) receiver {
 	return receiver{
 		connector: "mail", addr: proxy(servers.Listen(t), box.Addr, "\r\n.\r\n", next), secret: servers.Password,
 		settings: `{"server": "ADDR", "tls": "none", "user": "writ", "password": "secret:mail",
-			"from": "writ@example.com", "to": "books@example.com", "unknown": "repeat"}`,
+			"from": "writ@example.com", "to": "books@example.com", "unknown": "repeat", "repeats": 100, "repeat_after": "20ms"}`,
 		effects: func() (bodies []string) {
 			ids := map[string]string{}
 			for _, mail := range box.Mails(t) {

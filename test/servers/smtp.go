@@ -14,6 +14,7 @@ import (
 var smtpScript string
 
 // Mailbox is an SMTP server for [User] and [Password]. It knows no nobody@, and full@ is full.
+// It refuses mail to quota@ as Gmail does over its daily limit, and to sandbox@ as Amazon SES does.
 type Mailbox struct {
 	Addr string
 	file string
@@ -29,6 +30,18 @@ type Mail struct {
 // SMTP starts aiosmtpd. Given a file with a certificate and its key, it demands STARTTLS.
 func SMTP(t T, certificate string) *Mailbox {
 	t.Helper()
+	return startSMTP(t, certificate, "PLAIN,LOGIN")
+}
+
+// SMTPOffering starts aiosmtpd with one login mechanism: PLAIN, LOGIN, or XOAUTH2, for which
+// it accepts any token that begins with "token-".
+func SMTPOffering(t T, mechanism string) *Mailbox {
+	t.Helper()
+	return startSMTP(t, "", mechanism)
+}
+
+func startSMTP(t T, certificate, mechanisms string) *Mailbox {
+	t.Helper()
 	const install = "install the package python3-aiosmtpd"
 	python := program(t, "python3", install, "/usr/bin")
 	if exec.Command(python, "-c", "import aiosmtpd").Run() != nil {
@@ -37,7 +50,7 @@ func SMTP(t T, certificate string) *Mailbox {
 	file := filepath.Join(directory(t), "mails")
 	must(t, os.WriteFile(file, nil, 0o600))
 	return &Mailbox{start(t, "mailbox is open", syscall.SIGKILL, func(port string) *exec.Cmd {
-		return exec.Command(python, "-c", smtpScript, port, file, User, Password, certificate)
+		return exec.Command(python, "-c", smtpScript, port, file, User, Password, certificate, mechanisms)
 	}), file}
 }
 

@@ -11,36 +11,76 @@ import (
 	"net/http/httptrace"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"writ/connectors"
+	"writ/connectors/internal/oauth"
 )
 
 // Client makes single attempts. It follows no redirect, which would take the body and the
 // credentials to a place that no operator has named.
-type Client struct{ transport *http.Transport }
+type Client struct {
+	reuse        bool
+	certificates connectors.Certificates
+	secrets      connectors.Secrets
+
+	mu        sync.Mutex
+	pem       [3]string // the certificates that transport was made with
+	transport *http.Transport
+}
 
 // NewClient makes a client. Without reuse, every request has a connection of its own.
-func NewClient(reuse bool) Client {
-	return Client{&http.Transport{
+func NewClient(reuse bool, certificates connectors.Certificates, secrets connectors.Secrets) *Client {
+	return &Client{reuse: reuse, certificates: certificates, secrets: secrets}
+}
+
+// current returns the transport, which is replaced when a certificate changes.
+func (c *Client) current() (*http.Transport, error) {
+	var pem [3]string
+	for i, secret := range []connectors.Secret{c.certificates.CA, c.certificates.ClientCert, c.certificates.ClientKey} {
+		pem[i], _ = secret.Read(c.secrets) // TLSConfig reports the error
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.transport != nil && c.pem == pem {
+		return c.transport, nil
+	}
+	config, err := c.certificates.TLSConfig(c.secrets)
+	if err != nil {
+		return nil, err
+	}
+	if c.transport != nil {
+		c.transport.CloseIdleConnections()
+	}
+	c.pem, c.transport = pem, &http.Transport{
 		Proxy:                  http.ProxyFromEnvironment,
 		DialContext:            (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
+		TLSClientConfig:        config,
 		TLSHandshakeTimeout:    10 * time.Second,
-		DisableKeepAlives:      !reuse,
+		DisableKeepAlives:      !c.reuse,
 		MaxIdleConnsPerHost:    256,
 		IdleConnTimeout:        30 * time.Second,
 		MaxResponseHeaderBytes: 64 << 10,
-	}}
+	}
+	return c.transport, nil
 }
 
 // Close ends the connections.
-func (c Client) Close() { c.transport.CloseIdleConnections() }
+func (c *Client) Close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.transport != nil {
+		c.transport.CloseIdleConnections()
+	}
+}
 
 // Request is a request, and the values of the secrets in it.
 type Request struct {
 	*http.Request
 	Secrets []string
+	oauth   *oauth.Client // where its token is from, or nil
 }
 
 // Reply is a response without the secrets of its request.
@@ -50,21 +90,28 @@ type Reply struct {
 }
 
 // Do sends a request. If there is no reply, the result says whether it may have arrived.
-func (c Client) Do(r Request) (*Reply, connectors.Result) {
+func (c *Client) Do(r Request) (*Reply, connectors.Result) {
+	transport, err := c.current()
+	if err != nil {
+		return nil, connectors.Trouble.Because("%v", err)
+	}
 	var connected atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
-	response, err := c.transport.RoundTrip(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
+	response, err := transport.RoundTrip(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
 	if err != nil {
 		why := connectors.Redact(err.Error(), r.Secrets...)
 		if errors.Is(err, context.DeadlineExceeded) {
-			why = "the time ran out"
+			why = "timed out"
 		}
-		if !connected.Load() {
+		if !connected.Load() || certificateRejected(err) {
 			return nil, connectors.Trouble.Because("no connection to %s: %s", r.URL.Host, why)
 		}
 		return nil, connectors.Unknown.Because("no answer from %s: %s", r.URL.Host, why)
 	}
 	defer response.Body.Close()
+	if response.StatusCode == http.StatusUnauthorized {
+		r.oauth.Forget()
+	}
 
 	// Read past the cut, so that a secret that lies across it is recognised.
 	raw, err := io.ReadAll(io.LimitReader(response.Body, connectors.AnswerMax+16<<10))
@@ -83,13 +130,15 @@ func (c Client) Do(r Request) (*Reply, connectors.Result) {
 	return reply, connectors.Result{}
 }
 
+// certificateRejected reports whether the server refused the client's certificate. In TLS 1.3
+// that alert arrives after the request was written, but the server has not read it.
+func certificateRejected(err error) bool {
+	alert, ok := errors.AsType[*net.OpError](err)
+	return ok && alert.Op == "remote error" && strings.Contains(alert.Err.Error(), "certificate")
+}
+
 // OK reports whether the status is one of success.
 func (r *Reply) OK() bool { return r.Status/100 == 2 }
-
-// Busy reports whether the receiver turned the request away for now, unread.
-func (r *Reply) Busy() bool {
-	return r.Status == http.StatusRequestTimeout || r.Status == http.StatusTooEarly || r.Status == http.StatusTooManyRequests
-}
 
 // Failure is the result of a reply that is no success.
 func (r *Reply) Failure(outcome connectors.Outcome) connectors.Result {
@@ -99,6 +148,8 @@ func (r *Reply) Failure(outcome connectors.Outcome) connectors.Result {
 	}
 	result := outcome.Because("%d %s: %s", r.Status, http.StatusText(r.Status), cmp.Or(detail, "no body"))
 	result.RetryAfter = retryAfter(r.Headers["retry-after"])
+	result.Throttled = r.Status == http.StatusTooManyRequests
+	result.LaneOnly = !result.Throttled && r.Status != http.StatusServiceUnavailable
 	return result
 }
 

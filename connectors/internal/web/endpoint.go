@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"writ/connectors"
+	"writ/connectors/internal/oauth"
 )
 
 // Endpoint is the settings that say where requests go, and with which credentials.
@@ -25,6 +26,8 @@ type Endpoint struct {
 	Bearer  connectors.Secret          `json:"bearer"`
 	Headers map[string]connectors.Text `json:"headers"`
 	Timeout connectors.Duration        `json:"timeout"`
+	OAuth   *oauth.Client              `json:"oauth" format:"4"`
+	connectors.Certificates
 
 	own []string // the headers that the connector sets
 }
@@ -49,7 +52,10 @@ func ParseURL(text string) (*url.URL, error) {
 // Init checks the settings, and reserves the headers that the connector sets itself.
 func (p *Endpoint) Init(own ...string) error {
 	p.own = slices.Concat(own, []string{"Host", "Content-Length", "Transfer-Encoding", "Connection", "Upgrade", "Accept-Encoding"})
-	if p.Bearer != "" {
+	if p.Bearer != "" && p.OAuth != nil {
+		return errors.New(`"bearer" and "oauth" both set the header Authorization: leave one out`)
+	}
+	if p.Bearer != "" || p.OAuth != nil {
 		p.own = append(p.own, "Authorization")
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.Headers)) {
@@ -66,10 +72,13 @@ func (p *Endpoint) Init(own ...string) error {
 		p.own = append(p.own, name)
 	}
 	if p.URL.Secret != "" {
-		return nil
+		return p.ValidateTLS(true, "")
 	}
-	_, err := ParseURL(p.URL.Plain)
-	return err
+	u, err := ParseURL(p.URL.Plain)
+	if err != nil {
+		return err
+	}
+	return p.ValidateTLS(u.Scheme == "https" || p.OAuth != nil, `begin "url" with https://`)
 }
 
 func (p *Endpoint) checkHeader(name, value string) error {
@@ -93,11 +102,12 @@ func (p *Endpoint) Promise(secrets ...connectors.Secret) connectors.Promise {
 	return connectors.Promise{
 		Target:  cmp.Or(target, "secret:"+string(p.URL.Secret)),
 		Timeout: p.Timeout.Or(connectors.DefaultTimeout),
-		Secrets: connectors.Names(append(secrets, p.URL.Secret, p.Bearer)...),
+		Secrets: p.SecretNames(slices.Concat(secrets, p.OAuth.Secrets(), []connectors.Secret{p.URL.Secret, p.Bearer})...),
+		Format:  connectors.FormatOf(p),
 	}
 }
 
-// Request is a POST of a body to the endpoint. An error is one of the secrets.
+// Request is a POST of a body to the endpoint. It fails without a secret or a token.
 func (p *Endpoint) Request(ctx context.Context, secrets connectors.Secrets, body []byte) (r Request, err error) {
 	address, err := p.URL.Read(secrets)
 	if err != nil {
@@ -129,6 +139,12 @@ func (p *Endpoint) Request(ctx context.Context, secrets connectors.Secrets, body
 	}
 	if p.Bearer != "" {
 		err = cmp.Or(err, r.set(secrets, "Authorization", "Bearer ", connectors.Text{Secret: p.Bearer}))
+	}
+	if p.OAuth != nil && err == nil {
+		var token string
+		token, err = p.OAuth.Token(ctx, secrets, p.Certificates)
+		r.Header.Set("Authorization", "Bearer "+token)
+		r.Secrets, r.oauth = append(r.Secrets, token), p.OAuth
 	}
 	return r, err
 }
@@ -201,14 +217,14 @@ func extend(u *url.URL, reference string) error {
 	return nil
 }
 
-// Check reads the secrets and asks the receiver's host for its options. Any answer will do.
+// Check reads the secrets, gets a token and sends OPTIONS * to the host. Any answer will do.
 // The path is left out, because some receivers act on whatever reaches it.
-func (p *Endpoint) Check(ctx context.Context, secrets connectors.Secrets, client Client) error {
+func (p *Endpoint) Check(ctx context.Context, secrets connectors.Secrets, client *Client) error {
 	r, err := p.Request(ctx, secrets, nil)
 	if err != nil {
 		return err
 	}
-	r.Method, r.Header = http.MethodOptions, http.Header{}
+	r.Method, r.Header, r.oauth = http.MethodOptions, http.Header{}, nil
 	r.URL = &url.URL{Scheme: r.URL.Scheme, Host: r.URL.Host, Opaque: "*"}
 	if reply, failure := client.Do(r); reply == nil {
 		return errors.New(failure.Reason)

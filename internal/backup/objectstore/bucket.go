@@ -16,14 +16,18 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/sigv4"
+	"writ/internal/awsauth"
 )
 
 const (
-	// partBytes is what one request carries. Parts grow by as much after each partsAlike,
-	// since S3 takes 10,000 for a file: so it may have 4 TB.
-	partBytes  = 8 << 20
-	partsAlike = 100
+	// rangeBytes is what one request downloads.
+	rangeBytes = 8 << 20
+	// A file's size is not known when its upload begins, and S3 takes at most 10,000 parts.
+	// Cloudflare R2 requires parts of one size, so the first equalParts (140 GiB) have partBytes.
+	// After that the size doubles every doubleEvery parts, for about 880 GiB in all.
+	partBytes   = 16 << 20
+	equalParts  = 9000
+	doubleEvery = 125
 	// A request that may succeed later is tried again, with pauses that double.
 	attempts   = 6
 	firstPause = 200 * time.Millisecond
@@ -34,24 +38,33 @@ var bucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]+[a-z0-9]$`)
 
 // bucket is a Store in S3. Every request is short, so that it can be repeated.
 type bucket struct {
-	url, prefix string
-	signer      sigv4.Signer
-	client      http.Client
+	url, prefix, region string
+	static              awsauth.Credentials // from the environment, if it has any
+	chain               awsauth.Chain
+	client              http.Client
 }
 
 func openBucket(place string, env func(string) string) (Store, error) {
 	name, prefix, _ := strings.Cut(strings.TrimRight(place, "/"), "/")
 	if !bucketName.MatchString(name) || prefix == "." || prefix != "" && !fs.ValidPath(prefix) {
-		return nil, fmt.Errorf("%q: write s3://BUCKET/FOLDER, the bucket in lower case; the address of an S3 server belongs into AWS_ENDPOINT_URL", "s3://"+place)
+		return nil, fmt.Errorf("%q: write s3://BUCKET/FOLDER, the bucket in lower case; the address of an S3 server belongs in AWS_ENDPOINT_URL", "s3://"+place)
 	}
-	b := &bucket{prefix: strings.TrimPrefix(prefix+"/", "/"), signer: sigv4.Signer{
-		Region:    cmp.Or(env("AWS_REGION"), env("AWS_DEFAULT_REGION"), "us-east-1"),
-		AccessKey: env("AWS_ACCESS_KEY_ID"), SecretKey: env("AWS_SECRET_ACCESS_KEY"), SessionToken: env("AWS_SESSION_TOKEN"),
-	}}
-	if b.signer.AccessKey == "" || b.signer.SecretKey == "" {
-		return nil, errors.New("a bucket needs the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+	b := &bucket{
+		prefix: strings.TrimPrefix(prefix+"/", "/"), region: cmp.Or(env("AWS_REGION"), env("AWS_DEFAULT_REGION")),
+		static: awsauth.Credentials{AccessKey: env("AWS_ACCESS_KEY_ID"), SecretKey: env("AWS_SECRET_ACCESS_KEY"), SessionToken: env("AWS_SESSION_TOKEN")},
 	}
-	endpoint := cmp.Or(env("AWS_ENDPOINT_URL_S3"), env("AWS_ENDPOINT_URL"), "https://s3."+b.signer.Region+".amazonaws.com")
+	switch {
+	case (b.static.AccessKey == "") != (b.static.SecretKey == ""):
+		return nil, errors.New("set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither to use a profile or a role")
+	case b.static.AccessKey != "":
+		b.region = cmp.Or(b.region, "us-east-1")
+	case b.region == "":
+		var err error
+		if b.region, err = b.chain.Region(context.Background()); err != nil {
+			return nil, err
+		}
+	}
+	endpoint := cmp.Or(env("AWS_ENDPOINT_URL_S3"), env("AWS_ENDPOINT_URL"), "https://s3."+b.region+".amazonaws.com")
 	if u, err := url.Parse(endpoint); err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Scheme != "http" && u.Scheme != "https" {
 		return nil, errors.New("AWS_ENDPOINT_URL must be like https://HOST:PORT, and AWS_REGION like eu-west-1")
 	}
@@ -87,6 +100,9 @@ func (r *refusal) Error() string {
 
 func (r *refusal) Is(target error) bool { return target == fs.ErrNotExist && r.Code == "NoSuchKey" }
 
+// errCredentials is not retried: the SDK has done that.
+var errCredentials = errors.New("cannot sign the request")
+
 func (r *refusal) final() bool {
 	return r.status >= 300 && r.status < 500 && r.status != http.StatusTooManyRequests && r.Code != "RequestTimeout"
 }
@@ -94,7 +110,9 @@ func (r *refusal) final() bool {
 func (b *bucket) call(ctx context.Context, r request) (reply, error) {
 	for attempt := 0; ; attempt++ {
 		got, err := b.try(ctx, r)
-		if refused, ok := errors.AsType[*refusal](err); err == nil || ok && refused.final() || attempt == attempts-1 {
+		if refused, ok := errors.AsType[*refusal](err); ok && awsauth.Rejected(refused.Code) && attempt == 0 {
+			b.chain.Reset() // its sources may have newer credentials
+		} else if err == nil || ok && refused.final() || errors.Is(err, errCredentials) || attempt == attempts-1 {
 			return got, err
 		}
 		select {
@@ -118,13 +136,22 @@ func (b *bucket) try(ctx context.Context, r request) (reply, error) {
 	if r.span != "" {
 		req.Header.Set("Range", r.span)
 	}
-	b.signer.Sign(req, r.body, time.Now())
+	credentials := b.static
+	if credentials.AccessKey == "" {
+		credentials, err = b.chain.Credentials(ctx)
+	}
+	if err == nil {
+		err = credentials.SignS3(req, r.body, b.region, time.Now())
+	}
+	if err != nil {
+		return reply{}, fmt.Errorf("%w: %w", errCredentials, err)
+	}
 	res, err := b.client.Do(req)
 	if err != nil {
 		return reply{}, err
 	}
 	defer res.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(res.Body, partBytes))
+	body, err := io.ReadAll(io.LimitReader(res.Body, rangeBytes))
 	if err != nil {
 		return reply{}, err
 	}
@@ -170,10 +197,15 @@ type part struct {
 	ETag       string
 }
 
+// partSize is the size of the part that follows the given number of parts.
+func partSize(sent int) int {
+	return partBytes << min(max(0, sent-equalParts+doubleEvery)/doubleEvery, 7)
+}
+
 func (u *upload) Write(p []byte) (int, error) {
 	u.pending = append(u.pending, p...)
 	for {
-		size := partBytes * (1 + len(u.parts)/partsAlike)
+		size := partSize(len(u.parts))
 		if len(u.pending) <= size {
 			return len(p), nil
 		}
@@ -233,13 +265,13 @@ type download struct {
 }
 
 func (d *download) next() error {
-	got, err := d.call(fmt.Sprintf("bytes=%d-%d", d.at, d.at+partBytes-1))
+	got, err := d.call(fmt.Sprintf("bytes=%d-%d", d.at, d.at+rangeBytes-1))
 	if refused, ok := errors.AsType[*refusal](err); err != nil && (!ok || refused.status != http.StatusRequestedRangeNotSatisfiable) {
 		return err
 	}
 	d.part.Reset(got.body)
 	d.at += int64(len(got.body))
-	d.more = len(got.body) == partBytes && got.header.Get("Content-Range") != ""
+	d.more = len(got.body) == rangeBytes && got.header.Get("Content-Range") != ""
 	return nil
 }
 

@@ -441,9 +441,11 @@ type Call struct {
 	// An operator has said what came of it.
 	Settled bool `protobuf:"varint,16,opt,name=settled,proto3" json:"settled,omitempty"`
 	// The epoch of the latest restore that has put it in doubt.
-	Restored      uint64 `protobuf:"varint,17,opt,name=restored,proto3" json:"restored,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Restored uint64 `protobuf:"varint,17,opt,name=restored,proto3" json:"restored,omitempty"`
+	// Attempts of unknown outcome. They are counted only if the sink limits its repetitions.
+	UnknownAttempts uint32 `protobuf:"varint,18,opt,name=unknown_attempts,json=unknownAttempts,proto3" json:"unknown_attempts,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Call) Reset() {
@@ -595,6 +597,13 @@ func (x *Call) GetRestored() uint64 {
 	return 0
 }
 
+func (x *Call) GetUnknownAttempts() uint32 {
+	if x != nil {
+		return x.UnknownAttempts
+	}
+	return 0
+}
+
 var File_writ_sink_v1_sink_proto protoreflect.FileDescriptor
 
 const file_writ_sink_v1_sink_proto_rawDesc = "" +
@@ -631,7 +640,7 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\x05taken\x18\x01 \x01(\x04R\x05taken\x12\x1a\n" +
 	"\bdeclined\x18\x02 \x01(\x04R\bdeclined\x12\x1c\n" +
 	"\tdiscarded\x18\x03 \x01(\x04R\tdiscarded\x12\x18\n" +
-	"\askipped\x18\x04 \x01(\x04R\askipped\"\xdf\x04\n" +
+	"\askipped\x18\x04 \x01(\x04R\askipped\"\x8a\x05\n" +
 	"\x04Call\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.writ.sink.v1.Call.StateR\x05state\x12\x1f\n" +
 	"\vsource_kind\x18\x02 \x01(\tR\n" +
@@ -652,7 +661,8 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\x06reason\x18\x0e \x01(\tR\x06reason\x12\x1a\n" +
 	"\breplayed\x18\x0f \x01(\bR\breplayed\x12\x18\n" +
 	"\asettled\x18\x10 \x01(\bR\asettled\x12\x1a\n" +
-	"\brestored\x18\x11 \x01(\x04R\brestored\"Z\n" +
+	"\brestored\x18\x11 \x01(\x04R\brestored\x12)\n" +
+	"\x10unknown_attempts\x18\x12 \x01(\rR\x0funknownAttempts\"Z\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04OPEN\x10\x01\x12\t\n" +

@@ -1,0 +1,158 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+const (
+	// defaultConcurrency bounds the calls of one sink that a node has under way, and so its
+	// connections.
+	defaultConcurrency = 256
+	// horizon is how far ahead a call's start may be planned. Later calls wait in their lanes,
+	// where a change of leader does not put them in doubt.
+	horizon = time.Second
+	// queueMin attempts may wait for a free slot, so that slots do not idle while lanes back off.
+	queueMin = 32
+	// An attempt that has not been sent after ticketTTL was dropped with its activation.
+	ticketTTL = 5 * time.Second
+)
+
+// schedule spaces calls evenly.
+type schedule struct{ next time.Time }
+
+// backlog is how long a call must wait before it can be planned.
+func (s *schedule) backlog() time.Duration { return max(time.Until(s.next), 0) - horizon }
+
+// reserve returns the start time of the next calls, which are made at a rate per second.
+func (s *schedule) reserve(calls int, rate float64) time.Time {
+	start := time.Now()
+	if s.next.After(start) {
+		start = s.next
+	}
+	s.next = start.Add(time.Duration(float64(calls) / rate * float64(time.Second)))
+	return start
+}
+
+// burst is how many events one attempt may send at a rate: those of a twentieth of a second.
+func burst(rate float64) int { return max(1, int(rate/20)) }
+
+// limiter enforces one node's share of a sink's "rate" and "concurrency".
+type limiter struct {
+	rate     float64       // events per second; 0 for no limit
+	slots    chan struct{} // one element for each call under way
+	capacity int           // of tickets; 0 for no limit
+
+	mu sync.Mutex
+	// A commit lies between admitting an attempt and sending it. A slow one would bunch the
+	// calls, so they are spaced again when they are sent.
+	admitted, sent schedule
+	tickets        map[*Attempt]time.Time // admitted attempts, with their expiry until they are sent
+}
+
+// sharers is the number of nodes between which the limits are divided.
+func sharers(s *nodev1.MetaState) (nodes int) {
+	for _, node := range s.GetNodes() {
+		if node.GetState() != nodev1.NodeEntry_REMOVED {
+			nodes++
+		}
+	}
+	return max(nodes, 1)
+}
+
+func (k *sink) newLimiter() *limiter {
+	l, slots := &limiter{rate: k.rate / float64(k.nodes), tickets: map[*Attempt]time.Time{}}, defaultConcurrency
+	if k.concurrency > 0 {
+		slots = max(1, k.concurrency/k.nodes)
+		l.capacity = slots + max(slots, queueMin)
+		if k.promise.OpenMark && k.promise.KeyWindow == 0 { // a change of leader parks all that were admitted
+			l.capacity = 2 * slots
+		}
+		if k.concurrency < k.nodes {
+			k.warnings = append(k.warnings, fmt.Sprintf(`"concurrency" is %d, but each of the %d nodes may make one call at a time`, k.concurrency, k.nodes))
+		}
+	}
+	l.slots = make(chan struct{}, slots)
+	return l
+}
+
+// admit accepts an attempt, perhaps with fewer rows, or says how long its lane must wait and why.
+func (l *limiter) admit(a *Attempt) (wait time.Duration, reason string) {
+	if l.rate == 0 && l.capacity == 0 {
+		return 0, ""
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if wait := l.admitted.backlog(); wait > 0 {
+		return wait, `the sink has reached its "rate"`
+	}
+	if l.capacity > 0 {
+		if len(l.tickets) >= l.capacity {
+			now := time.Now()
+			maps.DeleteFunc(l.tickets, func(_ *Attempt, expiry time.Time) bool { return !expiry.IsZero() && expiry.Before(now) })
+		}
+		if len(l.tickets) >= l.capacity {
+			return pauseFirst, errConcurrency.Error()
+		}
+		l.tickets[a] = time.Now().Add(ticketTTL)
+	}
+	if l.rate > 0 {
+		a.rows = a.rows[:min(len(a.rows), burst(l.rate))]
+		l.admitted.reserve(len(a.rows), l.rate)
+	}
+	return 0, ""
+}
+
+var errConcurrency = errors.New(`the sink has reached its "concurrency"`)
+
+// acquire waits for a slot and for the attempt's turn. Call release, also after an error.
+func (l *limiter) acquire(ctx context.Context, a *Attempt) (release func(), err error) {
+	release = func() {}
+	if l.capacity > 0 {
+		l.mu.Lock()
+		l.tickets[a] = time.Time{}
+		l.mu.Unlock()
+		release = func() { l.cancel(a) }
+	}
+	if err := sleepUntil(ctx, a.notBefore); err != nil {
+		return release, err
+	}
+	select {
+	case l.slots <- struct{}{}:
+		release = func() { <-l.slots; l.cancel(a) }
+	case <-time.After(defaultTimeout):
+		return release, errConcurrency
+	case <-ctx.Done():
+		return release, ctx.Err()
+	}
+	if l.rate == 0 {
+		return release, nil
+	}
+	l.mu.Lock()
+	start := l.sent.reserve(len(a.rows), l.rate)
+	l.mu.Unlock()
+	return release, sleepUntil(ctx, start)
+}
+
+// cancel returns an attempt's ticket.
+func (l *limiter) cancel(a *Attempt) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.tickets, a)
+}
+
+func sleepUntil(ctx context.Context, t time.Time) error {
+	if wait := time.Until(t); wait > 0 {
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err()
+}

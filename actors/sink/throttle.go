@@ -1,0 +1,111 @@
+package sink
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	"writ/connectors"
+)
+
+// After a 429 a node limits its own rate. Each accepted call raises the limit by rateStep and each
+// 429 lowers it by ratePenalty, so it settles where about one call in twenty is refused.
+const (
+	rateStep    = 0.1
+	ratePenalty = 2
+	rateFloor   = 5
+	// The limit is lifted after this long without a 429.
+	slowdownFor = 30 * time.Second
+)
+
+// throttle follows a receiver's requests to pause or slow down. It does so for each tenant
+// separately, because receivers often limit one customer's account and not the others.
+type throttle struct {
+	mu      sync.Mutex
+	tenants map[string]*tenantThrottle
+	pruned  time.Time
+}
+
+type tenantThrottle struct {
+	pausedUntil, slowUntil time.Time
+	reason                 string
+	rate                   float64 // calls per second until slowUntil
+	schedule               schedule
+	// The calls accepted in one second of the Unix clock, and in the second before it.
+	second           int64
+	accepted, before float64
+}
+
+// admit accepts an attempt, perhaps with fewer rows and a later start, or says how long its lane
+// must wait and why.
+func (t *throttle) admit(a *Attempt) (wait time.Duration, reason string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	tenant := t.tenants[a.tenant()]
+	if tenant == nil {
+		return 0, ""
+	}
+	if wait := max(time.Until(tenant.pausedUntil), tenant.schedule.backlog()); wait > 0 {
+		return wait, tenant.reason
+	}
+	if time.Now().Before(tenant.slowUntil) {
+		a.rows = a.rows[:min(len(a.rows), burst(tenant.rate))]
+		a.notBefore = tenant.schedule.reserve(len(a.rows), tenant.rate)
+	}
+	return 0, ""
+}
+
+// overtaken says why an admitted attempt must not be sent after all: the receiver has asked for a
+// pause or a lower rate while the attempt waited for its slot.
+func (t *throttle) overtaken(a *Attempt) (reason string, overtaken bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	tenant, now := t.tenants[a.tenant()], time.Now()
+	if tenant == nil {
+		return "", false
+	}
+	return tenant.reason, now.Before(tenant.pausedUntil) || now.Before(tenant.slowUntil) && a.notBefore.IsZero()
+}
+
+func (t *throttle) note(name string, r connectors.Result) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	tenant := t.tenant(name, now)
+	if pause := min(r.RetryAfter, retryAfterMax); pause > 0 && !r.LaneOnly && now.Add(pause).After(tenant.pausedUntil) {
+		tenant.pausedUntil, tenant.reason = now.Add(pause), r.Reason
+	}
+	switch {
+	case r.Throttled:
+		if now.After(tenant.slowUntil) {
+			tenant.rate = max(tenant.accepted, tenant.before)
+		}
+		tenant.rate = max(tenant.rate-ratePenalty, max(tenant.accepted, tenant.before)/2, rateFloor)
+		tenant.slowUntil, tenant.reason = now.Add(max(time.Until(tenant.pausedUntil), 0)+slowdownFor), r.Reason
+	case r.Outcome.Done() || r.Outcome == connectors.Refused:
+		tenant.accepted++
+		tenant.rate += rateStep
+	}
+}
+
+// tenant returns a tenant's entry with its counts up to date, and drops those of idle tenants.
+func (t *throttle) tenant(name string, now time.Time) *tenantThrottle {
+	if now.Sub(t.pruned) > slowdownFor {
+		t.pruned = now
+		maps.DeleteFunc(t.tenants, func(_ string, e *tenantThrottle) bool {
+			return now.Unix() > e.second+1 && now.After(e.pausedUntil) && now.After(e.slowUntil)
+		})
+	}
+	tenant := t.tenants[name]
+	if tenant == nil {
+		tenant = &tenantThrottle{}
+		t.tenants[name] = tenant
+	}
+	if now.Unix() != tenant.second {
+		if now.Unix() != tenant.second+1 {
+			tenant.accepted = 0
+		}
+		tenant.second, tenant.accepted, tenant.before = now.Unix(), 0, tenant.accepted
+	}
+	return tenant
+}

@@ -1,0 +1,123 @@
+// Package oauth gets access tokens with the OAuth 2.0 client credentials grant.
+package oauth
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"golang.org/x/oauth2"
+	"golang.org/x/oauth2/clientcredentials"
+
+	"writ/connectors"
+)
+
+// Client is the setting "oauth" and the token that it has obtained. A nil Client stands for
+// a setting that was left out.
+type Client struct {
+	TokenURL     string            `json:"token_url" need:"the address of the token endpoint"`
+	ClientID     connectors.Text   `json:"client_id" need:"the id of the client"`
+	ClientSecret connectors.Secret `json:"client_secret" need:"secret:NAME, for the client's secret"`
+	Scopes       []string          `json:"scopes"`
+	Params       map[string]string `json:"params"`
+
+	cache chan grant // empty while a token is being requested, so that lanes share one request
+}
+
+// grant is a token and the credentials that obtained it.
+type grant struct {
+	id, secret string
+	token      *oauth2.Token
+}
+
+// UnmarshalJSON implements [encoding/json.Unmarshaler].
+func (c *Client) UnmarshalJSON(object []byte) error {
+	if err := connectors.Decode(object, c); err != nil {
+		return err
+	}
+	if u, err := url.Parse(c.TokenURL); err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Hostname() == "" || u.User != nil {
+		return errors.New(`"token_url" must begin with https:// or http:// and a host, without a user or password`)
+	}
+	for name, value := range c.Params {
+		if strings.Contains(strings.ToLower(value), "secret:") || name == "client_secret" {
+			return errors.New(`"params" are stored and sent as they are written, so they cannot hold secrets`)
+		}
+	}
+	c.cache = make(chan grant, 1)
+	c.cache <- grant{}
+	return nil
+}
+
+// Secrets are those that the client needs.
+func (c *Client) Secrets() []connectors.Secret {
+	if c == nil {
+		return nil
+	}
+	return []connectors.Secret{c.ClientID.Secret, c.ClientSecret}
+}
+
+// Token returns a valid access token. It requests one if the last has expired, was rejected, or
+// was obtained with other credentials.
+func (c *Client) Token(ctx context.Context, secrets connectors.Secrets, certificates connectors.Certificates) (string, error) {
+	id, noID := c.ClientID.Read(secrets)
+	secret, noSecret := c.ClientSecret.Read(secrets)
+	if err := cmp.Or(noID, noSecret); err != nil {
+		return "", err
+	}
+	var g grant
+	select {
+	case g = <-c.cache:
+		defer func() { c.cache <- g }()
+	case <-ctx.Done():
+		return "", fmt.Errorf("no OAuth token from %s: %w", c.TokenURL, ctx.Err())
+	}
+	if !g.token.Valid() || g.id != id || g.secret != secret {
+		token, err := c.request(ctx, id, secret, secrets, certificates)
+		if err != nil {
+			basic := base64.StdEncoding.EncodeToString([]byte(url.QueryEscape(id) + ":" + url.QueryEscape(secret)))
+			return "", fmt.Errorf("no OAuth token from %s: %.300s", c.TokenURL, connectors.Redact(err.Error(), secret, basic))
+		}
+		g = grant{id, secret, token}
+	}
+	return g.token.AccessToken, nil
+}
+
+func (c *Client) request(ctx context.Context, id, secret string, secrets connectors.Secrets, certificates connectors.Certificates) (*oauth2.Token, error) {
+	config, err := certificates.TLSConfig(secrets)
+	if err != nil {
+		return nil, err
+	}
+	// A receiver with a private CA often uses a public identity provider, so trust both.
+	if system, err := x509.SystemCertPool(); err == nil && config.RootCAs != nil {
+		ca, _ := certificates.CA.Read(secrets) // TLSConfig has read it
+		system.AppendCertsFromPEM([]byte(ca))
+		config.RootCAs = system
+	}
+	client := &http.Client{
+		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableKeepAlives: true},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+	flow := clientcredentials.Config{ClientID: id, ClientSecret: secret, TokenURL: c.TokenURL, Scopes: c.Scopes, EndpointParams: url.Values{}}
+	for name, value := range c.Params {
+		flow.EndpointParams.Set(name, value)
+	}
+	return flow.Token(context.WithValue(ctx, oauth2.HTTPClient, client))
+}
+
+// Forget drops the token after a receiver has rejected it.
+func (c *Client) Forget() {
+	if c == nil {
+		return
+	}
+	select {
+	case <-c.cache:
+		c.cache <- grant{}
+	default: // in use; if it is still the rejected token, the next rejection drops it
+	}
+}

@@ -1,0 +1,106 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"writ/connectors"
+)
+
+func (p *producer) Check(ctx context.Context) error {
+	return p.CheckSamples(ctx, []connectors.Event{{}})
+}
+
+// CheckSamples tests that each sample has a topic that the sink may write to. Where a sample
+// leaves a part of the name open, one matching topic is enough. It creates no topic.
+func (p *producer) CheckSamples(ctx context.Context, samples []connectors.Event) error {
+	client, err := p.ready()
+	if err != nil {
+		return err
+	}
+	if err := client.Ping(ctx); err != nil { // fails at once, where other requests are retried
+		return err
+	}
+	template := connectors.Template(strings.NewReplacer("{position}", "*", "{date}", "*").Replace(string(p.Topic)))
+	var patterns []string
+	for _, sample := range samples {
+		patterns = append(patterns, template.Expand(&sample, func(value string) string { return cmp.Or(value, "*") }))
+	}
+	slices.Sort(patterns)
+	for _, pattern := range slices.Compact(patterns) {
+		if err := checkTopic(ctx, client, pattern); err != nil {
+			return fmt.Errorf("topic %s: %w", pattern, err)
+		}
+	}
+	return nil
+}
+
+func checkTopic(ctx context.Context, client *kgo.Client, pattern string) error {
+	request := kmsg.NewPtrMetadataRequest()
+	request.IncludeTopicAuthorizedOperations = true
+	if !strings.Contains(pattern, "*") {
+		request.Topics = []kmsg.MetadataRequestTopic{{Topic: &pattern}}
+	}
+	metadata, err := request.RequestWith(ctx, client)
+	if err != nil {
+		return err
+	}
+	var problem error
+	for _, topic := range metadata.Topics {
+		if topic.Topic == nil || topic.ErrorCode == kerr.UnknownTopicOrPartition.Code {
+			continue
+		}
+		if matches, _ := path.Match(pattern, *topic.Topic); matches {
+			if problem = writable(topic); problem == nil {
+				return nil
+			}
+		}
+	}
+	if problem == nil && (len(metadata.Brokers) == 0 || !createsTopics(ctx, client, metadata.Brokers[0].NodeID)) {
+		problem = errNoTopic
+	}
+	return problem
+}
+
+var errNoTopic = errors.New(`it does not exist, or this user may not describe it: create it, or correct "topic"`)
+
+func writable(topic kmsg.MetadataResponseTopic) error {
+	if err := kerr.ErrorForCode(topic.ErrorCode); err != nil {
+		return err
+	}
+	// The set is negative or empty if the broker does not report permissions.
+	if allowed := topic.AuthorizedOperations; allowed > 0 && allowed&(1<<kmsg.ACLOperationWrite|1<<kmsg.ACLOperationAll) == 0 {
+		return errors.New("this user lacks the permission WRITE")
+	}
+	for _, partition := range topic.Partitions {
+		if partition.Leader < 0 {
+			return fmt.Errorf("partition %d has no leader", partition.Partition)
+		}
+	}
+	return nil
+}
+
+// createsTopics reports whether a broker says that it creates a topic on first use.
+func createsTopics(ctx context.Context, client *kgo.Client, broker int32) bool {
+	const setting = "auto.create.topics.enable"
+	request := kmsg.NewPtrDescribeConfigsRequest()
+	request.Resources = []kmsg.DescribeConfigsRequestResource{
+		{ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: fmt.Sprint(broker), ConfigNames: []string{setting}},
+	}
+	response, err := request.RequestWith(ctx, client)
+	if err != nil || len(response.Resources) == 0 {
+		return false
+	}
+	return slices.ContainsFunc(response.Resources[0].Configs, func(c kmsg.DescribeConfigsResponseResourceConfig) bool {
+		return c.Name == setting && c.Value != nil && *c.Value == "true"
+	})
+}

@@ -1,0 +1,54 @@
+package mail
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/smtp"
+	"slices"
+	"strings"
+)
+
+// login implements [smtp.Auth] with a mechanism that the server offers.
+type login struct {
+	user, secret string
+	token        bool     // secret is an OAuth token
+	responses    []string // to the server's next challenges
+}
+
+func (l *login) Start(server *smtp.ServerInfo) (mechanism string, initial []byte, err error) {
+	offered := strings.Fields(strings.ToUpper(strings.Join(server.Auth, " ")))
+	switch {
+	case !server.TLS && !slices.Contains([]string{"localhost", "127.0.0.1", "::1"}, server.Name):
+		return "", nil, errors.New(`credentials are not sent over an unencrypted connection: set "tls"`)
+	case l.token && slices.Contains(offered, "XOAUTH2"):
+		l.responses = []string{""} // a challenge describes an error, and must be acknowledged
+		return "XOAUTH2", []byte(l.initial()), nil
+	case !l.token && slices.Contains(offered, "PLAIN"):
+		return "PLAIN", []byte(l.initial()), nil
+	case !l.token && slices.Contains(offered, "LOGIN"):
+		l.responses = []string{l.user, l.secret}
+		return "LOGIN", nil, nil
+	}
+	return "", nil, fmt.Errorf(`the server offers the login mechanisms: %s; "password" needs PLAIN or LOGIN, and "oauth" needs XOAUTH2`,
+		cmp.Or(strings.Join(offered, ", "), "none"))
+}
+
+func (l *login) initial() string {
+	if l.token {
+		return "user=" + l.user + "\x01auth=Bearer " + l.secret + "\x01\x01"
+	}
+	return "\x00" + l.user + "\x00" + l.secret
+}
+
+func (l *login) Next(_ []byte, more bool) ([]byte, error) {
+	if !more {
+		return nil, nil
+	}
+	if len(l.responses) == 0 {
+		return nil, errors.New("the server sent an unexpected login challenge")
+	}
+	response := append([]byte{}, l.responses[0]...) // nil would end the exchange
+	l.responses = l.responses[1:]
+	return response, nil
+}

@@ -1,0 +1,106 @@
+package nats
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+)
+
+// queryTimeout bounds each question of a check. One that the user may not ask gets no answer.
+const queryTimeout = 3 * time.Second
+
+// Check tests that the user may publish to the subject, and that a stream takes its messages. It
+// publishes nothing there, since subscribers would see it. What the user may not ask is skipped.
+func (p *publisher) Check(ctx context.Context) error {
+	conn, err := p.connect(ctx)
+	if err != nil {
+		return err
+	}
+	words := strings.Split(p.Subject.Fill("*"), ".")
+	for i, word := range words {
+		if strings.Contains(word, "*") {
+			words[i] = "*"
+		}
+	}
+	if !mayPublish(ctx, conn, words) {
+		return fmt.Errorf("the user may not publish to %s", p.Subject)
+	}
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	js, _ := conn.JetStream()
+	var info *nats.StreamInfo
+	name, err := js.StreamNameBySubject(strings.Join(words, "."), nats.Context(ctx))
+	if err == nil {
+		info, err = js.StreamInfo(name, nats.Context(ctx))
+	}
+	if errors.Is(err, context.DeadlineExceeded) && deniedQuestion(conn) {
+		return nil
+	} else if err != nil {
+		return fmt.Errorf("find the stream of %s: %w", p.Subject, err)
+	}
+	return accepts(info)
+}
+
+// deniedQuestion reports whether the connection's last error is a check's own request.
+func deniedQuestion(conn *nats.Conn) bool {
+	last := fmt.Sprint(conn.LastError())
+	return strings.Contains(last, `"$JS.API.`) || strings.Contains(last, `"$SYS.`)
+}
+
+func accepts(info *nats.StreamInfo) error {
+	config, state := info.Config, info.State
+	full := config.MaxMsgs > 0 && state.Msgs >= uint64(config.MaxMsgs) || config.MaxBytes > 0 && state.Bytes >= uint64(config.MaxBytes)
+	switch {
+	case config.Sealed:
+		return fmt.Errorf("stream %s is sealed", config.Name)
+	case config.NoAck:
+		return fmt.Errorf("stream %s does not acknowledge messages: turn no_ack off", config.Name)
+	case full && config.Discard == nats.DiscardNew:
+		return fmt.Errorf("stream %s is full, and refuses new messages", config.Name)
+	}
+	return nil
+}
+
+// mayPublish asks the server for the user's permissions, which it reports from NATS 2.10 on.
+// Without an answer it reports true.
+func mayPublish(ctx context.Context, conn *nats.Conn, subject []string) bool {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	var info struct {
+		Data struct {
+			Permissions struct {
+				Publish struct{ Allow, Deny []string }
+			}
+		}
+	}
+	reply, err := conn.RequestWithContext(ctx, "$SYS.REQ.USER.INFO", nil)
+	if err != nil || json.Unmarshal(reply.Data, &info) != nil {
+		return true
+	}
+	rules := info.Data.Permissions.Publish
+	allowed := len(rules.Allow) == 0 || slices.ContainsFunc(rules.Allow, func(rule string) bool { return matches(rule, subject, true) })
+	return allowed && !slices.ContainsFunc(rules.Deny, func(rule string) bool { return matches(rule, subject, false) })
+}
+
+// matches reports whether a rule covers all subjects that the words stand for, or with partly,
+// any of them.
+func matches(rule string, subject []string, partly bool) bool {
+	words := strings.Split(rule, ".")
+	for i, word := range words {
+		switch {
+		case i == len(subject):
+			return false
+		case word == ">":
+			return true
+		case word != "*" && word != subject[i] && (!partly || subject[i] != "*"):
+			return false
+		}
+	}
+	return len(words) == len(subject)
+}

@@ -1,0 +1,98 @@
+// Package awsauth finds AWS credentials and signs requests to S3. It is the only importer of
+// the AWS SDK.
+package awsauth
+
+import (
+	"context"
+	"crypto/md5"
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
+	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/smithy-go/logging"
+)
+
+// Credentials are an access key. Only a temporary one has a SessionToken.
+type Credentials struct{ AccessKey, SecretKey, SessionToken string }
+
+// Chain is AWS's default credential chain: environment variables, shared files, web identity,
+// and the role of a container or instance. It renews credentials before they expire. The zero
+// value is ready to use, and reads nothing until then.
+type Chain struct {
+	mu     sync.Mutex
+	loaded *aws.Config
+}
+
+// renewBefore keeps credentials from expiring during a request.
+const renewBefore = 5 * time.Minute
+
+func (c *Chain) load(ctx context.Context) (*aws.Config, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.loaded == nil {
+		loaded, err := config.LoadDefaultConfig(ctx, config.WithLogger(logging.Nop{}),
+			config.WithDefaultRegion("us-east-1"), // STS needs one
+			config.WithCredentialsCacheOptions(func(o *aws.CredentialsCacheOptions) { o.ExpiryWindow = renewBefore }))
+		if err != nil {
+			return nil, fmt.Errorf("read the AWS configuration: %w", err)
+		}
+		c.loaded = &loaded
+	}
+	return c.loaded, nil
+}
+
+// Region is the region in the environment or the profile, or else us-east-1.
+func (c *Chain) Region(ctx context.Context) (string, error) {
+	loaded, err := c.load(ctx)
+	if err != nil {
+		return "", err
+	}
+	return loaded.Region, nil
+}
+
+// Credentials returns the current credentials.
+func (c *Chain) Credentials(ctx context.Context) (Credentials, error) {
+	loaded, err := c.load(ctx)
+	if err != nil {
+		return Credentials{}, err
+	}
+	found, err := loaded.Credentials.Retrieve(ctx)
+	if err != nil {
+		c.Reset() // a credentials file may appear later
+		return Credentials{}, fmt.Errorf("no AWS credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the process a profile or a role: %w", err)
+	}
+	return Credentials{found.AccessKeyID, found.SecretAccessKey, found.SessionToken}, nil
+}
+
+// Reset makes the chain read its sources again. Call it when AWS rejects the credentials: those
+// from a file have no expiry time, so the SDK would keep them.
+func (c *Chain) Reset() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.loaded = nil
+}
+
+// Rejected reports whether an S3 error code means that the credentials are no longer valid.
+func Rejected(code string) bool {
+	return code == "ExpiredToken" || code == "InvalidToken" || code == "TokenRefreshRequired" || code == "InvalidAccessKeyId"
+}
+
+// SignS3 signs a request whose path is already escaped. It adds Content-MD5 to uploads, which a
+// bucket with Object Lock requires.
+func (c Credentials) SignS3(r *http.Request, body []byte, region string, now time.Time) error {
+	if r.Method == http.MethodPut || r.Method == http.MethodPost {
+		sum := md5.Sum(body)
+		r.Header.Set("Content-MD5", base64.StdEncoding.EncodeToString(sum[:]))
+	}
+	digest := fmt.Sprintf("%x", sha256.Sum256(body))
+	r.Header.Set("X-Amz-Content-Sha256", digest)
+	key := aws.Credentials{AccessKeyID: c.AccessKey, SecretAccessKey: c.SecretKey, SessionToken: c.SessionToken}
+	signer := v4.NewSigner(func(o *v4.SignerOptions) { o.DisableURIPathEscaping = true })
+	return signer.SignHTTP(r.Context(), key, r, digest, "s3", region, now)
+}
