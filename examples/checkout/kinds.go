@@ -1,8 +1,11 @@
 package main
 
 import (
+	"cmp"
+	"encoding/json"
 	"net/mail"
 	"net/url"
+	"slices"
 	"strconv"
 
 	"writ/actors/entity"
@@ -15,6 +18,7 @@ import (
 func kinds() []entity.Definer {
 	order := entity.NewKind[*checkoutv1.Order]("order")
 	entity.Handle(order, place)
+	entity.Handle(order, paymentUpdated)
 	entity.On(order, answered)
 	entity.On(order, reserved)
 
@@ -45,21 +49,59 @@ func callProcessor(c *entity.Context, o *checkoutv1.Order, path string, form url
 	})
 }
 
-// answered gets the processor's last word once, however many attempts that took.
+// answered gets the processor's response once, however many attempts that took. Taken only means
+// that the request was accepted: the status in the body says whether the money has moved.
 func answered(c *entity.Context, o *checkoutv1.Order, answer *sinkv1.Answer) error {
-	switch charging := o.GetStatus() == checkoutv1.Order_CHARGING; {
-	case c.Source().Kind != "payments": // the other sinks answer, too
-	case charging && answer.GetTaken():
+	if c.Source().Kind != "payments" { // the other sinks answer, too
+		return nil
+	}
+	var request sinkv1.Request
+	if err := answer.GetEvent().UnmarshalTo(&request); err != nil {
+		return err
+	}
+	advance(c, o, request.GetPath() == "/refunds", paymentStatus(answer))
+	return nil
+}
+
+// paymentStatus reads Stripe's "status" or Adyen's "resultCode". An answer without either, such
+// as one that an operator has settled as "happened", leaves the payment pending.
+func paymentStatus(answer *sinkv1.Answer) string {
+	if !answer.GetTaken() {
+		return "failed"
+	}
+	var body struct{ Status, ResultCode string }
+	_ = json.Unmarshal(answer.GetBody(), &body)
+	return cmp.Or(body.Status, body.ResultCode, "unknown")
+}
+
+func paymentUpdated(c *entity.Context, o *checkoutv1.Order, update *checkoutv1.PaymentUpdate) (*checkoutv1.Order, error) {
+	if o.GetStatus() == checkoutv1.Order_STATUS_UNSPECIFIED {
+		return nil, c.Reject(entity.NotFound, "NO_ORDER", "this order has not been placed")
+	}
+	advance(c, o, update.GetRefund(), update.GetStatus())
+	return o, nil
+}
+
+// advance moves the order on when its charge or refund has ended. The response and a webhook
+// may both report that, in either order.
+func advance(c *entity.Context, o *checkoutv1.Order, refund bool, status string) {
+	if refund && o.GetStatus() != checkoutv1.Order_REFUNDING || !refund && o.GetStatus() != checkoutv1.Order_CHARGING {
+		return
+	}
+	o.PaymentStatus = status
+	succeeded := status == "succeeded" || status == "Authorised"
+	failed := slices.Contains([]string{"failed", "canceled", "requires_payment_method", "Refused", "Cancelled", "Error"}, status) //nolint:misspell // Adyen's spelling
+	switch {
+	case succeeded && refund:
+		finish(c, o, checkoutv1.Order_REFUNDED, "We are sold out, and have given your money back.")
+	case succeeded:
 		o.Status = checkoutv1.Order_RESERVING
 		c.Emit(entity.To("stock", o.GetItem()), &checkoutv1.Reserve{})
-	case charging:
-		finish(c, o, checkoutv1.Order_DECLINED, "Your card was declined.")
-	case answer.GetTaken():
-		finish(c, o, checkoutv1.Order_REFUNDED, "We are sold out, and have given your money back.")
-	default:
+	case failed && refund:
 		finish(c, o, checkoutv1.Order_REFUND_REFUSED, "We are sold out. Please tell us where to send your money.")
+	case failed:
+		finish(c, o, checkoutv1.Order_DECLINED, "Your card was declined.")
 	}
-	return nil
 }
 
 func reserved(c *entity.Context, o *checkoutv1.Order, reservation *checkoutv1.Reservation) error {

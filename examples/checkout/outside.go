@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"io"
 	"net"
 	"net/http"
 	"net/mail"
@@ -36,6 +37,9 @@ func (p *processor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Idempotent-Replayed", "true")
 	w.WriteHeader(status)
+	if status == http.StatusOK {
+		_, _ = io.WriteString(w, `{"status": "succeeded"}`)
+	}
 }
 
 func (p *processor) execute(r *http.Request, amount int) (status int, replayed bool) {

@@ -159,11 +159,13 @@ func (x *Place) GetEmail() string {
 
 // Order is the state of an order, and the event that tells how it has ended.
 type Order struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Status        Order_Status           `protobuf:"varint,1,opt,name=status,proto3,enum=writ.checkout.v1.Order_Status" json:"status,omitempty"`
-	Item          string                 `protobuf:"bytes,2,opt,name=item,proto3" json:"item,omitempty"`
-	AmountMinor   int64                  `protobuf:"varint,3,opt,name=amount_minor,json=amountMinor,proto3" json:"amount_minor,omitempty"`
-	Email         string                 `protobuf:"bytes,4,opt,name=email,proto3" json:"email,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Status      Order_Status           `protobuf:"varint,1,opt,name=status,proto3,enum=writ.checkout.v1.Order_Status" json:"status,omitempty"`
+	Item        string                 `protobuf:"bytes,2,opt,name=item,proto3" json:"item,omitempty"`
+	AmountMinor int64                  `protobuf:"varint,3,opt,name=amount_minor,json=amountMinor,proto3" json:"amount_minor,omitempty"`
+	Email       string                 `protobuf:"bytes,4,opt,name=email,proto3" json:"email,omitempty"`
+	// What the processor last said of the charge or refund, such as "requires_action".
+	PaymentStatus string `protobuf:"bytes,5,opt,name=payment_status,json=paymentStatus,proto3" json:"payment_status,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -226,6 +228,68 @@ func (x *Order) GetEmail() string {
 	return ""
 }
 
+func (x *Order) GetPaymentStatus() string {
+	if x != nil {
+		return x.PaymentStatus
+	}
+	return ""
+}
+
+// PaymentUpdate reports how a charge or refund has ended that the processor had left pending.
+// A webhook source sends it. Kind "order".
+type PaymentUpdate struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Refund bool                   `protobuf:"varint,1,opt,name=refund,proto3" json:"refund,omitempty"`
+	// "succeeded", "failed" or "canceled". With any other status the order keeps waiting.
+	Status        string `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PaymentUpdate) Reset() {
+	*x = PaymentUpdate{}
+	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PaymentUpdate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PaymentUpdate) ProtoMessage() {}
+
+func (x *PaymentUpdate) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PaymentUpdate.ProtoReflect.Descriptor instead.
+func (*PaymentUpdate) Descriptor() ([]byte, []int) {
+	return file_writ_checkout_v1_checkout_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PaymentUpdate) GetRefund() bool {
+	if x != nil {
+		return x.Refund
+	}
+	return false
+}
+
+func (x *PaymentUpdate) GetStatus() string {
+	if x != nil {
+		return x.Status
+	}
+	return ""
+}
+
 // Restock adds to the stock of an item. Kind "stock".
 type Restock struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -236,7 +300,7 @@ type Restock struct {
 
 func (x *Restock) Reset() {
 	*x = Restock{}
-	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[2]
+	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -248,7 +312,7 @@ func (x *Restock) String() string {
 func (*Restock) ProtoMessage() {}
 
 func (x *Restock) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[2]
+	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -261,7 +325,7 @@ func (x *Restock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restock.ProtoReflect.Descriptor instead.
 func (*Restock) Descriptor() ([]byte, []int) {
-	return file_writ_checkout_v1_checkout_proto_rawDescGZIP(), []int{2}
+	return file_writ_checkout_v1_checkout_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Restock) GetCount() uint32 {
@@ -281,7 +345,7 @@ type Stock struct {
 
 func (x *Stock) Reset() {
 	*x = Stock{}
-	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[3]
+	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -293,7 +357,7 @@ func (x *Stock) String() string {
 func (*Stock) ProtoMessage() {}
 
 func (x *Stock) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[3]
+	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -306,7 +370,7 @@ func (x *Stock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stock.ProtoReflect.Descriptor instead.
 func (*Stock) Descriptor() ([]byte, []int) {
-	return file_writ_checkout_v1_checkout_proto_rawDescGZIP(), []int{3}
+	return file_writ_checkout_v1_checkout_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Stock) GetCount() uint64 {
@@ -325,7 +389,7 @@ type Reserve struct {
 
 func (x *Reserve) Reset() {
 	*x = Reserve{}
-	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[4]
+	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -337,7 +401,7 @@ func (x *Reserve) String() string {
 func (*Reserve) ProtoMessage() {}
 
 func (x *Reserve) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[4]
+	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -350,7 +414,7 @@ func (x *Reserve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reserve.ProtoReflect.Descriptor instead.
 func (*Reserve) Descriptor() ([]byte, []int) {
-	return file_writ_checkout_v1_checkout_proto_rawDescGZIP(), []int{4}
+	return file_writ_checkout_v1_checkout_proto_rawDescGZIP(), []int{5}
 }
 
 // Reservation is the stock's answer.
@@ -363,7 +427,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[5]
+	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -375,7 +439,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[5]
+	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -388,7 +452,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_writ_checkout_v1_checkout_proto_rawDescGZIP(), []int{5}
+	return file_writ_checkout_v1_checkout_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Reservation) GetGranted() bool {
@@ -410,7 +474,7 @@ type Mail struct {
 
 func (x *Mail) Reset() {
 	*x = Mail{}
-	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[6]
+	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -422,7 +486,7 @@ func (x *Mail) String() string {
 func (*Mail) ProtoMessage() {}
 
 func (x *Mail) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[6]
+	mi := &file_writ_checkout_v1_checkout_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -435,7 +499,7 @@ func (x *Mail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mail.ProtoReflect.Descriptor instead.
 func (*Mail) Descriptor() ([]byte, []int) {
-	return file_writ_checkout_v1_checkout_proto_rawDescGZIP(), []int{6}
+	return file_writ_checkout_v1_checkout_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Mail) GetTo() string {
@@ -468,12 +532,13 @@ const file_writ_checkout_v1_checkout_proto_rawDesc = "" +
 	"\x04item\x18\x01 \x01(\tR\x04item\x12!\n" +
 	"\famount_minor\x18\x02 \x01(\x03R\vamountMinor\x12\x12\n" +
 	"\x04card\x18\x03 \x01(\tR\x04card\x12\x14\n" +
-	"\x05email\x18\x04 \x01(\tR\x05email\"\x9a\x02\n" +
+	"\x05email\x18\x04 \x01(\tR\x05email\"\xc1\x02\n" +
 	"\x05Order\x126\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x1e.writ.checkout.v1.Order.StatusR\x06status\x12\x12\n" +
 	"\x04item\x18\x02 \x01(\tR\x04item\x12!\n" +
 	"\famount_minor\x18\x03 \x01(\x03R\vamountMinor\x12\x14\n" +
-	"\x05email\x18\x04 \x01(\tR\x05email\"\x8b\x01\n" +
+	"\x05email\x18\x04 \x01(\tR\x05email\x12%\n" +
+	"\x0epayment_status\x18\x05 \x01(\tR\rpaymentStatus\"\x8b\x01\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bCHARGING\x10\x01\x12\r\n" +
@@ -482,7 +547,10 @@ const file_writ_checkout_v1_checkout_proto_rawDesc = "" +
 	"\tCONFIRMED\x10\x04\x12\f\n" +
 	"\bDECLINED\x10\x05\x12\f\n" +
 	"\bREFUNDED\x10\x06\x12\x12\n" +
-	"\x0eREFUND_REFUSED\x10\a\"\x1f\n" +
+	"\x0eREFUND_REFUSED\x10\a\"?\n" +
+	"\rPaymentUpdate\x12\x16\n" +
+	"\x06refund\x18\x01 \x01(\bR\x06refund\x12\x16\n" +
+	"\x06status\x18\x02 \x01(\tR\x06status\"\x1f\n" +
 	"\aRestock\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\"\x1d\n" +
 	"\x05Stock\x12\x14\n" +
@@ -508,16 +576,17 @@ func file_writ_checkout_v1_checkout_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_checkout_v1_checkout_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_writ_checkout_v1_checkout_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_writ_checkout_v1_checkout_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_writ_checkout_v1_checkout_proto_goTypes = []any{
-	(Order_Status)(0),   // 0: writ.checkout.v1.Order.Status
-	(*Place)(nil),       // 1: writ.checkout.v1.Place
-	(*Order)(nil),       // 2: writ.checkout.v1.Order
-	(*Restock)(nil),     // 3: writ.checkout.v1.Restock
-	(*Stock)(nil),       // 4: writ.checkout.v1.Stock
-	(*Reserve)(nil),     // 5: writ.checkout.v1.Reserve
-	(*Reservation)(nil), // 6: writ.checkout.v1.Reservation
-	(*Mail)(nil),        // 7: writ.checkout.v1.Mail
+	(Order_Status)(0),     // 0: writ.checkout.v1.Order.Status
+	(*Place)(nil),         // 1: writ.checkout.v1.Place
+	(*Order)(nil),         // 2: writ.checkout.v1.Order
+	(*PaymentUpdate)(nil), // 3: writ.checkout.v1.PaymentUpdate
+	(*Restock)(nil),       // 4: writ.checkout.v1.Restock
+	(*Stock)(nil),         // 5: writ.checkout.v1.Stock
+	(*Reserve)(nil),       // 6: writ.checkout.v1.Reserve
+	(*Reservation)(nil),   // 7: writ.checkout.v1.Reservation
+	(*Mail)(nil),          // 8: writ.checkout.v1.Mail
 }
 var file_writ_checkout_v1_checkout_proto_depIdxs = []int32{
 	0, // 0: writ.checkout.v1.Order.status:type_name -> writ.checkout.v1.Order.Status
@@ -539,7 +608,7 @@ func file_writ_checkout_v1_checkout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_checkout_v1_checkout_proto_rawDesc), len(file_writ_checkout_v1_checkout_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
