@@ -193,6 +193,7 @@ func (b *bucket) CheckSamples(ctx context.Context, samples []connectors.Event) e
 	case reply == nil:
 		return errors.New(failure.Reason)
 	case !reply.OK() && reply.Status != http.StatusForbidden: // only this request needs s3:ListBucket
+		b.chain.Reset() // a reply to HEAD does not say whether the credentials have expired
 		return fmt.Errorf(`the bucket answers %d %s: check "url", "region" and the credentials`, reply.Status, http.StatusText(reply.Status))
 	}
 	sample := samples[0]

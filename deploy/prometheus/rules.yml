@@ -127,7 +127,14 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Sink {{ $labels.sink }} has given up on some events
-          description: Mend the cause, then replay or skip them. Run "writ lanes list --parked --destination {{ $labels.sink }}".
+          description: Fix the cause, then replay or skip them. Run "writ lanes list --parked --destination {{ $labels.sink }}".
+      - alert: WritSinkDeclines
+        expr: sum by (sink) (increase(writ_sink_calls_total{outcome="refused"}[15m])) >= 10 > sum by (sink) (increase(writ_sink_calls_total{outcome=~"taken|replayed"}[15m]))
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: The receiver of sink {{ $labels.sink }} declines most events
+          description: Declined events are not retried. If the setup is at fault, run "writ sinks pause {{ $labels.sink }}".
       - alert: WritSinkFailing
         expr: sum by (sink) (increase(writ_sink_calls_total{outcome=~"trouble|unknown"}[10m])) > sum by (sink) (increase(writ_sink_calls_total{outcome!~"trouble|unknown"}[10m]))
         for: 15m
@@ -140,8 +147,8 @@ groups:
         for: 1m
         labels: {severity: ticket}
         annotations:
-          summary: A node lacks a secret or the connector of sink {{ $labels.sink }}
-          description: Run "writ sinks show {{ $labels.sink }}"; it names the node.
+          summary: Sink {{ $labels.sink }} is not ready
+          description: Its calls or its check fail, or a node lacks its connector or a secret. Run "writ sinks check {{ $labels.sink }}"; it names the node and the cause.
       - alert: WritSinkPaused
         expr: max by (sink) (writ_sink_paused) == 1
         for: 1h

@@ -203,6 +203,9 @@ tests:
       - {series: 'writ_sink_calls_total{outcome="trouble",sink="good"}', values: '0+1x70'}
       - {series: 'writ_sink_calls_total{outcome="taken",sink="bad"}', values: '9x70'}
       - {series: 'writ_sink_calls_total{outcome="taken",sink="good"}', values: '0+9x70'}
+      - {series: 'writ_sink_calls_total{outcome="refused",sink="declining"}', values: '0+2x70'}
+      - {series: 'writ_sink_calls_total{outcome="taken",sink="declining"}', values: '0x70'}
+      - {series: 'writ_sink_calls_total{outcome="refused",sink="good"}', values: '0+2x70'}
       - {series: 'writ_sink_ready{sink="bad"}', values: '0x70'}
       - {series: 'writ_sink_ready{sink="good"}', values: '1x70'}
       - {series: 'writ_sink_paused{sink="bad"}', values: '1x70'}
@@ -221,7 +224,14 @@ tests:
           - exp_labels: {severity: ticket, sink: bad}
             exp_annotations:
               summary: Sink bad has given up on some events
-              description: Mend the cause, then replay or skip them. Run "writ lanes list --parked --destination bad".
+              description: Fix the cause, then replay or skip them. Run "writ lanes list --parked --destination bad".
+      - eval_time: 61m
+        alertname: WritSinkDeclines
+        exp_alerts:
+          - exp_labels: {severity: ticket, sink: declining}
+            exp_annotations:
+              summary: The receiver of sink declining declines most events
+              description: Declined events are not retried. If the setup is at fault, run "writ sinks pause declining".
       - eval_time: 61m
         alertname: WritSinkFailing
         exp_alerts:
@@ -234,8 +244,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, sink: bad}
             exp_annotations:
-              summary: A node lacks a secret or the connector of sink bad
-              description: Run "writ sinks show bad"; it names the node.
+              summary: Sink bad is not ready
+              description: Its calls or its check fail, or a node lacks its connector or a secret. Run "writ sinks check bad"; it names the node and the cause.
       - eval_time: 61m
         alertname: WritSinkPaused
         exp_alerts:
