@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"os"
 	"os/exec"
@@ -39,13 +40,21 @@ func known(text string) map[string]bool {
 	return names
 }
 
+// idleSink defines a sink without events. It needs a receiver, because nodes check it.
+func idleSink(t *testing.T) string {
+	t.Helper()
+	receiver := httptest.NewServer(http.NotFoundHandler())
+	t.Cleanup(receiver.Close)
+	return `{"webhook": {"url": "` + receiver.URL + `"}}`
+}
+
 // TestRulesAndDashboardNameRealMetrics covers that no alert waits for a metric that
 // does not exist, and that all names promised are there.
 func TestRulesAndDashboardNameRealMetrics(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, func(cfg *node.Config) { newActing().conf(cfg); cfg.AuditInterval = 50 * time.Millisecond })
 	if _, err := c.admin().ChangeDefinitions(t.Context(), &nodev1.ChangeDefinitionsRequest{
-		Class: nodev1.Definition_SINK, Set: map[string]string{"unused": `{"webhook": {"url": "http://receiver.invalid"}}`},
+		Class: nodev1.Definition_SINK, Set: map[string]string{"unused": idleSink(t)},
 	}); err != nil {
 		t.Fatal(err)
 	}

@@ -21,7 +21,7 @@ func TestPagesNameRealMetrics(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, func(cfg *node.Config) { cfg.AuditInterval = 50 * time.Millisecond })
 	c.defineSource()
-	c.setDefinition(nodev1.Definition_SINK, `{"webhook": {"url": "http://receiver.invalid"}}`)
+	c.setDefinition(nodev1.Definition_SINK, idleSink(t))
 	text := eventually(t, func(ctx context.Context) (string, error) {
 		text := c.metrics(ctx, "n1")
 		if !strings.Contains(text, "writ_audit_finished_timestamp_seconds{") {
