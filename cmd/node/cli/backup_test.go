@@ -59,7 +59,7 @@ func TestBackupVerbs(t *testing.T) {
 	want(verify+"--at 14:30", 2, "zone")
 	want(verify+"--at 2001-01-01T00:00:00Z", 1, "nothing is kept")
 	want("backup verify --from PLACE --key-file DIR/public", 1, "secret key")
-	want("backup create --to PLACE --addr "+startNode(t, nil).Addresses().GRPC, 1, "to a new directory")
+	want("backup create --to PLACE --addr "+startNode(t, nil).Addresses().GRPC, 1, "a directory of its own")
 
 	files, _ := filepath.Glob(words.Replace("PLACE/*/*"))
 	for _, path := range files {
