@@ -25,8 +25,8 @@ func (l *load) sendFile(ctx context.Context) (begin time.Time, seconds float64, 
 	w := bufio.NewWriter(f)
 	text := strings.Repeat("x", l.config.Payload)
 	for i := 0; i < l.config.Lines && ctx.Err() == nil; i++ {
-		fmt.Fprintf(w, `{"kind": "account", "id": %q, "key": %q, "command": {"@type": "writ.account.v1.Deposit", "amount_minor": 1, "currency": "EUR", "reference": %q}}`+"\n",
-			l.anyAccount(), client.NewKey(), text)
+		_, _ = fmt.Fprintf(w, `{"kind": "account", "id": %q, "key": %q, "command": {"@type": "writ.account.v1.Deposit", "amount_minor": 1, "currency": "EUR", "reference": %q}}`+"\n",
+			l.anyAccount(), client.NewKey(), text) // Flush reports the error
 	}
 	if err := errors.Join(w.Flush(), f.Close(), ctx.Err()); err != nil {
 		return begin, 0, err
