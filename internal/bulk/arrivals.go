@@ -1,7 +1,6 @@
 package bulk
 
 import (
-	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
@@ -10,7 +9,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	adminclient "writ/internal/admin/client"
-	"writ/internal/api/gateway"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -44,9 +42,11 @@ func newArrivals(c *adminclient.Cluster) *arrivals {
 // await waits until all events from one entity to another have been applied. It is
 // false if they were not when ctx ended, or will not be before an operator acts.
 func (a *arrivals) await(ctx context.Context, from, to [2]string) bool {
-	ref := func(e [2]string) *recordv1.Ref {
-		return &recordv1.Ref{Tenant: cmp.Or(a.cluster.Tenant, gateway.DefaultTenant), Kind: e[0], Id: e[1]}
+	tenant, err := a.tenant(ctx)
+	if err != nil {
+		return false
 	}
+	ref := func(e [2]string) *recordv1.Ref { return &recordv1.Ref{Tenant: tenant, Kind: e[0], Id: e[1]} }
 	lane := &nodev1.ShowLaneRequest{Lane: &nodev1.LaneName{Source: ref(from), Destination: ref(to)}, Limit: 1}
 	for pause := arrivalsPause; ; pause = min(2*pause, arrivalsPauseMax) {
 		if !sleep(ctx, pause) {
@@ -58,11 +58,22 @@ func (a *arrivals) await(ctx context.Context, from, to [2]string) bool {
 			return true
 		case err == nil && res.GetLane().GetLane().GetStatus() != recordv1.Lane_ACTIVE:
 			return false
-		case code == codes.InvalidArgument && a.cluster.Token == "": // there is no lane: nothing was sent
+		case code == codes.InvalidArgument: // there is no lane: nothing was sent
 			return true
-		case code == codes.InvalidArgument, code == codes.PermissionDenied, code == codes.Unauthenticated, code == codes.Unimplemented:
-			return sleep(ctx, arrivalsGrace) // an operator of another tenant, or none
+		case code == codes.PermissionDenied, code == codes.Unauthenticated, code == codes.Unimplemented:
+			return sleep(ctx, arrivalsGrace) // the token is no operator's
 		}
+	}
+}
+
+// tenant is the one that the commands act for. Few callers ask at once, as in ask.
+func (a *arrivals) tenant(ctx context.Context) (string, error) {
+	select {
+	case a.asking <- struct{}{}:
+		defer func() { <-a.asking }()
+		return a.cluster.TenantOr(ctx, a.cluster.Tenant)
+	case <-ctx.Done():
+		return "", ctx.Err()
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"io"
 	"strings"
+
+	"writ/internal/userjson"
 )
 
 // remarks are what is to be said of the lines of a file. What holds for many lines is
@@ -70,7 +72,7 @@ func (r *remarks) print(out io.Writer, kind string) {
 	shown := 0
 	for _, text := range r.texts {
 		shown += r.lines[text].all
-		fmt.Fprintf(out, "%s%s: %s\n", kind, r.lines[text], text)
+		fmt.Fprintf(out, "%s%s: %s\n", kind, r.lines[text], userjson.OneLine(text))
 	}
 	if more := r.all - shown; more > 0 {
 		fmt.Fprintf(out, "%sand %d more\n", kind, more)
@@ -80,7 +82,7 @@ func (r *remarks) print(out io.Writer, kind string) {
 // report prints what has come up since the last time, for who sends line by line.
 func (r *remarks) tell(out io.Writer, kind string) {
 	for _, text := range r.texts[r.told:] {
-		fmt.Fprintf(out, "%s%s: %s\n", kind, r.lines[text], text)
+		fmt.Fprintf(out, "%s%s: %s\n", kind, r.lines[text], userjson.OneLine(text))
 	}
 	r.told = len(r.texts)
 }

@@ -3,12 +3,13 @@ package userjson
 import (
 	"strconv"
 	"strings"
+	"unicode/utf8"
 )
 
 // OneLine escapes, as Go does, what is not printed: names and reasons are anybody's
 // text, which could end its cell or its line, or give orders to a terminal.
 func OneLine(text string) string {
-	if strings.IndexFunc(text, unprinted) < 0 {
+	if strings.IndexFunc(text, unprinted) < 0 && utf8.ValidString(text) {
 		return text
 	}
 	var b strings.Builder

@@ -48,7 +48,7 @@ func TestABadDay(t *testing.T) {
 	b.press("Open lane")
 	b.look("lane", "account is locked", `"amount_minor": "11"`)
 	b.press("Replay…")
-	b.look("read-only", `lacks the permission "lanes"`, "writ lanes replay --entity account/bob --destination bank/bob --yes")
+	b.look("read-only", `lacks the permission "lanes"`, "writ lanes replay --tenant default --entity account/bob --destination bank/bob --yes")
 	b.holds("it cannot be confirmed", `document.querySelector("dialog .primary").disabled`)
 	b.page.MustEval(`() => { document.querySelector("dialog .primary").disabled = false }`)
 	b.press("Replay now")

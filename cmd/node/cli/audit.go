@@ -61,7 +61,7 @@ func printAudit(w io.Writer, r *adminclient.AuditReport) error {
 	_, err := fmt.Fprintf(w, "%s: effects %d ÷ keys %d = %.3f\nevents applied %d, pending %d, parked lanes %d, phantom %d, lost %d\nreplicas equal: %s\n",
 		verdict, r.Effects, r.Keys, r.Ratio, r.Applied, r.OutboxPending, r.Parked, r.Phantoms, r.Lost, equal)
 	for _, s := range r.Sinks {
-		fmt.Fprintln(w, s)
+		fmt.Fprintln(w, oneLine(fmt.Sprint(s)))
 	}
 	if standing := r.Parked + r.Paused; standing > 0 {
 		fmt.Fprintf(w, "%s (%d parked, %d paused), and their events are not being delivered: see writ lanes list\n",

@@ -149,7 +149,7 @@ func (c *backupKeyCommand) Run(std streams) error {
 func backupProgress(w io.Writer, terminal bool) func(backup.Progress) {
 	every, end := meterEvery, "\n"
 	if terminal {
-		every, end = 200*time.Millisecond, strings.Repeat(" ", 8)+"\r"
+		w, every, end = unescaped(w), 200*time.Millisecond, strings.Repeat(" ", 8)+"\r"
 	}
 	last := time.Now()
 	return func(p backup.Progress) {

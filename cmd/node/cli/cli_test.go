@@ -489,7 +489,7 @@ func TestLanesThatStand(t *testing.T) {
 	call(t, "lanes", "list", "--destination", "nowhere/x02").says(t, 0, "PARKED", "nowhere")
 	for _, args := range [][]string{{"--entity", "shop/a", "--key", "k0"}, {"--event", "shop/a#1.1"}} {
 		r := call(t, append([]string{"explain"}, args...)...)
-		r.says(t, 0, "event 1 was skipped by an operator, and the lane stands still until \"writ lanes replay --entity shop/a --destination nowhere/x00\".")
+		r.says(t, 0, "event 1 was skipped by an operator, and the lane stands still until \"writ lanes replay --tenant default --entity shop/a --destination nowhere/x00\".")
 		if strings.Contains(r.out, "on its way back") {
 			t.Errorf("nothing is on its way: %v", r)
 		}
@@ -633,9 +633,9 @@ func TestLaneFilter(t *testing.T) {
 		filter laneFilter
 		want   *nodev1.LaneFilter // nil: refused
 	}{
-		"an entity":                  {laneFilter{Entity: "account/a"}, &nodev1.LaneFilter{Tenant: "default", SourceKind: "account", SourceId: "a"}},
+		"an entity":                  {laneFilter{Entity: "account/a"}, &nodev1.LaneFilter{SourceKind: "account", SourceId: "a"}},
 		"an entity of a tenant":      {laneFilter{Entity: "account/a", Tenant: "acme"}, &nodev1.LaneFilter{Tenant: "acme", SourceKind: "account", SourceId: "a"}},
-		"its kind, too":              {laneFilter{Entity: "account/a", Kind: "account"}, &nodev1.LaneFilter{Tenant: "default", SourceKind: "account", SourceId: "a"}},
+		"its kind, too":              {laneFilter{Entity: "account/a", Kind: "account"}, &nodev1.LaneFilter{SourceKind: "account", SourceId: "a"}},
 		"another kind":               {laneFilter{Entity: "account/a", Kind: "statement"}, nil},
 		"no entity":                  {laneFilter{Entity: "account/"}, nil},
 		"a kind, of all tenants":     {laneFilter{Kind: "account"}, &nodev1.LaneFilter{SourceKind: "account"}},

@@ -45,7 +45,7 @@ func (c *contractShowCommand) Run(ctx context.Context, std streams, cluster *adm
 }
 
 func printGuarantee(w io.Writer, g *writv1.Guarantee) {
-	fmt.Fprintf(w, "as seen by %s", strings.Join(g.GetNodes(), ", "))
+	fmt.Fprintf(w, "as seen by %s", or(strings.Join(g.GetNodes(), ", "), "the cluster (nodes and evidence need a token with the permission view)"))
 	if len(g.GetSilent()) > 0 {
 		fmt.Fprintf(w, "; no answer from %s", strings.Join(g.GetSilent(), ", "))
 	}
@@ -72,7 +72,7 @@ func printGuarantee(w io.Writer, g *writv1.Guarantee) {
 			fmt.Fprintf(w, "  unknown, because a node did not answer: %s\n", strings.Join(u, ", "))
 		}
 		for _, e := range c.GetEvidence() {
-			fmt.Fprintf(w, "  - %s\n", e)
+			fmt.Fprintf(w, "  - %s\n", oneLine(e))
 		}
 	}
 }

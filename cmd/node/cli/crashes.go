@@ -114,7 +114,7 @@ func eachNode(ctx context.Context, admin nodev1.AdminServiceClient, std streams,
 		}
 		if err := visit(name); err != nil {
 			failed++
-			fmt.Fprintf(std.err, "%s: %s\n", name, status.Convert(err).Message())
+			fmt.Fprintf(std.err, "%s: %s\n", name, oneLine(status.Convert(err).Message()))
 		}
 	}
 	if failed > 0 {

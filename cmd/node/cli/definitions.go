@@ -136,7 +136,7 @@ func (c *definitionAction[C]) printChanges(ctx context.Context, admin nodev1.Adm
 	for _, change := range res.GetChanges() {
 		fmt.Fprintf(out, "%s %s %s %s\n", definitions.Noun(c.of.class()), change.GetName(), action, change.GetWhat())
 		for _, text := range change.GetConsequences() {
-			fmt.Fprintf(out, "  %s\n", text)
+			fmt.Fprintf(out, "  %s\n", oneLine(text))
 		}
 		if !res.GetDone() && len(change.GetConsequences()) > 0 && c.of.class() == nodev1.Definition_SINK {
 			b, err := adminclient.BacklogOf(ctx, admin, change.GetName())

@@ -12,17 +12,20 @@ import (
 // to the events that came of it, across nodes, and says what it finds.
 type explainCommand struct {
 	target  `embed:""`
-	Tenant  string `default:"default" help:"Tenant of the entity."`
-	Entity  string `placeholder:"KIND/ID" help:"The entity to explain; with --key, the entity that the key was used on."`
-	Key     string `help:"Idempotency key to explain."`
-	Command string `placeholder:"TYPE" help:"Full message name of the key's command. Default: try all commands of the kind."`
-	Event   string `placeholder:"KIND/ID#N" help:"Event to explain, as its source entity and sequence number. KIND/ID#EPOCH.N, as printed in listings, also works."`
+	Tenant  filterText `placeholder:"TENANT" help:"Tenant of the entity. Default: the token's own."`
+	Entity  string     `placeholder:"KIND/ID" help:"The entity to explain; with --key, the entity that the key was used on."`
+	Key     string     `help:"Idempotency key to explain."`
+	Command string     `placeholder:"TYPE" help:"Full message name of the key's command. Default: try all commands of the kind."`
+	Event   string     `placeholder:"KIND/ID#N" help:"Event to explain, as its source entity and sequence number. KIND/ID#EPOCH.N, as printed in listings, also works."`
 }
 
 // Run implements the subcommand.
 func (c *explainCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	asked, err := c.subject()
 	if err != nil {
+		return err
+	}
+	if asked.Source.Tenant, err = c.cluster.TenantOr(ctx, string(c.Tenant)); err != nil {
 		return err
 	}
 	_, err = adminclient.Explain(ctx, admin, adminclient.Question{About: asked, Key: c.Key, Command: c.Command}, std.out)
@@ -51,6 +54,6 @@ func (c *explainCommand) subject() (asked *recordv1.EventId, err error) {
 	case c.Entity == "":
 		return nil, usage("say what to explain: --entity KIND/ID, --entity KIND/ID --key KEY, or --event KIND/ID#N")
 	}
-	asked.Source, err = parseRef(what, c.Tenant, name)
+	asked.Source, err = parseRef(what, string(c.Tenant), name)
 	return asked, err
 }

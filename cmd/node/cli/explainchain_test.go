@@ -49,6 +49,7 @@ func TestExplainWhatIsConfirmed(t *testing.T) {
 		t.Helper()
 		c.Tenant = "default"
 		var out strings.Builder
+		c.cluster = clusterAt(t)
 		if err := c.Run(ctx, streams{out: &out}, admin); err != nil {
 			t.Fatal(err)
 		}

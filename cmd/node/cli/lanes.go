@@ -9,7 +9,6 @@ import (
 	"text/tabwriter"
 
 	adminclient "writ/internal/admin/client"
-	"writ/internal/api/gateway"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -26,7 +25,7 @@ type lanesCommand struct {
 
 // laneFilter picks lanes on the command line.
 type laneFilter struct {
-	Tenant      filterText `placeholder:"TENANT" help:"Only lanes of this tenant. With --entity, the default is \"default\"."`
+	Tenant      filterText `placeholder:"TENANT" help:"Only lanes of this tenant. Default: all tenants, but with --entity the token's own."`
 	Entity      filterText `placeholder:"KIND/ID" help:"Only lanes from this entity."`
 	Kind        filterText `placeholder:"KIND" help:"Only lanes from entities of this kind."`
 	Destination filterText `placeholder:"KIND[/ID]" help:"Only lanes to this entity, or to this kind."`
@@ -63,13 +62,23 @@ func (f laneFilter) proto() (*nodev1.LaneFilter, error) {
 	return out, nil
 }
 
+// resolve is proto for a cluster. An id may be in use in every tenant, so an entity without
+// one is in the token's tenant.
+func (f laneFilter) resolve(ctx context.Context, cluster *adminclient.Cluster) (*nodev1.LaneFilter, error) {
+	out, err := f.proto()
+	if err == nil && f.Entity != "" {
+		out.Tenant, err = cluster.TenantOr(ctx, out.GetTenant())
+	}
+	return out, err
+}
+
 // empty reports whether the filter picks every lane.
 func (f laneFilter) empty() bool { return f == laneFilter{} }
 
 // parseEntity reads --entity of a list, beside which --tenant and --kind may be
-// given. An id may be in use in every tenant: without one, one of them is meant.
+// given.
 func parseEntity(tenant, kind, text string) (*recordv1.Ref, error) {
-	ref, err := parseRef("--entity", or(tenant, gateway.DefaultTenant), text)
+	ref, err := parseRef("--entity", tenant, text)
 	if err == nil && kind != "" && kind != ref.GetKind() {
 		return nil, usage("--entity %q is not of --kind %q: give one of them", text, kind)
 	}
@@ -86,7 +95,7 @@ type lanesListCommand struct {
 
 // Run implements the subcommand.
 func (c *lanesListCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	filter, err := c.proto()
+	filter, err := c.resolve(ctx, c.cluster)
 	if err != nil {
 		return err
 	}
@@ -151,12 +160,12 @@ func (t *laneTable) flush() error {
 // lanesShowCommand shows one lane.
 type lanesShowCommand struct {
 	target   `embed:""`
-	Tenant   string `default:"default" help:"Tenant of the lane."`
-	From     string `arg:"" optional:"" placeholder:"KIND/ID" help:"Source, KIND/ID."`
-	To       string `arg:"" optional:"" placeholder:"KIND/ID" help:"Destination, KIND/ID."`
-	Limit    uint32 `default:"20" help:"Show at most this many events."`
-	Payloads bool   `help:"Show event payloads, as JSON if their type is known."`
-	JSON     bool   `name:"json" help:"Print one JSON object."`
+	Tenant   filterText `placeholder:"TENANT" help:"Tenant of the lane. Default: the token's own."`
+	From     string     `arg:"" optional:"" placeholder:"KIND/ID" help:"Source, KIND/ID."`
+	To       string     `arg:"" optional:"" placeholder:"KIND/ID" help:"Destination, KIND/ID."`
+	Limit    uint32     `default:"20" help:"Show at most this many events."`
+	Payloads bool       `help:"Show event payloads, as JSON if their type is known."`
+	JSON     bool       `name:"json" help:"Print one JSON object."`
 }
 
 // Run implements the subcommand.
@@ -165,6 +174,11 @@ func (c *lanesShowCommand) Run(ctx context.Context, std streams, admin nodev1.Ad
 	if err != nil {
 		return err
 	}
+	tenant, err := c.cluster.TenantOr(ctx, string(c.Tenant))
+	if err != nil {
+		return err
+	}
+	name.Source.Tenant, name.Destination.Tenant = tenant, tenant
 	res, err := admin.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: name, Limit: c.Limit, Payloads: c.Payloads})
 	if err != nil {
 		return err
@@ -176,10 +190,10 @@ func (c *lanesShowCommand) Run(ctx context.Context, std streams, admin nodev1.Ad
 	fmt.Fprintf(std.out, "%s: %s numbered, %d confirmed, %d skipped, %s\n", lane.GetStatus(),
 		count(lane.GetNumbered(), "row"), lane.GetConfirmed(), lane.GetSkipped(), count(lane.GetAttempts(), "refused attempt"))
 	if lane.GetReason() != "" {
-		fmt.Fprintf(std.out, "reason: %s\n", lane.GetReason())
+		fmt.Fprintf(std.out, "reason: %s\n", oneLine(lane.GetReason()))
 	}
 	if trouble := res.GetLane().GetTrouble(); trouble != "" {
-		fmt.Fprintf(std.out, "waits: %s\n", trouble)
+		fmt.Fprintf(std.out, "waits: %s\n", oneLine(trouble))
 	}
 	if res.Applied != nil {
 		fmt.Fprintf(std.out, "the destination has applied %d\n", res.GetApplied())
@@ -196,13 +210,13 @@ func (c *lanesShowCommand) Run(ctx context.Context, std streams, admin nodev1.Ad
 // lane is the lane that is named.
 func (c *lanesShowCommand) lane() (name *nodev1.LaneName, err error) {
 	name = &nodev1.LaneName{}
-	if name.Source, err = parseRef("the source", c.Tenant, c.From); err != nil {
+	if name.Source, err = parseRef("the source", string(c.Tenant), c.From); err != nil {
 		return nil, err
 	}
 	if c.To == "" {
 		return nil, usage("name the destination, too: writ lanes show %s KIND/ID, e.g. %s statement/all", c.From, c.From)
 	}
-	name.Destination, err = parseRef("the destination", c.Tenant, c.To)
+	name.Destination, err = parseRef("the destination", string(c.Tenant), c.To)
 	return name, err
 }
 

@@ -70,7 +70,7 @@ func (c *lanesResumeCommand) Run(ctx context.Context, std streams, admin nodev1.
 // destination pauses or resumes a destination as a whole, where the filter names one
 // and nothing else. It comes before the lanes, of which there may be ever more.
 func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.AdminServiceClient, req *nodev1.PauseDestinationRequest) error {
-	filter, err := c.proto()
+	filter, err := c.resolve(ctx, c.cluster)
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.A
 		return err
 	}
 	for _, paused := range res.GetPaused() {
-		fmt.Fprintf(std.err, "events to %s are paused, including those in future lanes\n", strings.TrimSuffix(paused.GetKind()+"/"+paused.GetId(), "/"))
+		fmt.Fprintf(std.err, "events to %s are paused, including those in future lanes\n", oneLine(strings.TrimSuffix(paused.GetKind()+"/"+paused.GetId(), "/")))
 	}
 	return nil
 }
@@ -99,7 +99,7 @@ func (c laneAction) change(ctx context.Context, std streams, admin nodev1.AdminS
 	if c.empty() && !c.All {
 		return usage("say which lanes: --entity, --kind, --destination, --reason, --tenant, or --all")
 	}
-	filter, err := c.proto()
+	filter, err := c.resolve(ctx, c.cluster)
 	if err != nil {
 		return err
 	}
@@ -131,8 +131,7 @@ func (c laneAction) change(ctx context.Context, std streams, admin nodev1.AdminS
 		case c.Yes:
 			if table.note, err = change.Apply(ctx, admin, &l); err != nil {
 				if failed++; failed <= lanesShown {
-					fmt.Fprintf(std.err, "%s/%s to %s/%s: %v\n", l.Info.GetSource().GetKind(), l.Info.GetSource().GetId(),
-						l.Info.GetDestination().GetKind(), l.Info.GetDestination().GetId(), err)
+					fmt.Fprintln(std.err, oneLine(fmt.Sprintf("%s to %s: %v", nameOf(l.Info.GetSource()), nameOf(l.Info.GetDestination()), err)))
 				}
 				continue
 			}

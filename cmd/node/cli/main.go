@@ -43,6 +43,7 @@ type commands struct {
 	Cluster  clusterCommand  `cmd:"" group:"Run a cluster" help:"Inspect and manage nodes and shards."`
 	Backup   backupCommand   `cmd:"" group:"Run a cluster" help:"Create, list, verify and restore backups."`
 	Security securityCommand `cmd:"" group:"Run a cluster" help:"Inspect keys, token permissions and the audit log."`
+	Tenants  tenantsCommand  `cmd:"" group:"Run a cluster" help:"Show storage and load by tenant."`
 	Crashes  crashesCommand  `cmd:"" group:"Run a cluster" help:"List and unblock work that has crashed nodes."`
 
 	Contract contractCommand `cmd:"" group:"Verify and measure" help:"Show whether the guarantee holds, or change its parameters."`
@@ -80,7 +81,7 @@ func (e embedder) main() {
 	err := e.run(ctx, withoutName(os.Args[1:]), streams{out: os.Stdout, err: os.Stderr})
 	stop()
 	if err != nil && !errors.Is(err, errSilent) {
-		fmt.Fprintln(os.Stderr, "writ:", err)
+		fmt.Fprintln(&escaping{to: os.Stderr}, "writ:", err)
 	}
 	os.Exit(exitcode.Of(err))
 }
@@ -99,8 +100,8 @@ func (e embedder) run(ctx context.Context, args []string, std streams) error {
 	if len(args) > 0 && args[0] == "help" { // as many programs have it
 		args = append(args[1:len(args):len(args)], "--help")
 	}
-	out := &written{Writer: std.out}
-	std.out = out
+	out := &written{Writer: &escaping{to: std.out}}
+	std.out, std.err = out, &escaping{to: std.err}
 	var root commands
 	if err := e.addFlags(&root); err != nil {
 		return err

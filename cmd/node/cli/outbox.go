@@ -6,6 +6,7 @@ import (
 	"time"
 
 	adminclient "writ/internal/admin/client"
+	"writ/internal/api/gateway"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -25,7 +26,7 @@ type outboxListCommand struct {
 
 // Run implements the subcommand.
 func (c *outboxListCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	filter, err := c.proto()
+	filter, err := c.resolve(ctx, c.cluster)
 	if err != nil {
 		return err
 	}
@@ -64,8 +65,11 @@ func rowLine(row *recordv1.Row, bytes uint64) string {
 	if bytes > 0 {
 		event += fmt.Sprintf(", %d bytes", bytes)
 	}
-	return fmt.Sprintf("%s/%s#%d.%d  to %s/%s row %d  %s  hop %d  %s ago",
+	if tenant := row.GetSource().GetTenant(); tenant != gateway.DefaultTenant {
+		event += "  tenant " + tenant
+	}
+	return oneLine(fmt.Sprintf("%s/%s#%d.%d  to %s/%s row %d  %s  hop %d  %s ago",
 		row.GetSource().GetKind(), row.GetSource().GetId(), row.GetEpoch(), row.GetSequence(),
 		row.GetDestination().GetKind(), row.GetDestination().GetId(), row.GetLaneSequence(), event, row.GetHops(),
-		time.Since(time.Unix(0, row.GetAcceptedAt())).Round(time.Millisecond))
+		time.Since(time.Unix(0, row.GetAcceptedAt())).Round(time.Millisecond)))
 }

@@ -76,7 +76,7 @@ func printMissing(w io.Writer, r *restore.Report) {
 			fmt.Fprintf(w, "    and %d more: --json and %s list all\n", len(r.Lanes)-i, restore.ReportFile)
 			break
 		}
-		fmt.Fprintln(w, "   ", lane)
+		fmt.Fprintln(w, "   ", oneLine(fmt.Sprint(lane)))
 	}
 }
 

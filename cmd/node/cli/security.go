@@ -17,6 +17,7 @@ import (
 type securityCommand struct {
 	Status securityStatusCommand `cmd:"" help:"Compare the certificates, gossip keys and tokens of all nodes. Exits with 1 unless they agree."`
 	Log    securityLogCommand    `cmd:"" help:"Show the audit log of admin operations."`
+	Token  tokenCommand          `cmd:"" help:"Generate a random token, and its hash for the token table."`
 	Whoami whoamiCommand         `cmd:"" help:"Show the permissions of a token."`
 }
 
@@ -74,6 +75,9 @@ func printKeys(w io.Writer, res *nodev1.KeysResponse) error {
 	}
 	for _, remark := range slices.Concat(res.GetProblems(), res.GetUnfinished()) {
 		fmt.Fprintln(table, oneLine(remark))
+	}
+	for _, warning := range res.GetWarnings() {
+		fmt.Fprintln(table, "warning:", oneLine(warning))
 	}
 	return table.Flush()
 }
@@ -135,6 +139,9 @@ func (c *whoamiCommand) Run(ctx context.Context, std streams, cluster *adminclie
 	list := func(items []string, empty string) string { return oneLine(or(strings.Join(items, ", "), empty)) }
 	fmt.Fprintf(std.out, "name     %s\ntenant   %s\nmay      %s\nkinds    %s\ntenants  %s\n",
 		oneLine(id.GetName()), oneLine(id.GetTenant()), list(id.GetMay(), ""), list(id.GetKinds(), "all"), list(id.GetTenants(), "its own"))
+	if id.GetExpires() != 0 {
+		fmt.Fprintf(std.out, "expires  %s\n", time.Unix(id.GetExpires(), 0).UTC().Format(time.RFC3339))
+	}
 	if id.GetOpen() {
 		fmt.Fprintln(std.out, "this node has no token file: every caller has all permissions")
 	}

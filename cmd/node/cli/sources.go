@@ -61,7 +61,7 @@ func printSource(out io.Writer, res *sourcev1.StatusResponse) error {
 		fmt.Fprintf(out, "%s (%d rejected), %d unreadable, %d ignored\n", count(int(in.GetCommands()), "command"), in.GetRejected(), in.GetUnreadable(), in.GetIgnored())
 	}
 	for _, stream := range slices.Sorted(maps.Keys(in.GetPositions())) {
-		fmt.Fprintf(out, "%s is at %s\n", stream, in.GetPositions()[stream])
+		fmt.Fprintf(out, "%s is at %s\n", oneLine(stream), oneLine(in.GetPositions()[stream]))
 	}
 	if len(res.GetProblems()) == 0 {
 		return nil

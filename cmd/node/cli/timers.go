@@ -18,7 +18,7 @@ type timersCommand struct {
 // timersListCommand lists timers.
 type timersListCommand struct {
 	target `embed:""`
-	Tenant string  `help:"Only timers of this tenant. With --entity, the default is \"default\"."`
+	Tenant string  `help:"Only timers of this tenant. Default: all tenants, but with --entity the token's own."`
 	Entity string  `placeholder:"KIND/ID" help:"Only timers of this entity, parked ones included."`
 	Kind   string  `help:"Only timers of entities of this kind."`
 	Shard  *uint32 `help:"Only timers of this shard."`
@@ -44,6 +44,9 @@ func (c *timersListCommand) request() (*nodev1.ListTimersRequest, error) {
 // time.
 func (c *timersListCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	req, err := c.request()
+	if err == nil && c.Entity != "" {
+		req.Tenant, err = c.cluster.TenantOr(ctx, req.GetTenant())
+	}
 	if err != nil {
 		return err
 	}

@@ -10,10 +10,11 @@ type browserFlags struct {
 
 // webFlags say where a node takes commands over HTTP.
 type webFlags struct {
-	API   string `name:"http-api" type:"word" env:"WRIT_HTTP_API" placeholder:"on|off|ADDR" help:"Serve the HTTP API and the console: on (at the --http address), off, or a separate listen address. Default: on with --tokens, otherwise off."`
-	Hooks string `type:"word" env:"WRIT_HOOKS" placeholder:"ADDR" help:"Separate listen address that serves only signed webhooks. Default: webhooks use the --http address."`
+	API      string `name:"http-api" type:"word" env:"WRIT_HTTP_API" placeholder:"on|off|ADDR" help:"Serve the HTTP API and the console: on (at the --http address), off, or a separate listen address. Default: on with --tokens, otherwise off."`
+	Hooks    string `type:"word" env:"WRIT_HOOKS" placeholder:"ADDR" help:"Separate listen address that serves only signed webhooks. Default: webhooks use the --http address."`
+	Profiles string `type:"word" env:"WRIT_PROFILES" placeholder:"on|public|off" help:"Who may fetch /debug/pprof/ at the --http address. on (default): with --tokens, only tokens with the permission view. public: everybody. off: nobody."`
 }
 
 func (b browserFlags) web(w webFlags) node.WebConfig {
-	return node.WebConfig{API: w.API, Hooks: w.Hooks, Origins: b.Origins, Hosts: b.Hosts}
+	return node.WebConfig{API: w.API, Hooks: w.Hooks, Profiles: w.Profiles, Origins: b.Origins, Hosts: b.Hosts}
 }

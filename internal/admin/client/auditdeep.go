@@ -3,9 +3,9 @@ package client
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
+	"writ/internal/userjson"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -26,7 +26,10 @@ func (b BackgroundAudit) String() string {
 		when = "recounted " + b.RecountedAt.UTC().Format(time.RFC3339)
 	}
 	text := fmt.Sprintf("shard %d, auditor on %s: %s, effects %d, keys %d, lanes compared %d", b.Shard, b.Node, when, b.Effects, b.Keys, b.LanesChecked)
-	return strings.Join(append([]string{text}, b.Findings...), "\n- ")
+	for _, finding := range b.Findings {
+		text += "\n- " + userjson.OneLine(finding)
+	}
+	return text
 }
 
 // AddBackground adds the findings of each shard's background auditor. Any finding fails the audit.

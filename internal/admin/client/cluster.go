@@ -6,11 +6,15 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
+	"writ/internal/api/gateway"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -39,6 +43,8 @@ type Cluster struct {
 
 	mu      sync.Mutex
 	closers []io.Closer
+	// ownTenant is the token's, once it is known.
+	ownTenant atomic.Pointer[string]
 }
 
 // NewCluster does not connect yet.
@@ -141,6 +147,27 @@ func Ask[Service, Req, Res any](ctx context.Context, c *Cluster, service func(gr
 		return nil, err
 	}
 	return res, conn.Close()
+}
+
+// TenantOr is the tenant that is named, or else the token's own. Admin calls need it spelled out.
+func (c *Cluster) TenantOr(ctx context.Context, named string) (string, error) {
+	switch own := c.ownTenant.Load(); {
+	case named != "":
+		return named, nil
+	case c.Token == "":
+		return gateway.DefaultTenant, nil
+	case own != nil:
+		return *own, nil
+	}
+	who, err := Ask(ctx, c, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.WhoAmI, &nodev1.WhoAmIRequest{})
+	if status.Code(err) == codes.Unimplemented { // a node of version 0.1 cannot tell
+		return gateway.DefaultTenant, nil
+	}
+	if err != nil {
+		return "", err
+	}
+	c.ownTenant.Store(&who.Tenant)
+	return who.GetTenant(), nil
 }
 
 // Status is the view of the first node that answers, even if the cluster has not formed yet.

@@ -57,17 +57,17 @@ func TestWhyARowWaits(t *testing.T) {
 		"applied":         {laneOf(nil), 0, applied(1), "account/b has applied it; the confirmation is on its way"},
 		"next":            {laneOf(nil), 0, applied(0), "next at account/b"},
 		"behind others":   {laneOf(nil), 2, applied(0), "the rows between come first"},
-		"parked":          {laneOf(func(l *recordv1.Lane) { l.Status, l.Reason, l.Attempts = recordv1.Lane_PARKED, "poison", 8 }), 0, applied(0), "parked at row 1 after 8 refused deliveries: poison. It stands still until \"writ lanes replay --entity account/a --destination account/b\" or \"writ lanes skip --entity account/a --destination account/b\"."},
+		"parked":          {laneOf(func(l *recordv1.Lane) { l.Status, l.Reason, l.Attempts = recordv1.Lane_PARKED, "poison", 8 }), 0, applied(0), "parked at row 1 after 8 refused deliveries: poison. It stands still until \"writ lanes replay --tenant default --entity account/a --destination account/b\" or \"writ lanes skip --tenant default --entity account/a --destination account/b\"."},
 		"paused":          {laneOf(func(l *recordv1.Lane) { l.Status, l.Reason = recordv1.Lane_PAUSED, "night" }), 0, applied(0), "paused the lane: night"},
 		"refused":         {laneOf(func(l *recordv1.Lane) { l.Attempts, l.Reason = 3, "no" }), 0, applied(0), "Row 1 was refused (3 attempts): no"},
 		"does not answer": {laneOf(nil), 0, &destinationView{err: errors.New("no leader")}, "does not answer (no leader)"},
 		"held up":         {laneOf(nil), 0, &destinationView{trouble: "it is paused"}, "The lane waits: it is paused."},
 		"skipped": {
 			skipped(recordv1.Lane_PARKED), 0, applied(1),
-			"The lane waits: event 10 was skipped by an operator, and the lane stands still until \"writ lanes replay --entity account/a --destination account/b\".",
+			"The lane waits: event 10 was skipped by an operator, and the lane stands still until \"writ lanes replay --tenant default --entity account/a --destination account/b\".",
 		},
 		"behind a skipped one": {skipped(recordv1.Lane_PARKED), 2, applied(1), "event 10 was skipped by an operator"},
-		"skipped while paused": {skipped(recordv1.Lane_PAUSED), 0, applied(1), "until \"writ lanes resume --entity account/a --destination account/b\"."},
+		"skipped while paused": {skipped(recordv1.Lane_PAUSED), 0, applied(1), "until \"writ lanes resume --tenant default --entity account/a --destination account/b\"."},
 		"parked, another tenant": {
 			ofTenant("acme", laneOf(func(l *recordv1.Lane) { l.Status = recordv1.Lane_PARKED })), 0, applied(0),
 			`or "writ lanes skip --tenant acme --entity account/a --destination account/b".`,
@@ -159,7 +159,7 @@ func TestExplainSkipped(t *testing.T) {
 	got := out.String()
 	for _, want := range []string{
 		"Event 10 of account/a, skipped by an operator, is row 1 of its lane to account/b",
-		"Row 1 in its lane to account/b: event 10 was skipped by an operator, and the lane stands still until \"writ lanes replay --entity account/a --destination account/b\".",
+		"Row 1 in its lane to account/b: event 10 was skipped by an operator, and the lane stands still until \"writ lanes replay --tenant default --entity account/a --destination account/b\".",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("nothing says %q in:\n%s", want, got)

@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/internal/api/gateway"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -84,9 +83,7 @@ func Flags(f *nodev1.LaneFilter) string {
 	if f.GetSourceId() == "" {
 		source = "--kind"
 	}
-	if f.GetSourceId() == "" || f.GetTenant() != gateway.DefaultTenant {
-		add("--tenant", f.GetTenant())
-	}
+	add("--tenant", f.GetTenant()) // even the default one: without the flag, the token decides
 	add(source, kindOrEntity(f.GetSourceKind(), f.GetSourceId()))
 	add("--destination", kindOrEntity(f.GetDestinationKind(), f.GetDestinationId()))
 	add("--reason", f.GetReason())

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"writ/internal/plural"
+	"writ/internal/userjson"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -32,6 +33,10 @@ func ShellWord(text string) string {
 	}
 	if text != "" && strings.IndexFunc(text, func(r rune) bool { return !plain(r) }) < 0 {
 		return text
+	}
+	if userjson.OneLine(text) != text { // escaped for display, it would name something else
+		quoted := strconv.Quote(text)
+		return "$'" + strings.ReplaceAll(quoted[1:len(quoted)-1], "'", `\'`) + "'"
 	}
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }

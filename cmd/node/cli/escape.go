@@ -1,0 +1,58 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"sync"
+	"unicode"
+	"unicode/utf8"
+)
+
+// escaping keeps text from controlling a terminal, whichever subcommand prints it. Ids, reasons
+// and payloads are anybody's text. It writes control characters as \uXXXX, which means the same
+// in a JSON string. It cannot tell a value's newline from the program's: pass values through
+// oneLine as well.
+type escaping struct {
+	to io.Writer
+
+	mu      sync.Mutex
+	partial []byte // the start of a character that the last write has cut
+}
+
+func controlsTerminal(r rune) bool {
+	return r != '\n' && r != '\t' && (unicode.IsControl(r) || r > 0xff && unicode.Is(unicode.Bidi_Control, r))
+}
+
+func (e *escaping) Write(p []byte) (int, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	text := p
+	if len(e.partial) > 0 {
+		text, e.partial = append(e.partial, p...), nil
+	}
+	out := make([]byte, 0, len(text))
+	for len(text) > 0 {
+		r, size := utf8.DecodeRune(text)
+		switch {
+		case !utf8.FullRune(text):
+			e.partial, size = append(e.partial, text...), len(text)
+		case controlsTerminal(r), r == utf8.RuneError && size == 1:
+			out = fmt.Appendf(out, `\u%04x`, r)
+		default:
+			out = append(out, text[:size]...)
+		}
+		text = text[size:]
+	}
+	if _, err := e.to.Write(out); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+// unescaped is for progress displays, which move the cursor and show no user's text.
+func unescaped(w io.Writer) io.Writer {
+	if e, ok := w.(*escaping); ok {
+		return e.to
+	}
+	return w
+}

@@ -1,0 +1,68 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	adminclient "writ/internal/admin/client"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// tenantsCommand shows use by tenant.
+type tenantsCommand struct {
+	List tenantsListCommand `cmd:"" default:"withargs" help:"List tenants with their storage, load and limits, the largest first."`
+}
+
+type tenantsListCommand struct {
+	target   `embed:""`
+	LoadOnly bool   `help:"Skip storage, which takes a scan of all entities. The busiest tenants come first."`
+	Limit    uint32 `default:"1000" help:"Show at most this many tenants."`
+	JSON     bool   `name:"json" help:"Print one JSON object."`
+}
+
+// Run implements the subcommand.
+func (c *tenantsListCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	if c.Limit == 0 {
+		return usage("--limit must be at least 1")
+	}
+	res, err := nodev1.NewTenantServiceClient(cluster.Conn(adminclient.HasShards)).ListTenants(ctx, &nodev1.ListTenantsRequest{Limit: c.Limit, LoadOnly: c.LoadOnly})
+	if err != nil {
+		return err
+	}
+	if len(res.GetSilent()) > 0 {
+		fmt.Fprintf(std.err, "warning: the load on %s is missing: no answer\n", strings.Join(res.GetSilent(), ", "))
+	}
+	if c.JSON {
+		return printMessage(std.out, res)
+	}
+	table := newTable(std.out)
+	fmt.Fprintln(table, "TENANT\tENTITIES\tDELETED\tSTORED\tCALLS\tREFUSED\tIN FLIGHT\tSTREAMS\tCONNECTIONS\tLIMITS")
+	for _, t := range res.GetTenants() {
+		stored, load := t.GetStored(), t.GetLoad()
+		cells := []any{t.GetTenant(), "-", "-", "-"}
+		if !c.LoadOnly {
+			cells = []any{t.GetTenant(), stored.GetEntities(), stored.GetDeleted(), sizeText(int64(stored.GetStateBytes() + stored.GetTableBytes()))}
+		}
+		if err := row(table, append(cells, load.GetCalls(), load.GetRefused(), load.GetInFlight(), load.GetStreams(), load.GetConnections(), limitsText(t.GetLimits()))...); err != nil {
+			return err
+		}
+	}
+	if res.GetMore() > 0 {
+		fmt.Fprintf(table, "and %d more: raise --limit\n", res.GetMore())
+	}
+	return table.Flush()
+}
+
+func limitsText(l *nodev1.TenantLimits) string {
+	var set []string
+	add := func(name string, value uint64) {
+		if value > 0 {
+			set = append(set, fmt.Sprintf("%s=%d", name, value))
+		}
+	}
+	add("rate", l.GetRate())
+	add("in_flight", l.GetInFlight())
+	add("streams", l.GetStreams())
+	return or(strings.Join(set, ","), "-")
+}

@@ -1,0 +1,70 @@
+package cli
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// The token's tenant is not the default one, and no command line names it.
+func TestSubcommandsUseTheTokensTenant(t *testing.T) {
+	t.Parallel()
+	var token struct{ Token, Hash string }
+	if err := json.Unmarshal([]byte(call(t, "security", "token", "--json").out), &token); err != nil {
+		t.Fatal(err)
+	}
+	n := startNode(t, withTokens(t, fmt.Sprintf(`{%q: {"tenant": "acme", "admin": true, "expires": "2999-01-01T00:00:00Z", "limits": {"streams": 9}}, "weak": "acme"}`, token.Hash)))
+	call := towards("--addr", n.Addresses().GRPC, "--token", token.Token)
+	call(t, "security", "whoami").says(t, 0, "acme", "expires  2999")
+	call(t, "security", "status").says(t, 0, "warning: n1: tokens shorter than")
+
+	const id = "x\x1b[2K\raccount/bob\nforged\u009b\u202e"
+	call(t, "submit", "--kind", "shop", "--id", id, "--key", "k", "--command", "writ.testing.v1.Act", "--json", `{"what": "emit", "to_id": "b", "text": "\u009b2J"}`).says(t, 0)
+	eventually(t, func() bool { return strings.Contains(call(t, "lanes", "list", "--parked", "--entity", "shop/"+id).out, "PARKED") })
+	for want, args := range map[string][]string{
+		"writ lanes skip --tenant acme": {"explain", "--entity", "shop/" + id, "--key", "k"},
+		"tenant acme":                   {"outbox", "list", "--entity", "shop/" + id},
+		`"acme"`:                        {"outbox", "list", "--json"},
+		`\u009b2J`:                      {"lanes", "show", "shop/" + id, "nowhere/b", "--payloads"},
+		"would replay 1 lane":           {"lanes", "replay", "--entity", "shop/" + id},
+		"nowhere/b":                     {"entities", "show", "--kind", "shop", "--id", id},
+		"streams=9":                     {"tenants"},
+	} {
+		res := call(t, args...)
+		res.says(t, 0, want)
+		if all := res.out + res.err; strings.ContainsAny(all, "\x1b\r\u009b\u202e") || strings.Contains(all, "\nforged") {
+			t.Errorf("%q prints a user's text raw: %q", args, all)
+		}
+	}
+
+	// A withdrawal must wait for the transfer that funds it.
+	call(t, "lanes", "pause", "--destination", "account", "--yes").says(t, 0)
+	file := filepath.Join(t.TempDir(), "commands.jsonl")
+	const line = `{"kind": "account", "id": %q, "key": "k", "command": {"@type": "writ.account.v1.%s", %s"amount_minor": 5, "currency": "EUR"}}` + "\n"
+	text := fmt.Sprintf(line, "a", "Deposit", "") + fmt.Sprintf(line, "a", "Transfer", `"to": "b", `) + fmt.Sprintf(line, "b", "Withdraw", "")
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if res := call(t, "submit", "--file", file, "--timeout", "2s"); strings.Contains(res.String(), "OVERDRAFT") || res.status == 0 || res.status == 2 {
+		t.Errorf("the withdrawal was not held: %v", res)
+	}
+}
+
+func TestEscapingAcrossWrites(t *testing.T) {
+	t.Parallel()
+	const text, want = "é\t€\x1b]0;\a\r\u009b\x9b\x7f\u202e😀\n", `é` + "\t" + `€\u001b]0;\u0007\u000d\u009b\ufffd\u007f\u202e😀` + "\n"
+	for size := 1; size <= len(text); size++ {
+		var got bytes.Buffer
+		w := &escaping{to: &got}
+		for rest := text; rest != ""; rest = rest[min(size, len(rest)):] {
+			_, _ = w.Write([]byte(rest[:min(size, len(rest))]))
+		}
+		if got.String() != want {
+			t.Errorf("in writes of %d bytes: %q", size, got.String())
+		}
+	}
+}
