@@ -52,6 +52,13 @@ func TestRetention(t *testing.T) {
 	must(t, a.store.Remove(t.Context(), dated(t, a, 1, nil).MetaFile.Name)) // the newest does not count
 	l, err := a.List(t.Context())
 	must(t, err)
+	for rules, reused := range map[Retention]int{{}: 3, {Count: 1}: 0, {Count: 3}: 1, {Age: time.Second}: 0, {Age: 120 * time.Hour}: 2, {3, time.Hour}: 1} {
+		for i, id := range ids {
+			if rules.mayReuse(l, id) != (i < reused) {
+				t.Errorf("%+v reuses the files of the newest %d backups, but says otherwise of number %d", rules, reused, i+1)
+			}
+		}
+	}
 	for rules, kept := range map[Retention]int{{}: 3, {Count: 1}: 1, {Count: 9}: 3, {Age: time.Second}: 1, {Age: 72 * time.Hour}: 2, {2, time.Hour}: 2, {1, 120 * time.Hour}: 3} {
 		if got := rules.Expired(l); !slices.Equal(got, ids[kept:]) {
 			t.Errorf("%+v removes %v, want %v", rules, got, ids[kept:])

@@ -33,6 +33,9 @@ type Options struct {
 	Cluster nodev1.BackupServiceClient
 	// Full takes nothing over from earlier backups.
 	Full bool
+	// Retention is how backups will be pruned. A shard is copied again once its file has
+	// outlived these rules, or deleted data would stay in the archive for good.
+	Retention Retention
 	// Share is the percentage of one processor that copying takes on a busy node; 10 if 0.
 	Share uint32
 	// Progress is called often; Remark with what an operator should know, from any goroutine.
@@ -71,7 +74,7 @@ func (a *Archive) Create(ctx context.Context, o Options) (*Cut, error) {
 		return nil, fmt.Errorf("write to %q: %w", a.url, err)
 	}
 	defer end()
-	_, before, err := a.newest(ctx, o, meta)
+	listing, before, err := a.newest(ctx, o, meta)
 	if err != nil {
 		return nil, err
 	}
@@ -84,6 +87,11 @@ func (a *Archive) Create(ctx context.Context, o Options) (*Cut, error) {
 		}
 	}
 	c := &creation{client: a.newClient(o, from), fetched: time.Now(), gaps: map[uint32]int{}}
+	for _, s := range c.cut.Shards {
+		if s.File.Name != "" && !o.Retention.mayReuse(listing, path.Dir(s.File.Name)) {
+			c.cut.forget(s.Shard)
+		}
+	}
 	defer repeat(ctx, keepEvery, c.keep)()
 	for _, step := range []func(context.Context) error{c.takeOver, c.complete, c.check} {
 		if err := step(ctx); err != nil {

@@ -37,6 +37,16 @@ func (r Retention) Expired(l *Listing) []string {
 	return expired
 }
 
+// mayReuse reports whether the next backup may build on the files that a backup has written:
+// only while the rules themselves ask for that one.
+func (r Retention) mayReuse(l *Listing, id string) bool {
+	at := slices.IndexFunc(l.Backups, func(b *Listed) bool { return b.ID == id })
+	if r == (Retention{}) || at < 0 {
+		return r == Retention{}
+	}
+	return len(l.Backups)-at < r.Count || time.Since(l.Backups[at].Until) < r.Age
+}
+
 // Prune removes expired backups with their points, and what dead ones have left.
 //
 // A backup says that it runs before it looks for files to take over, and Prune removes

@@ -36,6 +36,9 @@ type Config struct {
 	// UnflushedMax is the size of what is applied but not yet in the shard file at
 	// which a replica gives up; 256 MiB if 0.
 	UnflushedMax int64
+	// LogRetention is the age at which entries leave the log at the latest, unless a follower or a
+	// backup needs them. DefaultLogRetention if 0.
+	LogRetention time.Duration
 	// CheckSpace is asked before a shard file is copied or received: an error says why the
 	// disk should not take so many bytes more, and the file travels later. The bytes
 	// are those of all files on their way that are not written yet. Nil: there is
@@ -76,6 +79,9 @@ func (c Config) withDefaults() Config {
 		c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
 		}
+	}
+	if c.LogRetention <= 0 {
+		c.LogRetention = DefaultLogRetention
 	}
 	if c.UnflushedMax == 0 {
 		c.UnflushedMax = 256 << 20

@@ -238,12 +238,18 @@ func (c *copies) sweep() {
 	}
 }
 
-// close deletes the latest copy, or has its last reader do so, and ends the making of
-// copies: nobody sweeps any more.
+// close discards the latest copy and ends the making of copies: nobody sweeps any more.
 func (c *copies) close() {
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	c.closed = true
+	c.mu.Unlock()
+	c.discard()
+}
+
+// discard deletes the latest copy, or has its last reader do so.
+func (c *copies) discard() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if c.latest != nil && c.latest.readers > 0 {
 		c.older[c.latest] = struct{}{}
 	} else if c.latest != nil {

@@ -34,6 +34,7 @@ type Host struct {
 	lost             *LogCorruptionError // why
 	flushSlot        chan struct{}
 	copySlot         chan struct{}   // one file is copied at a time
+	purges           chan func()     // see expireLogs
 	room             *room           // for files on their way
 	ctx              context.Context //nolint:containedctx // the host's life
 	cancel           context.CancelFunc
@@ -63,6 +64,7 @@ func NewHost(c Config) (*Host, error) {
 		config: c, logger: c.Logger,
 		flushSlot: make(chan struct{}, c.Store.Flushes),
 		copySlot:  make(chan struct{}, 1),
+		purges:    make(chan func()),
 		room:      &room{ask: c.CheckSpace},
 		replicas:  map[uint32]*Replica{},
 	}
@@ -88,6 +90,7 @@ func NewHost(c Config) (*Host, error) {
 	if h.log != nil {
 		h.goroutine.Go(h.loop.runWriter)
 		h.goroutine.Go(h.watchLog)
+		h.goroutine.Go(h.expireLogs)
 	}
 	return h, nil
 }

@@ -55,6 +55,8 @@ type nodeLog struct {
 	failed  chan struct{} // closed by the first failure
 	close   func() error  // once
 
+	scrubbing scrubbing
+
 	// One commit at a time, so that the watchdog sees each: appending is when it began,
 	// since born, and 0 if there is none.
 	committing sync.Mutex
@@ -82,10 +84,11 @@ func openNodeLog(dir string, fs vfs.FS, logger *slog.Logger) (*nodeLog, error) {
 		return nil, errors.Join(fmt.Errorf("open the shared log: %w", err), lock.Close())
 	}
 	l := &nodeLog{logger: logger, born: time.Now(), lock: lock, failed: make(chan struct{})}
+	l.scrubbing.fs, l.scrubbing.dir = fs, dir
 	cache := pebble.NewCache(logCacheBytes)
 	defer cache.Unref()
 	// pebble itself times only a file system of its own choice.
-	fs, l.timer = vfs.WithDiskHealthChecks(aheadFS{fs}, slowDisk, nil, func(info vfs.DiskSlowInfo) {
+	fs, l.timer = vfs.WithDiskHealthChecks(aheadFS{scrubFS{fs, &l.scrubbing}}, slowDisk, nil, func(info vfs.DiskSlowInfo) {
 		logger.Warn("shared log: slow disk, unless the process has stood still", slog.String("info", info.String()))
 	})
 	options := &pebble.Options{

@@ -45,7 +45,8 @@ func (c *backupFlags) with(ctx context.Context, std streams, cluster *adminclien
 	if c.Share < 1 || c.Share > 100 {
 		return usage("--share is %d: it must be from 1 to 100", c.Share)
 	}
-	if _, err := c.retention(); err != nil {
+	rules, err := c.retention()
+	if err != nil {
 		return err
 	}
 	archive, err := backup.Open(ctx, place)
@@ -57,7 +58,7 @@ func (c *backupFlags) with(ctx context.Context, std streams, cluster *adminclien
 		return err
 	}
 	return do(archive, backup.Options{
-		Cluster: backup.Failover(conns...), Full: c.Full, Share: c.Share,
+		Cluster: backup.Failover(conns...), Full: c.Full, Retention: rules, Share: c.Share,
 		Progress: backupProgress(std.err, isTerminal(std.err)), Remark: func(text string) { fmt.Fprintln(std.err, oneLine(text)) },
 	})
 }

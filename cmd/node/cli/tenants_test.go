@@ -24,7 +24,9 @@ func TestSubcommandsUseTheTokensTenant(t *testing.T) {
 
 	const id = "x\x1b[2K\raccount/bob\nforged\u009b\u202e"
 	call(t, "submit", "--kind", "shop", "--id", id, "--key", "k", "--command", "writ.testing.v1.Act", "--json", `{"what": "emit", "to_id": "b", "text": "\u009b2J"}`).says(t, 0)
-	eventually(t, func() bool { return strings.Contains(call(t, "lanes", "list", "--parked", "--entity", "shop/"+id).out, "PARKED") })
+	eventually(t, func() bool {
+		return strings.Contains(call(t, "lanes", "list", "--parked", "--entity", "shop/"+id).out, "PARKED")
+	})
 	for want, args := range map[string][]string{
 		"writ lanes skip --tenant acme": {"explain", "--entity", "shop/" + id, "--key", "k"},
 		"tenant acme":                   {"outbox", "list", "--entity", "shop/" + id},

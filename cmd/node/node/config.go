@@ -61,6 +61,8 @@ type Config struct {
 	// DeadNodeGrace is how long a node may be away before its replicas are
 	// placed elsewhere.
 	DeadNodeGrace time.Duration
+	// LogRetention is the longest time that a command stays in the Raft log; 48 hours if zero.
+	LogRetention time.Duration
 	// Limits are DefaultLimits if left zero.
 	Limits Limits
 	// Clock is the wall clock; the machine's if nil.
@@ -158,6 +160,9 @@ func (c Config) Validate() error {
 	}
 	if c.DeadNodeGrace != 0 && c.DeadNodeGrace < graceMin {
 		errs = append(errs, fmt.Errorf("dead grace is %v: the minimum is %v, so that a brief outage does not move replicas", c.DeadNodeGrace, graceMin))
+	}
+	if c.LogRetention != 0 && c.LogRetention < time.Second {
+		errs = append(errs, fmt.Errorf("log retention is %v: the minimum is 1s", c.LogRetention))
 	}
 	if c.FreeMin > freeMinMax {
 		errs = append(errs, fmt.Errorf("free min is %d MiB: the maximum is %d MiB", c.FreeMin>>20, freeMinMax>>20))

@@ -103,6 +103,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) 
 			n.local.Table.Observe(shard, node, epoch, term)
 			n.routesChanged()
 		},
+		LogRetention: n.cfg.LogRetention,
 		UnflushedMax: n.cfg.Limits.maxUnflushed(),
 		CheckSpace:   n.local.Disk.CheckSpace,
 		Store:        replica.StoreConfig{Flushing: n.metrics.MeasureFlush, FlushBytes: n.local.FlushBytes, FilterBytes: n.local.FilterBytes},
