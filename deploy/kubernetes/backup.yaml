@@ -1,9 +1,68 @@
-# Keep a copy of backup.key outside this cluster: no backup can be read without it.
-apiVersion: batch/v1
-kind: CronJob
+# Makes a backup every six hours and archives the log in between, so that any ten-second point
+# of the last 48 hours can be restored. It gets only the public half of the backup key.
+apiVersion: apps/v1
+kind: Deployment
 metadata: {name: writ-backup}
 spec:
-  schedule: "17 * * * *"
+  replicas: 1
+  strategy: {type: Recreate}
+  selector:
+    matchLabels: {app.kubernetes.io/name: writ-backup}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: writ-backup}
+    spec:
+      automountServiceAccountToken: false
+      # Otherwise the service "writ" becomes variables that begin with WRIT_.
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: writ
+          image: writ
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          args:
+            - backup
+            - run
+            - --addr=writ-0.writ-nodes:7400,writ-1.writ-nodes:7400,writ-2.writ-nodes:7400
+            - --ca=/etc/writ/tls/ca.crt
+            - --key-file=/etc/writ/backup/backup.pub
+            - --schedule=6h
+            - --log-every=10s
+            - --keep-for=48h
+          env:
+            - {name: WRIT_TOKEN_FILE, value: /etc/writ/backup/backup.token}
+          envFrom:
+            - secretRef: {name: writ-bucket}
+          resources:
+            requests: {cpu: 250m, memory: 512Mi}
+          volumeMounts:
+            - {name: secret, mountPath: /etc/writ/backup, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+            - {name: ca, mountPath: /etc/writ/tls, readOnly: true}
+      volumes:
+        - name: secret
+          secret:
+            secretName: writ-backup
+            items: [{key: backup.token, path: backup.token}, {key: backup.pub, path: backup.pub}]
+        - {name: tmp, emptyDir: {}}
+        - {name: ca, secret: {secretName: writ-tls, items: [{key: ca.crt, path: ca.crt}]}}
+---
+# Checks once a day that the latest backup can be restored. Alert on failures of this job.
+# It needs the secret key, and unpacks all shards into /tmp, unencrypted.
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: writ-verify}
+spec:
+  schedule: "17 4 * * *"
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
@@ -13,7 +72,7 @@ spec:
         spec:
           restartPolicy: Never
           automountServiceAccountToken: false
-          # Else the service "writ" becomes variables that begin with WRIT_.
+          # Otherwise the service "writ" becomes variables that begin with WRIT_.
           enableServiceLinks: false
           securityContext:
             runAsNonRoot: true
@@ -31,13 +90,8 @@ spec:
                 capabilities: {drop: [ALL]}
               args:
                 - backup
-                - create
-                - --addr=writ-0.writ-nodes:7400,writ-1.writ-nodes:7400,writ-2.writ-nodes:7400
-                - --ca=/etc/writ/tls/ca.crt
+                - verify
                 - --key-file=/etc/writ/backup/backup.key
-                - --keep=48
-              env:
-                - {name: WRIT_TOKEN_FILE, value: /etc/writ/backup/backup.token}
               envFrom:
                 - secretRef: {name: writ-bucket}
               resources:
@@ -45,8 +99,6 @@ spec:
               volumeMounts:
                 - {name: secret, mountPath: /etc/writ/backup, readOnly: true}
                 - {name: tmp, mountPath: /tmp}
-                - {name: ca, mountPath: /etc/writ/tls, readOnly: true}
           volumes:
-            - {name: secret, secret: {secretName: writ-backup}}
+            - {name: secret, secret: {secretName: writ-backup, items: [{key: backup.key, path: backup.key}]}}
             - {name: tmp, emptyDir: {}}
-            - {name: ca, secret: {secretName: writ-tls, items: [{key: ca.crt, path: ca.crt}]}}

@@ -10,7 +10,7 @@ spec:
     - {name: grpc, port: 7400, targetPort: grpc}
     - {name: gossip, port: 7402, targetPort: gossip}
 ---
-# For clients: the nodes that are ready.
+# For clients: the nodes that are ready. It does not publish the metrics.
 apiVersion: v1
 kind: Service
 metadata: {name: writ}
@@ -18,7 +18,8 @@ spec:
   selector: {app.kubernetes.io/name: writ}
   ports:
     - {name: grpc, port: 7400, targetPort: grpc}
-    - {name: http, port: 7401, targetPort: http}
+    - {name: http, port: 7401, targetPort: http-api}
+    - {name: hooks, port: 7405, targetPort: hooks}
 ---
 # A shard has three replicas, however many nodes there are.
 apiVersion: policy/v1
@@ -89,17 +90,23 @@ spec:
             - --tls-ca=/etc/writ/tls/ca.crt
             - --gossip-key-file=/etc/writ/keys/gossip.key
             - --tokens=/etc/writ/keys/tokens.json
+            - --secrets=/etc/writ/secrets/
+            - --profiles=off
             - --memory-max-mb=2048 # the rest of the limit caches shard files
             - --disk-max-mb=8192 # the rest of the volume is for the log and for files that travel
             - --log-format=json
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: WRIT_HTTP_API, value: ":7404"}
+            - {name: WRIT_HOOKS, value: ":7405"}
           ports:
             - {name: grpc, containerPort: 7400}
-            - {name: http, containerPort: 7401}
+            - {name: http, containerPort: 7401} # probes and metrics
             - {name: gossip, containerPort: 7402} # also UDP
             - {name: raft, containerPort: 7403}
+            - {name: http-api, containerPort: 7404}
+            - {name: hooks, containerPort: 7405}
           # Plain HTTP answers these under TLS too. A node that waits for the others is alive.
           startupProbe:
             httpGet: {port: http, path: /healthz}
@@ -122,9 +129,11 @@ spec:
             - {name: data, mountPath: /data}
             - {name: tls, mountPath: /etc/writ/tls, readOnly: true}
             - {name: keys, mountPath: /etc/writ/keys, readOnly: true}
+            - {name: secrets, mountPath: /etc/writ/secrets, readOnly: true}
       volumes:
         - {name: tls, secret: {secretName: writ-tls}}
         - {name: keys, secret: {secretName: writ-keys}}
+        - {name: secrets, secret: {secretName: writ-secrets, optional: true}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

@@ -4,12 +4,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
@@ -21,7 +23,7 @@ import (
 // decode is as strict as an API server can be.
 func decode(text string) (runtime.Object, error) {
 	scheme := runtime.NewScheme()
-	groups := runtime.NewSchemeBuilder(corev1.AddToScheme, appsv1.AddToScheme, batchv1.AddToScheme, policyv1.AddToScheme)
+	groups := runtime.NewSchemeBuilder(corev1.AddToScheme, appsv1.AddToScheme, batchv1.AddToScheme, policyv1.AddToScheme, networkingv1.AddToScheme)
 	if err := groups.AddToScheme(scheme); err != nil {
 		return nil, err
 	}
@@ -91,15 +93,29 @@ func TestManifestsFitTogether(t *testing.T) {
 	all := readManifests(t)
 	set, budget := find[*appsv1.StatefulSet](t, all, "writ").Spec, find[*policyv1.PodDisruptionBudget](t, all, "writ").Spec
 	inner, outer := find[*corev1.Service](t, all, set.ServiceName).Spec, find[*corev1.Service](t, all, "writ").Spec
-	node, job := set.Template.Spec.Containers[0], find[*batchv1.CronJob](t, all, "writ-backup").Spec.JobTemplate.Spec.Template
-	for _, wanted := range []map[string]string{set.Selector.MatchLabels, budget.Selector.MatchLabels, inner.Selector, outer.Selector} {
+	node, job := set.Template.Spec.Containers[0], find[*appsv1.Deployment](t, all, "writ-backup").Spec.Template
+	policy := find[*networkingv1.NetworkPolicy](t, all, "writ").Spec
+	for _, wanted := range []map[string]string{set.Selector.MatchLabels, budget.Selector.MatchLabels, inner.Selector, outer.Selector, policy.PodSelector.MatchLabels} {
 		if s := labels.SelectorFromSet(wanted); !s.Matches(labels.Set(set.Template.Labels)) || s.Matches(labels.Set(job.Labels)) {
 			t.Errorf("%v does not select just the nodes", s)
 		}
 	}
 	for _, p := range append(inner.Ports, outer.Ports...) {
-		if got := port(t, node, p.TargetPort.StrVal); got != p.Port {
+		if got := port(t, node, p.TargetPort.StrVal); got != p.Port && p.TargetPort.StrVal != "http-api" || p.TargetPort.StrVal == "http" {
 			t.Errorf("port %d of a service leads to %d", p.Port, got)
+		}
+	}
+	var open []string // to everybody
+	for _, rule := range policy.Ingress {
+		for _, p := range rule.Ports {
+			if p.Port.StrVal != "" && port(t, node, p.Port.StrVal) > 0 && len(rule.From) == 0 {
+				open = append(open, p.Port.StrVal)
+			}
+		}
+	}
+	for _, v := range job.Spec.Volumes {
+		if v.Secret != nil && (v.Secret.Items == nil || slices.ContainsFunc(v.Secret.Items, func(i corev1.KeyToPath) bool { return strings.HasSuffix(i.Key, ".key") })) {
+			t.Errorf("the backups get a secret key from %s", v.Secret.SecretName)
 		}
 	}
 	var memory, disk int64
@@ -108,6 +124,8 @@ func TestManifestsFitTogether(t *testing.T) {
 		_, _ = fmt.Sscanf(arg, "--disk-max-mb=%d", &disk)
 	}
 	for rule, holds := range map[string]bool{
+		"only guarded ports are open":      slices.Equal(open, []string{"grpc", "http-api", "hooks"}),
+		"profiles are closed":              slices.Contains(node.Args, "--profiles=off"),
 		"nodes start at once":              set.PodManagementPolicy == appsv1.ParallelPodManagement,
 		"unready nodes find each other":    inner.ClusterIP == corev1.ClusterIPNone && inner.PublishNotReadyAddresses,
 		"clients reach ready nodes only":   !outer.PublishNotReadyAddresses,

@@ -16,12 +16,14 @@ func TestPackage(t *testing.T) {
 	sh.run(t, `tar -xf *.tar.gz; writ_*/writ version; ls writ_*/proto/writ/v1`, "formats", "entity.proto")
 	sh.run(t, `dpkg --compare-versions "$(dpkg-deb -f *.deb Version)" lt 1.0.0; dpkg-deb -c *.deb | grep usr/bin/writ`, "-rwxr-xr-x root/root")
 	sh.run(t, `dpkg-deb -R *.deb root; sh -n root/DEBIAN/postinst; sh -n root/DEBIAN/prerm
-		sed -E "s,=(/usr/bin/writ|/var/lib|/etc),=$HERE/root\1," root/usr/lib/systemd/system/writ.service >writ.service`)
+		for unit in writ writ-backup; do
+			sed -E "s,=(/usr/bin/writ|/var/lib|/etc),=$HERE/root\1," root/usr/lib/systemd/system/$unit.service >$unit.service
+		done`)
 
 	t.Run("systemd accepts the unit", func(t *testing.T) {
 		need(t, "systemd-analyze")
 		// Of a misspelt key it only warns.
-		if out := sh.run(t, `systemd-analyze verify "$HERE/writ.service"`); strings.Contains(out, "writ.service") {
+		if out := sh.run(t, `systemd-analyze verify "$HERE/writ.service" "$HERE/writ-backup.service"`); regexp.MustCompile(`writ(-backup)?\.service`).MatchString(out) {
 			t.Error(out)
 		}
 	})
@@ -36,4 +38,13 @@ func TestPackage(t *testing.T) {
 	sh.run(t, `"$PROGRAM" health --wait 60s --http `+addr+":7401")
 	check(t, node.Process.Signal(syscall.SIGHUP)) // a reload
 	sh.run(t, deposit+" --addr "+addr+":7400", "executed")
+
+	settings = sh.run(t, `sed "s/127.0.0.1/`+addr+`/; s,=/var/lib,=$HERE," root/etc/writ/backup.env`)
+	sh.run(t, `"$PROGRAM" backup run --help`, regexp.MustCompile(`WRIT_\w+`).FindAllString(settings, -1)...)
+	options := regexp.MustCompile(`(?m)^BACKUP_OPTIONS=(.*)`).FindStringSubmatch(settings)[1]
+	start = strings.Fields(strings.Replace(sh.run(t, "sed -n s/^ExecStart=//p writ-backup.service"), "$BACKUP_OPTIONS", options, 1))
+	backups := exec.Command(start[0], start[1:]...)
+	backups.Env = regexp.MustCompile(`(?m)^\w+=.*`).FindAllString(settings, -1)
+	serve(t, backups)
+	sh.run(t, awaitFile("writ-backup/*/backup.json")+`; "$PROGRAM" backup verify --from writ-backup`, "intact")
 }

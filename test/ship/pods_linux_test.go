@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -45,7 +46,7 @@ func (p *pods) command(t *testing.T, name string, spec corev1.PodSpec) *exec.Cmd
 	c, claim := spec.Containers[0], p.set.Spec.VolumeClaimTemplates[0].Name
 	directories := map[string]string{claim: filepath.Join(p.dir, claim+"-"+name)}
 	for _, v := range spec.Volumes {
-		directories[v.Name] = p.folder(t, v)
+		directories[v.Name] = p.directory(t, v)
 	}
 	var pairs []string
 	for _, m := range c.VolumeMounts {
@@ -79,8 +80,10 @@ func (p *pods) command(t *testing.T, name string, spec corev1.PodSpec) *exec.Cmd
 	for _, arg := range c.Args {
 		cmd.Args = append(cmd.Args, fill(arg))
 	}
-	for _, port := range c.Ports { // the defaults, but not on all addresses
-		p.run(t, `"$PROGRAM" serve --help`, fmt.Sprintf(`--%s=":%d"`, port.Name, port.ContainerPort))
+	for _, port := range c.Ports { // those of the defaults or the environment, but not on all addresses
+		if !slices.Contains(cmd.Env, fmt.Sprintf("WRIT_%s=:%d", strings.ToUpper(strings.ReplaceAll(port.Name, "-", "_")), port.ContainerPort)) {
+			p.run(t, `"$PROGRAM" serve --help`, fmt.Sprintf(`--%s=":%d"`, port.Name, port.ContainerPort))
+		}
 		cmd.Args = append(cmd.Args, fmt.Sprintf("--%s=%s:%d", port.Name, p.addresses[name], port.ContainerPort))
 	}
 	return cmd
@@ -134,7 +137,7 @@ func TestPodsRun(t *testing.T) {
 	p.run(t, `new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
 		$new -subj /CN=ca -keyout ca.key -out ca.crt
 		$new -subj /CN=writ -keyout tls.key -out tls.crt -CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=`+strings.Join(names, ",")+`
-		"$PROGRAM" backup key backup.key
+		"$PROGRAM" backup key backup.key >backup.pub
 		for file in gossip.key backup.token admin.token; do openssl rand -base64 32 >$file; done
 		echo "WRIT_BACKUPS=$HERE/bucket" >bucket.env
 		notes=$TREE/deploy/kubernetes/kustomization.yaml
@@ -144,7 +147,10 @@ func TestPodsRun(t *testing.T) {
 
 	stops := p.start(t, true)
 	p.run(t, deposit, "executed")
-	p.job(t, find[*batchv1.CronJob](t, p.all, "writ-backup").Spec.JobTemplate.Spec)
+	stopBackups := serve(t, p.command(t, "backups", find[*appsv1.Deployment](t, p.all, "writ-backup").Spec.Template.Spec))
+	p.run(t, awaitFile("bucket/*/point-*.json")+"; ls bucket/*", "point-")
+	stopBackups()
+	p.job(t, find[*batchv1.CronJob](t, p.all, "writ-verify").Spec.JobTemplate.Spec)
 	for _, stop := range stops {
 		stop()
 	}

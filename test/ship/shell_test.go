@@ -87,3 +87,8 @@ func serve(t *testing.T, cmd *exec.Cmd) (stop func()) {
 }
 
 const deposit = `"$PROGRAM" submit --kind account --id alice --key k --command writ.account.v1.Deposit --json '{"amount_minor": 5, "currency": "EUR"}'`
+
+// awaitFile is a command that waits until a file matches a pattern.
+func awaitFile(pattern string) string {
+	return "for _ in {1..600}; do if compgen -G '" + pattern + "'; then break; fi; sleep 0.1; done"
+}

@@ -36,7 +36,7 @@ spec:
             - backup
             - restore
             - --key-file=/etc/writ/backup/backup.key
-            - --id=writ-0
+            - --id=writ-0 # for a point in time, add --at=2026-03-01T14:30:00Z
             - --dir=/data/node
           envFrom:
             - secretRef: {name: writ-bucket}
