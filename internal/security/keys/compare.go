@@ -30,10 +30,10 @@ func compare(nodes []*nodev1.NodeKeys) *nodev1.KeysResponse {
 		differ("their tokens", answered, func(n keys) string { return string(n.GetTokensHash()) }),
 	)
 	if slices.ContainsFunc(answered, func(n keys) bool { return n.GetTls() == optional }) {
-		res.Unfinished = append(res.Unfinished, "plain connections are still taken: once all nodes and clients use TLS, restart the nodes without --tls-optional")
+		res.Unfinished = append(res.Unfinished, "plain connections are still accepted: once all nodes and clients use TLS, restart the nodes without --tls-optional")
 	}
 	if slices.ContainsFunc(answered, func(n keys) bool { return len(n.GetGossipKeys()) > 1 }) {
-		res.Unfinished = append(res.Unfinished, "more than one gossip key is taken: put the new one first, and after that remove the old one")
+		res.Unfinished = append(res.Unfinished, "more than one gossip key is accepted: put the new one first, and after that remove the old one")
 	}
 	res.HalfChanged = len(res.GetProblems())+len(res.GetUnfinished()) > 0
 	for _, n := range nodes {

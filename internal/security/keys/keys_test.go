@@ -157,3 +157,18 @@ func FuzzRing(f *testing.F) {
 		}
 	})
 }
+
+func TestExposedNodeWarns(t *testing.T) {
+	t.Parallel()
+	for address, want := range map[string]int{":7400": 2, "0.0.0.0:7400": 2, "node.example:7400": 2, "127.0.0.2:7400": 0, "[::1]:7400": 0, "localhost:7400": 0} {
+		var log strings.Builder
+		s, err := Open(Config{Listeners: []string{"127.0.0.1:7403", address}}, nil, slog.New(slog.NewTextHandler(&log, nil)))
+		must(t, err)
+		if status := compare([]*nodev1.NodeKeys{s.Describe()}); len(status.GetWarnings()) != want || strings.Count(log.String(), "WARN") != want {
+			t.Errorf("%s: the status has %q, and the log %q; want %d warnings", address, status.GetWarnings(), &log, want)
+		}
+	}
+	if w := (Config{Listeners: []string{":7400"}, Tokens: "file", TLS: TLS{Cert: "file"}}).exposure(); len(w) > 0 {
+		t.Errorf("a secured node: %q", w)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"io"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -104,4 +105,14 @@ func FuzzUse(f *testing.F) {
 			t.Errorf("%v, but the certificate in use says otherwise", err)
 		}
 	})
+}
+
+// A full or stopping node also closes connections. The error must not advise weaker security then.
+func TestClosedConnectionIsNotCalledPlain(t *testing.T) {
+	t.Parallel()
+	ca := certs.NewAuthority()
+	_, err := use(t, tlsnet.New(name, false), ca.Issue(name, time.Hour), ca.Cert).Dial(t.Context(), listen(t, nil))
+	if err == nil || strings.Contains(err.Error(), "--tls-optional") || !strings.Contains(err.Error(), "closed the connection") {
+		t.Errorf("got %v", err)
+	}
 }
