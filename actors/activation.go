@@ -48,7 +48,7 @@ type activation struct {
 	failure error // of the first record that failed
 	unread  error // why the state could not be read
 	idle    bool  // ends because it is not used
-	// announce: tell the gate when the state is read.
+	// announce: tell the shard actor when the state is read.
 	announce bool
 }
 
@@ -65,13 +65,13 @@ type phase int
 const (
 	// active: takes work. Next: breaking, leaving, revoked.
 	active phase = iota
-	// breaking: takes no more, and has told the gate. Next: leaving, revoked.
+	// breaking: takes no more, and has told the shard actor. Next: leaving, revoked.
 	breaking
-	// leaving: the gate sends no more. Next: over.
+	// leaving: the shard actor sends no more. Next: over.
 	leaving
 	// revoked: the leadership has ended. Next: over.
 	revoked
-	// over: the gate has been told that nothing is in flight.
+	// over: the shard actor has been told that nothing is in flight.
 	over
 )
 
@@ -116,7 +116,7 @@ func (a *activation) Receive(c actor.Context) {
 	case *versionWait:
 		a.expire(m)
 	case retire:
-		a.retire()
+		a.retire(m.withEvents)
 	case revoke:
 		a.revoke(m.now)
 	case *laneChange:
@@ -251,13 +251,13 @@ func (a *activation) breakOff() {
 	}
 }
 
-// retire is the gate's word that it sends no more.
-func (a *activation) retire() {
+// retire is the shard actor's word that it sends no more.
+func (a *activation) retire(withEvents bool) {
 	switch {
 	case a.phase == breaking:
 		a.phase = leaving
 	case a.phase != active:
-	case a.queue.empty() && len(a.waits) == 0 && len(a.outCalls) == 0 && a.entry.relaying.Load() == 0:
+	case a.queue.empty() && len(a.waits) == 0 && len(a.outCalls) == 0 && (withEvents || a.entry.relaying.Load() == 0):
 		a.phase, a.idle = leaving, true
 	default:
 		a.tellShardActor(&busy{a.entry})
@@ -281,7 +281,7 @@ func (a *activation) revoke(now bool) {
 	a.endRelay(now)
 }
 
-// leave tells the gate when nothing is in flight any more.
+// leave tells the shard actor when nothing is in flight any more.
 func (a *activation) leave() {
 	if a.phase != leaving && a.phase != revoked {
 		return

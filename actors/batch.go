@@ -13,12 +13,12 @@ import (
 )
 
 // The receiving side of a batch. Each lane is a call of its own, with its own answer;
-// the calls pass the gate together, and those for one entity share a turn and a record.
+// the calls pass the shard actor together, and those for one entity share a turn and a record.
 
-// batch brings the deliveries of one batch to a gate.
+// batch brings the deliveries of one batch to a shard actor.
 type batch struct {
 	calls []*call
-	// refused is set, before any call is answered, by a gate that does not lead.
+	// refused is set, before any call is answered, by a shard actor that does not lead.
 	refused error
 }
 
@@ -42,7 +42,7 @@ func (r *Runtime) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequ
 		r.cfg.Metrics.Add(Refused, string(entity.ReasonOf(err)), cap(answers))
 		return err
 	}
-	early := cap(answers) - len(b.calls) // refused at the door: these answers come first
+	early := cap(answers) - len(b.calls) // refused on entry: these answers come first
 	for i := range cap(answers) {
 		a, err := nextAnswer(ctx, s, answers)
 		if err != nil {
@@ -75,7 +75,7 @@ func nextAnswer(ctx context.Context, s *shard, answers <-chan laneAnswer) (laneA
 	return laneAnswer{}, entity.Errorf(entity.OutcomeUnknown, "shard %d was closed in the middle of a batch", s.number)
 }
 
-// handBatch makes a call of each lane and passes to the gate those that may enter.
+// handBatch makes a call of each lane and passes to the shard actor those that may enter.
 func (r *Runtime) handBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, b *batch, answers chan<- laneAnswer) (*shard, error) {
 	s := r.shard(req.GetShard())
 	if s == nil {
@@ -96,7 +96,7 @@ func (r *Runtime) handBatch(ctx context.Context, req *nodev1.DeliverBatchRequest
 	if r.shards[s.number] != s { // dropped meanwhile, and its counts with it
 		return nil, r.errNoReplica(s.number)
 	}
-	r.send(s.shardActor, b) // under the lock: a gate that ends has got all its calls
+	r.send(s.shardActor, b) // under the lock: a shard actor that ends has got all its calls
 	return s, nil
 }
 

@@ -16,7 +16,7 @@ import (
 	"writ/sharding"
 )
 
-// call is one piece of work on its way: at the front door, then with the gate,
+// call is one piece of work on its way: at the entry point, then with the shard actor,
 // then with an activation. Only the one who has it touches it; whoever has it
 // answers it, once.
 type call struct {
@@ -27,8 +27,8 @@ type call struct {
 	caller   context.Context //nolint:containedctx // the call's own: it is one request
 	deadline time.Time
 	size     int64
-	shard    *gauge // counted in at the front door
-	entity   *gauge // counted in by the gate
+	shard    *gauge // counted in at the entry point
+	entity   *gauge // counted in by the shard actor
 	metrics  Metrics
 	reply    chan answer  // room for one
 	done     func(answer) // in the place of reply
@@ -74,7 +74,7 @@ func (c *call) abandoned() bool {
 }
 
 func errAbandoned() *entity.Error {
-	return entity.Errorf(entity.NotExecuted, "the deadline passed, or the caller left, before the call's turn came")
+	return entity.Errorf(entity.NotExecuted, "the deadline passed, or the caller cancelled, before the call was started")
 }
 
 // Forward takes one client call for a shard that this node leads. It is safe for
@@ -117,7 +117,7 @@ func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 	return finish(value)
 }
 
-// enter hands a call to the gate and waits for its answer. Once the gate has it,
+// enter hands a call to the shard actor and waits for its answer. Once the shard actor has it,
 // its fate does not depend on ctx.
 func (r *Runtime) enter(ctx context.Context, number uint32, c *call) (any, error) {
 	c.metrics, c.reply = r.cfg.Metrics, make(chan answer, 1)
@@ -132,19 +132,19 @@ func (r *Runtime) enter(ctx context.Context, number uint32, c *call) (any, error
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	case <-s.left:
-		return nil, entity.Errorf(entity.OutcomeUnknown, "the shard was closed while a handler of it did not come back: retry with the same key")
+		return nil, entity.Errorf(entity.OutcomeUnknown, "the shard was closed while one of its handlers had not returned: retry with the same key")
 	case <-s.ended:
 	}
 	select {
 	case a := <-c.reply:
 		return a.value, a.err
-	default: // a gate answers everything before it ends: this is a last resort
-		r.log.Error("a call was lost by a gate that has ended", slog.String("entity", c.ref.String()))
+	default: // a shard actor answers everything before it ends: this is a last resort
+		r.log.Error("a call was left unanswered by a shard actor that has stopped", slog.String("entity", c.ref.String()))
 		return nil, entity.Errorf(entity.OutcomeUnknown, "the shard was closed: retry with the same key")
 	}
 }
 
-// hand passes a call to the gate of its shard unless there is too much already.
+// hand passes a call to the shard actor of its shard unless there is too much already.
 func (r *Runtime) hand(number uint32, c *call) (*shard, error) {
 	if err := r.checkShard(number, c.ref); err != nil {
 		return nil, err
@@ -169,7 +169,7 @@ func (r *Runtime) hand(number uint32, c *call) (*shard, error) {
 	if err := r.countIn(s, &s.calls, c); err != nil {
 		return nil, err
 	}
-	r.send(s.shardActor, c) // under the lock: a gate that ends has got all its calls
+	r.send(s.shardActor, c) // under the lock: a shard actor that ends has got all its calls
 	return s, nil
 }
 

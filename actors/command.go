@@ -26,7 +26,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// submit is a command, checked and decoded at the front door.
+// submit is a command, checked and decoded at the entry point.
 type submit struct {
 	id          keyID
 	handler     *entity.Handler
@@ -269,7 +269,7 @@ func (a *activation) room() error {
 		return overloaded(bound{"Proposals", int64(most)}, "shard %d has too many records in flight", a.shard.number)
 	}
 	if most := a.rt.cfg.Limits.ProposalBytes; bytes >= most {
-		return overloaded(bound{"ProposalBytes", int64(most)}, "shard %d has records of too many bytes in flight", a.shard.number)
+		return overloaded(bound{"ProposalBytes", int64(most)}, "shard %d has too many bytes of records in flight", a.shard.number)
 	}
 	return nil
 }
@@ -298,7 +298,7 @@ func (a *activation) decide(c *call, s *submit) {
 		hand = callEntry(commandPrefix, a.ref, s.id.commandType, s.fingerprint)
 	}
 	if n := a.rt.cfg.Hands.Crashes(hand); n >= a.rt.cfg.MaxCrashes {
-		a.refuseForGood(c, entity.Errorf(entity.HandlerPanic, "processes of the cluster have ended %d times while they ran the command's handler: it is not run again until an operator allows it (writ crashes forget)", n))
+		a.refuseForGood(c, entity.Errorf(entity.HandlerPanic, "nodes have crashed %d times while running the command's handler: it is not run again until an operator allows it (writ crashes forget)", n))
 		return
 	}
 	span := a.commitSpan(s)

@@ -77,7 +77,7 @@ type Config struct {
 	Patience time.Duration
 	// Passivation is how long an entity stays in memory unused. Default 5 min.
 	Passivation time.Duration
-	// Tick is the pace of the gates' housekeeping. Default 1 s, less for a short
+	// Tick is the pace of the shard actors' housekeeping. Default 1 s, less for a short
 	// Passivation. In virtual time a longer one lets days pass quickly.
 	Tick time.Duration
 	// Admit is asked before every client call for a shard; its error, an
@@ -181,7 +181,7 @@ func (c Config) Validate() error {
 		errs = append(errs, errors.New("max attempts and max crashes must be at least 1"))
 	}
 	if c.Retry.First <= 0 || c.Retry.Most < c.Retry.First {
-		errs = append(errs, fmt.Errorf("retry must go from a positive delay upwards, is %v to %v", c.Retry.First, c.Retry.Most))
+		errs = append(errs, fmt.Errorf("the retry delay must be positive and must not decrease, but goes from %v to %v", c.Retry.First, c.Retry.Most))
 	}
 	return errors.Join(append(errs, c.Limits.Validate())...)
 }
@@ -218,7 +218,7 @@ func (c *Config) bounded(d time.Duration) time.Duration {
 
 func (c *Config) shedding() bool { return c.Shed != nil && c.Shed() }
 
-// tick is the pace of the gates' housekeeping.
+// tick is the pace of the shard actors' housekeeping.
 func (c *Config) tick() time.Duration {
 	if c.Tick > 0 {
 		return c.Tick

@@ -271,7 +271,7 @@ func derived(row *recordv1.Row) origin {
 // openEvent finds a row's handler and decodes its event.
 func (a *activation) openEvent(row *recordv1.Row, hand string) (*entity.Handler, proto.Message, *nodev1.Refusal) {
 	if int(row.GetHops()) > a.rt.cfg.Limits.Hops {
-		return nil, nil, refusal(nodev1.Refusal_HOP_LIMIT, "the event stands at the end of a chain of more than %d (limit %s)", a.rt.cfg.Limits.Hops, limitName("Hops"))
+		return nil, nil, refusal(nodev1.Refusal_HOP_LIMIT, "the event is at the end of a chain of more than %d events (limit %s)", a.rt.cfg.Limits.Hops, limitName("Hops"))
 	}
 	if a.def == nil {
 		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "the kind %q is not defined on node %s", a.ref.Kind, a.rt.cfg.Node)

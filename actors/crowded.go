@@ -8,11 +8,11 @@ import (
 )
 
 // crowded holds the entities of a shard that had no room for another call when the
-// gate last looked. The front door (Forward) refuses calls to them, so that excess
-// calls to one entity do not take up the gate, which works for all entities.
+// shard actor last looked. The entry point (Forward) refuses calls to them, so that excess
+// calls to one entity do not take up the shard actor, which works for all entities.
 //
-// The gate counts and decides; the front door only reads the gate's counts, and
-// the gate counts again what the front door lets pass. Only the gate writes, and it
+// The shard actor counts and decides; the entry point only reads the shard actor's counts, and
+// the shard actor counts again what the entry point lets pass. Only the shard actor writes, and it
 // always stores a new map of the entities that are full at that moment: there are at
 // most ShardCalls/EntityCalls of these.
 type crowded struct {
@@ -33,7 +33,7 @@ func (c *crowded) full(ref entity.Ref, most int) bool {
 func (c *crowded) add(e *entry, most int) {
 	old := c.entries.Load()
 	if old != nil && (*old)[e.ref] == e {
-		return // the front door let a call pass just as another one was answered
+		return // the entry point let a call pass just as another one was answered
 	}
 	c.store(stillFull(old, most, e))
 }

@@ -35,6 +35,12 @@
 //     runtime, which waits for them on Close. Handlers are the exception: they
 //     run in their own entity's turn and hold up nobody else.
 //
+// # Memory
+//
+// Activations are a cache of the store. An entity that is used once is evicted soon, and idle ones
+// stay within [Config.IdleBytes] (passivation.go). A relay exists only while there are events to
+// send. If more entities wait for a destination than fit into memory, they take turns (backlog.go).
+//
 // # Failures
 //
 // A handler that panics, or that returns an error that its context has not made, or

@@ -53,7 +53,7 @@ type handlerError struct {
 const (
 	howPanicked = "panicked"
 	howError    = "returned an error that is no rejection (to refuse a command, a handler returns c.Reject)"
-	howInvalid  = "made what a handler may not make"
+	howInvalid  = "produced an invalid result"
 )
 
 func (f *handlerError) Error() string { return f.text }
@@ -162,9 +162,9 @@ func (a *activation) sortOut(err error) error {
 	}
 	switch {
 	case !out.Code.Valid():
-		return a.handlerFailed("it rejected with code %d, which is not a handler's to choose", out.Code)
+		return a.handlerFailed("it rejected with code %d, which handlers may not use", out.Code)
 	case strings.Trim(out.Reason, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_") != "":
-		return a.handlerFailed("it rejected with reason %.100q, which is not of capital letters, digits and underscores", out.Reason)
+		return a.handlerFailed("it rejected with reason %.100q, which must consist of capital letters, digits and underscores", out.Reason)
 	case !utf8.ValidString(out.Message):
 		return a.handlerFailed("it rejected with a text that is not UTF-8")
 	}

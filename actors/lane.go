@@ -188,10 +188,10 @@ func halfSkipped(store Store, source, destination entity.Ref, sequence uint64) (
 	return sequence, nil
 }
 
-// trouble on the way says nothing about the row: it costs time, not an attempt.
+// a transient error says nothing about the row: it costs time, not an attempt.
 func (r *relay) trouble(l *lane, err error) {
 	if r.retries(l).failures++; l.retry.failures == 1 {
-		r.rt.log.Debug("trouble on the way to a destination", r.attr(), errAttr(err))
+		r.rt.log.Debug("a delivery failed with a transient error", r.attr(), errAttr(err))
 	}
 	var asked time.Duration
 	if e, ok := errors.AsType[*entity.Error](err); ok {
@@ -247,7 +247,7 @@ func (r *relay) refused(l *lane, sequence uint64, refusal *nodev1.Refusal) {
 	r.decide(l, d)
 }
 
-// awaitUpgrade has a lane wait, as for trouble on the way, whose destination's node
+// awaitUpgrade has a lane wait, as for a transient error, whose destination's node
 // does not know the kind, the event or a field of it: in a rolling upgrade that node
 // may be the older one. false: there is nothing to wait for, or it took too long.
 func (r *relay) awaitUpgrade(l *lane, reason string) bool {

@@ -15,7 +15,7 @@ import (
 type laneChange struct {
 	to     entity.Ref
 	update *recordv1.LaneUpdate
-	err    error // the verdict
+	err    error // the commit result
 }
 
 // UpdateLane carries out an operator's change of a lane of a shard that this node
@@ -114,7 +114,7 @@ func (a *activation) laneChanged(change *laneChange) {
 	}
 }
 
-// changed takes in the verdict of an operator's change, and begins the lane again.
+// changed takes in the commit result of an operator's change, and begins the lane again.
 func (r *relay) changed(l *lane, err error) {
 	change := shift(&l.changes)
 	change.err = err

@@ -37,7 +37,7 @@ type Limits struct {
 	Outbox int
 	// ShardCalls, ShardBytes: work in progress in one shard; calls and deliveries are
 	// counted separately. EntityCalls, EntityBytes: the same for one entity, so that
-	// one whose handler does not come back leaves the others their room.
+	// one whose handler does not return leaves the others their room.
 	ShardCalls  int
 	ShardBytes  int64
 	EntityCalls int

@@ -14,7 +14,7 @@ import (
 // their parking, and operators' changes. All of it goes through the log under the
 // leadership, after the send that it tells of and before the next one that depends on it.
 
-// written is the verdict of a lane's record.
+// written is the commit result of a lane's record.
 type written struct {
 	lane   *lane
 	update *recordv1.LaneUpdate
@@ -66,7 +66,7 @@ func (l *lane) stopConfirmTimer() {
 func (r *relay) settle(l *lane, d *decisionOnRow) {
 	switch {
 	case l.state.status != recordv1.Lane_ACTIVE || d.sequence <= l.state.confirmed && !d.park:
-		l.decision = nil // a record whose verdict was lost has done it
+		l.decision = nil // a record whose commit result was lost has done it
 	case d.skip:
 		r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Skip{Skip: d.sequence}})
 	case d.park || int(l.state.attempts) >= r.most(d):
@@ -108,7 +108,7 @@ func (r *relay) propose(l *lane, u *recordv1.LaneUpdate) {
 // along what is queued.
 func (r *relay) flushNow() { r.leadership.Barrier(func(error) {}) }
 
-// written acts on the verdict of a lane's record.
+// written acts on the commit result of a lane's record.
 func (r *relay) written(m *written) {
 	l := m.lane
 	l.writing = false

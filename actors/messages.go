@@ -6,15 +6,15 @@ import (
 	"writ/actors/entity"
 )
 
-// Messages to a gate, beside *call and the actor system's own.
+// Messages to a shard actor, beside *call and the actor system's own.
 type (
 	// lead brings a leadership, leadershipEnded tells that it has ended.
 	lead            struct{ leadership Leadership }
 	leadershipEnded struct{ leadership Leadership }
 
-	// loaded: an activation that the gate started by itself has read its state.
+	// loaded: an activation that the shard actor started by itself has read its state.
 	loaded struct{ entry *entry }
-	// broken: an activation takes no more work. The gate holds new work back and
+	// broken: an activation takes no more work. The shard actor holds new work back and
 	// answers with retire.
 	broken struct{ entry *entry }
 	// busy: the answer to a retire that came while there is something to do.
@@ -24,7 +24,7 @@ type (
 		entry *entry
 		call  *call
 	}
-	// finished: nothing is in flight any more, the gate may stop the activation.
+	// finished: nothing is in flight any more, the shard actor may stop the activation.
 	finished struct {
 		entry *entry
 		// idle: it has ended because it was not used.
@@ -41,7 +41,7 @@ type (
 		refs       []entity.Ref
 		err        error
 	}
-	// expired is the verdict of an Expire record.
+	// expired is the commit result of an Expire record.
 	expired struct{ leadership Leadership }
 
 	tick          struct{ now time.Time }
@@ -49,16 +49,17 @@ type (
 	shutdown      struct{}
 )
 
-// Messages from a gate to an activation, beside *call. After retire and revoke
-// the gate sends no more work, unless the activation answers busy.
+// Messages from a shard actor to an activation, beside *call. After retire and revoke
+// the shard actor sends no more work, unless the activation answers busy.
 type (
-	retire struct{}
+	// retire: end if idle. withEvents: also if events are still to be sent.
+	retire struct{ withEvents bool }
 	// revoke: the leadership has ended. now: do not wait for what is in flight.
 	revoke struct{ now bool }
 )
 
 // Messages from an activation to its relay, beside a *recordv1.Commit whose rows are
-// committed and a *laneChange, which comes back with its verdict.
+// committed and a *laneChange, which comes back with its commit result.
 type (
 	// waitingLanes are the destinations of rows that an activation has found at its start.
 	waitingLanes []entity.Ref

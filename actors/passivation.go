@@ -9,11 +9,11 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// How an activation ends without losing work. The gate says retire and holds new
+// How an activation ends without losing work. The shard actor says retire and holds new
 // work back; what it had sent before stands in the mailbox in front of it. The
 // activation answers busy, and gets what was held, or finished, and is stopped.
 // An activation that breaks says broken first, bounces what stands before retire,
-// and finishes when all its records have their verdict. The next one starts only
+// and finishes when all its records have their commit result. The next one starts only
 // after Terminated.
 
 const (
@@ -33,8 +33,9 @@ func (g *shardActor) touch(e *entry) {
 		g.probation.Remove(e.place)
 		e.list, e.place = &g.used, g.used.PushBack(e)
 	}
-	e.usedAt = g.now
+	e.usedAt, e.workedAt = g.now, g.now
 	e.list.MoveToBack(e.place)
+	g.takeover.release(e)
 }
 
 // excess is how far the idle activations of a shard are over each of their bounds. Busy
@@ -49,10 +50,13 @@ func (g *shardActor) excess() excess {
 	count, states := len(g.entries)-g.busy, g.shard.states.Load()-g.busyBytes
 	x := excess{count: count - cfg.Limits.Activations, states: states - cfg.Limits.ActivationBytes}
 	if cfg.IdleBytes != nil {
-		x.memory = int64(count)*activationBytes + stateFactor*states - cfg.IdleBytes()/max(1, g.rt.hosted.Load())
+		x.memory = int64(count)*activationBytes + stateFactor*states - g.idleBytes()
 	}
 	return x
 }
+
+// idleBytes is this shard's part of Config.IdleBytes.
+func (g *shardActor) idleBytes() int64 { return g.rt.cfg.IdleBytes() / max(1, g.rt.hosted.Load()) }
 
 func (x *excess) none() bool { return x.count <= 0 && x.states <= 0 && x.memory <= 0 }
 
@@ -116,7 +120,7 @@ func (g *shardActor) retire(e *entry) {
 	e.state = ending
 	e.list.Remove(e.place) // it is no candidate any more
 	g.markBusy(e, true)    // if it still counted, the next sweep would end another one in its place
-	g.rt.send(e.pid, retire{})
+	g.rt.send(e.pid, retire{withEvents: e.evicted})
 }
 
 // breakOff holds work back from an activation that takes no more.
@@ -131,7 +135,7 @@ func (g *shardActor) carryOn(e *entry) {
 	if e.state != ending {
 		return
 	}
-	e.state = serving
+	e.state, e.evicted = serving, false
 	e.place = e.list.PushBack(e)
 	g.markBusy(e, true)
 	for _, call := range e.held {
@@ -162,7 +166,7 @@ func (g *shardActor) takeBack(c actor.Context, e *entry, call *call) {
 	g.take(c, call)
 }
 
-// housekeep is what a gate does with time.
+// housekeep is what a shard actor does with time.
 func (g *shardActor) housekeep(c actor.Context, now time.Time) {
 	g.now = now
 	if !g.leads() {
@@ -174,6 +178,7 @@ func (g *shardActor) housekeep(c actor.Context, now time.Time) {
 		g.sweep(now.Add(-g.rt.cfg.Passivation))
 	}
 	g.shard.crowded.tidy(g.rt.cfg.Limits.EntityCalls)
+	g.rotateBacklog()
 	g.takeover.retry(g, c)
 	g.timers.relieve(g, now)
 	g.timers.look(g)
@@ -192,6 +197,6 @@ func (g *shardActor) expire() {
 	}
 	g.expiring = true
 	rec := &recordv1.Record{Body: &recordv1.Record_Expire{Expire: &recordv1.Expire{ThroughGeneration: through}}}
-	// Its verdict does not matter: what was not forgotten now is found again.
+	// Its commit result does not matter: what was not forgotten now is found again.
 	leadership.Propose(rec, func(error) { g.rt.send(g.shard.shardActor, &expired{leadership}) })
 }

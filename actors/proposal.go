@@ -9,12 +9,12 @@ import (
 )
 
 // proposal is one thing that an activation waits for: a commit or a barrier.
-// An activation's proposals form a queue; they get their verdicts in order.
+// An activation's proposals form a queue; they get their commit results in order.
 type proposal struct {
 	commit *recordv1.Commit // nil for a barrier
 	after  snapshot         // what a commit leads to
 	timers *timerChanges    // nil: none
-	// then are the answers that wait for the verdict, in order.
+	// then are the answers that wait for the commit result, in order.
 	then []func(error)
 	next *proposal
 	key  keyID // under which it is in flight, if any
@@ -37,7 +37,7 @@ func (q *queue) push(p *proposal) {
 	q.last = p
 }
 
-// pop takes the first proposal if its verdict is in.
+// pop takes the first proposal if its commit result is in.
 func (q *queue) pop() *proposal {
 	p := q.first
 	if p == nil || !p.settled {
@@ -51,7 +51,7 @@ func (q *queue) pop() *proposal {
 }
 
 // propose sends a record to the log and goes on. The proposal comes back as a
-// message with its verdict.
+// message with its commit result.
 func (a *activation) propose(p *proposal) {
 	a.proposeShared()
 	a.queue.push(p)
@@ -83,7 +83,7 @@ const (
 	ackBatchDelay   = 100 * time.Millisecond
 )
 
-// barrier calls then when everything proposed so far has its verdict and the
+// barrier calls then when everything proposed so far has its commit result and the
 // leadership is known to have held at a moment after the call.
 func (a *activation) barrier(then func(error)) {
 	if mutant.Off(mutant.ReadBarrier) {
@@ -96,7 +96,7 @@ func (a *activation) barrier(then func(error)) {
 	a.leadership.Barrier(a.commitResult(p))
 }
 
-// settled calls then when everything proposed so far has its verdict.
+// settled calls then when everything proposed so far has its commit result.
 func (a *activation) settled(then func(error)) {
 	if a.queue.empty() {
 		then(nil)
@@ -113,7 +113,7 @@ func (a *activation) commitResult(p *proposal) func(error) {
 	}
 }
 
-// settle notes a verdict and concludes, in order, all proposals that have theirs.
+// settle notes a commit result and concludes, in order, all proposals that have theirs.
 func (a *activation) settle(p *proposal) {
 	p.settled = true
 	for {
@@ -129,7 +129,7 @@ func (a *activation) settle(p *proposal) {
 	}
 }
 
-// conclude acts on a verdict: a commit becomes the committed state, a failed one
+// conclude acts on a commit result: a commit becomes the committed state, a failed one
 // takes everything behind it down.
 func (a *activation) conclude(p *proposal) {
 	err := p.err
@@ -161,7 +161,7 @@ func (a *activation) failed(err error) error {
 		a.failure = err
 		a.breakOff()
 	}
-	if entity.ReasonOf(err) == "" { // committed behind one that failed, or no verdict at all
+	if entity.ReasonOf(err) == "" { // committed behind one that failed, or no commit result at all
 		return entity.Errorf(entity.OutcomeUnknown, "a record of the entity failed: retry with the same key")
 	}
 	return err
@@ -170,10 +170,10 @@ func (a *activation) failed(err error) error {
 // errEarlier is the answer to work that has no record of its own and that rests
 // on one that has failed.
 func errEarlier() *entity.Error {
-	return entity.Errorf(entity.NotExecuted, "the answer rests on a record that failed: retry with the same key")
+	return entity.Errorf(entity.NotExecuted, "the answer depends on an earlier record that failed: retry with the same key")
 }
 
-// asNotExecuted turns the verdict of another record, or of a barrier, into the answer
+// asNotExecuted turns the commit result of another record, or of a barrier, into the answer
 // to work that has no record: it was not executed, whatever became of the other.
 func asNotExecuted(err error) error {
 	if err == nil || entity.ReasonOf(err) == entity.NotExecuted {
@@ -182,7 +182,7 @@ func asNotExecuted(err error) error {
 	return errEarlier()
 }
 
-// abandon answers everything that waits, without waiting for verdicts.
+// abandon answers everything that waits, without waiting for commit results.
 func (a *activation) abandon() {
 	for p := a.queue.first; p != nil; p = p.next {
 		err := error(errEarlier())

@@ -95,7 +95,7 @@ func (q *query) run(state proto.Message, tables entity.Entries) (result proto.Me
 	cfg, name := q.rt.cfg, string(q.message.ProtoReflect().Descriptor().FullName())
 	hand := callEntry(queryPrefix, q.ref, name, entity.Fingerprint(q.message))
 	if n := cfg.Hands.Crashes(hand); n >= cfg.MaxCrashes {
-		return nil, entity.Errorf(entity.HandlerPanic, "processes of the cluster have ended %d times while they ran the query's handler: it is not run again until an operator allows it (writ crashes forget)", n)
+		return nil, entity.Errorf(entity.HandlerPanic, "nodes have crashed %d times while running the query's handler: it is not run again until an operator allows it (writ crashes forget)", n)
 	}
 	leave, running := cfg.Hands.Take(hand), q.rt.handlings.begin(nil, q.ref, name)
 	defer leave()

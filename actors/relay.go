@@ -30,7 +30,7 @@ type relay struct {
 	// lanes: all that are not at rest, and up to lanesKept others.
 	lanes   smallMap[entity.Ref, *lane]
 	records int // in flight
-	// ending: it begins nothing more, and ends when its records have their verdicts.
+	// ending: it begins nothing more, and ends when its records have their commit results.
 	ending atomic.Bool
 	ended  bool
 	// reports: it tells its owner when it has drained the outbox for the first time.

@@ -35,7 +35,7 @@ type Runtime struct {
 	hosted atomic.Int64 // len(shards), for those who must not take the lock
 }
 
-// shard is one hosted shard, as the front door and the gate share it.
+// shard is one hosted shard, as the entry point and the shard actor share it.
 type shard struct {
 	number      uint32
 	store       Store
@@ -47,12 +47,12 @@ type shard struct {
 	timers      gauge        // timers that fire
 	activations atomic.Int64 // that have not terminated
 	states      atomic.Int64 // encoded bytes of the states in memory
-	// crowded is written by the gate and read by the front door.
+	// crowded is written by the shard actor and read by the entry point.
 	crowded crowded
 	// transientErrors is written by relays and read for operators.
 	transientErrors transientErrors
 	ended           chan struct{}
-	// left is closed when a drop has given up on a handler that does not come back.
+	// left is closed when a drop has given up on a handler that does not return.
 	left chan struct{}
 }
 
@@ -76,7 +76,7 @@ func New(cfg Config) (*Runtime, error) {
 	return r, nil
 }
 
-// Open starts the gate of a shard. It refuses all work until Lead brings a leadership.
+// Open starts the shard actor of a shard. It refuses all work until Lead brings a leadership.
 func (r *Runtime) Open(number uint32, store Store) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -91,7 +91,7 @@ func (r *Runtime) Open(number uint32, store Store) error {
 	own.next = newShardActor(r, s)
 	pid, err := r.system.Root.SpawnNamed(own.props, "shard-"+r.name())
 	if err != nil {
-		return fmt.Errorf("start gate of shard %d: %w", number, err)
+		return fmt.Errorf("start the actor of shard %d: %w", number, err)
 	}
 	s.shardActor = pid
 	r.shards[number] = s
@@ -106,7 +106,7 @@ func (r *Runtime) Lead(number uint32, leadership Leadership) {
 }
 
 // RoutesChanged tells that shards may have new leaders: lanes that wait because
-// of trouble on the way try again now.
+// of a transient error try again now.
 func (r *Runtime) RoutesChanged() {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -115,8 +115,8 @@ func (r *Runtime) RoutesChanged() {
 	}
 }
 
-// Drop ends a shard's gate and its activations and waits for that. What was in
-// flight is answered OUTCOME_UNKNOWN. A handler that does not come back within
+// Drop ends a shard's shard actor and its activations and waits for that. What was in
+// flight is answered OUTCOME_UNKNOWN. A handler that does not return within
 // Config.Patience is named in the log and left alone: what it decides, if it ever
 // does, is refused, since its leadership has ended.
 func (r *Runtime) Drop(number uint32) {
@@ -133,12 +133,12 @@ func (r *Runtime) Drop(number uint32) {
 	}
 	close(s.left)
 	for _, one := range r.handlings.of(s) {
-		r.log.Error("a shard is dropped without waiting for a handler that does not come back",
+		r.log.Error("a shard is dropped without waiting for a handler that has not returned",
 			append(one.attrs(), slog.Uint64("shard", uint64(number)))...)
 	}
 }
 
-// shutdown has a shard's gate end; nil if there is none.
+// shutdown has a shard's shard actor end; nil if there is none.
 func (r *Runtime) shutdown(number uint32) *shard {
 	r.mu.Lock()
 	s := r.shards[number]
@@ -146,7 +146,7 @@ func (r *Runtime) shutdown(number uint32) *shard {
 		r.mu.Unlock()
 		return nil
 	}
-	// Nobody sends to the gate from here on: what it has received it answers.
+	// Nobody sends to the shard actor from here on: what it has received it answers.
 	delete(r.shards, number)
 	r.hosted.Add(-1)
 	r.mu.Unlock()
@@ -193,7 +193,7 @@ func (r *Runtime) Close(ctx context.Context) error {
 	}
 }
 
-// keepTime gives the gates their pace.
+// keepTime gives the shard actors their pace.
 func (r *Runtime) keepTime() {
 	ticker := time.NewTicker(r.cfg.tick())
 	defer ticker.Stop()
@@ -229,7 +229,7 @@ func (r *Runtime) shard(number uint32) *shard {
 	return r.shards[number]
 }
 
-// tell sends a message to a shard's gate, if the shard is open.
+// tell sends a message to a shard's shard actor, if the shard is open.
 func (r *Runtime) tell(number uint32, message any) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

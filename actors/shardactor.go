@@ -40,7 +40,7 @@ type shardActor struct {
 	closing   bool
 }
 
-// entry is the gate's side of one activation.
+// entry is the shard actor's side of one activation.
 type entry struct {
 	ref entity.Ref
 	pid *actor.PID
@@ -56,21 +56,24 @@ type entry struct {
 	// bytes of its encoded state, as the activation knows them.
 	bytes atomic.Int64
 
-	// The rest belongs to the gate.
+	// The rest belongs to the shard actor.
 	state    entryState
-	held     []*call // work that came while the activation was ending
-	bounced  []*call // work that it gave back: older than what is held
-	usedAt   time.Time
+	held     []*call    // work that came while the activation was ending
+	bounced  []*call    // work that it gave back: older than what is held
+	usedAt   time.Time  // of its last work, or of the last sweep that looked at it
+	workedAt time.Time  // of its last work, or of its start
 	list     *list.List // probation or used
 	place    *list.Element
 	starting bool  // counts against the bound of takeover
 	busy     bool  // ends, or would not end when it was last asked, and has had no call since
 	heavy    int64 // its bytes in busyBytes
+	resumed  bool  // counted in takeover.resumed
+	evicted  bool  // asked to end although it has events to send
 	again    bool  // start it again when it has ended
 	later    bool  // … but not at once
 }
 
-// entryState is what the gate does with work for the entity.
+// entryState is what the shard actor does with work for the entity.
 type entryState int
 
 const (
@@ -79,7 +82,7 @@ const (
 	// ending: work is held back until the activation has ended. Next: serving if
 	// it turns out busy, gone, orphaned.
 	ending
-	// orphaned: of a term that has ended; the gate only waits for its end.
+	// orphaned: of a term that has ended; the shard actor only waits for its end.
 	orphaned
 )
 
@@ -87,12 +90,12 @@ func newShardActor(rt *Runtime, s *shard) *shardActor {
 	return &shardActor{rt: rt, shard: s, entries: map[entity.Ref]*entry{}, children: map[string]*entry{}, now: time.Now()}
 }
 
-// Receive takes one message. A gate must not die: what goes wrong costs the
+// Receive takes one message. A shard actor must not die: what goes wrong costs the
 // message, never the shard.
 func (g *shardActor) Receive(c actor.Context) {
 	defer func() {
 		if p := recover(); p != nil {
-			g.rt.log.Error("a gate failed", g.attr(), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
+			g.rt.log.Error("a shard actor panicked", g.attr(), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
 			if call, ok := c.Message().(*call); ok {
 				call.refuse(entity.Errorf(entity.OutcomeUnknown, "the node failed while it took the call: retry with the same key"))
 			}
@@ -158,7 +161,7 @@ func (g *shardActor) Receive(c actor.Context) {
 
 func (g *shardActor) attr() slog.Attr { return slog.Uint64("shard", uint64(g.shard.number)) }
 
-// leads reports whether the gate may work now.
+// leads reports whether the shard actor may work now.
 func (g *shardActor) leads() bool {
 	return g.leadership != nil && g.leadership.Context().Err() == nil && !g.closing
 }
@@ -188,7 +191,7 @@ func (g *shardActor) begin(leadership Leadership) {
 	}
 	g.leadership, g.epoch, g.term = leadership, epoch, term
 	// Ends by itself when the leadership ends, as every leadership does; the message finds
-	// a later leadership, or no gate, and is then void.
+	// a later leadership, or no shard actor, and is then void.
 	context.AfterFunc(leadership.Context(), func() { g.rt.send(g.shard.shardActor, &leadershipEnded{leadership}) })
 	g.takeover.begin(g)
 	g.timers.begin(g)
@@ -279,14 +282,14 @@ func (g *shardActor) admit(c actor.Context, call *call) *entry {
 
 // activate starts the activation of an entity.
 func (g *shardActor) activate(c actor.Context, ref entity.Ref, starting bool) (*entry, error) {
-	e := &entry{ref: ref, starting: starting}
+	e := &entry{ref: ref, starting: starting, resumed: starting}
 	g.makeRoom()
 	pid, err := g.rt.spawn(c, newActivation(g.rt, g.shard, g.leadership, e))
 	if err != nil {
 		return nil, fmt.Errorf("spawn: %w", err)
 	}
 	e.pid = pid
-	e.usedAt = g.now
+	e.usedAt, e.workedAt = g.now, g.now
 	e.list, e.place = &g.probation, g.probation.PushBack(e)
 	g.entries[ref] = e
 	g.children[pid.Id] = e
@@ -312,7 +315,7 @@ func (g *shardActor) onTerminated(c actor.Context, who *actor.PID) {
 		return
 	}
 	if e.state == serving {
-		g.rt.log.Error("an activation ended by itself", g.attr(), slog.String("entity", e.ref.String()))
+		g.rt.log.Error("an entity actor stopped unexpectedly", g.attr(), slog.String("entity", e.ref.String()))
 	}
 	delete(g.entries, e.ref)
 	g.markBusy(e, false)
@@ -322,12 +325,18 @@ func (g *shardActor) onTerminated(c actor.Context, who *actor.PID) {
 	for _, call := range calls {
 		g.take(c, call)
 	}
-	if e.again && g.entries[e.ref] == nil {
+	resumed := g.takeover.release(e)
+	switch {
+	case e.again && e.evicted:
+		g.takeover.rescan = true
+	case e.again && g.entries[e.ref] == nil:
 		g.takeover.add(g, c, e.ref, e.later)
+	case resumed && g.leads():
+		g.takeover.pump(g, c)
 	}
 }
 
-// rest ends a closing gate when its last child has ended.
+// rest ends a closing shard actor when its last child has ended.
 func (g *shardActor) rest(c actor.Context) {
 	if !g.closing || len(g.children) > 0 {
 		return

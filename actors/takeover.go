@@ -13,7 +13,7 @@ const (
 	// retryStart is the time before an entity that could not be read, or whose relay
 	// failed, is started again.
 	retryStart = 5 * time.Second
-	// maxStarts bounds the activations that the gate starts at once by itself.
+	// maxStarts bounds the activations that the shard actor starts at once by itself.
 	maxStarts = 64
 	// pageSize is the number of sources read at once.
 	pageSize = 256
@@ -27,6 +27,8 @@ type takeover struct {
 	later    []entity.Ref // to be queued when due
 	due      time.Time
 	starting int
+	resumed  int        // entities that it has started and that may still be sending
+	rescan   bool       // entities were evicted with events: read all pages again
 	after    entity.Ref // where the next page begins
 	reading  bool
 	read     bool // all pages
@@ -59,7 +61,7 @@ func (g *shardActor) turnPage(c actor.Context, p *page) {
 	}
 	t.reading = false
 	if p.err != nil {
-		g.rt.log.Error("cannot read the sources with rows", g.attr(), slog.Any("error", p.err))
+		g.rt.log.Error("cannot list the entities that have undelivered events", g.attr(), slog.Any("error", p.err))
 		return // the next tick reads again
 	}
 	if len(p.refs) == 0 {
@@ -73,18 +75,15 @@ func (g *shardActor) turnPage(c actor.Context, p *page) {
 
 // pump starts what is queued, as much as the bound allows.
 func (t *takeover) pump(g *shardActor, c actor.Context) {
-	for t.starting < maxStarts && len(t.queue) > 0 {
-		if g.rt.cfg.shedding() && len(g.entries) >= probationSize {
-			return // a backlog that does not fit into memory is sent in parts
-		}
+	for t.starting < maxStarts && len(t.queue) > 0 && t.resumed < g.maxBacklog() {
 		ref := t.queue[0]
 		t.queue = t.queue[1:]
 		if g.entries[ref] != nil {
 			continue // active: it has found its rows by itself
 		}
-		t.starting++
+		t.starting, t.resumed = t.starting+1, t.resumed+1
 		if _, err := g.activate(c, ref, true); err != nil {
-			t.starting--
+			t.starting, t.resumed = t.starting-1, t.resumed-1
 			t.add(g, c, ref, true)
 			g.rt.log.Error("cannot start an activation", g.attr(), slog.Any("error", err))
 		}
@@ -109,6 +108,16 @@ func (g *shardActor) started(c actor.Context, e *entry) {
 	}
 }
 
+// release stops counting an entity against maxBacklog, and reports whether it was counted.
+func (t *takeover) release(e *entry) bool {
+	if !e.resumed {
+		return false
+	}
+	e.resumed = false
+	t.resumed--
+	return true
+}
+
 // add has an entity started again that has ended with rows in its outbox.
 func (t *takeover) add(g *shardActor, c actor.Context, ref entity.Ref, later bool) {
 	if !g.leads() {
@@ -130,6 +139,9 @@ func (t *takeover) retry(g *shardActor, c actor.Context) {
 	if len(t.later) > 0 && !g.now.Before(t.due) {
 		t.queue = append(t.queue, t.later...)
 		t.later = nil
+	}
+	if t.rescan && t.read && len(t.queue) == 0 {
+		t.rescan, t.read, t.after = false, false, entity.Ref{}
 	}
 	t.pump(g, c)
 }

@@ -473,7 +473,7 @@ func TestDropWithHangingHandler(t *testing.T) {
 	w.metrics.until(t, func() bool { return w.metrics.get("handlers_hung") == 1 })
 	w.rt.Drop(0)
 	wantReason(t, (<-hung).err, entity.OutcomeUnknown)
-	for _, want := range []string{"does not come back: its entity stands still", "is dropped without waiting", "t/counter/", "google.protobuf.StringValue"} {
+	for _, want := range []string{"has not returned: its entity is blocked", "is dropped without waiting", "t/counter/", "google.protobuf.StringValue"} {
 		if !told.has(want) {
 			t.Errorf("the log lacks %q", want)
 		}
@@ -515,7 +515,7 @@ func TestHangingQuery(t *testing.T) {
 	<-begun
 	w.metrics.until(t, func() bool { return w.metrics.get("handlers_hung") == 1 })
 	w.must(e, "1", &num{Value: 1})
-	if !told.has("it is a query, and holds up nobody but its caller") || told.has("stands still") {
+	if !told.has("it is a query, and blocks only its caller") || told.has("is blocked") {
 		t.Errorf("the log says %q", told.text.String())
 	}
 	close(hang)

@@ -252,7 +252,7 @@ func (a *activation) proposedTimers(p *proposal) {
 	}
 }
 
-// committedTimers tells the gate when the next of them is due.
+// committedTimers tells the shard actor when the next of them is due.
 func (a *activation) committedTimers(p *proposal) {
 	if p.timers == nil {
 		return

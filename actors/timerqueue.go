@@ -22,7 +22,7 @@ const (
 	slowTimers = time.Second
 )
 
-// timers is the gate's side of durable timers. It knows when the next one is due,
+// timers is the shard actor's side of durable timers. It knows when the next one is due,
 // from the store after a new leadership and from commits afterwards, and asks the store
 // only then: without timers it does nothing at all. A pass goes over all timers
 // that are due, in order of their time; those that fire already are passed over,
@@ -60,7 +60,7 @@ type dueTimer struct {
 	timer *recordv1.Timer
 }
 
-// Messages about timers, to a gate.
+// Messages about timers, to a shard actor.
 type (
 	// timerSet: a commit has set timers, the next at this time.
 	timerSet struct {
@@ -192,7 +192,7 @@ func (t *timers) goOn(g *shardActor) {
 // relieve is called with every tick. If the pass has waited for room for long, the
 // entity that takes up most of it is slow: its timers no longer count, and those
 // that are not firing yet are passed over until the others have fired. Else one
-// handler that does not come back would stop all timers of the shard.
+// handler that does not return would stop all timers of the shard.
 func (t *timers) relieve(g *shardActor, now time.Time) {
 	if !t.passing || !t.stalled || t.reading || now.Sub(t.since) < slowTimers {
 		return

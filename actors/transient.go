@@ -6,7 +6,7 @@ import (
 	"writ/actors/entity"
 )
 
-// transientErrors say what lanes of a shard wait for, for operators: trouble on the way costs
+// transientErrors say what lanes of a shard wait for, for operators: a transient error costs
 // no attempt, and no record in the log tells of it. Only lanes that a relay in memory
 // tries in vain are in it.
 type transientErrors struct {
