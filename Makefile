@@ -256,9 +256,19 @@ bench-compare: ## Go benchmarks against REF=, fails if allocations grow by more 
 	@scripts/bench-compare '$(REF)' '$(BENCH)' '$(COUNT)' '$(GROWTH)'
 
 .PHONY: peers
-peers: build ## Writ in turns with PostgreSQL, Redis, etcd and JetStream, on a quiet machine; PEERS=-h lists options
+peers: build ## Writ in turns with PostgreSQL, Redis, etcd and JetStream, on a quiet machine; PEERS=-long for the steady state, PEERS=-h lists options
 	go build -C test/peers -o ../../dist/peers .
 	@dist/peers $(PEERS)
+
+.PHONY: soak
+soak: build ## The steady state against its targets, over an hour on a quiet machine with Docker; SOAK='-rows steady', SOAK=-h lists options
+	go build -C test/peers -o ../../dist/peers .
+	go build -o dist/soak ./test/soak
+	@dist/soak $(SOAK)
+
+.PHONY: soak-short
+soak-short: build ## Three minutes of load on a million entities in a 512 MiB container: no kill, no refusal
+	go run ./test/soak -rows keys -keys 2000000 -duration 3m -memory-mb 512 -survival -out dist/soak-short
 
 # What "make ci" runs after "make test", two stages at a time; scripts/stages explains + and -.
 # The first stage mostly waits, so it starts early. Tests that judge wall-clock time run nightly.
@@ -281,7 +291,8 @@ ci-rest: tools build ## "make ci" without "make test", after that has just run
 # - portable: the code paths of macOS
 # - race: also the stores, the replicas and the slow tests
 # - timing, chaos-alone, backup-cost, long: limits on latency, pauses and CPU, on an idle machine
-NIGHTLY := +chaos-beside faults -mutants -sim -fuzz -ship -portable race +timing +chaos-alone +backup-cost +long
+# - soak-short: a node under load in a small container
+NIGHTLY := +chaos-beside faults -mutants -sim -fuzz -ship -portable race +timing +chaos-alone +backup-cost +long +soak-short
 nightly-names  = $(patsubst +%,%,$(patsubst -%,%,$(NIGHTLY)))
 nightly-stages = $(if $(STAGES),$(filter $(foreach s,$(STAGES),$(s) +$(s) -$(s)),$(NIGHTLY)),$(NIGHTLY))
 nightly-typos  = $(filter-out $(nightly-names),$(STAGES))
