@@ -41,6 +41,8 @@ const (
 	SourceProblems uint32 = 4
 	// Blocks is the first format whose shard files may hold checksummed blocks and key runs.
 	Blocks uint32 = 4
+	// Causes is the first format in which events and timers carry their causes, and events a named key.
+	Causes uint32 = 4
 
 	// current is the format of this version.
 	current uint32 = 4

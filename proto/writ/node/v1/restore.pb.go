@@ -42,7 +42,15 @@ type Restore struct {
 	// SHA-256 of each sink's definition at the cut.
 	Sinks map[string][]byte `protobuf:"bytes,8,rep,name=sinks,proto3" json:"sinks,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// An operator has said that calls which may have been made are to be made all the same.
-	RepeatCalls   bool `protobuf:"varint,9,opt,name=repeat_calls,json=repeatCalls,proto3" json:"repeat_calls,omitempty"`
+	RepeatCalls bool `protobuf:"varint,9,opt,name=repeat_calls,json=repeatCalls,proto3" json:"repeat_calls,omitempty"`
+	// When an operator resumed the cluster, and so declared the former one stopped.
+	ResumedAt int64 `protobuf:"varint,10,opt,name=resumed_at,json=resumedAt,proto3" json:"resumed_at,omitempty"`
+	// Timers wait until lanes and sources have caught up.
+	TimersHeld bool `protobuf:"varint,11,opt,name=timers_held,json=timersHeld,proto3" json:"timers_held,omitempty"`
+	// What they wait for, once the cluster is resumed.
+	WaitingFor string `protobuf:"bytes,12,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
+	// The former cluster derived the idempotency keys of its calls from their causes.
+	StableKeys    bool `protobuf:"varint,13,opt,name=stable_keys,json=stableKeys,proto3" json:"stable_keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -140,9 +148,39 @@ func (x *Restore) GetRepeatCalls() bool {
 	return false
 }
 
+func (x *Restore) GetResumedAt() int64 {
+	if x != nil {
+		return x.ResumedAt
+	}
+	return 0
+}
+
+func (x *Restore) GetTimersHeld() bool {
+	if x != nil {
+		return x.TimersHeld
+	}
+	return false
+}
+
+func (x *Restore) GetWaitingFor() string {
+	if x != nil {
+		return x.WaitingFor
+	}
+	return ""
+}
+
+func (x *Restore) GetStableKeys() bool {
+	if x != nil {
+		return x.StableKeys
+	}
+	return false
+}
+
 type ResumeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	RepeatCalls   bool                   `protobuf:"varint,1,opt,name=repeat_calls,json=repeatCalls,proto3" json:"repeat_calls,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	RepeatCalls bool                   `protobuf:"varint,1,opt,name=repeat_calls,json=repeatCalls,proto3" json:"repeat_calls,omitempty"`
+	// Release the timers even if lanes and sources have not caught up.
+	Timers        bool `protobuf:"varint,2,opt,name=timers,proto3" json:"timers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -184,13 +222,23 @@ func (x *ResumeRequest) GetRepeatCalls() bool {
 	return false
 }
 
+func (x *ResumeRequest) GetTimers() bool {
+	if x != nil {
+		return x.Timers
+	}
+	return false
+}
+
 // ResumeResponse says what goes on now.
 type ResumeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// false: the cluster was resumed before.
-	Resumed       bool     `protobuf:"varint,1,opt,name=resumed,proto3" json:"resumed,omitempty"`
-	Sinks         []string `protobuf:"bytes,2,rep,name=sinks,proto3" json:"sinks,omitempty"`
-	Sources       []string `protobuf:"bytes,3,rep,name=sources,proto3" json:"sources,omitempty"`
+	Resumed bool     `protobuf:"varint,1,opt,name=resumed,proto3" json:"resumed,omitempty"`
+	Sinks   []string `protobuf:"bytes,2,rep,name=sinks,proto3" json:"sinks,omitempty"`
+	Sources []string `protobuf:"bytes,3,rep,name=sources,proto3" json:"sources,omitempty"`
+	// As in Restore.
+	TimersHeld    bool   `protobuf:"varint,4,opt,name=timers_held,json=timersHeld,proto3" json:"timers_held,omitempty"`
+	WaitingFor    string `protobuf:"bytes,5,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -246,11 +294,25 @@ func (x *ResumeResponse) GetSources() []string {
 	return nil
 }
 
+func (x *ResumeResponse) GetTimersHeld() bool {
+	if x != nil {
+		return x.TimersHeld
+	}
+	return false
+}
+
+func (x *ResumeResponse) GetWaitingFor() string {
+	if x != nil {
+		return x.WaitingFor
+	}
+	return ""
+}
+
 var File_writ_node_v1_restore_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_restore_proto_rawDesc = "" +
 	"\n" +
-	"\x1awrit/node/v1/restore.proto\x12\fwrit.node.v1\"\xfa\x02\n" +
+	"\x1awrit/node/v1/restore.proto\x12\fwrit.node.v1\"\xfc\x03\n" +
 	"\aRestore\x12*\n" +
 	"\x11former_cluster_id\x18\x01 \x01(\tR\x0fformerClusterId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x15\n" +
@@ -261,17 +323,31 @@ const file_writ_node_v1_restore_proto_rawDesc = "" +
 	"\fpaused_sinks\x18\x06 \x03(\tR\vpausedSinks\x12%\n" +
 	"\x0epaused_sources\x18\a \x03(\tR\rpausedSources\x126\n" +
 	"\x05sinks\x18\b \x03(\v2 .writ.node.v1.Restore.SinksEntryR\x05sinks\x12!\n" +
-	"\frepeat_calls\x18\t \x01(\bR\vrepeatCalls\x1a8\n" +
+	"\frepeat_calls\x18\t \x01(\bR\vrepeatCalls\x12\x1d\n" +
+	"\n" +
+	"resumed_at\x18\n" +
+	" \x01(\x03R\tresumedAt\x12\x1f\n" +
+	"\vtimers_held\x18\v \x01(\bR\n" +
+	"timersHeld\x12\x1f\n" +
+	"\vwaiting_for\x18\f \x01(\tR\n" +
+	"waitingFor\x12\x1f\n" +
+	"\vstable_keys\x18\r \x01(\bR\n" +
+	"stableKeys\x1a8\n" +
 	"\n" +
 	"SinksEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"2\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"J\n" +
 	"\rResumeRequest\x12!\n" +
-	"\frepeat_calls\x18\x01 \x01(\bR\vrepeatCalls\"Z\n" +
+	"\frepeat_calls\x18\x01 \x01(\bR\vrepeatCalls\x12\x16\n" +
+	"\x06timers\x18\x02 \x01(\bR\x06timers\"\x9c\x01\n" +
 	"\x0eResumeResponse\x12\x18\n" +
 	"\aresumed\x18\x01 \x01(\bR\aresumed\x12\x14\n" +
 	"\x05sinks\x18\x02 \x03(\tR\x05sinks\x12\x18\n" +
-	"\asources\x18\x03 \x03(\tR\asourcesB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
+	"\asources\x18\x03 \x03(\tR\asources\x12\x1f\n" +
+	"\vtimers_held\x18\x04 \x01(\bR\n" +
+	"timersHeld\x12\x1f\n" +
+	"\vwaiting_for\x18\x05 \x01(\tR\n" +
+	"waitingForB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
 
 var (
 	file_writ_node_v1_restore_proto_rawDescOnce sync.Once

@@ -97,6 +97,58 @@ func (Bucket) EnumDescriptor() ([]byte, []int) {
 	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{0}
 }
 
+// Salvaged marks what a forced recovery took from log entries that may never have been committed.
+type Row_Salvaged int32
+
+const (
+	Row_SALVAGED_UNSPECIFIED Row_Salvaged = 0
+	// The row was in such an entry. The lost majority may have given its numbers to another event.
+	Row_ITSELF Row_Salvaged = 1
+	// The row follows from one that was.
+	Row_ANCESTOR Row_Salvaged = 2
+)
+
+// Enum value maps for Row_Salvaged.
+var (
+	Row_Salvaged_name = map[int32]string{
+		0: "SALVAGED_UNSPECIFIED",
+		1: "ITSELF",
+		2: "ANCESTOR",
+	}
+	Row_Salvaged_value = map[string]int32{
+		"SALVAGED_UNSPECIFIED": 0,
+		"ITSELF":               1,
+		"ANCESTOR":             2,
+	}
+)
+
+func (x Row_Salvaged) Enum() *Row_Salvaged {
+	p := new(Row_Salvaged)
+	*p = x
+	return p
+}
+
+func (x Row_Salvaged) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Row_Salvaged) Descriptor() protoreflect.EnumDescriptor {
+	return file_writ_record_v1_record_proto_enumTypes[1].Descriptor()
+}
+
+func (Row_Salvaged) Type() protoreflect.EnumType {
+	return &file_writ_record_v1_record_proto_enumTypes[1]
+}
+
+func (x Row_Salvaged) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Row_Salvaged.Descriptor instead.
+func (Row_Salvaged) EnumDescriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{3, 0}
+}
+
 type Outcome_Decision int32
 
 const (
@@ -133,11 +185,11 @@ func (x Outcome_Decision) String() string {
 }
 
 func (Outcome_Decision) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_record_v1_record_proto_enumTypes[1].Descriptor()
+	return file_writ_record_v1_record_proto_enumTypes[2].Descriptor()
 }
 
 func (Outcome_Decision) Type() protoreflect.EnumType {
-	return &file_writ_record_v1_record_proto_enumTypes[1]
+	return &file_writ_record_v1_record_proto_enumTypes[2]
 }
 
 func (x Outcome_Decision) Number() protoreflect.EnumNumber {
@@ -182,11 +234,11 @@ func (x Lane_Status) String() string {
 }
 
 func (Lane_Status) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_record_v1_record_proto_enumTypes[2].Descriptor()
+	return file_writ_record_v1_record_proto_enumTypes[3].Descriptor()
 }
 
 func (Lane_Status) Type() protoreflect.EnumType {
-	return &file_writ_record_v1_record_proto_enumTypes[2]
+	return &file_writ_record_v1_record_proto_enumTypes[3]
 }
 
 func (x Lane_Status) Number() protoreflect.EnumNumber {
@@ -233,11 +285,11 @@ func (x Timer_CatchUp) String() string {
 }
 
 func (Timer_CatchUp) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_record_v1_record_proto_enumTypes[3].Descriptor()
+	return file_writ_record_v1_record_proto_enumTypes[4].Descriptor()
 }
 
 func (Timer_CatchUp) Type() protoreflect.EnumType {
-	return &file_writ_record_v1_record_proto_enumTypes[3]
+	return &file_writ_record_v1_record_proto_enumTypes[4]
 }
 
 func (x Timer_CatchUp) Number() protoreflect.EnumNumber {
@@ -455,7 +507,16 @@ type Row struct {
 	// W3C traceparent of the command.
 	Trace string `protobuf:"bytes,10,opt,name=trace,proto3" json:"trace,omitempty"`
 	// No handler addressed it: it is a copy for a sink that subscribes to such events.
-	Copy          bool `protobuf:"varint,11,opt,name=copy,proto3" json:"copy,omitempty"`
+	Copy bool `protobuf:"varint,11,opt,name=copy,proto3" json:"copy,omitempty"`
+	// From format 4 on, in a cluster that has sinks: a hash of what led to this event. A restored
+	// cluster that emits the event again computes the same one.
+	Cause []byte `protobuf:"bytes,12,opt,name=cause,proto3" json:"cause,omitempty"`
+	// When that cause arose, if it was before accepted_at: the due time of a timer, or the restore
+	// point for a source's record that is read again. Unix nanoseconds.
+	CausedAt int64 `protobuf:"varint,13,opt,name=caused_at,json=causedAt,proto3" json:"caused_at,omitempty"`
+	// The idempotency key that the handler gave to the event; from format 4 on.
+	Key           string       `protobuf:"bytes,14,opt,name=key,proto3" json:"key,omitempty"`
+	Salvaged      Row_Salvaged `protobuf:"varint,15,opt,name=salvaged,proto3,enum=writ.record.v1.Row_Salvaged" json:"salvaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -565,6 +626,34 @@ func (x *Row) GetCopy() bool {
 		return x.Copy
 	}
 	return false
+}
+
+func (x *Row) GetCause() []byte {
+	if x != nil {
+		return x.Cause
+	}
+	return nil
+}
+
+func (x *Row) GetCausedAt() int64 {
+	if x != nil {
+		return x.CausedAt
+	}
+	return 0
+}
+
+func (x *Row) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *Row) GetSalvaged() Row_Salvaged {
+	if x != nil {
+		return x.Salvaged
+	}
+	return Row_SALVAGED_UNSPECIFIED
 }
 
 // Entry is the content of one Raft log entry.
@@ -2401,7 +2490,13 @@ type Timer struct {
 	Attempts uint32 `protobuf:"varint,9,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	Reason   string `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"`
 	// W3C traceparent of the one that set it.
-	Trace         string `protobuf:"bytes,11,opt,name=trace,proto3" json:"trace,omitempty"`
+	Trace string `protobuf:"bytes,11,opt,name=trace,proto3" json:"trace,omitempty"`
+	// From format 4 on, in a cluster that has sinks: a hash of what set the timer. See Row.cause.
+	Cause []byte `protobuf:"bytes,20,opt,name=cause,proto3" json:"cause,omitempty"`
+	// Set with cause if the timer is due relative to the time of its setting: that time.
+	SetAt int64 `protobuf:"varint,21,opt,name=set_at,json=setAt,proto3" json:"set_at,omitempty"`
+	// By how many nanoseconds the former cluster may have set it earlier, before a restore.
+	SetLate       int64 `protobuf:"varint,22,opt,name=set_late,json=setLate,proto3" json:"set_late,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2511,6 +2606,27 @@ func (x *Timer) GetTrace() string {
 		return x.Trace
 	}
 	return ""
+}
+
+func (x *Timer) GetCause() []byte {
+	if x != nil {
+		return x.Cause
+	}
+	return nil
+}
+
+func (x *Timer) GetSetAt() int64 {
+	if x != nil {
+		return x.SetAt
+	}
+	return 0
+}
+
+func (x *Timer) GetSetLate() int64 {
+	if x != nil {
+		return x.SetLate
+	}
+	return 0
 }
 
 // ShardMeta is the head of a shard file.
@@ -3068,7 +3184,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aEventId\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
-	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\xff\x02\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\xbe\x04\n" +
 	"\x03Row\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
@@ -3082,7 +3198,16 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x04hops\x18\t \x01(\rR\x04hops\x12\x14\n" +
 	"\x05trace\x18\n" +
 	" \x01(\tR\x05trace\x12\x12\n" +
-	"\x04copy\x18\v \x01(\bR\x04copy\"l\n" +
+	"\x04copy\x18\v \x01(\bR\x04copy\x12\x14\n" +
+	"\x05cause\x18\f \x01(\fR\x05cause\x12\x1b\n" +
+	"\tcaused_at\x18\r \x01(\x03R\bcausedAt\x12\x10\n" +
+	"\x03key\x18\x0e \x01(\tR\x03key\x128\n" +
+	"\bsalvaged\x18\x0f \x01(\x0e2\x1c.writ.record.v1.Row.SalvagedR\bsalvaged\">\n" +
+	"\bSalvaged\x12\x18\n" +
+	"\x14SALVAGED_UNSPECIFIED\x10\x00\x12\n" +
+	"\n" +
+	"\x06ITSELF\x10\x01\x12\f\n" +
+	"\bANCESTOR\x10\x02\"l\n" +
 	"\x05Entry\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x19\n" +
 	"\blog_time\x18\x02 \x01(\x03R\alogTime\x120\n" +
@@ -3227,7 +3352,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"\x06PARKED\x10\x01\x12\n" +
 	"\n" +
-	"\x06PAUSED\x10\x02\"\xff\x02\n" +
+	"\x06PAUSED\x10\x02\"\xc7\x03\n" +
 	"\x05Timer\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\x04R\x03set\x12\x10\n" +
 	"\x03due\x18\x02 \x01(\x03R\x03due\x12\x12\n" +
@@ -3240,7 +3365,10 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\battempts\x18\t \x01(\rR\battempts\x12\x16\n" +
 	"\x06reason\x18\n" +
 	" \x01(\tR\x06reason\x12\x14\n" +
-	"\x05trace\x18\v \x01(\tR\x05trace\"&\n" +
+	"\x05trace\x18\v \x01(\tR\x05trace\x12\x14\n" +
+	"\x05cause\x18\x14 \x01(\fR\x05cause\x12\x15\n" +
+	"\x06set_at\x18\x15 \x01(\x03R\x05setAt\x12\x19\n" +
+	"\bset_late\x18\x16 \x01(\x03R\asetLate\"&\n" +
 	"\aCatchUp\x12\b\n" +
 	"\x04ONCE\x10\x00\x12\b\n" +
 	"\x04SKIP\x10\x01\x12\a\n" +
@@ -3326,95 +3454,97 @@ func file_writ_record_v1_record_proto_rawDescGZIP() []byte {
 	return file_writ_record_v1_record_proto_rawDescData
 }
 
-var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
 var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_writ_record_v1_record_proto_goTypes = []any{
 	(Bucket)(0),             // 0: writ.record.v1.Bucket
-	(Outcome_Decision)(0),   // 1: writ.record.v1.Outcome.Decision
-	(Lane_Status)(0),        // 2: writ.record.v1.Lane.Status
-	(Timer_CatchUp)(0),      // 3: writ.record.v1.Timer.CatchUp
-	(*Ref)(nil),             // 4: writ.record.v1.Ref
-	(*Payload)(nil),         // 5: writ.record.v1.Payload
-	(*EventId)(nil),         // 6: writ.record.v1.EventId
-	(*Row)(nil),             // 7: writ.record.v1.Row
-	(*Entry)(nil),           // 8: writ.record.v1.Entry
-	(*Record)(nil),          // 9: writ.record.v1.Record
-	(*TermStart)(nil),       // 10: writ.record.v1.TermStart
-	(*Checkpoint)(nil),      // 11: writ.record.v1.Checkpoint
-	(*Note)(nil),            // 12: writ.record.v1.Note
-	(*Mutation)(nil),        // 13: writ.record.v1.Mutation
-	(*Indexed)(nil),         // 14: writ.record.v1.Indexed
-	(*IndexValue)(nil),      // 15: writ.record.v1.IndexValue
-	(*Reindex)(nil),         // 16: writ.record.v1.Reindex
-	(*Commit)(nil),          // 17: writ.record.v1.Commit
-	(*Key)(nil),             // 18: writ.record.v1.Key
-	(*Outcome)(nil),         // 19: writ.record.v1.Outcome
-	(*Emitted)(nil),         // 20: writ.record.v1.Emitted
-	(*AppliedMark)(nil),     // 21: writ.record.v1.AppliedMark
-	(*LaneUpdate)(nil),      // 22: writ.record.v1.LaneUpdate
-	(*Attempt)(nil),         // 23: writ.record.v1.Attempt
-	(*Park)(nil),            // 24: writ.record.v1.Park
-	(*Pause)(nil),           // 25: writ.record.v1.Pause
-	(*Expire)(nil),          // 26: writ.record.v1.Expire
-	(*EntityRecord)(nil),    // 27: writ.record.v1.EntityRecord
-	(*KeyRecord)(nil),       // 28: writ.record.v1.KeyRecord
-	(*Applied)(nil),         // 29: writ.record.v1.Applied
-	(*Lane)(nil),            // 30: writ.record.v1.Lane
-	(*Timer)(nil),           // 31: writ.record.v1.Timer
-	(*ShardMeta)(nil),       // 32: writ.record.v1.ShardMeta
-	(*Counters)(nil),        // 33: writ.record.v1.Counters
-	(*Generation)(nil),      // 34: writ.record.v1.Generation
-	(*KindStats)(nil),       // 35: writ.record.v1.KindStats
-	(*KindStats_Index)(nil), // 36: writ.record.v1.KindStats.Index
+	(Row_Salvaged)(0),       // 1: writ.record.v1.Row.Salvaged
+	(Outcome_Decision)(0),   // 2: writ.record.v1.Outcome.Decision
+	(Lane_Status)(0),        // 3: writ.record.v1.Lane.Status
+	(Timer_CatchUp)(0),      // 4: writ.record.v1.Timer.CatchUp
+	(*Ref)(nil),             // 5: writ.record.v1.Ref
+	(*Payload)(nil),         // 6: writ.record.v1.Payload
+	(*EventId)(nil),         // 7: writ.record.v1.EventId
+	(*Row)(nil),             // 8: writ.record.v1.Row
+	(*Entry)(nil),           // 9: writ.record.v1.Entry
+	(*Record)(nil),          // 10: writ.record.v1.Record
+	(*TermStart)(nil),       // 11: writ.record.v1.TermStart
+	(*Checkpoint)(nil),      // 12: writ.record.v1.Checkpoint
+	(*Note)(nil),            // 13: writ.record.v1.Note
+	(*Mutation)(nil),        // 14: writ.record.v1.Mutation
+	(*Indexed)(nil),         // 15: writ.record.v1.Indexed
+	(*IndexValue)(nil),      // 16: writ.record.v1.IndexValue
+	(*Reindex)(nil),         // 17: writ.record.v1.Reindex
+	(*Commit)(nil),          // 18: writ.record.v1.Commit
+	(*Key)(nil),             // 19: writ.record.v1.Key
+	(*Outcome)(nil),         // 20: writ.record.v1.Outcome
+	(*Emitted)(nil),         // 21: writ.record.v1.Emitted
+	(*AppliedMark)(nil),     // 22: writ.record.v1.AppliedMark
+	(*LaneUpdate)(nil),      // 23: writ.record.v1.LaneUpdate
+	(*Attempt)(nil),         // 24: writ.record.v1.Attempt
+	(*Park)(nil),            // 25: writ.record.v1.Park
+	(*Pause)(nil),           // 26: writ.record.v1.Pause
+	(*Expire)(nil),          // 27: writ.record.v1.Expire
+	(*EntityRecord)(nil),    // 28: writ.record.v1.EntityRecord
+	(*KeyRecord)(nil),       // 29: writ.record.v1.KeyRecord
+	(*Applied)(nil),         // 30: writ.record.v1.Applied
+	(*Lane)(nil),            // 31: writ.record.v1.Lane
+	(*Timer)(nil),           // 32: writ.record.v1.Timer
+	(*ShardMeta)(nil),       // 33: writ.record.v1.ShardMeta
+	(*Counters)(nil),        // 34: writ.record.v1.Counters
+	(*Generation)(nil),      // 35: writ.record.v1.Generation
+	(*KindStats)(nil),       // 36: writ.record.v1.KindStats
+	(*KindStats_Index)(nil), // 37: writ.record.v1.KindStats.Index
 }
 var file_writ_record_v1_record_proto_depIdxs = []int32{
-	4,  // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
-	4,  // 1: writ.record.v1.Row.source:type_name -> writ.record.v1.Ref
-	4,  // 2: writ.record.v1.Row.destination:type_name -> writ.record.v1.Ref
-	5,  // 3: writ.record.v1.Row.event:type_name -> writ.record.v1.Payload
-	6,  // 4: writ.record.v1.Row.parent:type_name -> writ.record.v1.EventId
-	9,  // 5: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
-	10, // 6: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
-	17, // 7: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
-	22, // 8: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
-	26, // 9: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
-	11, // 10: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
-	16, // 11: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
-	12, // 12: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
-	0,  // 13: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
-	4,  // 14: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
-	5,  // 15: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
-	15, // 16: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
-	4,  // 17: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
-	4,  // 18: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
-	13, // 19: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
-	18, // 20: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
-	19, // 21: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
-	7,  // 22: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
-	21, // 23: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
-	1,  // 24: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
-	5,  // 25: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
-	20, // 26: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
-	4,  // 27: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
-	4,  // 28: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
-	4,  // 29: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
-	23, // 30: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
-	24, // 31: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
-	25, // 32: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
-	5,  // 33: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
-	18, // 34: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
-	19, // 35: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
-	2,  // 36: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
-	5,  // 37: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
-	4,  // 38: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
-	3,  // 39: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
-	33, // 40: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
-	36, // 41: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
-	42, // [42:42] is the sub-list for method output_type
-	42, // [42:42] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	5,  // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
+	5,  // 1: writ.record.v1.Row.source:type_name -> writ.record.v1.Ref
+	5,  // 2: writ.record.v1.Row.destination:type_name -> writ.record.v1.Ref
+	6,  // 3: writ.record.v1.Row.event:type_name -> writ.record.v1.Payload
+	7,  // 4: writ.record.v1.Row.parent:type_name -> writ.record.v1.EventId
+	1,  // 5: writ.record.v1.Row.salvaged:type_name -> writ.record.v1.Row.Salvaged
+	10, // 6: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
+	11, // 7: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
+	18, // 8: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
+	23, // 9: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
+	27, // 10: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
+	12, // 11: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
+	17, // 12: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
+	13, // 13: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
+	0,  // 14: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
+	5,  // 15: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
+	6,  // 16: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
+	16, // 17: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
+	5,  // 18: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
+	5,  // 19: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
+	14, // 20: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
+	19, // 21: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
+	20, // 22: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
+	8,  // 23: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
+	22, // 24: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
+	2,  // 25: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
+	6,  // 26: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
+	21, // 27: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
+	5,  // 28: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
+	5,  // 29: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
+	5,  // 30: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
+	24, // 31: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
+	25, // 32: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
+	26, // 33: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
+	6,  // 34: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
+	19, // 35: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
+	20, // 36: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
+	3,  // 37: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
+	6,  // 38: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
+	5,  // 39: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
+	4,  // 40: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
+	34, // 41: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
+	37, // 42: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
+	43, // [43:43] is the sub-list for method output_type
+	43, // [43:43] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_writ_record_v1_record_proto_init() }
@@ -3444,7 +3574,7 @@ func file_writ_record_v1_record_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_record_v1_record_proto_rawDesc), len(file_writ_record_v1_record_proto_rawDesc)),
-			NumEnums:      4,
+			NumEnums:      5,
 			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   0,

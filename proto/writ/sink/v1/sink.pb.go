@@ -159,7 +159,7 @@ func (x *Request) GetBody() []byte {
 // kind that handles Answer gets it. Its source is the entity that the event went to.
 type Answer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The id under which the receiver knows the event.
+	// The event's id.
 	EventId string `protobuf:"bytes,1,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
 	// The event itself. One of more than 64 KiB has only its type here.
 	Event *anypb.Any `protobuf:"bytes,2,opt,name=event,proto3" json:"event,omitempty"`
@@ -176,9 +176,11 @@ type Answer struct {
 	Replayed bool   `protobuf:"varint,8,opt,name=replayed,proto3" json:"replayed,omitempty"`
 	Attempts uint32 `protobuf:"varint,9,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	// The reply was lost, and an operator has said what came of the call.
-	Settled       bool `protobuf:"varint,10,opt,name=settled,proto3" json:"settled,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Settled bool `protobuf:"varint,10,opt,name=settled,proto3" json:"settled,omitempty"`
+	// The idempotency key that was sent with the event. Empty: that was its id.
+	IdempotencyKey string `protobuf:"bytes,11,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Answer) Reset() {
@@ -279,6 +281,13 @@ func (x *Answer) GetSettled() bool {
 		return x.Settled
 	}
 	return false
+}
+
+func (x *Answer) GetIdempotencyKey() string {
+	if x != nil {
+		return x.IdempotencyKey
+	}
+	return ""
 }
 
 // Ledger is the state of an entity of a sink.
@@ -444,8 +453,10 @@ type Call struct {
 	Restored uint64 `protobuf:"varint,17,opt,name=restored,proto3" json:"restored,omitempty"`
 	// Attempts of unknown outcome. They are counted only if the sink limits its repetitions.
 	UnknownAttempts uint32 `protobuf:"varint,18,opt,name=unknown_attempts,json=unknownAttempts,proto3" json:"unknown_attempts,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// As in Answer.
+	IdempotencyKey string `protobuf:"bytes,19,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Call) Reset() {
@@ -604,6 +615,13 @@ func (x *Call) GetUnknownAttempts() uint32 {
 	return 0
 }
 
+func (x *Call) GetIdempotencyKey() string {
+	if x != nil {
+		return x.IdempotencyKey
+	}
+	return ""
+}
+
 var File_writ_sink_v1_sink_proto protoreflect.FileDescriptor
 
 const file_writ_sink_v1_sink_proto_rawDesc = "" +
@@ -616,7 +634,7 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\x04body\x18\x04 \x01(\fR\x04body\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xee\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x97\x03\n" +
 	"\x06Answer\x12\x19\n" +
 	"\bevent_id\x18\x01 \x01(\tR\aeventId\x12*\n" +
 	"\x05event\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\x05event\x12\x14\n" +
@@ -628,7 +646,8 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\breplayed\x18\b \x01(\bR\breplayed\x12\x1a\n" +
 	"\battempts\x18\t \x01(\rR\battempts\x12\x18\n" +
 	"\asettled\x18\n" +
-	" \x01(\bR\asettled\x1a:\n" +
+	" \x01(\bR\asettled\x12'\n" +
+	"\x0fidempotency_key\x18\v \x01(\tR\x0eidempotencyKey\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8e\x01\n" +
@@ -640,7 +659,7 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\x05taken\x18\x01 \x01(\x04R\x05taken\x12\x1a\n" +
 	"\bdeclined\x18\x02 \x01(\x04R\bdeclined\x12\x1c\n" +
 	"\tdiscarded\x18\x03 \x01(\x04R\tdiscarded\x12\x18\n" +
-	"\askipped\x18\x04 \x01(\x04R\askipped\"\x8a\x05\n" +
+	"\askipped\x18\x04 \x01(\x04R\askipped\"\xb3\x05\n" +
 	"\x04Call\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.writ.sink.v1.Call.StateR\x05state\x12\x1f\n" +
 	"\vsource_kind\x18\x02 \x01(\tR\n" +
@@ -662,7 +681,8 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\breplayed\x18\x0f \x01(\bR\breplayed\x12\x18\n" +
 	"\asettled\x18\x10 \x01(\bR\asettled\x12\x1a\n" +
 	"\brestored\x18\x11 \x01(\x04R\brestored\x12)\n" +
-	"\x10unknown_attempts\x18\x12 \x01(\rR\x0funknownAttempts\"Z\n" +
+	"\x10unknown_attempts\x18\x12 \x01(\rR\x0funknownAttempts\x12'\n" +
+	"\x0fidempotency_key\x18\x13 \x01(\tR\x0eidempotencyKey\"Z\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04OPEN\x10\x01\x12\t\n" +
