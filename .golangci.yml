@@ -124,6 +124,7 @@ linters:
             writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
             writ/internal/userjson$, writ/proto/writ/record/v1$, writ/sharding$, github.com/bits-and-blooms/bloom/v3,
             github.com/cespare/xxhash/v2, github.com/tidwall/btree, go.etcd.io/bbolt, google.golang.org/protobuf,
+            github.com/klauspost/compress/s2,
           ]
           deny: [{pkg: net, desc: a store never uses the network}, {pkg: math/rand, desc: replicas must agree}]
         consensus: # The Raft core, which the simulations drive too.

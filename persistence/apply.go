@@ -53,7 +53,7 @@ func (s *Store) Apply(index, term uint64, entry []byte) (results []error, err er
 		return nil, fmt.Errorf("apply entry %d: %w", index, err)
 	}
 	s.active.logged += len(entry)
-	if s.active.records >= s.cfg.FlushRecords || s.active.bytes >= s.cfg.FlushBytes() {
+	if s.full() {
 		s.askFlush()
 	}
 	return results, nil
@@ -61,8 +61,11 @@ func (s *Store) Apply(index, term uint64, entry []byte) (results []error, err er
 
 func (s *Store) applyEntry(index, term uint64) []error {
 	a := &s.apply
-	a.view = view{active: s.active, frozen: s.frozen, db: s.db, key: a.view.key}
-	defer a.view.close()
+	a.view.active, a.view.frozen, a.view.file = s.active, s.frozen, s.file
+	defer func() {
+		a.view.close()
+		a.view.active, a.view.frozen = nil, nil // an idle store must not keep what was flushed
+	}()
 	if a.entry.changes() {
 		s.meta.LogTime = max(s.meta.LogTime, a.entry.logTime)
 		if mutant.Off(mutant.MonotonicTime) {
@@ -200,7 +203,7 @@ func (s *Store) mutate(m *mutation) {
 // putKey remembers an idempotency key and its outcome in its generation.
 func (s *Store) putKey(c *commit) {
 	p := &s.apply.plan
-	g := s.generations.forKey(p.generation)
+	g := s.generations.at(p.generation)
 	s.apply.key = append(appendNumber(s.apply.key[:0], p.generation), p.tuple...)
 	g.hash += s.put(idemBucket, string(s.apply.key), encodeKeyRecord(c.key.raw, c.outcome), found{})
 	if g.keys == 0 {
@@ -208,7 +211,10 @@ func (s *Store) putKey(c *commit) {
 	}
 	g.keys++
 	g.acceptedLast = max(g.acceptedLast, c.key.acceptedAt)
-	g.seen.add(p.tuple)
+	s.active.addGeneration(p.generation)
+	if !s.file.packed {
+		s.generations.addSeen(g, p.tuple)
+	}
 }
 
 // put writes a pair over what was found under its key, and returns its hash.

@@ -24,7 +24,7 @@ func TestCommitTakesEffectAsAWhole(t *testing.T) {
 	for _, state := range []string{"in memory", "in the file"} {
 		t.Run(state, func(t *testing.T) {
 			got, err := s.Entity(alice)
-			want := &recordv1.EntityRecord{Version: 1, SourceSequence: 3, Decided: 1, State: payload("alice at 1")}
+			want := &recordv1.EntityRecord{Version: 1, SourceSequence: 3, Decided: 1, Changed: 1, State: payload("alice at 1")}
 			if diff := cmp.Diff(want, got, protocmp.Transform()); diff != "" || err != nil {
 				t.Errorf("entity: %v %s", err, diff)
 			}
@@ -377,7 +377,7 @@ func TestADeletedEntityKeepsItsCounters(t *testing.T) {
 	s.must(r)
 	flush(t, s.Store)
 	got, _ := s.Entity(a)
-	want := &recordv1.EntityRecord{Version: 11, SourceSequence: 10, Decided: 10, Deleted: true}
+	want := &recordv1.EntityRecord{Version: 11, SourceSequence: 10, Decided: 10, Changed: 11, Deleted: true}
 	if diff := cmp.Diff(want, got, protocmp.Transform()); diff != "" {
 		t.Error(diff)
 	}

@@ -64,9 +64,21 @@ type auditor struct {
 // the hashes from scratch, and lists what contradicts the counters, the hashes
 // or itself. Apply goes on meanwhile. The error says that the recount could not
 // be finished, never that something was found.
-func (s *Store) Audit(ctx context.Context) (*Audit, error) {
+func (s *Store) Audit(ctx context.Context) (*Audit, error) { return s.audit(ctx, true) }
+
+// Recount is [Store.Audit], except that it takes the number and the hash of a packed file's
+// idempotency keys from the heads of their generations. So its cost does not grow with the
+// window. [Store.Scrub] compares those heads with the keys.
+func (s *Store) Recount(ctx context.Context) (*Audit, error) { return s.audit(ctx, false) }
+
+func (s *Store) audit(ctx context.Context, readKeys bool) (*Audit, error) {
 	var found *Audit
 	err := s.scanned(ctx, func(c *scan) error {
+		if readKeys && c.file.packed {
+			if err := c.checkFile(s.cfg, nil); err != nil {
+				return err
+			}
+		}
 		found = &Audit{
 			Index:       c.meta.Index,
 			Term:        c.meta.Term,
@@ -142,6 +154,10 @@ func (a *auditor) keys() error {
 			return nil
 		}); err != nil {
 			return err
+		}
+		if stored := a.file.index(n); stored != nil {
+			keys += stored.keys
+			a.hashes[idemBucket] += stored.hash
 		}
 		if hash = a.hashes[idemBucket] - hash; keys != head.Keys || hash != head.Hash {
 			a.find("generation %d holds %d keys with hash %016x, its head says %d, %016x", n, keys, hash, head.Keys, head.Hash)

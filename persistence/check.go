@@ -13,9 +13,12 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// content is what a full read of a shard file found.
+// content is what the check of a shard file found.
 type content struct {
 	head        *recordv1.ShardMeta
+	heads       map[uint64]*recordv1.Generation
+	packed      bool
+	verified    bool // all of the file was read
 	generations generations
 	indexStats  indexStats
 }
@@ -23,27 +26,36 @@ type content struct {
 // reading collects it. The bucket meta is read first.
 type reading struct {
 	content
-	heads  map[uint64]*recordv1.Generation
+	blocks packedCheck
 	length int64 // of the file
 	odd    error // in the bucket meta; a newer format may have more there
 	hashes [bucketCount + 1]uint64
 	digest xxhash.Digest
 }
 
+func newReading(length int64) *reading {
+	return &reading{content: content{heads: map[uint64]*recordv1.Generation{}}, length: length}
+}
+
 // checkFile reads a whole shard file and checks that it is one, undamaged and
 // the wanted shard's: every page is where and what it should be, the heads match
 // their checksums, and the state hash computed from scratch is the one in the
-// head. It builds the filters on the way. The error is a *Damage, unless the file
+// head. It builds the filters of a plain file on the way. If want.QuickOpen applies, it
+// reads the heads and the list of free pages only. The error is a *Damage, unless the file
 // could not be read at all or is a newer program's.
 func checkFile(f *os.File, path string, want Config, sameReplica bool) (*content, error) {
 	info, err := f.Stat()
 	if err != nil {
 		return nil, err
 	}
+	return checkContent(&uncached{f}, info.Size(), path, want, sameReplica)
+}
+
+func checkContent(f io.ReaderAt, length int64, path string, want Config, sameReplica bool) (*content, error) {
 	var c *content
 	var broken error
 	if err := guard(path, func() error {
-		c, broken = readFile(f, info.Size())
+		c, broken = readFile(f, length, want.QuickOpen > 0 && length >= want.QuickOpen)
 		return nil
 	}); err != nil {
 		return nil, err
@@ -62,16 +74,25 @@ func checkFile(f *os.File, path string, want Config, sameReplica bool) (*content
 	return c, nil
 }
 
-func readFile(f io.ReaderAt, length int64) (*content, error) {
+func readFile(f io.ReaderAt, length int64, quick bool) (*content, error) {
 	p, err := openPages(f, length)
 	if err != nil {
 		return nil, err
 	}
-	r := reading{heads: map[uint64]*recordv1.Generation{}, length: length}
-	if err := p.walk(bucketNames[metaBucket], r.pair); err != nil {
-		return &r.content, err
+	r := newReading(length)
+	err = p.walk(bucketNames[metaBucket], func(path []string, key, value []byte) error {
+		if quick && r.packed && path[0] != bucketNames[metaBucket] {
+			return errEnough
+		}
+		return r.pair(path, key, value)
+	})
+	if r.verified = err == nil; r.verified || errors.Is(err, errEnough) {
+		err = r.finish()
 	}
-	return &r.content, r.finish()
+	if err == nil {
+		err = p.checkFreelist()
+	}
+	return &r.content, err
 }
 
 func (r *reading) pair(path []string, key, value []byte) error {
@@ -82,14 +103,15 @@ func (r *reading) pair(path []string, key, value []byte) error {
 		return nil // there are words for it later
 	}
 	b := bucketNamed(path[0])
-	if b == 0 {
+	switch {
+	case r.packed && path[0] == statsName:
+		return r.statsBlock(key, value)
+	case b == 0:
 		return errors.New("no such bucket in this format")
-	}
-	if b == stateBucket {
-		r.indexStats.read(key, value)
-	}
-	if b != idemBucket {
-		r.hashes[b] += pairHash(&r.digest, b, string(key), value)
+	case b != idemBucket && r.packed:
+		return r.blocks.buckets[b].read(uint32(b), key, value, func(key, value []byte) { r.count(b, key, value) })
+	case b != idemBucket:
+		r.count(b, key, value)
 		return nil
 	}
 	if len(path) != 2 || len(path[1]) != numberSize {
@@ -101,17 +123,30 @@ func (r *reading) pair(path []string, key, value []byte) error {
 		return fmt.Errorf("generation %d has no head", n)
 	}
 	g := r.generations.at(n)
+	if r.packed {
+		return r.part(g, head, key, value)
+	}
 	if g.keys == 0 {
 		// Room for more; the head may be damaged, and every key takes some bytes.
 		g.seen.reserve(min(2*head.Keys, uint64(r.length)/elementSize))
-		g.acceptedLast = head.AcceptedLast
 	}
-	hash := pairHash(&r.digest, b, path[1]+string(key), value)
+	g.seen.add(key)
+	r.countKey(g, key, value)
+	return nil
+}
+
+func (r *reading) count(b bucket, key, value []byte) {
+	if b == stateBucket {
+		r.indexStats.read(key, value)
+	}
+	r.hashes[b] += pairHash(&r.digest, b, string(key), value)
+}
+
+func (r *reading) countKey(g *generation, tuple, record []byte) {
+	hash := pairHash(&r.digest, idemBucket, idemKeyOf(g.number, tuple), record)
 	g.keys++
 	g.hash += hash
-	g.seen.add(key)
-	r.hashes[b] += hash
-	return nil
+	r.hashes[idemBucket] += hash
 }
 
 func (r *reading) meta(key string, value []byte) error {
@@ -122,6 +157,10 @@ func (r *reading) meta(key string, value []byte) error {
 			r.odd = fmt.Errorf("head of generation %d %w", number(n), err)
 		}
 		return nil
+	}
+	if key == packedKey {
+		r.packed = true
+		return readSummed(key, value, &recordv1.Note{})
 	}
 	if key != headKey {
 		r.odd = fmt.Errorf("entry %q is not known", key)
@@ -150,6 +189,9 @@ func (r *reading) finish() error {
 	if r.head.Counters == nil || len(r.head.Hashes) < len(bucketsOf(format.Base)) || len(r.head.Hashes) > len(bucketsOf(r.head.Format)) || r.head.GenerationWidth <= 0 {
 		return errors.New("head is incomplete")
 	}
+	if !r.verified {
+		return r.trustHeads()
+	}
 	for _, b := range buckets {
 		if r.hashes[b] != hashOf(r.head, b) {
 			return fmt.Errorf("content of bucket %s does not match its hash", bucketNames[b])
@@ -160,6 +202,23 @@ func (r *reading) finish() error {
 		if !ok || r.generations[i].keys != head.Keys || r.generations[i].hash != head.Hash {
 			return fmt.Errorf("generation %d does not match its head", n)
 		}
+		r.generations[i].acceptedLast = head.AcceptedLast
+	}
+	if r.packed {
+		return r.finishPacked()
+	}
+	return nil
+}
+
+// trustHeads takes the generations from their heads, if none is missing.
+func (r *reading) trustHeads() error {
+	var keys, hash uint64
+	for n, head := range r.heads {
+		*r.generations.at(n) = generation{number: n, keys: head.Keys, hash: head.Hash, acceptedLast: head.AcceptedLast}
+		keys, hash = keys+head.Keys, hash+head.Hash
+	}
+	if keys != r.head.Counters.KeysLive || hash != hashOf(r.head, idemBucket) {
+		return errors.New("the generations do not add up to the head")
 	}
 	return nil
 }
@@ -182,6 +241,7 @@ func identity(head *recordv1.ShardMeta, want Config, sameReplica bool) string {
 	switch {
 	case !formatKnown(head):
 		return fmt.Sprintf("has format %d, which there never was", head.Format)
+	case want.anyIdentity:
 	case head.ClusterId != want.ClusterID:
 		return fmt.Sprintf("belongs to cluster %q, want %q", head.ClusterId, want.ClusterID)
 	case head.Shard != want.Shard:

@@ -110,7 +110,7 @@ func (s *Store) checkKey(c *commit) error {
 	if len(p.tuple) > maxKeySize {
 		return refuse("size", "the idempotency key is too long")
 	}
-	if s.apply.view.findKey(s.generations, p.tuple).exists() && !mutant.Off(mutant.Key) {
+	if s.apply.view.findKey(s.generations, p.tuple) != nil && !mutant.Off(mutant.Key) {
 		return refuse("key", "the idempotency key is in use")
 	}
 	p.generation = generationOf(c.key.expiresAt, s.meta.GenerationWidth)

@@ -23,9 +23,12 @@ type Config struct {
 	// GenerationWidth is the log time covered by one generation of idempotency
 	// keys. Create fixes it for the shard; Open takes it from the file.
 	GenerationWidth time.Duration
-	// FlushInterval lies between two flushes, up to five times under load; 1 s if 0.
+	// QuickOpen lets Open check only the heads of a packed file of at least that many bytes.
+	// The caller must then run [Store.Scrub]. With 0, every file is checked in full.
+	QuickOpen int64
+	// FlushInterval lies between two flushes, up to twenty times under load; 1 s if 0.
 	// FlushRecords is the number of records after which a flush
-	// begins at once; 20,000 if 0.
+	// begins at once; 40,000 if 0.
 	FlushInterval time.Duration
 	FlushRecords  int
 	// FlushBytes is the size of unflushed data at which a flush begins at once. The flush
@@ -48,6 +51,9 @@ type Config struct {
 	OnFailure func(error)
 	// Logger is silent if nil.
 	Logger *slog.Logger
+
+	// anyIdentity skips the comparison of the identity.
+	anyIdentity bool
 }
 
 // withDefaults fills what was left open.
@@ -56,7 +62,7 @@ func (c Config) withDefaults() Config {
 		c.FlushInterval = time.Second
 	}
 	if c.FlushRecords == 0 {
-		c.FlushRecords = 20_000
+		c.FlushRecords = 40_000
 	}
 	unlimited := func() int64 { return math.MaxInt64 }
 	if c.FlushBytes == nil {

@@ -4,24 +4,30 @@ import (
 	"strings"
 
 	"github.com/tidwall/btree"
-	bolt "go.etcd.io/bbolt"
 )
 
 // cursor walks the pairs of one bucket whose keys begin with a prefix, in key
 // order, the levels merged over the file. In the bucket idem the prefix begins
-// with a generation. It belongs to its view and is not changed by later writes
+// with a generation, and only a plain file is walked. It belongs to its view and is not changed by later writes
 // as long as the view's levels are not.
 type cursor struct {
 	prefix string
 	end    string         // if set, no key from here on is looked at: many may be deleted ones
 	levels [2]levelCursor // newest first
-	file   *bolt.Cursor   // nil: the file holds nothing
+	file   fileCursor     // nil: the file holds nothing
 	strip  int            // length of the part of the key that the file keeps as a bucket's name
 
 	fileKey, fileValue []byte
 
 	key   string
 	value []byte
+}
+
+// fileCursor walks a bucket of the file. A key is valid until the next move.
+type fileCursor interface {
+	First() (key, value []byte)
+	Seek(from []byte) (key, value []byte)
+	Next() (key, value []byte)
 }
 
 // levelCursor is a place in a level's tree; ok is false past its end.
@@ -38,7 +44,14 @@ func (v *view) cursor(b bucket, prefix string) *cursor {
 			c.levels[i] = levelCursor{iter: l.trees[b].Iter(), used: true}
 		}
 	}
+	if v.file.empty || v.file.packed && b == idemBucket {
+		return c
+	}
 	in := v.bucket(b)
+	if v.file.packed {
+		c.file = &blockCursor{blocks: in.Cursor(), seed: uint32(b)}
+		return c
+	}
 	if b == idemBucket {
 		c.strip = numberSize
 		in = in.Bucket([]byte(prefix[:numberSize]))

@@ -1,31 +1,31 @@
-// Package persistence is one shard's store: what a replica of the shard knows,
-// as a function of the Raft log.
+// Package persistence is the store of one shard: the entities' states, the idempotency keys
+// with their outcomes, the outbox and the applied marks, as a function of the Raft log.
 //
 // # Contract
 //
-// [Store.Apply] takes the log's entries in order. It depends on the content and
-// the entry alone, so every replica that has applied the same entries holds the
-// same bytes; the state hash in the meta shows it at no cost. A record takes
-// effect as a whole, or is refused with the name of the check it failed, which
-// is a definite "not executed". The checks are what makes an effect happen once:
-// the fencing token (epoch, term), the entity's version, the idempotency key,
-// the dense numbers of rows and of applied marks.
+// [Store.Apply] takes the log's entries in order. It depends only on the content and the entry, so
+// all replicas that have applied the same entries have the same content, and the same state hash.
+// A record takes effect as a whole, or is refused with the name of the check it failed, which is a
+// definite "not executed". These checks make an effect happen once: the fencing token (epoch,
+// term), the entity's version, the idempotency key, and the gapless numbers of rows and marks.
 //
-// # Where things are
+// # Memory and file
 //
-// The Raft log is the write-ahead log. Apply changes an overlay in memory: an
-// active level over, while a flush is on its way, a frozen one. A goroutine of
-// the store, the flusher, writes the frozen level, sorted, in one fsynced bbolt
-// transaction, together with the Raft index that it stands for. Reads see the
-// levels over the file. After a crash the file is what it was after the last
-// flush, and the log is applied again from the index found in it; entries at or
-// below the index are skipped. Apply never waits for a flush: the caller bounds
-// [Store.UnflushedBytes] at admission.
+// The Raft log is the write-ahead log. Apply changes an overlay in memory: an active level and,
+// during a flush, a frozen one. The flusher goroutine writes the frozen level and its Raft index
+// in one synced bbolt transaction. Reads see the levels over the file. After a crash the file is
+// as the last flush left it, and the log is applied again from the index in it. Apply never waits
+// for a flush: the caller bounds [Store.UnflushedBytes] at admission.
 //
-// The file has the buckets meta, state, idem, outbox, applied, lanes, timers, parked,
-// tables and indexes; keys.go has the keys. Idempotency keys stand in a bucket per
-// generation, a slice of log time, so that forgetting them drops whole buckets.
-// A snapshot is a copy of the file.
+// The file has the buckets meta, state, idem, outbox, applied, lanes, timers, parked, tables,
+// indexes and stats; keys.go describes their keys. Idempotency keys have one bucket per
+// generation, a slice of log time, so that forgetting them drops whole buckets. A snapshot is a
+// copy of the file.
+//
+// From format 4 on the file is packed. Pairs are stored in small checksummed blocks (blocks.go).
+// Outcomes are appended (outcomes.go) and indexed by sorted runs with stored filters (runs.go).
+// Older formats store plain pairs (plain.go). The layout is each replica's own business: hashes
+// cover the content only, and [Store.Compact] converts or shrinks a file while Apply goes on.
 //
 // # Invariants
 //
@@ -33,23 +33,24 @@
 //   - Every hash is the sum over what is in its bucket, and every counter is what
 //     a recount finds; [Store.Audit] counts.
 //   - The bucket indexes holds exactly the values that the entities' records name.
-//   - A lane's rows are exactly those numbered and not confirmed.
-//   - No number and no live idempotency key is ever used twice, deletion of the
-//     entity included.
+//   - A lane's rows are exactly those that are numbered and not confirmed.
+//   - No number and no live idempotency key is ever used twice, even after the entity's deletion.
 //
 // # Failures
 //
-// A file that is not what it should be is a [*Damage]: it is read and checked in
-// full before bbolt may trust it. Content is compared with its hashes, the heads
-// with checksums of their own (sum.go). What was written and then damaged while
-// open comes out of reads as a *Damage too; nothing here ends the process. If the
-// file cannot be written, or an entry cannot be decoded, the store has failed
-// ([ErrFailed]): it takes nothing more, and what was applied stays readable. It
-// reports the first through [Config.OnFailure], the second as Apply's error.
+// A file that is not what it should be is a [*Damage]. A full check reads every page, compares
+// the content with its hashes, and the heads with their checksums (sum.go). [Open] makes that
+// check, unless [Config.QuickOpen] leaves it to [Store.Scrub]. Each read of a packed file verifies
+// the blocks that it uses. Damage never ends the process: it comes out of reads as a *Damage.
+//
+// If the file is damaged or cannot be written, or an entry cannot be decoded, the store has failed
+// ([ErrFailed]). It takes nothing more, and what was applied stays readable. It reports a failure
+// of the file through [Config.OnFailure], and one of an entry as Apply's error.
 //
 // # Limits
 //
-// Opening reads the whole file. A long read ([Store.Audit], [Store.OldestRow])
-// keeps pages of the file from being used again. A key of the file is at most
-// 32 KiB, which bounds names and idempotency keys; Apply refuses longer ones.
+// A checksum does not show that the disk has lost a whole write and returns an older, valid page.
+// Only a full check finds that. A long read ([Store.Audit], [Store.Scrub]) keeps pages of the file
+// from being reused. A key is at most 32 KiB, which bounds names and idempotency keys; Apply
+// refuses longer ones.
 package persistence

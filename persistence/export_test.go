@@ -27,7 +27,7 @@ func (s *Store) Abandon() {
 var errAbandoned = fmt.Errorf("%w: abandoned", ErrFailed)
 
 // LimitFile lets every commit fail that needs the file to grow.
-func (s *Store) LimitFile() { s.db.MaxSize = 1 }
+func (s *Store) LimitFile() { s.file.db.MaxSize = 1 }
 
 // Dump is everything that two stores must agree on which have applied the same
 // log: content, index and configuration.
@@ -44,19 +44,27 @@ func (s *Store) dump(raft bool) string {
 	}
 	defer c.close()
 	for _, bucket := range buckets {
-		prefixes := []string{""}
-		if bucket == idemBucket {
-			prefixes = nil
-			for _, n := range c.numbers {
-				prefixes = append(prefixes, string(appendNumber(nil, n)))
+		pairs := newLevel().trees[bucket]
+		keep := func(key string, value []byte) error {
+			pairs.Set(key, &item{value: value})
+			return nil
+		}
+		if bucket != idemBucket {
+			_ = c.each(bucket, "", keep)
+		}
+		for _, n := range c.numbers {
+			if bucket != idemBucket {
+				break
+			}
+			_ = c.each(bucket, idemKeyOf(n, nil), keep)
+			for x, block := c.file.index(n), uint32(0); x != nil && block < x.blocks; block++ {
+				c.parts(x).outcomes(block, func(tuple, record []byte) bool { return keep(idemKeyOf(n, tuple), record) == nil })
 			}
 		}
-		for _, prefix := range prefixes {
-			_ = c.each(bucket, prefix, func(key string, value []byte) error {
-				fmt.Fprintf(&b, "%s %q %x\n", bucketNames[bucket], key, value)
-				return nil
-			})
-		}
+		pairs.Scan(func(key string, it *item) bool {
+			fmt.Fprintf(&b, "%s %q %x\n", bucketNames[bucket], key, it.value)
+			return true
+		})
 	}
 	for _, n := range c.numbers {
 		g := c.generations[n]
@@ -88,9 +96,18 @@ func (s *Store) FilePairs(tb testing.TB, names ...string) (n int) {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	if err := p.walk("meta", func(path []string, _, _ []byte) error {
-		if slices.Contains(names, path[0]) {
+	if err := p.walk("meta", func(path []string, key, value []byte) error {
+		switch b := bucketNamed(path[0]); {
+		case !slices.Contains(names, path[0]):
+		case !s.Packed():
 			n++
+		case b != idemBucket:
+			var r blockReader
+			for must(r.open(uint32(b), key, value)); r.next(); {
+				n++
+			}
+		case key[0] == outcomePart:
+			return readOutcomes(value[crcSize:], func(_, _ []byte) bool { n++; return true })
 		}
 		return nil
 	}); err != nil {
@@ -108,9 +125,9 @@ func (s *Store) News() <-chan struct{} {
 
 // HoldFlush keeps the flusher busy until release is called.
 func (s *Store) HoldFlush() (release func()) {
-	answer := make(chan error) // without room: the flusher waits to be heard
-	s.replace <- &replaceRequest{path: "", done: answer}
-	return func() { <-answer } //nolint:errcheck // there is no such file
+	released := make(chan struct{})
+	s.tasks <- func() { <-released }
+	return func() { close(released) }
 }
 
 // RewriteHead changes the head of a file that is not open.
@@ -153,7 +170,7 @@ func RewriteGenerations(tb testing.TB, path string, change func(*recordv1.Genera
 
 func rewrite(tb testing.TB, path string, change func(*bolt.Tx) error) {
 	tb.Helper()
-	db, err := bolt.Open(path, fileMode, &bolt.Options{NoFreelistSync: true})
+	db, err := bolt.Open(path, fileMode, nil)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -191,4 +208,39 @@ func (s *Store) ScanApplied(yield func(destination, source entity.Ref, applied *
 		}
 	}
 	return err
+}
+
+// Packed reports whether the file holds blocks and runs.
+func (s *Store) Packed() bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.file.packed
+}
+
+// Runs is the number of runs in each generation of the file.
+func (s *Store) Runs() (runs []int) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, x := range s.file.keys {
+		runs = append(runs, len(x.runs))
+	}
+	return runs
+}
+
+// CompactInSteps is Compact with steps of so many bytes.
+func (s *Store) CompactInSteps(ctx context.Context, step int64, pause Pause) error {
+	return s.compact(ctx, step, pause)
+}
+
+// OutgrowMap has the next flush find the file too large for its memory map.
+func (s *Store) OutgrowMap() {
+	_ = s.inFlusher(func() error {
+		s.file.mapped = 1
+		return nil
+	})
+}
+
+// KeyHash is the hash under which runs index an idempotency key.
+func KeyHash(ref entity.Ref, commandType, key string) uint64 {
+	return keyHash(appendPart(appendPart(appendRef(nil, ref), commandType), key))
 }

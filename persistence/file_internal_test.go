@@ -18,12 +18,12 @@ func TestLargeFileHasRoomInItsMap(t *testing.T) {
 	if err := errors.Join(createFile(path, &recordv1.ShardMeta{}), os.Truncate(path, size)); err != nil {
 		t.Fatal(err)
 	}
-	db, err := openBolt(path, func(*os.File) error { return nil })
+	f, err := openBolt(path, func(*os.File) error { return nil })
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = db.Close() }()
-	if mapped := reflect.ValueOf(db).Elem().FieldByName("datasz").Int(); mapped < 4*size {
+	defer func() { _ = f.close() }()
+	if mapped := reflect.ValueOf(f.db).Elem().FieldByName("datasz").Int(); mapped < 4*size {
 		t.Errorf("%d GiB are mapped for a file of %d", mapped>>30, size>>30)
 	}
 }

@@ -1,27 +1,15 @@
 package persistence
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"time"
 
-	bolt "go.etcd.io/bbolt"
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/fault"
-	"writ/internal/mutant"
 	recordv1 "writ/proto/writ/record/v1"
 )
-
-// batch is what one flush writes: a frozen level and the head it belongs to.
-type batch struct {
-	level *level
-	head  *recordv1.ShardMeta
-	// generations are the heads of all live generations.
-	generations map[uint64]*recordv1.Generation
-	position    position
-}
 
 // run is the flusher: it alone writes the file, one thing after the other.
 func (s *Store) run() {
@@ -39,22 +27,47 @@ func (s *Store) run() {
 		case <-s.kick:
 			put = postponed{}
 			s.flush()
-		case r := <-s.replace:
-			r.done <- s.replaceFile(r.path)
+		case task := <-s.tasks:
+			task()
 		case <-s.closing:
+			s.endCompaction(ErrClosed)
 			s.flush()
 			return
 		}
 	}
 }
 
-// A flush costs by the pages that it touches, and a busy shard touches the same ones in
-// every interval. So while each interval brings busyRecords, up to busyIntervals share a
-// flush, unless their entries, which a restart replays, are more than busyBytes.
+// inFlusher runs a task between two flushes, unless the store has failed or is closed.
+func (s *Store) inFlusher(task func() error) error {
+	done := make(chan error, 1)
+	select {
+	case s.tasks <- func() {
+		s.mu.RLock()
+		err := s.usable()
+		s.mu.RUnlock()
+		if err == nil {
+			err = task()
+		}
+		done <- err
+	}:
+		return <-done
+	case <-s.done:
+		return ErrClosed
+	}
+}
+
+// A flush costs by the pages that it touches, and a busy shard touches the same ones in every
+// interval. So intervals share a flush as long as each brings new records: a few if there are
+// busyRecords, and one more for each intervalBytes that the last flush wrote. A restart replays
+// what was not flushed, which Config.FlushRecords and maxReplay bound.
 const (
 	busyRecords   = 200
 	busyIntervals = 5
-	busyBytes     = 16 << 20
+	maxIntervals  = 20
+	intervalBytes = 256 << 10
+	maxReplay     = 24 << 20
+	// maxFlushCost is the heap that a flush may take per byte of Config.FlushBytes.
+	maxFlushCost = 6
 )
 
 // postponed is how often a flush was put off, and the records it had then.
@@ -64,9 +77,19 @@ type postponed struct{ times, records int }
 func (s *Store) postpone(p *postponed) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	busy := s.active.records-p.records >= busyRecords
+	arrived, intervals := s.active.records-p.records, int(s.file.written/intervalBytes)
+	if arrived >= busyRecords {
+		intervals += busyIntervals
+	}
 	p.times, p.records = p.times+1, s.active.records
-	return busy && p.times < busyIntervals && s.active.logged < busyBytes
+	return arrived > 0 && p.times < min(intervals, maxIntervals) && !s.full()
+}
+
+// full reports whether the active level must be flushed without delay. The caller holds mu.
+func (s *Store) full() bool {
+	l := s.active
+	heap := float64(l.bytes) * max(1, s.state.flushCost/maxFlushCost)
+	return l.records >= s.cfg.FlushRecords || l.logged >= maxReplay || heap >= float64(s.cfg.FlushBytes())
 }
 
 // askFlush asks for a flush, if none is asked for.
@@ -80,22 +103,27 @@ func (s *Store) askFlush() {
 // flush writes what was applied so far. A failure ends the store's changes and
 // is reported once.
 func (s *Store) flush() {
-	if !s.dirty() {
-		return
+	if s.dirty() {
+		s.flushNow()
 	}
+}
+
+// flushNow writes a batch even if it has no changes.
+func (s *Store) flushNow() {
 	s.cfg.FlushDue()
 	release := s.takeSlot()
 	defer release()
-	b, db := s.freeze()
+	b := s.freeze()
 	if b == nil {
 		return
 	}
 	ended := s.cfg.Flushing()
-	err := guard(s.cfg.Path, func() error {
-		if err := fault.Point(fault.BeforeFlush); err != nil {
-			return err
+	var file *shardFile
+	err := guard(s.cfg.Path, func() (err error) {
+		if err = fault.Point(fault.BeforeFlush); err == nil {
+			file, err = s.file.write(b)
 		}
-		return b.write(db)
+		return err
 	})
 	if err == nil {
 		err = fault.Point(fault.AfterFlush)
@@ -105,11 +133,34 @@ func (s *Store) flush() {
 		s.giveUp(err)
 		return
 	}
+	s.publish(file, b)
+	s.mirror(b)
+	if err := s.growMap(); err != nil {
+		s.giveUp(err)
+	}
+}
+
+// publish has readers look into the file for what a batch held.
+func (s *Store) publish(file *shardFile, b *batch) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.useFile(file)
 	s.frozen = nil
 	s.state.flushed = b.position
+	// Each page is held twice, as blocks and as a buffer. Every flush writes a few pages
+	// whatever its size.
+	s.state.flushCost = 2 * float64(file.written) / float64(max(b.level.bytes, 1<<20))
 	s.tell()
+	s.mu.Unlock()
+	file.filters.recount(file.keys)
+}
+
+// useFile takes a file with the same content as the one before. The caller holds mu.
+func (s *Store) useFile(file *shardFile) {
+	if s.file = file; file.packed {
+		for _, g := range s.generations {
+			g.seen = filter{}
+		}
+	}
 }
 
 func (s *Store) dirty() bool {
@@ -133,132 +184,28 @@ func (s *Store) takeSlot() (release func()) {
 }
 
 // freeze puts a new level on top of the active one. Apply goes on at once.
-func (s *Store) freeze() (*batch, *bolt.DB) {
+func (s *Store) freeze() *batch {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.usable() != nil {
-		return nil, nil
+		return nil
 	}
 	b := &batch{
 		level:       s.active,
 		head:        proto.CloneOf(s.meta),
 		generations: make(map[uint64]*recordv1.Generation, len(s.generations)),
+		stats:       s.indexStats.takeChanges(s.compaction != nil && s.compaction.last == nil),
 		position:    position{change: s.state.change, index: s.meta.Index, term: s.meta.Term},
 	}
 	for _, g := range s.generations {
 		b.generations[g.number] = g.head()
 	}
 	s.frozen, s.active = s.active, newLevel()
-	return b, s.db
-}
-
-// write puts a batch into the file in one fsynced transaction.
-func (b *batch) write(db *bolt.DB) error {
-	if mutant.Off(mutant.IndexWithContent) {
-		if err := db.Update(func(tx *bolt.Tx) error { return putHead(tx, b.head) }); err != nil {
-			return err
-		}
+	select {
+	case <-s.kick: // it was about the level that is frozen now
+	default:
 	}
-	tx, err := db.Begin(true)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = tx.Rollback() }() // ErrTxClosed after a commit
-	if err := dropGenerations(tx, b.head.ExpiredGeneration); err != nil {
-		return err
-	}
-	for _, bucket := range buckets {
-		if bucket == idemBucket {
-			err = b.writeKeys(tx)
-		} else {
-			err = b.writeBucket(tx, bucket)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	if err := putHead(tx, b.head); err != nil {
-		return err
-	}
-	return tx.Commit()
-}
-
-func (b *batch) writeBucket(tx *bolt.Tx, bucket bucket) (err error) {
-	if b.level.trees[bucket].Len() == 0 {
-		return nil
-	}
-	to, err := tx.CreateBucketIfNotExists([]byte(bucketNames[bucket]))
-	if err != nil {
-		return err
-	}
-	if bucket == outboxBucket {
-		to.FillPercent = ascendingFill
-	}
-	b.level.trees[bucket].Scan(func(key string, it *item) bool {
-		if it.value == nil {
-			err = to.Delete([]byte(key))
-		} else {
-			err = to.Put([]byte(key), it.value)
-		}
-		return err == nil
-	})
-	return err
-}
-
-// writeKeys writes the idempotency keys, a bucket per generation, and the heads
-// of the generations that have new ones. Keys are only ever added.
-func (b *batch) writeKeys(tx *bolt.Tx) (err error) {
-	var to *bolt.Bucket
-	current := ""
-	b.level.trees[idemBucket].Scan(func(key string, it *item) bool {
-		generation, rest := key[:numberSize], key[numberSize:]
-		if number(generation) <= b.head.ExpiredGeneration {
-			return true // forgotten before it was written
-		}
-		if generation != current {
-			current = generation
-			if to, err = b.openGeneration(tx, generation); err != nil {
-				return false
-			}
-		}
-		err = to.Put([]byte(rest), it.value)
-		return err == nil
-	})
-	return err
-}
-
-func (b *batch) openGeneration(tx *bolt.Tx, generation string) (*bolt.Bucket, error) {
-	n := number(generation)
-	if err := putSummed(tx, generationKey(n), b.generations[n]); err != nil {
-		return nil, err
-	}
-	return tx.Bucket([]byte(bucketNames[idemBucket])).CreateBucketIfNotExists([]byte(generation))
-}
-
-// dropGenerations deletes the buckets and heads of all generations up to one.
-// The names are collected first: a cursor does not survive deletions.
-func dropGenerations(tx *bolt.Tx, through uint64) error {
-	idem, meta := tx.Bucket([]byte(bucketNames[idemBucket])), tx.Bucket([]byte(bucketNames[metaBucket]))
-	limit := appendNumber(nil, through)
-	var names [][]byte
-	c := idem.Cursor()
-	for key, _ := c.First(); key != nil && bytes.Compare(key, limit) <= 0; key, _ = c.Next() {
-		names = append(names, bytes.Clone(key))
-	}
-	if len(names) > 0 {
-		if err := fault.Point(fault.Expiry); err != nil {
-			return err
-		}
-	}
-	for _, name := range names {
-		if err := idem.DeleteBucket(name); err != nil {
-			return err
-		}
-		if err := meta.Delete(generationKey(number(string(name)))); err != nil {
-			return err
-		}
-	}
-	return nil
+	return b
 }
 
 // WaitFlushed waits until the file stands for index, and asks for a flush if it does

@@ -53,6 +53,7 @@ func TestFormat1IsReadForEver(t *testing.T) {
 	file, words := filepath.Join("testdata", "format1.shard"), filepath.Join("testdata", "format1.txt")
 	if *update {
 		s := newShard(t, create(t, cfg))
+		s.format = 1
 		goldenLog(t, s)
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
@@ -82,6 +83,7 @@ func TestFormat1IsReadForEver(t *testing.T) {
 
 	// The same log gives the same content today.
 	again := newShard(t, create(t, config(t)))
+	again.format = 1
 	goldenLog(t, again)
 	if diff := cmp.Diff(string(want), again.Dump()); diff != "" {
 		t.Errorf("the log has another content than when the file was written: %s", diff)

@@ -4,8 +4,6 @@ import (
 	"math"
 	"slices"
 
-	"github.com/bits-and-blooms/bloom/v3"
-
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -18,7 +16,7 @@ type generation struct {
 	keys         uint64
 	hash         uint64 // sum over its pairs
 	acceptedLast int64
-	seen         filter
+	seen         filter // only while the file is plain
 }
 
 func (g *generation) head() *recordv1.Generation {
@@ -69,18 +67,6 @@ func (gs *generations) at(n uint64) *generation {
 	return (*gs)[i]
 }
 
-// forKey returns generation n for a new key. Its filter begins with room for as many keys
-// as the generation before has, so that under steady load it stays one layer.
-func (gs *generations) forKey(n uint64) *generation {
-	g := gs.at(n)
-	if len(g.seen.layers) == 0 {
-		if i, _ := gs.find(n); i > 0 {
-			g.seen.reserve((*gs)[i-1].keys * 5 / 4)
-		}
-	}
-	return g
-}
-
 // through is the number of generations up to and including n.
 func (gs generations) through(n uint64) int {
 	i, ok := gs.find(n)
@@ -90,66 +76,29 @@ func (gs generations) through(n uint64) int {
 	return i
 }
 
-// Dimensions of the filters: one false alarm in a thousand, at about 15 bits a key. A
-// false alarm costs a lookup in the file, and a fresh key meets every layer of every
-// generation: their rates add up.
-const (
-	filterKeysMin = 1 << 12
-	filterRate    = 0.001
-	filterHashes  = 7
-)
-
-// filter answers "surely never seen" for the keys of one generation, so that a
-// fresh key costs no look into the file. It grows by adding layers, each twice
-// as large as the one before.
-type filter struct {
-	layers []*bloom.BloomFilter
-	room   uint64 // keys that the last layer has room for
-	last   uint64 // size of the last layer in keys
-}
-
-// reserve makes room for a number of keys that is known beforehand.
-func (f *filter) reserve(keys uint64) {
-	f.last = max(keys, filterKeysMin)
-	f.room = f.last
-	bits, _ := bloom.EstimateParameters(uint(f.last), filterRate)
-	f.layers = append(f.layers, bloom.New(bits, filterHashes))
-}
-
-func (f *filter) add(key []byte) {
-	if f.room == 0 {
-		f.reserve(2 * f.last)
+// findKey is the KeyRecord of an idempotency key in any live generation, nil if there is none.
+func (v *view) findKey(gs generations, tuple []byte) []byte {
+	switch {
+	case len(gs) == 0:
+		return nil
+	case !v.file.packed:
+		return v.plainKey(gs, tuple)
 	}
-	f.room--
-	f.layers[len(f.layers)-1].Add(key)
-}
-
-// filterBits are the bits that a key occupies in any filter.
-func filterBits(key []byte) []uint64 { return bloom.Locations(key, filterHashes) }
-
-// mayHold is false if the key was never added.
-func (f *filter) mayHold(bits []uint64) bool {
-	for _, layer := range f.layers {
-		if layer.TestLocations(bits) {
-			return true
-		}
-	}
-	return false
-}
-
-// findKey looks an idempotency key up in all live generations. The key is its
-// tuple without the generation.
-func (v *view) findKey(gs generations, tuple []byte) found {
-	bits := filterBits(tuple)
-	for _, g := range gs {
-		if !g.seen.mayHold(bits) {
+	for _, l := range [...]*level{v.active, v.frozen} {
+		if l == nil {
 			continue
 		}
-		if f := v.get(idemBucket, idemKeyOf(g.number, tuple)); f.exists() {
-			return f
+		for _, n := range l.generations {
+			if n < gs[0].number {
+				continue
+			}
+			v.key = append(appendNumber(v.key[:0], n), tuple...)
+			if it, ok := l.trees[idemBucket].Get(string(v.key)); ok {
+				return it.value
+			}
 		}
 	}
-	return found{}
+	return v.storedKey(gs[0].number, tuple)
 }
 
 func idemKeyOf(generation uint64, tuple []byte) string {

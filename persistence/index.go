@@ -124,9 +124,7 @@ func (s *Store) putEntity(v entityValue) {
 		s.moveInIndexes(indexKeys(p.key, p.value.indexed), indexKeys(p.key, v.indexed))
 	}
 	if moved || v.deleted != p.value.deleted || (v.state == nil) != (p.value.state == nil) {
-		n := s.indexStats.of(p.key)
-		n.add(p.value, -1)
-		n.add(v, 1)
+		s.indexStats.change(p.key, p.value, v)
 	}
 	s.put(stateBucket, p.key, v.encode(), p.old)
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/format"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -119,7 +120,12 @@ func payload(text string) *recordv1.Payload {
 
 func encode(tb testing.TB, logTime int64, records ...*recordv1.Record) []byte {
 	tb.Helper()
-	b, err := proto.Marshal(&recordv1.Entry{Format: 1, LogTime: logTime, Records: records})
+	return encodeAs(tb, format.Blocks, logTime, records...)
+}
+
+func encodeAs(tb testing.TB, f uint32, logTime int64, records ...*recordv1.Record) []byte {
+	tb.Helper()
+	b, err := proto.Marshal(&recordv1.Entry{Format: f, LogTime: logTime, Records: records})
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -250,13 +256,14 @@ func (l *leader) command(on entity.Ref, key string, to ...entity.Ref) *recordv1.
 type shard struct {
 	*persistence.Store
 	*leader
-	tb    testing.TB
-	index uint64
+	tb     testing.TB
+	index  uint64
+	format uint32
 }
 
 func newShard(tb testing.TB, s *persistence.Store) *shard {
 	tb.Helper()
-	return &shard{Store: s, leader: newLeader(), tb: tb, index: s.Meta().Index}
+	return &shard{Store: s, leader: newLeader(), tb: tb, index: s.Meta().Index, format: format.Blocks}
 }
 
 // must applies records that have to take effect, as one entry.
@@ -273,7 +280,7 @@ func (s *shard) must(records ...*recordv1.Record) {
 func (s *shard) try(records ...*recordv1.Record) []error {
 	s.tb.Helper()
 	s.index++
-	results, err := s.Apply(s.index, s.term, encode(s.tb, s.logTime, records...))
+	results, err := s.Apply(s.index, s.term, encodeAs(s.tb, s.format, s.logTime, records...))
 	if err != nil {
 		s.tb.Fatal(err)
 	}

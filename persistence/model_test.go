@@ -170,6 +170,9 @@ func (m *model) commit(c *recordv1.Commit) string {
 	if c.Tombstone {
 		record.State = nil
 	}
+	if put || c.Tombstone {
+		record.Changed = m.counters.Changes + 1
+	}
 	if c.Key != nil {
 		record.Decided++
 		m.counters.Decided++

@@ -12,16 +12,41 @@ import (
 )
 
 // openFile checks a file and opens it with bbolt, under one lock.
-func openFile(path string, want Config, sameReplica bool) (*bolt.DB, *content, error) {
+func openFile(path string, want Config, sameReplica bool) (*shardFile, *content, error) {
 	var c *content
-	db, err := openBolt(path, func(f *os.File) (err error) {
+	file, err := openBolt(path, func(f *os.File) (err error) {
 		c, err = checkFile(f, path, want, sameReplica)
 		return err
 	})
 	if err != nil {
 		return nil, nil, err
 	}
-	return db, c, nil
+	file.packed, file.empty = c.packed, !c.packed && holdsNothing(c.head)
+	file.filters = &filterCache{limit: want.FilterBytes}
+	if c.packed {
+		err = guard(path, func() error { return file.db.View(func(tx *bolt.Tx) error { return file.load(tx, c) }) })
+	}
+	if err != nil {
+		return nil, nil, errors.Join(err, guard(path, file.close))
+	}
+	return file, c, nil
+}
+
+// load reads what a store keeps in memory of a packed file.
+func (f *shardFile) load(tx *bolt.Tx, c *content) error {
+	for _, g := range c.generations {
+		head, parts := c.heads[g.number], partsOf(tx.Bucket([]byte(bucketNames[idemBucket])), g.number)
+		x := &keyIndex{generation: g.number, keys: head.Keys, hash: head.Hash, blocks: head.Blocks, merged: head.Merged}
+		for _, id := range head.Runs {
+			x.runs = append(x.runs, readRun(parts, id))
+		}
+		f.keys = append(f.keys, x)
+	}
+	stats := blockCursor{blocks: tx.Bucket([]byte(statsName)).Cursor(), seed: statsSeed}
+	for key, value := stats.First(); key != nil; key, value = stats.Next() {
+		must(c.indexStats.load(key, value))
+	}
+	return nil
 }
 
 // Verify makes the checks of [Open] on a received snapshot file, which nobody
@@ -33,6 +58,7 @@ func Verify(path string, want Config) (*recordv1.ShardMeta, error) {
 	if err != nil {
 		return nil, fmt.Errorf("verify store: %w", err)
 	}
+	want.QuickOpen = 0
 	c, err := checkFile(f, path, want, false)
 	if err = errors.Join(err, f.Close()); err != nil {
 		return nil, fmt.Errorf("verify store: %w", err)
@@ -52,7 +78,7 @@ func Peek(path string) (*recordv1.ShardMeta, error) {
 		return nil, fmt.Errorf("peek into store: %w", err)
 	}
 	info, err := f.Stat()
-	r := reading{heads: map[uint64]*recordv1.Generation{}}
+	r := newReading(0)
 	if err == nil {
 		err = guard(path, func() error {
 			p, err := openPages(f, info.Size())

@@ -1,6 +1,8 @@
 package persistence
 
 import (
+	"slices"
+
 	"github.com/tidwall/btree"
 	bolt "go.etcd.io/bbolt"
 )
@@ -18,11 +20,13 @@ type item struct {
 // level is what was applied since some point: the active level takes changes,
 // the frozen one, below it, is being written to the file.
 type level struct {
-	trees   [bucketCount + 1]*btree.Map[string, *item] // by number of the bucket
-	bytes   int64
-	records int
-	logged  int  // bytes of the entries
-	shared  bool // a snapshot uses the same items
+	trees [bucketCount + 1]*btree.Map[string, *item] // by number of the bucket
+	// generations are those of its idempotency keys.
+	generations []uint64
+	bytes       int64
+	records     int
+	logged      int  // bytes of the entries
+	shared      bool // a snapshot uses the same items
 }
 
 // itemOverhead is about what an item costs in memory beside key and value.
@@ -47,6 +51,12 @@ func (l *level) set(b bucket, key string, it *item) {
 	}
 }
 
+func (l *level) addGeneration(n uint64) {
+	if !slices.Contains(l.generations, n) {
+		l.generations = append(l.generations, n)
+	}
+}
+
 // change gives an item of this level, found before, a new value. Where nobody
 // shares the item this saves the search.
 func (l *level) change(b bucket, key string, it *item, value []byte, hash uint64) {
@@ -67,7 +77,7 @@ func (l *level) forget(b bucket, key string) {
 
 // snapshot is a copy on write. The caller must keep writers out.
 func (l *level) snapshot() *level {
-	c := &level{}
+	c := &level{generations: slices.Clip(l.generations)}
 	l.shared = true
 	for _, b := range buckets {
 		c.trees[b] = l.trees[b].Copy()
@@ -100,10 +110,11 @@ func (f found) exists() bool { return f.value != nil }
 // close.
 type view struct {
 	active, frozen *level
-	db             *bolt.DB
+	file           *shardFile
 	tx             *bolt.Tx
 	buckets        [bucketCount + 1]*bolt.Bucket
-	key            []byte // used again for every lookup in the file
+	key            []byte                       // used again for every lookup in the file
+	blocks         [bucketCount + 1]blockCursor // as well
 }
 
 // close ends the read transaction, if one was needed.
@@ -111,7 +122,11 @@ func (v *view) close() {
 	if v.tx != nil {
 		_ = v.tx.Rollback() // fails only if the transaction has ended
 		v.tx = nil
-		v.buckets = [bucketCount + 1]*bolt.Bucket{}
+		for b, in := range v.buckets {
+			if in != nil {
+				v.buckets[b], v.blocks[b].blocks = nil, nil
+			}
+		}
 	}
 }
 
@@ -120,7 +135,7 @@ func (v *view) open() {
 	if v.tx != nil {
 		return
 	}
-	tx, err := v.db.Begin(false)
+	tx, err := v.file.db.Begin(false)
 	if err != nil {
 		panic(err)
 	}
@@ -153,16 +168,16 @@ func (v *view) get(b bucket, key string) found {
 }
 
 func (v *view) fromFile(b bucket, key string) []byte {
-	in := v.bucket(b)
-	if in == nil && b >= tablesBucket {
-		return nil // nothing was ever written there
-	}
 	v.key = append(v.key[:0], key...)
-	if b != idemBucket {
-		return in.Get(v.key)
-	}
-	if in = in.Bucket(v.key[:numberSize]); in == nil {
+	switch {
+	case v.file.empty:
 		return nil
+	case !v.file.packed:
+		return v.plainValue(b, v.key)
 	}
-	return in.Get(v.key[numberSize:])
+	c := &v.blocks[b]
+	if c.blocks == nil {
+		c.blocks, c.seed = v.bucket(b).Cursor(), uint32(b)
+	}
+	return c.get(v.key)
 }

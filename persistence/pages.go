@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"io"
+	"math"
 	"slices"
 )
 
@@ -25,8 +26,9 @@ const (
 	metaSize    = 64
 	metaSum     = 56 // the checksum's place, and what it covers
 
-	pageBranch = 0x01
-	pageLeaf   = 0x02
+	pageBranch   = 0x01
+	pageLeaf     = 0x02
+	pageFreelist = 0x10
 
 	elementBucket = 0x01
 
@@ -44,11 +46,12 @@ var order = binary.NativeEndian
 
 // pages is a bbolt file as of its last transaction.
 type pages struct {
-	file io.ReaderAt
-	size uint64 // of a page
-	high uint64 // pages at or above it are not part of the file
-	root uint64
-	seen []uint64 // a bit for every page that has been reached
+	file     io.ReaderAt
+	size     uint64 // of a page
+	high     uint64 // pages at or above it are not part of the file
+	root     uint64
+	freelist uint64   // its page, or noFreelist
+	seen     []uint64 // a bit for every page that has been reached
 }
 
 // pairVisitor is called for every pair of the file in order, bucket by bucket. The path
@@ -68,10 +71,10 @@ func openPages(file io.ReaderAt, length int64) (*pages, error) {
 	if need := meta.high * meta.size; meta.high < 2 || need/meta.size != meta.high || uint64(length) < need {
 		return nil, fmt.Errorf("is truncated: %d bytes long, should be at least %d", length, need)
 	}
-	return &pages{file: file, size: meta.size, high: meta.high, root: meta.root, seen: make([]uint64, meta.high/64+1)}, nil
+	return &pages{file: file, size: meta.size, high: meta.high, root: meta.root, freelist: meta.freelist, seen: make([]uint64, meta.high/64+1)}, nil
 }
 
-type boltMeta struct{ size, root, high, transaction uint64 }
+type boltMeta struct{ size, root, freelist, high, transaction uint64 }
 
 // lastMeta reads both metas. The second one's place depends on the page size,
 // which is taken from the first one or, if that is torn, tried.
@@ -113,7 +116,7 @@ func readMeta(file io.ReaderAt, at int64) (boltMeta, error) {
 	case size < 1<<10 || size > 1<<16 || size&(size-1) != 0:
 		return boltMeta{}, fmt.Errorf("page size %d", size)
 	}
-	return boltMeta{size: size, root: order.Uint64(m[16:]), high: order.Uint64(m[40:]), transaction: order.Uint64(m[48:])}, nil
+	return boltMeta{size: size, root: order.Uint64(m[16:]), freelist: order.Uint64(m[32:]), high: order.Uint64(m[40:]), transaction: order.Uint64(m[48:])}, nil
 }
 
 // walk reads the whole file. The bucket named first comes first; all others
@@ -185,7 +188,7 @@ func (w *bucketWalk) page(id uint64, depth int) error {
 	if depth > treeDepthMax {
 		return errors.New("tree is too deep")
 	}
-	b, err := w.pages.read(id)
+	b, err := w.pages.read(id, pageBranch, pageLeaf)
 	if err != nil {
 		return err
 	}
@@ -276,9 +279,40 @@ func within(page []byte, element int, position, size uint64) ([]byte, error) {
 	return page[begin : begin+size], nil
 }
 
-// read returns a branch or leaf page with its further pages, checked to be what
-// it should be and to be reached only once.
-func (p *pages) read(id uint64) ([]byte, error) {
+// noFreelist says that bbolt finds the free pages by a scan.
+const noFreelist = math.MaxUint64
+
+// checkFreelist checks that the stored free pages exist, and that no walk has reached one: bbolt
+// would overwrite it.
+func (p *pages) checkFreelist() error {
+	if p.freelist == noFreelist {
+		return nil
+	}
+	b, err := p.read(p.freelist, pageFreelist)
+	if err != nil {
+		return fmt.Errorf("list of free pages: %w", err)
+	}
+	count, ids := uint64(order.Uint16(b[10:])), b[pageHead:]
+	if count == math.MaxUint16 { // then the count comes first
+		count, ids = order.Uint64(ids), ids[8:]
+	}
+	if count > uint64(len(ids)/8) {
+		return errors.New("list of free pages is cut")
+	}
+	last := uint64(1)
+	for i := range count {
+		id := order.Uint64(ids[8*i:])
+		if id <= last || id >= p.high || p.seen[id/64]&(1<<(id%64)) != 0 {
+			return fmt.Errorf("page %d is listed as free, and cannot be", id)
+		}
+		last = id
+	}
+	return nil
+}
+
+// read returns a page with its further pages, checked to have one of the given flags and to be
+// reached only once.
+func (p *pages) read(id uint64, want ...uint16) ([]byte, error) {
 	if id < 2 || id >= p.high {
 		return nil, fmt.Errorf("page %d does not exist", id)
 	}
@@ -290,7 +324,7 @@ func (p *pages) read(id uint64) ([]byte, error) {
 	switch {
 	case order.Uint64(b) != id:
 		return nil, fmt.Errorf("page %d says that it is page %d", id, order.Uint64(b))
-	case flags != pageBranch && flags != pageLeaf:
+	case !slices.Contains(want, flags):
 		return nil, fmt.Errorf("page %d has flags %#x", id, flags)
 	case id+more >= p.high:
 		return nil, fmt.Errorf("page %d reaches beyond the end", id)

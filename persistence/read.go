@@ -22,10 +22,10 @@ func (s *Store) access(access func(*view) error) error {
 		if v == nil {
 			v = &view{}
 		}
-		v.active, v.frozen, v.db = s.active, s.frozen, s.db
+		v.active, v.frozen, v.file = s.active, s.frozen, s.file
 		defer func() {
 			v.close()
-			*v = view{key: v.key}
+			v.active, v.frozen, v.file = nil, nil, nil
 			s.views.Put(v)
 		}()
 		return access(v)
@@ -69,12 +69,12 @@ func (s *Store) Key(ref entity.Ref, commandType string, key []byte) (*recordv1.K
 	tuple := appendPart(appendPart(appendRef(make([]byte, 0, keyRoom), ref), commandType), key)
 	var r *recordv1.KeyRecord
 	err := s.read(func(v *view) error {
-		f := v.findKey(s.generations, tuple)
-		if !f.exists() {
+		record := v.findKey(s.generations, tuple)
+		if record == nil {
 			return nil
 		}
 		r = &recordv1.KeyRecord{}
-		return proto.Unmarshal(f.value, r)
+		return proto.Unmarshal(record, r)
 	})
 	if err != nil {
 		return nil, err

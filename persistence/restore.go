@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"writ/actors/entity"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
@@ -35,7 +36,7 @@ func (o Orphan) edit(change func() error) error {
 	}
 	o.state.change++
 	return guard(o.cfg.Path, func() error {
-		o.apply.view = view{active: o.active, frozen: o.frozen, db: o.db}
+		o.apply.view = view{active: o.active, frozen: o.frozen, file: o.file}
 		defer o.apply.view.close()
 		return change()
 	})
@@ -107,6 +108,15 @@ func (o Orphan) CountSkipped(name LaneName, rows uint64) error {
 		lane.skipped += rows
 		o.meta.Counters.Skipped += rows
 		o.put(lanesBucket, key, lane.encode(), old)
+		return nil
+	})
+}
+
+// PutEntity overwrites an entity's record, whatever follows from that. Tests use it to make the
+// contradictions that an audit must find.
+func (o Orphan) PutEntity(ref entity.Ref, record []byte) error {
+	return o.edit(func() error {
+		o.put(stateBucket, stateKey(ref), record, o.apply.view.get(stateBucket, stateKey(ref)))
 		return nil
 	})
 }

@@ -2,6 +2,7 @@ package persistence
 
 import (
 	"context"
+	"errors"
 
 	"google.golang.org/protobuf/proto"
 
@@ -13,6 +14,7 @@ import (
 // it; it ends early when the store is being closed.
 type scan struct {
 	view
+	release     func()
 	path        string
 	meta        *recordv1.ShardMeta
 	generations map[uint64]*recordv1.Generation
@@ -26,27 +28,41 @@ type scan struct {
 // scanStride is the number of steps between two looks at the end signals.
 const scanStride = 1024
 
-// scanned runs a long read in one consistent view.
+// scanned runs a long read in one consistent view. It runs it again if the file was replaced or
+// opened again at one of its steps.
 func (s *Store) scanned(ctx context.Context, read func(*scan) error) error {
-	c, err := s.scan(ctx)
-	if err == nil {
-		err = guard(c.path, func() error {
-			defer c.close()
-			return read(c)
-		})
+	for {
+		c, err := s.scan(ctx)
+		if err == nil {
+			err = guard(c.path, func() error {
+				defer c.close()
+				return read(c)
+			})
+		}
+		if !errors.Is(err, errReopened) {
+			return s.noticed(err)
+		}
 	}
-	return s.noticed(err)
 }
 
+var errReopened = errors.New("the shard file was opened again")
+
 // scan takes the view. The caller must close it.
-func (s *Store) scan(ctx context.Context) (*scan, error) {
+func (s *Store) scan(ctx context.Context) (_ *scan, err error) {
+	s.scans.RLock()
+	defer func() {
+		if err != nil {
+			s.scans.RUnlock()
+		}
+	}()
 	s.mu.Lock() // not RLock: copying the level marks its nodes
 	defer s.mu.Unlock()
 	if s.state.closed {
 		return nil, ErrClosed
 	}
 	c := &scan{
-		view:        view{active: s.active.snapshot(), frozen: s.frozen, db: s.db},
+		view:        view{active: s.active.snapshot(), frozen: s.frozen, file: s.file},
+		release:     s.scans.RUnlock,
 		path:        s.cfg.Path,
 		meta:        proto.CloneOf(s.meta),
 		generations: make(map[uint64]*recordv1.Generation, len(s.generations)),
@@ -66,15 +82,26 @@ func (s *Store) scan(ctx context.Context) (*scan, error) {
 	return c, nil
 }
 
+func (c *scan) close() {
+	c.view.close()
+	c.release()
+}
+
 // step is called for every pair; it is an error when the scan should end.
 func (c *scan) step() error {
 	c.steps++
 	if c.steps%scanStride != 0 {
 		return nil
 	}
+	return c.ended()
+}
+
+func (c *scan) ended() error {
 	select {
 	case <-c.stop:
 		return ErrClosed
+	case <-c.file.closing:
+		return errReopened
 	case <-c.done:
 		return context.Canceled
 	default:

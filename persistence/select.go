@@ -3,6 +3,7 @@ package persistence
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/binary"
 	"errors"
 	"slices"
@@ -168,27 +169,26 @@ func (st *Step) byIndex(v *view, kind string, sel Selection, behind Place, visit
 	return nil
 }
 
-// KeysOf yields the encoded Keys of an entity with the versions that they have led to,
-// in short reads, until yield is false. It is a [Visitor] in its duties. Keys that will be
-// forgotten last come first, but within a generation they are in no order of time: after
-// each one, enough may end the walk.
+// KeysOf yields the encoded Keys of an entity with the versions that they have led to, until
+// yield is false. yield copies what it keeps. Keys that will be forgotten last come first, but
+// within a generation they are in no order of time: after each one, enough may end the walk.
 func (s *Store) KeysOf(ref entity.Ref, yield func(version uint64, key []byte) bool, enough func() bool) error {
-	s.mu.RLock()
-	generations := slices.Clone(s.generations)
-	s.mu.RUnlock()
-	for _, g := range slices.Backward(generations) {
-		more := true
-		err := s.inSteps(idemBucket, idemKeyOf(g.number, appendRef(nil, ref)), "", func(_ *view, c *cursor) (string, error) {
-			if more = yield(versionOfKey(c.value), bytesField(c.value, 1)); !more {
-				return "", nil
+	name := appendRef(nil, ref)
+	visit := func(record []byte) bool { return yield(versionOfKey(record), bytesField(record, 1)) }
+	return s.scanned(context.Background(), func(c *scan) error {
+		for _, n := range slices.Backward(c.numbers) {
+			at := c.cursor(idemBucket, idemKeyOf(n, name))
+			for ok := at.first(); ok; ok = at.next() {
+				if !visit(at.value) {
+					return nil
+				}
 			}
-			return c.key + "\x00", nil
-		})
-		if err != nil || !more || enough() {
-			return err
+			if stored := c.file.index(n); stored != nil && !c.storedKeysOf(stored, name, visit) || enough() {
+				break
+			}
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // versionOfKey reads outcome.version of a KeyRecord.

@@ -136,6 +136,7 @@ func (s *shard) wantSelected(sel persistence.Selection, values map[string]string
 func TestOlderDataIsIndexedAndTold(t *testing.T) {
 	t.Parallel()
 	s := newShard(t, create(t, config(t)))
+	s.format = format.Base
 	s.must(s.command(ref("a"), "k"), s.command(ref("b"), "k"))
 	reindex := func(id string) *recordv1.Record {
 		r := s.record()

@@ -171,13 +171,13 @@ func (s *Store) FileBytes() (total, live int64) {
 		return 0, 0
 	}
 	err := guard(s.cfg.Path, func() error {
-		tx, err := s.db.Begin(false)
+		tx, err := s.file.db.Begin(false)
 		if err != nil {
 			return err
 		}
 		total = tx.Size()
-		stats := s.db.Stats()
-		live = total - int64(stats.FreePageN+stats.PendingPageN)*int64(s.db.Info().PageSize)
+		stats := s.file.db.Stats()
+		live = total - int64(stats.FreePageN+stats.PendingPageN)*int64(s.file.db.Info().PageSize)
 		return tx.Rollback()
 	})
 	if err != nil {

@@ -1,9 +1,10 @@
 package persistence
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 
@@ -11,6 +12,7 @@ import (
 
 	"writ/internal/fault"
 	"writ/internal/platform/durable"
+	"writ/internal/platform/system"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -37,49 +39,46 @@ func (s *Store) CopyFile(dir string) (path string, meta *recordv1.ShardMeta, err
 	return path, meta, nil
 }
 
+// copyPiece is how much of a copy is in the page cache at a time.
+const copyPiece = 16 << 20
+
 func (s *Store) copyFile(dir string) (path string, err error) {
-	tx, err := s.beginCopy()
+	f, err := os.CreateTemp(dir, "shard-*.copy")
 	if err != nil {
 		return "", err
 	}
-	f, err := os.CreateTemp(dir, "shard-*.copy")
-	if err != nil {
-		return "", errors.Join(err, tx.Rollback())
-	}
-	err = guard(s.cfg.Path, func() (err error) {
-		defer func() { err = errors.Join(err, tx.Rollback()) }()
-		_, err = tx.WriteTo(f)
-		if trouble, ok := errors.AsType[*os.PathError](err); ok && trouble.Op == "read" || errors.Is(err, io.EOF) {
-			return &Damage{Path: s.cfg.Path, What: "cannot be read", Err: err}
+	err = s.scanned(context.Background(), func(c *scan) error {
+		from, err := c.pin(nil)
+		if err != nil {
+			return err
 		}
-		return err
+		buf := make([]byte, min(from.size, 1<<20))
+		for at := int64(0); at < from.size; at += int64(len(buf)) {
+			buf = buf[:min(int64(len(buf)), from.size-at)]
+			if _, err := from.ReadAt(buf, at); err != nil {
+				return cmp.Or[error](from.stopped, &Damage{Path: s.cfg.Path, What: "cannot be read", Err: err})
+			}
+			if _, err := f.WriteAt(buf, at); err != nil {
+				return err
+			}
+			if at > 0 && at%copyPiece == 0 {
+				if err := system.SyncAndEvict(f); err != nil {
+					return err
+				}
+			}
+		}
+		return f.Truncate(from.size) // an earlier attempt may have copied more
 	})
 	if err == nil {
 		err = fault.Point(fault.Snapshot)
 	}
 	if err == nil {
-		err = f.Sync()
+		err = system.SyncAndEvict(f)
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
 		return "", errors.Join(err, os.Remove(f.Name()))
 	}
 	return f.Name(), nil
-}
-
-// beginCopy begins a read transaction on the file.
-func (s *Store) beginCopy() (*bolt.Tx, error) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	if s.state.closed {
-		return nil, ErrClosed
-	}
-	return s.db.Begin(false)
-}
-
-// replaceRequest asks the flusher to swap a file in.
-type replaceRequest struct {
-	path string
-	done chan error // capacity 1
 }
 
 // Replace swaps a received snapshot file in: it is verified, stamped with this
@@ -92,13 +91,7 @@ type replaceRequest struct {
 // It belongs to the state machine's goroutine, and waits for a flush on its way
 // and for readers of the old file.
 func (s *Store) Replace(path string) error {
-	r := &replaceRequest{path: path, done: make(chan error, 1)}
-	select {
-	case s.replace <- r:
-	case <-s.done:
-		return fmt.Errorf("replace shard file: %w", ErrClosed)
-	}
-	if err := <-r.done; err != nil {
+	if err := s.inFlusher(func() error { return s.replaceFile(path) }); err != nil {
 		return fmt.Errorf("replace shard file: %w", err)
 	}
 	return nil
@@ -106,50 +99,45 @@ func (s *Store) Replace(path string) error {
 
 // replaceFile runs in the flusher, so no flush is on its way.
 func (s *Store) replaceFile(path string) error {
-	s.mu.RLock()
-	err := s.usable()
-	s.mu.RUnlock()
+	want := s.cfg
+	want.QuickOpen = 0
+	file, c, err := openFile(path, want, false)
 	if err != nil {
 		return err
 	}
-	db, c, err := openFile(path, s.cfg, false)
+	if err = guard(path, func() error { return stamp(file, c.head, s.cfg.Generation) }); err == nil {
+		err = fault.Point(fault.Restore)
+	}
 	if err != nil {
-		return err
+		return errors.Join(err, guard(path, file.close))
 	}
-	if err = guard(path, func() error { return stamp(db, c.head, s.cfg.Generation) }); err != nil {
-		return errors.Join(err, guard(path, db.Close))
-	}
-	if err := fault.Point(fault.Restore); err != nil {
-		return errors.Join(err, guard(path, db.Close))
-	}
-	old, err := s.swap(path, db, c)
-	if err != nil {
-		return err
-	}
-	return guard(s.cfg.Path, old.Close)
+	s.endCompaction(errors.New("the shard file was replaced by a snapshot"))
+	return s.swap(path, file, func() { _ = fault.Point(fault.Restored) }, func() { s.adopt(file, c) })
 }
 
 // stamp makes a received file this replica's.
-func stamp(db *bolt.DB, head *recordv1.ShardMeta, generation uint64) error {
+func stamp(file *shardFile, head *recordv1.ShardMeta, generation uint64) error {
 	head.ReplicaGeneration = generation
-	return db.Update(func(tx *bolt.Tx) error { return putHead(tx, head) })
+	file.db.NoFreelistSync = !file.packed
+	return file.db.Update(func(tx *bolt.Tx) error { return putHead(tx, head) })
 }
 
-// swap renames the file into place and takes over its content. Once the rename
-// has happened the old file is gone, so an error after it ends the store.
-func (s *Store) swap(path string, db *bolt.DB, c *content) (old *bolt.DB, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// swap renames a file into the shard file's place, calls adopt under the lock, and closes the old
+// file. Once the rename has happened the old file is gone, so an error after it ends the store.
+func (s *Store) swap(path string, file *shardFile, renamed, adopt func()) error {
+	old := s.file
 	if err := os.Rename(path, s.cfg.Path); err != nil {
-		return nil, errors.Join(err, guard(path, db.Close))
+		return errors.Join(err, guard(path, file.close))
 	}
-	old = s.db
-	s.adopt(db, c)
+	renamed()
+	err := durable.SyncDir(filepath.Dir(s.cfg.Path))
+	s.mu.Lock()
+	adopt()
 	s.tell()
-	_ = fault.Point(fault.Restored)
-	if err := durable.SyncDir(filepath.Dir(s.cfg.Path)); err != nil {
+	if err != nil {
 		s.fail(err)
-		return nil, errors.Join(s.state.failure, guard(path, old.Close))
+		err = s.state.failure
 	}
-	return old, nil
+	s.mu.Unlock()
+	return errors.Join(err, guard(s.cfg.Path, old.close))
 }

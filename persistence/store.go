@@ -4,10 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"sync"
 
 	"github.com/cespare/xxhash/v2"
-	bolt "go.etcd.io/bbolt"
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/format"
@@ -32,9 +32,11 @@ type Store struct {
 	views sync.Pool // of *view, for short reads
 
 	cfg Config
+	// scans is held by each long read, so that the file can be closed without waiting under mu.
+	scans sync.RWMutex
 
 	mu          sync.RWMutex // guards what follows, down to the blank line
-	db          *bolt.DB
+	file        *shardFile   // only the flusher replaces it
 	active      *level
 	frozen      *level // being written; nil if no flush is on its way
 	meta        *recordv1.ShardMeta
@@ -45,13 +47,14 @@ type Store struct {
 	audits      audits
 	news        chan struct{} // closed, and made again, when waiters should look again
 
-	kick    chan struct{}        // asks for a flush; capacity 1
-	replace chan *replaceRequest // handed to the flusher
-	closing chan struct{}        // closed by Close
-	done    chan struct{}        // closed by the flusher when it has ended
+	kick    chan struct{} // asks for a flush; capacity 1
+	tasks   chan func()   // for the flusher
+	closing chan struct{} // closed by Close
+	done    chan struct{} // closed by the flusher when it has ended
 	once    sync.Once
 
-	apply applier // of the state machine's goroutine
+	apply      applier     // of the state machine's goroutine
+	compaction *compaction // of the flusher; nil if none is under way
 }
 
 // state is where a store stands.
@@ -60,6 +63,10 @@ type state struct {
 	flushed position // what the file stands for
 	failure error    // set once; ends all changes
 	closed  bool
+	// verified: all of the file has been checked since it was opened.
+	verified bool
+	// flushCost is the heap that the last flush took per byte that it flushed.
+	flushCost float64
 }
 
 // position is a point in a store's history.
@@ -98,7 +105,7 @@ func newHead(cfg Config) *recordv1.ShardMeta {
 }
 
 // Open opens a shard file and checks its integrity and identity, which reads all
-// of it. The error is a *[Damage] for everything that is odd about the file
+// of it unless [Config.QuickOpen] applies. The error is a *[Damage] for everything that is odd about the file
 // itself, and any other error for what may pass: the file does not exist, cannot
 // be opened, is in use.
 func Open(cfg Config) (*Store, error) {
@@ -106,7 +113,7 @@ func Open(cfg Config) (*Store, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("open store: %w", err)
 	}
-	db, c, err := openFile(cfg.Path, cfg, true)
+	file, c, err := openFile(cfg.Path, cfg, true)
 	if err != nil {
 		return nil, fmt.Errorf("open store: %w", err)
 	}
@@ -114,20 +121,22 @@ func Open(cfg Config) (*Store, error) {
 		cfg:     cfg,
 		news:    make(chan struct{}),
 		kick:    make(chan struct{}, 1),
-		replace: make(chan *replaceRequest),
+		tasks:   make(chan func()),
 		closing: make(chan struct{}),
 		done:    make(chan struct{}),
 	}
 	s.apply.digest = xxhash.New()
-	s.adopt(db, c)
+	s.adopt(file, c)
+	_ = os.Remove(cfg.Path + tempSuffix) // a crash may have left a compaction unfinished
 	go s.run()
 	return s, nil
 }
 
 // adopt makes a file's content the store's, and drops what was in memory. The
 // caller holds mu, or is alone.
-func (s *Store) adopt(db *bolt.DB, c *content) {
-	s.db, s.meta, s.generations = db, c.head, c.generations
+func (s *Store) adopt(file *shardFile, c *content) {
+	s.file, s.meta, s.generations = file, c.head, c.generations
+	s.state.verified = c.verified
 	s.indexStats = c.indexStats
 	s.recent.reset(c.head.Counters.Changes)
 	if s.active == nil || !mutant.Off(mutant.DropAtRestore) {
@@ -149,10 +158,10 @@ func (s *Store) Close() error {
 	}
 	s.state.closed = true
 	s.recent.wakeAll()
-	err, db := s.state.failure, s.db
+	err, file := s.state.failure, s.file
 	s.tell()
 	s.mu.Unlock()
-	return errors.Join(err, guard(s.cfg.Path, db.Close))
+	return errors.Join(err, guard(s.cfg.Path, file.close))
 }
 
 // tell wakes everyone who waits for news. The caller holds mu.
@@ -249,8 +258,20 @@ func (s *Store) UnflushedBytes() int64 {
 	return n
 }
 
-// MemoryBytes estimates the heap that the store holds.
-func (s *Store) MemoryBytes() int64 { return s.UnflushedBytes() }
+// MemoryBytes estimates the heap that the store holds: unflushed data, the buffers of a flush
+// that is under way, and the filters of idempotency keys.
+func (s *Store) MemoryBytes() int64 {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	n := s.active.bytes + s.file.filters.bytes.Load()
+	if s.frozen != nil {
+		n += int64(float64(s.frozen.bytes) * (1 + s.state.flushCost))
+	}
+	if !s.file.packed {
+		n += int64(s.meta.Counters.KeysLive) * filterBytesPerKey
+	}
+	return n
+}
 
 // ExpiredThrough is the latest acceptance time among the forgotten keys, Unix
 // nanoseconds. A command issued at or before it must not be executed: whether it

@@ -21,6 +21,12 @@ const (
 	BeforeFlush Name = "before-flush"
 	// AfterFlush: the shard file has taken in what was applied.
 	AfterFlush Name = "after-flush"
+	// MergeRuns: runs of idempotency keys are merged in a flush that is not committed.
+	MergeRuns Name = "merge-runs"
+	// Compacting: a part of the shard file has been copied into its compacted successor.
+	Compacting Name = "compacting"
+	// Compacted: the successor has taken the shard file's place, and the directory is not synced.
+	Compacted Name = "compacted"
 	// BeforeSend: a batch is packed and not sent.
 	BeforeSend Name = "before-send"
 	// AfterSend: the destination has answered for one lane of a batch, whose rows are not marked.
@@ -61,7 +67,7 @@ func All() []Name {
 	return []Name{
 		BeforePropose, BeforeAppend, AfterAppend, AfterCommit, BeforeFlush, AfterFlush, BeforeSend, AfterSend, ConsumerBeforeCommit,
 		ConsumerAfterCommit, MidBatch, Snapshot, Receive, Restore, Restored, Expiry, Move, AddReplica, PromoteReplica,
-		RemoveReplica, LeaseLoss, BeforeCall, AfterCall,
+		RemoveReplica, LeaseLoss, BeforeCall, AfterCall, MergeRuns, Compacting, Compacted,
 	}
 }
 

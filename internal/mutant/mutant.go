@@ -68,6 +68,12 @@ const (
 	BackupFailover Safeguard = "backup failover"
 	// The cut of a backup takes in the causes of all that it holds.
 	CutCauses Safeguard = "causes in a cut"
+	// A flush also reaches the part of a compacted file that is copied already.
+	Mirror Safeguard = "flush reaches a compaction"
+	// A block of the shard file is verified whenever it is read.
+	Checksum Safeguard = "checksum on read"
+	// A key whose hash matches is compared in full.
+	WholeKey Safeguard = "whole key compared"
 )
 
 // All are all safeguards.
@@ -77,6 +83,7 @@ func All() []Safeguard {
 		Term, Version, Lane, Applied, Key, SendBeforeMark, OutputGate, TermStart, ReadBarrier, IndexWithContent,
 		DropAtRestore, MonotonicTime, Sync, LogFloor, InFlightKey, AnswerPerLane, OutdatedAnswer, ActiveFormat, Attempt, SkipThere,
 		CallBeforeMark, StableID, KeyWindow, FormerID, DoubtAfterRestore, CutCauses,
+		Mirror, Checksum, WholeKey,
 	}
 }
 

@@ -73,6 +73,7 @@ func shardMetrics() []shardMetric {
 		metric("writ_shard_applied_index", "Raft index applied by the local replica.", gauge, false, always(func(s *shardScrape) float64 { return float64(s.status.AppliedIndex) })),
 		metric("writ_shard_file_bytes", "Size of the shard file.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.total) })),
 		metric("writ_shard_file_live_bytes", "Part of the shard file that holds content; the rest are free pages.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.live) })),
+		metric("writ_shard_scrubbed_timestamp_seconds", "When all of the local shard file was last verified, Unix time; 0 if not since it was opened.", gauge, false, stored(func(s *shardScrape) float64 { return float64(max(0, s.replica.Checked().Unix())) })),
 		metric("writ_shard_unflushed_bytes", "Applied, but only in memory and in the log.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.unflushed) })),
 		metric("writ_effects_total", "Commands decided under a key, rejections included, as the store of each shard led here counts them.", counter, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetDecided()) })),
 		metric("writ_idempotency_keys_registered_total", "Idempotency keys registered, live and expired, as the store of each shard led here counts them.", counter, true, stored(func(s *shardScrape) float64 {

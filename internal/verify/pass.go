@@ -87,7 +87,11 @@ func (p *pass) recount(ctx context.Context) (*nodev1.AuditShardResponse, error) 
 		return nil, err
 	}
 	began := time.Now()
-	found, err := p.store.Audit(ctx)
+	count := p.store.Recount
+	if p.ordered != nil {
+		count = p.store.Audit
+	}
+	found, err := count(ctx)
 	if p.worked += time.Since(began); err != nil {
 		return nil, err
 	}

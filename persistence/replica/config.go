@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,6 +70,10 @@ type StoreConfig struct {
 	Flushing func() (ended func())
 	// Flushes is how many files may be flushed at once; 2 if 0.
 	Flushes int
+
+	// Tests lower these.
+	quickOpen        int64
+	maintainInterval time.Duration
 }
 
 func (c Config) withDefaults() Config {
@@ -95,6 +100,8 @@ func (c Config) withDefaults() Config {
 	if c.Store.Flushing == nil {
 		c.Store.Flushing = func() func() { return func() {} }
 	}
+	c.Store.quickOpen = cmp.Or(c.Store.quickOpen, quickOpenBytes)
+	c.Store.maintainInterval = cmp.Or(c.Store.maintainInterval, maintainInterval)
 	if c.Store.Flushes == 0 {
 		c.Store.Flushes = 2
 	}

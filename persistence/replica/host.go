@@ -35,6 +35,8 @@ type Host struct {
 	flushSlot        chan struct{}
 	copySlot         chan struct{}   // one file is copied at a time
 	purges           chan func()     // see expireLogs
+	compactSlot      chan struct{}   // one is compacted
+	openedBefore     sync.Map        // of groupKey; see quickOpen
 	room             *room           // for files on their way
 	ctx              context.Context //nolint:containedctx // the host's life
 	cancel           context.CancelFunc
@@ -62,11 +64,12 @@ func NewHost(c Config) (*Host, error) {
 	}
 	h := &Host{
 		config: c, logger: c.Logger,
-		flushSlot: make(chan struct{}, c.Store.Flushes),
-		copySlot:  make(chan struct{}, 1),
-		purges:    make(chan func()),
-		room:      &room{ask: c.CheckSpace},
-		replicas:  map[uint32]*Replica{},
+		purges:      make(chan func()),
+		flushSlot:   make(chan struct{}, c.Store.Flushes),
+		copySlot:    make(chan struct{}, 1),
+		compactSlot: make(chan struct{}, 1),
+		room:        &room{ask: c.CheckSpace},
+		replicas:    map[uint32]*Replica{},
 	}
 	if err := h.checkHeld(); err != nil {
 		return nil, fmt.Errorf("replica host: %w", err)
@@ -91,6 +94,7 @@ func NewHost(c Config) (*Host, error) {
 		h.goroutine.Go(h.loop.runWriter)
 		h.goroutine.Go(h.watchLog)
 		h.goroutine.Go(h.expireLogs)
+		h.goroutine.Go(h.runMaintenance)
 	}
 	return h, nil
 }

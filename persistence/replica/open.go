@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"time"
 
 	"writ/persistence"
 	"writ/persistence/consensus"
@@ -66,6 +67,9 @@ func (r *Replica) open() error {
 	if err := r.start(at, r.config.Bootstrap); err != nil {
 		return err
 	}
+	if r.store.Verified() {
+		r.checked.Store(time.Now().UnixNano())
+	}
 	r.opened.Store(r.store) // before anybody is told of a leadership
 	r.spawn(r.runLeaderships)
 	r.spawn(func() {
@@ -94,9 +98,11 @@ func (r *Replica) openStore() (err error) {
 	case exists && born == nil:
 		return quarantineErrorf("the log of shard file %s is missing, and with it what this replica has voted", config.Path)
 	case exists:
+		config.QuickOpen = r.host.quickOpen(r.key)
 		r.store, err = persistence.Open(config)
 		return wrap("open", err)
 	}
+	r.host.openedBefore.Store(r.key, true)
 	r.log.put(stableBorn, []byte{1})
 	r.store, err = persistence.Create(config)
 	return wrap("create", err)
@@ -116,6 +122,7 @@ func (h *Host) drop(key groupKey) error {
 		}
 	}
 	// Whatever becomes of the file: it is not opened again, and its successor may be.
+	h.openedBefore.Delete(key)
 	h.mu.Lock()
 	h.kept = slices.DeleteFunc(h.kept, func(k groupKey) bool { return k == key })
 	h.mu.Unlock()

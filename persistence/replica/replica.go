@@ -78,13 +78,15 @@ func validateBootstrap(servers []Server, self Server) error {
 // Replica is one node's copy of a shard. It is safe for concurrent use.
 type Replica struct {
 	*group
-	config  ShardConfig
-	life    sync.Mutex         // open and close exclude each other
-	store   *persistence.Store // of open and of the group's goroutines
-	opened  atomic.Pointer[persistence.Store]
-	copies  *copies
-	closing func() error // once
-	closed  atomic.Bool  // closing has returned, perhaps before the group has ended
+	config     ShardConfig
+	life       sync.Mutex         // open and close exclude each other
+	store      *persistence.Store // of open and of the group's goroutines
+	opened     atomic.Pointer[persistence.Store]
+	copies     *copies
+	checked    atomic.Int64 // see Checked
+	packFailed time.Time    // of the host's maintenance
+	closing    func() error // once
+	closed     atomic.Bool  // closing has returned, perhaps before the group has ended
 
 	mu     sync.Mutex
 	state  State

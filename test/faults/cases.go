@@ -23,6 +23,8 @@ const (
 	Filled Victim = "filled"
 	// Child: a process that works on a shard file and nothing else.
 	Child Victim = "child"
+	// Store: the same, while it merges runs and compacts its file.
+	Store Victim = "store"
 )
 
 // Outcome is what must become of a victim. In every case, and whatever it is,
@@ -83,6 +85,9 @@ func Cases() []Case {
 		{fault.Snapshot, Child, "while a shard file is copied", outcomes(Refuses, Hangs)},
 		{fault.Receive, Filled, "while a shard file comes in", outcomes(GoesOn, Hangs)},
 		{fault.Restore, Child, "before a received file is swapped in", outcomes(Refuses, Hangs)},
+		{fault.MergeRuns, Store, "while runs of keys are merged", outcomes(Refuses, Hangs)},
+		{fault.Compacting, Store, "in the middle of a compaction", outcomes(Refuses, Hangs)},
+		{fault.Compacted, Store, "after a compacted file was swapped in", outcomes(GoesOn, Hangs)},
 		{fault.Restored, Child, "after a received file was swapped in", outcomes(GoesOn, Hangs)},
 	}
 }

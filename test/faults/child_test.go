@@ -25,6 +25,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/fault"
+	"writ/internal/format"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -35,6 +36,8 @@ const (
 	childDir = "WRIT_FAULTS_CHILD"
 	// childLoop has the child swap in the files of two senders, over and over.
 	childLoop = "WRIT_FAULTS_LOOP"
+	// childCompacts has it flush until runs are merged, and then compact its file.
+	childCompacts = "WRIT_FAULTS_COMPACT"
 )
 
 // TestChild is the process that is harmed: it copies one shard file and swaps it in
@@ -58,6 +61,10 @@ func TestChild(t *testing.T) {
 	}()
 	if os.Getenv(childLoop) != "" {
 		swapForEver(t, dir)
+	}
+	if os.Getenv(childCompacts) != "" {
+		mergeAndCompact(t, dir)
+		return
 	}
 	from, err := persistence.Open(storeConfig(dir, "from", 1))
 	if err != nil {
@@ -202,8 +209,61 @@ func harmChild(t *testing.T, c faults.Case, action fault.Action) {
 	dir := t.TempDir()
 	fill(t, storeConfig(dir, "from", 1), after)
 	fill(t, storeConfig(dir, "to", 2), before)
+	want := uint64(after)
+	if !runHarmed(t, c, action, childDir+"="+dir) && c.Point != fault.Restored {
+		want = before
+	}
+	wantStore(t, storeConfig(dir, "from", 1), after)
+	wantStore(t, storeConfig(dir, "to", 2), want)
+}
+
+// mergedAt is the number of equal flushes at which their runs are merged.
+const mergedAt = 4
+
+func mergeAndCompact(t *testing.T, dir string) {
+	t.Helper()
+	s, err := persistence.Open(storeConfig(dir, "store", 1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := uint64(2); i <= mergedAt && err == nil; i++ {
+		applyCommand(t, s, i)
+		err = s.WaitFlushed(t.Context(), i)
+	}
+	if err == nil {
+		err = s.Compact(t.Context(), func() error { return nil })
+	}
+	if err = errors.Join(err, s.Close()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Harm during a merge of runs or a compaction leaves one whole file, with every key that was flushed.
+func TestPointsAroundCompaction(t *testing.T) {
+	t.Parallel()
+	for _, c := range casesOf(faults.Store) {
+		for _, action := range fault.Actions() {
+			t.Run(fmt.Sprintf("%s/%s", c.Point, action), func(t *testing.T) {
+				dir := t.TempDir()
+				cfg, want := storeConfig(dir, "store", 1), uint64(mergedAt)
+				fill(t, cfg, 1)
+				if !runHarmed(t, c, action, childDir+"="+dir, childCompacts+"=1") && c.Point == fault.MergeRuns {
+					want--
+				}
+				wantStore(t, cfg, want)
+				if files, err := os.ReadDir(dir); len(files) != 1 {
+					t.Errorf("files are left: %v, %v", files, err)
+				}
+			})
+		}
+	}
+}
+
+// runHarmed runs the child with a point armed, and reports whether it has finished its work.
+func runHarmed(t *testing.T, c faults.Case, action fault.Action, env ...string) bool {
+	t.Helper()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestChild$")
-	cmd.Env = append(os.Environ(), childDir+"="+dir, fault.Variable+"="+string(c.Point)+"="+string(action))
+	cmd.Env = append(slices.Concat(os.Environ(), env), fault.Variable+"="+string(c.Point)+"="+string(action))
 	acts := fmt.Sprintf("fault point %s: %s\n", c.Point, action)
 	output := &watched{text: acts, seen: make(chan struct{})}
 	cmd.Stdout, cmd.Stderr = output, output
@@ -214,7 +274,6 @@ func harmChild(t *testing.T, c faults.Case, action fault.Action) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	want := uint64(after)
 	switch c.Outcomes[action] { //nolint:exhaustive // the others need no help
 	case faults.Freezes:
 		awaitStop(t, cmd.Process.Pid)
@@ -240,14 +299,10 @@ func harmChild(t *testing.T, c faults.Case, action fault.Action) {
 		if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || status.Signal() != syscall.SIGKILL {
 			t.Errorf("the child was not killed: %v\n%s", err, output.String())
 		}
-		if c.Point != fault.Restored {
-			want = before
-		}
 	case faults.Refuses:
 		if err == nil || !strings.Contains(output.String(), fault.ErrInjected.Error()) {
 			t.Errorf("the child does not report the failure: %v\n%s", err, output.String())
 		}
-		want = before
 	case faults.GoesOn, faults.Freezes, faults.Hangs:
 		if err != nil {
 			t.Errorf("the child has failed: %v\n%s", err, output.String())
@@ -255,8 +310,7 @@ func harmChild(t *testing.T, c faults.Case, action fault.Action) {
 	case faults.Fails, faults.Yields:
 		t.Errorf("a child alone cannot have the outcome %q", c.Outcomes[action])
 	}
-	wantStore(t, storeConfig(dir, "from", 1), after)
-	wantStore(t, storeConfig(dir, "to", 2), want)
+	return err == nil
 }
 
 // watched is what a process prints; seen is closed when it has printed the text, and
@@ -303,26 +357,31 @@ func fill(t *testing.T, cfg persistence.Config, n uint64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a, b := &recordv1.Ref{Tenant: "t", Kind: "k", Id: "a"}, &recordv1.Ref{Tenant: "t", Kind: "k", Id: "b"}
 	for i := uint64(1); i <= n; i++ {
-		payload := &recordv1.Payload{Type: "t", Schema: 1, Data: fmt.Append(nil, i)}
-		rec := &recordv1.Record{Epoch: 1, Term: 1, Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
-			Entity: a, BaseVersion: i - 1,
-			Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: payload}},
-			Key:       &recordv1.Key{CommandType: "c", Key: fmt.Append(nil, i), FingerprintAlgorithm: 1, AcceptedAt: 1, ExpiresAt: int64(time.Hour)},
-			Outcome:   &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Version: i},
-			Rows:      []*recordv1.Row{{Source: a, Epoch: 1, Sequence: i, Destination: b, LaneSequence: i, Event: payload}},
-		}}}
-		entry, err := proto.Marshal(&recordv1.Entry{Format: 1, LogTime: 1, Records: []*recordv1.Record{rec}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if results, err := s.Apply(i, 1, entry); err != nil || results[0] != nil {
-			t.Fatal(results, err)
-		}
+		applyCommand(t, s, i)
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func applyCommand(t *testing.T, s *persistence.Store, i uint64) {
+	t.Helper()
+	a, b := &recordv1.Ref{Tenant: "t", Kind: "k", Id: "a"}, &recordv1.Ref{Tenant: "t", Kind: "k", Id: "b"}
+	payload := &recordv1.Payload{Type: "t", Schema: 1, Data: fmt.Append(nil, i)}
+	rec := &recordv1.Record{Epoch: 1, Term: 1, Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
+		Entity: a, BaseVersion: i - 1,
+		Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: payload}},
+		Key:       &recordv1.Key{CommandType: "c", Key: fmt.Append(nil, i), FingerprintAlgorithm: 1, AcceptedAt: 1, ExpiresAt: int64(time.Hour)},
+		Outcome:   &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Version: i},
+		Rows:      []*recordv1.Row{{Source: a, Epoch: 1, Sequence: i, Destination: b, LaneSequence: i, Event: payload}},
+	}}}
+	entry, err := proto.Marshal(&recordv1.Entry{Format: format.Max, LogTime: 1, Records: []*recordv1.Record{rec}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if results, err := s.Apply(i, 1, entry); err != nil || results[0] != nil {
+		t.Fatal(results, err)
 	}
 }
 

@@ -20,6 +20,7 @@ type clusterCommand struct {
 	Drain   clusterDrainCommand   `cmd:"" help:"Move all leaderships off a node and place nothing new on it. It keeps its replicas. Not required before stopping a node."`
 	Remove  clusterRemoveCommand  `cmd:"" help:"Permanently remove a node from the cluster."`
 	Move    clusterMoveCommand    `cmd:"" help:"Move a shard's replica, or its leadership, to another node."`
+	Compact clusterCompactCommand `cmd:"" help:"Rewrite the shard files while the cluster serves, to return free space to the file system."`
 	Recover clusterRecoverCommand `cmd:"" help:"Build a new cluster from the surviving data directories after a majority of nodes is permanently lost."`
 	Resume  clusterResumeCommand  `cmd:"" help:"Resume events, sinks and sources after a restore or a recovery."`
 	Upgrade clusterUpgradeCommand `cmd:"" help:"Activate the newest data format that all nodes support. After this, no node can be rolled back to the previous version."`

@@ -2,7 +2,6 @@ package node_test
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,17 +9,16 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
 	bolt "go.etcd.io/bbolt"
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
 	"writ/cmd/node/node"
+	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
 	"writ/sharding"
@@ -237,41 +235,18 @@ func headOf(tx *bolt.Tx) (*recordv1.ShardMeta, error) {
 // the file finds nothing odd.
 func rewriteEntity(t *testing.T, dir string, ref entity.Ref, change func(*recordv1.EntityRecord)) {
 	t.Helper()
-	db, err := bolt.Open(shardFile(t, dir, sharding.Locate(4, ref)), 0o600, &bolt.Options{NoFreelistSync: true})
+	store, err := persistence.OpenOrphan(shardFile(t, dir, sharding.Locate(4, ref)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = db.Update(func(tx *bolt.Tx) error {
-		var key []byte
-		for _, part := range []string{ref.Tenant, ref.Kind, ref.ID, ""} {
-			key = append(binary.AppendUvarint(key, uint64(len(part))), part...)
-		}
-		state := tx.Bucket([]byte("state"))
-		before := slices.Clone(state.Get(key))
-		rec := &recordv1.EntityRecord{}
-		if err := proto.Unmarshal(before, rec); err != nil || before == nil {
-			return fmt.Errorf("no record of %v: %w", ref, err)
-		}
-		change(rec)
-		after := encoded(t, rec)
-		head, err := headOf(tx)
-		if err != nil {
-			return err
-		}
-		head.Hashes[0] += pairHash(recordv1.Bucket_STATE, key, after) - pairHash(recordv1.Bucket_STATE, key, before)
-		head.Sum = 0
-		sum := &recordv1.ShardMeta{Sum: pairHash(0, []byte("head"), encoded(t, head))} // it stands in front
-		return errors.Join(state.Put(key, after), tx.Bucket([]byte("meta")).Put([]byte("head"), slices.Concat(encoded(t, sum), encoded(t, head))))
-	})
-	if err = errors.Join(err, db.Close()); err != nil {
+	rec, err := store.Entity(ref)
+	if rec == nil {
+		t.Fatalf("no record of %v: %v", ref, err)
+	}
+	change(rec)
+	if err := errors.Join(store.PutEntity(ref, encoded(t, rec)), store.Close()); err != nil {
 		t.Fatal(err)
 	}
-}
-
-// pairHash is the hash of one pair in a shard file, as package persistence has it.
-func pairHash(bucket recordv1.Bucket, key, value []byte) uint64 {
-	b := binary.AppendUvarint([]byte{byte(bucket)}, uint64(len(key)))
-	return xxhash.Sum64(append(append(b, key...), value...))
 }
 
 func encoded(t *testing.T, m proto.Message) []byte {

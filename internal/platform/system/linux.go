@@ -6,6 +6,8 @@ import (
 	"errors"
 	"os"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // Allocate gives the first size bytes of a file real blocks, and keeps what they hold.
@@ -19,3 +21,28 @@ func Allocate(f *os.File, size int64) error {
 
 // SyncData makes what was written to a file durable.
 func SyncData(f *os.File) error { return syscall.Fdatasync(int(f.Fd())) }
+
+// ReadUncached is f.ReadAt, except that what it has to fetch from the disk does not stay in the
+// page cache. It turns readahead off for f.
+func ReadUncached(f *os.File, b []byte, at int64) (int, error) {
+	fd := int(f.Fd())
+	cached, err := unix.Preadv2(fd, [][]byte{b}, at, unix.RWF_NOWAIT)
+	if err != nil { // nothing is cached, or the file system cannot tell
+		cached = 0
+	}
+	if cached == len(b) {
+		return cached, nil
+	}
+	// Advice may be ignored. Pages that a process has mapped stay in any case.
+	_ = unix.Fadvise(fd, 0, 0, unix.FADV_RANDOM)
+	n, err := f.ReadAt(b[cached:], at+int64(cached))
+	_ = unix.Fadvise(fd, at+int64(cached), int64(len(b)-cached), unix.FADV_DONTNEED)
+	return cached + n, err
+}
+
+// SyncAndEvict makes a file durable and drops it from the page cache.
+func SyncAndEvict(f *os.File) error {
+	err := f.Sync()
+	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
+	return err
+}

@@ -212,7 +212,7 @@ func (x ChangeLaneRequest_Verb) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeLaneRequest_Verb.Descriptor instead.
 func (ChangeLaneRequest_Verb) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44, 0}
 }
 
 // ForwardRequest is one client call, checked by the gateway that accepted it.
@@ -3246,6 +3246,111 @@ func (x *DiskProbeRequest) GetPause() int64 {
 	return 0
 }
 
+type CompactReplicaRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CompactReplicaRequest) Reset() {
+	*x = CompactReplicaRequest{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CompactReplicaRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CompactReplicaRequest) ProtoMessage() {}
+
+func (x *CompactReplicaRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CompactReplicaRequest.ProtoReflect.Descriptor instead.
+func (*CompactReplicaRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *CompactReplicaRequest) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *CompactReplicaRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+type CompactReplicaResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Sizes of the shard file.
+	BytesBefore   int64 `protobuf:"varint,1,opt,name=bytes_before,json=bytesBefore,proto3" json:"bytes_before,omitempty"`
+	BytesAfter    int64 `protobuf:"varint,2,opt,name=bytes_after,json=bytesAfter,proto3" json:"bytes_after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CompactReplicaResponse) Reset() {
+	*x = CompactReplicaResponse{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CompactReplicaResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CompactReplicaResponse) ProtoMessage() {}
+
+func (x *CompactReplicaResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CompactReplicaResponse.ProtoReflect.Descriptor instead.
+func (*CompactReplicaResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *CompactReplicaResponse) GetBytesBefore() int64 {
+	if x != nil {
+		return x.BytesBefore
+	}
+	return 0
+}
+
+func (x *CompactReplicaResponse) GetBytesAfter() int64 {
+	if x != nil {
+		return x.BytesAfter
+	}
+	return 0
+}
+
 // DiskProbeResponse gives durations in nanoseconds.
 type DiskProbeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3257,7 +3362,7 @@ type DiskProbeResponse struct {
 
 func (x *DiskProbeResponse) Reset() {
 	*x = DiskProbeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3269,7 +3374,7 @@ func (x *DiskProbeResponse) String() string {
 func (*DiskProbeResponse) ProtoMessage() {}
 
 func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3282,7 +3387,7 @@ func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeResponse.ProtoReflect.Descriptor instead.
 func (*DiskProbeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DiskProbeResponse) GetFdatasyncP50() int64 {
@@ -3312,7 +3417,7 @@ type ListLanesRequest struct {
 
 func (x *ListLanesRequest) Reset() {
 	*x = ListLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3324,7 +3429,7 @@ func (x *ListLanesRequest) String() string {
 func (*ListLanesRequest) ProtoMessage() {}
 
 func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3337,7 +3442,7 @@ func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLanesRequest.ProtoReflect.Descriptor instead.
 func (*ListLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListLanesRequest) GetShard() uint32 {
@@ -3384,7 +3489,7 @@ type LaneFilter struct {
 
 func (x *LaneFilter) Reset() {
 	*x = LaneFilter{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3396,7 +3501,7 @@ func (x *LaneFilter) String() string {
 func (*LaneFilter) ProtoMessage() {}
 
 func (x *LaneFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3409,7 +3514,7 @@ func (x *LaneFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneFilter.ProtoReflect.Descriptor instead.
 func (*LaneFilter) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *LaneFilter) GetTenant() string {
@@ -3469,7 +3574,7 @@ type LaneInfo struct {
 
 func (x *LaneInfo) Reset() {
 	*x = LaneInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3481,7 +3586,7 @@ func (x *LaneInfo) String() string {
 func (*LaneInfo) ProtoMessage() {}
 
 func (x *LaneInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3494,7 +3599,7 @@ func (x *LaneInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneInfo.ProtoReflect.Descriptor instead.
 func (*LaneInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *LaneInfo) GetSource() *v11.Ref {
@@ -3538,7 +3643,7 @@ type ShowLaneRequest struct {
 
 func (x *ShowLaneRequest) Reset() {
 	*x = ShowLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3550,7 +3655,7 @@ func (x *ShowLaneRequest) String() string {
 func (*ShowLaneRequest) ProtoMessage() {}
 
 func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3563,7 +3668,7 @@ func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneRequest.ProtoReflect.Descriptor instead.
 func (*ShowLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ShowLaneRequest) GetLane() *LaneName {
@@ -3600,7 +3705,7 @@ type ShowLaneResponse struct {
 
 func (x *ShowLaneResponse) Reset() {
 	*x = ShowLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3612,7 +3717,7 @@ func (x *ShowLaneResponse) String() string {
 func (*ShowLaneResponse) ProtoMessage() {}
 
 func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3625,7 +3730,7 @@ func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneResponse.ProtoReflect.Descriptor instead.
 func (*ShowLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ShowLaneResponse) GetLane() *LaneInfo {
@@ -3663,7 +3768,7 @@ type ChangeLaneRequest struct {
 
 func (x *ChangeLaneRequest) Reset() {
 	*x = ChangeLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3675,7 +3780,7 @@ func (x *ChangeLaneRequest) String() string {
 func (*ChangeLaneRequest) ProtoMessage() {}
 
 func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3688,7 +3793,7 @@ func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneRequest.ProtoReflect.Descriptor instead.
 func (*ChangeLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ChangeLaneRequest) GetLane() *LaneName {
@@ -3729,7 +3834,7 @@ type ChangeLaneResponse struct {
 
 func (x *ChangeLaneResponse) Reset() {
 	*x = ChangeLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3741,7 +3846,7 @@ func (x *ChangeLaneResponse) String() string {
 func (*ChangeLaneResponse) ProtoMessage() {}
 
 func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3754,7 +3859,7 @@ func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneResponse.ProtoReflect.Descriptor instead.
 func (*ChangeLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ChangeLaneResponse) GetLane() *LaneInfo {
@@ -3776,7 +3881,7 @@ type ListOutboxRequest struct {
 
 func (x *ListOutboxRequest) Reset() {
 	*x = ListOutboxRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3788,7 +3893,7 @@ func (x *ListOutboxRequest) String() string {
 func (*ListOutboxRequest) ProtoMessage() {}
 
 func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3801,7 +3906,7 @@ func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOutboxRequest.ProtoReflect.Descriptor instead.
 func (*ListOutboxRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListOutboxRequest) GetShard() uint32 {
@@ -3838,7 +3943,7 @@ type OutboxRow struct {
 
 func (x *OutboxRow) Reset() {
 	*x = OutboxRow{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3850,7 +3955,7 @@ func (x *OutboxRow) String() string {
 func (*OutboxRow) ProtoMessage() {}
 
 func (x *OutboxRow) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3863,7 +3968,7 @@ func (x *OutboxRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxRow.ProtoReflect.Descriptor instead.
 func (*OutboxRow) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *OutboxRow) GetRow() *v11.Row {
@@ -3905,7 +4010,7 @@ type ListTimersRequest struct {
 
 func (x *ListTimersRequest) Reset() {
 	*x = ListTimersRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3917,7 +4022,7 @@ func (x *ListTimersRequest) String() string {
 func (*ListTimersRequest) ProtoMessage() {}
 
 func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3930,7 +4035,7 @@ func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTimersRequest.ProtoReflect.Descriptor instead.
 func (*ListTimersRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ListTimersRequest) GetShard() uint32 {
@@ -3998,7 +4103,7 @@ type TimerInfo struct {
 
 func (x *TimerInfo) Reset() {
 	*x = TimerInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4010,7 +4115,7 @@ func (x *TimerInfo) String() string {
 func (*TimerInfo) ProtoMessage() {}
 
 func (x *TimerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4023,7 +4128,7 @@ func (x *TimerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimerInfo.ProtoReflect.Descriptor instead.
 func (*TimerInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *TimerInfo) GetEntity() *v11.Ref {
@@ -4071,7 +4176,7 @@ type ListCrashesRequest struct {
 
 func (x *ListCrashesRequest) Reset() {
 	*x = ListCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4083,7 +4188,7 @@ func (x *ListCrashesRequest) String() string {
 func (*ListCrashesRequest) ProtoMessage() {}
 
 func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4096,7 +4201,7 @@ func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ListCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListCrashesRequest) GetNode() string {
@@ -4123,7 +4228,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4135,7 +4240,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4148,7 +4253,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Crash) GetWhat() string {
@@ -4196,7 +4301,7 @@ type ListCrashesResponse struct {
 
 func (x *ListCrashesResponse) Reset() {
 	*x = ListCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4208,7 +4313,7 @@ func (x *ListCrashesResponse) String() string {
 func (*ListCrashesResponse) ProtoMessage() {}
 
 func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4221,7 +4326,7 @@ func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ListCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListCrashesResponse) GetNode() string {
@@ -4250,7 +4355,7 @@ type ForgetCrashesRequest struct {
 
 func (x *ForgetCrashesRequest) Reset() {
 	*x = ForgetCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4262,7 +4367,7 @@ func (x *ForgetCrashesRequest) String() string {
 func (*ForgetCrashesRequest) ProtoMessage() {}
 
 func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4275,7 +4380,7 @@ func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ForgetCrashesRequest) GetNode() string {
@@ -4303,7 +4408,7 @@ type ForgetCrashesResponse struct {
 
 func (x *ForgetCrashesResponse) Reset() {
 	*x = ForgetCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4315,7 +4420,7 @@ func (x *ForgetCrashesResponse) String() string {
 func (*ForgetCrashesResponse) ProtoMessage() {}
 
 func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4328,7 +4433,7 @@ func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ForgetCrashesResponse) GetNode() string {
@@ -4355,7 +4460,7 @@ type SetNodeStateRequest struct {
 
 func (x *SetNodeStateRequest) Reset() {
 	*x = SetNodeStateRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4367,7 +4472,7 @@ func (x *SetNodeStateRequest) String() string {
 func (*SetNodeStateRequest) ProtoMessage() {}
 
 func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4380,7 +4485,7 @@ func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeStateRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SetNodeStateRequest) GetNode() string {
@@ -4407,7 +4512,7 @@ type SetNodeStateResponse struct {
 
 func (x *SetNodeStateResponse) Reset() {
 	*x = SetNodeStateResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4419,7 +4524,7 @@ func (x *SetNodeStateResponse) String() string {
 func (*SetNodeStateResponse) ProtoMessage() {}
 
 func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4432,7 +4537,7 @@ func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateResponse.ProtoReflect.Descriptor instead.
 func (*SetNodeStateResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *SetNodeStateResponse) GetVersion() uint64 {
@@ -4455,7 +4560,7 @@ type MoveShardRequest struct {
 
 func (x *MoveShardRequest) Reset() {
 	*x = MoveShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4467,7 +4572,7 @@ func (x *MoveShardRequest) String() string {
 func (*MoveShardRequest) ProtoMessage() {}
 
 func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4480,7 +4585,7 @@ func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardRequest.ProtoReflect.Descriptor instead.
 func (*MoveShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *MoveShardRequest) GetShard() uint32 {
@@ -4514,7 +4619,7 @@ type MoveShardResponse struct {
 
 func (x *MoveShardResponse) Reset() {
 	*x = MoveShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4526,7 +4631,7 @@ func (x *MoveShardResponse) String() string {
 func (*MoveShardResponse) ProtoMessage() {}
 
 func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4539,7 +4644,7 @@ func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardResponse.ProtoReflect.Descriptor instead.
 func (*MoveShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *MoveShardResponse) GetVersion() uint64 {
@@ -4557,7 +4662,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4569,7 +4674,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4582,7 +4687,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 // UpgradeResponse tells the active format before and after.
@@ -4596,7 +4701,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4608,7 +4713,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4621,7 +4726,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *UpgradeResponse) GetFrom() uint32 {
@@ -4652,7 +4757,7 @@ type SetContractRequest struct {
 
 func (x *SetContractRequest) Reset() {
 	*x = SetContractRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4664,7 +4769,7 @@ func (x *SetContractRequest) String() string {
 func (*SetContractRequest) ProtoMessage() {}
 
 func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4677,7 +4782,7 @@ func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractRequest.ProtoReflect.Descriptor instead.
 func (*SetContractRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *SetContractRequest) GetWindow() int64 {
@@ -4711,7 +4816,7 @@ type SetContractResponse struct {
 
 func (x *SetContractResponse) Reset() {
 	*x = SetContractResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4723,7 +4828,7 @@ func (x *SetContractResponse) String() string {
 func (*SetContractResponse) ProtoMessage() {}
 
 func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4736,7 +4841,7 @@ func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractResponse.ProtoReflect.Descriptor instead.
 func (*SetContractResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SetContractResponse) GetContract() *Contract {
@@ -4757,7 +4862,7 @@ type PauseDestinationRequest struct {
 
 func (x *PauseDestinationRequest) Reset() {
 	*x = PauseDestinationRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4769,7 +4874,7 @@ func (x *PauseDestinationRequest) String() string {
 func (*PauseDestinationRequest) ProtoMessage() {}
 
 func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4782,7 +4887,7 @@ func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationRequest.ProtoReflect.Descriptor instead.
 func (*PauseDestinationRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *PauseDestinationRequest) GetDestination() *PausedDestination {
@@ -4809,7 +4914,7 @@ type PauseDestinationResponse struct {
 
 func (x *PauseDestinationResponse) Reset() {
 	*x = PauseDestinationResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4821,7 +4926,7 @@ func (x *PauseDestinationResponse) String() string {
 func (*PauseDestinationResponse) ProtoMessage() {}
 
 func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4834,7 +4939,7 @@ func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationResponse.ProtoReflect.Descriptor instead.
 func (*PauseDestinationResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *PauseDestinationResponse) GetPaused() []*PausedDestination {
@@ -4855,7 +4960,7 @@ type LaneName struct {
 
 func (x *LaneName) Reset() {
 	*x = LaneName{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4867,7 +4972,7 @@ func (x *LaneName) String() string {
 func (*LaneName) ProtoMessage() {}
 
 func (x *LaneName) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4880,7 +4985,7 @@ func (x *LaneName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneName.ProtoReflect.Descriptor instead.
 func (*LaneName) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *LaneName) GetSource() *v11.Ref {
@@ -4910,7 +5015,7 @@ type LookupLanesRequest struct {
 
 func (x *LookupLanesRequest) Reset() {
 	*x = LookupLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4922,7 +5027,7 @@ func (x *LookupLanesRequest) String() string {
 func (*LookupLanesRequest) ProtoMessage() {}
 
 func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4935,7 +5040,7 @@ func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesRequest.ProtoReflect.Descriptor instead.
 func (*LookupLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *LookupLanesRequest) GetClusterId() string {
@@ -4976,7 +5081,7 @@ type LookupLanesResponse struct {
 
 func (x *LookupLanesResponse) Reset() {
 	*x = LookupLanesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4988,7 +5093,7 @@ func (x *LookupLanesResponse) String() string {
 func (*LookupLanesResponse) ProtoMessage() {}
 
 func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5001,7 +5106,7 @@ func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesResponse.ProtoReflect.Descriptor instead.
 func (*LookupLanesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *LookupLanesResponse) GetLanes() []*AuditLane {
@@ -5024,7 +5129,7 @@ type NoteCrashesRequest struct {
 
 func (x *NoteCrashesRequest) Reset() {
 	*x = NoteCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5036,7 +5141,7 @@ func (x *NoteCrashesRequest) String() string {
 func (*NoteCrashesRequest) ProtoMessage() {}
 
 func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5049,7 +5154,7 @@ func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesRequest.ProtoReflect.Descriptor instead.
 func (*NoteCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *NoteCrashesRequest) GetClusterId() string {
@@ -5083,7 +5188,7 @@ type NoteCrashesResponse struct {
 
 func (x *NoteCrashesResponse) Reset() {
 	*x = NoteCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5095,7 +5200,7 @@ func (x *NoteCrashesResponse) String() string {
 func (*NoteCrashesResponse) ProtoMessage() {}
 
 func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5108,7 +5213,7 @@ func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesResponse.ProtoReflect.Descriptor instead.
 func (*NoteCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *NoteCrashesResponse) GetVersion() uint64 {
@@ -5127,7 +5232,7 @@ type GuaranteeRequest struct {
 
 func (x *GuaranteeRequest) Reset() {
 	*x = GuaranteeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5139,7 +5244,7 @@ func (x *GuaranteeRequest) String() string {
 func (*GuaranteeRequest) ProtoMessage() {}
 
 func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5152,7 +5257,7 @@ func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeRequest.ProtoReflect.Descriptor instead.
 func (*GuaranteeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *GuaranteeRequest) GetClusterId() string {
@@ -5172,7 +5277,7 @@ type GuaranteeResponse struct {
 
 func (x *GuaranteeResponse) Reset() {
 	*x = GuaranteeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5184,7 +5289,7 @@ func (x *GuaranteeResponse) String() string {
 func (*GuaranteeResponse) ProtoMessage() {}
 
 func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5197,7 +5302,7 @@ func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeResponse.ProtoReflect.Descriptor instead.
 func (*GuaranteeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *GuaranteeResponse) GetGuarantee() *v1.Guarantee {
@@ -5216,7 +5321,7 @@ type AuditFindingsRequest struct {
 
 func (x *AuditFindingsRequest) Reset() {
 	*x = AuditFindingsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5228,7 +5333,7 @@ func (x *AuditFindingsRequest) String() string {
 func (*AuditFindingsRequest) ProtoMessage() {}
 
 func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5241,7 +5346,7 @@ func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsRequest.ProtoReflect.Descriptor instead.
 func (*AuditFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *AuditFindingsRequest) GetShard() uint32 {
@@ -5270,7 +5375,7 @@ type AuditFindingsResponse struct {
 
 func (x *AuditFindingsResponse) Reset() {
 	*x = AuditFindingsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5282,7 +5387,7 @@ func (x *AuditFindingsResponse) String() string {
 func (*AuditFindingsResponse) ProtoMessage() {}
 
 func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5295,7 +5400,7 @@ func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsResponse.ProtoReflect.Descriptor instead.
 func (*AuditFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *AuditFindingsResponse) GetShard() uint32 {
@@ -5368,7 +5473,7 @@ type InspectRequest struct {
 
 func (x *InspectRequest) Reset() {
 	*x = InspectRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5380,7 +5485,7 @@ func (x *InspectRequest) String() string {
 func (*InspectRequest) ProtoMessage() {}
 
 func (x *InspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5393,7 +5498,7 @@ func (x *InspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectRequest.ProtoReflect.Descriptor instead.
 func (*InspectRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *InspectRequest) GetEntity() *v11.Ref {
@@ -5458,7 +5563,7 @@ type InspectResponse struct {
 
 func (x *InspectResponse) Reset() {
 	*x = InspectResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5470,7 +5575,7 @@ func (x *InspectResponse) String() string {
 func (*InspectResponse) ProtoMessage() {}
 
 func (x *InspectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5483,7 +5588,7 @@ func (x *InspectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectResponse.ProtoReflect.Descriptor instead.
 func (*InspectResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *InspectResponse) GetShard() uint32 {
@@ -5596,7 +5701,7 @@ type InspectedLane struct {
 
 func (x *InspectedLane) Reset() {
 	*x = InspectedLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5608,7 +5713,7 @@ func (x *InspectedLane) String() string {
 func (*InspectedLane) ProtoMessage() {}
 
 func (x *InspectedLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5621,7 +5726,7 @@ func (x *InspectedLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedLane.ProtoReflect.Descriptor instead.
 func (*InspectedLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *InspectedLane) GetDestination() *v11.Ref {
@@ -5950,7 +6055,14 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\aapplied\x18\a \x01(\x04R\aapplied\"B\n" +
 	"\x10DiskProbeRequest\x12\x18\n" +
 	"\asamples\x18\x01 \x01(\rR\asamples\x12\x14\n" +
-	"\x05pause\x18\x02 \x01(\x03R\x05pause\"]\n" +
+	"\x05pause\x18\x02 \x01(\x03R\x05pause\"A\n" +
+	"\x15CompactReplicaRequest\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\"\\\n" +
+	"\x16CompactReplicaResponse\x12!\n" +
+	"\fbytes_before\x18\x01 \x01(\x03R\vbytesBefore\x12\x1f\n" +
+	"\vbytes_after\x18\x02 \x01(\x03R\n" +
+	"bytesAfter\"]\n" +
 	"\x11DiskProbeResponse\x12#\n" +
 	"\rfdatasync_p50\x18\x01 \x01(\x03R\ffdatasyncP50\x12#\n" +
 	"\rfdatasync_p99\x18\x02 \x01(\x03R\ffdatasyncP99\"\x95\x01\n" +
@@ -6141,7 +6253,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\vLookupLanes\x12 .writ.node.v1.LookupLanesRequest\x1a!.writ.node.v1.LookupLanesResponse\x12R\n" +
 	"\vNoteCrashes\x12 .writ.node.v1.NoteCrashesRequest\x1a!.writ.node.v1.NoteCrashesResponse\x12L\n" +
 	"\tGuarantee\x12\x1e.writ.node.v1.GuaranteeRequest\x1a\x1f.writ.node.v1.GuaranteeResponse\x12C\n" +
-	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xd4\x0e\n" +
+	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xb1\x0f\n" +
 	"\fAdminService\x12C\n" +
 	"\x06Status\x12\x1b.writ.node.v1.StatusRequest\x1a\x1c.writ.node.v1.StatusResponse\x12O\n" +
 	"\n" +
@@ -6151,7 +6263,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\tDiskProbe\x12\x1e.writ.node.v1.DiskProbeRequest\x1a\x1f.writ.node.v1.DiskProbeResponse\x12E\n" +
 	"\tListLanes\x12\x1e.writ.node.v1.ListLanesRequest\x1a\x16.writ.node.v1.LaneInfo0\x01\x12U\n" +
 	"\fSetNodeState\x12!.writ.node.v1.SetNodeStateRequest\x1a\".writ.node.v1.SetNodeStateResponse\x12L\n" +
-	"\tMoveShard\x12\x1e.writ.node.v1.MoveShardRequest\x1a\x1f.writ.node.v1.MoveShardResponse\x12F\n" +
+	"\tMoveShard\x12\x1e.writ.node.v1.MoveShardRequest\x1a\x1f.writ.node.v1.MoveShardResponse\x12[\n" +
+	"\x0eCompactReplica\x12#.writ.node.v1.CompactReplicaRequest\x1a$.writ.node.v1.CompactReplicaResponse\x12F\n" +
 	"\aUpgrade\x12\x1c.writ.node.v1.UpgradeRequest\x1a\x1d.writ.node.v1.UpgradeResponse\x12C\n" +
 	"\x06Resume\x12\x1b.writ.node.v1.ResumeRequest\x1a\x1c.writ.node.v1.ResumeResponse\x12R\n" +
 	"\vSetContract\x12 .writ.node.v1.SetContractRequest\x1a!.writ.node.v1.SetContractResponse\x12X\n" +
@@ -6187,7 +6300,7 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 82)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                 // 0: writ.node.v1.Refusal.Kind
 	(NodeEntry_State)(0),              // 1: writ.node.v1.NodeEntry.State
@@ -6228,233 +6341,237 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*AuditLanesRequest)(nil),         // 36: writ.node.v1.AuditLanesRequest
 	(*AuditLane)(nil),                 // 37: writ.node.v1.AuditLane
 	(*DiskProbeRequest)(nil),          // 38: writ.node.v1.DiskProbeRequest
-	(*DiskProbeResponse)(nil),         // 39: writ.node.v1.DiskProbeResponse
-	(*ListLanesRequest)(nil),          // 40: writ.node.v1.ListLanesRequest
-	(*LaneFilter)(nil),                // 41: writ.node.v1.LaneFilter
-	(*LaneInfo)(nil),                  // 42: writ.node.v1.LaneInfo
-	(*ShowLaneRequest)(nil),           // 43: writ.node.v1.ShowLaneRequest
-	(*ShowLaneResponse)(nil),          // 44: writ.node.v1.ShowLaneResponse
-	(*ChangeLaneRequest)(nil),         // 45: writ.node.v1.ChangeLaneRequest
-	(*ChangeLaneResponse)(nil),        // 46: writ.node.v1.ChangeLaneResponse
-	(*ListOutboxRequest)(nil),         // 47: writ.node.v1.ListOutboxRequest
-	(*OutboxRow)(nil),                 // 48: writ.node.v1.OutboxRow
-	(*ListTimersRequest)(nil),         // 49: writ.node.v1.ListTimersRequest
-	(*TimerInfo)(nil),                 // 50: writ.node.v1.TimerInfo
-	(*ListCrashesRequest)(nil),        // 51: writ.node.v1.ListCrashesRequest
-	(*Crash)(nil),                     // 52: writ.node.v1.Crash
-	(*ListCrashesResponse)(nil),       // 53: writ.node.v1.ListCrashesResponse
-	(*ForgetCrashesRequest)(nil),      // 54: writ.node.v1.ForgetCrashesRequest
-	(*ForgetCrashesResponse)(nil),     // 55: writ.node.v1.ForgetCrashesResponse
-	(*SetNodeStateRequest)(nil),       // 56: writ.node.v1.SetNodeStateRequest
-	(*SetNodeStateResponse)(nil),      // 57: writ.node.v1.SetNodeStateResponse
-	(*MoveShardRequest)(nil),          // 58: writ.node.v1.MoveShardRequest
-	(*MoveShardResponse)(nil),         // 59: writ.node.v1.MoveShardResponse
-	(*UpgradeRequest)(nil),            // 60: writ.node.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),           // 61: writ.node.v1.UpgradeResponse
-	(*SetContractRequest)(nil),        // 62: writ.node.v1.SetContractRequest
-	(*SetContractResponse)(nil),       // 63: writ.node.v1.SetContractResponse
-	(*PauseDestinationRequest)(nil),   // 64: writ.node.v1.PauseDestinationRequest
-	(*PauseDestinationResponse)(nil),  // 65: writ.node.v1.PauseDestinationResponse
-	(*LaneName)(nil),                  // 66: writ.node.v1.LaneName
-	(*LookupLanesRequest)(nil),        // 67: writ.node.v1.LookupLanesRequest
-	(*LookupLanesResponse)(nil),       // 68: writ.node.v1.LookupLanesResponse
-	(*NoteCrashesRequest)(nil),        // 69: writ.node.v1.NoteCrashesRequest
-	(*NoteCrashesResponse)(nil),       // 70: writ.node.v1.NoteCrashesResponse
-	(*GuaranteeRequest)(nil),          // 71: writ.node.v1.GuaranteeRequest
-	(*GuaranteeResponse)(nil),         // 72: writ.node.v1.GuaranteeResponse
-	(*AuditFindingsRequest)(nil),      // 73: writ.node.v1.AuditFindingsRequest
-	(*AuditFindingsResponse)(nil),     // 74: writ.node.v1.AuditFindingsResponse
-	(*InspectRequest)(nil),            // 75: writ.node.v1.InspectRequest
-	(*InspectResponse)(nil),           // 76: writ.node.v1.InspectResponse
-	(*InspectedLane)(nil),             // 77: writ.node.v1.InspectedLane
-	nil,                               // 78: writ.node.v1.MetaState.NodesEntry
-	nil,                               // 79: writ.node.v1.MetaState.SinksEntry
-	nil,                               // 80: writ.node.v1.MetaState.SourcesEntry
-	nil,                               // 81: writ.node.v1.Contract.WindowByKindEntry
-	nil,                               // 82: writ.node.v1.LaneComparison.MarkedEntry
-	nil,                               // 83: writ.node.v1.LaneComparison.SkippedEntry
-	nil,                               // 84: writ.node.v1.SetContractRequest.WindowByKindEntry
-	(*v1.SubmitRequest)(nil),          // 85: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),            // 86: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),         // 87: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),         // 88: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),           // 89: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),        // 90: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                   // 91: writ.record.v1.Row
-	(*status.Status)(nil),             // 92: google.rpc.Status
-	(*Link)(nil),                      // 93: writ.node.v1.Link
-	(*Restore)(nil),                   // 94: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 95: writ.node.v1.AuditLog
-	(*v11.Ref)(nil),                   // 96: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 97: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 98: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 99: writ.record.v1.Timer
-	(*v1.Guarantee)(nil),              // 100: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 101: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 102: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 103: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 104: writ.node.v1.Definition
-	(*SearchRequest)(nil),             // 105: writ.node.v1.SearchRequest
-	(*ResumeRequest)(nil),             // 106: writ.node.v1.ResumeRequest
-	(*ListDefinitionsRequest)(nil),    // 107: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 108: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 109: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 110: writ.node.v1.CountCallsRequest
-	(*SearchResponse)(nil),            // 111: writ.node.v1.SearchResponse
-	(*ResumeResponse)(nil),            // 112: writ.node.v1.ResumeResponse
-	(*ListDefinitionsResponse)(nil),   // 113: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 114: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 115: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 116: writ.node.v1.CountCallsResponse
+	(*CompactReplicaRequest)(nil),     // 39: writ.node.v1.CompactReplicaRequest
+	(*CompactReplicaResponse)(nil),    // 40: writ.node.v1.CompactReplicaResponse
+	(*DiskProbeResponse)(nil),         // 41: writ.node.v1.DiskProbeResponse
+	(*ListLanesRequest)(nil),          // 42: writ.node.v1.ListLanesRequest
+	(*LaneFilter)(nil),                // 43: writ.node.v1.LaneFilter
+	(*LaneInfo)(nil),                  // 44: writ.node.v1.LaneInfo
+	(*ShowLaneRequest)(nil),           // 45: writ.node.v1.ShowLaneRequest
+	(*ShowLaneResponse)(nil),          // 46: writ.node.v1.ShowLaneResponse
+	(*ChangeLaneRequest)(nil),         // 47: writ.node.v1.ChangeLaneRequest
+	(*ChangeLaneResponse)(nil),        // 48: writ.node.v1.ChangeLaneResponse
+	(*ListOutboxRequest)(nil),         // 49: writ.node.v1.ListOutboxRequest
+	(*OutboxRow)(nil),                 // 50: writ.node.v1.OutboxRow
+	(*ListTimersRequest)(nil),         // 51: writ.node.v1.ListTimersRequest
+	(*TimerInfo)(nil),                 // 52: writ.node.v1.TimerInfo
+	(*ListCrashesRequest)(nil),        // 53: writ.node.v1.ListCrashesRequest
+	(*Crash)(nil),                     // 54: writ.node.v1.Crash
+	(*ListCrashesResponse)(nil),       // 55: writ.node.v1.ListCrashesResponse
+	(*ForgetCrashesRequest)(nil),      // 56: writ.node.v1.ForgetCrashesRequest
+	(*ForgetCrashesResponse)(nil),     // 57: writ.node.v1.ForgetCrashesResponse
+	(*SetNodeStateRequest)(nil),       // 58: writ.node.v1.SetNodeStateRequest
+	(*SetNodeStateResponse)(nil),      // 59: writ.node.v1.SetNodeStateResponse
+	(*MoveShardRequest)(nil),          // 60: writ.node.v1.MoveShardRequest
+	(*MoveShardResponse)(nil),         // 61: writ.node.v1.MoveShardResponse
+	(*UpgradeRequest)(nil),            // 62: writ.node.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),           // 63: writ.node.v1.UpgradeResponse
+	(*SetContractRequest)(nil),        // 64: writ.node.v1.SetContractRequest
+	(*SetContractResponse)(nil),       // 65: writ.node.v1.SetContractResponse
+	(*PauseDestinationRequest)(nil),   // 66: writ.node.v1.PauseDestinationRequest
+	(*PauseDestinationResponse)(nil),  // 67: writ.node.v1.PauseDestinationResponse
+	(*LaneName)(nil),                  // 68: writ.node.v1.LaneName
+	(*LookupLanesRequest)(nil),        // 69: writ.node.v1.LookupLanesRequest
+	(*LookupLanesResponse)(nil),       // 70: writ.node.v1.LookupLanesResponse
+	(*NoteCrashesRequest)(nil),        // 71: writ.node.v1.NoteCrashesRequest
+	(*NoteCrashesResponse)(nil),       // 72: writ.node.v1.NoteCrashesResponse
+	(*GuaranteeRequest)(nil),          // 73: writ.node.v1.GuaranteeRequest
+	(*GuaranteeResponse)(nil),         // 74: writ.node.v1.GuaranteeResponse
+	(*AuditFindingsRequest)(nil),      // 75: writ.node.v1.AuditFindingsRequest
+	(*AuditFindingsResponse)(nil),     // 76: writ.node.v1.AuditFindingsResponse
+	(*InspectRequest)(nil),            // 77: writ.node.v1.InspectRequest
+	(*InspectResponse)(nil),           // 78: writ.node.v1.InspectResponse
+	(*InspectedLane)(nil),             // 79: writ.node.v1.InspectedLane
+	nil,                               // 80: writ.node.v1.MetaState.NodesEntry
+	nil,                               // 81: writ.node.v1.MetaState.SinksEntry
+	nil,                               // 82: writ.node.v1.MetaState.SourcesEntry
+	nil,                               // 83: writ.node.v1.Contract.WindowByKindEntry
+	nil,                               // 84: writ.node.v1.LaneComparison.MarkedEntry
+	nil,                               // 85: writ.node.v1.LaneComparison.SkippedEntry
+	nil,                               // 86: writ.node.v1.SetContractRequest.WindowByKindEntry
+	(*v1.SubmitRequest)(nil),          // 87: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),            // 88: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),         // 89: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),         // 90: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),           // 91: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),        // 92: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                   // 93: writ.record.v1.Row
+	(*status.Status)(nil),             // 94: google.rpc.Status
+	(*Link)(nil),                      // 95: writ.node.v1.Link
+	(*Restore)(nil),                   // 96: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 97: writ.node.v1.AuditLog
+	(*v11.Ref)(nil),                   // 98: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 99: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 100: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 101: writ.record.v1.Timer
+	(*v1.Guarantee)(nil),              // 102: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 103: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 104: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 105: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 106: writ.node.v1.Definition
+	(*SearchRequest)(nil),             // 107: writ.node.v1.SearchRequest
+	(*ResumeRequest)(nil),             // 108: writ.node.v1.ResumeRequest
+	(*ListDefinitionsRequest)(nil),    // 109: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 110: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 111: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 112: writ.node.v1.CountCallsRequest
+	(*SearchResponse)(nil),            // 113: writ.node.v1.SearchResponse
+	(*ResumeResponse)(nil),            // 114: writ.node.v1.ResumeResponse
+	(*ListDefinitionsResponse)(nil),   // 115: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 116: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 117: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 118: writ.node.v1.CountCallsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
-	85,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	86,  // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	87,  // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	87,  // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	88,  // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	89,  // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	90,  // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
-	91,  // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	87,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	88,  // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	89,  // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	89,  // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	90,  // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	91,  // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	92,  // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	93,  // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
 	10,  // 8: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
 	5,   // 9: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
 	9,   // 10: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
 	6,   // 11: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	92,  // 12: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	94,  // 12: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
 	0,   // 13: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
 	30,  // 14: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	93,  // 15: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	78,  // 16: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	95,  // 15: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	80,  // 16: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
 	24,  // 17: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
 	26,  // 18: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
 	22,  // 19: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
 	21,  // 20: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	94,  // 21: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	79,  // 22: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	80,  // 23: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	96,  // 21: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	81,  // 22: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	82,  // 23: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
 	20,  // 24: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	95,  // 25: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	97,  // 25: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
 	1,   // 26: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
 	25,  // 27: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	81,  // 28: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	83,  // 28: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
 	19,  // 29: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
 	19,  // 30: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
 	30,  // 31: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
 	31,  // 32: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
 	35,  // 33: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
 	34,  // 34: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	82,  // 35: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	83,  // 36: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	96,  // 37: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	96,  // 38: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	41,  // 39: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	96,  // 40: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	96,  // 41: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	97,  // 42: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	66,  // 43: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	42,  // 44: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	91,  // 45: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	66,  // 46: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	84,  // 35: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	85,  // 36: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	98,  // 37: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	98,  // 38: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	43,  // 39: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	98,  // 40: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	98,  // 41: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	99,  // 42: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	68,  // 43: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	44,  // 44: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	93,  // 45: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	68,  // 46: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
 	2,   // 47: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	42,  // 48: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	41,  // 49: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	91,  // 50: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	98,  // 51: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	96,  // 52: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	99,  // 53: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	52,  // 54: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	44,  // 48: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	43,  // 49: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	93,  // 50: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	100, // 51: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	98,  // 52: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	101, // 53: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	54,  // 54: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
 	1,   // 55: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	84,  // 56: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	86,  // 56: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
 	26,  // 57: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
 	22,  // 58: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
 	22,  // 59: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	96,  // 60: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	96,  // 61: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	66,  // 62: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	98,  // 60: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	98,  // 61: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	68,  // 62: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
 	37,  // 63: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
 	20,  // 64: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	100, // 65: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	96,  // 66: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	96,  // 67: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	101, // 68: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	102, // 69: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	77,  // 70: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	102, // 65: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	98,  // 66: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	98,  // 67: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	103, // 68: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	104, // 69: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	79,  // 70: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
 	37,  // 71: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	103, // 72: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	96,  // 73: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	97,  // 74: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	91,  // 75: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	105, // 72: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	98,  // 73: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	99,  // 74: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	93,  // 75: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
 	23,  // 76: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	104, // 77: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	104, // 78: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	106, // 77: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	106, // 78: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
 	3,   // 79: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
 	7,   // 80: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
 	11,  // 81: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
 	13,  // 82: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
 	15,  // 83: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
 	17,  // 84: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	67,  // 85: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	69,  // 86: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	71,  // 87: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	105, // 88: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	69,  // 85: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	71,  // 86: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	73,  // 87: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	107, // 88: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
 	28,  // 89: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
 	32,  // 90: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
 	36,  // 91: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
 	38,  // 92: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	40,  // 93: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	56,  // 94: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	58,  // 95: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	60,  // 96: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	106, // 97: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	62,  // 98: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	73,  // 99: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	43,  // 100: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	45,  // 101: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	64,  // 102: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	49,  // 103: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	51,  // 104: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	54,  // 105: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	47,  // 106: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	75,  // 107: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	107, // 108: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	108, // 109: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	109, // 110: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	110, // 111: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	4,   // 112: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	8,   // 113: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	12,  // 114: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	14,  // 115: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	16,  // 116: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	18,  // 117: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	68,  // 118: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	70,  // 119: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	72,  // 120: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	111, // 121: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	29,  // 122: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	33,  // 123: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	37,  // 124: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	39,  // 125: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	42,  // 126: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	57,  // 127: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	59,  // 128: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	61,  // 129: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	112, // 130: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	63,  // 131: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	74,  // 132: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	44,  // 133: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	46,  // 134: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	65,  // 135: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	50,  // 136: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	53,  // 137: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	55,  // 138: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	48,  // 139: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	76,  // 140: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	113, // 141: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	114, // 142: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	115, // 143: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	116, // 144: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	112, // [112:145] is the sub-list for method output_type
-	79,  // [79:112] is the sub-list for method input_type
+	42,  // 93: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	58,  // 94: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	60,  // 95: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	39,  // 96: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	62,  // 97: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	108, // 98: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	64,  // 99: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	75,  // 100: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	45,  // 101: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	47,  // 102: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	66,  // 103: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	51,  // 104: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	53,  // 105: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	56,  // 106: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	49,  // 107: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	77,  // 108: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	109, // 109: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	110, // 110: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	111, // 111: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	112, // 112: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	4,   // 113: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	8,   // 114: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	12,  // 115: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	14,  // 116: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	16,  // 117: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	18,  // 118: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	70,  // 119: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	72,  // 120: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	74,  // 121: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	113, // 122: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	29,  // 123: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	33,  // 124: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	37,  // 125: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	41,  // 126: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	44,  // 127: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	59,  // 128: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	61,  // 129: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	40,  // 130: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	63,  // 131: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	114, // 132: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	65,  // 133: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	76,  // 134: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	46,  // 135: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	48,  // 136: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	67,  // 137: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	52,  // 138: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	55,  // 139: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	57,  // 140: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	50,  // 141: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	78,  // 142: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	115, // 143: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	116, // 144: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	117, // 145: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	118, // 146: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	113, // [113:147] is the sub-list for method output_type
+	79,  // [79:113] is the sub-list for method input_type
 	79,  // [79:79] is the sub-list for extension type_name
 	79,  // [79:79] is the sub-list for extension extendee
 	0,   // [0:79] is the sub-list for field type_name
@@ -6481,15 +6598,15 @@ func file_writ_node_v1_node_proto_init() {
 		(*ForwardResponse_Read)(nil),
 		(*ForwardResponse_Outcome)(nil),
 	}
-	file_writ_node_v1_node_proto_msgTypes[41].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[59].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[43].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[61].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   82,
+			NumMessages:   84,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -511,6 +511,7 @@ const (
 	AdminService_ListLanes_FullMethodName         = "/writ.node.v1.AdminService/ListLanes"
 	AdminService_SetNodeState_FullMethodName      = "/writ.node.v1.AdminService/SetNodeState"
 	AdminService_MoveShard_FullMethodName         = "/writ.node.v1.AdminService/MoveShard"
+	AdminService_CompactReplica_FullMethodName    = "/writ.node.v1.AdminService/CompactReplica"
 	AdminService_Upgrade_FullMethodName           = "/writ.node.v1.AdminService/Upgrade"
 	AdminService_Resume_FullMethodName            = "/writ.node.v1.AdminService/Resume"
 	AdminService_SetContract_FullMethodName       = "/writ.node.v1.AdminService/SetContract"
@@ -551,6 +552,8 @@ type AdminServiceClient interface {
 	SetNodeState(ctx context.Context, in *SetNodeStateRequest, opts ...grpc.CallOption) (*SetNodeStateResponse, error)
 	// MoveShard replaces one replica of a shard, or moves its leadership.
 	MoveShard(ctx context.Context, in *MoveShardRequest, opts ...grpc.CallOption) (*MoveShardResponse, error)
+	// CompactReplica rewrites one replica's shard file, and answers when that is done.
+	CompactReplica(ctx context.Context, in *CompactReplicaRequest, opts ...grpc.CallOption) (*CompactReplicaResponse, error)
 	// Upgrade raises the active format to the newest one that all nodes read.
 	Upgrade(ctx context.Context, in *UpgradeRequest, opts ...grpc.CallOption) (*UpgradeResponse, error)
 	// Resume lets go on what a restore has paused: events, sinks and sources.
@@ -682,6 +685,16 @@ func (c *adminServiceClient) MoveShard(ctx context.Context, in *MoveShardRequest
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(MoveShardResponse)
 	err := c.cc.Invoke(ctx, AdminService_MoveShard_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) CompactReplica(ctx context.Context, in *CompactReplicaRequest, opts ...grpc.CallOption) (*CompactReplicaResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CompactReplicaResponse)
+	err := c.cc.Invoke(ctx, AdminService_CompactReplica_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -888,6 +901,8 @@ type AdminServiceServer interface {
 	SetNodeState(context.Context, *SetNodeStateRequest) (*SetNodeStateResponse, error)
 	// MoveShard replaces one replica of a shard, or moves its leadership.
 	MoveShard(context.Context, *MoveShardRequest) (*MoveShardResponse, error)
+	// CompactReplica rewrites one replica's shard file, and answers when that is done.
+	CompactReplica(context.Context, *CompactReplicaRequest) (*CompactReplicaResponse, error)
 	// Upgrade raises the active format to the newest one that all nodes read.
 	Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error)
 	// Resume lets go on what a restore has paused: events, sinks and sources.
@@ -957,6 +972,9 @@ func (UnimplementedAdminServiceServer) SetNodeState(context.Context, *SetNodeSta
 }
 func (UnimplementedAdminServiceServer) MoveShard(context.Context, *MoveShardRequest) (*MoveShardResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method MoveShard not implemented")
+}
+func (UnimplementedAdminServiceServer) CompactReplica(context.Context, *CompactReplicaRequest) (*CompactReplicaResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CompactReplica not implemented")
 }
 func (UnimplementedAdminServiceServer) Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Upgrade not implemented")
@@ -1135,6 +1153,24 @@ func _AdminService_MoveShard_Handler(srv interface{}, ctx context.Context, dec f
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServiceServer).MoveShard(ctx, req.(*MoveShardRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_CompactReplica_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CompactReplicaRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).CompactReplica(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_CompactReplica_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).CompactReplica(ctx, req.(*CompactReplicaRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1439,6 +1475,10 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "MoveShard",
 			Handler:    _AdminService_MoveShard_Handler,
+		},
+		{
+			MethodName: "CompactReplica",
+			Handler:    _AdminService_CompactReplica_Handler,
 		},
 		{
 			MethodName: "Upgrade",

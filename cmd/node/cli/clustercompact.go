@@ -1,0 +1,61 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	adminclient "writ/internal/admin/client"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// clusterCompactCommand rewrites shard files, one replica after the other.
+type clusterCompactCommand struct {
+	statusFlags `embed:""`
+	Shard       []uint32 `help:"Compact only these shards."`
+	Node        []string `help:"Compact only the replicas on these nodes."`
+}
+
+type compactedReplica struct {
+	Shard       uint32 `json:"shard"`
+	Node        string `json:"node"`
+	BytesBefore int64  `json:"bytes_before"`
+	BytesAfter  int64  `json:"bytes_after"`
+}
+
+// Run implements the subcommand.
+func (c *clusterCompactCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, admin nodev1.AdminServiceClient) error {
+	s, err := cluster.Status(ctx)
+	if err != nil {
+		return err
+	}
+	replicas := c.replicas(s.GetMeta())
+	if len(replicas) == 0 {
+		return fmt.Errorf("no replica matches --shard %v and --node %q: see \"writ cluster shards\"", c.Shard, c.Node)
+	}
+	for i := range replicas {
+		r := &replicas[i]
+		res, err := admin.CompactReplica(ctx, &nodev1.CompactReplicaRequest{Shard: r.Shard, Node: r.Node})
+		if err != nil {
+			return fmt.Errorf("compacted %d of %s: %w", i, count(len(replicas), "replica"), err)
+		}
+		if r.BytesBefore, r.BytesAfter = res.GetBytesBefore(), res.GetBytesAfter(); !c.JSON {
+			fmt.Fprintf(std.out, "shard %d on %s: %.1f MiB, was %.1f MiB\n", r.Shard, r.Node, float64(r.BytesAfter)/(1<<20), float64(r.BytesBefore)/(1<<20))
+		}
+	}
+	if c.JSON {
+		return printJSON(std.out, map[string][]compactedReplica{"replicas": replicas})
+	}
+	return nil
+}
+
+func (c *clusterCompactCommand) replicas(meta *nodev1.MetaState) (list []compactedReplica) {
+	for _, p := range meta.GetShards() {
+		for _, r := range p.GetReplicas() {
+			if (len(c.Shard) == 0 || slices.Contains(c.Shard, p.GetShard())) && (len(c.Node) == 0 || slices.Contains(c.Node, r.GetNode())) {
+				list = append(list, compactedReplica{Shard: p.GetShard(), Node: r.GetNode()})
+			}
+		}
+	}
+	return list
+}

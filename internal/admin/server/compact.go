@@ -1,0 +1,50 @@
+package server
+
+import (
+	"context"
+	"errors"
+
+	"google.golang.org/grpc/metadata"
+
+	"writ/actors/entity"
+	"writ/internal/api/gateway"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// CompactReplica rewrites one shard file on the node that the request names.
+func (a *admin) CompactReplica(ctx context.Context, req *nodev1.CompactReplicaRequest) (*nodev1.CompactReplicaResponse, error) {
+	if req.GetNode() != a.node.ID {
+		return forwardTo(ctx, a, req.GetNode(), "its replica of "+shardName(req.GetShard()), req, nodev1.AdminServiceClient.CompactReplica)
+	}
+	p := a.node.Parts()
+	if p == nil {
+		return nil, gateway.ToStatus(a.node.ErrNotFormed())
+	}
+	r := p.Host.Replica(req.GetShard())
+	if r == nil {
+		return nil, gateway.ToStatus(entity.Errorf(entity.Invalid, "node %s has no replica of shard %d: see \"writ cluster shards\"", a.node.ID, req.GetShard()))
+	}
+	// An idle shard learns of a new format only from an entry, such as an audit's checkpoint.
+	if store := r.Store(); store != nil && store.Format() < p.Host.ActiveFormat() {
+		ctx := metadata.NewIncomingContext(ctx, withoutHop(ctx))
+		if _, err := a.AuditShard(ctx, &nodev1.AuditShardRequest{Shard: req.GetShard()}); err != nil {
+			return nil, err
+		}
+	}
+	before := r.FileBytes()
+	switch err := r.Compact(ctx); {
+	case errors.Is(err, persistence.ErrOldFormat):
+		return nil, gateway.ToStatus(entity.Errorf(entity.Invalid, "%v: run \"writ cluster upgrade\" first", err))
+	case err != nil:
+		return nil, gateway.ToStatus(entity.Errorf(entity.NotExecuted, "shard %d on node %s: %v", req.GetShard(), a.node.ID, err))
+	}
+	return &nodev1.CompactReplicaResponse{BytesBefore: before, BytesAfter: r.FileBytes()}, nil
+}
+
+// withoutHop is a call's metadata for a new call that may be forwarded once more.
+func withoutHop(ctx context.Context) metadata.MD {
+	md, _ := metadata.FromIncomingContext(ctx)
+	md.Delete(hopHeader)
+	return md
+}

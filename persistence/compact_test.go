@@ -1,0 +1,168 @@
+package persistence_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"writ/internal/format"
+	"writ/persistence"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+func noPause() error { return nil }
+
+// churn applies one entry that changes most buckets, in generations that expire.
+func (s *shard) churn(random *rand.Rand) {
+	s.tb.Helper()
+	s.logTime += int64(width) / 4
+	var records []*recordv1.Record
+	for range 10 {
+		from, to := ref(fmt.Sprint("from", random.IntN(60))), ref(fmt.Sprint("to", random.IntN(3)))
+		r, c := s.commit(from)
+		s.key(c, fmt.Sprint("key", random.Uint64()))
+		c.Key.ExpiresAt = s.logTime + window/int64(1+random.IntN(3))
+		s.emit(c, to)
+		s.mark(c, to)
+		timer := &recordv1.Mutation{Bucket: recordv1.Bucket_TIMERS, Subkey: []byte("t"), Delete: true}
+		if random.IntN(2) == 0 {
+			timer.Delete, timer.Value = false, payload("timer")
+		}
+		c.Mutations = append(c.Mutations, timer)
+		if records = append(records, r); random.IntN(2) == 0 {
+			records = append(records, s.confirm(from, to, c.Rows[0].LaneSequence))
+		}
+	}
+	s.must(append(records, s.expire(uint64(s.logTime/int64(width))))...)
+}
+
+// A compaction ends with the content of a replica that had none, whatever is flushed between its
+// steps. It also converts the file of an older format.
+func TestCompactionBesideFlushes(t *testing.T) {
+	t.Parallel()
+	for seed, before := range []uint32{format.Catalog, format.Blocks, format.Catalog, format.Blocks} {
+		t.Run(fmt.Sprintf("format %d, seed %d", before, seed), func(t *testing.T) {
+			t.Parallel()
+			cfg := config(t)
+			s, other := newShard(t, create(t, cfg)), newShard(t, create(t, config(t)))
+			s.format, other.format = before, before
+			ours, theirs := rand.New(rand.NewPCG(uint64(seed), 0)), rand.New(rand.NewPCG(uint64(seed), 0))
+			steps := 0
+			step := func() error {
+				s.churn(ours)
+				other.churn(theirs)
+				if steps++; steps%3 != 0 {
+					flush(t, s.Store)
+				}
+				return nil
+			}
+			for range 30 {
+				_ = step()
+			}
+			if before < format.Blocks {
+				if err := s.Compact(t.Context(), noPause); !errors.Is(err, persistence.ErrOldFormat) || s.Packed() || s.NeedsPacking() {
+					t.Fatalf("an older version must be able to read the file: %v", err)
+				}
+				s.format, other.format = format.Blocks, format.Blocks
+				if _ = step(); !s.NeedsPacking() {
+					t.Error("the file need not be packed")
+				}
+			}
+			steps = 0
+			if err := s.CompactInSteps(t.Context(), 12<<10, step); err != nil {
+				t.Fatal(err)
+			}
+			if steps < 10 || !s.Packed() || s.Dump() != other.Dump() {
+				t.Fatalf("after %d steps the content differs, or is not packed", steps)
+			}
+			_ = step()
+			if err := s.Close(); err != nil {
+				t.Fatal(err)
+			}
+			if open(t, cfg).Dump() != other.Dump() {
+				t.Error("the content differs after a restart")
+			}
+		})
+	}
+}
+
+func TestCompactionReturnsSpaceAndErases(t *testing.T) {
+	t.Parallel()
+	cfg, secret := config(t), bytes.Repeat([]byte("secret "), 1000)
+	s := newShard(t, create(t, cfg))
+	for _, deleted := range []bool{false, true} {
+		for i := range 200 {
+			r, c := s.commit(ref(fmt.Sprint(i)))
+			if c.Mutations[0].Value.Data = secret; deleted {
+				c.Mutations, c.Tombstone = nil, true
+			}
+			s.must(r)
+		}
+		flush(t, s.Store)
+	}
+	before, _ := s.FileBytes()
+	if err := s.Compact(t.Context(), noPause); err != nil {
+		t.Fatal(err)
+	}
+	content, err := os.ReadFile(cfg.Path)
+	if err != nil || int64(len(content)) > before/10 || bytes.Contains(content, secret[:14]) {
+		t.Errorf("%d of %d bytes are left, or deleted data is: %v", len(content), before, err)
+	}
+}
+
+func TestCompactionThatEndsEarlyLeavesNothing(t *testing.T) {
+	t.Parallel()
+	for name, end := range map[string]func(*persistence.Store, context.CancelFunc) error{
+		"cancelled": func(_ *persistence.Store, cancel context.CancelFunc) error { cancel(); return nil },
+		"closed":    func(s *persistence.Store, _ context.CancelFunc) error { return s.Close() },
+		"replaced": func(s *persistence.Store, _ context.CancelFunc) error {
+			path, _, err := s.CopyFile(t.TempDir())
+			if err != nil {
+				return err
+			}
+			return s.Replace(path)
+		},
+	} {
+		cfg := config(t)
+		filled(t, cfg)
+		s := open(t, cfg)
+		want := s.Dump()
+		ctx, cancel := context.WithCancel(t.Context())
+		if err := s.CompactInSteps(ctx, 1<<10, func() error { return end(s, cancel) }); err == nil {
+			t.Errorf("%s: it was finished", name)
+		}
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if files, _ := filepath.Glob(cfg.Path + "*"); len(files) != 1 || open(t, cfg).Dump() != want {
+			t.Errorf("%s: the content has changed, or files are left: %v", name, files)
+		}
+	}
+}
+
+// A file that has outgrown its memory map is opened again, and a long read starts over.
+func TestMapGrowsBesideAScrub(t *testing.T) {
+	t.Parallel()
+	s := newShard(t, create(t, config(t)))
+	s.submitKeys(0, 20_000, 5000)
+	flush(t, s.Store)
+	s.OutgrowMap()
+	s.submitKeys(20_000, 1, 5000)
+	pauses := 0
+	if err := s.Scrub(t.Context(), func() error {
+		if pauses++; pauses == 1 {
+			flush(t, s.Store)
+		}
+		return nil
+	}); err != nil || pauses == 0 {
+		t.Fatalf("after %d pauses: %v", pauses, err)
+	}
+	s.submitKeys(20_001, 1, 5000)
+	flush(t, s.Store)
+	s.wantKeys(19_900, 20_002, 5000, true)
+}

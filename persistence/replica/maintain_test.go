@@ -1,0 +1,55 @@
+package replica
+
+import (
+	"bytes"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"writ/internal/format"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// After an upgrade the file is converted while the replica serves. From then on it is opened
+// without being read, and damage that no command meets is found by the scrub.
+func TestFileIsConvertedAndScrubbed(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, func(config *Config) {
+		config.Store.quickOpen, config.Store.maintainInterval = 1, 10*time.Millisecond
+	})
+	metas, node := startMeta(t, c), c.nodes[0]
+	c.openAll(0)
+	c.write(0, "cold", 0, "nobody reads this")
+	r := c.host(node).Replica(0)
+	flush(t, r)
+	if err := metaLeader(t, metas).Update(t.Context(), func(s *nodev1.MetaState) error { s.ActiveFormat = format.Blocks; return nil }); err != nil {
+		t.Fatal(err)
+	}
+	c.write(0, "other", 0, "x")
+	eventually(t, "the conversion", func() bool { return !r.Store().NeedsPacking() })
+	c.wantEverywhere(0, "cold", "nobody reads this")
+
+	restart := func(change func([]byte) []byte) {
+		if err := c.stop(node); err != nil {
+			t.Fatal(err)
+		}
+		content, err := os.ReadFile(r.path())
+		if err == nil {
+			err = os.WriteFile(r.path(), change(content), 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.start(node)
+		r = c.open(node, shardConfig(0, 1, nil))
+	}
+	restart(bytes.Clone)
+	eventually(t, "a scrub", func() bool { return !r.Checked().IsZero() })
+
+	restart(func(b []byte) []byte { return bytes.ReplaceAll(b, []byte("nobody"), []byte("NOBODY")) })
+	eventually(t, "the failure", func() bool { return r.Status().State == Failed })
+	if s := c.reopen(node).Status(); s.State != Quarantined || !strings.Contains(s.Reason, "checksum") {
+		t.Errorf("opened again it stands as %s (%s)", s.State, s.Reason)
+	}
+}

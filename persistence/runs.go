@@ -1,0 +1,251 @@
+package persistence
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"slices"
+	"sort"
+	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
+
+	"writ/internal/mutant"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// A run is an immutable, sorted list of (hash of a key, block of its outcome). Each flush adds
+// one to a generation, and runs of similar size are merged (runmerge.go). A run is cut into
+// segments, each with a Bloom filter, so that a new key is rarely looked up in the file.
+//
+// Runs depend on when a replica flushed. The state hash covers the keys, never the runs.
+const (
+	entrySize = 8 + 4
+	// segmentEntries makes two filters fill a page.
+	segmentEntries = 960
+	// A filter has 16 bits per key, and sets 8 of them within one cache line: about one
+	// false positive in a thousand.
+	filterBytesPerKey = 2
+	filterLine        = 64
+)
+
+type runEntry struct {
+	hash  uint64
+	block uint32
+}
+
+func compareEntries(a, b runEntry) int {
+	return cmp.Or(cmp.Compare(a.hash, b.hash), cmp.Compare(a.block, b.block))
+}
+
+// segment is a list of encoded entries.
+type segment []byte
+
+func (s segment) len() int { return len(s) / entrySize }
+
+func (s segment) at(i int) runEntry {
+	e := s[i*entrySize:]
+	return runEntry{binary.BigEndian.Uint64(e), binary.BigEndian.Uint32(e[8:])}
+}
+
+func (s segment) with(e runEntry) segment {
+	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(s, e.hash), e.block)
+}
+
+// blocks appends the blocks of the entries with first ≤ hash ≤ last.
+func (s segment) blocks(to []uint32, first, last uint64) []uint32 {
+	for i := sort.Search(s.len(), func(i int) bool { return s.at(i).hash >= first }); i < s.len() && s.at(i).hash <= last; i++ {
+		to = append(to, s.at(i).block)
+	}
+	return to
+}
+
+// keyHash begins with the hash of the entity, so that an entity's keys stand together in a run.
+func keyHash(tuple []byte) uint64 {
+	return entityHash(tuple[:nameSize(tuple)]) | xxhash.Sum64(tuple)>>32
+}
+
+// entityHash takes the low half: the high one chooses the shard, and varies less within it.
+func entityHash(name []byte) uint64 { return xxhash.Sum64(name) << 32 }
+
+// probe is where a hash stands in any filter.
+type probe struct{ line, bits uint64 }
+
+func probeOf(hash uint64) probe {
+	line := mix(hash)
+	return probe{line >> 32, mix(line)}
+}
+
+// mix is the finalizer of SplitMix64.
+func mix(x uint64) uint64 {
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
+}
+
+func (p probe) lineIn(filter []byte) *[filterLine]byte {
+	return (*[filterLine]byte)(filter[p.line*uint64(len(filter)/filterLine)>>32*filterLine:])
+}
+
+func (p probe) set(filter []byte) {
+	line := p.lineIn(filter)
+	for word, bits := uint64(0), p.bits; word < filterLine; word, bits = word+8, bits>>6 {
+		line[word+bits>>3&7] |= 1 << (bits & 7)
+	}
+}
+
+func (p probe) isSet(filter []byte) bool {
+	line := p.lineIn(filter)
+	for word, bits := uint64(0), p.bits; word < filterLine; word, bits = word+8, bits>>6 {
+		if line[word+bits>>3&7]&(1<<(bits&7)) == 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// run is what is known of a run without reading the file.
+type run struct {
+	id      uint32
+	entries int
+	fences  []uint64 // the first hash of each segment
+	// filters are read at their first use, so that opening a file costs nothing per key.
+	filters []atomic.Pointer[[]byte]
+	cached  atomic.Int64 // bytes of them
+}
+
+// readRun decodes a run's fences, which follow its number of entries.
+func readRun(p parts, id uint32) *run {
+	b := p.get(fencesPart, id, 0)
+	r := &run{id: id, entries: int(binary.BigEndian.Uint64(b))}
+	for b = b[8:]; len(b) > 0; b = b[8:] {
+		r.fences = append(r.fences, binary.BigEndian.Uint64(b))
+	}
+	r.filters = make([]atomic.Pointer[[]byte], len(r.fences))
+	return r
+}
+
+// firstSegment is the first segment that can hold a hash or a higher one.
+func (r *run) firstSegment(hash uint64) int {
+	i, _ := slices.BinarySearch(r.fences, hash)
+	return max(i-1, 0)
+}
+
+// keyIndex is what a packed file holds of one generation. It does not change once a reader
+// can see it.
+type keyIndex struct {
+	generation uint64
+	keys, hash uint64
+	blocks     uint32
+	runs       []*run // oldest first
+	// merged runs stay in the file for one more flush: until this index is published,
+	// readers of the one before may look for them.
+	merged []uint32
+}
+
+func (x *keyIndex) head(acceptedLast int64) *recordv1.Generation {
+	head := &recordv1.Generation{Keys: x.keys, Hash: x.hash, AcceptedLast: acceptedLast, Blocks: x.blocks, Merged: x.merged}
+	for _, r := range x.runs {
+		head.Runs = append(head.Runs, r.id)
+	}
+	return head
+}
+
+// filterCache bounds the filters that a store keeps in memory.
+type filterCache struct {
+	limit func() int64
+	bytes atomic.Int64
+}
+
+// recount forgets the filters of runs that are gone, and those of the oldest runs if the limit
+// has fallen.
+func (c *filterCache) recount(indexes []*keyIndex) {
+	kept, limit := int64(0), c.limit()
+	for _, x := range slices.Backward(indexes) {
+		for _, r := range x.runs {
+			if kept+r.cached.Load() > limit {
+				for i := range r.filters {
+					r.filters[i].Store(nil)
+				}
+				r.cached.Store(0)
+			}
+			kept += r.cached.Load()
+		}
+	}
+	c.bytes.Store(kept)
+}
+
+func (v *view) parts(x *keyIndex) parts { return partsOf(v.bucket(idemBucket), x.generation) }
+
+func (v *view) filter(x *keyIndex, r *run, n int) []byte {
+	if filter := r.filters[n].Load(); filter != nil {
+		return *filter
+	}
+	stored, cache := v.parts(x).get(filterPart, r.id, uint32(n)), v.file.filters
+	if size := int64(len(stored)); cache.bytes.Load()+size <= cache.limit() {
+		if filter := bytes.Clone(stored); r.filters[n].CompareAndSwap(nil, &filter) {
+			r.cached.Add(size)
+			cache.bytes.Add(size)
+		}
+	}
+	return stored
+}
+
+// storedKey looks for the KeyRecord of a tuple in a packed file, from a generation on.
+func (v *view) storedKey(oldest uint64, tuple []byte) []byte {
+	hash := keyHash(tuple)
+	probe := probeOf(hash)
+	for _, x := range slices.Backward(v.file.keys) {
+		if x.generation < oldest {
+			break
+		}
+		for _, r := range x.runs {
+			for n := r.firstSegment(hash); n < len(r.fences) && r.fences[n] <= hash; n++ {
+				if !probe.isSet(v.filter(x, r, n)) {
+					continue
+				}
+				if record := v.parts(x).lookUp(r.id, uint32(n), hash, tuple); record != nil {
+					return record
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// lookUp compares whole tuples: a hash that matches by chance must not replay another key.
+func (p parts) lookUp(run, n uint32, hash uint64, tuple []byte) (record []byte) {
+	for _, block := range segment(p.get(segmentPart, run, n)).blocks(nil, hash, hash) {
+		p.outcomes(block, func(stored, value []byte) bool {
+			if bytes.Equal(stored, tuple) || mutant.Off(mutant.WholeKey) && keyHash(stored) == hash {
+				record = value
+			}
+			return record == nil
+		})
+	}
+	return record
+}
+
+// storedKeysOf visits the KeyRecords of one entity in a generation, newest block first. It is
+// false if the visitor has stopped it.
+func (v *view) storedKeysOf(x *keyIndex, name []byte, visit func(record []byte) bool) bool {
+	first, p, more := entityHash(name), v.parts(x), true
+	last := first | (1<<32 - 1)
+	for _, r := range slices.Backward(x.runs) {
+		var blocks []uint32
+		for n := r.firstSegment(first); n < len(r.fences) && r.fences[n] <= last; n++ {
+			blocks = segment(p.get(segmentPart, r.id, uint32(n))).blocks(blocks, first, last)
+		}
+		slices.Sort(blocks)
+		for _, block := range slices.Backward(slices.Compact(blocks)) {
+			p.outcomes(block, func(tuple, record []byte) bool {
+				more = !bytes.HasPrefix(tuple, name) || visit(record)
+				return more
+			})
+			if !more {
+				return false
+			}
+		}
+	}
+	return true
+}

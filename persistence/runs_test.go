@@ -1,0 +1,141 @@
+package persistence_test
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"testing"
+
+	"writ/persistence"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// submitKeys applies commands with the keys from first on, in one entry.
+func (s *shard) submitKeys(first, n, entities int) {
+	s.tb.Helper()
+	var records []*recordv1.Record
+	for i := first; i < first+n; i++ {
+		records = append(records, s.command(ref(fmt.Sprint(i%entities)), fmt.Sprint("key", i)))
+	}
+	s.must(records...)
+}
+
+func (s *shard) wantKeys(first, end, entities int, remembered bool) {
+	s.tb.Helper()
+	for i := first; i < end; i++ {
+		r, err := s.Key(ref(fmt.Sprint(i%entities)), "test.Do", fmt.Append(nil, "key", i))
+		if err != nil || (r != nil) != remembered || remembered && string(r.Outcome.Reply.Data) != fmt.Sprint("done key", i) {
+			s.tb.Fatalf("key %d: %v, %v; want remembered: %t", i, r, err, remembered)
+		}
+	}
+}
+
+// Every key is found through flushes, merges and a restart, with few runs per generation, whether
+// or not its filter is in memory.
+func TestKeysInRuns(t *testing.T) {
+	t.Parallel()
+	for name, filters := range map[string]int64{"filters in memory": 1 << 20, "filters in the file": 0} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const seed, entities = 7, 50
+			random, cfg := rand.New(rand.NewPCG(seed, 0)), config(t)
+			cfg.FilterBytes = func() int64 { return filters }
+			s, keys := newShard(t, create(t, cfg)), 0
+			var ends []int
+			for range 3 {
+				s.logTime += int64(width)
+				for range 24 {
+					n := 1 + random.IntN(200)
+					s.submitKeys(keys, n, entities)
+					keys += n
+					flush(t, s.Store)
+				}
+				ends = append(ends, keys)
+			}
+			if runs := s.Runs(); runs[0] != 1 || runs[1] != 1 || runs[2] > 7 {
+				t.Errorf("runs per generation: %v", runs)
+			}
+			s.wantKeys(0, keys, entities, true)
+			s.wantKeys(keys, keys+1000, entities, false)
+			if held := s.MemoryBytes(); held > filters || filters > 0 && held < int64(keys) {
+				t.Errorf("%d bytes of filters for %d keys, the limit is %d", held, keys, filters)
+			}
+			var versions []uint64
+			if err := s.KeysOf(ref("0"), func(version uint64, _ []byte) bool {
+				versions = append(versions, version)
+				return true
+			}, func() bool { return false }); err != nil {
+				t.Fatal(err)
+			}
+			if slices.Sort(versions); len(slices.Compact(versions)) != (keys+entities-1)/entities {
+				t.Errorf("the entity has keys of the versions %v", versions)
+			}
+
+			s.logTime = window + int64(width)
+			s.must(s.expire(uint64(s.logTime / int64(width))))
+			s.wantKeys(0, ends[0], entities, false)
+			if err := s.Close(); err != nil {
+				t.Fatal(err)
+			}
+			cfg.QuickOpen = 1
+			s.Store = open(t, cfg)
+			s.wantKeys(0, ends[0], entities, false)
+			s.wantKeys(ends[0], ends[0]+500, entities, true)
+			s.wantKeys(keys-500, keys, entities, true)
+		})
+	}
+}
+
+func TestKeysWithTheSameHash(t *testing.T) {
+	t.Parallel()
+	seen := map[uint64]string{}
+	var first, second string
+	for i := 0; first == ""; i++ { // 32 bits collide after about 80,000
+		second = fmt.Sprint("key", i)
+		hash := persistence.KeyHash(ref("a"), "test.Do", second)
+		first, seen[hash] = seen[hash], second
+	}
+	s := newShard(t, create(t, config(t)))
+	s.must(s.command(ref("a"), first))
+	flush(t, s.Store)
+	if r, err := s.Key(ref("a"), "test.Do", []byte(second)); r != nil || err != nil {
+		t.Fatalf("%s was never used: %v, %v", second, r, err)
+	}
+	s.must(s.command(ref("a"), second))
+	flush(t, s.Store)
+	for _, key := range []string{first, second} {
+		if r, err := s.Key(ref("a"), "test.Do", []byte(key)); err != nil || string(r.GetOutcome().GetReply().GetData()) != "done "+key {
+			t.Errorf("%s: %v, %v", key, r, err)
+		}
+	}
+}
+
+// A key that looks like a UUID, with a real fingerprint, stays within the size that the manual gives.
+func TestBytesPerKey(t *testing.T) {
+	t.Parallel()
+	const flushes, perFlush = 8, 2500
+	cfg := config(t)
+	s := newShard(t, create(t, cfg))
+	for f := range flushes {
+		var records []*recordv1.Record
+		for i := range perFlush {
+			sum := sha256.Sum256(fmt.Append(nil, f, "/", i))
+			fingerprint := sha256.Sum256(sum[:])
+			r := s.command(ref(fmt.Sprint(i%100)), fmt.Sprintf("%x", sum[:18]))
+			r.GetCommit().Key.Fingerprint, r.GetCommit().Outcome.Reply = fingerprint[:], payload(fmt.Sprint(i))
+			records = append(records, r)
+		}
+		s.must(records...)
+		flush(t, s.Store)
+	}
+	info, err := os.Stat(cfg.Path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	size := info.Size() / (flushes * perFlush)
+	if t.Logf("%d bytes per key", size); size > 200 {
+		t.Error("that is more than 200")
+	}
+}
