@@ -1,7 +1,7 @@
 package source
 
 import (
-	"context"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,73 +11,174 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"writ/actors/entity"
 	"writ/connectors"
 	"writ/connectors/kafka"
 	"writ/connectors/postgres"
 	"writ/connectors/webhook"
 	"writ/internal/api/gateway"
+	"writ/internal/definitions"
+	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
+	sourcev1 "writ/proto/writ/source/v1"
+)
+
+const (
+	defaultProblemRetention = 30 * 24 * time.Hour
+	defaultKeyWindow        = 7 * 24 * time.Hour
 )
 
 // definition is a source as an operator wrote it, checked. It is immutable.
 type definition struct {
 	text, system string
-	intake       entity.Ref
-	routes       map[string]*route // by type
+	// legacy: it has the defaults of version 1. See legacy.go.
+	legacy    bool
+	intake    entity.Ref
+	typeAt    location
+	routes    map[string][]*route // by type; none for a type that is ignored
+	retention *sourcev1.Retention
 	// It has one of these.
 	verifier *webhook.Verifier
-	reader   connectors.Reader
+	reader   connectors.Seeker
 }
 
-// parse gives the intake even with an error.
-func (s *Sources) parse(name, text string) (*definition, error) {
-	given := struct {
-		Webhook  json.RawMessage `json:"webhook"`
-		Kafka    json.RawMessage `json:"kafka"`
-		Postgres json.RawMessage `json:"postgres"`
-		Tenant   string          `json:"tenant"`
-		Routes   json.RawMessage `json:"routes"`
-	}{Tenant: gateway.DefaultTenant}
+type settings struct {
+	Webhook          json.RawMessage     `json:"webhook"`
+	Kafka            json.RawMessage     `json:"kafka"`
+	Postgres         json.RawMessage     `json:"postgres"`
+	Tenant           string              `json:"tenant"`
+	Type             location            `json:"type"`
+	Key              oneOrMany[location] `json:"idempotency_key"`
+	Routes           json.RawMessage     `json:"routes"`
+	KeyWindow        connectors.Duration `json:"key_window"`
+	ProblemRetention connectors.Duration `json:"problem_retention"`
+	Version          int                 `json:"version"`
+}
+
+// parse reads the text for a source of the cluster. It returns the intake even with an error.
+func (s *Sources) parse(state *nodev1.MetaState, name, text string) (*definition, error) {
+	given := settings{Tenant: gateway.DefaultTenant, Version: 2}
+	if definitions.Legacy(cmp.Or(state, &nodev1.MetaState{}), nodev1.Definition_SOURCE, name) {
+		given.Version = 1
+	}
 	err := connectors.Decode([]byte(text), &given)
-	d := &definition{text: text, intake: entity.Ref{Tenant: given.Tenant, Kind: intakeKind, ID: name}, routes: map[string]*route{}}
+	d := &definition{
+		text: text, legacy: given.Version == 1, intake: entity.Ref{Tenant: given.Tenant, Kind: intakeKind, ID: name},
+		typeAt: given.Type, routes: map[string][]*route{}, retention: s.retention(given),
+	}
 	switch t := given.Tenant; {
 	case err != nil:
 		return d, err
 	case t == "" || len(t) > 64 || strings.TrimSpace(t) != t:
 		return d, errors.New(`"tenant": write 1 to 64 bytes, without spaces around them`)
+	case given.Version != 1 && given.Version != 2:
+		return d, errors.New(`"version": write 2, or 1 for the defaults of earlier releases`)
 	case min(len(given.Webhook), 1)+min(len(given.Kafka), 1)+min(len(given.Postgres), 1) != 1:
 		return d, errors.New(`give exactly one of "webhook", "kafka" and "postgres"`)
-	case given.Webhook != nil:
-		d.system = "webhook"
-		d.verifier, err = webhook.OpenVerifier(given.Webhook, s.cfg.Secrets)
-	case given.Kafka != nil:
-		d.system = "kafka"
-		d.reader, err = kafka.OpenReader(given.Kafka, s.cfg.Secrets)
-	default:
-		d.system = "postgres"
-		d.reader, err = postgres.OpenReader(given.Postgres, s.cfg.Secrets)
+	case given.Webhook != nil && given.KeyWindow != 0:
+		return d, errors.New(`"key_window" is for topics and tables: the keys of webhooks last for their kind's window (see "writ contract show")`)
 	}
-	if err != nil {
+	if err := d.open(given, s.cfg.Secrets); err != nil {
 		return d, fmt.Errorf("%q: %w", d.system, err)
+	}
+	if err := d.checkLocations(d.typeAt); err != nil {
+		return d, fmt.Errorf(`"type": %w`, err)
 	}
 	var routes map[string]json.RawMessage
 	if json.Unmarshal(given.Routes, &routes) != nil || len(routes) == 0 {
 		return d, errors.New(`"routes" must say what each type of record becomes, such as {"*": {"kind": "account", "command": "Deposit"}}`)
 	}
 	for _, t := range slices.Sorted(maps.Keys(routes)) {
-		r, err := parseRoute(routes[t], s.cfg.Registry)
-		switch {
-		case err != nil:
+		if err := d.addRoutes(t, routes[t], given.Key, s.cfg.Registry); err != nil {
 			return d, fmt.Errorf("route %q: %w", t, err)
-		case t != anyType && strings.Contains(t, anyType), strings.TrimSpace(t) != t: // it would never match
-			return d, fmt.Errorf(`route %q: write one type exactly, or "*" for all others`, t)
-		case r != nil && r.ID == "" && d.verifier != nil:
-			return d, fmt.Errorf(`route %q: "id" is missing: where the entity's id stands in the body, such as "/data/customer"`, t)
 		}
-		d.routes[t] = r
 	}
 	return d, nil
+}
+
+func (s *Sources) retention(given settings) *sourcev1.Retention {
+	return &sourcev1.Retention{
+		Problems: durationpb.New(given.ProblemRetention.Or(defaultProblemRetention)),
+		Keys:     durationpb.New(given.KeyWindow.Or(defaultKeyWindow)),
+		Step:     uint32(s.cfg.Limits.batch()),
+	}
+}
+
+func (d *definition) open(given settings, secrets connectors.Secrets) (err error) {
+	var reader connectors.Reader
+	switch {
+	case given.Webhook != nil:
+		d.system = "webhook"
+		if d.verifier, err = webhook.OpenVerifier(given.Webhook, secrets); err == nil && d.typeAt.text == "" && d.verifier.TypeHeader() != "" {
+			err = d.typeAt.UnmarshalText([]byte("header:" + d.verifier.TypeHeader()))
+		}
+	case given.Kafka != nil:
+		d.system = "kafka"
+		reader, err = kafka.OpenReader(given.Kafka, secrets)
+	case d.legacy:
+		d.system = "postgres"
+		reader, err = postgres.OpenTxidReader(given.Postgres, secrets)
+	default:
+		d.system = "postgres"
+		reader, err = postgres.OpenReader(given.Postgres, secrets)
+	}
+	d.reader, _ = reader.(connectors.Seeker)
+	return err
+}
+
+func (d *definition) addRoutes(recordType string, text []byte, key []location, registry *entity.Registry) error {
+	routes, err := parseRoutes(text, registry, d.legacy)
+	if err != nil {
+		return err
+	}
+	if recordType != anyType && strings.Contains(recordType, anyType) || strings.TrimSpace(recordType) != recordType { // it would never match
+		return errors.New(`write one type exactly, or "*" for all others`)
+	}
+	for _, r := range routes {
+		if r.Key == nil {
+			r.Key = key
+		}
+		switch {
+		case slices.Contains(r.Key, location{}):
+			return errors.New(`"idempotency_key": say where it is, such as "/id" or "header:id"`)
+		case d.verifier == nil:
+		case r.ID.text == "":
+			return errors.New(`"id" is missing: where the entity's id is in the body, such as "/data/customer"`)
+		case r.Key == nil && !d.verifier.HasID():
+			return errors.New(`these webhooks have no id: give the source an "idempotency_key", or its "webhook" an "id_header"`)
+		case !d.legacy && registry.Kind(r.Kind).Command(r.Command).AtLeastOnce && r.Key != nil:
+			return fmt.Errorf(`"idempotency_key": %s is declared at least once, so it keeps no keys`, r.Command)
+		}
+		if err := d.checkLocations(r.locations()...); err != nil {
+			return err
+		}
+	}
+	d.routes[recordType] = routes
+	return nil
+}
+
+// checkLocations refuses those that no record of the system can have.
+func (d *definition) checkLocations(all ...location) error {
+	for _, l := range all {
+		if d.system == "postgres" && l.part == inHeader {
+			return fmt.Errorf("%q: rows have no headers", l)
+		}
+		if d.system == "webhook" && (l.part == wholeKey || l.part == inKey) {
+			return fmt.Errorf("%q: webhooks have no key", l)
+		}
+	}
+	return nil
+}
+
+func (d *definition) allRoutes() []*route {
+	return slices.Concat(slices.Collect(maps.Values(d.routes))...)
+}
+
+func (d *definition) hasNamedRoutes() bool {
+	_, others := d.routes[anyType]
+	return len(d.routes) > 1 || !others
 }
 
 // checkWindows refuses a sender that retries for longer than its keys are remembered.
@@ -88,10 +189,7 @@ func (s *Sources) checkWindows(d *definition, contract *nodev1.Contract) error {
 	// For as long as a signature is valid, whoever has seen the request can repeat it.
 	horizon := time.Duration(d.verifier.RetryHorizon)
 	need := horizon + 2*webhook.Tolerance
-	for _, r := range d.routes {
-		if r == nil {
-			continue
-		}
+	for _, r := range d.allRoutes() {
 		if window := s.cfg.Window(contract, s.cfg.Registry.Kind(r.Kind)); window < max(need, horizon) {
 			return fmt.Errorf(`the sender retries for %v, and its signatures hold for some minutes more, but the window of kind %s is %v: a late retry would be executed again; it needs "writ contract set --kind %[2]s=%.0[4]fh"`,
 				horizon, r.Kind, window, math.Ceil(need.Hours()))
@@ -103,7 +201,7 @@ func (s *Sources) checkWindows(d *definition, contract *nodev1.Contract) error {
 // CheckContract refuses a contract whose windows are too short for a source.
 func (s *Sources) CheckContract(contract *nodev1.Contract, sources map[string]*nodev1.Definition) error {
 	for name, stored := range sources {
-		if d, err := s.parse(name, stored.GetJson()); err == nil {
+		if d, err := s.parse(&nodev1.MetaState{Sources: sources}, name, stored.GetJson()); err == nil {
 			if err := s.checkWindows(d, contract); err != nil {
 				return fmt.Errorf("source %s: %w", name, err)
 			}
@@ -114,51 +212,60 @@ func (s *Sources) CheckContract(contract *nodev1.Contract, sources map[string]*n
 
 // Describe implements definitions.Class.
 func (s *Sources) Describe(name, text string, state *nodev1.MetaState) (*nodev1.DefinitionInfo, error) {
-	d, err := s.parse(name, text)
+	d, err := s.parse(state, name, text)
 	if err != nil {
 		return nil, err
 	}
+	if setting := newerSetting(text); setting != "" && state.GetActiveFormat() < format.SafeDefaults {
+		return nil, needsUpgrade(setting)
+	}
 	info := &nodev1.DefinitionInfo{Type: d.system}
+	keyed := slices.ContainsFunc(d.allRoutes(), func(r *route) bool { return r.Key != nil })
 	if d.verifier != nil {
 		info.Target, info.Secrets = "POST /in/"+name, connectors.Names(d.verifier.Secret)
-		info.Promise = "once for each id, within the window"
+		if info.Promise = "once for each id, within the window"; keyed {
+			info.Promise = "once for each id or idempotency key, within the window"
+		}
 	} else {
 		info.Target, info.Secrets = d.reader.Describe()
-		info.Promise = "once for each record, for ever"
+		if info.Promise = "once for each record, for ever"; keyed {
+			info.Promise += fmt.Sprintf("; once for each idempotency key, within %v", d.retention.GetKeys().AsDuration())
+		}
 	}
 	return info, s.checkWindows(d, state.GetContract())
 }
 
-// Check implements definitions.Class.
-func (s *Sources) Check(ctx context.Context, name string) error {
-	d, err := s.parse(name, s.cfg.Meta().GetSources()[name].GetJson())
-	switch {
-	case err != nil:
-		return err
-	case d.verifier != nil:
-		return d.verifier.Check()
-	}
-	return d.reader.Check(ctx)
-}
-
 // Consequences implements definitions.Class.
 func (s *Sources) Consequences(name, old, next string) []string {
-	was, _ := s.parse(name, old) // as much as can be read of them
-	now, _ := s.parse(name, next)
+	was, _ := s.parse(s.cfg.Meta(), name, old) // as much as can be read of them
+	now, _ := s.parse(s.cfg.Meta(), name, next)
+	forget := fmt.Sprintf(`its problems are kept until they expire: "writ sources forget %s --all" deletes them`, name)
 	switch {
 	case next == "" && was.verifier != nil:
-		return []string{"its webhooks will be refused, and their sender will give up in the end"}
+		return []string{"its webhooks will be refused, and their sender will give up in the end", forget}
 	case next == "":
-		return []string{"what was read is still executed; the position is kept, and a source of this name would go on from there"}
+		return []string{"what was read is still executed; the position is kept, and a source of this name would go on from there", forget}
 	case was.intake != now.intake:
 		return []string{"another tenant has its own positions and keys: what was taken already may be executed there, too"}
 	}
 	// A type that gets its first route may have gone by that of all others so far.
 	for _, t := range slices.AppendSeq(slices.Collect(maps.Keys(was.routes)), maps.Keys(now.routes)) {
-		r, _ := was.routeOf(t)
-		if n, _ := now.routeOf(t); was.verifier != nil && r != nil && (n == nil || n.Kind != r.Kind || n.Command != r.Command || n.ID != r.ID) {
-			return []string{"a webhook that is retried across this change is executed again if it now leads to another entity or command"}
+		for _, r := range was.routesOf(t) {
+			sameScope := func(n *route) bool {
+				return n.Kind == r.Kind && n.Command == r.Command && n.ID == r.ID && slices.Equal(n.Key, r.Key)
+			}
+			if (was.verifier != nil || r.Key != nil) && !slices.ContainsFunc(now.routesOf(t), sameScope) {
+				return []string{cmp.Or(map[string]string{"webhook": "a webhook that is retried"}[was.system], "a record that is repeated") +
+					" across this change is executed again if it now leads to another entity, command or idempotency key"}
+			}
 		}
 	}
 	return nil
+}
+
+func (d *definition) routesOf(recordType string) []*route {
+	if routes, known := d.routes[recordType]; known {
+		return routes
+	}
+	return d.routes[anyType]
 }

@@ -1,6 +1,10 @@
-// Package source turns webhooks, Kafka records and PostgreSQL rows into commands.
+// Package source turns webhooks, Kafka records and rows of a PostgreSQL outbox table into commands.
 //
-// A webhook becomes a command whose idempotency key is the webhook's ID. A topic or table is read by
-// the node that leads its intake, an ordinary entity that holds the read position. The intake commits
-// the position together with one event per record, and that event carries the command to its entity.
+// Each source has one entity of its own, its intake, which holds the read positions, the counts,
+// and the list of problems: records that had no effect.
+//
+// A webhook is submitted directly, under an idempotency key made of its id, and then reported to
+// the intake. Topics and tables are read by the node that leads the intake. The intake commits
+// each new position together with one event per record, and that event carries the command to
+// its entity. So a record takes effect once, however long the reader was away.
 package source

@@ -2,13 +2,9 @@ package source
 
 import (
 	"errors"
-	"fmt"
-	"maps"
 	"slices"
-	"strings"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -17,136 +13,211 @@ import (
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
-const (
-	// An intake's id is the name of its source.
-	intakeKind = "writ.intake"
-	// Problems stand in entities of their own, so that all of them can be kept without
-	// being written again with each batch.
-	problemsKind = "writ.problems"
-	pageSize     = 20
-)
+// An intake's id is the name of its source.
+const intakeKind = "writ.intake"
 
 // NewRegistry is [entity.NewRegistry] with what sources need: their own kinds, and for all
 // others the event that carries a command.
 func NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
 	// The shortest window of all kinds bounds what clocks may differ by: it is not to be this one.
 	options := []entity.KindOption{entity.Internal(), entity.Window(365 * 24 * time.Hour)}
-	intake := entity.NewKind[*sourcev1.Intake](intakeKind, options...)
-	entity.Handle(intake, takeBatch, entity.AtLeastOnce())
-	entity.Handle(intake, func(c *entity.Context, s *sourcev1.Intake, p *sourcev1.Problem) (*emptypb.Empty, error) {
-		noteProblem(c, s, p)
-		return &emptypb.Empty{}, nil
-	})
-	entity.On(intake, func(c *entity.Context, s *sourcev1.Intake, p *sourcev1.Problem) error {
-		noteProblem(c, s, p)
-		return nil
-	})
-	page := entity.NewKind[*sourcev1.Problems](problemsKind, options...)
-	entity.On(page, func(_ *entity.Context, s *sourcev1.Problems, p *sourcev1.Problem) error {
-		s.Problems = append(s.Problems, p)
-		return nil
-	})
-	registry, err := entity.NewRegistry(append(slices.Clip(kinds), intake, page)...)
+	k := entity.NewKind[*sourcev1.Intake](intakeKind, options...)
+	entity.Handle(k, command((*intake).takeBatch), entity.AtLeastOnce())
+	entity.Handle(k, command((*intake).retried), entity.AtLeastOnce())
+	entity.Handle(k, replying((*intake).report), entity.AtLeastOnce())
+	entity.Handle(k, replying((*intake).forget), entity.AtLeastOnce())
+	entity.Handle(k, command((*intake).sweep))
+	entity.Handle(k, command((*intake).refused))
+	entity.On(k, event((*intake).refused))
+	entity.On(k, event((*intake).executed))
+	entity.On(k, event((*intake).takePage))
+	entity.NewQuery[*sourcev1.ListProblems, *sourcev1.Problems](entity.Name[*sourcev1.Intake](intakeKind)).Read(k, listProblems)
+	registry, err := entity.NewRegistry(append(slices.Clip(kinds), k, pageKind(options))...)
 	if err == nil {
 		registry.Carry(&sourcev1.Command{}, execute)
 	}
 	return registry, err
 }
 
+// intake is the entity of a source, for the time of one message.
+type intake struct {
+	*sourcev1.Intake
+	c *entity.Context
+	// listChanged: problems may have to be removed, or the timer that does so be moved.
+	listChanged bool
+}
+
+func replying[M, R proto.Message](handle func(*intake, M) (R, error)) func(*entity.Context, *sourcev1.Intake, M) (R, error) {
+	return func(c *entity.Context, s *sourcev1.Intake, m M) (R, error) {
+		in := &intake{Intake: s, c: c}
+		reply, err := handle(in, m)
+		if err == nil && in.listChanged {
+			in.trim()
+		}
+		return reply, err
+	}
+}
+
+func command[M proto.Message](handle func(*intake, M) error) func(*entity.Context, *sourcev1.Intake, M) (*emptypb.Empty, error) {
+	return replying(func(in *intake, m M) (*emptypb.Empty, error) { return &emptypb.Empty{}, handle(in, m) })
+}
+
+func event[M proto.Message](handle func(*intake, M) error) func(*entity.Context, *sourcev1.Intake, M) error {
+	return func(c *entity.Context, s *sourcev1.Intake, m M) error {
+		_, err := command(handle)(c, s, m)
+		return err
+	}
+}
+
+func (in *intake) now() *timestamppb.Timestamp { return timestamppb.New(in.c.Time()) }
+
 // takeBatch commits positions and commands together. A batch counts only if it follows the
 // state from which it was read. That stops a second copy, and a reader at a deposed leader,
 // for ever and without a key.
-func takeBatch(c *entity.Context, s *sourcev1.Intake, b *sourcev1.Batch) (*emptypb.Empty, error) {
-	if b.GetAfter() != s.GetBatches() {
-		return nil, c.Reject(entity.FailedPrecondition, "OVERTAKEN", "the batch follows number %d, but %d were taken", b.GetAfter(), s.GetBatches())
+func (in *intake) takeBatch(b *sourcev1.Batch) error {
+	if b.GetAfter() != in.GetBatches() {
+		return in.c.Reject(entity.FailedPrecondition, "OVERTAKEN", "the batch follows number %d, but %d were taken", b.GetAfter(), in.GetBatches())
 	}
-	if s.Positions == nil {
-		s.Positions = map[string]string{}
+	if in.Positions == nil {
+		in.Positions = map[string]string{}
 	}
-	maps.Copy(s.Positions, b.GetPositions())
-	s.Batches++
-	s.Commands += uint64(len(b.GetCommands()))
-	s.Ignored += b.GetIgnored()
-	s.Failure = b.GetFailure()
-	for _, command := range b.GetCommands() {
-		c.Emit(entity.To(command.GetKind(), command.GetId()), command)
+	for stream, position := range b.GetPositions() {
+		if in.Positions[stream] = position; position == "" {
+			delete(in.Positions, stream)
+		}
 	}
+	in.Batches++
+	in.Ignored += b.GetIgnored()
+	in.Failure = b.GetFailure()
+	in.ageKeys(len(b.GetCommands()))
 	for _, p := range b.GetProblems() {
-		noteProblem(c, s, p)
+		in.add(p)
 	}
-	return &emptypb.Empty{}, nil
+	for _, c := range b.GetCommands() {
+		switch in.useKey(c, false) {
+		case keyDuplicate:
+			in.Duplicates++
+		case keyConflict:
+			in.add(conflict(c))
+		case keyNew:
+			in.Commands++
+			var earlier *sourcev1.Problem // of a copy that could not be read
+			if c.GetKey() != nil {
+				earlier = in.findOpen(c.GetKey(), c.GetIdentity())
+			}
+			in.send(c, earlier)
+		}
+	}
+	return nil
 }
 
-func noteProblem(c *entity.Context, s *sourcev1.Intake, p *sourcev1.Problem) {
-	if p.GetRejected() {
-		s.Rejected++
+// send emits a command, which resolves the problem if there is one.
+func (in *intake) send(c *sourcev1.Command, resolves *sourcev1.Problem) {
+	if resolves != nil {
+		c = proto.CloneOf(c)
+		c.Problem = resolves.GetNumber()
+		in.setState(resolves, sourcev1.Problem_RETRYING)
+	}
+	in.c.Emit(entity.To(c.GetKind(), c.GetId()), c)
+}
+
+// refused lists a command that its entity did not execute, or reopens the problem that it was for.
+func (in *intake) refused(p *sourcev1.Problem) error {
+	listed := in.get(p.GetNumber())
+	if listed != nil {
+		in.update(listed, p)
 	} else {
-		s.Unreadable++
+		listed = in.add(p)
 	}
-	s.LastProblemAt = timestamppb.New(c.Time())
-	p = proto.CloneOf(p)
-	p.Number, p.At = problemCount(s), s.GetLastProblemAt()
-	c.Emit(entity.To(problemsKind, pageOf(c.ID(), p.GetNumber())), p)
+	in.markKeyRefused(p.GetKey(), listed.GetNumber())
+	return nil
 }
 
-func problemCount(s *sourcev1.Intake) uint64 { return s.GetUnreadable() + s.GetRejected() }
-
-func pageOf(source string, problem uint64) string {
-	return fmt.Sprintf("%s/%d", source, (problem-1)/pageSize)
+func (in *intake) executed(r *sourcev1.Resolved) error {
+	if p := in.get(r.GetNumber()); p != nil {
+		in.setState(p, sourcev1.Problem_EXECUTED)
+	}
+	return nil
 }
 
-// execute runs a carried command at its entity. A rejection or an invalid field goes
-// back to the intake. What a new program could fix parks the lane instead, as for any event.
-func execute(def *entity.Definition, c *entity.Context, state, event proto.Message) error {
-	carried := event.(*sourcev1.Command)
-	if c.Source().Kind != intakeKind {
-		return c.Reject(entity.PermissionDenied, "NO_SOURCE", "only sources send commands as events")
+// retried takes what the current routes make of a problem's record. The count of retries lets
+// only one of two concurrent retries pass.
+func (in *intake) retried(r *sourcev1.Retried) error {
+	p := in.get(r.GetNumber())
+	if !isOpen(p) || p.GetRetries() != r.GetRetries() {
+		return in.c.Reject(entity.FailedPrecondition, "OVERTAKEN", "problem %d has changed since it was read", r.GetNumber())
 	}
-	name := string(carried.GetCommand().MessageName())
-	h := def.Command(name)
-	command, err := carried.GetCommand().UnmarshalNew()
-	if h == nil || err != nil {
-		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node does not know the command %s", name)
+	p.Retries++
+	switch c := r.GetCommand(); {
+	case r.GetProblem() != nil:
+		in.update(p, r.GetProblem())
+	case c == nil:
+		in.setState(p, sourcev1.Problem_IGNORED)
+	default:
+		switch in.useKey(c, true) {
+		case keyDuplicate:
+			in.setState(p, sourcev1.Problem_DUPLICATE)
+		case keyConflict:
+			in.update(p, conflict(c))
+		case keyNew:
+			if !p.GetRejected() {
+				in.Commands++
+			}
+			in.send(c, p)
+		}
 	}
-	if path, found := entity.UnknownField(command); found {
-		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node does not know the field %s of %s", path, name)
-	}
-	err = c.Try(h, state, command)
-	if len(entity.Fields(err)) > 0 {
-		c.Emit(entity.To(intakeKind, c.Source().ID), refused(carried, err))
-		return nil
-	}
-	if rejection, ok := errors.AsType[*entity.Rejection](err); ok {
-		c.Emit(entity.To(intakeKind, c.Source().ID), rejected(carried, rejection))
-		return nil
-	}
-	return err
+	return nil
 }
 
-func rejected(c *sourcev1.Command, rejection *entity.Rejection) *sourcev1.Problem {
-	why := error(rejection)
-	if details := rejection.Details(); details != nil {
-		why = fmt.Errorf("%w %s", why, strings.TrimPrefix(fmt.Sprintf("%q", details), "map"))
-	}
-	p := refused(c, why)
-	p.Rejected = true
+var errConflict = errors.New("its idempotency key was already used for a command with other fields: if it is a separate event, choose a key that tells the two apart")
+
+func conflict(c *sourcev1.Command) *sourcev1.Problem {
+	p := refusal(c, errConflict)
+	p.Conflict, p.Key, p.Identity = true, nil, nil // another use of the key does not resolve it
 	return p
 }
 
-func refused(c *sourcev1.Command, why error) *sourcev1.Problem {
-	content, _ := protojson.MarshalOptions{UseProtoNames: true}.Marshal(c.GetCommand()) // it was made from JSON
-	return problem(c.GetRecord(), content, fmt.Errorf("%s/%s: %w", c.GetKind(), c.GetId(), why))
-}
-
-func problem(record string, content []byte, why error) *sourcev1.Problem {
-	return &sourcev1.Problem{Record: short(record), Reason: short(why.Error()), Content: short(string(content))}
-}
-
-// short makes any bytes a text that can be stored.
-func short(text string) string {
-	const most = 1 << 10
-	if len(text) > most {
-		text = text[:most] + "…"
+// report counts a webhook, and keeps the list true: a webhook is listed once however often it
+// is sent, and not at all once it was executed.
+func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
+	in.configure(r.GetRetention())
+	in.ageKeys(2)
+	reply, own, sameKey := &sourcev1.ReportReply{}, in.find(r.GetIdentity()), in.find(r.GetKey())
+	switch outcome := r.GetOutcome(); {
+	case outcome == sourcev1.Report_IGNORED:
+		in.Ignored++
+		in.resolve(own, sourcev1.Problem_IGNORED)
+	case outcome == sourcev1.Report_UNREADABLE:
+		if reply.ExecutedBefore = in.seenKey(r.GetIdentity()) != nil; reply.GetExecutedBefore() {
+			in.Duplicates++
+			in.resolve(own, sourcev1.Problem_EXECUTED)
+		} else {
+			in.addOrUpdate(own, r.GetProblem())
+		}
+	case outcome == sourcev1.Report_EXECUTED:
+		in.count(r)
+		in.rememberKey(r.GetIdentity(), &sourcev1.SeenKey{})
+		in.resolve(own, sourcev1.Problem_EXECUTED)
+		in.resolve(in.find(r.GetKey()), sourcev1.Problem_EXECUTED)
+	case outcome == sourcev1.Report_REJECTED:
+		in.count(r)
+		// One rejection has one entry: with two, each could be retried.
+		if own == nil {
+			own = sameKey
+		}
+		if listed := in.seenKey(r.GetKey()); listed == nil || !r.GetReplayed() {
+			in.rememberKey(r.GetKey(), &sourcev1.SeenKey{Problem: in.addOrUpdate(own, r.GetProblem()).GetNumber()})
+		} else if own.GetNumber() != listed.GetProblem() {
+			in.resolve(own, sourcev1.Problem_DUPLICATE)
+		}
 	}
-	return strings.ToValidUTF8(text, "?")
+	return reply, nil
+}
+
+func (in *intake) count(r *sourcev1.Report) {
+	if r.GetReplayed() {
+		in.Duplicates++
+	} else {
+		in.Commands++
+	}
 }

@@ -11,6 +11,12 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
+// The outcomes of webhooks that alert.
+const (
+	unsigned = "unsigned"
+	failed   = "failed"
+)
+
 func newWebhookCounter() *prometheus.CounterVec {
 	return prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "writ_source_webhooks_total", Help: "Webhooks that this node answered: executed, replayed, rejected, ignored, unreadable, unsigned or failed.",
@@ -20,11 +26,11 @@ func newWebhookCounter() *prometheus.CounterVec {
 func webhookOutcome(res *writv1.SubmitResponse, err error) string {
 	switch {
 	case entity.ReasonOf(err) == entity.Unauthenticated:
-		return "unsigned"
+		return unsigned
 	case unreadable(err):
 		return "unreadable"
 	case err != nil:
-		return "failed"
+		return failed
 	case res == nil:
 		return "ignored"
 	case res.GetReplayed():
@@ -35,53 +41,76 @@ func webhookOutcome(res *writv1.SubmitResponse, err error) string {
 	return "executed"
 }
 
-// collector shows the intakes that this node leads. Their counts are stored, so that they go
-// on at the next leader.
+// collector shows the intakes that this node leads. Their counts are stored, so that they
+// continue at the next leader.
 type collector struct {
-	sources                       *Sources
-	records, failing, lastProblem *prometheus.Desc
+	sources                                               *Sources
+	records, failing, stopped, lastProblem, open, expired *prometheus.Desc
 }
 
 // Collector gives the metrics of all sources.
 func (s *Sources) Collector() prometheus.Collector {
+	desc := func(name, help string, labels ...string) *prometheus.Desc {
+		return prometheus.NewDesc(name, help, append([]string{"source"}, labels...), nil)
+	}
 	return collector{
 		s,
-		prometheus.NewDesc("writ_source_records_total", "Records of a source that became a command, or were ignored or unreadable; and commands that were rejected.", []string{"source", "outcome"}, nil),
-		prometheus.NewDesc("writ_source_failing", "1 while a topic or table cannot be read.", []string{"source"}, nil),
-		prometheus.NewDesc("writ_source_last_problem_timestamp_seconds", "When a record of a source was last unreadable or rejected; 0 if never.", []string{"source"}, nil),
+		desc("writ_source_records_total", "Records of a source that became a command, or were ignored, duplicates or unreadable; and commands that were rejected.", "outcome"),
+		desc("writ_source_failing", "1 while a topic or table cannot be read, or this node lacks what a source needs."),
+		desc("writ_source_stopped", "1 while a source reads nothing until an operator chooses its position."),
+		desc("writ_source_last_problem_timestamp_seconds", "When a record of a source was last unreadable or rejected; 0 if never."),
+		desc("writ_source_open_problems", "Listed records of a source that have had no effect."),
+		desc("writ_source_expired_problems_total", "Open problems that were removed by age, or because the list was full."),
 	}
 }
 
 func (c collector) Describe(out chan<- *prometheus.Desc) {
 	c.sources.webhooks.Describe(out)
-	out <- c.records
-	out <- c.failing
-	out <- c.lastProblem
+	for _, desc := range []*prometheus.Desc{c.records, c.failing, c.stopped, c.lastProblem, c.open, c.expired} {
+		out <- desc
+	}
 }
 
 func (c collector) Collect(out chan<- prometheus.Metric) {
-	s := c.sources
+	s, state := c.sources, c.sources.cfg.Meta()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
-	for name, stored := range s.cfg.Meta().GetSources() {
-		d, _ := s.definition(name, stored)
+	for name, stored := range state.GetSources() {
+		gauge := func(desc *prometheus.Desc, value float64) {
+			out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, name)
+		}
+		d, _ := s.definition(state, name)
 		if d.verifier != nil { // shown as 0, or the first one would be no increase
-			s.webhooks.WithLabelValues(name, "unsigned")
-			s.webhooks.WithLabelValues(name, "failed")
+			s.webhooks.WithLabelValues(name, unsigned)
+			s.webhooks.WithLabelValues(name, failed)
 		}
 		in := &sourcev1.Intake{}
-		if !s.cfg.Leads(d.intake) || s.read(ctx, d.intake, writv1.Consistency_STALE, in) != nil {
+		leads := s.cfg.Leads(d.intake) && s.read(ctx, d.intake, writv1.Consistency_STALE, nil, in) == nil
+		failure := currentFailure(d, stored, in)
+		if failing := !stored.GetPaused() && (failure != "" || s.localFault(state, name) != nil); failing || leads {
+			gauge(c.failing, boolToFloat(failing))
+		}
+		if !leads {
 			continue
 		}
-		for outcome, n := range map[string]uint64{"command": in.GetCommands(), "ignored": in.GetIgnored(), "unreadable": in.GetUnreadable(), "rejected": in.GetRejected()} {
+		for outcome, n := range map[string]uint64{
+			"command": in.GetCommands(), "ignored": in.GetIgnored(), "duplicate": in.GetDuplicates(), "unreadable": in.GetUnreadable(), "rejected": in.GetRejected(),
+		} {
 			out <- prometheus.MustNewConstMetric(c.records, prometheus.CounterValue, float64(n), name, outcome)
 		}
-		failing := 0.0
-		if in.GetFailure() != "" && d.verifier == nil && !stored.GetPaused() {
-			failing = 1
+		gauge(c.stopped, boolToFloat(isStop(failure)))
+		gauge(c.lastProblem, float64(in.GetLastProblemAt().GetSeconds()))
+		if list := in.GetList(); list != nil {
+			gauge(c.open, float64(list.GetOpen()))
+			out <- prometheus.MustNewConstMetric(c.expired, prometheus.CounterValue, float64(list.GetExpired()), name)
 		}
-		out <- prometheus.MustNewConstMetric(c.failing, prometheus.GaugeValue, failing, name)
-		out <- prometheus.MustNewConstMetric(c.lastProblem, prometheus.GaugeValue, float64(in.GetLastProblemAt().GetSeconds()), name)
 	}
 	s.webhooks.Collect(out)
+}
+
+func boolToFloat(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
 }

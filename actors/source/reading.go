@@ -3,7 +3,9 @@ package source
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"time"
 
@@ -13,38 +15,44 @@ import (
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
-	writv1 "writ/proto/writ/v1"
 )
 
 const (
 	// manageInterval is how soon a reader follows its shard's leader, or a new definition.
 	manageInterval = 250 * time.Millisecond
-	// The pauses of a reader that fails.
-	pauseMin, pauseMax = 100 * time.Millisecond, 10 * time.Second
-	batchRecords       = 500
+	// The backoff of a reader that fails, and how often a stopped one looks for an operator's decision.
+	minBackoff, maxBackoff = 100 * time.Millisecond, 10 * time.Second
+	stoppedPoll            = time.Second
 )
 
-// Run keeps a reader running for each source whose intake this node leads, until the
-// context ends. Two readers of one source do no harm: see takeBatch.
+// Run serves each source whose intake this node leads, until the context ends. Two readers of
+// one source do no harm: see takeBatch.
 func (s *Sources) Run(ctx context.Context) {
-	var readers sync.WaitGroup
-	defer readers.Wait()
-	type version struct{ name, text string }
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	type version struct {
+		name     string
+		revision uint64
+		text     string
+		paused   bool
+		extended bool
+	}
 	var running map[version]context.CancelFunc
 	for pause(ctx, manageInterval) {
-		if len(running)+len(s.cfg.Meta().GetSources()) == 0 {
+		state := s.cfg.Meta()
+		if len(running)+len(state.GetSources()) == 0 {
 			pause(ctx, 3*manageInterval) // a cluster without sources need not wake so often
 		}
 		wanted := map[version]context.CancelFunc{}
-		for name, stored := range s.cfg.Meta().GetSources() {
-			if d, _ := s.definition(name, stored); d.system == "webhook" || stored.GetPaused() || !s.cfg.Leads(d.intake) {
+		for name, stored := range state.GetSources() {
+			if d, _ := s.definition(state, name); !s.cfg.Leads(d.intake) {
 				continue
 			}
-			v := version{name, stored.GetJson()}
+			v := version{name, stored.GetRevision(), stored.GetJson(), stored.GetPaused(), extended(state)}
 			if wanted[v] = running[v]; wanted[v] == nil {
 				own, stop := context.WithCancel(ctx)
 				wanted[v] = stop
-				readers.Go(func() { s.keepReading(own, name, stored) })
+				workers.Go(func() { s.serve(own, state, name) })
 			}
 			delete(running, v)
 		}
@@ -64,18 +72,31 @@ func pause(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// keepReading begins again from the committed position after any error: so it need not know
-// what became of its last batch.
-func (s *Sources) keepReading(ctx context.Context, name string, stored *nodev1.Definition) {
-	d, broken := s.definition(name, stored) // if this program lacks a kind that it names
-	for wait := time.Duration(0); pause(ctx, wait); wait = min(max(2*wait, pauseMin), pauseMax) {
-		r := &reading{sources: s, definition: d, intake: &sourcev1.Intake{}}
-		if s.read(ctx, d.intake, writv1.Consistency_LINEARIZABLE, r.intake) != nil {
+// serve gives an intake its retention, and keeps its reader running. After any error it starts
+// again from the committed position, so it need not know what became of its last batch.
+func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name string) {
+	d, broken := s.definition(state, name) // if this binary lacks a kind that it names
+	for wait := time.Duration(0); pause(ctx, wait); wait = min(max(2*wait, minBackoff), maxBackoff) {
+		in, err := s.readIntake(ctx, d.intake)
+		if err != nil {
 			continue
 		}
-		err := broken
-		if err == nil {
-			err = d.reader.Read(ctx, r.intake.GetPositions(), func(records []connectors.Record) error {
+		// Webhooks bring the retention with them, so an intake without problems can wait for the first.
+		if extended(state) && broken == nil && !proto.Equal(in.GetRetention(), d.retention) && (d.reader != nil || problemCount(in) > 0) {
+			if s.submit(ctx, d.intake, "", &sourcev1.Report{Retention: d.retention}, nil) != nil {
+				continue
+			}
+		}
+		if d.system == "webhook" || state.GetSources()[name].GetPaused() {
+			return
+		}
+		if isStop(in.GetFailure()) {
+			wait = stoppedPoll / 2
+			continue
+		}
+		r := &reading{sources: s, definition: d, extended: extended(state), batches: in.GetBatches(), failure: in.GetFailure()}
+		if err = broken; err == nil {
+			err = d.reader.Read(ctx, in.GetPositions(), func(records []connectors.Record) error {
 				err := r.take(ctx, records)
 				if err == nil {
 					wait = 0
@@ -86,26 +107,46 @@ func (s *Sources) keepReading(ctx context.Context, name string, stored *nodev1.D
 		if _, overtaken := errors.AsType[*entity.Rejection](err); err == nil || overtaken || ctx.Err() != nil {
 			continue
 		}
-		// In the intake every node can see it. If this fails, the next round tries again.
-		if failure := short(err.Error()); failure != r.intake.GetFailure() {
-			s.cfg.Logger.Warn("a source cannot be read; it is tried again", slog.String("source", name), slog.Any("error", err))
+		// In the intake every node can see it. If this commit fails, the next round finds the failure again.
+		if failure := failureOf(name, err); failure != r.failure {
+			s.cfg.Logger.Warn("a source cannot be read", slog.String("source", name), slog.String("error", failure), slog.Bool("retrying", !isStop(failure)))
 			_ = r.commit(ctx, &sourcev1.Batch{Failure: failure})
 		}
 	}
+}
+
+// failureOf is a reader's error as the intake stores it.
+func failureOf(name string, err error) string {
+	if errors.Is(err, connectors.ErrStopped) {
+		return short(fmt.Sprintf(`%v. Choose where it continues with "writ sources seek %s --to …"`, err, name))
+	}
+	return short(err.Error())
+}
+
+// isStop reports whether a stored failure lasts until an operator ends it. The text is the mark,
+// so that a stop can be stored in any format. Release 2e14838 wrote the second form.
+func isStop(failure string) bool {
+	return strings.HasPrefix(failure, connectors.ErrStopped.Error()+": ") || strings.Contains(failure, " is not the one that was read so far")
 }
 
 // reading is one run of a reader.
 type reading struct {
 	sources    *Sources
 	definition *definition
-	intake     *sourcev1.Intake // only batches and failure are kept up to date
+	extended   bool
+	// As in the intake.
+	batches uint64
+	failure string
 }
 
 func (r *reading) take(ctx context.Context, records []connectors.Record) error {
-	limits := r.sources.cfg.Limits
-	for len(records) > 0 || r.intake.GetFailure() != "" {
-		batch := &sourcev1.Batch{Positions: map[string]string{}}
-		for size := 0; len(records) > 0 && size <= limits.record() && len(batch.GetCommands())+len(batch.GetProblems()) < min(batchRecords, limits.Rows); {
+	limits, failure := r.sources.cfg.Limits, ""
+	if n := len(records) - 1; n >= 0 && records[n].Name == "" && records[n].Err != nil {
+		records, failure = records[:n], short(records[n].Err.Error())
+	}
+	for len(records) > 0 || r.failure != failure {
+		batch := &sourcev1.Batch{Positions: map[string]string{}, Failure: failure}
+		for size := 0; len(records) > 0 && size <= limits.record() && len(batch.GetCommands())+len(batch.GetProblems()) < limits.batch(); {
 			size += r.add(batch, records[0])
 			records = records[1:]
 		}
@@ -122,29 +163,27 @@ func (r *reading) add(batch *sourcev1.Batch, record connectors.Record) int {
 	if record.Name == "" {
 		return 0
 	}
-	command, err := r.definition.translate(record, r.sources.cfg.Limits)
+	command, problem := r.definition.convert(record, r.sources.cfg.Limits, r.extended)
 	switch {
-	case err != nil:
-		p := problem(record.Name, record.Body, err)
-		batch.Problems = append(batch.Problems, p)
-		return proto.Size(p)
-	case command == nil:
-		batch.Ignored++
-	default:
+	case problem != nil:
+		batch.Problems = append(batch.Problems, problem)
+	case command != nil:
 		batch.Commands = append(batch.Commands, command)
+	default:
+		batch.Ignored++
 	}
-	return proto.Size(command)
+	return proto.Size(command) + proto.Size(problem)
 }
 
 // commit waits while the intake's outbox is full: the entities set the pace.
 func (r *reading) commit(ctx context.Context, batch *sourcev1.Batch) error {
-	batch.After = r.intake.GetBatches()
+	batch.After = r.batches
 	for {
-		err := r.sources.submit(ctx, r.definition.intake, "", batch)
+		err := r.sources.submit(ctx, r.definition.intake, "", batch, nil)
 		if err == nil {
-			r.intake.Batches, r.intake.Failure = batch.GetAfter()+1, batch.GetFailure()
+			r.batches, r.failure = batch.GetAfter()+1, batch.GetFailure()
 		}
-		if reason := entity.ReasonOf(err); reason != entity.Overloaded && reason != entity.NotExecuted || !pause(ctx, pauseMin) {
+		if reason := entity.ReasonOf(err); reason != entity.Overloaded && reason != entity.NotExecuted || !pause(ctx, minBackoff) {
 			return err
 		}
 	}

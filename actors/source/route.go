@@ -2,40 +2,48 @@ package source
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"math/big"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
+	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
 	"writ/connectors"
 	"writ/internal/commandjson"
-	sourcev1 "writ/proto/writ/source/v1"
 )
 
-// anyType names the route of all types that have none of their own.
+// anyType names the routes of all types that have none of their own.
 const anyType = "*"
 
 // route makes commands of the records of one type.
 type route struct {
 	Kind    string              `json:"kind" need:"the kind of entity that gets the command"`
 	Command string              `json:"command" need:"the name of the command, such as \"Deposit\""`
-	ID      commandjson.Pointer `json:"id"`
+	When    conditions          `json:"when"`
+	ID      location            `json:"id"`
+	Key     oneOrMany[location] `json:"idempotency_key"`
 	Fields  fields              `json:"fields"`
+	// Optional are those of Fields that a record may lack.
+	Optional []string `json:"optional"`
 	// Constants are fields that all commands of the route have.
 	Constants map[string]json.RawMessage `json:"constants"`
+	Unknown   string                     `json:"unknown_fields"`
+
+	message protoreflect.MessageDescriptor
+	legacy  bool
 }
 
-// fields says where a command's fields stand: all in one object, or each in its own place.
+// fields says where a command's fields are: all in one object, or each in its own place.
 type fields struct {
-	all  commandjson.Pointer
-	each map[string]commandjson.Pointer
+	all  location
+	each map[string]location
 }
 
 func (f *fields) UnmarshalJSON(text []byte) error {
@@ -45,38 +53,158 @@ func (f *fields) UnmarshalJSON(text []byte) error {
 	return json.Unmarshal(text, &f.all)
 }
 
-// parseRoute returns nil for a type that is to be ignored.
-func parseRoute(text []byte, registry *entity.Registry) (*route, error) {
+// condition holds if the record has one of the values at the location. A null matches a missing value.
+type condition struct {
+	at     location
+	values []commandjson.Value
+}
+
+type conditions []condition
+
+func (c *conditions) UnmarshalJSON(text []byte) error {
+	const form = `write locations with the values they must have, such as {"/status": "paid"} or {"/status": ["paid", "settled"]}`
+	object, err := commandjson.Parse(text)
+	if err != nil || len(object.Names) == 0 {
+		return errors.New(form)
+	}
+	for i, name := range object.Names {
+		one := condition{values: object.Members[i : i+1]}
+		if list := object.Members[i]; list.Sort == commandjson.List {
+			one.values = list.Members
+		}
+		if err := one.at.UnmarshalText([]byte(name)); err != nil {
+			return fmt.Errorf("%q: %w", name, err)
+		}
+		if name == "" || len(one.values) == 0 || slices.ContainsFunc(one.values, isCompound) {
+			return errors.New(form)
+		}
+		*c = append(*c, one)
+	}
+	return nil
+}
+
+func isCompound(v commandjson.Value) bool {
+	return v.Sort == commandjson.List || v.Sort == commandjson.Object
+}
+
+// hold reports whether all conditions hold. If none fails but one cannot be decided, because its
+// value is missing or of another type, that is an error: a wrong location must not ignore every record.
+func (c conditions) hold(m *message) (bool, error) {
+	var undecided error
+	for _, one := range c {
+		switch holds, err := one.holds(m); {
+		case err != nil:
+			undecided = fmt.Errorf("the route's condition cannot be decided: %w", err)
+		case !holds:
+			return false, nil
+		}
+	}
+	return undecided == nil, undecided
+}
+
+func (c condition) holds(m *message) (bool, error) {
+	v, err := m.find(c.at)
+	if err != nil {
+		return false, err
+	}
+	accepts := func(sort commandjson.Sort) bool {
+		return slices.ContainsFunc(c.values, func(want commandjson.Value) bool { return want.Sort == sort })
+	}
+	switch {
+	case v == nil && !accepts(commandjson.Null):
+		return false, errNothingAt(c.at)
+	case v == nil || v.Sort == commandjson.Null:
+		return accepts(commandjson.Null), nil
+	case !accepts(v.Sort) && !accepts(commandjson.Null):
+		return false, fmt.Errorf("it has %.64s at %s, which is of another JSON type than %s", v.Raw, c.at, c.values[0].Raw)
+	}
+	return slices.ContainsFunc(c.values, func(want commandjson.Value) bool { return equal(v, &want) }), nil
+}
+
+// equal compares values that are not compound. Numbers are equal by value.
+func equal(a, b *commandjson.Value) bool {
+	switch {
+	case a.Sort != b.Sort:
+		return false
+	case a.Sort == commandjson.Number:
+		x, _, bad := big.ParseFloat(a.Text, 10, 256, big.ToNearestEven)
+		y, _, worse := big.ParseFloat(b.Text, 10, 256, big.ToNearestEven)
+		return bad == nil && worse == nil && x.Cmp(y) == 0
+	case a.Sort == commandjson.Text:
+		return a.Text == b.Text
+	}
+	return bytes.Equal(a.Raw, b.Raw)
+}
+
+// parseRoutes reads what a type becomes: one route, a list of which the first that applies
+// counts, or "ignore", which gives none.
+func parseRoutes(text []byte, registry *entity.Registry, legacy bool) ([]*route, error) {
 	if string(text) == `"ignore"` {
 		return nil, nil
 	}
-	r := &route{}
-	if err := connectors.Decode(text, r); err != nil {
+	var texts oneOrMany[json.RawMessage]
+	if err := json.Unmarshal(text, &texts); err != nil {
 		return nil, err
 	}
-	if kinds := registry.Kinds(); !slices.Contains(kinds, r.Kind) {
-		return nil, fmt.Errorf(`"kind": %q is not registered; registered: %s`, r.Kind, strings.Join(kinds, ", "))
+	var routes []*route
+	for i, text := range texts {
+		r := &route{Unknown: "ignore", legacy: legacy}
+		if legacy {
+			r.Unknown = "reject"
+		}
+		if err := r.parse(text, registry); err != nil {
+			return nil, err
+		}
+		if r.When == nil && i < len(texts)-1 {
+			return nil, errors.New(`only the last route of a list may be without "when": those after it would never apply`)
+		}
+		routes = append(routes, r)
 	}
-	var err error
+	return routes, nil
+}
+
+func (r *route) parse(text []byte, registry *entity.Registry) (err error) {
+	if err := connectors.Decode(text, r); err != nil {
+		return err
+	}
+	if kinds := registry.Kinds(); !slices.Contains(kinds, r.Kind) {
+		return fmt.Errorf(`"kind": %q is not registered; registered: %s`, r.Kind, strings.Join(kinds, ", "))
+	}
 	if r.Command, err = commandjson.FullName(r.Command, registry.Kind(r.Kind).Commands()); err != nil {
-		return nil, fmt.Errorf(`"command": %w`, err)
+		return fmt.Errorf(`"command": %w`, err)
+	}
+	handler := registry.Kind(r.Kind).Command(r.Command)
+	r.message = handler.Type.Descriptor()
+	for _, name := range r.Optional {
+		if _, listed := r.Fields.each[name]; !listed {
+			return fmt.Errorf(`"optional": %q is not one of the names in "fields"`, name)
+		}
 	}
 	unset := map[string]json.RawMessage{}
 	for name := range r.Fields.each {
+		if _, twice := r.Constants[name]; twice {
+			return fmt.Errorf("the field %q is also among the constants", name)
+		}
 		unset[name] = nil
 	}
-	_, err = r.build(unset) // finds wrong names and constants now, not in every record
-	return r, err
+	if _, err := r.build(protoregistry.GlobalTypes, unset); err != nil { // finds wrong names and constants now, not in every record
+		return err
+	}
+	return connectors.OneOf("unknown_fields", r.Unknown, "ignore", "reject")
+}
+
+// locations are all that the route looks at.
+func (r *route) locations() []location {
+	all := slices.Concat([]location{r.ID, r.Fields.all}, r.Key, slices.Collect(maps.Values(r.Fields.each)))
+	for _, c := range r.When {
+		all = append(all, c.at)
+	}
+	return all
 }
 
 // build makes the command of some fields and the constants.
-func (r *route) build(given map[string]json.RawMessage) (*anypb.Any, error) {
-	for name, value := range r.Constants {
-		if _, twice := given[name]; twice {
-			return nil, fmt.Errorf("the field %q is also among the constants", name)
-		}
-		given[name] = value
-	}
+func (r *route) build(types commandjson.Types, given map[string]json.RawMessage) (*anypb.Any, error) {
+	maps.Copy(given, r.Constants)
 	text, err := json.Marshal(given)
 	if err != nil {
 		return nil, err
@@ -85,99 +213,71 @@ func (r *route) build(given map[string]json.RawMessage) (*anypb.Any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return commandjson.Command(protoregistry.GlobalTypes, r.Command, v)
+	return commandjson.Command(types, r.Command, v)
 }
 
-func (r *route) command(body *commandjson.Value) (*anypb.Any, error) {
-	given := map[string]json.RawMessage{}
-	for name, pointer := range r.Fields.each {
-		v, err := body.At(pointer)
-		if err != nil {
-			return nil, err
-		}
-		given[name] = v.Raw
+func (r *route) command(m *message) (*anypb.Any, error) {
+	var types commandjson.Types = protoregistry.GlobalTypes
+	if r.Unknown == "ignore" {
+		types = commandjson.IgnoreUnknown(types)
 	}
 	if r.Fields.each == nil {
-		v, err := body.At(r.Fields.all)
-		if err != nil {
+		return r.commandOfObject(types, m)
+	}
+	given := map[string]json.RawMessage{}
+	for _, name := range slices.Sorted(maps.Keys(r.Fields.each)) {
+		v, err := m.find(r.Fields.each[name])
+		switch optional := slices.Contains(r.Optional, name); {
+		case err != nil:
 			return nil, err
-		}
-		if len(r.Constants) == 0 || v.Sort != commandjson.Object {
-			return commandjson.Command(protoregistry.GlobalTypes, r.Command, v)
-		}
-		for i, name := range v.Names {
-			given[name] = v.Members[i].Raw
+		case v != nil && v.Sort != commandjson.Null:
+			given[name] = v.Raw
+		case !optional && (v == nil || r.legacy):
+			return nil, fmt.Errorf(`%w: if that is normal, list %q in the route's "optional"`, errNothingAt(r.Fields.each[name]), name)
 		}
 	}
-	return r.build(given)
+	return r.build(types, given)
 }
 
-func (d *definition) routeOf(recordType string) (r *route, known bool) {
-	if r, known = d.routes[recordType]; !known {
-		r, known = d.routes[anyType]
-	}
-	return r, known
-}
-
-// translate makes the command of a record, nil if the record is ignored. It refuses all that
-// would make the intake refuse the whole batch: one such record would stop the source.
-func (d *definition) translate(record connectors.Record, limits Limits) (*sourcev1.Command, error) {
-	if record.Err != nil {
-		return nil, record.Err
-	}
-	body, unread := parseBody(record.Body, limits.record())
-	if record.Type == "" {
-		if unread != nil {
-			return nil, unread
-		}
-		if t := body.Get("type"); t != nil {
-			record.Type = t.Text
-		}
-	}
-	r, known := d.routeOf(record.Type)
-	switch {
-	case !known:
-		return nil, fmt.Errorf("there is no route for its type, %.100q", record.Type)
-	case r == nil:
-		return nil, nil
-	case unread != nil:
-		return nil, unread
-	}
-	id, noID := r.entityID(record.Key, body, limits.ID)
-	command, err := r.command(body)
-	if err = cmp.Or(noID, err); err != nil {
+func (r *route) commandOfObject(types commandjson.Types, m *message) (*anypb.Any, error) {
+	v, err := m.find(r.Fields.all)
+	if err != nil {
 		return nil, err
 	}
-	if size := len(command.GetValue()); size > limits.record() {
-		return nil, fmt.Errorf("its command has %d bytes, and the most is %d", size, limits.record())
+	if v == nil || v.Sort == commandjson.Null {
+		return nil, errNothingAt(r.Fields.all)
 	}
-	return &sourcev1.Command{Kind: r.Kind, Id: id, Command: command, Record: short(record.Name)}, nil
+	if m.embedded {
+		v = v.Embedded()
+	}
+	isField := func(name string) bool { return commandjson.Field(r.message, name) != nil }
+	if r.Unknown == "ignore" && len(v.Names) > 0 && r.message.Fields().Len() > len(r.Constants) && !slices.ContainsFunc(v.Names, isField) {
+		// Probably an envelope. Ignoring all of it would execute an empty command.
+		return nil, fmt.Errorf(`none of its fields (%.200s) is a field of %s: point the route's "fields" at them, or write "fields": {}`, strings.Join(v.Names, ", "), r.Command)
+	}
+	if len(r.Constants) == 0 || v.Sort != commandjson.Object {
+		return commandjson.Command(types, r.Command, v)
+	}
+	given := map[string]json.RawMessage{}
+	for i, name := range v.Names {
+		constant, fixed := r.constant(name)
+		if !fixed {
+			given[name] = v.Members[i].Raw
+		} else if member := &v.Members[i]; r.legacy || member.Sort != commandjson.Null && !equal(member, constant) {
+			return nil, fmt.Errorf("the field %q is also among the constants, and the record has %.64s", name, member.Raw)
+		}
+	}
+	return r.build(types, given)
 }
 
-func parseBody(body []byte, most int) (*commandjson.Value, error) {
-	if len(body) > most {
-		return nil, fmt.Errorf("it has %d bytes, and the most is %d", len(body), most)
-	}
-	return commandjson.Body(body)
-}
-
-func (r *route) entityID(id string, body *commandjson.Value, most int) (string, error) {
-	if r.ID != "" {
-		v, err := body.At(r.ID)
-		if err != nil {
-			return "", err
-		}
-		if id = v.Text; id == "" || v.Sort == commandjson.Number && strings.ContainsAny(id, ".eE") { // 7.0 would not be entity 7
-			return "", fmt.Errorf("the id at %s must be a text or a whole number", r.ID)
+// constant finds the constant for a field, under either of its names.
+func (r *route) constant(name string) (*commandjson.Value, bool) {
+	field := commandjson.Field(r.message, name)
+	for other, text := range r.Constants {
+		if field != nil && commandjson.Field(r.message, other) == field {
+			v, err := commandjson.ParseAny(text)
+			return v, err == nil
 		}
 	}
-	switch {
-	case id == "":
-		return "", errors.New(`it has no key to serve as the entity's id: give the route an "id"`)
-	case len(id) > most || !utf8.ValidString(id):
-		return "", fmt.Errorf("the id %.64q must be UTF-8 of at most %d bytes", id, most)
-	case r.ID == "" && (id[0] == '"' || id[0] == 0): // as Kafka's serializers write JSON, numbers and Avro
-		return "", fmt.Errorf(`the key %.64q is no plain text: write it as such, or give the route an "id"`, id)
-	}
-	return id, nil
+	return nil, false
 }

@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"maps"
@@ -16,6 +17,7 @@ import (
 	"writ/actors/entity"
 	"writ/connectors"
 	"writ/internal/api/gateway"
+	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 	writv1 "writ/proto/writ/v1"
@@ -40,100 +42,113 @@ type Config struct {
 
 // Limits are those of the entities that a batch must keep to.
 type Limits struct {
-	// Message bounds commands and events, and ID an entity's id, bytes.
+	// Message bounds commands and events, and ID an entity's id, in bytes.
 	Message, ID int
-	// Rows is the number of events that one command may emit.
-	Rows int
+	// Rows is the number of events that one command may emit, and Entries the number of table
+	// entries that it may change; 0 stands for enough.
+	Rows, Entries int
 }
 
-// record bounds one record, bytes. A batch ends when it has as much, so it stays well below Message.
+// record bounds one record, in bytes. A batch ends once it has as much, so with one more command
+// and the record behind it, it still stays below Message.
 func (l Limits) record() int { return l.Message / 4 }
+
+// batch bounds the number of records in a batch.
+func (l Limits) batch() int {
+	const maxRecords, entriesPerRecord = 500, 16
+	return max(1, min(maxRecords, l.Rows, cmp.Or(l.Entries, maxRecords*entriesPerRecord)/entriesPerRecord))
+}
 
 // Sources are all sources, on one node. They are safe for concurrent use.
 type Sources struct {
 	cfg      Config
 	webhooks *prometheus.CounterVec
-	parsed   sync.Map // name → the latest *definition
+	refusals refusals
+	parsed   sync.Map // name → parsed
+}
+
+type parsed struct {
+	stored     *nodev1.Definition
+	definition *definition
 }
 
 // New prepares the sources of a node. [Sources.Run] reads them.
 func New(cfg Config) *Sources { return &Sources{cfg: cfg, webhooks: newWebhookCounter()} }
 
-// definition is parse for what is stored, remembered.
-func (s *Sources) definition(name string, stored *nodev1.Definition) (*definition, error) {
-	known, _ := s.parsed.Load(name)
-	if d, ok := known.(*definition); ok && d.text == stored.GetJson() {
-		return d, nil
+// extended reports whether all nodes know the messages and fields of format 4.
+func extended(state *nodev1.MetaState) bool { return state.GetActiveFormat() >= format.SourceProblems }
+
+// definition is parse for a stored source, cached.
+func (s *Sources) definition(state *nodev1.MetaState, name string) (*definition, error) {
+	stored := state.GetSources()[name]
+	cached, _ := s.parsed.Load(name)
+	if p, ok := cached.(parsed); ok && p.stored.GetJson() == stored.GetJson() && p.stored.GetCreatedFormat() == stored.GetCreatedFormat() {
+		return p.definition, nil
 	}
-	d, err := s.parse(name, stored.GetJson())
+	d, err := s.parse(state, name, stored.GetJson())
 	if err == nil {
-		s.parsed.Store(name, d)
+		s.parsed.Store(name, parsed{stored, d})
 	}
 	return d, err
 }
 
-// Status tells how far a source has got, with a page's worth of its problems.
-func (s *Sources) Status(ctx context.Context, req *sourcev1.StatusRequest) (*sourcev1.StatusResponse, error) {
-	state, name := s.cfg.Meta(), req.GetName()
+// find returns the cluster's state if it has the source that an operator names.
+func (s *Sources) find(name string) (*nodev1.MetaState, error) {
+	state := s.cfg.Meta()
 	if state == nil {
 		return nil, errStarting()
 	}
-	stored := state.GetSources()[name]
-	if stored == nil {
+	if state.GetSources()[name] == nil {
 		return nil, entity.Errorf(entity.Invalid, "source %.64q is not defined; defined: [%s]", name, strings.Join(slices.Sorted(maps.Keys(state.GetSources())), ", "))
 	}
-	d, _ := s.definition(name, stored) // its intake tells of that error
-	res := &sourcev1.StatusResponse{Intake: &sourcev1.Intake{}, Type: d.system, Paused: stored.GetPaused()}
-	if err := s.read(ctx, d.intake, writv1.Consistency_LINEARIZABLE, res.GetIntake()); err != nil {
-		return nil, err
-	}
-	next, last := req.GetFrom(), problemCount(res.GetIntake())
-	if next == 0 {
-		next = last + 1 - min(last, pageSize)
-	}
-	for next <= last && len(res.GetProblems()) < pageSize {
-		page := &sourcev1.Problems{}
-		if err := s.read(ctx, entity.Ref{Tenant: d.intake.Tenant, Kind: problemsKind, ID: pageOf(name, next)}, writv1.Consistency_LINEARIZABLE, page); err != nil {
-			return nil, err
-		}
-		found := slices.DeleteFunc(page.GetProblems(), func(p *sourcev1.Problem) bool { return p.GetNumber() < next })
-		if len(found) == 0 { // they are on their way to the page
-			break
-		}
-		res.Problems, next = append(res.Problems, found...), found[len(found)-1].GetNumber()+1
-	}
-	return res, nil
+	return state, nil
 }
 
 func errStarting() error { return entity.Errorf(entity.NotExecuted, "the node is starting: try again") }
 
-// callTimeout bounds a call to an intake.
+// callTimeout bounds a call to an entity.
 const callTimeout = 30 * time.Second
 
-func (s *Sources) read(ctx context.Context, ref entity.Ref, fresh writv1.Consistency, state proto.Message) error {
+func (s *Sources) forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	res, err := s.cfg.Forwarder.Forward(ctx, &nodev1.ForwardRequest{Tenant: ref.Tenant, Call: &nodev1.ForwardRequest_Read{
-		Read: &writv1.ReadRequest{Entity: &writv1.EntityRef{Kind: ref.Kind, Id: ref.ID}, Consistency: fresh},
-	}})
+	return s.cfg.Forwarder.Forward(ctx, req)
+}
+
+func (s *Sources) readIntake(ctx context.Context, ref entity.Ref) (*sourcev1.Intake, error) {
+	in := &sourcev1.Intake{}
+	return in, s.read(ctx, ref, writv1.Consistency_LINEARIZABLE, nil, in)
+}
+
+// read reads an entity's state, or the answer to a query if there is one.
+func (s *Sources) read(ctx context.Context, ref entity.Ref, fresh writv1.Consistency, query, into proto.Message) (err error) {
+	req := &writv1.ReadRequest{Entity: &writv1.EntityRef{Kind: ref.Kind, Id: ref.ID}, Consistency: fresh}
+	if query != nil {
+		if req.Query, err = anypb.New(query); err != nil {
+			return err
+		}
+	}
+	res, err := s.forward(ctx, &nodev1.ForwardRequest{Tenant: ref.Tenant, Call: &nodev1.ForwardRequest_Read{Read: req}})
 	if err != nil {
 		return err
 	}
-	return res.GetRead().GetState().UnmarshalTo(state)
+	return res.GetRead().GetState().UnmarshalTo(into)
 }
 
-func (s *Sources) submit(ctx context.Context, ref entity.Ref, key string, command proto.Message) error {
+// submit sends a command to an intake. reply may be nil.
+func (s *Sources) submit(ctx context.Context, ref entity.Ref, key string, command, reply proto.Message) error {
 	packed, err := anypb.New(command)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	res, err := s.cfg.Forwarder.Forward(ctx, &nodev1.ForwardRequest{Tenant: ref.Tenant, Call: &nodev1.ForwardRequest_Submit{
+	res, err := s.forward(ctx, &nodev1.ForwardRequest{Tenant: ref.Tenant, Call: &nodev1.ForwardRequest_Submit{
 		Submit: &writv1.SubmitRequest{Entity: &writv1.EntityRef{Kind: ref.Kind, Id: ref.ID}, IdempotencyKey: key, Command: packed},
 	}})
 	if rejection := gateway.RejectionOf(res.GetSubmit()); rejection != nil {
 		return rejection
 	}
-	return err
+	if err != nil || reply == nil {
+		return err
+	}
+	return res.GetSubmit().GetReply().UnmarshalTo(reply)
 }

@@ -6,6 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
+	"slices"
+	"strings"
 	"time"
 
 	"writ/actors/entity"
@@ -19,18 +22,21 @@ import (
 )
 
 // Receive checks a webhook and sends its command. Answer and error are nil if the source
-// ignores its type. After an error the sender is expected to try again.
+// ignores it. After an error the sender is expected to try again.
 func (s *Sources) Receive(ctx context.Context, name string, header http.Header, body []byte) (*writv1.SubmitResponse, error) {
 	state := s.cfg.Meta()
 	if state == nil {
 		return nil, errStarting()
 	}
-	stored := state.GetSources()[name]
-	if stored == nil {
+	if state.GetSources()[name] == nil {
 		return nil, errNoWebhook(name)
 	}
-	res, err := s.receive(ctx, name, stored, header, body)
-	s.webhooks.WithLabelValues(name, webhookOutcome(res, err)).Inc()
+	res, err := s.receive(ctx, state, name, header, body)
+	outcome := webhookOutcome(res, err)
+	s.webhooks.WithLabelValues(name, outcome).Inc()
+	if outcome == unsigned || outcome == failed {
+		s.refusals.note(name, outcome)
+	}
 	return res, err
 }
 
@@ -38,8 +44,8 @@ func errNoWebhook(name string) error {
 	return entity.Errorf(entity.Denied, "there is no source of webhooks named %.64q", name)
 }
 
-func (s *Sources) receive(ctx context.Context, name string, stored *nodev1.Definition, header http.Header, body []byte) (*writv1.SubmitResponse, error) {
-	d, err := s.definition(name, stored)
+func (s *Sources) receive(ctx context.Context, state *nodev1.MetaState, name string, header http.Header, body []byte) (*writv1.SubmitResponse, error) {
+	d, err := s.definition(state, name)
 	if d.verifier == nil {
 		return nil, errNoWebhook(name)
 	}
@@ -52,40 +58,141 @@ func (s *Sources) receive(ctx context.Context, name string, stored *nodev1.Defin
 		return nil, entity.Errorf(entity.Unauthenticated, "%v", err)
 	case err != nil: // it names files, and the caller may be anybody
 		return nil, entity.Errorf(entity.NotExecuted, `the source does not work on this node: "writ sources check" says why`)
-	case stored.GetPaused():
+	case state.GetSources()[name].GetPaused():
 		return nil, entity.Errorf(entity.NotExecuted, "the source is paused").Retry(time.Minute)
 	}
-	record := connectors.Record{Name: "webhook " + id, Body: body}
-	res, p, err := s.send(ctx, d, name+":"+id, record)
-	if unreadable(err) {
-		p = problem(record.Name, body, err)
+	h, err := s.deliver(ctx, d, id, connectors.Record{Name: webhookPrefix + id, Body: body, Headers: d.headers(header)})
+	if err != nil {
+		return nil, err
 	}
-	if p == nil {
-		return res, err
+	// The list is brought up to date before the sender hears the outcome, or the sender retries.
+	reply := &sourcev1.ReportReply{}
+	if p := h.report.GetProblem(); extended(state) {
+		err = s.submit(ctx, d.intake, "", h.report, reply)
+	} else if p != nil {
+		key := fmt.Sprintf("%t:%x", p.GetRejected(), sha256.Sum256([]byte(id))) // so that it is listed once
+		basic := &sourcev1.Problem{Record: p.GetRecord(), Rejected: p.GetRejected(), Reason: p.GetReason(), Content: p.GetContent()}
+		if err = s.submit(ctx, d.intake, key, basic, nil); entity.ReasonOf(err) == entity.KeyReused {
+			err = nil
+		}
 	}
-	// Listed before the sender hears of it, and by its key only once.
-	key := fmt.Sprintf("%t:%x", p.GetRejected(), sha256.Sum256([]byte(id)))
-	if unlisted := s.submit(ctx, d.intake, key, p); unlisted != nil && entity.ReasonOf(unlisted) != entity.KeyReused {
-		return nil, unlisted
+	switch {
+	case err != nil && h.answer != nil:
+		return nil, entity.Errorf(entity.OutcomeUnknown, "the webhook was processed, but that could not be recorded: send it again")
+	case err != nil:
+		return nil, entity.Errorf(entity.NotExecuted, "the webhook could not be recorded: send it again")
+	case h.answer == nil && reply.GetExecutedBefore():
+		return &writv1.SubmitResponse{Replayed: true}, nil
 	}
-	return res, err
+	return h.answer, h.refusal
 }
 
-// send sends the command of a webhook. There is a problem if it is rejected.
-func (s *Sources) send(ctx context.Context, d *definition, key string, record connectors.Record) (*writv1.SubmitResponse, *sourcev1.Problem, error) {
+var credentialHeader = regexp.MustCompile(`auth|cookie|signature|hmac|token|secret|password|key|jwt|cert`)
+
+// headers are those of a webhook, which may be stored with a problem. Possible credentials are
+// left out unless a route reads them.
+func (d *definition) headers(h http.Header) map[string]string {
+	kept := map[string]string{}
+	for name := range h {
+		lower := strings.ToLower(name)
+		reads := func(l location) bool { return strings.EqualFold(l.header, name) }
+		if reads(d.typeAt) || !credentialHeader.MatchString(lower) && !strings.EqualFold(name, d.verifier.Header) ||
+			slices.ContainsFunc(d.allRoutes(), func(r *route) bool { return slices.ContainsFunc(r.locations(), reads) }) {
+			kept[lower] = h[name][0]
+		}
+	}
+	return kept
+}
+
+// hook is what came of a webhook.
+type hook struct {
+	// For the sender: the entity's decision, or why the webhook is unreadable. Neither if it is ignored.
+	answer  *writv1.SubmitResponse
+	refusal error
+	// command is nil unless the webhook could be read.
+	command *sourcev1.Command
+	report  *sourcev1.Report
+}
+
+// deliver sends the command of a webhook. The error is a temporary one.
+func (s *Sources) deliver(ctx context.Context, d *definition, id string, record connectors.Record) (*hook, error) {
 	leave, err := s.cfg.Service.Admit(commandjson.Cost(record.Body))
-	if err != nil {
-		return nil, nil, err
+	var t translation
+	if err == nil {
+		if t, err = d.translate(record, s.cfg.Limits); err != nil {
+			err = invalid(err)
+		}
+		leave()
 	}
-	c, err := d.translate(record, s.cfg.Limits)
-	leave()
-	if err != nil {
-		return nil, nil, entity.Errorf(entity.Invalid, "%v", err)
+	key, original := webhookKey(d.intake.ID, id, t.key), keep(record, s.cfg.Limits)
+	if original != nil {
+		original.WebhookId = []byte(id)
 	}
-	if c == nil {
-		return nil, nil, nil
+	h := &hook{report: &sourcev1.Report{Retention: d.retention, Outcome: sourcev1.Report_IGNORED, Identity: webhookIdentity(id), Key: t.scopedKey(key)}}
+	if err == nil && t.route == nil {
+		return h, nil
 	}
-	res, err := s.cfg.Service.SubmitAs(ctx, d.intake.Tenant, &writv1.SubmitRequest{
+	if err == nil {
+		h.command = t.carried(record.Name)
+		h.command.Original = original
+		h.answer, err = s.send(ctx, d.intake.Tenant, key, h.command)
+	}
+	if err != nil && !unreadable(err) {
+		return nil, err
+	}
+	if h.refusal = err; err != nil && t.addressed {
+		// An earlier copy may have been executed under other routes. Then the sender must hear so.
+		if h.answer, err = s.earlierOutcome(ctx, d.intake.Tenant, t, key); err != nil {
+			return nil, err
+		}
+	}
+	h.describe(record, t.key != "")
+	if p := h.report.GetProblem(); p != nil {
+		p.Original, p.Identity, p.Key = original, h.report.GetIdentity(), h.report.GetKey()
+		if p.GetConflict() { // another use of the key does not resolve it
+			p.Key = nil
+		}
+	}
+	return h, nil
+}
+
+// describe completes the report. ownKey: the key is not the webhook's id, so other webhooks may have it.
+func (h *hook) describe(record connectors.Record, ownKey bool) {
+	r, refusal := h.report, h.refusal
+	if h.answer != nil {
+		h.refusal, r.Replayed = nil, h.answer.GetReplayed()
+	}
+	switch rejection := gateway.RejectionOf(h.answer); {
+	case h.answer == nil:
+		r.Outcome, r.Problem = sourcev1.Report_UNREADABLE, problem(record.Name, record.Body, refusal)
+	case rejection != nil && h.command != nil:
+		r.Outcome, r.Problem = sourcev1.Report_REJECTED, rejected(h.command, rejection)
+	case rejection != nil:
+		r.Outcome, r.Problem = sourcev1.Report_REJECTED, problem(record.Name, record.Body, rejection)
+		r.Problem.Rejected = true
+	case ownKey && entity.ReasonOf(refusal) == entity.KeyReused:
+		r.Outcome, r.Problem = sourcev1.Report_UNREADABLE, conflict(h.command)
+	case ownKey && refusal != nil:
+		r.Outcome, r.Problem = sourcev1.Report_UNREADABLE, problem(record.Name, record.Body, refusal)
+	default:
+		r.Outcome = sourcev1.Report_EXECUTED
+	}
+}
+
+// webhookKey is SOURCE:ID, or SOURCE/KEY if the route names a key. No source has ":" or "/" in its name.
+func webhookKey(source, id, key string) string {
+	const maxKey = 255
+	switch {
+	case key == "":
+		return source + ":" + id
+	case len(source)+1+len(key) > maxKey:
+		key = fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(key)))
+	}
+	return source + "/" + key
+}
+
+func (s *Sources) send(ctx context.Context, tenant, key string, c *sourcev1.Command) (*writv1.SubmitResponse, error) {
+	res, err := s.cfg.Service.SubmitAs(ctx, tenant, &writv1.SubmitRequest{
 		Entity: &writv1.EntityRef{Kind: c.GetKind(), Id: c.GetId()}, IdempotencyKey: key, Command: c.GetCommand(),
 	})
 	if entity.ReasonOf(err) == entity.Cancelled { // its status, 410, would make the sender stop for good
@@ -95,10 +202,25 @@ func (s *Sources) send(ctx context.Context, d *definition, key string, record co
 		// 503, after which senders try again, and without the entity's words: they are a third party.
 		err = entity.Errorf(entity.NotExecuted, "the entity cannot take it yet").Retry(e.RetryAfter)
 	}
-	if rejection := gateway.RejectionOf(res); rejection != nil {
-		return res, rejected(c, rejection), nil
+	return res, err
+}
+
+// earlierOutcome is the entity's stored decision on a key, nil if it has none.
+func (s *Sources) earlierOutcome(ctx context.Context, tenant string, t translation, key string) (*writv1.SubmitResponse, error) {
+	res, err := s.forward(ctx, &nodev1.ForwardRequest{Tenant: tenant, Call: &nodev1.ForwardRequest_Outcome{Outcome: &writv1.OutcomeRequest{
+		Entity: &writv1.EntityRef{Kind: t.route.Kind, Id: t.id}, CommandType: t.route.Command, IdempotencyKeyBytes: []byte(key),
+	}}})
+	if unreadable(err) { // no command can have had such a key
+		return nil, nil
 	}
-	return res, nil, err
+	if err != nil || res.GetOutcome().GetState() == writv1.OutcomeResponse_IN_FLIGHT {
+		return nil, entity.Errorf(entity.OutcomeUnknown, "it is not known whether an earlier copy of the webhook was executed: send it again")
+	}
+	answer := res.GetOutcome().GetOutcome()
+	if answer != nil {
+		answer.Replayed = true
+	}
+	return answer, nil
 }
 
 // unreadable reports whether a webhook is refused for what it holds.

@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -80,7 +83,7 @@ func TestReader(t *testing.T) {
 
 	none := func([]connectors.Record) error { return nil }
 	positions["in/0"] = strings.Replace(positions["in/0"], "offset 12", "offset 99", 1)
-	if err := reader.Read(ctx, positions, none); !strings.Contains(fmt.Sprint(err), "read in/0") {
+	if err := reader.Read(ctx, positions, none); !errors.Is(err, connectors.ErrStopped) {
 		t.Errorf("a log that has lost its end: %v", err)
 	}
 	ok(cluster.DeleteTopic("in"))
@@ -88,7 +91,127 @@ func TestReader(t *testing.T) {
 		t.Errorf("a topic that is missing: %v", err)
 	}
 	ok(cluster.CreateTopic("in", 1, nil))
-	if err := reader.Read(ctx, positions, none); !strings.Contains(fmt.Sprint(err), "not the one") {
+	if err := reader.Read(ctx, positions, none); !errors.Is(err, connectors.ErrStopped) || !strings.Contains(err.Error(), "not the one") {
 		t.Errorf("a topic that was made again: %v", err)
+	}
+}
+
+// twoPartitions is a topic with the records a0, a1 and a2 in one partition and b0, b1 and b2 in the
+// other, a minute apart.
+func twoPartitions(t *testing.T) (cluster *kfake.Cluster, client *kgo.Client, first time.Time) {
+	t.Helper()
+	cluster, first = servers.Kafka(t, 2, "in"), time.Now().Add(-time.Hour).Truncate(time.Second)
+	client, err := kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(client.Close)
+	for i := range 6 {
+		r := &kgo.Record{Topic: "in", Partition: int32(i % 2), Value: fmt.Appendf(nil, "%c%d", 'a'+i%2, i/2), Timestamp: first.Add(time.Duration(i/2) * time.Minute)}
+		if err := client.ProduceSync(t.Context(), r).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return cluster, client, first
+}
+
+func startingAt(t *testing.T, cluster *kfake.Cluster, start string) connectors.Reader {
+	t.Helper()
+	reader, err := kafka.OpenReader(fmt.Appendf(nil, `{"brokers": [%q], "topic": "in", "start": %q}`, cluster.ListenAddrs()[0], start), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return reader
+}
+
+// readUntil gives the sorted bodies and failures up to the given records, or the error.
+func readUntil(t *testing.T, reader connectors.Reader, last ...string) string {
+	t.Helper()
+	var got []string
+	enough := errors.New("enough")
+	err := reader.Read(t.Context(), nil, func(records []connectors.Record) error {
+		for _, r := range records {
+			if r.Err != nil {
+				got = append(got, r.Err.Error())
+			} else if r.Name != "" {
+				got = append(got, string(r.Body))
+			}
+		}
+		if slices.ContainsFunc(last, func(body string) bool { return !slices.Contains(got, body) }) {
+			return nil
+		}
+		return enough
+	})
+	if !errors.Is(err, enough) {
+		return fmt.Sprint(err)
+	}
+	slices.Sort(got)
+	return strings.Join(slices.Compact(got), " ")
+}
+
+func TestReaderStart(t *testing.T) {
+	t.Parallel()
+	cluster, client, first := twoPartitions(t)
+	commit := kmsg.NewPtrOffsetCommitRequest()
+	commit.Group, commit.Topics = "billing", []kmsg.OffsetCommitRequestTopic{{
+		Topic: "in", TopicID: cluster.TopicInfo("in").TopicID, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: 0, Offset: 2}, {Partition: 1, Offset: 1}},
+	}}
+	if _, err := commit.RequestWith(t.Context(), client); err != nil {
+		t.Fatal(err)
+	}
+	for start, want := range map[string]string{
+		"0:1, 1:2":      "a1 a2 b2",
+		"group:billing": "a2 b1 b2",
+		first.Add(90 * time.Second).Format(time.RFC3339): "a2 b2",
+		"0:1":         `there is no offset to start in/1 at: give one for every partition, such as "0:120,1:88"`,
+		"0:1,1:4":     "in/1 can be read from offsets 0 to 3, not from 4",
+		"0:1,1:1,2:0": "topic in has no partition 2",
+	} {
+		if got := readUntil(t, startingAt(t, cluster, start), "a2", "b2"); got != want {
+			t.Errorf("start %q: %s; want %s", start, got, want)
+		}
+	}
+	if got := readUntil(t, startingAt(t, cluster, "group:biling"), "a2"); !strings.Contains(got, `group "biling"`) {
+		t.Errorf("a group that does not exist: %s", got)
+	}
+}
+
+func TestPartitionWithoutLeaderStopsNoOther(t *testing.T) {
+	t.Parallel()
+	cluster, client, _ := twoPartitions(t)
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{{Topic: new("in")}}
+	metadata, err := req.RequestWith(t.Context(), client)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, p := range metadata.Topics[0].Partitions {
+		if p.Partition == 0 {
+			metadata.Topics[0].Partitions[i].Leader, metadata.Topics[0].Partitions[i].ErrorCode = -1, kerr.LeaderNotAvailable.Code
+		}
+	}
+	cluster.ControlKey(int16(kmsg.Metadata), func(kmsg.Request) (kmsg.Response, error, bool) {
+		cluster.KeepControl()
+		return metadata, nil, true
+	})
+	if got, want := readUntil(t, startingAt(t, cluster, "earliest"), "b2"), "b0 b1 b2 there is no leader for in/0"; got != want {
+		t.Errorf("read %q, want %q", got, want)
+	}
+}
+
+func TestReaderCheckNeedsPermissionToRead(t *testing.T) {
+	t.Parallel()
+	cluster := servers.Kafka(t, 1, "in")
+	reader := startingAt(t, cluster, "earliest")
+	if err := reader.Check(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	cluster.ControlKey(int16(kmsg.Fetch), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		res := req.ResponseKind().(*kmsg.FetchResponse)
+		res.Topics = []kmsg.FetchResponseTopic{{Partitions: []kmsg.FetchResponseTopicPartition{{ErrorCode: kerr.TopicAuthorizationFailed.Code}}}}
+		return res, nil, true
+	})
+	if err := reader.Check(t.Context()); !errors.Is(err, kerr.TopicAuthorizationFailed) {
+		t.Errorf("a topic that may not be read: %v", err)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -14,54 +15,132 @@ import (
 const (
 	pollEvery   = 200 * time.Millisecond
 	pollTimeout = 30 * time.Second
-	pollBytes   = 4 << 20
 	// heldMax is how long rows may wait for an older transaction before that is a failure.
 	heldMax = time.Minute
 	// The stream is not named after the table: one that is renamed must not be read again.
 	outboxStream = "outbox"
-	positionForm = "txid %d id %d table %d"
 )
 
-// reader reads an outbox table in the order of (txid, id), and only below the oldest
-// transaction that still runs. No row can appear there any more. By id alone, it would pass
-// rows whose transactions commit late.
+// reader reads an outbox table by snapshots: it takes the rows that a new snapshot adds to the
+// previous one, in the order of their ids. A transaction that waited for a row lock commits after
+// the lock's holder and then draws a higher id, so such rows arrive in commit order. Reading by id
+// alone would pass rows whose transactions commit late.
 type reader struct {
 	URL     connectors.Secret `json:"url" need:"the secret that holds the connection string, as \"secret:NAME\""`
 	Table   string            `json:"table" need:"the name of the outbox table, as in SQL"`
+	Start   string            `json:"start"`
 	secrets connectors.Secrets
+	byTxid  bool
 }
 
-// OpenReader checks the settings of a source. It does no I/O.
+// OpenReader checks the settings of a source. It does no I/O. The reader is a [connectors.Seeker].
 func OpenReader(settings []byte, secrets connectors.Secrets) (connectors.Reader, error) {
-	r := &reader{secrets: secrets}
-	return r, connectors.Decode(settings, r)
+	return openReader(settings, secrets, false)
+}
+
+// OpenTxidReader is [OpenReader] for sources that keep the order of (txid, id), and positions that
+// release 2e14838 can continue from. That order can differ from commit order even under a row lock.
+func OpenTxidReader(settings []byte, secrets connectors.Secrets) (connectors.Reader, error) {
+	return openReader(settings, secrets, true)
+}
+
+func openReader(settings []byte, secrets connectors.Secrets, byTxid bool) (*reader, error) {
+	r := &reader{Start: "earliest", secrets: secrets, byTxid: byTxid}
+	if err := connectors.Decode(settings, r); err != nil {
+		return r, err
+	}
+	if _, err := firstID(r.Start); err != nil {
+		return r, fmt.Errorf(`"start": %w`, err)
+	}
+	return r, nil
+}
+
+// firstID reads a place in the table. It returns 0 for "earliest" and "latest".
+func firstID(place string) (int64, error) {
+	if place == "earliest" || place == "latest" {
+		return 0, nil
+	}
+	id, err := strconv.ParseInt(place, 10, 64)
+	if err != nil || id < 1 {
+		return 0, errors.New(`write "earliest", "latest", or the id of the first row to read, such as "1042"`)
+	}
+	return id, nil
 }
 
 func (r *reader) Describe() (string, []string) { return "table " + r.Table, connectors.Names(r.URL) }
 
-func (r *reader) Check(ctx context.Context) error {
-	done := errors.New("checked")
-	if err := r.Read(ctx, nil, func([]connectors.Record) error { return done }); !errors.Is(err, done) {
-		return err
-	}
-	return nil
-}
+func (r *reader) Check(ctx context.Context) error { return r.Verify(ctx, nil) }
 
-func (r *reader) Read(ctx context.Context, positions map[string]string, take func([]connectors.Record) error) error {
-	config, err := Config(r.URL, r.secrets)
+func (r *reader) Verify(ctx context.Context, positions map[string]string) error {
+	c, err := r.open(ctx, positions)
 	if err != nil {
 		return err
 	}
-	c := &cursor{table: r.Table}
-	if stored := positions[outboxStream]; stored != "" {
-		if _, err := fmt.Sscanf(stored, positionForm, &c.txid, &c.id, &c.oid); err != nil {
-			return fmt.Errorf("%q is no position in a table", stored)
-		}
+	defer c.close(ctx)
+	_, _, err = c.next(ctx)
+	return err
+}
+
+func (r *reader) Seek(ctx context.Context, _ map[string]string, to string) (map[string]string, error) {
+	if _, err := firstID(to); err != nil {
+		return nil, err
 	}
-	if c.conn, err = pgx.ConnectConfig(ctx, config.ConnConfig); err != nil {
+	if to == "earliest" && r.Start == to {
+		return map[string]string{outboxStream: ""}, nil
+	}
+	c, err := r.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer c.close(ctx)
+	if err := c.seek(ctx, to); err != nil {
+		return nil, err
+	}
+	return map[string]string{outboxStream: c.at.String()}, nil
+}
+
+func (r *reader) connect(ctx context.Context) (*cursor, error) {
+	config, err := Config(r.URL, r.secrets)
+	if err != nil {
+		return nil, err
+	}
+	// A pooler in transaction mode does not keep named prepared statements.
+	config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec
+	conn, err := pgx.ConnectConfig(ctx, config.ConnConfig)
+	if err != nil {
+		return nil, err
+	}
+	return &cursor{conn: conn, table: r.Table, strict: !r.byTxid}, nil
+}
+
+// open connects and finds the place to continue at.
+func (r *reader) open(ctx context.Context, positions map[string]string) (*cursor, error) {
+	c, err := r.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	switch c.stored = positions[outboxStream]; {
+	case c.stored != "":
+		c.at, err = parsePosition(c.stored)
+		c.at.byTxid = c.at.byTxid && r.byTxid
+	case r.Start != "earliest":
+		err = c.seek(ctx, r.Start)
+	default:
+		c.at.byTxid = r.byTxid
+	}
+	if err != nil {
+		c.close(ctx)
+		return nil, err
+	}
+	return c, nil
+}
+
+func (r *reader) Read(ctx context.Context, positions map[string]string, take func([]connectors.Record) error) error {
+	c, err := r.open(ctx, positions)
+	if err != nil {
 		return err
 	}
-	defer func() { _ = c.conn.Close(ctx) }()
+	defer c.close(ctx)
 	for free := time.Now(); ; {
 		records, held, err := c.next(ctx)
 		switch {
@@ -83,70 +162,4 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 		case <-time.After(pollEvery):
 		}
 	}
-}
-
-// cursor stands behind the last row that was read.
-type cursor struct {
-	conn          *pgx.Conn
-	table         string
-	txid, id, oid int64
-}
-
-// The server reads the table's name, and gives it back quoted. A row with a null, a made-up
-// or a repeated position would be passed over, so the table must not allow one.
-const lookAtTable = `
-select t::text, t::oid::int8, pg_snapshot_xmin(s)::text::int8, pg_snapshot_xmax(s)::text::int8,
-	exists (select from pg_attribute join pg_attrdef on adrelid = attrelid and adnum = attnum
-		where attrelid = t and attname = 'txid' and attnotnull and pg_get_expr(adbin, adrelid) = 'pg_current_xact_id()'),
-	exists (select from pg_attribute join pg_constraint on conrelid = attrelid and conkey = array[attnum]
-		where attrelid = t and attname = 'id' and contype = 'p' and atttypid in ('int4'::regtype, 'int8'::regtype))
-from cast($1::text as regclass) t, pg_current_snapshot() s`
-
-// look checks the table, and finds the oldest transaction that may still add rows.
-func (c *cursor) look(ctx context.Context) (quoted string, xmin int64, err error) {
-	var oid, xmax int64
-	var hasTxid, hasID bool
-	err = c.conn.QueryRow(ctx, lookAtTable, c.table).Scan(&quoted, &oid, &xmin, &xmax, &hasTxid, &hasID)
-	switch {
-	case err != nil:
-	case !hasTxid:
-		err = errors.New("the table needs the column: txid xid8 not null default pg_current_xact_id()")
-	case !hasID:
-		err = errors.New("the table needs the column: id bigserial primary key")
-	case c.oid != 0 && c.oid != oid, c.txid >= xmax:
-		err = errors.New("the table is not the one that was read so far, or was restored: delete the rows that were read, and define a source with another name")
-	}
-	c.oid = oid
-	return quoted, xmin, err
-}
-
-// next reads on. held says why further rows, which are committed, must wait.
-func (c *cursor) next(ctx context.Context) (records []connectors.Record, held, err error) {
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
-	defer cancel()
-	table, xmin, err := c.look(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	rows, err := c.conn.Query(ctx, `
-		select txid::text::int8, id, coalesce(aggregateid::text, ''), coalesce(type::text, ''), case when txid < $3::int8::text::xid8 then payload end
-		from `+table+` o where (txid, id) > ($1::int8::text::xid8, $2::int8) order by o.txid, o.id limit 500`, c.txid, c.id, xmin)
-	if err != nil {
-		return nil, nil, err
-	}
-	defer rows.Close()
-	for size := 0; size < pollBytes && rows.Next(); {
-		r := connectors.Record{Stream: outboxStream}
-		var txid, id int64
-		if err := rows.Scan(&txid, &id, &r.Key, &r.Type, &r.Body); err != nil {
-			return nil, nil, err
-		}
-		if txid >= xmin {
-			return records, fmt.Errorf("rows wait until transaction %d has ended: look for it in pg_stat_activity and pg_prepared_xacts", uint32(xmin)), nil
-		}
-		c.txid, c.id = txid, id
-		r.Name, r.Position = fmt.Sprintf("%s id %d", table, id), fmt.Sprintf(positionForm, txid, id, c.oid)
-		records, size = append(records, r), size+len(r.Body)
-	}
-	return records, nil, rows.Err()
 }

@@ -1,80 +1,348 @@
 package postgres
 
 import (
+	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"writ/connectors"
 	"writ/test/servers"
 )
 
-func TestOutboxCommitsOutOfOrder(t *testing.T) {
+// outbox is a table with a source that reads it. Each read connects anew, from the stored position.
+type outbox struct {
+	t         *testing.T
+	db        *servers.Database
+	table     string
+	start     string
+	byTxid    bool
+	positions map[string]string
+}
+
+func newOutbox(t *testing.T, db *servers.Database) *outbox {
+	t.Helper()
+	o := &outbox{t: t, db: db, table: fmt.Sprintf(`"%s; box"`, t.Name()[strings.LastIndex(t.Name(), "/")+1:]), start: "earliest", positions: map[string]string{}}
+	o.run(create)
+	return o
+}
+
+const (
+	create = `create table TABLE (id bigserial primary key, txid xid8 not null default pg_current_xact_id(), aggregateid int, type text, payload jsonb)`
+	insert = `insert into TABLE (payload) values `
+)
+
+func (o *outbox) must(err error) {
+	o.t.Helper()
+	if err != nil {
+		o.t.Fatal(err)
+	}
+}
+
+func (o *outbox) run(sql string) []string {
+	o.t.Helper()
+	return o.db.Query(o.t, strings.ReplaceAll(sql, "TABLE", o.table))
+}
+
+// session returns a function that runs statements on one connection.
+func (o *outbox) session() func(string) {
+	conn, err := pgx.Connect(o.t.Context(), o.db.URL)
+	o.must(err)
+	o.t.Cleanup(func() { _ = conn.Close(o.t.Context()) })
+	return func(sql string) {
+		if _, err := conn.Exec(o.t.Context(), strings.ReplaceAll(sql, "TABLE", o.table)); err != nil {
+			o.t.Error(err)
+		}
+	}
+}
+
+// add inserts n rows, each in a transaction of its own.
+func (o *outbox) add(n int, payload string) {
+	o.run(strings.Repeat("begin;"+insert+"('"+payload+"'); commit;", n))
+}
+
+func (o *outbox) reader() *reader {
+	r, err := openReader(fmt.Appendf(nil, `{"url": "secret:db", "table": %q, "start": %q}`, o.table, o.start), func(string) (string, error) { return o.db.URL, nil }, o.byTxid)
+	o.must(err)
+	return r
+}
+
+// read takes one page.
+func (o *outbox) read() (payloads []string, err error) {
+	c, err := o.reader().open(o.t.Context(), o.positions)
+	if err != nil {
+		return nil, err
+	}
+	defer c.close(o.t.Context())
+	records, _, err := c.next(o.t.Context())
+	for _, r := range records {
+		if o.positions[r.Stream] = r.Position; r.Name != "" {
+			payloads = append(payloads, string(r.Body))
+		}
+	}
+	return payloads, err
+}
+
+func (o *outbox) expect(want string) {
+	o.t.Helper()
+	if got, err := o.read(); err != nil || strings.Join(got, "") != want {
+		o.t.Fatalf("read %q, error: %v; want %q", got, err, want)
+	}
+}
+
+func (o *outbox) expectError(stop bool, want string) {
+	o.t.Helper()
+	if got, err := o.read(); errors.Is(err, connectors.ErrStopped) != stop || !strings.Contains(fmt.Sprint(err), want) {
+		o.t.Fatalf("read %q, error: %v; want %q, stop: %t", got, err, want, stop)
+	}
+}
+
+func (o *outbox) seek(to string) {
+	o.t.Helper()
+	var err error
+	o.positions, err = o.reader().Seek(o.t.Context(), o.positions, to)
+	o.must(err)
+}
+
+// on is the same source after its URL has come to lead to another server.
+func (o *outbox) on(db *servers.Database) *outbox {
+	moved := *o
+	moved.db, moved.positions = db, map[string]string{outboxStream: o.positions[outboxStream]}
+	return &moved
+}
+
+func TestOutbox(t *testing.T) {
 	t.Parallel()
 	db := servers.Postgres(t)
-	connect := func() *pgx.Conn {
-		conn, err := pgx.Connect(t.Context(), db.URL)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = conn.Close(t.Context()) })
-		return conn
-	}
-	run := func(conn *pgx.Conn, sql string) {
-		t.Helper()
-		if _, err := conn.Exec(t.Context(), sql); err != nil {
-			t.Fatal(err)
-		}
-	}
-	const (
-		create = `create table "Out; box" (id bigserial primary key, txid xid8 not null default pg_current_xact_id(), aggregateid int, type text, payload jsonb)`
-		insert = `insert into "Out; box" (payload) values `
-	)
-	a, b, c := connect(), connect(), &cursor{conn: connect(), table: `"Out; box"`}
-	expect := func(want string, wantHeld bool) {
-		t.Helper()
-		records, held, err := c.next(t.Context())
-		got := ""
-		for _, r := range records {
-			got += string(r.Body)
-		}
-		if err != nil || got != want || (held != nil) != wantHeld {
-			t.Fatalf("read %q, held: %v, error: %v; want %q, held: %t", got, held, err, want, wantHeld)
-		}
-	}
-	run(a, create)
-
-	// The lower id commits last.
-	run(a, "begin;"+insert+"('1')")
-	run(b, insert+"('2')")
-	expect("", true)
-	run(a, "commit")
-	expect("12", false)
-
-	// The older transaction has the higher id.
-	run(a, "begin; select pg_current_xact_id()")
-	run(b, "begin;"+insert+"('3')")
-	run(a, insert+"('4'); commit")
-	expect("4", false)
-	run(b, "commit")
-	expect("3", false)
-
-	// A rollback, and a transaction with more rows than are read at once.
-	run(a, "begin;"+insert+"('0'); rollback")
-	run(a, insert+strings.Repeat("('5'),", 500)+"(null), ('6')")
-	expect(strings.Repeat("5", 500), false)
-	expect("6", false)
-	expect("", false)
-
-	for _, step := range [][2]string{
-		{`drop table "Out; box";` + create, "not the one"},
-		{`alter table "Out; box" drop constraint "Out; box_pkey"`, "primary key"},
-		{`alter table "Out; box" alter txid drop not null`, "not null"},
+	// One after the other: a transaction that one leaves open would hold up those that read by txid.
+	for name, test := range map[string]func(*outbox){
+		"late commits": lateCommits, "row lock": rowLock, "contended row": contendedRow, "start": startAndSeek, "earlier release": earlierRelease,
+		"unfit table": unfitTable, "restored dump": restoredDump, "row security": rowSecurity, "pgbouncer": behindPgBouncer,
+		"failover": failover, "restored server": restoredServer, "replaced server": replacedServer,
 	} {
-		run(a, step[0])
-		if _, _, err := c.next(t.Context()); !strings.Contains(fmt.Sprint(err), step[1]) {
-			t.Errorf("after %s: %v; want %q", step[0], err, step[1])
+		t.Run(name, func(t *testing.T) {
+			if testing.Short() && (name == "failover" || strings.HasSuffix(name, " server")) {
+				t.Skip("starts further servers")
+			}
+			test(newOutbox(t, db))
+		})
+	}
+}
+
+func lateCommits(o *outbox) {
+	a, b := o.session(), o.session()
+	a("begin;" + insert + "('1')")
+	b(insert + "('2')")
+	o.expect("2") // an open transaction holds nothing up
+	a("commit")
+	o.expect("1")
+
+	a("begin;" + insert + "('0'); rollback")
+	a("begin; savepoint s;" + insert + "('7')")
+	b(insert + strings.Repeat("('5'),", 500) + "(null), ('6')")
+	o.expect(strings.Repeat("5", 500))
+	a("commit") // with an id below the page that was read
+	o.expect("6")
+	o.expect("7")
+
+	idle := o.positions[outboxStream]
+	b("select pg_current_xact_id()")
+	if o.expect(""); o.positions[outboxStream] != idle {
+		o.t.Errorf("an idle table moved the position from %s to %s", idle, o.positions[outboxStream])
+	}
+	var txid int
+	_, err := fmt.Sscanf(idle, "txid %d", &txid)
+	o.must(err)
+	o.run(fmt.Sprintf("delete from TABLE where txid < '%d'", txid))
+	o.add(1, "8")
+	o.expect("8")
+	o.run("delete from TABLE")
+	o.add(1, "9")
+	o.expect("9")
+}
+
+// The withdrawal's transaction is the older one, but commits after the deposit.
+func rowLock(o *outbox) {
+	withdraw, deposit := o.session(), o.session()
+	withdraw("begin; select pg_current_xact_id()")
+	deposit(insert + "('1')")
+	withdraw(insert + "('2'); commit")
+	o.expect("12")
+}
+
+func contendedRow(o *outbox) {
+	const writers, each = 4, 50
+	seed := uint64(time.Now().UnixNano())
+	o.t.Logf("seed %d", seed)
+	o.run("create table counter as select 0 n")
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for w := range uint64(writers) {
+		run, dice := o.session(), rand.New(rand.NewPCG(seed, w))
+		wg.Go(func() {
+			for range each {
+				run("begin; select pg_current_xact_id()")
+				if dice.IntN(4) == 0 {
+					run(insert + "('0'); rollback; begin")
+				}
+				run("update counter set n = n + 1; insert into TABLE (payload) select to_jsonb(n) from counter; commit")
+			}
+		})
+	}
+	next, done := 1, errors.New("done")
+	err := o.reader().Read(o.t.Context(), nil, func(records []connectors.Record) error {
+		for _, r := range records {
+			if r.Name != "" && string(r.Body) != fmt.Sprint(next) {
+				return fmt.Errorf("got change %s, want %d", r.Body, next)
+			} else if r.Name != "" {
+				next++
+			}
 		}
+		if next > writers*each {
+			return done
+		}
+		return nil
+	})
+	if !errors.Is(err, done) {
+		o.t.Error(err)
+	}
+}
+
+func startAndSeek(o *outbox) {
+	o.start = "latest"
+	o.expect("") // the start is stored although the table is empty
+	o.run(insert + "('1'), ('2'), ('3')")
+	o.expect("123")
+	o.seek("2")
+	o.expect("23")
+	o.seek("earliest")
+	o.expect("123")
+	late := o.session()
+	late("begin;" + insert + "('4')")
+	o.add(1, "5")
+	o.seek("latest")
+	o.expect("")
+	late("commit")
+	o.expect("4")
+	o.start, o.positions = "5", map[string]string{}
+	o.expect("5")
+	o.expect("")
+}
+
+// Release 2e14838 reads in the order of (txid, id), and knows only the first three fields of a position.
+func earlierRelease(o *outbox) {
+	o.byTxid = true
+	a, b := o.session(), o.session()
+	a("begin; select pg_current_xact_id()")
+	b(insert + "('3'), ('4')")
+	o.expect("")
+	a(insert + "('1'), ('2'); commit")
+	o.expect("1234")
+	positionAfter := func(payload string) string {
+		return o.run("select format('txid %s id %s table %s', txid, id, tableoid) from TABLE where payload = '" + payload + "'")[0]
+	}
+	if got, want := o.positions[outboxStream], positionAfter("4"); !strings.HasPrefix(got, want+" ") {
+		o.t.Fatalf("the position is %q, and the earlier release would read %q", got, want)
+	}
+	for _, o.byTxid = range []bool{true, false} {
+		o.positions[outboxStream] = positionAfter("1")
+		got, err := o.read()
+		o.must(err)
+		more, err := o.read()
+		if o.must(err); strings.Join(append(got, more...), "") != "234" {
+			o.t.Errorf("by txid %t: read %q and %q", o.byTxid, got, more)
+		}
+		o.expect("")
+	}
+}
+
+func unfitTable(o *outbox) {
+	o.run("do $$ begin execute 'alter sequence ' || pg_get_serial_sequence('TABLE', 'id') || ' cache 20'; end $$")
+	o.expectError(false, "CACHE 1")
+	o.run("alter table TABLE drop id; alter table TABLE add id bigserial")
+	o.expectError(false, "primary key")
+	o.run("alter table TABLE alter txid drop not null")
+	o.expectError(false, "not null")
+}
+
+func restoredDump(o *outbox) {
+	o.run("insert into TABLE (txid, payload) values ('5000000', '1')")
+	o.add(1, "2")
+	o.expectError(true, "restored from another server")
+	o.run("update TABLE set txid = default")
+	o.expect("12")
+
+	o.run("insert into TABLE (txid, payload) values ('5', '3')")
+	o.expectError(true, "row 3 was not read")
+	o.run("truncate TABLE")
+	o.expectError(true, "reloaded")
+	o.run("drop table TABLE;" + create)
+	o.expectError(true, "not the one")
+}
+
+func rowSecurity(o *outbox) {
+	o.add(1, "1")
+	o.run("create role reader login password 'p'; grant select on TABLE to reader; revoke execute on function pg_control_system from public")
+	limited := o.on(&servers.Database{URL: "postgres://reader:p@" + o.db.Addr + "/postgres?sslmode=disable"})
+	limited.expect("1")
+	o.run("alter table TABLE enable row level security; create policy part on TABLE using (id % 2 = 1)")
+	o.add(2, "2")
+	limited.expectError(true, "row-level security")
+	o.run("alter table TABLE disable row level security")
+	limited.expect("22")
+}
+
+func behindPgBouncer(o *outbox) {
+	o = o.on(o.db.PgBouncer(o.t))
+	for range 3 {
+		o.add(1, "1")
+		o.expect("1")
+	}
+}
+
+func failover(o *outbox) {
+	o.add(5, "1")
+	o.expect("11111")
+	standby := o.db.Copy(o.t, true)
+	complete := o.on(standby)
+	o.add(10, "2")
+	o.expect(strings.Repeat("2", 10))
+	lossy := o.on(standby)
+	complete.expectError(false, "standby")
+
+	standby.Query(o.t, "select pg_promote()")
+	complete.expect("")
+	lossy.expectError(true, "lost transactions")
+	// It is still noticed once the new primary has used those transaction ids again.
+	lossy.add(30, "3")
+	lossy.expectError(true, "lost commits")
+	complete.expect(strings.Repeat("3", 30))
+}
+
+func restoredServer(o *outbox) {
+	o.add(5, "1")
+	restored := o.db.Copy(o.t, false)
+	o.add(10, "2")
+	o.expect("11111" + strings.Repeat("2", 10))
+	o = o.on(restored)
+	o.add(60, "3")
+	o.expectError(true, "lost commits")
+	o.seek("6")
+	o.expect(strings.Repeat("3", 60))
+}
+
+func replacedServer(o *outbox) {
+	o.add(5, "1")
+	o.expect("11111")
+	o = o.on(servers.Postgres(o.t))
+	o.run(create)
+	o.add(60, "1")
+	for _, o.byTxid = range []bool{false, true} {
+		o.expectError(true, "database is not the one")
 	}
 }

@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"crypto/hmac"
 	"crypto/sha256"
+	"crypto/sha512"
+	"encoding/base64"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net/http"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,13 +27,22 @@ const Tolerance = 5 * time.Minute
 // ErrUnsigned is wrapped by the errors that are the sender's, and may be told to it.
 var ErrUnsigned = errors.New("the signature is not accepted")
 
-// Verifier checks webhooks that come in. Its fields are a source's settings.
+// Verifier checks incoming webhooks. Its fields are a source's settings.
 type Verifier struct {
 	Secret       connectors.Secret   `json:"secret" need:"the sender's signing secret, as \"secret:NAME\""`
 	Signature    string              `json:"signature"`
 	RetryHorizon connectors.Duration `json:"retry_horizon" need:"for how long the sender retries, such as \"3d\""`
-	secrets      connectors.Secrets
+	// Header holds a plain HMAC of the body, made with Algorithm. IDHeader holds the webhook's
+	// id. The schemes "github" and "shopify" fill these in.
+	Header    string `json:"header"`
+	Algorithm string `json:"algorithm"`
+	IDHeader  string `json:"id_header"`
+
+	typeHeader string
+	secrets    connectors.Secrets
 }
+
+var headerName = regexp.MustCompile(`^[A-Za-z0-9_-]*$`)
 
 // OpenVerifier checks the settings of a source. It does no I/O.
 func OpenVerifier(settings []byte, secrets connectors.Secrets) (*Verifier, error) {
@@ -38,8 +50,30 @@ func OpenVerifier(settings []byte, secrets connectors.Secrets) (*Verifier, error
 	if err := connectors.Decode(settings, v); err != nil {
 		return nil, err
 	}
-	return v, connectors.OneOf("signature", v.Signature, "standard", "stripe")
+	if err := connectors.OneOf("signature", v.Signature, "standard", "stripe", "github", "shopify", "hmac"); err != nil {
+		return v, err
+	}
+	switch {
+	case v.Signature != "hmac" && v.Header+v.Algorithm+v.IDHeader != "":
+		return v, errors.New(`"header", "algorithm" and "id_header" need "signature": "hmac"`)
+	case v.Signature == "hmac" && v.Header == "":
+		return v, errors.New(`"header" is missing: the header that holds the HMAC, such as "X-Signature"`)
+	case !headerName.MatchString(v.Header + v.IDHeader):
+		return v, errors.New(`"header" and "id_header" take the name of a header, without a colon or spaces`)
+	case v.Signature == "github":
+		v.Header, v.IDHeader, v.typeHeader = "X-Hub-Signature-256", "X-GitHub-Delivery", "X-GitHub-Event"
+	case v.Signature == "shopify":
+		v.Header, v.IDHeader, v.typeHeader = "X-Shopify-Hmac-Sha256", "X-Shopify-Webhook-Id", "X-Shopify-Topic"
+	}
+	return v, connectors.OneOf("algorithm", cmp.Or(v.Algorithm, "sha256"), "sha256", "sha512")
 }
+
+// TypeHeader is the header in which the scheme's sender names the type of event, if there is one.
+func (v *Verifier) TypeHeader() string { return v.typeHeader }
+
+// HasID reports whether the sender gives each webhook an id. Otherwise [Verifier.Verify] returns
+// a hash of the body, which two separate events may share.
+func (v *Verifier) HasID() bool { return v.Header == "" || v.IDHeader != "" }
 
 // Check reports what is wrong with the secrets.
 func (v *Verifier) Check() error {
@@ -55,7 +89,7 @@ func (v *Verifier) keys() (keys [][]byte, err error) {
 			break
 		}
 		key := []byte(strings.TrimSpace(secret))
-		if err == nil && (v.Signature != "stripe" || len(key) == 0) {
+		if err == nil && (v.Signature == "standard" || len(key) == 0) {
 			key, err = Key(secret)
 		}
 		if err != nil {
@@ -75,13 +109,15 @@ func (v *Verifier) Verify(h http.Header, body []byte, now time.Time) (id string,
 	read := standardClaim
 	if v.Signature == "stripe" {
 		read = stripeClaim
+	} else if v.Header != "" {
+		read = v.plainClaim
 	}
 	c := read(h, body)
 	seconds, err := strconv.ParseInt(c.timestamp, 10, 64)
-	switch {
-	case err != nil || c.id == "" || len(c.signatures) == 0:
+	switch timed := v.Header == ""; {
+	case timed && err != nil || c.id == "" || len(c.signatures) == 0:
 		return "", fmt.Errorf("%w: it needs %s", ErrUnsigned, c.needs)
-	case now.Sub(time.Unix(seconds, 0)).Abs() > Tolerance:
+	case timed && now.Sub(time.Unix(seconds, 0)).Abs() > Tolerance:
 		return "", fmt.Errorf("%w: its time, in seconds since 1970, is more than %v from the node's", ErrUnsigned, Tolerance)
 	}
 	for _, key := range keys {
@@ -123,6 +159,29 @@ func stripeClaim(h http.Header, body []byte) claim {
 		mac.Write([]byte(c.timestamp + "."))
 		mac.Write(body)
 		return "v1=" + hex.EncodeToString(mac.Sum(nil))
+	}
+	return c
+}
+
+// plainClaim takes an HMAC of the body in hex or base64, with or without "sha256=" in front.
+func (v *Verifier) plainClaim(h http.Header, body []byte) claim {
+	c := claim{id: h.Get(v.IDHeader), needs: "the headers " + v.Header + " and " + v.IDHeader}
+	if v.IDHeader == "" {
+		c.id, c.needs = fmt.Sprintf("%.16x", sha256.Sum256(body)), "the header "+v.Header
+	}
+	text := strings.TrimPrefix(h.Get(v.Header), cmp.Or(v.Algorithm, "sha256")+"=")
+	for _, decode := range []func(string) ([]byte, error){hex.DecodeString, base64.StdEncoding.DecodeString} {
+		if signature, err := decode(text); err == nil && text != "" {
+			c.signatures = append(c.signatures, string(signature))
+		}
+	}
+	c.sign = func(key []byte) string {
+		mac := hmac.New(sha256.New, key)
+		if v.Algorithm == "sha512" {
+			mac = hmac.New(sha512.New, key)
+		}
+		mac.Write(body)
+		return string(mac.Sum(nil))
 	}
 	return c
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -47,5 +48,44 @@ func TestVerify(t *testing.T) {
 		refused("early", tc.header, body, at.Add(-6*time.Minute))
 		delete(secrets, "s.old")
 		refused("another secret", tc.header, body, at)
+	}
+}
+
+// The signatures were made by Python's hmac.
+func TestVerifyPlainHMAC(t *testing.T) {
+	t.Parallel()
+	const (
+		inHex    = "757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17"
+		inBase64 = "dXEH6g6yUJ/CESIczphLijdXC211hsIsRvQ3nIsEPhc="
+		bySHA512 = "Ee01WmF+mBNOhCASp5RMz1nBAlbLGCNXvX46QgE/8Hw3b4wUz1zBkj2iC1HWQlay+4678QCqZ6YTJvYf6oERvA=="
+	)
+	for settings, header := range map[string]http.Header{
+		`"github"`:  {"X-Hub-Signature-256": {"sha256=" + inHex}, "X-Github-Delivery": {"d1"}},
+		`"shopify"`: {"X-Shopify-Hmac-Sha256": {inBase64}, "X-Shopify-Webhook-Id": {"d1"}},
+		`"hmac", "header": "x-sig", "id_header": "x-id"`:                        {"X-Sig": {strings.ToUpper(inHex)}, "X-Id": {"d1"}},
+		`"hmac", "header": "x-sig", "id_header": "x-id", "algorithm": "sha512"`: {"X-Sig": {bySHA512}, "X-Id": {"d1"}},
+	} {
+		v, err := webhook.OpenVerifier([]byte(`{"secret": "secret:s", "retry_horizon": "1h", "signature": `+settings+`}`), func(name string) (string, error) {
+			if name != "s" {
+				return "", fs.ErrNotExist
+			}
+			return "It's a Secret to Everybody", nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if id, err := v.Verify(header, []byte("Hello, World!"), time.Now()); id != "d1" || err != nil {
+			t.Errorf("%s: %q, %v", settings, id, err)
+		}
+		if _, err := v.Verify(header, []byte("Hello, World?"), time.Now()); !errors.Is(err, webhook.ErrUnsigned) {
+			t.Errorf("%s, another body: %v", settings, err)
+		}
+		for name := range header {
+			without := header.Clone()
+			without.Del(name)
+			if _, err := v.Verify(without, []byte("Hello, World!"), time.Now()); !errors.Is(err, webhook.ErrUnsigned) {
+				t.Errorf("%s, without %s: %v", settings, name, err)
+			}
+		}
 	}
 }

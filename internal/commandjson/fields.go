@@ -30,11 +30,42 @@ type Types interface {
 	protoregistry.ExtensionTypeResolver
 }
 
+// IgnoreUnknown makes [Command] drop fields that a message does not have. It is for records of
+// other systems, which gain fields at any time. A name that looks like a misspelling of a
+// missing field is still refused.
+func IgnoreUnknown(m Types) Types { return lenient{m} }
+
+type lenient struct{ Types }
+
+// Field finds a field by either of its names, nil if there is none.
+func Field(message protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
+	if field := message.Fields().ByTextName(name); field != nil {
+		return field
+	}
+	return message.Fields().ByJSONName(name)
+}
+
+// checkSpelling refuses an unknown name that differs from that of a missing field only in case
+// and punctuation.
+func checkSpelling(v *Value, name string, message protoreflect.MessageDescriptor) error {
+	bare := strings.NewReplacer("_", "", "-", "", " ", "", ".", "").Replace
+	for i := range message.Fields().Len() {
+		field := message.Fields().Get(i)
+		if strings.EqualFold(bare(name), bare(field.TextName())) && v.Get(field.TextName()) == nil && v.Get(field.JSONName()) == nil {
+			return fmt.Errorf("unknown field %q: the field is spelled %q", name, field.TextName())
+		}
+	}
+	return nil
+}
+
 // Command makes a command from its fields, of the type that is named or else of
 // the one in "@type".
 func Command(m Types, typeName string, v *Value) (*anypb.Any, error) {
 	url := v.Get("@type")
+	_, ignoreUnknown := m.(lenient)
 	switch {
+	case typeName != "" && ignoreUnknown:
+		url = nil
 	case typeName != "" && url != nil:
 		return nil, errors.New(`leave "@type" out, since the type is named beside the fields`)
 	case typeName == "":
@@ -50,7 +81,7 @@ func Command(m Types, typeName string, v *Value) (*anypb.Any, error) {
 	if err := checkFields(m, v, mt.Descriptor()); err != nil {
 		return nil, err
 	}
-	read := protojson.UnmarshalOptions{Resolver: m}
+	read := protojson.UnmarshalOptions{Resolver: m, DiscardUnknown: ignoreUnknown}
 	packed := &anypb.Any{}
 	if url != nil {
 		err = read.Unmarshal(v.Raw, packed)
@@ -97,9 +128,12 @@ func checkFields(m Types, v *Value, message protoreflect.MessageDescriptor) erro
 	}
 	given := map[protoreflect.FullName]string{}
 	for i, name := range v.Names {
-		field := message.Fields().ByTextName(name)
-		if field == nil {
-			field = message.Fields().ByJSONName(name)
+		field := Field(message, name)
+		if _, ignoreUnknown := m.(lenient); field == nil && ignoreUnknown {
+			if err := checkSpelling(v, name, message); err != nil {
+				return err
+			}
+			continue
 		}
 		if field == nil {
 			if name == "@type" {

@@ -2,7 +2,6 @@ package commandjson
 
 import (
 	"errors"
-	"fmt"
 	"regexp"
 	"strconv"
 	"strings"
@@ -22,17 +21,21 @@ func (p *Pointer) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// At is the part that a pointer names. A null counts as missing.
-func (v *Value) At(p Pointer) (*Value, error) {
+// At is the part that a pointer names, nil if there is none. Whatever is within a null is null.
+// With embedded, the pointer may lead into a text that holds an object: see [Value.Embedded].
+func (v *Value) At(p Pointer, embedded bool) *Value {
 	for _, step := range strings.Split(string(p), "/")[1:] {
+		if v == nil || v.Sort == Null {
+			break
+		}
+		if embedded {
+			v = v.Embedded()
+		}
 		if i, err := strconv.Atoi(step); v.Sort == List && err == nil && i >= 0 && i < len(v.Members) {
 			v = &v.Members[i]
 		} else {
 			v = v.Get(strings.ReplaceAll(strings.ReplaceAll(step, "~1", "/"), "~0", "~"))
 		}
-		if v == nil || v.Sort == Null {
-			return nil, fmt.Errorf("it has nothing at %s", p)
-		}
 	}
-	return v, nil
+	return v
 }

@@ -54,8 +54,17 @@ func (v *Value) Get(name string) *Value {
 }
 
 // Parse reads one object. encoding/json alone would take the last of two equal
-// names and fix text that is no UTF-8: then two keys could become one.
+// names and repair text that is not UTF-8: then two keys could become one.
 func Parse(text []byte) (*Value, error) {
+	v, err := ParseAny(text)
+	if err == nil && v.Sort != Object {
+		err = errors.New("it is no JSON object: it must begin with { and end with }")
+	}
+	return v, err
+}
+
+// ParseAny is Parse for a value of any type.
+func ParseAny(text []byte) (*Value, error) {
 	if !utf8.Valid(text) {
 		return nil, errors.New("it is not UTF-8, so that letters would get lost: save the file as UTF-8")
 	}
@@ -69,10 +78,18 @@ func Parse(text []byte) (*Value, error) {
 	tokens := json.NewDecoder(bytes.NewReader(text))
 	tokens.UseNumber()
 	v, err := readJSON(text, tokens, 0)
-	if err == nil && v.Sort != Object {
-		err = errors.New("it is no JSON object: it must begin with { and end with }")
-	}
 	return &v, err
+}
+
+// Embedded is the object whose JSON a text holds, as some serializers write a payload. Any
+// other value is returned as it is.
+func (v *Value) Embedded() *Value {
+	if v.Sort == Text {
+		if inner, err := Parse([]byte(v.Text)); err == nil {
+			return inner
+		}
+	}
+	return v
 }
 
 // Body is Parse for all of a request or a record, which may come from a file: with a byte

@@ -154,6 +154,9 @@ func printProblems(out io.Writer, list []*nodev1.DefinitionInfo) {
 		for _, problem := range info.GetProblems() {
 			fmt.Fprintln(out, info.GetName(), "is not ready", oneLine(problem))
 		}
+		for _, warning := range info.GetWarnings() {
+			fmt.Fprintf(out, "warning: %s: %s\n", info.GetName(), oneLine(warning))
+		}
 	}
 }
 

@@ -2,10 +2,12 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	adminclient "writ/internal/admin/client"
@@ -19,64 +21,263 @@ func (ofSources) class() nodev1.Definition_Class { return nodev1.Definition_SOUR
 
 type sourcesCommand struct {
 	Shared definitionCommands[ofSources] `embed:""`
-	Status sourceStatusCommand           `cmd:"" help:"Show a source's progress, and the records that were unreadable or rejected."`
+	Status sourceStatusCommand           `cmd:"" help:"Show a source's progress, and its problems: records that were unreadable or rejected."`
+	Retry  sourceRetryCommand            `cmd:"" help:"Pass the records of open problems through the current routes again. Exits with 1 if any is still unresolved."`
+	Forget sourceForgetCommand           `cmd:"" help:"Delete problems and their stored records. Also works after the source was removed."`
+	Seek   sourceSeekCommand             `cmd:"" help:"Choose where a stopped or paused source continues in its topic or table."`
+}
+
+func sourceService(cluster *adminclient.Cluster) sourcev1.SourceServiceClient {
+	return sourcev1.NewSourceServiceClient(cluster.Conn(adminclient.AnswersReflection))
 }
 
 type sourceStatusCommand struct {
 	target `embed:""`
-	Name   string `arg:"" help:"Name of the sink or source."`
+	Name   string `arg:"" help:"Name of the source."`
 	From   uint64 `placeholder:"N" help:"List all problems starting at this number; the first is 1. Default: only the latest."`
 	JSON   bool   `name:"json" help:"Print one JSON object, with the beginning of each listed record."`
 }
 
 // Run implements the subcommand.
 func (c *sourceStatusCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	service := sourcev1.NewSourceServiceClient(cluster.Conn(adminclient.AnswersReflection))
-	res, err := service.Status(ctx, &sourcev1.StatusRequest{Name: c.Name, From: c.From})
-	total := res.GetIntake().GetUnreadable() + res.GetIntake().GetRejected()
-	for more := res; err == nil && c.From > 0 && len(more.GetProblems()) > 0 && c.From+uint64(len(res.GetProblems())) <= total; {
-		more, err = service.Status(ctx, &sourcev1.StatusRequest{Name: c.Name, From: c.From + uint64(len(res.GetProblems()))})
-		res.Problems = append(res.Problems, more.GetProblems()...)
-	}
-	switch {
-	case err != nil:
+	res, err := sourceStatus(ctx, sourceService(cluster), c.Name, c.From)
+	if err != nil {
 		return err
-	case c.JSON:
+	}
+	if c.JSON {
 		return printMessage(std.out, res)
 	}
+	// The nodes' own faults, such as a missing secret, are not part of the source's stored state.
+	list, err := adminclient.Definitions(ctx, cluster.Admin(), nodev1.Definition_SOURCE, c.Name, false)
+	if err != nil {
+		return err
+	}
+	failure := res.GetIntake().GetFailure()
+	switch {
+	case res.GetStopped():
+		fmt.Fprintln(std.out, "stopped:", oneLine(strings.TrimPrefix(failure, "stopped: ")))
+	case failure != "" && !res.GetPaused():
+		fmt.Fprintln(std.out, "failing:", oneLine(failure))
+	}
+	if res.GetPaused() {
+		fmt.Fprintln(std.out, "paused")
+	}
+	for _, info := range list { // without what is printed here anyway
+		info.Problems = slices.DeleteFunc(info.GetProblems(), func(p string) bool { return failure != "" && strings.HasSuffix(p, failure) })
+		info.Warnings = slices.DeleteFunc(info.GetWarnings(), func(w string) bool { return strings.Contains(w, "writ sources status") })
+	}
+	printProblems(std.out, list)
 	return printSource(std.out, res)
+}
+
+// sourceStatus has all problems from a number on, or the latest ones for 0.
+func sourceStatus(ctx context.Context, service sourcev1.SourceServiceClient, name string, from uint64) (*sourcev1.StatusResponse, error) {
+	res, err := service.Status(ctx, &sourcev1.StatusRequest{Name: name, From: from})
+	total := res.GetIntake().GetUnreadable() + res.GetIntake().GetRejected()
+	for page := res.GetProblems(); err == nil && from > 0 && len(page) > 0 && page[len(page)-1].GetNumber() < total; {
+		var more *sourcev1.StatusResponse
+		more, err = service.Status(ctx, &sourcev1.StatusRequest{Name: name, From: page[len(page)-1].GetNumber() + 1})
+		page = more.GetProblems()
+		res.Problems = append(res.Problems, page...)
+	}
+	return res, err
 }
 
 func printSource(out io.Writer, res *sourcev1.StatusResponse) error {
 	in := res.GetIntake()
-	switch {
-	case res.GetPaused():
-		fmt.Fprintln(out, "paused")
-	case in.GetFailure() != "":
-		fmt.Fprintln(out, "failing:", oneLine(in.GetFailure()))
+	switch commands := count(int(in.GetCommands()), "command"); {
+	case res.GetType() != "webhook":
+		fmt.Fprintf(out, "%s (%d rejected), %d unreadable, %d ignored", commands, in.GetRejected(), in.GetUnreadable(), in.GetIgnored())
+	case in.GetList() == nil && in.GetRejected()+in.GetUnreadable() > 0: // before format 4, other webhooks are not counted
+		fmt.Fprintf(out, "%d rejected, %d unreadable", in.GetRejected(), in.GetUnreadable())
+	default:
+		fmt.Fprintf(out, "%d rejected, %d unreadable, %d ignored, %s", in.GetRejected(), in.GetUnreadable(), in.GetIgnored(), commands)
 	}
-	if res.GetType() == "webhook" {
-		fmt.Fprintf(out, "%d rejected, %d unreadable\n", in.GetRejected(), in.GetUnreadable())
-	} else {
-		fmt.Fprintf(out, "%s (%d rejected), %d unreadable, %d ignored\n", count(int(in.GetCommands()), "command"), in.GetRejected(), in.GetUnreadable(), in.GetIgnored())
+	if n := in.GetDuplicates(); n > 0 {
+		fmt.Fprintf(out, ", %s", count(int(n), "duplicate"))
 	}
+	fmt.Fprintln(out)
 	for _, stream := range slices.Sorted(maps.Keys(in.GetPositions())) {
 		fmt.Fprintf(out, "%s is at %s\n", oneLine(stream), oneLine(in.GetPositions()[stream]))
+	}
+	if list := in.GetList(); list.GetStored()+list.GetExpired() > 0 {
+		fmt.Fprintf(out, "%s listed, %d open; %d expired unresolved\n", count(int(list.GetStored()), "problem"), list.GetOpen(), list.GetExpired())
+		if list.GetStored() > uint64(len(res.GetProblems())) {
+			fmt.Fprintln(out, "add --from 1 to see all")
+		}
 	}
 	if len(res.GetProblems()) == 0 {
 		return nil
 	}
 	fmt.Fprintln(out)
+	return printSourceProblems(out, res.GetProblems())
+}
+
+func printSourceProblems(out io.Writer, problems []*sourcev1.Problem) error {
 	table := newTable(out)
-	fmt.Fprintln(table, "PROBLEM\tTIME\tRECORD\tWAS\tREASON")
-	for _, p := range res.GetProblems() {
-		was := "unreadable"
+	fmt.Fprintln(table, "PROBLEM\tTIME\tRECORD\tWAS\tNOW\tREASON")
+	for _, p := range problems {
+		was, now := "unreadable", strings.ToLower(p.GetState().String())
 		if p.GetRejected() {
 			was = "rejected"
+		} else if p.GetConflict() {
+			was = "conflicting"
 		}
-		if err := row(table, p.GetNumber(), p.GetAt().AsTime().Format(time.RFC3339), p.GetRecord(), was, p.GetReason()); err != nil {
+		if p.GetState() == sourcev1.Problem_OPEN && !p.GetRetryable() {
+			now = "open, no copy"
+		}
+		if err := row(table, p.GetNumber(), p.GetAt().AsTime().Format(time.RFC3339), p.GetRecord(), was, now, p.GetReason()); err != nil {
 			return err
 		}
 	}
 	return table.Flush()
+}
+
+// problemSelection names some problems of a source.
+type problemSelection struct {
+	Name    string   `arg:"" help:"Name of the source."`
+	Numbers []uint64 `arg:"" optional:"" name:"problem" help:"Numbers of problems, from \"writ sources status\"."`
+	JSON    bool     `name:"json" help:"Print one JSON object."`
+}
+
+// problemsPerCall is what a node takes in one request.
+const problemsPerCall = 100
+
+func (s *problemSelection) check(all bool) error {
+	if all == (len(s.Numbers) > 0) {
+		return usage("give either the numbers of problems or --all")
+	}
+	slices.Sort(s.Numbers)
+	s.Numbers = slices.Compact(s.Numbers)
+	return nil
+}
+
+type sourceRetryCommand struct {
+	target           `embed:""`
+	problemSelection `embed:""`
+	All              bool `help:"Retry all open problems whose records were unreadable."`
+	Rejected         bool `help:"With --all, also retry records that their entity rejected."`
+}
+
+// Run implements the subcommand.
+func (c *sourceRetryCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	if err := c.check(c.All); err != nil {
+		return err
+	}
+	service, res := sourceService(cluster), &sourcev1.RetryResponse{}
+	if c.All {
+		status, err := sourceStatus(ctx, service, c.Name, 1)
+		if err != nil {
+			return err
+		}
+		left := 0
+		for _, p := range status.GetProblems() {
+			switch {
+			case p.GetState() != sourcev1.Problem_OPEN:
+			case p.GetRejected() && !c.Rejected:
+				left++
+			default:
+				c.Numbers = append(c.Numbers, p.GetNumber())
+			}
+		}
+		if left > 0 {
+			fmt.Fprintf(std.err, "left out %s: add --rejected to retry those too\n", count(left, "rejected record"))
+		}
+	}
+	var failure error
+	for numbers := range slices.Chunk(c.Numbers, problemsPerCall) {
+		part, err := service.Retry(ctx, &sourcev1.RetryRequest{Name: c.Name, Numbers: numbers})
+		if failure = err; err != nil {
+			break
+		}
+		res.Problems = append(res.Problems, part.GetProblems()...)
+	}
+	switch {
+	case len(res.GetProblems()) == 0 && failure != nil:
+	case c.JSON:
+		failure = errors.Join(failure, printMessage(std.out, res))
+	case len(res.GetProblems()) == 0:
+		fmt.Fprintln(std.out, "there is nothing to retry")
+	default:
+		failure = errors.Join(failure, printSourceProblems(std.out, res.GetProblems()))
+	}
+	if failure == nil && slices.ContainsFunc(res.GetProblems(), func(p *sourcev1.Problem) bool {
+		return p.GetState() == sourcev1.Problem_OPEN || p.GetState() == sourcev1.Problem_RETRYING
+	}) {
+		return errSilent
+	}
+	return failure
+}
+
+type sourceForgetCommand struct {
+	target           `embed:""`
+	problemSelection `embed:""`
+	All              bool   `help:"Delete all problems of the source."`
+	Tenant           string `placeholder:"TENANT" help:"The tenant that the source had. Default: the one in its definition, or the token's own if it was removed."`
+	Yes              bool   `help:"Confirm the deletion. A deleted problem cannot be retried."`
+}
+
+// Run implements the subcommand.
+func (c *sourceForgetCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	if err := c.check(c.All); err != nil {
+		return err
+	}
+	if !c.Yes {
+		return errors.New("nothing was changed: a deleted problem cannot be retried; add --yes to delete")
+	}
+	chunks := slices.Collect(slices.Chunk(c.Numbers, problemsPerCall))
+	if c.All {
+		chunks = [][]uint64{nil}
+	}
+	service, res := sourceService(cluster), &sourcev1.ForgetResponse{}
+	for _, numbers := range chunks {
+		part, err := service.Forget(ctx, &sourcev1.ForgetRequest{Name: c.Name, Numbers: numbers, All: c.All, Tenant: c.Tenant})
+		if err != nil {
+			return err
+		}
+		res.Forgotten += part.GetForgotten()
+	}
+	if c.JSON {
+		return printMessage(std.out, res)
+	}
+	fmt.Fprintln(std.out, "deleted", count(int(res.GetForgotten()), "problem"))
+	return nil
+}
+
+type sourceSeekCommand struct {
+	target `embed:""`
+	Name   string `arg:"" help:"Name of the source."`
+	To     string `required:"" placeholder:"PLACE" help:"current (keep the position), earliest or latest. For a table also the id of the first row to read. For a topic also a time, group:NAME, or offsets such as 0:120,1:88."`
+	Yes    bool   `help:"Confirm the change. Without this flag, it is only described."`
+	JSON   bool   `name:"json" help:"Print one JSON object."`
+}
+
+// Run implements the subcommand.
+func (c *sourceSeekCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	res, err := sourceService(cluster).Seek(ctx, &sourcev1.SeekRequest{Name: c.Name, To: c.To, Confirmed: c.Yes})
+	if err != nil {
+		return err
+	}
+	if c.JSON {
+		err = printMessage(std.out, res)
+	} else {
+		printSeek(std.out, res)
+	}
+	if !res.GetDone() {
+		return errors.Join(err, errors.New("nothing was changed: add --yes to do it"))
+	}
+	return err
+}
+
+func printSeek(out io.Writer, res *sourcev1.SeekResponse) {
+	if maps.Equal(res.GetBefore(), res.GetAfter()) {
+		fmt.Fprintln(out, "the position stays as it is")
+		return
+	}
+	streams := slices.AppendSeq(slices.Collect(maps.Keys(res.GetBefore())), maps.Keys(res.GetAfter()))
+	slices.Sort(streams)
+	for _, stream := range slices.Compact(streams) {
+		fmt.Fprintf(out, "%s\n  from %s\n  to   %s\n", oneLine(stream), oneLine(or(res.GetBefore()[stream], "the start")), oneLine(or(res.GetAfter()[stream], "the start")))
+	}
+	fmt.Fprintln(out, "Records before the new position are skipped. Those after it are executed, even if they were read before, unless their idempotency keys are known.")
 }

@@ -42,7 +42,7 @@ func (n *Node) openSources() {
 	limits := n.cfg.Limits.Entities
 	n.sources = source.New(source.Config{
 		Registry: n.local.Registry, Service: n.entities, Forwarder: n.router, Window: guarantee.WindowOf, Secrets: n.secrets, Logger: n.log,
-		Limits: source.Limits{Message: min(limits.Command, limits.Event), ID: limits.Name, Rows: limits.Rows},
+		Limits: source.Limits{Message: min(limits.Command, limits.Event), ID: limits.Name, Rows: limits.Rows, Entries: limits.Entries},
 		Meta:   n.local.CurrentMeta,
 		Leads:  n.local.Leads,
 	})

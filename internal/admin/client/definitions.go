@@ -11,7 +11,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Definitions lists sinks or sources with the problems that each node has with them.
+// Definitions lists sinks or sources with the problems that each node has with them, and the
+// warnings of all nodes.
 func Definitions(ctx context.Context, admin nodev1.AdminServiceClient, class nodev1.Definition_Class, name string, check bool) ([]*nodev1.DefinitionInfo, error) {
 	own, err := admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: class, Name: name})
 	if err != nil || len(own.GetDefinitions()) == 0 {
@@ -38,7 +39,14 @@ func Definitions(ctx context.Context, admin nodev1.AdminServiceClient, class nod
 			for _, problem := range problemsIn(views[i], info) {
 				having[problem] = append(having[problem], node)
 			}
+			for _, seen := range views[i].GetDefinitions() {
+				if seen.GetName() == info.GetName() {
+					info.Warnings = append(info.Warnings, seen.GetWarnings()...)
+				}
+			}
 		}
+		slices.Sort(info.Warnings)
+		info.Warnings = slices.Compact(info.Warnings)
 		info.Problems = nil
 		for _, problem := range slices.Sorted(maps.Keys(having)) {
 			info.Problems = append(info.Problems, "on "+strings.Join(having[problem], ", ")+": "+problem)

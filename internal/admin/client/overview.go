@@ -155,6 +155,9 @@ func (o *Overview) definitions(ctx context.Context, admin nodev1.AdminServiceCli
 		if len(info.GetProblems()) > 0 {
 			o.add(Warning{Urgent: true, Title: fmt.Sprintf("The %s %s is not ready", noun, info.GetName()), Text: strings.Join(info.GetProblems(), "; ")})
 		}
+		if len(info.GetWarnings()) > 0 {
+			o.add(Warning{Title: fmt.Sprintf("The %s %s needs attention", noun, info.GetName()), Text: strings.Join(info.GetWarnings(), "; ")})
+		}
 		o.Definitions = append(o.Definitions, Definition{noun, info.GetName(), info.GetType(), info.GetTarget(), DefinitionState(info, lanes)})
 	}
 }

@@ -17,3 +17,21 @@ func (s *sourceService) Status(ctx context.Context, req *sourcev1.StatusRequest)
 	res, err := s.node.Sources.Status(ctx, req)
 	return res, gateway.ToStatus(err)
 }
+
+// Retry implements SourceService.
+func (s *sourceService) Retry(ctx context.Context, req *sourcev1.RetryRequest) (*sourcev1.RetryResponse, error) {
+	res, err := s.node.Sources.Retry(ctx, req)
+	return res, gateway.ToStatus(err)
+}
+
+// Forget implements SourceService.
+func (s *sourceService) Forget(ctx context.Context, req *sourcev1.ForgetRequest) (*sourcev1.ForgetResponse, error) {
+	res, err := s.node.Sources.Forget(ctx, req)
+	return res, gateway.ToStatus(err)
+}
+
+// Seek implements SourceService.
+func (s *sourceService) Seek(ctx context.Context, req *sourcev1.SeekRequest) (*sourcev1.SeekResponse, error) {
+	res, err := s.node.Sources.Seek(ctx, req)
+	return res, gateway.ToStatus(err)
+}

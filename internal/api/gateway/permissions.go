@@ -114,6 +114,9 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	nodev1.BackupService_NoteBackup_FullMethodName: OrderBackup,
 
 	sourcev1.SourceService_Status_FullMethodName: View,
+	sourcev1.SourceService_Retry_FullMethodName:  OrderDefinitions,
+	sourcev1.SourceService_Forget_FullMethodName: OrderDefinitions,
+	sourcev1.SourceService_Seek_FullMethodName:   OrderDefinitions,
 
 	nodev1.SecurityService_ListOrders_FullMethodName: View,
 	nodev1.SecurityService_Keys_FullMethodName:       View,

@@ -12,6 +12,7 @@ import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	anypb "google.golang.org/protobuf/types/known/anypb"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -24,6 +25,121 @@ const (
 	// Verify that runtime/protoimpl is sufficiently up-to-date.
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
+
+type Problem_State int32
+
+const (
+	// The record has had no effect.
+	Problem_OPEN Problem_State = 0
+	// Its command is on the way to the entity.
+	Problem_RETRYING Problem_State = 1
+	// It was executed later, by a retry or as another copy.
+	Problem_EXECUTED Problem_State = 2
+	// A retry found that its idempotency key had been used by then.
+	Problem_DUPLICATE Problem_State = 3
+	// The routes have come to ignore it.
+	Problem_IGNORED Problem_State = 4
+)
+
+// Enum value maps for Problem_State.
+var (
+	Problem_State_name = map[int32]string{
+		0: "OPEN",
+		1: "RETRYING",
+		2: "EXECUTED",
+		3: "DUPLICATE",
+		4: "IGNORED",
+	}
+	Problem_State_value = map[string]int32{
+		"OPEN":      0,
+		"RETRYING":  1,
+		"EXECUTED":  2,
+		"DUPLICATE": 3,
+		"IGNORED":   4,
+	}
+)
+
+func (x Problem_State) Enum() *Problem_State {
+	p := new(Problem_State)
+	*p = x
+	return p
+}
+
+func (x Problem_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Problem_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_writ_source_v1_source_proto_enumTypes[0].Descriptor()
+}
+
+func (Problem_State) Type() protoreflect.EnumType {
+	return &file_writ_source_v1_source_proto_enumTypes[0]
+}
+
+func (x Problem_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Problem_State.Descriptor instead.
+func (Problem_State) EnumDescriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{14, 0}
+}
+
+type Report_Outcome int32
+
+const (
+	Report_OUTCOME_UNSPECIFIED Report_Outcome = 0
+	Report_EXECUTED            Report_Outcome = 1
+	Report_REJECTED            Report_Outcome = 2
+	Report_IGNORED             Report_Outcome = 3
+	Report_UNREADABLE          Report_Outcome = 4
+)
+
+// Enum value maps for Report_Outcome.
+var (
+	Report_Outcome_name = map[int32]string{
+		0: "OUTCOME_UNSPECIFIED",
+		1: "EXECUTED",
+		2: "REJECTED",
+		3: "IGNORED",
+		4: "UNREADABLE",
+	}
+	Report_Outcome_value = map[string]int32{
+		"OUTCOME_UNSPECIFIED": 0,
+		"EXECUTED":            1,
+		"REJECTED":            2,
+		"IGNORED":             3,
+		"UNREADABLE":          4,
+	}
+)
+
+func (x Report_Outcome) Enum() *Report_Outcome {
+	p := new(Report_Outcome)
+	*p = x
+	return p
+}
+
+func (x Report_Outcome) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Report_Outcome) Descriptor() protoreflect.EnumDescriptor {
+	return file_writ_source_v1_source_proto_enumTypes[1].Descriptor()
+}
+
+func (Report_Outcome) Type() protoreflect.EnumType {
+	return &file_writ_source_v1_source_proto_enumTypes[1]
+}
+
+func (x Report_Outcome) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Report_Outcome.Descriptor instead.
+func (Report_Outcome) EnumDescriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{16, 0}
+}
 
 // StatusRequest names a source, and the problems that are wanted.
 type StatusRequest struct {
@@ -85,8 +201,10 @@ type StatusResponse struct {
 	Intake   *Intake                `protobuf:"bytes,1,opt,name=intake,proto3" json:"intake,omitempty"`
 	Problems []*Problem             `protobuf:"bytes,2,rep,name=problems,proto3" json:"problems,omitempty"`
 	// webhook, kafka or postgres.
-	Type          string `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
-	Paused        bool   `protobuf:"varint,4,opt,name=paused,proto3" json:"paused,omitempty"`
+	Type   string `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
+	Paused bool   `protobuf:"varint,4,opt,name=paused,proto3" json:"paused,omitempty"`
+	// The source reads nothing until an operator seeks. Intake.failure says why.
+	Stopped       bool `protobuf:"varint,5,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -149,6 +267,348 @@ func (x *StatusResponse) GetPaused() bool {
 	return false
 }
 
+func (x *StatusResponse) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
+}
+
+type RetryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// At most 100.
+	Numbers       []uint64 `protobuf:"varint,2,rep,packed,name=numbers,proto3" json:"numbers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RetryRequest) Reset() {
+	*x = RetryRequest{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RetryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RetryRequest) ProtoMessage() {}
+
+func (x *RetryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RetryRequest.ProtoReflect.Descriptor instead.
+func (*RetryRequest) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RetryRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RetryRequest) GetNumbers() []uint64 {
+	if x != nil {
+		return x.Numbers
+	}
+	return nil
+}
+
+// RetryResponse has the problems as they are afterwards.
+type RetryResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Problems      []*Problem             `protobuf:"bytes,1,rep,name=problems,proto3" json:"problems,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RetryResponse) Reset() {
+	*x = RetryResponse{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RetryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RetryResponse) ProtoMessage() {}
+
+func (x *RetryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RetryResponse.ProtoReflect.Descriptor instead.
+func (*RetryResponse) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *RetryResponse) GetProblems() []*Problem {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
+type ForgetRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// At most 100.
+	Numbers []uint64 `protobuf:"varint,2,rep,packed,name=numbers,proto3" json:"numbers,omitempty"`
+	All     bool     `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`
+	// The tenant that a source had, if it is no longer defined.
+	Tenant        string `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgetRequest) Reset() {
+	*x = ForgetRequest{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetRequest) ProtoMessage() {}
+
+func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgetRequest.ProtoReflect.Descriptor instead.
+func (*ForgetRequest) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ForgetRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ForgetRequest) GetNumbers() []uint64 {
+	if x != nil {
+		return x.Numbers
+	}
+	return nil
+}
+
+func (x *ForgetRequest) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
+func (x *ForgetRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+type ForgetResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Forgotten     uint64                 `protobuf:"varint,1,opt,name=forgotten,proto3" json:"forgotten,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgetResponse) Reset() {
+	*x = ForgetResponse{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetResponse) ProtoMessage() {}
+
+func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgetResponse.ProtoReflect.Descriptor instead.
+func (*ForgetResponse) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ForgetResponse) GetForgotten() uint64 {
+	if x != nil {
+		return x.Forgotten
+	}
+	return 0
+}
+
+type SeekRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// "current", or what the setting "start" takes.
+	To string `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	// Without it, the change is only described.
+	Confirmed     bool `protobuf:"varint,3,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SeekRequest) Reset() {
+	*x = SeekRequest{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SeekRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SeekRequest) ProtoMessage() {}
+
+func (x *SeekRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SeekRequest.ProtoReflect.Descriptor instead.
+func (*SeekRequest) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *SeekRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SeekRequest) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+func (x *SeekRequest) GetConfirmed() bool {
+	if x != nil {
+		return x.Confirmed
+	}
+	return false
+}
+
+// SeekResponse has positions by stream, as in Intake.
+type SeekResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Before        map[string]string      `protobuf:"bytes,1,rep,name=before,proto3" json:"before,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	After         map[string]string      `protobuf:"bytes,2,rep,name=after,proto3" json:"after,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Done          bool                   `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SeekResponse) Reset() {
+	*x = SeekResponse{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SeekResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SeekResponse) ProtoMessage() {}
+
+func (x *SeekResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SeekResponse.ProtoReflect.Descriptor instead.
+func (*SeekResponse) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *SeekResponse) GetBefore() map[string]string {
+	if x != nil {
+		return x.Before
+	}
+	return nil
+}
+
+func (x *SeekResponse) GetAfter() map[string]string {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *SeekResponse) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
 // Intake is the state of the entity that stands for a source.
 type Intake struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -156,22 +616,30 @@ type Intake struct {
 	Batches uint64 `protobuf:"varint,1,opt,name=batches,proto3" json:"batches,omitempty"`
 	// How far each partition or table has been read, in the reader's own notation.
 	Positions map[string]string `protobuf:"bytes,2,rep,name=positions,proto3" json:"positions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Records that became commands, rejected ones included. Webhooks are not counted.
+	// Records that became commands, rejected ones included. Webhooks count from format 4 on.
 	Commands uint64 `protobuf:"varint,3,opt,name=commands,proto3" json:"commands,omitempty"`
-	// Records whose type the definition ignores. Webhooks are not counted.
+	// Records that the definition ignores. Webhooks count from format 4 on.
 	Ignored       uint64                 `protobuf:"varint,4,opt,name=ignored,proto3" json:"ignored,omitempty"`
 	Unreadable    uint64                 `protobuf:"varint,5,opt,name=unreadable,proto3" json:"unreadable,omitempty"`
 	Rejected      uint64                 `protobuf:"varint,6,opt,name=rejected,proto3" json:"rejected,omitempty"`
 	LastProblemAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=last_problem_at,json=lastProblemAt,proto3" json:"last_problem_at,omitempty"`
-	// Why the reader does not get on; empty while it does.
-	Failure       string `protobuf:"bytes,8,opt,name=failure,proto3" json:"failure,omitempty"`
+	// Why the reader makes no progress; empty while it is healthy.
+	Failure string `protobuf:"bytes,8,opt,name=failure,proto3" json:"failure,omitempty"`
+	// Records that were dropped because their idempotency key had been used.
+	Duplicates uint64     `protobuf:"varint,9,opt,name=duplicates,proto3" json:"duplicates,omitempty"`
+	Retention  *Retention `protobuf:"bytes,10,opt,name=retention,proto3" json:"retention,omitempty"`
+	// While this is not set, problems go to pages: entities with the state Problems.
+	List *ProblemList `protobuf:"bytes,11,opt,name=list,proto3" json:"list,omitempty"`
+	// The seconds by which idempotency keys age, and when they were last advanced.
+	KeyClock      uint64                 `protobuf:"varint,12,opt,name=key_clock,json=keyClock,proto3" json:"key_clock,omitempty"`
+	KeyClockAt    *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=key_clock_at,json=keyClockAt,proto3" json:"key_clock_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Intake) Reset() {
 	*x = Intake{}
-	mi := &file_writ_source_v1_source_proto_msgTypes[2]
+	mi := &file_writ_source_v1_source_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -183,7 +651,7 @@ func (x *Intake) String() string {
 func (*Intake) ProtoMessage() {}
 
 func (x *Intake) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_source_v1_source_proto_msgTypes[2]
+	mi := &file_writ_source_v1_source_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -196,7 +664,7 @@ func (x *Intake) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Intake.ProtoReflect.Descriptor instead.
 func (*Intake) Descriptor() ([]byte, []int) {
-	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{2}
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Intake) GetBatches() uint64 {
@@ -255,6 +723,217 @@ func (x *Intake) GetFailure() string {
 	return ""
 }
 
+func (x *Intake) GetDuplicates() uint64 {
+	if x != nil {
+		return x.Duplicates
+	}
+	return 0
+}
+
+func (x *Intake) GetRetention() *Retention {
+	if x != nil {
+		return x.Retention
+	}
+	return nil
+}
+
+func (x *Intake) GetList() *ProblemList {
+	if x != nil {
+		return x.List
+	}
+	return nil
+}
+
+func (x *Intake) GetKeyClock() uint64 {
+	if x != nil {
+		return x.KeyClock
+	}
+	return 0
+}
+
+func (x *Intake) GetKeyClockAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.KeyClockAt
+	}
+	return nil
+}
+
+// Retention says for how long an intake keeps things.
+type Retention struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Problems *durationpb.Duration   `protobuf:"bytes,1,opt,name=problems,proto3" json:"problems,omitempty"`
+	Keys     *durationpb.Duration   `protobuf:"bytes,2,opt,name=keys,proto3" json:"keys,omitempty"`
+	// The number of problems or pages that one message may remove, by the node's limits.
+	Step          uint32 `protobuf:"varint,3,opt,name=step,proto3" json:"step,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Retention) Reset() {
+	*x = Retention{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Retention) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Retention) ProtoMessage() {}
+
+func (x *Retention) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Retention.ProtoReflect.Descriptor instead.
+func (*Retention) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Retention) GetProblems() *durationpb.Duration {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
+func (x *Retention) GetKeys() *durationpb.Duration {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *Retention) GetStep() uint32 {
+	if x != nil {
+		return x.Step
+	}
+	return 0
+}
+
+// ProblemList sums up the problems in an intake's tables.
+type ProblemList struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Stored uint64                 `protobuf:"varint,1,opt,name=stored,proto3" json:"stored,omitempty"`
+	Bytes  uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// Stored problems whose records have had no effect.
+	Open uint64 `protobuf:"varint,3,opt,name=open,proto3" json:"open,omitempty"`
+	// Open problems that were removed by age or because the list was full.
+	Expired uint64 `protobuf:"varint,4,opt,name=expired,proto3" json:"expired,omitempty"`
+	// Problems up to this number are being deleted.
+	ForgetThrough uint64 `protobuf:"varint,5,opt,name=forget_through,json=forgetThrough,proto3" json:"forget_through,omitempty"`
+	// When the list was created, and how many pages there were, have been asked for their
+	// problems, and have answered.
+	CreatedAt     *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
+	Pages         uint64                 `protobuf:"varint,7,opt,name=pages,proto3" json:"pages,omitempty"`
+	PagesAsked    uint64                 `protobuf:"varint,8,opt,name=pages_asked,json=pagesAsked,proto3" json:"pages_asked,omitempty"`
+	PagesAnswered uint64                 `protobuf:"varint,9,opt,name=pages_answered,json=pagesAnswered,proto3" json:"pages_answered,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProblemList) Reset() {
+	*x = ProblemList{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProblemList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProblemList) ProtoMessage() {}
+
+func (x *ProblemList) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProblemList.ProtoReflect.Descriptor instead.
+func (*ProblemList) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ProblemList) GetStored() uint64 {
+	if x != nil {
+		return x.Stored
+	}
+	return 0
+}
+
+func (x *ProblemList) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *ProblemList) GetOpen() uint64 {
+	if x != nil {
+		return x.Open
+	}
+	return 0
+}
+
+func (x *ProblemList) GetExpired() uint64 {
+	if x != nil {
+		return x.Expired
+	}
+	return 0
+}
+
+func (x *ProblemList) GetForgetThrough() uint64 {
+	if x != nil {
+		return x.ForgetThrough
+	}
+	return 0
+}
+
+func (x *ProblemList) GetCreatedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CreatedAt
+	}
+	return nil
+}
+
+func (x *ProblemList) GetPages() uint64 {
+	if x != nil {
+		return x.Pages
+	}
+	return 0
+}
+
+func (x *ProblemList) GetPagesAsked() uint64 {
+	if x != nil {
+		return x.PagesAsked
+	}
+	return 0
+}
+
+func (x *ProblemList) GetPagesAnswered() uint64 {
+	if x != nil {
+		return x.PagesAnswered
+	}
+	return 0
+}
+
 // Batch is a command for an intake: what was read, and the positions after it.
 type Batch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -271,7 +950,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_writ_source_v1_source_proto_msgTypes[3]
+	mi := &file_writ_source_v1_source_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -283,7 +962,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_source_v1_source_proto_msgTypes[3]
+	mi := &file_writ_source_v1_source_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -296,7 +975,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{3}
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Batch) GetAfter() uint64 {
@@ -348,14 +1027,23 @@ type Command struct {
 	Id      string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
 	Command *anypb.Any             `protobuf:"bytes,3,opt,name=command,proto3" json:"command,omitempty"`
 	// Where the record stands in its system.
-	Record        string `protobuf:"bytes,4,opt,name=record,proto3" json:"record,omitempty"`
+	Record string `protobuf:"bytes,4,opt,name=record,proto3" json:"record,omitempty"`
+	// What the command was made of, for a retry if the entity refuses it.
+	Original *Record `protobuf:"bytes,5,opt,name=original,proto3" json:"original,omitempty"`
+	// Hashes of the idempotency key with its scope, and of the command. Empty without a key.
+	Key         []byte `protobuf:"bytes,6,opt,name=key,proto3" json:"key,omitempty"`
+	Fingerprint []byte `protobuf:"bytes,7,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	// A hash that all copies of the record share.
+	Identity []byte `protobuf:"bytes,8,opt,name=identity,proto3" json:"identity,omitempty"`
+	// The number of the problem that this command is to resolve.
+	Problem       uint64 `protobuf:"varint,9,opt,name=problem,proto3" json:"problem,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_writ_source_v1_source_proto_msgTypes[4]
+	mi := &file_writ_source_v1_source_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -367,7 +1055,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_source_v1_source_proto_msgTypes[4]
+	mi := &file_writ_source_v1_source_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -380,7 +1068,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{4}
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Command) GetKind() string {
@@ -411,6 +1099,118 @@ func (x *Command) GetRecord() string {
 	return ""
 }
 
+func (x *Command) GetOriginal() *Record {
+	if x != nil {
+		return x.Original
+	}
+	return nil
+}
+
+func (x *Command) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Command) GetFingerprint() []byte {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return nil
+}
+
+func (x *Command) GetIdentity() []byte {
+	if x != nil {
+		return x.Identity
+	}
+	return nil
+}
+
+func (x *Command) GetProblem() uint64 {
+	if x != nil {
+		return x.Problem
+	}
+	return 0
+}
+
+// Record is a record as it arrived.
+type Record struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Type          []byte                 `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Body          []byte                 `protobuf:"bytes,3,opt,name=body,proto3" json:"body,omitempty"`
+	Headers       []*Record_Header       `protobuf:"bytes,4,rep,name=headers,proto3" json:"headers,omitempty"`
+	WebhookId     []byte                 `protobuf:"bytes,5,opt,name=webhook_id,json=webhookId,proto3" json:"webhook_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Record) Reset() {
+	*x = Record{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Record) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Record) ProtoMessage() {}
+
+func (x *Record) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Record.ProtoReflect.Descriptor instead.
+func (*Record) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *Record) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Record) GetType() []byte {
+	if x != nil {
+		return x.Type
+	}
+	return nil
+}
+
+func (x *Record) GetBody() []byte {
+	if x != nil {
+		return x.Body
+	}
+	return nil
+}
+
+func (x *Record) GetHeaders() []*Record_Header {
+	if x != nil {
+		return x.Headers
+	}
+	return nil
+}
+
+func (x *Record) GetWebhookId() []byte {
+	if x != nil {
+		return x.WebhookId
+	}
+	return nil
+}
+
 // Problem is a record that had no effect.
 type Problem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -422,14 +1222,27 @@ type Problem struct {
 	Rejected bool   `protobuf:"varint,4,opt,name=rejected,proto3" json:"rejected,omitempty"`
 	Reason   string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The beginning of the record, or of its command.
-	Content       string `protobuf:"bytes,6,opt,name=content,proto3" json:"content,omitempty"`
+	Content string        `protobuf:"bytes,6,opt,name=content,proto3" json:"content,omitempty"`
+	State   Problem_State `protobuf:"varint,7,opt,name=state,proto3,enum=writ.source.v1.Problem_State" json:"state,omitempty"`
+	// The whole record is stored, so that it can be retried.
+	Retryable bool `protobuf:"varint,8,opt,name=retryable,proto3" json:"retryable,omitempty"`
+	// Its idempotency key had been used for a command with other fields.
+	Conflict bool   `protobuf:"varint,9,opt,name=conflict,proto3" json:"conflict,omitempty"`
+	Retries  uint32 `protobuf:"varint,10,opt,name=retries,proto3" json:"retries,omitempty"`
+	// When the state or the reason last changed.
+	UpdatedAt *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`
+	// For the intake only: as in Command, and the bytes that the problem counts for.
+	Original      *Record `protobuf:"bytes,12,opt,name=original,proto3" json:"original,omitempty"`
+	Key           []byte  `protobuf:"bytes,13,opt,name=key,proto3" json:"key,omitempty"`
+	Identity      []byte  `protobuf:"bytes,14,opt,name=identity,proto3" json:"identity,omitempty"`
+	Size          uint64  `protobuf:"varint,15,opt,name=size,proto3" json:"size,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_writ_source_v1_source_proto_msgTypes[5]
+	mi := &file_writ_source_v1_source_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -441,7 +1254,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_source_v1_source_proto_msgTypes[5]
+	mi := &file_writ_source_v1_source_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -454,7 +1267,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{5}
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Problem) GetNumber() uint64 {
@@ -499,6 +1312,69 @@ func (x *Problem) GetContent() string {
 	return ""
 }
 
+func (x *Problem) GetState() Problem_State {
+	if x != nil {
+		return x.State
+	}
+	return Problem_OPEN
+}
+
+func (x *Problem) GetRetryable() bool {
+	if x != nil {
+		return x.Retryable
+	}
+	return false
+}
+
+func (x *Problem) GetConflict() bool {
+	if x != nil {
+		return x.Conflict
+	}
+	return false
+}
+
+func (x *Problem) GetRetries() uint32 {
+	if x != nil {
+		return x.Retries
+	}
+	return 0
+}
+
+func (x *Problem) GetUpdatedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.UpdatedAt
+	}
+	return nil
+}
+
+func (x *Problem) GetOriginal() *Record {
+	if x != nil {
+		return x.Original
+	}
+	return nil
+}
+
+func (x *Problem) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Problem) GetIdentity() []byte {
+	if x != nil {
+		return x.Identity
+	}
+	return nil
+}
+
+func (x *Problem) GetSize() uint64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
 // Problems is the state of an entity that keeps one page of a source's problems.
 type Problems struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -509,7 +1385,7 @@ type Problems struct {
 
 func (x *Problems) Reset() {
 	*x = Problems{}
-	mi := &file_writ_source_v1_source_proto_msgTypes[6]
+	mi := &file_writ_source_v1_source_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -521,7 +1397,7 @@ func (x *Problems) String() string {
 func (*Problems) ProtoMessage() {}
 
 func (x *Problems) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_source_v1_source_proto_msgTypes[6]
+	mi := &file_writ_source_v1_source_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -534,7 +1410,7 @@ func (x *Problems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problems.ProtoReflect.Descriptor instead.
 func (*Problems) Descriptor() ([]byte, []int) {
-	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{6}
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Problems) GetProblems() []*Problem {
@@ -544,19 +1420,555 @@ func (x *Problems) GetProblems() []*Problem {
 	return nil
 }
 
+// Report is a command for an intake: what came of a webhook. With only a retention, it just sets that.
+type Report struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Retention *Retention             `protobuf:"bytes,1,opt,name=retention,proto3" json:"retention,omitempty"`
+	Outcome   Report_Outcome         `protobuf:"varint,2,opt,name=outcome,proto3,enum=writ.source.v1.Report_Outcome" json:"outcome,omitempty"`
+	// The entity had decided on its key before.
+	Replayed bool `protobuf:"varint,3,opt,name=replayed,proto3" json:"replayed,omitempty"`
+	// As in Command.
+	Identity []byte `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`
+	Key      []byte `protobuf:"bytes,5,opt,name=key,proto3" json:"key,omitempty"`
+	// Set if it was rejected or unreadable.
+	Problem       *Problem `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Report) Reset() {
+	*x = Report{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Report) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Report) ProtoMessage() {}
+
+func (x *Report) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Report.ProtoReflect.Descriptor instead.
+func (*Report) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *Report) GetRetention() *Retention {
+	if x != nil {
+		return x.Retention
+	}
+	return nil
+}
+
+func (x *Report) GetOutcome() Report_Outcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return Report_OUTCOME_UNSPECIFIED
+}
+
+func (x *Report) GetReplayed() bool {
+	if x != nil {
+		return x.Replayed
+	}
+	return false
+}
+
+func (x *Report) GetIdentity() []byte {
+	if x != nil {
+		return x.Identity
+	}
+	return nil
+}
+
+func (x *Report) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Report) GetProblem() *Problem {
+	if x != nil {
+		return x.Problem
+	}
+	return nil
+}
+
+type ReportReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// An earlier copy of the webhook was executed, so this one was not listed.
+	ExecutedBefore bool `protobuf:"varint,1,opt,name=executed_before,json=executedBefore,proto3" json:"executed_before,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ReportReply) Reset() {
+	*x = ReportReply{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportReply) ProtoMessage() {}
+
+func (x *ReportReply) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportReply.ProtoReflect.Descriptor instead.
+func (*ReportReply) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *ReportReply) GetExecutedBefore() bool {
+	if x != nil {
+		return x.ExecutedBefore
+	}
+	return false
+}
+
+// Retried is a command for an intake: what the current routes make of a problem's record. With
+// neither a command nor a problem, they ignore it.
+type Retried struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Number uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	// Problem.retries as the caller read it. With any other value the command is rejected.
+	Retries       uint32   `protobuf:"varint,2,opt,name=retries,proto3" json:"retries,omitempty"`
+	Command       *Command `protobuf:"bytes,3,opt,name=command,proto3" json:"command,omitempty"`
+	Problem       *Problem `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Retried) Reset() {
+	*x = Retried{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Retried) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Retried) ProtoMessage() {}
+
+func (x *Retried) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Retried.ProtoReflect.Descriptor instead.
+func (*Retried) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *Retried) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *Retried) GetRetries() uint32 {
+	if x != nil {
+		return x.Retries
+	}
+	return 0
+}
+
+func (x *Retried) GetCommand() *Command {
+	if x != nil {
+		return x.Command
+	}
+	return nil
+}
+
+func (x *Retried) GetProblem() *Problem {
+	if x != nil {
+		return x.Problem
+	}
+	return nil
+}
+
+// Resolved is an event for an intake: the command for a problem was executed.
+type Resolved struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Resolved) Reset() {
+	*x = Resolved{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Resolved) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Resolved) ProtoMessage() {}
+
+func (x *Resolved) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Resolved.ProtoReflect.Descriptor instead.
+func (*Resolved) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *Resolved) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+// Forget is a command for an intake.
+type Forget struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Retention     *Retention             `protobuf:"bytes,1,opt,name=retention,proto3" json:"retention,omitempty"`
+	Numbers       []uint64               `protobuf:"varint,2,rep,packed,name=numbers,proto3" json:"numbers,omitempty"`
+	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Forget) Reset() {
+	*x = Forget{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Forget) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Forget) ProtoMessage() {}
+
+func (x *Forget) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Forget.ProtoReflect.Descriptor instead.
+func (*Forget) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *Forget) GetRetention() *Retention {
+	if x != nil {
+		return x.Retention
+	}
+	return nil
+}
+
+func (x *Forget) GetNumbers() []uint64 {
+	if x != nil {
+		return x.Numbers
+	}
+	return nil
+}
+
+func (x *Forget) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
+// Sweep is the command of an intake's timer, and the event that asks a page for its problems.
+type Sweep struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Sweep) Reset() {
+	*x = Sweep{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Sweep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Sweep) ProtoMessage() {}
+
+func (x *Sweep) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Sweep.ProtoReflect.Descriptor instead.
+func (*Sweep) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{21}
+}
+
+// ListProblems is a query for an intake. The answer is Problems.
+type ListProblems struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The first number to list; 0 lists the latest ones.
+	From uint64 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
+	// List only that number, with its record.
+	Whole         bool `protobuf:"varint,2,opt,name=whole,proto3" json:"whole,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListProblems) Reset() {
+	*x = ListProblems{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListProblems) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListProblems) ProtoMessage() {}
+
+func (x *ListProblems) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListProblems.ProtoReflect.Descriptor instead.
+func (*ListProblems) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *ListProblems) GetFrom() uint64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *ListProblems) GetWhole() bool {
+	if x != nil {
+		return x.Whole
+	}
+	return false
+}
+
+// SeenKey is an entry of an intake's table of idempotency keys.
+type SeenKey struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Fingerprint []byte                 `protobuf:"bytes,1,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	// The problem that lists the key's record, if its entity refused it.
+	Problem       uint64 `protobuf:"varint,2,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SeenKey) Reset() {
+	*x = SeenKey{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SeenKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SeenKey) ProtoMessage() {}
+
+func (x *SeenKey) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SeenKey.ProtoReflect.Descriptor instead.
+func (*SeenKey) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *SeenKey) GetFingerprint() []byte {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return nil
+}
+
+func (x *SeenKey) GetProblem() uint64 {
+	if x != nil {
+		return x.Problem
+	}
+	return 0
+}
+
+type Record_Header struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Record_Header) Reset() {
+	*x = Record_Header{}
+	mi := &file_writ_source_v1_source_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Record_Header) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Record_Header) ProtoMessage() {}
+
+func (x *Record_Header) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_source_v1_source_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Record_Header.ProtoReflect.Descriptor instead.
+func (*Record_Header) Descriptor() ([]byte, []int) {
+	return file_writ_source_v1_source_proto_rawDescGZIP(), []int{13, 0}
+}
+
+func (x *Record_Header) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Record_Header) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
 var File_writ_source_v1_source_proto protoreflect.FileDescriptor
 
 const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\n" +
-	"\x1bwrit/source/v1/source.proto\x12\x0ewrit.source.v1\x1a\x19google/protobuf/any.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"7\n" +
+	"\x1bwrit/source/v1/source.proto\x12\x0ewrit.source.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"7\n" +
 	"\rStatusRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
-	"\x04from\x18\x02 \x01(\x04R\x04from\"\xa1\x01\n" +
+	"\x04from\x18\x02 \x01(\x04R\x04from\"\xbb\x01\n" +
 	"\x0eStatusResponse\x12.\n" +
 	"\x06intake\x18\x01 \x01(\v2\x16.writ.source.v1.IntakeR\x06intake\x123\n" +
 	"\bproblems\x18\x02 \x03(\v2\x17.writ.source.v1.ProblemR\bproblems\x12\x12\n" +
 	"\x04type\x18\x03 \x01(\tR\x04type\x12\x16\n" +
-	"\x06paused\x18\x04 \x01(\bR\x06paused\"\xf5\x02\n" +
+	"\x06paused\x18\x04 \x01(\bR\x06paused\x12\x18\n" +
+	"\astopped\x18\x05 \x01(\bR\astopped\"<\n" +
+	"\fRetryRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\anumbers\x18\x02 \x03(\x04R\anumbers\"D\n" +
+	"\rRetryResponse\x123\n" +
+	"\bproblems\x18\x01 \x03(\v2\x17.writ.source.v1.ProblemR\bproblems\"g\n" +
+	"\rForgetRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\anumbers\x18\x02 \x03(\x04R\anumbers\x12\x10\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\x12\x16\n" +
+	"\x06tenant\x18\x04 \x01(\tR\x06tenant\".\n" +
+	"\x0eForgetResponse\x12\x1c\n" +
+	"\tforgotten\x18\x01 \x01(\x04R\tforgotten\"O\n" +
+	"\vSeekRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\tR\x02to\x12\x1c\n" +
+	"\tconfirmed\x18\x03 \x01(\bR\tconfirmed\"\x98\x02\n" +
+	"\fSeekResponse\x12@\n" +
+	"\x06before\x18\x01 \x03(\v2(.writ.source.v1.SeekResponse.BeforeEntryR\x06before\x12=\n" +
+	"\x05after\x18\x02 \x03(\v2'.writ.source.v1.SeekResponse.AfterEntryR\x05after\x12\x12\n" +
+	"\x04done\x18\x03 \x01(\bR\x04done\x1a9\n" +
+	"\vBeforeEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a8\n" +
+	"\n" +
+	"AfterEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xda\x04\n" +
 	"\x06Intake\x12\x18\n" +
 	"\abatches\x18\x01 \x01(\x04R\abatches\x12C\n" +
 	"\tpositions\x18\x02 \x03(\v2%.writ.source.v1.Intake.PositionsEntryR\tpositions\x12\x1a\n" +
@@ -567,10 +1979,35 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"unreadable\x12\x1a\n" +
 	"\brejected\x18\x06 \x01(\x04R\brejected\x12B\n" +
 	"\x0flast_problem_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\rlastProblemAt\x12\x18\n" +
-	"\afailure\x18\b \x01(\tR\afailure\x1a<\n" +
+	"\afailure\x18\b \x01(\tR\afailure\x12\x1e\n" +
+	"\n" +
+	"duplicates\x18\t \x01(\x04R\n" +
+	"duplicates\x127\n" +
+	"\tretention\x18\n" +
+	" \x01(\v2\x19.writ.source.v1.RetentionR\tretention\x12/\n" +
+	"\x04list\x18\v \x01(\v2\x1b.writ.source.v1.ProblemListR\x04list\x12\x1b\n" +
+	"\tkey_clock\x18\f \x01(\x04R\bkeyClock\x12<\n" +
+	"\fkey_clock_at\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"keyClockAt\x1a<\n" +
 	"\x0ePositionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbd\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x85\x01\n" +
+	"\tRetention\x125\n" +
+	"\bproblems\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bproblems\x12-\n" +
+	"\x04keys\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04keys\x12\x12\n" +
+	"\x04step\x18\x03 \x01(\rR\x04step\"\xa9\x02\n" +
+	"\vProblemList\x12\x16\n" +
+	"\x06stored\x18\x01 \x01(\x04R\x06stored\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x12\n" +
+	"\x04open\x18\x03 \x01(\x04R\x04open\x12\x18\n" +
+	"\aexpired\x18\x04 \x01(\x04R\aexpired\x12%\n" +
+	"\x0eforget_through\x18\x05 \x01(\x04R\rforgetThrough\x129\n" +
+	"\n" +
+	"created_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
+	"\x05pages\x18\a \x01(\x04R\x05pages\x12\x1f\n" +
+	"\vpages_asked\x18\b \x01(\x04R\n" +
+	"pagesAsked\x12%\n" +
+	"\x0epages_answered\x18\t \x01(\x04R\rpagesAnswered\"\xbd\x02\n" +
 	"\x05Batch\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\x12B\n" +
 	"\tpositions\x18\x02 \x03(\v2$.writ.source.v1.Batch.PositionsEntryR\tpositions\x123\n" +
@@ -580,23 +2017,92 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\afailure\x18\x06 \x01(\tR\afailure\x1a<\n" +
 	"\x0ePositionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"u\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x93\x02\n" +
 	"\aCommand\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12.\n" +
 	"\acommand\x18\x03 \x01(\v2\x14.google.protobuf.AnyR\acommand\x12\x16\n" +
-	"\x06record\x18\x04 \x01(\tR\x06record\"\xb3\x01\n" +
+	"\x06record\x18\x04 \x01(\tR\x06record\x122\n" +
+	"\boriginal\x18\x05 \x01(\v2\x16.writ.source.v1.RecordR\boriginal\x12\x10\n" +
+	"\x03key\x18\x06 \x01(\fR\x03key\x12 \n" +
+	"\vfingerprint\x18\a \x01(\fR\vfingerprint\x12\x1a\n" +
+	"\bidentity\x18\b \x01(\fR\bidentity\x12\x18\n" +
+	"\aproblem\x18\t \x01(\x04R\aproblem\"\xce\x01\n" +
+	"\x06Record\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x12\n" +
+	"\x04type\x18\x02 \x01(\fR\x04type\x12\x12\n" +
+	"\x04body\x18\x03 \x01(\fR\x04body\x127\n" +
+	"\aheaders\x18\x04 \x03(\v2\x1d.writ.source.v1.Record.HeaderR\aheaders\x12\x1d\n" +
+	"\n" +
+	"webhook_id\x18\x05 \x01(\fR\twebhookId\x1a2\n" +
+	"\x06Header\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\"\xb8\x04\n" +
 	"\aProblem\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
 	"\x06record\x18\x03 \x01(\tR\x06record\x12\x1a\n" +
 	"\brejected\x18\x04 \x01(\bR\brejected\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x18\n" +
-	"\acontent\x18\x06 \x01(\tR\acontent\"?\n" +
+	"\acontent\x18\x06 \x01(\tR\acontent\x123\n" +
+	"\x05state\x18\a \x01(\x0e2\x1d.writ.source.v1.Problem.StateR\x05state\x12\x1c\n" +
+	"\tretryable\x18\b \x01(\bR\tretryable\x12\x1a\n" +
+	"\bconflict\x18\t \x01(\bR\bconflict\x12\x18\n" +
+	"\aretries\x18\n" +
+	" \x01(\rR\aretries\x129\n" +
+	"\n" +
+	"updated_at\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\tupdatedAt\x122\n" +
+	"\boriginal\x18\f \x01(\v2\x16.writ.source.v1.RecordR\boriginal\x12\x10\n" +
+	"\x03key\x18\r \x01(\fR\x03key\x12\x1a\n" +
+	"\bidentity\x18\x0e \x01(\fR\bidentity\x12\x12\n" +
+	"\x04size\x18\x0f \x01(\x04R\x04size\"I\n" +
+	"\x05State\x12\b\n" +
+	"\x04OPEN\x10\x00\x12\f\n" +
+	"\bRETRYING\x10\x01\x12\f\n" +
+	"\bEXECUTED\x10\x02\x12\r\n" +
+	"\tDUPLICATE\x10\x03\x12\v\n" +
+	"\aIGNORED\x10\x04\"?\n" +
 	"\bProblems\x123\n" +
-	"\bproblems\x18\x01 \x03(\v2\x17.writ.source.v1.ProblemR\bproblems2X\n" +
+	"\bproblems\x18\x01 \x03(\v2\x17.writ.source.v1.ProblemR\bproblems\"\xd5\x02\n" +
+	"\x06Report\x127\n" +
+	"\tretention\x18\x01 \x01(\v2\x19.writ.source.v1.RetentionR\tretention\x128\n" +
+	"\aoutcome\x18\x02 \x01(\x0e2\x1e.writ.source.v1.Report.OutcomeR\aoutcome\x12\x1a\n" +
+	"\breplayed\x18\x03 \x01(\bR\breplayed\x12\x1a\n" +
+	"\bidentity\x18\x04 \x01(\fR\bidentity\x12\x10\n" +
+	"\x03key\x18\x05 \x01(\fR\x03key\x121\n" +
+	"\aproblem\x18\x06 \x01(\v2\x17.writ.source.v1.ProblemR\aproblem\"[\n" +
+	"\aOutcome\x12\x17\n" +
+	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\f\n" +
+	"\bEXECUTED\x10\x01\x12\f\n" +
+	"\bREJECTED\x10\x02\x12\v\n" +
+	"\aIGNORED\x10\x03\x12\x0e\n" +
+	"\n" +
+	"UNREADABLE\x10\x04\"6\n" +
+	"\vReportReply\x12'\n" +
+	"\x0fexecuted_before\x18\x01 \x01(\bR\x0eexecutedBefore\"\xa1\x01\n" +
+	"\aRetried\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x18\n" +
+	"\aretries\x18\x02 \x01(\rR\aretries\x121\n" +
+	"\acommand\x18\x03 \x01(\v2\x17.writ.source.v1.CommandR\acommand\x121\n" +
+	"\aproblem\x18\x04 \x01(\v2\x17.writ.source.v1.ProblemR\aproblem\"\"\n" +
+	"\bResolved\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\"m\n" +
+	"\x06Forget\x127\n" +
+	"\tretention\x18\x01 \x01(\v2\x19.writ.source.v1.RetentionR\tretention\x12\x18\n" +
+	"\anumbers\x18\x02 \x03(\x04R\anumbers\x12\x10\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\"\a\n" +
+	"\x05Sweep\"8\n" +
+	"\fListProblems\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x14\n" +
+	"\x05whole\x18\x02 \x01(\bR\x05whole\"E\n" +
+	"\aSeenKey\x12 \n" +
+	"\vfingerprint\x18\x01 \x01(\fR\vfingerprint\x12\x18\n" +
+	"\aproblem\x18\x02 \x01(\x04R\aproblem2\xaa\x02\n" +
 	"\rSourceService\x12G\n" +
-	"\x06Status\x12\x1d.writ.source.v1.StatusRequest\x1a\x1e.writ.source.v1.StatusResponseB$Z\"writ/proto/writ/source/v1;sourcev1b\x06proto3"
+	"\x06Status\x12\x1d.writ.source.v1.StatusRequest\x1a\x1e.writ.source.v1.StatusResponse\x12D\n" +
+	"\x05Retry\x12\x1c.writ.source.v1.RetryRequest\x1a\x1d.writ.source.v1.RetryResponse\x12G\n" +
+	"\x06Forget\x12\x1d.writ.source.v1.ForgetRequest\x1a\x1e.writ.source.v1.ForgetResponse\x12A\n" +
+	"\x04Seek\x12\x1b.writ.source.v1.SeekRequest\x1a\x1c.writ.source.v1.SeekResponseB$Z\"writ/proto/writ/source/v1;sourcev1b\x06proto3"
 
 var (
 	file_writ_source_v1_source_proto_rawDescOnce sync.Once
@@ -610,38 +2116,88 @@ func file_writ_source_v1_source_proto_rawDescGZIP() []byte {
 	return file_writ_source_v1_source_proto_rawDescData
 }
 
-var file_writ_source_v1_source_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_writ_source_v1_source_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_writ_source_v1_source_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_writ_source_v1_source_proto_goTypes = []any{
-	(*StatusRequest)(nil),         // 0: writ.source.v1.StatusRequest
-	(*StatusResponse)(nil),        // 1: writ.source.v1.StatusResponse
-	(*Intake)(nil),                // 2: writ.source.v1.Intake
-	(*Batch)(nil),                 // 3: writ.source.v1.Batch
-	(*Command)(nil),               // 4: writ.source.v1.Command
-	(*Problem)(nil),               // 5: writ.source.v1.Problem
-	(*Problems)(nil),              // 6: writ.source.v1.Problems
-	nil,                           // 7: writ.source.v1.Intake.PositionsEntry
-	nil,                           // 8: writ.source.v1.Batch.PositionsEntry
-	(*timestamppb.Timestamp)(nil), // 9: google.protobuf.Timestamp
-	(*anypb.Any)(nil),             // 10: google.protobuf.Any
+	(Problem_State)(0),            // 0: writ.source.v1.Problem.State
+	(Report_Outcome)(0),           // 1: writ.source.v1.Report.Outcome
+	(*StatusRequest)(nil),         // 2: writ.source.v1.StatusRequest
+	(*StatusResponse)(nil),        // 3: writ.source.v1.StatusResponse
+	(*RetryRequest)(nil),          // 4: writ.source.v1.RetryRequest
+	(*RetryResponse)(nil),         // 5: writ.source.v1.RetryResponse
+	(*ForgetRequest)(nil),         // 6: writ.source.v1.ForgetRequest
+	(*ForgetResponse)(nil),        // 7: writ.source.v1.ForgetResponse
+	(*SeekRequest)(nil),           // 8: writ.source.v1.SeekRequest
+	(*SeekResponse)(nil),          // 9: writ.source.v1.SeekResponse
+	(*Intake)(nil),                // 10: writ.source.v1.Intake
+	(*Retention)(nil),             // 11: writ.source.v1.Retention
+	(*ProblemList)(nil),           // 12: writ.source.v1.ProblemList
+	(*Batch)(nil),                 // 13: writ.source.v1.Batch
+	(*Command)(nil),               // 14: writ.source.v1.Command
+	(*Record)(nil),                // 15: writ.source.v1.Record
+	(*Problem)(nil),               // 16: writ.source.v1.Problem
+	(*Problems)(nil),              // 17: writ.source.v1.Problems
+	(*Report)(nil),                // 18: writ.source.v1.Report
+	(*ReportReply)(nil),           // 19: writ.source.v1.ReportReply
+	(*Retried)(nil),               // 20: writ.source.v1.Retried
+	(*Resolved)(nil),              // 21: writ.source.v1.Resolved
+	(*Forget)(nil),                // 22: writ.source.v1.Forget
+	(*Sweep)(nil),                 // 23: writ.source.v1.Sweep
+	(*ListProblems)(nil),          // 24: writ.source.v1.ListProblems
+	(*SeenKey)(nil),               // 25: writ.source.v1.SeenKey
+	nil,                           // 26: writ.source.v1.SeekResponse.BeforeEntry
+	nil,                           // 27: writ.source.v1.SeekResponse.AfterEntry
+	nil,                           // 28: writ.source.v1.Intake.PositionsEntry
+	nil,                           // 29: writ.source.v1.Batch.PositionsEntry
+	(*Record_Header)(nil),         // 30: writ.source.v1.Record.Header
+	(*timestamppb.Timestamp)(nil), // 31: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 32: google.protobuf.Duration
+	(*anypb.Any)(nil),             // 33: google.protobuf.Any
 }
 var file_writ_source_v1_source_proto_depIdxs = []int32{
-	2,  // 0: writ.source.v1.StatusResponse.intake:type_name -> writ.source.v1.Intake
-	5,  // 1: writ.source.v1.StatusResponse.problems:type_name -> writ.source.v1.Problem
-	7,  // 2: writ.source.v1.Intake.positions:type_name -> writ.source.v1.Intake.PositionsEntry
-	9,  // 3: writ.source.v1.Intake.last_problem_at:type_name -> google.protobuf.Timestamp
-	8,  // 4: writ.source.v1.Batch.positions:type_name -> writ.source.v1.Batch.PositionsEntry
-	4,  // 5: writ.source.v1.Batch.commands:type_name -> writ.source.v1.Command
-	5,  // 6: writ.source.v1.Batch.problems:type_name -> writ.source.v1.Problem
-	10, // 7: writ.source.v1.Command.command:type_name -> google.protobuf.Any
-	9,  // 8: writ.source.v1.Problem.at:type_name -> google.protobuf.Timestamp
-	5,  // 9: writ.source.v1.Problems.problems:type_name -> writ.source.v1.Problem
-	0,  // 10: writ.source.v1.SourceService.Status:input_type -> writ.source.v1.StatusRequest
-	1,  // 11: writ.source.v1.SourceService.Status:output_type -> writ.source.v1.StatusResponse
-	11, // [11:12] is the sub-list for method output_type
-	10, // [10:11] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	10, // 0: writ.source.v1.StatusResponse.intake:type_name -> writ.source.v1.Intake
+	16, // 1: writ.source.v1.StatusResponse.problems:type_name -> writ.source.v1.Problem
+	16, // 2: writ.source.v1.RetryResponse.problems:type_name -> writ.source.v1.Problem
+	26, // 3: writ.source.v1.SeekResponse.before:type_name -> writ.source.v1.SeekResponse.BeforeEntry
+	27, // 4: writ.source.v1.SeekResponse.after:type_name -> writ.source.v1.SeekResponse.AfterEntry
+	28, // 5: writ.source.v1.Intake.positions:type_name -> writ.source.v1.Intake.PositionsEntry
+	31, // 6: writ.source.v1.Intake.last_problem_at:type_name -> google.protobuf.Timestamp
+	11, // 7: writ.source.v1.Intake.retention:type_name -> writ.source.v1.Retention
+	12, // 8: writ.source.v1.Intake.list:type_name -> writ.source.v1.ProblemList
+	31, // 9: writ.source.v1.Intake.key_clock_at:type_name -> google.protobuf.Timestamp
+	32, // 10: writ.source.v1.Retention.problems:type_name -> google.protobuf.Duration
+	32, // 11: writ.source.v1.Retention.keys:type_name -> google.protobuf.Duration
+	31, // 12: writ.source.v1.ProblemList.created_at:type_name -> google.protobuf.Timestamp
+	29, // 13: writ.source.v1.Batch.positions:type_name -> writ.source.v1.Batch.PositionsEntry
+	14, // 14: writ.source.v1.Batch.commands:type_name -> writ.source.v1.Command
+	16, // 15: writ.source.v1.Batch.problems:type_name -> writ.source.v1.Problem
+	33, // 16: writ.source.v1.Command.command:type_name -> google.protobuf.Any
+	15, // 17: writ.source.v1.Command.original:type_name -> writ.source.v1.Record
+	30, // 18: writ.source.v1.Record.headers:type_name -> writ.source.v1.Record.Header
+	31, // 19: writ.source.v1.Problem.at:type_name -> google.protobuf.Timestamp
+	0,  // 20: writ.source.v1.Problem.state:type_name -> writ.source.v1.Problem.State
+	31, // 21: writ.source.v1.Problem.updated_at:type_name -> google.protobuf.Timestamp
+	15, // 22: writ.source.v1.Problem.original:type_name -> writ.source.v1.Record
+	16, // 23: writ.source.v1.Problems.problems:type_name -> writ.source.v1.Problem
+	11, // 24: writ.source.v1.Report.retention:type_name -> writ.source.v1.Retention
+	1,  // 25: writ.source.v1.Report.outcome:type_name -> writ.source.v1.Report.Outcome
+	16, // 26: writ.source.v1.Report.problem:type_name -> writ.source.v1.Problem
+	14, // 27: writ.source.v1.Retried.command:type_name -> writ.source.v1.Command
+	16, // 28: writ.source.v1.Retried.problem:type_name -> writ.source.v1.Problem
+	11, // 29: writ.source.v1.Forget.retention:type_name -> writ.source.v1.Retention
+	2,  // 30: writ.source.v1.SourceService.Status:input_type -> writ.source.v1.StatusRequest
+	4,  // 31: writ.source.v1.SourceService.Retry:input_type -> writ.source.v1.RetryRequest
+	6,  // 32: writ.source.v1.SourceService.Forget:input_type -> writ.source.v1.ForgetRequest
+	8,  // 33: writ.source.v1.SourceService.Seek:input_type -> writ.source.v1.SeekRequest
+	3,  // 34: writ.source.v1.SourceService.Status:output_type -> writ.source.v1.StatusResponse
+	5,  // 35: writ.source.v1.SourceService.Retry:output_type -> writ.source.v1.RetryResponse
+	7,  // 36: writ.source.v1.SourceService.Forget:output_type -> writ.source.v1.ForgetResponse
+	9,  // 37: writ.source.v1.SourceService.Seek:output_type -> writ.source.v1.SeekResponse
+	34, // [34:38] is the sub-list for method output_type
+	30, // [30:34] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_writ_source_v1_source_proto_init() }
@@ -654,13 +2210,14 @@ func file_writ_source_v1_source_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_source_v1_source_proto_rawDesc), len(file_writ_source_v1_source_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   9,
+			NumEnums:      2,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_writ_source_v1_source_proto_goTypes,
 		DependencyIndexes: file_writ_source_v1_source_proto_depIdxs,
+		EnumInfos:         file_writ_source_v1_source_proto_enumTypes,
 		MessageInfos:      file_writ_source_v1_source_proto_msgTypes,
 	}.Build()
 	File_writ_source_v1_source_proto = out.File

@@ -1,0 +1,244 @@
+package source
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/api/gateway"
+	sourcev1 "writ/proto/writ/source/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// This file has the methods of SourceService.
+
+const (
+	maxNumbers = 100
+	// settleWait is how long a retry waits for the entities' answers, polling every settlePoll.
+	settleWait, settlePoll = 5 * time.Second, 50 * time.Millisecond
+)
+
+func invalid(err error) error { return entity.Errorf(entity.Invalid, "%v", err) }
+
+// Status tells how far a source has got, with some of its problems.
+func (s *Sources) Status(ctx context.Context, req *sourcev1.StatusRequest) (*sourcev1.StatusResponse, error) {
+	state, err := s.find(req.GetName())
+	if err != nil {
+		return nil, err
+	}
+	d, _ := s.definition(state, req.GetName()) // a listing reports that error
+	in, err := s.readIntake(ctx, d.intake)
+	if err != nil {
+		return nil, err
+	}
+	res := &sourcev1.StatusResponse{Intake: in, Type: d.system, Paused: state.GetSources()[req.GetName()].GetPaused(), Stopped: isStop(in.GetFailure())}
+	if in.GetList() == nil {
+		res.Problems, err = s.readPages(ctx, d.intake, firstListed(in, req.GetFrom()), problemCount(in))
+	} else {
+		res.Problems, err = s.readProblems(ctx, d.intake, &sourcev1.ListProblems{From: req.GetFrom()})
+	}
+	return res, err
+}
+
+func (s *Sources) readProblems(ctx context.Context, intake entity.Ref, query *sourcev1.ListProblems) ([]*sourcev1.Problem, error) {
+	list := &sourcev1.Problems{}
+	err := s.read(ctx, intake, writv1.Consistency_LINEARIZABLE, query, list)
+	return list.GetProblems(), err
+}
+
+// readProblem returns a problem with its record.
+func (s *Sources) readProblem(ctx context.Context, intake entity.Ref, number uint64) (*sourcev1.Problem, error) {
+	list, err := s.readProblems(ctx, intake, &sourcev1.ListProblems{From: number, Whole: true})
+	if err != nil {
+		return nil, err
+	}
+	if len(list) == 0 {
+		return nil, entity.Errorf(entity.Invalid, "source %s has no problem %d: it may have expired or been forgotten", intake.ID, number)
+	}
+	return list[0], nil
+}
+
+func (s *Sources) readPages(ctx context.Context, intake entity.Ref, next, last uint64) (problems []*sourcev1.Problem, err error) {
+	for next <= last && len(problems) < pageSize {
+		page, ref := &sourcev1.Problems{}, entity.Ref{Tenant: intake.Tenant, Kind: problemsKind, ID: pageID(intake.ID, (next-1)/pageSize)}
+		if err := s.read(ctx, ref, writv1.Consistency_LINEARIZABLE, nil, page); err != nil {
+			return nil, err
+		}
+		found := slices.DeleteFunc(page.GetProblems(), func(p *sourcev1.Problem) bool { return p.GetNumber() < next })
+		if len(found) == 0 { // they are on their way to the page
+			break
+		}
+		problems, next = append(problems, found...), found[len(found)-1].GetNumber()+1
+	}
+	return problems, nil
+}
+
+// Retry passes the records of open problems through the current routes again, in the given
+// order. Problems that are not open, or have no record, are returned as they are.
+func (s *Sources) Retry(ctx context.Context, req *sourcev1.RetryRequest) (*sourcev1.RetryResponse, error) {
+	state, err := s.find(req.GetName())
+	if err != nil {
+		return nil, err
+	}
+	d, err := s.definition(state, req.GetName())
+	switch n := len(req.GetNumbers()); {
+	case err != nil:
+		return nil, invalid(err)
+	case !extended(state):
+		return nil, invalid(needsUpgrade("a retry"))
+	case n == 0 || n > maxNumbers:
+		return nil, entity.Errorf(entity.Invalid, "give the numbers of 1 to %d problems", maxNumbers)
+	case state.GetSources()[req.GetName()].GetPaused():
+		return nil, entity.Errorf(entity.Invalid, "source %s is paused: resume it first", req.GetName())
+	}
+	for _, number := range req.GetNumbers() { // so that a wrong number changes nothing
+		if _, err := s.readProblem(ctx, d.intake, number); err != nil {
+			return nil, err
+		}
+	}
+	for _, number := range req.GetNumbers() {
+		p, err := s.readProblem(ctx, d.intake, number)
+		if err == nil && isOpen(p) && p.GetRetryable() {
+			err = s.retry(ctx, d, p)
+		}
+		if _, overtaken := errors.AsType[*entity.Rejection](err); err != nil && !overtaken {
+			return nil, err
+		}
+	}
+	res, deadline := &sourcev1.RetryResponse{}, time.Now().Add(settleWait)
+	for _, number := range req.GetNumbers() {
+		p, err := s.readProblem(ctx, d.intake, number)
+		for err == nil && p.GetState() == sourcev1.Problem_RETRYING && time.Now().Before(deadline) && pause(ctx, settlePoll) {
+			p, err = s.readProblem(ctx, d.intake, number)
+		}
+		if err != nil {
+			return nil, err
+		}
+		res.Problems = append(res.Problems, public(p))
+	}
+	return res, nil
+}
+
+func (s *Sources) retry(ctx context.Context, d *definition, p *sourcev1.Problem) error {
+	record, retried := recordOf(p), &sourcev1.Retried{Number: p.GetNumber(), Retries: p.GetRetries()}
+	id := string(p.GetOriginal().GetWebhookId())
+	if id == "" {
+		retried.Command, retried.Problem = d.convert(record, s.cfg.Limits, true)
+		return s.submit(ctx, d.intake, "", retried, nil)
+	}
+	// A webhook is sent under its own key, so that its sender's retries stay harmless.
+	h, err := s.deliver(ctx, d, id, record)
+	if err != nil {
+		return err
+	}
+	if rejectedBefore := h.report.GetOutcome() == sourcev1.Report_REJECTED && h.report.GetReplayed(); rejectedBefore && p.GetRejected() &&
+		h.command != nil && bytes.Equal(h.report.GetKey(), p.GetKey()) {
+		// That key holds the rejection, so the command travels as an event instead.
+		retried.Command = h.command
+		return s.submit(ctx, d.intake, "", retried, nil)
+	}
+	return s.submit(ctx, d.intake, "", h.report, nil)
+}
+
+// Forget deletes problems and their records.
+func (s *Sources) Forget(ctx context.Context, req *sourcev1.ForgetRequest) (*sourcev1.ForgetResponse, error) {
+	state := s.cfg.Meta()
+	switch n := len(req.GetNumbers()); {
+	case state == nil:
+		return nil, errStarting()
+	case !extended(state):
+		return nil, invalid(needsUpgrade("forgetting problems"))
+	case req.GetAll() == (n > 0) || n > maxNumbers:
+		return nil, entity.Errorf(entity.Invalid, "give the numbers of 1 to %d problems, or ask for all", maxNumbers)
+	}
+	intake, defined := entity.Ref{Tenant: cmp.Or(req.GetTenant(), gateway.DefaultTenant), Kind: intakeKind, ID: req.GetName()}, state.GetSources()[req.GetName()] != nil
+	if defined && req.GetTenant() == "" {
+		d, _ := s.definition(state, req.GetName())
+		intake = d.intake
+	}
+	in, err := s.readIntake(ctx, intake)
+	switch {
+	case err != nil:
+		return nil, err
+	case problemCount(in) == 0 && !defined:
+		return nil, entity.Errorf(entity.Invalid, "source %.64q is not defined, and tenant %.64q has no problems of such a source", req.GetName(), intake.Tenant)
+	}
+	forget := &sourcev1.Forget{Retention: cmp.Or(in.GetRetention(), s.retention(settings{})), Numbers: req.GetNumbers(), All: req.GetAll()}
+	for _, number := range req.GetNumbers() {
+		if _, err := s.readProblem(ctx, intake, number); err != nil {
+			return nil, err
+		}
+	}
+	res := &sourcev1.ForgetResponse{}
+	if err := s.submit(ctx, intake, "", forget, res); err != nil || !req.GetAll() {
+		return res, err
+	}
+	return res, s.awaitForgotten(ctx, intake)
+}
+
+// awaitForgotten waits for the intake's timer, which deletes many problems in steps.
+func (s *Sources) awaitForgotten(ctx context.Context, intake entity.Ref) error {
+	for deadline := time.Now().Add(callTimeout); ; {
+		in, err := s.readIntake(ctx, intake)
+		if err != nil {
+			return err
+		}
+		left, err := s.readProblems(ctx, intake, &sourcev1.ListProblems{From: 1})
+		if list := in.GetList(); err != nil || list.GetPagesAnswered() == list.GetPages() && (len(left) == 0 || left[0].GetNumber() > list.GetForgetThrough()) {
+			return err
+		}
+		if time.Now().After(deadline) || !pause(ctx, settlePoll) {
+			return entity.Errorf(entity.OutcomeUnknown, "the problems are still being deleted in the background: repeat the command to wait for that")
+		}
+	}
+}
+
+// Seek sets the position of a source that is not reading, and ends a stop.
+func (s *Sources) Seek(ctx context.Context, req *sourcev1.SeekRequest) (*sourcev1.SeekResponse, error) {
+	name, to := req.GetName(), req.GetTo()
+	state, err := s.find(name)
+	if err != nil {
+		return nil, err
+	}
+	d, err := s.definition(state, name)
+	switch {
+	case err != nil:
+		return nil, invalid(err)
+	case d.reader == nil:
+		return nil, entity.Errorf(entity.Invalid, "source %s takes webhooks, so it has no position", name)
+	case d.system == "postgres" && !extended(state) && to != "current" && to != "earliest":
+		return nil, invalid(needsUpgrade(`a place in a table other than "current" or "earliest"`))
+	}
+	in, err := s.readIntake(ctx, d.intake)
+	if err != nil {
+		return nil, err
+	}
+	if in.GetFailure() == "" && !state.GetSources()[name].GetPaused() {
+		return nil, entity.Errorf(entity.Invalid, `source %s is reading: run "writ sources pause %[1]s" first`, name)
+	}
+	res := &sourcev1.SeekResponse{Before: in.GetPositions(), After: map[string]string{}, Done: req.GetConfirmed()}
+	batch := &sourcev1.Batch{After: in.GetBatches()}
+	if to != "current" {
+		if batch.Positions, err = d.reader.Seek(ctx, in.GetPositions(), to); err != nil {
+			return nil, entity.Errorf(entity.Invalid, "source %s cannot continue at %.100q: %v", name, to, err)
+		}
+	}
+	maps.Copy(res.After, in.GetPositions())
+	maps.Copy(res.After, batch.GetPositions())
+	maps.DeleteFunc(res.After, func(_, position string) bool { return position == "" })
+	if err := d.reader.Verify(ctx, res.GetAfter()); err != nil {
+		return nil, entity.Errorf(entity.Invalid, "source %s cannot continue at %.100q: %v", name, to, err)
+	}
+	if req.GetConfirmed() {
+		err = s.submit(ctx, d.intake, "", batch, nil)
+	}
+	if _, overtaken := errors.AsType[*entity.Rejection](err); overtaken {
+		err = entity.Errorf(entity.NotExecuted, "source %s has moved meanwhile: try again", name)
+	}
+	return res, err
+}

@@ -1,0 +1,62 @@
+package source
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	sourcev1 "writ/proto/writ/source/v1"
+)
+
+// execute runs a carried command at its entity. A rejection or an invalid field goes
+// back to the intake. What a new binary could fix parks the lane instead, as for any event.
+func execute(def *entity.Definition, c *entity.Context, state, event proto.Message) error {
+	carried := event.(*sourcev1.Command)
+	if c.Source().Kind != intakeKind {
+		return c.Reject(entity.PermissionDenied, "NO_SOURCE", "only sources send commands as events")
+	}
+	name := string(carried.GetCommand().MessageName())
+	h := def.Command(name)
+	command, err := carried.GetCommand().UnmarshalNew()
+	if h == nil || err != nil {
+		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node does not know the command %s", name)
+	}
+	if path, found := entity.UnknownField(command); found {
+		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node does not know the field %s of %s", path, name)
+	}
+	err = c.Try(h, state, command)
+	intake := entity.To(intakeKind, c.Source().ID)
+	switch rejection, isRejection := errors.AsType[*entity.Rejection](err); {
+	case len(entity.Fields(err)) > 0:
+		c.Emit(intake, refusal(carried, err))
+	case isRejection:
+		c.Emit(intake, rejected(carried, rejection))
+	case err != nil:
+		return err
+	case carried.GetProblem() != 0:
+		c.Emit(intake, &sourcev1.Resolved{Number: carried.GetProblem()})
+	}
+	return nil
+}
+
+func rejected(c *sourcev1.Command, rejection *entity.Rejection) *sourcev1.Problem {
+	why := error(rejection)
+	if details := rejection.Details(); details != nil {
+		why = fmt.Errorf("%w %s", why, strings.TrimPrefix(fmt.Sprintf("%q", details), "map"))
+	}
+	p := refusal(c, why)
+	p.Rejected = true
+	return p
+}
+
+// refusal is the problem of a command that was not executed.
+func refusal(c *sourcev1.Command, why error) *sourcev1.Problem {
+	content, _ := protojson.MarshalOptions{UseProtoNames: true}.Marshal(c.GetCommand()) // it was made from JSON
+	p := problem(c.GetRecord(), content, fmt.Errorf("%s/%s: %w", c.GetKind(), c.GetId(), why))
+	p.Number, p.Original, p.Key, p.Identity = c.GetProblem(), c.GetOriginal(), c.GetKey(), c.GetIdentity()
+	return p
+}

@@ -1,0 +1,133 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	nodev1 "writ/proto/writ/node/v1"
+	sourcev1 "writ/proto/writ/source/v1"
+)
+
+// Listings, checks, the console and the metrics all take a source's health from this file.
+
+// healthTimeout lets the console, which asks twice, show a fault within its own timeout.
+const healthTimeout = 2 * time.Second
+
+// localFault is what keeps this node from serving a source, as far as it knows without the network.
+func (s *Sources) localFault(state *nodev1.MetaState, name string) error {
+	d, err := s.definition(state, name)
+	if err != nil {
+		return err
+	}
+	if d.verifier != nil {
+		return errors.Join(d.verifier.Check(), s.checkWindows(d, state.GetContract()))
+	}
+	_, secrets := d.reader.Describe()
+	for _, secret := range secrets {
+		if _, err := s.cfg.Secrets(secret); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// currentFailure is the reader's stored failure, unless no reader is running that could renew it.
+func currentFailure(d *definition, stored *nodev1.Definition, in *sourcev1.Intake) string {
+	if d.verifier != nil || stored.GetPaused() && !isStop(in.GetFailure()) {
+		return ""
+	}
+	return in.GetFailure()
+}
+
+// Health implements definitions.Monitor.
+func (s *Sources) Health(ctx context.Context, info *nodev1.DefinitionInfo) {
+	state, name := s.cfg.Meta(), info.GetName()
+	if state == nil {
+		info.Problems = append(info.Problems, errStarting().Error())
+		return
+	}
+	if err := s.localFault(state, name); err != nil {
+		info.Problems = append(info.Problems, short(err.Error()))
+		return
+	}
+	d, _ := s.definition(state, name)
+	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
+	defer cancel()
+	in, err := s.readIntake(ctx, d.intake)
+	if err != nil {
+		info.Problems = append(info.Problems, short("its stored state cannot be read: "+err.Error()))
+	} else if failure := currentFailure(d, info.GetDefinition(), in); failure != "" {
+		info.Problems = append(info.Problems, failure)
+	}
+	status := fmt.Sprintf(`see "writ sources status %s"`, name)
+	if open := in.GetList().GetOpen(); open > 0 {
+		info.Warnings = append(info.Warnings, fmt.Sprintf("open problems: %d; %s", open, status))
+	} else if in.GetList() == nil && time.Since(in.GetLastProblemAt().AsTime()) < time.Hour {
+		info.Warnings = append(info.Warnings, "records were unreadable or rejected in the last hour; "+status)
+	}
+	info.Warnings = append(info.Warnings, s.refusals.warnings(name)...)
+	if risks := d.legacyRisks(); risks != nil {
+		info.Warnings = append(info.Warnings, fmt.Sprintf(`it has the defaults of version 1, by which %s. To change that, add "version": 2 to its definition`, strings.Join(risks, "; ")))
+	}
+}
+
+// Check implements definitions.Class. It tries what the reader does next, from the stored position.
+func (s *Sources) Check(ctx context.Context, name string) error {
+	state, err := s.find(name)
+	if err != nil {
+		return err
+	}
+	d, _ := s.definition(state, name)
+	if err := s.localFault(state, name); err != nil || d.verifier != nil {
+		return err
+	}
+	in, err := s.readIntake(ctx, d.intake)
+	if err != nil {
+		return fmt.Errorf("its stored state cannot be read: %w", err)
+	}
+	if isStop(in.GetFailure()) {
+		return errors.New(in.GetFailure())
+	}
+	if err := d.reader.Verify(ctx, in.GetPositions()); err != nil {
+		return errors.New(failureOf(name, err))
+	}
+	return nil
+}
+
+// refusals remembers when this node last refused webhooks, to warn when WritWebhooksRefused alerts.
+type refusals struct {
+	mu    sync.Mutex
+	times map[[2]string][]time.Time // by source and outcome
+}
+
+const toleratedRefusals = 3 // in an hour
+
+func (r *refusals) note(source, outcome string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.times == nil {
+		r.times = map[[2]string][]time.Time{}
+	}
+	key := [2]string{source, outcome}
+	times := append(r.times[key], time.Now())
+	r.times[key] = slices.Delete(times, 0, max(0, len(times)-toleratedRefusals-1))
+}
+
+func (r *refusals) warnings(source string) (list []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, refusal := range [][2]string{
+		{unsigned, "webhooks with a wrong signature were refused in the last hour: compare the secret with the sender's"},
+		{failed, "webhooks could not be processed in the last hour: their sender must retry them"},
+	} {
+		if times := r.times[[2]string{source, refusal[0]}]; len(times) > toleratedRefusals && time.Since(times[0]) < time.Hour {
+			list = append(list, refusal[1])
+		}
+	}
+	return list
+}

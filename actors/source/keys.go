@@ -1,0 +1,94 @@
+package source
+
+import (
+	"bytes"
+	"time"
+
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"writ/actors/entity"
+	sourcev1 "writ/proto/writ/source/v1"
+)
+
+// The commands of topics and tables travel as events, which have no idempotency keys. So the
+// intake keeps the keys that records hold, and checks them in the commit that emits the commands.
+const (
+	seenKeys entity.Table[*sourcev1.SeenKey] = "keys"
+	// keysByAge has an entry for each key, under the key clock's reading and the key.
+	keysByAge entity.Table[*emptypb.Empty] = "keys-by-age"
+
+	// maxClockStep is the most that keys age between two messages. So neither an outage, after
+	// which duplicates are likely, nor a clock that jumps makes them expire early.
+	maxClockStep = time.Hour
+)
+
+type keyUse int
+
+const (
+	keyNew keyUse = iota
+	keyDuplicate
+	keyConflict // used for a command with other fields
+)
+
+func (in *intake) seenKey(key []byte) *sourcev1.SeenKey {
+	if len(key) == 0 {
+		return nil
+	}
+	seen, _ := seenKeys.Get(in.c, string(key))
+	return seen
+}
+
+func (in *intake) rememberKey(key []byte, seen *sourcev1.SeenKey) {
+	if len(key) == 0 {
+		return
+	}
+	if in.seenKey(key) == nil {
+		keysByAge.Put(in.c, ordered(in.GetKeyClock())+string(key), &emptypb.Empty{})
+	}
+	seenKeys.Put(in.c, string(key), seen)
+}
+
+// useKey takes a command's key if it is free. For an operator's retry, so is one whose command was refused.
+func (in *intake) useKey(c *sourcev1.Command, retry bool) keyUse {
+	switch seen := in.seenKey(c.GetKey()); {
+	case seen == nil, retry && seen.GetProblem() != 0:
+		in.rememberKey(c.GetKey(), &sourcev1.SeenKey{Fingerprint: c.GetFingerprint()})
+		return keyNew
+	case bytes.Equal(seen.GetFingerprint(), c.GetFingerprint()):
+		return keyDuplicate
+	}
+	return keyConflict
+}
+
+func (in *intake) markKeyRefused(key []byte, problem uint64) {
+	if seen := in.seenKey(key); seen != nil {
+		seen.Problem = problem
+		in.rememberKey(key, seen)
+	}
+}
+
+// ageKeys advances the key clock, and removes a few more expired keys than are about to be added.
+func (in *intake) ageKeys(adding int) {
+	if in.GetRetention() == nil {
+		return
+	}
+	switch elapsed := in.c.Time().Sub(in.GetKeyClockAt().AsTime()); {
+	case elapsed < 0:
+		in.KeyClockAt = in.now()
+	case elapsed >= time.Second:
+		in.KeyClock, in.KeyClockAt = in.GetKeyClock()+uint64(min(elapsed, maxClockStep)/time.Second), in.now()
+	}
+	// A key may have been stored up to a second before the clock's next step.
+	window := uint64(in.GetRetention().GetKeys().GetSeconds()) + 1
+	if in.GetKeyClock() <= window {
+		return
+	}
+	budget := adding + 2
+	for entry := range keysByAge.Range(in.c, "", ordered(in.GetKeyClock()-window)) {
+		keysByAge.Delete(in.c, entry)
+		seenKeys.Delete(in.c, entry[len(ordered(0)):])
+		if budget--; budget == 0 {
+			return
+		}
+	}
+}

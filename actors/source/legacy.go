@@ -1,0 +1,88 @@
+package source
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"writ/internal/commandjson"
+	"writ/internal/format"
+)
+
+// A source that was created before format 4 has version 1: it keeps the defaults of its time
+// until its definition says "version": 2.
+
+// legacyRisks are the defaults of version 1 that can lose or misplace a record of this source.
+func (d *definition) legacyRisks() (risks []string) {
+	if !d.legacy {
+		return nil
+	}
+	some := func(is func(*route) bool) bool { return slices.ContainsFunc(d.allRoutes(), is) }
+	_, others := d.routes[anyType]
+	_, untyped := d.routes[""]
+	for _, risk := range []struct {
+		applies bool
+		text    string
+	}{
+		{d.system == "postgres", "rows written under one row lock may arrive out of commit order"},
+		{others && !untyped && d.hasNamedRoutes(), `a record without a type takes the route "*"`},
+		{some(func(r *route) bool { return r.ID.text == "" }), "a structured or binary key becomes an entity id"},
+		{d.system == "kafka" && some(func(r *route) bool { return r.Key == nil }), "an event that a Writ sink wrote twice is executed twice"},
+		{some(func(r *route) bool { return len(r.Fields.each) > len(r.Optional) }), "a null field makes a record unreadable"},
+		{some(func(r *route) bool { return r.Fields.each == nil && r.Unknown == "reject" }), "a field that the sender adds makes a record unreadable"},
+	} {
+		if risk.applies {
+			risks = append(risks, risk.text)
+		}
+	}
+	return risks
+}
+
+func needsUpgrade(what string) error {
+	return fmt.Errorf(`%s needs format %d: run this version on all nodes, then "writ cluster upgrade"`, what, format.SafeDefaults)
+}
+
+// newerSetting names a setting of a valid definition that a node of format 3 would refuse.
+func newerSetting(text string) string {
+	all, err := commandjson.Parse([]byte(text))
+	if err != nil {
+		return ""
+	}
+	found := ""
+	only := func(object *commandjson.Value, names ...string) {
+		for i := 0; object != nil && i < len(object.Names); i++ {
+			if !slices.Contains(names, object.Names[i]) {
+				found = fmt.Sprintf("the setting %q", object.Names[i])
+			}
+		}
+	}
+	oneOf := func(pointer commandjson.Pointer, values ...string) {
+		if v := all.At(pointer, false); v != nil && !slices.Contains(values, strings.ToLower(v.Text)) {
+			found = fmt.Sprintf("the value %q", v.Text)
+		}
+	}
+	only(all, "webhook", "kafka", "postgres", "tenant", "routes")
+	only(all.Get("webhook"), "secret", "signature", "retry_horizon")
+	only(all.Get("kafka"), "brokers", "tls", "sasl", "user", "password", "topic", "start")
+	only(all.Get("postgres"), "url", "table")
+	oneOf("/webhook/signature", "standard", "stripe")
+	oneOf("/kafka/start", "earliest", "latest")
+	oneOf("/kafka/sasl", "", "plain", "scram-sha-256", "scram-sha-512")
+	for _, r := range all.Get("routes").Members {
+		if r.Sort == commandjson.List {
+			found = "a list of routes"
+		}
+		only(&r, "kind", "command", "id", "fields", "constants")
+		for _, setting := range []*commandjson.Value{r.Get("id"), r.Get("fields")} {
+			if setting == nil {
+				continue
+			}
+			for _, l := range append([]commandjson.Value{*setting}, setting.Members...) {
+				if l.Text != "" && l.Text[0] != '/' {
+					found = fmt.Sprintf("the location %q", l.Text)
+				}
+			}
+		}
+	}
+	return found
+}

@@ -1,0 +1,162 @@
+package source
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"writ/connectors"
+	"writ/internal/commandjson"
+)
+
+// location says where a value is in a record. The zero value is the whole body.
+type location struct {
+	text    string
+	part    recordPart
+	header  string
+	pointer commandjson.Pointer
+}
+
+type recordPart int
+
+const (
+	inBody recordPart = iota
+	inHeader
+	wholeKey
+	inKey
+)
+
+// UnmarshalText implements [encoding.TextUnmarshaler].
+func (l *location) UnmarshalText(text []byte) error {
+	*l = location{text: string(text)}
+	pointer, structured := strings.CutPrefix(l.text, "key:")
+	switch name, isHeader := strings.CutPrefix(l.text, "header:"); {
+	case isHeader && name != "" && strings.TrimSpace(name) == name:
+		l.part, l.header = inHeader, name
+	case l.text == "key":
+		l.part = wholeKey
+	case l.text == "key:json":
+		l.part = inKey
+	case l.pointer.UnmarshalText([]byte(pointer)) != nil, structured && pointer == "":
+		return errors.New(`write a JSON pointer into the body, such as "/data/amount", or "header:NAME", "key", "key:/POINTER" or "key:json"`)
+	case structured:
+		l.part = inKey
+	}
+	return nil
+}
+
+func (l location) String() string { return l.text }
+
+// oneOrMany is a setting that takes a value or a list of them.
+type oneOrMany[T any] []T
+
+func (o *oneOrMany[T]) UnmarshalJSON(text []byte) error {
+	if !bytes.HasPrefix(text, []byte("[")) {
+		*o = make([]T, 1)
+		return json.Unmarshal(text, &(*o)[0])
+	}
+	if err := json.Unmarshal(text, (*[]T)(o)); err != nil || len(*o) > 0 {
+		return err
+	}
+	return errors.New("the list is empty")
+}
+
+// message is a record whose parts can be looked up.
+type message struct {
+	connectors.Record
+	body    *commandjson.Value
+	badBody error
+	// webhook: the names of headers are in lower case. embedded: texts that hold a JSON object
+	// count as that object.
+	webhook, embedded bool
+}
+
+func (m *message) parseBody(maxSize int) {
+	if len(m.Body) > maxSize {
+		m.badBody = fmt.Errorf("it has %d bytes, and the limit is %d", len(m.Body), maxSize)
+		return
+	}
+	if m.body, m.badBody = commandjson.Body(m.Body); m.badBody != nil && m.embedded {
+		if v, err := commandjson.ParseAny(m.Body); err == nil && v.Embedded().Sort == commandjson.Object {
+			m.body, m.badBody = v.Embedded(), nil
+		}
+	}
+}
+
+// find returns nil if the record has nothing there.
+func (m *message) find(l location) (*commandjson.Value, error) {
+	switch l.part {
+	case inHeader:
+		if m.webhook {
+			l.header = strings.ToLower(l.header)
+		}
+		return textValue(m.Headers[l.header], l)
+	case wholeKey:
+		return textValue(m.Key, l)
+	case inKey:
+		return m.findInKey(l)
+	default:
+		if m.badBody != nil {
+			return nil, m.badBody
+		}
+		return m.body.At(l.pointer, m.embedded), nil
+	}
+}
+
+// connectStruct is a key with one field, as Kafka Connect's StringConverter writes it. With more
+// fields, the text does not say where a value ends.
+var connectStruct = regexp.MustCompile(`^Struct\{(\w+)=([^,{}]*)\}$`)
+
+func (m *message) findInKey(l location) (*commandjson.Value, error) {
+	if field := connectStruct.FindStringSubmatch(m.Key); field != nil {
+		if string(l.pointer) != "/"+field[1] {
+			return nil, nil
+		}
+		return textValue(field[2], l)
+	}
+	key, err := commandjson.ParseAny([]byte(m.Key))
+	if err != nil {
+		return nil, fmt.Errorf("its key %.64q is not JSON, so it has nothing at %s", m.Key, l)
+	}
+	return key.At(l.pointer, m.embedded), nil
+}
+
+func textValue(text string, l location) (*commandjson.Value, error) {
+	if text == "" {
+		return nil, nil
+	}
+	if !utf8.ValidString(text) {
+		return nil, fmt.Errorf("the value at %s, %.64q, is not UTF-8", l, text)
+	}
+	raw, err := json.Marshal(text)
+	return &commandjson.Value{Sort: commandjson.Text, Text: text, Raw: raw}, err
+}
+
+func errNothingAt(l location) error { return fmt.Errorf("it has nothing at %s", l) }
+
+// name reads a value that identifies something: an entity's id, or a part of a key.
+func (m *message) name(l location, what string) (string, error) {
+	v, err := m.find(l)
+	switch {
+	case err != nil:
+		return "", err
+	case v == nil || v.Sort == commandjson.Null:
+		return "", fmt.Errorf("its %s is missing: %w", what, errNothingAt(l))
+	case v.Text == "" || v.Sort == commandjson.Number && strings.ContainsAny(v.Text, ".eE"): // 7.0 would not be entity 7
+		return "", fmt.Errorf("the %s at %s must be a text or a whole number", what, l)
+	}
+	return v.Text, nil
+}
+
+// serialized reports whether a key or a header looks like the output of a serializer: JSON, a
+// struct of Kafka Connect, or binary data.
+func serialized(text string) bool {
+	start := strings.TrimLeft(text, " \ufeff")
+	return strings.IndexAny(start, `"{[`) == 0 || strings.HasPrefix(start, "Struct{") ||
+		strings.ContainsFunc(text, unicode.IsControl) || !utf8.ValidString(text)
+}

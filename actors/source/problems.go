@@ -1,0 +1,313 @@
+package source
+
+import (
+	"encoding/binary"
+	"fmt"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"writ/actors/entity"
+	sourcev1 "writ/proto/writ/source/v1"
+)
+
+// An intake keeps its problems in tables, so that a retry changes an entry and emits its
+// command in one commit.
+const (
+	problemTable entity.Table[*sourcev1.Problem] = "problems"
+	recordTable  entity.Table[*sourcev1.Record]  = "records"
+	// problemIndex finds a problem's number by its identity and by its key.
+	problemIndex entity.Table[*wrapperspb.UInt64Value] = "problem-index"
+
+	// Beyond these, a source's oldest problems are removed.
+	maxProblems     = 100_000
+	maxProblemBytes = 256 << 20
+
+	sweepTimer = "expire problems"
+
+	// Before format 4, problems are kept in entities of their own, a page in each.
+	problemsKind = "writ.problems"
+	pageSize     = 20
+)
+
+// ordered is a number as a table key.
+func ordered(n uint64) string { return string(binary.BigEndian.AppendUint64(nil, n)) }
+
+func problemCount(s *sourcev1.Intake) uint64 { return s.GetUnreadable() + s.GetRejected() }
+
+func isOpen(p *sourcev1.Problem) bool { return p != nil && p.GetState() == sourcev1.Problem_OPEN }
+
+// configure sets the retention. The first time, it starts the list and has the pages moved into it.
+func (in *intake) configure(r *sourcev1.Retention) {
+	if in.GetList() == nil {
+		in.List = &sourcev1.ProblemList{CreatedAt: in.now(), Pages: (problemCount(in.Intake) + pageSize - 1) / pageSize}
+	}
+	if !proto.Equal(r, in.GetRetention()) {
+		in.Retention, in.listChanged = r, true
+	}
+}
+
+// add numbers, counts and lists a problem.
+func (in *intake) add(p *sourcev1.Problem) *sourcev1.Problem {
+	if p.GetRejected() {
+		in.Rejected++
+	} else {
+		in.Unreadable++
+	}
+	in.LastProblemAt = in.now()
+	p = proto.CloneOf(p)
+	p.Number, p.At = problemCount(in.Intake), in.GetLastProblemAt()
+	if in.GetList() == nil {
+		in.c.Emit(entity.To(problemsKind, pageID(in.c.ID(), (p.GetNumber()-1)/pageSize)), p)
+	} else {
+		in.insert(p)
+	}
+	return p
+}
+
+func (in *intake) insert(p *sourcev1.Problem) {
+	if id, ok := strings.CutPrefix(p.GetRecord(), webhookPrefix); ok && p.GetOriginal() == nil && p.GetIdentity() == nil {
+		p.Identity = webhookIdentity(id)
+	}
+	in.List.Stored++
+	in.List.Open++
+	in.store(p)
+}
+
+// store writes an open problem with its record and its index entries.
+func (in *intake) store(p *sourcev1.Problem) {
+	key, before := ordered(p.GetNumber()), p.GetSize()
+	if p.GetOriginal() != nil {
+		recordTable.Put(in.c, key, p.GetOriginal())
+		p.Retryable = true
+	}
+	p.Size = max(before, uint64(proto.Size(p)))
+	p.Original = nil
+	in.List.Bytes += p.GetSize() - before
+	problemTable.Put(in.c, key, p)
+	for _, name := range [][]byte{p.GetIdentity(), p.GetKey()} {
+		if len(name) > 0 {
+			problemIndex.Put(in.c, string(name), wrapperspb.UInt64(p.GetNumber()))
+		}
+	}
+	in.listChanged = true
+}
+
+// update gives a listed problem the result of another attempt, which has failed too.
+func (in *intake) update(listed, latest *sourcev1.Problem) {
+	if !isOpen(listed) {
+		in.List.Open++
+	}
+	if key := latest.GetKey(); len(key) > 0 {
+		in.unindex(listed, listed.GetKey())
+		listed.Key = key
+	}
+	// It stays rejected, because that says that its entity has a decision on its key.
+	listed.Rejected = listed.GetRejected() || latest.GetRejected()
+	listed.State, listed.Reason, listed.Content, listed.Conflict = sourcev1.Problem_OPEN, latest.GetReason(), latest.GetContent(), latest.GetConflict()
+	listed.Original, listed.UpdatedAt = latest.GetOriginal(), in.now()
+	in.store(listed)
+}
+
+// addOrUpdate lists a problem, unless it is listed already. One that is resolved stays so.
+func (in *intake) addOrUpdate(listed, latest *sourcev1.Problem) *sourcev1.Problem {
+	if listed == nil {
+		return in.add(latest)
+	}
+	if isOpen(listed) {
+		in.update(listed, latest)
+	}
+	return listed
+}
+
+// setState moves a problem on from OPEN or RETRYING. A resolved one needs its record no more.
+func (in *intake) setState(p *sourcev1.Problem, state sourcev1.Problem_State) {
+	if isOpen(p) {
+		in.List.Open--
+	}
+	p.State, p.UpdatedAt = state, in.now()
+	if state != sourcev1.Problem_RETRYING {
+		recordTable.Delete(in.c, ordered(p.GetNumber()))
+		size := min(p.GetSize(), uint64(proto.Size(p)))
+		in.List.Bytes -= p.GetSize() - size
+		p.Retryable, p.Size = false, size
+	}
+	problemTable.Put(in.c, ordered(p.GetNumber()), p)
+}
+
+func (in *intake) resolve(p *sourcev1.Problem, state sourcev1.Problem_State) {
+	if isOpen(p) {
+		in.setState(p, state)
+	}
+}
+
+// get returns nil for a problem that is not listed.
+func (in *intake) get(number uint64) *sourcev1.Problem {
+	if number == 0 {
+		return nil
+	}
+	p, _ := problemTable.Get(in.c, ordered(number))
+	return p
+}
+
+// find looks a problem up by its identity or its key.
+func (in *intake) find(name []byte) *sourcev1.Problem {
+	if len(name) == 0 || in.GetList().GetStored() == 0 {
+		return nil
+	}
+	number, _ := problemIndex.Get(in.c, string(name))
+	return in.get(number.GetValue())
+}
+
+func (in *intake) findOpen(names ...[]byte) *sourcev1.Problem {
+	for _, name := range names {
+		if p := in.find(name); isOpen(p) {
+			return p
+		}
+	}
+	return nil
+}
+
+func (in *intake) unindex(p *sourcev1.Problem, name []byte) {
+	if number, ok := problemIndex.Get(in.c, string(name)); ok && number.GetValue() == p.GetNumber() {
+		problemIndex.Delete(in.c, string(name))
+	}
+}
+
+func (in *intake) remove(p *sourcev1.Problem) {
+	in.unindex(p, p.GetIdentity())
+	in.unindex(p, p.GetKey())
+	problemTable.Delete(in.c, ordered(p.GetNumber()))
+	recordTable.Delete(in.c, ordered(p.GetNumber()))
+	in.List.Stored--
+	in.List.Bytes -= p.GetSize()
+	if isOpen(p) {
+		in.List.Open--
+	}
+	in.listChanged = true
+}
+
+// trim removes the oldest problems that are due, and sets the timer for the next.
+func (in *intake) trim() {
+	list, now := in.GetList(), in.c.Time()
+	var next time.Time
+	budget := in.GetRetention().GetStep()
+	for _, p := range problemTable.Range(in.c, "", "") {
+		listed := p.GetAt().AsTime()
+		if created := list.GetCreatedAt().AsTime(); listed.Before(created) { // from a page
+			listed = created
+		}
+		due, forgotten := listed.Add(in.GetRetention().GetProblems().AsDuration()), p.GetNumber() <= list.GetForgetThrough()
+		if forgotten || list.GetStored() > maxProblems || list.GetBytes() > maxProblemBytes {
+			due = now
+		}
+		if due.After(now) || budget == 0 {
+			next = due
+			break
+		}
+		if isOpen(p) && !forgotten {
+			list.Expired++
+		}
+		in.remove(p)
+		budget--
+	}
+	if list.GetPagesAsked() < list.GetPages() {
+		next = now
+	}
+	if next.IsZero() {
+		in.c.CancelTimer(sweepTimer)
+	} else {
+		in.c.SetTimer(sweepTimer, entity.Timer{At: next, Command: &sourcev1.Sweep{}})
+	}
+}
+
+// sweep is the command of the timer. It asks further pages for their problems, and has the list trimmed.
+func (in *intake) sweep(*sourcev1.Sweep) error {
+	list := in.GetList()
+	for end := min(list.GetPages(), list.GetPagesAsked()+uint64(in.GetRetention().GetStep())); list.GetPagesAsked() < end; list.PagesAsked++ {
+		in.c.Emit(entity.To(problemsKind, pageID(in.c.ID(), list.GetPagesAsked())), &sourcev1.Sweep{})
+	}
+	in.listChanged = true
+	return nil
+}
+
+func (in *intake) takePage(page *sourcev1.Problems) error {
+	in.List.PagesAnswered++
+	for _, p := range page.GetProblems() {
+		if p.GetNumber() > in.GetList().GetForgetThrough() {
+			in.insert(proto.CloneOf(p))
+		}
+	}
+	return nil
+}
+
+func (in *intake) forget(f *sourcev1.Forget) (*sourcev1.ForgetResponse, error) {
+	res := &sourcev1.ForgetResponse{}
+	if f.GetAll() {
+		if res.Forgotten = in.GetList().GetStored(); in.GetList() == nil {
+			res.Forgotten = problemCount(in.Intake)
+		}
+	}
+	in.configure(f.GetRetention())
+	if f.GetAll() {
+		in.List.ForgetThrough, in.listChanged = problemCount(in.Intake), true
+	}
+	for _, number := range f.GetNumbers() {
+		if p := in.get(number); p != nil {
+			in.remove(p)
+			res.Forgotten++
+		}
+	}
+	return res, nil
+}
+
+func listProblems(c *entity.Context, s *sourcev1.Intake, q *sourcev1.ListProblems) (*sourcev1.Problems, error) {
+	res := &sourcev1.Problems{}
+	if q.GetWhole() {
+		if p, ok := problemTable.Get(c, ordered(q.GetFrom())); ok {
+			p.Original, _ = recordTable.Get(c, ordered(q.GetFrom()))
+			res.Problems = append(res.Problems, p)
+		}
+		return res, nil
+	}
+	const maxListed = 200
+	for _, p := range problemTable.Range(c, ordered(firstListed(s, q.GetFrom())), "") {
+		if res.Problems = append(res.Problems, public(p)); len(res.GetProblems()) == maxListed {
+			break
+		}
+	}
+	return res, nil
+}
+
+// firstListed is the number at which a listing starts; 0 asks for the latest problems.
+func firstListed(s *sourcev1.Intake, from uint64) uint64 {
+	if from != 0 {
+		return from
+	}
+	return problemCount(s) + 1 - min(problemCount(s), pageSize)
+}
+
+// public strips what only the intake needs.
+func public(p *sourcev1.Problem) *sourcev1.Problem {
+	p.Original, p.Key, p.Identity, p.Size = nil, nil, nil, 0
+	return p
+}
+
+func pageID(source string, page uint64) string { return fmt.Sprintf("%s/%d", source, page) }
+
+func pageKind(options []entity.KindOption) entity.Definer {
+	k := entity.NewKind[*sourcev1.Problems](problemsKind, options...)
+	entity.On(k, func(_ *entity.Context, s *sourcev1.Problems, p *sourcev1.Problem) error {
+		s.Problems = append(s.Problems, p)
+		return nil
+	})
+	// The intake's lane has brought all of the page's problems before this.
+	entity.On(k, func(c *entity.Context, s *sourcev1.Problems, _ *sourcev1.Sweep) error {
+		c.Emit(entity.To(intakeKind, c.Source().ID), proto.CloneOf(s))
+		c.Delete()
+		return nil
+	})
+	return k
+}

@@ -1,0 +1,94 @@
+package source
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/connectors"
+	sourcev1 "writ/proto/writ/source/v1"
+)
+
+// This file converts between records and the messages that intakes take.
+
+// webhookPrefix and the webhook's id are the name of a webhook's record.
+const webhookPrefix = "webhook "
+
+func webhookIdentity(id string) []byte { return digest("webhook", id) }
+
+// identity is the same for all copies of a record in a topic or a table.
+func identity(r connectors.Record) []byte {
+	parts := []string{"record", r.Key, r.Type, string(r.Body)}
+	for _, name := range slices.Sorted(maps.Keys(r.Headers)) {
+		if name != "traceparent" {
+			parts = append(parts, name, r.Headers[name])
+		}
+	}
+	return digest(parts...)
+}
+
+// keep is a record as it is stored for a retry, nil if there is none or it is too large.
+func keep(r connectors.Record, limits Limits) *sourcev1.Record {
+	kept := &sourcev1.Record{Key: []byte(r.Key), Type: []byte(r.Type), Body: r.Body}
+	for _, name := range slices.Sorted(maps.Keys(r.Headers)) {
+		kept.Headers = append(kept.Headers, &sourcev1.Record_Header{Name: []byte(name), Value: []byte(r.Headers[name])})
+	}
+	if r.Err != nil || proto.Size(kept) > limits.record()*3/2 {
+		return nil
+	}
+	return kept
+}
+
+func recordOf(p *sourcev1.Problem) connectors.Record {
+	kept := p.GetOriginal()
+	r := connectors.Record{Name: p.GetRecord(), Key: string(kept.GetKey()), Type: string(kept.GetType()), Body: kept.GetBody(), Headers: map[string]string{}}
+	for _, h := range kept.GetHeaders() {
+		r.Headers[string(h.GetName())] = string(h.GetValue())
+	}
+	return r
+}
+
+// convert makes the command or the problem of a record, or neither if it is ignored. Unless
+// extended, they have only the fields that nodes of format 3 know.
+func (d *definition) convert(r connectors.Record, limits Limits, extended bool) (*sourcev1.Command, *sourcev1.Problem) {
+	t, err := d.translate(r, limits)
+	if err != nil {
+		p := problem(r.Name, r.Body, err)
+		if extended {
+			p.Original, p.Key, p.Identity = keep(r, limits), t.scopedKey(t.key), identity(r)
+		}
+		return nil, p
+	}
+	if t.route == nil {
+		return nil, nil
+	}
+	c := t.carried(r.Name)
+	if extended {
+		c.Original = keep(r, limits)
+		if c.Key = t.scopedKey(t.key); c.Key != nil {
+			command, _ := t.command.UnmarshalNew() // it has just been marshalled
+			c.Fingerprint, c.Identity = entity.Fingerprint(command), identity(r)
+		}
+	}
+	return c, nil
+}
+
+func (t translation) carried(record string) *sourcev1.Command {
+	return &sourcev1.Command{Kind: t.route.Kind, Id: t.id, Command: t.command, Record: short(record)}
+}
+
+func problem(record string, content []byte, why error) *sourcev1.Problem {
+	return &sourcev1.Problem{Record: short(record), Reason: short(why.Error()), Content: short(string(content))}
+}
+
+// short turns any bytes into a text that can be stored.
+func short(text string) string {
+	const maxText = 1 << 10
+	if len(text) > maxText {
+		text = text[:maxText] + "…"
+	}
+	return strings.ToValidUTF8(text, "?")
+}

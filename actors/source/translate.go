@@ -1,0 +1,151 @@
+package source
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"strings"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"writ/connectors"
+	"writ/internal/commandjson"
+)
+
+// translation is what the routes make of a record. After an error it holds as much as is known.
+type translation struct {
+	// route is nil if the record is ignored.
+	route *route
+	id    string
+	// key is the idempotency key that the record holds, if the definition names one.
+	key string
+	// addressed: route, id and key are known.
+	addressed bool
+	command   *anypb.Any
+}
+
+// translate makes the command of a record. It refuses everything that would make the intake
+// refuse a whole batch: one such record would stop the source.
+func (d *definition) translate(record connectors.Record, limits Limits) (t translation, err error) {
+	if record.Err != nil {
+		return t, record.Err
+	}
+	m := &message{Record: record, webhook: d.verifier != nil, embedded: !d.legacy}
+	m.parseBody(limits.record())
+	if t.route, err = d.choose(m); err != nil || t.route == nil {
+		return t, err
+	}
+	var noID, noKey error
+	t.id, noID = d.entityID(t.route, m, limits.ID)
+	t.key, noKey = d.idempotencyKey(t.route, m)
+	t.addressed = noID == nil && noKey == nil
+	if err := cmp.Or(m.badBody, noID, noKey); err != nil {
+		return t, err
+	}
+	if t.command, err = t.route.command(m); err != nil {
+		return t, err
+	}
+	if size := len(t.command.GetValue()); size > limits.record() {
+		return t, fmt.Errorf("its command has %d bytes, and the limit is %d", size, limits.record())
+	}
+	return t, nil
+}
+
+// choose finds a record's route, nil if it is ignored.
+func (d *definition) choose(m *message) (*route, error) {
+	recordType, err := d.typeOf(m)
+	if err != nil {
+		return nil, err
+	}
+	routes, known := d.routes[recordType]
+	if !known && !d.legacy && d.hasNamedRoutes() {
+		// Such a record could be of any type, so "*" must neither ignore nor execute it.
+		if strings.TrimSpace(recordType) == "" {
+			return nil, fmt.Errorf(`it has no type at %s: say where the type is with the source's setting "type"`, cmp.Or(d.typeAt.text, "the default location"))
+		}
+		if serialized(recordType) || strings.TrimSpace(recordType) != recordType {
+			return nil, fmt.Errorf("its type %.100q is not plain text", recordType)
+		}
+	}
+	if !known {
+		if routes, known = d.routes[anyType]; !known {
+			return nil, fmt.Errorf("there is no route for its type, %.100q", recordType)
+		}
+	}
+	for _, r := range routes {
+		if holds, err := r.When.hold(m); holds || err != nil {
+			return r, err
+		}
+	}
+	return nil, nil
+}
+
+func (d *definition) typeOf(m *message) (string, error) {
+	at := d.typeAt
+	if at.text == "" {
+		if m.Type != "" {
+			return m.Type, nil
+		}
+		at.pointer = "/type"
+	}
+	v, err := m.find(at)
+	if v == nil || v.Sort != commandjson.Text && v.Sort != commandjson.Number {
+		return "", err
+	}
+	return v.Text, nil
+}
+
+func (d *definition) entityID(r *route, m *message, maxSize int) (id string, err error) {
+	if id = m.Key; r.ID.text != "" {
+		if id, err = m.name(r.ID, "entity id"); err != nil {
+			return "", err
+		}
+	}
+	switch {
+	case id == "":
+		return "", errors.New(`it has no key to serve as the entity's id: give the route an "id"`)
+	case len(id) > maxSize || !utf8.ValidString(id):
+		return "", fmt.Errorf("the id %.64q must be UTF-8 of at most %d bytes", id, maxSize)
+	case r.ID.text == "" && (id[0] == '"' || id[0] == 0 || !d.legacy && serialized(id)):
+		return "", fmt.Errorf(`the key %.64q is no plain text: give the route an "id", such as "key:/id" for a field of the key`, id)
+	case r.ID.part == inHeader && serialized(id):
+		return "", fmt.Errorf("the id at %s, %.64q, is no plain text", r.ID, id)
+	}
+	return id, nil
+}
+
+func (d *definition) idempotencyKey(r *route, m *message) (string, error) {
+	// A Writ sink may write an event to Kafka twice. Both copies have the event's id.
+	if r.Key == nil && !d.legacy && d.system == "kafka" && m.Headers["writ-sequence"] != "" {
+		return m.Headers["id"], nil
+	}
+	parts := make([]string, len(r.Key))
+	for i, at := range r.Key {
+		part, err := m.name(at, "idempotency key")
+		if err != nil {
+			return "", err
+		}
+		parts[i] = connectors.Escape(part, ".")
+	}
+	return strings.Join(parts, "/"), nil
+}
+
+// scopedKey identifies an idempotency key within its scope: one command of one entity.
+func (t translation) scopedKey(key string) []byte {
+	if key == "" || !t.addressed {
+		return nil
+	}
+	return digest("key", t.route.Kind, t.id, t.route.Command, key)
+}
+
+// digest is a short hash of texts. Intakes store these, so that keys of any length take the same
+// space and hold no personal data.
+func digest(parts ...string) []byte {
+	h := sha256.New()
+	for _, part := range parts {
+		_, _ = fmt.Fprintf(h, "%d:%s", len(part), part) // a hash does not fail
+	}
+	return h.Sum(nil)[:20]
+}

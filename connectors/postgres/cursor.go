@@ -1,0 +1,171 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"hash/crc32"
+	"math"
+
+	"github.com/jackc/pgx/v5"
+
+	"writ/connectors"
+)
+
+const (
+	pollRows  = 500
+	pollBytes = 4 << 20
+)
+
+// cursor reads a table from a position on. After an error it must not be used again.
+type cursor struct {
+	conn  *pgx.Conn
+	table string
+	// strict is false for sources of release 2e14838, which may have been purging or
+	// updating rows in ways that the stricter checks would take for a restore.
+	strict bool
+
+	at     position
+	stored string // the position as it was last reported
+	sought bool
+	// last is the highest id among the rows of at.reading, if bounded.
+	last    int64
+	bounded bool
+	// identity is the SQL for what this server lets the user know of it.
+	identity string
+}
+
+func (c *cursor) close(ctx context.Context) { _ = c.conn.Close(ctx) }
+
+// view runs fn in one snapshot, which behind a pooler also means on one server connection.
+func (c *cursor) view(ctx context.Context, fn func(context.Context, *tableState) error) error {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	if err := c.probe(ctx); err != nil {
+		return err
+	}
+	// Without row_security, a policy that is added meanwhile raises an error instead of hiding rows.
+	begin := pgx.TxOptions{BeginQuery: "begin isolation level repeatable read read only; set local row_security = off"}
+	return pgx.BeginTxFunc(ctx, c.conn, begin, func(pgx.Tx) error {
+		t, err := c.inspect(ctx)
+		if err != nil {
+			return err
+		}
+		return fn(ctx, t)
+	})
+}
+
+// next reads on. held says why further rows, which are committed, must wait.
+func (c *cursor) next(ctx context.Context) (records []connectors.Record, held, err error) {
+	err = c.view(ctx, func(ctx context.Context, t *tableState) (err error) {
+		if err := c.verify(ctx, t); err != nil {
+			return err
+		}
+		before := c.at.String()
+		if c.at.byTxid {
+			records, held, err = c.nextByTxid(ctx, t)
+		} else {
+			records, err = c.nextBySnapshot(ctx, t)
+		}
+		switch {
+		case len(records) > 0:
+			c.stored = records[len(records)-1].Position
+		case before != c.stored && (c.sought || !c.at.blank()): // the start, the origin or an anchor is new
+			records, c.stored = []connectors.Record{{Stream: outboxStream, Position: before}}, before
+		}
+		c.sought = false
+		return err
+	})
+	return records, held, err
+}
+
+// nextBySnapshot finishes the rows of at.reading, and then turns to those that were committed since.
+func (c *cursor) nextBySnapshot(ctx context.Context, t *tableState) ([]connectors.Record, error) {
+	if records, err := c.page(ctx, t); err != nil || len(records) > 0 {
+		return records, err
+	}
+	before := c.at
+	c.at.done, c.at.reading, c.at.id, c.bounded = before.reading, t.snapshot(before.reading.next), math.MinInt64, false
+	records, err := c.page(ctx, t)
+	if len(records) == 0 { // an idle table changes no position
+		c.at, c.last, c.bounded = before, math.MinInt64, true
+	}
+	return records, err
+}
+
+// page reads the next rows that at.reading adds to at.done.
+func (c *cursor) page(ctx context.Context, t *tableState) ([]connectors.Record, error) {
+	added := c.at.done.outside() + " and " + c.at.reading.inside()
+	from := c.at.id
+	if !c.bounded {
+		// Found by the index on txid. Without these bounds, the planner may walk the whole primary key.
+		var first, last *int64
+		if err := c.conn.QueryRow(ctx, fmt.Sprintf(`with added as materialized (select id from %s where %s) select min(id), max(id) from added where id > $1::int8`,
+			t.quoted, added), from).Scan(&first, &last); err != nil {
+			return nil, err
+		}
+		if c.last, c.bounded = math.MinInt64, true; first != nil {
+			from, c.last = *first-1, *last
+		}
+	}
+	if from >= c.last {
+		return nil, nil
+	}
+	return c.fetch(ctx, t, fmt.Sprintf("%s and id > %d and id <= %d order by o.id", added, from, c.last), func(_, id int64) {
+		if c.at.id = id; id == c.last {
+			c.at.done = c.at.reading
+		}
+	})
+}
+
+// nextByTxid reads only below the oldest transaction that still runs: no row can appear there any more.
+func (c *cursor) nextByTxid(ctx context.Context, t *tableState) (records []connectors.Record, held, err error) {
+	records, err = c.fetch(ctx, t, fmt.Sprintf("(txid, id) > ('%d', %d) and txid < '%d' order by o.txid, o.id", c.at.done.next, c.at.id, t.oldest), c.at.moveTo)
+	if len(records) == 0 && t.newest >= t.oldest {
+		held = fmt.Errorf("rows wait until transaction %d has ended: look for it in pg_stat_activity and pg_prepared_xacts", uint32(t.oldest))
+	}
+	return records, held, err
+}
+
+// fetch reads the first rows of a selection. advance moves the position behind a row.
+func (c *cursor) fetch(ctx context.Context, t *tableState, selection string, advance func(txid, id int64)) (records []connectors.Record, err error) {
+	rows, err := c.conn.Query(ctx, fmt.Sprintf(`select txid::text::int8, id, coalesce(aggregateid::text, ''), coalesce(type::text, ''), payload
+		from %s o where %s limit %d`, t.quoted, selection, pollRows))
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	for size := 0; size < pollBytes && rows.Next(); {
+		r := connectors.Record{Stream: outboxStream}
+		var row anchor
+		if err := rows.Scan(&row.txid, &row.id, &r.Key, &r.Type, &r.Body); err != nil {
+			return nil, err
+		}
+		row.checksum = crc32.ChecksumIEEE(r.Body)
+		advance(row.txid, row.id)
+		if c.at.latest = row; row.id >= c.at.highest.id {
+			c.at.highest = row
+		}
+		r.Name, r.Position = fmt.Sprintf("%s id %d", t.quoted, row.id), c.at.String()
+		records, size = append(records, r), size+len(r.Body)+len(r.Position)
+	}
+	return records, rows.Err()
+}
+
+// seek makes a position that has the committed rows before a place behind it.
+func (c *cursor) seek(ctx context.Context, to string) error {
+	first, err := firstID(to)
+	if err != nil {
+		return err
+	}
+	return c.view(ctx, func(ctx context.Context, t *tableState) error {
+		c.at, c.sought = position{origin: t.origin}, true
+		switch to {
+		case "earliest":
+		case "latest":
+			c.at.done, c.at.reading = t.snapshot(0), t.snapshot(0)
+		default:
+			c.at.reading, c.at.id = t.snapshot(0), first-1
+		}
+		return c.findAnchors(ctx, t)
+	})
+}

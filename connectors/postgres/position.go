@@ -1,0 +1,152 @@
+package postgres
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// snapshot is a set of finished transactions: those below next, except the running ones.
+type snapshot struct {
+	next    int64
+	running []int64
+}
+
+// parseSnapshot reads "NEXT:RUNNING,RUNNING", which is a pg_snapshot without its xmin.
+func parseSnapshot(text string) (s snapshot, err error) {
+	next, running, _ := strings.Cut(text, ":")
+	if s.next, err = strconv.ParseInt(next, 10, 64); err != nil {
+		return s, err
+	}
+	for number := range strings.FieldsFuncSeq(running, func(r rune) bool { return r == ',' }) {
+		txid, err := strconv.ParseInt(number, 10, 64)
+		if err != nil {
+			return s, err
+		}
+		s.running = append(s.running, txid)
+	}
+	return s, nil
+}
+
+func (s snapshot) String() string { return fmt.Sprintf("%d:%s", s.next, s.list()) }
+
+func (s snapshot) list() string {
+	numbers := make([]string, len(s.running))
+	for i, txid := range s.running {
+		numbers[i] = strconv.FormatInt(txid, 10)
+	}
+	return strings.Join(numbers, ",")
+}
+
+func (s snapshot) has(txid int64) bool { return txid < s.next && !slices.Contains(s.running, txid) }
+
+// oldest is the first transaction that is not in the set.
+func (s snapshot) oldest() int64 { return slices.Min(append([]int64{s.next}, s.running...)) }
+
+// covers reports whether s has every transaction of an earlier snapshot.
+func (s snapshot) covers(earlier snapshot) bool {
+	return s.next >= earlier.next && !slices.ContainsFunc(s.running, earlier.has)
+}
+
+// below is the part of s below a transaction.
+func (s snapshot) below(txid int64) snapshot {
+	return snapshot{min(s.next, txid), slices.DeleteFunc(slices.Clone(s.running), func(t int64) bool { return t >= txid })}
+}
+
+// inside and outside are SQL conditions on a row's txid. The index can serve both.
+func (s snapshot) inside() string {
+	return fmt.Sprintf("(txid < '%d' and txid <> all ('{%s}'))", s.next, s.list())
+}
+
+func (s snapshot) outside() string {
+	return fmt.Sprintf("(txid >= '%d' or txid = any ('{%s}'))", s.next, s.list())
+}
+
+// origin identifies the table that a position belongs to. Zero stands for not known.
+type origin struct {
+	server, database, table int64
+	// These change in a failover, at a restart and when the table is rewritten. Each can be
+	// harmless, and each can mean that commits were lost.
+	timeline, started, file int64
+}
+
+// anchor is a row that was read. While it is still there, its commit was not lost.
+type anchor struct {
+	id, txid int64 // txid is 0 if there is no such row
+	checksum uint32
+}
+
+// position says which rows were read: those of the transactions in done, and of the further
+// transactions in reading those up to id.
+type position struct {
+	done, reading snapshot
+	id            int64
+	origin        origin
+	// highest is the row with the highest id, latest the one that was read last.
+	highest, latest anchor
+	// byTxid marks a position in the order of (txid, id): reading is then one transaction ahead of done.
+	byTxid bool
+}
+
+// A position starts with the three fields that release 2e14838 wrote. That release ignores what
+// follows, so it can continue from a position that is in the order of (txid, id).
+const (
+	basicForm    = "txid %d id %d table %d"
+	originForm   = " server %d database %d timeline %d started %d file %d highest %d/%d/%x latest %d/%d/%x"
+	snapshotForm = " done %s reading %s"
+)
+
+func parsePosition(text string) (position, error) {
+	var p position
+	var txid int64
+	var done, reading string
+	o := &p.origin
+	n, _ := fmt.Sscanf(text, basicForm+originForm+snapshotForm, &txid, &p.id, &o.table, &o.server, &o.database, &o.timeline, &o.started, &o.file,
+		&p.highest.id, &p.highest.txid, &p.highest.checksum, &p.latest.id, &p.latest.txid, &p.latest.checksum, &done, &reading)
+	switch n {
+	case 3, 14:
+		p.moveTo(txid, p.id)
+		return p, nil
+	case 16:
+		var bad, worse error
+		p.done, bad = parseSnapshot(done)
+		if p.reading, worse = parseSnapshot(reading); bad == nil && worse == nil {
+			return p, nil
+		}
+	}
+	return p, fmt.Errorf("%.200q is not a position in a table", text)
+}
+
+// moveTo puts p behind a row, in the order of (txid, id).
+func (p *position) moveTo(txid, id int64) {
+	p.done, p.reading, p.id, p.byTxid = snapshot{next: txid}, snapshot{next: txid + 1}, id, true
+}
+
+func (p *position) String() string {
+	// Users may delete the rows below this txid, so it stays behind the anchors.
+	txid, snapshots := p.done.oldest(), ""
+	if !p.byTxid {
+		snapshots = fmt.Sprintf(snapshotForm, p.done, p.reading)
+		for _, a := range []anchor{p.highest, p.latest} {
+			if a.txid != 0 {
+				txid = min(txid, a.txid)
+			}
+		}
+	}
+	o := p.origin
+	return fmt.Sprintf(basicForm+originForm, txid, p.id, o.table, o.server, o.database, o.timeline, o.started, o.file,
+		p.highest.id, p.highest.txid, p.highest.checksum, p.latest.id, p.latest.txid, p.latest.checksum) + snapshots
+}
+
+// blank reports whether no row is behind the position, so that it fits any table.
+func (p *position) blank() bool { return p.reading.next == 0 }
+
+func (p *position) passed(txid, id int64) bool {
+	return p.done.has(txid) || p.reading.has(txid) && id <= p.id
+}
+
+// behind is passed as an SQL condition.
+func (p *position) behind() string {
+	return fmt.Sprintf("(%s or %s and id <= %d)", p.done.inside(), p.reading.inside(), p.id)
+}
