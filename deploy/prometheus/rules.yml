@@ -177,17 +177,25 @@ groups:
           summary: A change of certificates, keys or tokens is unfinished
   - name: writ-sources
     rules:
+      - alert: WritSourceStopped
+        expr: max by (source) (writ_source_stopped) == 1
+        labels: {severity: page}
+        annotations:
+          summary: Source {{ $labels.source }} has stopped, because reading on could skip or repeat records
       - alert: WritSourceFailing
-        expr: max by (source) (writ_source_failing) == 1
+        expr: max by (source) (writ_source_failing) == 1 unless on (source) writ_source_stopped == 1
         for: 5m
         labels: {severity: page}
         annotations:
           summary: Source {{ $labels.source }} cannot be read
       - alert: WritSourceProblems
-        expr: time() - max by (source) (writ_source_last_problem_timestamp_seconds > 0) < 3600
+        # Before format 4, problems cannot be resolved, so only those of the last hour count.
+        expr: >-
+          max by (source) (writ_source_open_problems) > 0
+          or (time() - max by (source) (writ_source_last_problem_timestamp_seconds > 0) < 3600 unless on (source) writ_source_open_problems)
         labels: {severity: ticket}
         annotations:
-          summary: Records of source {{ $labels.source }} were unreadable or rejected in the last hour
+          summary: Records of source {{ $labels.source }} were unreadable or rejected
       - alert: WritWebhooksRefused
         # Not for a single one: senders retry, and strangers try any open port.
         expr: sum by (source, outcome) (increase(writ_source_webhooks_total{outcome=~"unsigned|failed"}[1h])) > 3

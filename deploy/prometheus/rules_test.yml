@@ -253,6 +253,27 @@ tests:
             exp_annotations:
               summary: Sink bad has been paused for an hour
               description: Its events wait, and an entity whose outbox is full refuses commands. Run "writ sinks resume bad".
+  - name: a stopped source, and problems that are resolved after two hours
+    interval: 1m
+    input_series:
+      - {series: 'writ_source_failing{source="in"}', values: '0 1x10'}
+      - {series: 'writ_source_stopped{source="in"}', values: '0 1x10'}
+      - {series: 'writ_source_open_problems{source="in"}', values: '0 2x120 0x10'}
+      - {series: 'writ_source_last_problem_timestamp_seconds{source="in"}', values: '0 60x120 7200x10'}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: WritSourceStopped}
+      - {eval_time: 7m, alertname: WritSourceFailing}
+      - {eval_time: 125m, alertname: WritSourceProblems}
+      - eval_time: 2m
+        alertname: WritSourceStopped
+        exp_alerts:
+          - exp_labels: {severity: page, source: in}
+            exp_annotations: {summary: "Source in has stopped, because reading on could skip or repeat records"}
+      - eval_time: 100m
+        alertname: WritSourceProblems
+        exp_alerts:
+          - exp_labels: {severity: ticket, source: in}
+            exp_annotations: {summary: Records of source in were unreadable or rejected}
   - name: sources that need attention
     interval: 1m
     input_series:
@@ -273,7 +294,7 @@ tests:
         alertname: WritSourceProblems
         exp_alerts:
           - exp_labels: {severity: ticket, source: in}
-            exp_annotations: {summary: Records of source in were unreadable or rejected in the last hour}
+            exp_annotations: {summary: Records of source in were unreadable or rejected}
       - eval_time: 7m
         alertname: WritWebhooksRefused
         exp_alerts:
