@@ -12,8 +12,9 @@ const (
 	// stableOwner is the name of the value there.
 	stableOwner = "writ/owner"
 	// takenOver ends that value. A program with the first replication protocol finds an
-	// owner that is not its own, refuses the directory and prints this. It is a disk format.
-	takenOver = " under a newer version of the program (replication protocol 2: start that version, or restore the copies of all data directories from before the upgrade)"
+	// owner that is not its own, refuses the directory and prints this. It is a disk format:
+	// if one word changes, the data directories of earlier releases no longer open.
+	takenOver = " under a newer version of the program (replication protocol 2: start that version, or restore the copies of all data folders from before the upgrade)"
 	// takeOverBytes is the room that a log needs for the first elections.
 	takeOverBytes = logMemTableBytes
 )
