@@ -26,6 +26,13 @@ func (s *sourceService) Retry(ctx context.Context, req *sourcev1.RetryRequest) (
 
 // Forget implements SourceService.
 func (s *sourceService) Forget(ctx context.Context, req *sourcev1.ForgetRequest) (*sourcev1.ForgetResponse, error) {
+	if req.GetTenant() == "" && s.node.MetaState().GetSources()[req.GetName()] == nil {
+		caller, err := s.node.Keys.Credentials.Authenticate(ctx)
+		if err != nil {
+			return nil, gateway.ToStatus(err)
+		}
+		req.Tenant = caller.Tenant
+	}
 	res, err := s.node.Sources.Forget(ctx, req)
 	return res, gateway.ToStatus(err)
 }

@@ -378,7 +378,7 @@ type ForgetRequest struct {
 	// At most 100.
 	Numbers []uint64 `protobuf:"varint,2,rep,packed,name=numbers,proto3" json:"numbers,omitempty"`
 	All     bool     `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`
-	// The tenant that a source had, if it is no longer defined.
+	// Empty: the tenant of the definition, or the caller's if the source is no longer defined.
 	Tenant        string `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
