@@ -60,6 +60,7 @@ linters:
             - "**/internal/catalogjson/*.go"
             - "**/internal/commandjson/*.go"
             - "**/internal/definitions/*.go"
+            - "**/internal/fakeleader/*.go"
             - "**/internal/fault/*.go"
             - "**/internal/format/*.go"
             - "**/internal/mutant/*.go"
@@ -71,6 +72,7 @@ linters:
             - "**/internal/trace/*.go"
             - "**/internal/truncate/*.go"
             - "**/internal/userjson/*.go"
+            - "**/internal/wait/*.go"
             - "!$test"
           allow: [
             writ/actors/entity$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
@@ -313,16 +315,17 @@ linters:
             - "!$test"
           allow: [
             writ/actors$, writ/actors/client$, writ/actors/entity$, writ/actors/sink$, writ/actors/source$,
-            writ/connectors$, writ/internal/api/gateway$, writ/internal/api/query$, writ/internal/fault$,
-            writ/internal/format$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
-            writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/persistence$, writ/proto/,
-            writ/sharding$,
+            writ/connectors$, writ/internal/api/gateway$, writ/internal/api/query$, writ/internal/fakeleader$,
+            writ/internal/fault$, writ/internal/format$, writ/internal/mutant$, writ/internal/platform/,
+            writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$,
+            writ/persistence$, writ/proto/, writ/sharding$,
           ]
           deny: *other-layers
         programs: # The top layer.
           list-mode: lax
           files:
             - "**/cmd/**"
+            - "**/test/soak/*.go"
             - "!$test"
           allow: [
             writ/actors$, writ/actors/, writ/cmd/, writ/connectors$, writ/connectors/, writ/internal/, writ/persistence$,
@@ -343,7 +346,10 @@ linters:
           files:
             - "**/test/chaos/*.go"
             - "**/test/check/*.go"
-          allow: [writ/actors/client$, writ/connectors$, writ/connectors/, writ/internal/format$, writ/proto/, writ/test/]
+          allow: [
+            writ/actors/client$, writ/connectors$, writ/connectors/, writ/internal/format$, writ/internal/wait$,
+            writ/proto/, writ/test/,
+          ]
           deny: *other-layers
         test-support:
           list-mode: lax
@@ -356,11 +362,10 @@ linters:
             - "**/test/pages/*.go"
             - "**/test/servers/*.go"
             - "**/test/sim/*.go"
-            - "**/test/wait/*.go"
             - "!$test"
           allow: [
             writ/actors/account$, writ/actors/entity$, writ/cmd/node/cli$, writ/connectors$, writ/internal/fault$,
-            writ/proto/, writ/test/,
+            writ/internal/wait$, writ/proto/, writ/test/,
           ]
           deny: *other-layers
         # --- one heavy dependency, one importer --------------------------------------------

@@ -90,7 +90,7 @@ func advance(c *entity.Context, o *checkoutv1.Order, refund bool, status string)
 	}
 	o.PaymentStatus = status
 	succeeded := status == "succeeded" || status == "Authorised"
-	failed := slices.Contains([]string{"failed", "canceled", "requires_payment_method", "Refused", "Cancelled", "Error"}, status) //nolint:misspell // Adyen's spelling
+	failed := slices.Contains([]string{"failed", "canceled", "requires_payment_method", "Refused", "Cancelled", "Error"}, status)
 	switch {
 	case succeeded && refund:
 		finish(c, o, checkoutv1.Order_REFUNDED, "We are sold out, and have given your money back.")

@@ -1,5 +1,3 @@
-// Package definitions is what sinks and sources have in common: the file in which an
-// operator defines them, their place in the meta group, and their secrets.
 package definitions
 
 import (

@@ -91,6 +91,7 @@ func (p *Parts) restored() *nodev1.Restore {
 	return restore.Latest(p.Meta.State())
 }
 
+// RestoredAt is when the cluster was restored, in Unix nanoseconds; 0 if it never was.
 func (p *Parts) RestoredAt() int64 { return p.restored().GetRestoredAt() }
 
 // UnderReplicated says that a restored shard has not reached the initial nodes yet, "" if it has.

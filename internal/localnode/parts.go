@@ -95,6 +95,7 @@ func (p *Parts) Store(shard uint32) (*persistence.Store, error) {
 	return nil, p.ErrGone(shard)
 }
 
+// ErrGone is the error for a shard whose replica has left this node during a call.
 func (p *Parts) ErrGone(shard uint32) error {
 	return entity.Errorf(entity.NotExecuted, "shard %d is no longer open on node %s", shard, p.node.ID)
 }

@@ -76,7 +76,7 @@ func TestExplainWhatIsConfirmed(t *testing.T) {
 		"account/bob has emitted 1 event to statement/all: all confirmed.",
 		"Row 2 in its lane to statement/all: applied there, once, and confirmed; it has applied the lane up to row 2.",
 		"account/alice has emitted 2 events to statement/all: all confirmed.",
-		"Nothing waits downstream: all that came of it has been applied.",
+		"Nothing waits downstream: everything that it caused has been applied.",
 		"It was not traced",
 	} {
 		if !strings.Contains(text, want) {

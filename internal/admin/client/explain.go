@@ -89,11 +89,11 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 	if k == nil {
 		x.decide("Nothing is stored under key %q: no command with it has been committed, or it has been forgotten.", key)
 		if through, restored := seen.GetExpiredThrough(), seen.GetRestoredAt(); restored > through {
-			x.decide("Key %q is not stored, but the cluster was restored %s: whether the former one executed it is not known.", key, x.ago(restored))
+			x.decide("Key %q is not stored, but the cluster was restored %s: it is not known whether the old cluster executed it.", key, x.ago(restored))
 		} else if through != 0 {
 			x.say(0, "Keys accepted up to %s have been forgotten.", x.ago(through))
 		} else {
-			x.say(0, "No key of this shard has been forgotten yet, so none was committed. It may be in flight: ask \"writ outcome\".")
+			x.say(0, "No key of this shard has been forgotten yet, so none was committed. It may be in flight: run \"writ outcome\".")
 		}
 		return
 	}
@@ -101,7 +101,7 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 	case recordv1.Outcome_EXECUTED:
 		x.decide("Key %q: %s was executed once, accepted %s; it made version %d.", key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetVersion())
 	case recordv1.Outcome_REJECTED:
-		x.decide("Key %q: %s was rejected by rule, accepted %s: %s: %s. The state stayed, and every retry gets this answer.",
+		x.decide("Key %q: %s was rejected by rule, accepted %s: %s: %s. The state did not change, and every retry gets this answer.",
 			key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetReason(), outcome.GetMessage())
 	case recordv1.Outcome_CANCELLED:
 		x.decide("Key %q was cancelled %s: its command will never execute within the key's window.", key, x.ago(k.GetAcceptedAt()))
@@ -118,7 +118,7 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 	}
 	x.emitted(ctx, ref, seen, outcome)
 	if seen.GetCut() {
-		x.say(0, "%s has more outgoing lanes than the %d that were looked at.", NameOf(ref), len(seen.GetOutgoing()))
+		x.say(0, "%s has more outgoing lanes than the %d that were checked.", NameOf(ref), len(seen.GetOutgoing()))
 	}
 	if id := traceID(outcome.GetTrace()); id != "" {
 		x.say(0, "Its trace is %s: it shows the time and attempt of each delivery.", id)
@@ -204,7 +204,7 @@ func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *no
 		return
 	}
 	if other != 0 {
-		x.decide("Event %d that waits is of epoch %d, not %d: ask for %s#%d.%d.", number, other, asked.GetEpoch(), NameOf(source), other, number)
+		x.decide("Event %d is waiting, but is of epoch %d, not %d: ask for %s#%d.%d.", number, other, asked.GetEpoch(), NameOf(source), other, number)
 		return
 	}
 	if beyond(seen, number) {
@@ -213,7 +213,7 @@ func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *no
 	}
 	x.decide("Event %d is confirmed: its destination has applied it once, or an operator has skipped it. Its row is gone.", number)
 	if asked.GetEpoch() != 0 {
-		x.say(0, "That it was of epoch %d is not checked: only rows say.", asked.GetEpoch())
+		x.say(0, "Whether it was of epoch %d cannot be checked, because only waiting events record their epoch.", asked.GetEpoch())
 	}
 }
 
@@ -330,24 +330,24 @@ func (x *explainer) why(l *nodev1.InspectedLane, row *recordv1.Row, there *desti
 	case standsSkipped(l):
 		return fmt.Sprintf("The lane waits: %s.", skippedHere(l))
 	case there.err == nil && row.GetLaneSequence() <= there.seen.GetApplied() && row.GetEvent() == nil:
-		return "The lane goes on without it; the confirmation is on its way back."
+		return "The lane continues without it; the confirmation is on its way back."
 	case there.err == nil && row.GetLaneSequence() <= there.seen.GetApplied():
 		return fmt.Sprintf("%s has applied it; the confirmation is on its way back.", to)
 	case parkedAsUnknown(lane):
 		return fmt.Sprintf("The lane is parked at row %d: %s.", lane.GetConfirmed()+1, lane.GetReason())
 	case lane.GetStatus() == recordv1.Lane_PARKED:
-		return fmt.Sprintf("The lane is parked at row %d after %s: %s. It stands still until \"writ lanes replay %[4]s\" or \"writ lanes skip %[4]s\".",
+		return fmt.Sprintf("The lane is parked at row %d after %s: %s. It is stopped until \"writ lanes replay %[4]s\" or \"writ lanes skip %[4]s\".",
 			lane.GetConfirmed()+1, number(uint64(lane.GetAttempts()), "refused delivery", "refused deliveries"), lane.GetReason(), laneFlags(l))
 	case lane.GetStatus() == recordv1.Lane_PAUSED:
 		return fmt.Sprintf("An operator has paused the lane: %s.", lane.GetReason())
 	case there.err != nil:
-		return fmt.Sprintf("The leader of %s does not answer (%v): it is sent again until it does, which costs no attempt.", to, Plain(there.err.Error()))
+		return fmt.Sprintf("The leader of %s does not answer (%v): the event is resent until it does, and this does not count as an attempt.", to, Plain(there.err.Error()))
 	case pendingCall(there.seen.GetLedger(), row) != nil:
 		return x.call(pendingCall(there.seen.GetLedger(), row))
 	case there.trouble != "":
 		return fmt.Sprintf("The lane waits: %s.", there.trouble)
 	case lane.GetAttempts() > 0:
-		return fmt.Sprintf("Row %d was refused (%s): %s. It is tried again; rows behind it wait.", lane.GetConfirmed()+1, count(lane.GetAttempts(), "attempt"), lane.GetReason())
+		return fmt.Sprintf("Row %d was refused (%s): %s. It will be retried; the rows behind it wait.", lane.GetConfirmed()+1, count(lane.GetAttempts(), "attempt"), lane.GetReason())
 	case row.GetLaneSequence() > there.seen.GetApplied()+1:
 		return fmt.Sprintf("%s has applied the lane up to row %d: the rows between come first.", to, there.seen.GetApplied())
 	}

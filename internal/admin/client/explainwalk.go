@@ -20,7 +20,7 @@ func (x *explainer) emitted(ctx context.Context, ref *recordv1.Ref, seen *nodev1
 	}
 	x.say(0, "It emitted %s.", events(uint64(outcome.GetRows())))
 	if len(outcome.GetEmitted()) == 0 {
-		x.say(1, "They went to more lanes than its outcome names.")
+		x.say(1, "They went to more lanes than its stored outcome lists.")
 		return
 	}
 	// Twice: events may move on while the walk goes from entity to entity. Where
@@ -30,13 +30,13 @@ func (x *explainer) emitted(ctx context.Context, ref *recordv1.Ref, seen *nodev1
 	w := x.walk(ctx, ref, seen, outcome)
 	switch {
 	case w.waiting() > 0:
-		x.say(0, "%s downstream and may come of it.", events(w.waiting())+wait(w.waiting()))
+		x.say(0, "%s downstream and may result from it.", events(w.waiting())+wait(w.waiting()))
 	case len(w.missed) > 0:
-		x.say(0, "Nothing that was looked at is waiting, but not everything could be looked at: %s.", firstFew(w.missed))
+		x.say(0, "Nothing that was checked is waiting, but not everything could be checked: %s.", firstFew(w.missed))
 	case w.numbered != before.numbered:
-		x.say(0, "Nothing waits downstream, but events moved while this was found out: ask again.")
+		x.say(0, "Nothing waits downstream, but events moved during the check: run it again.")
 	default:
-		x.say(0, "Nothing waits downstream: all that came of it has been applied.")
+		x.say(0, "Nothing waits downstream: everything that it caused has been applied.")
 	}
 }
 
@@ -177,7 +177,7 @@ func delivered(l *nodev1.InspectedLane, last, applied uint64) string {
 	case l == nil && applied >= last:
 		return "applied there, once"
 	case lane.GetConfirmed() >= last && lane.GetSkipped() > 0:
-		return fmt.Sprintf("confirmed; of this lane an operator has skipped %d", lane.GetSkipped())
+		return fmt.Sprintf("confirmed; an operator has skipped %d in this lane", lane.GetSkipped())
 	case lane.GetConfirmed() >= last:
 		return fmt.Sprintf("applied there, once, and confirmed; it has applied the lane up to row %d", applied)
 	case applied >= last && standsSkipped(l):
