@@ -57,6 +57,10 @@ type lane struct {
 	busy  bool     // counted in entry.relaying
 }
 
+func newLane(to entity.Ref, state laneState) *lane {
+	return &lane{to: to, state: state, acked: state.confirmed}
+}
+
 // laneState is a lane's record.
 type laneState struct {
 	numbered  uint64

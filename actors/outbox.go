@@ -22,6 +22,9 @@ type outbox struct {
 	used  bool        // it has had work since the last check
 	check *time.Timer // nil: the relay reports when it has drained
 	again bool        // this activation has had a relay before
+	// first is a lane that was read before the first relay started, and saves that relay the
+	// lookup. Only a relay changes a lane, apart from adding rows, which it is told of.
+	first *lane
 	// changes are the calls of operators that the relay has not answered.
 	changes map[*laneChange]*call
 	stops   bool // the relay has been asked to end
@@ -51,13 +54,17 @@ func (a *activation) numbered(to entity.Ref) (uint64, error) {
 	if n, ok := a.out.numbered.lookup(to); ok {
 		return n, nil
 	}
-	if a.sequence == 0 {
-		return 0, nil // has never emitted: no lanes
+	var stored *recordv1.Lane
+	var err error
+	if a.sequence > 0 { // else it has never emitted, and has no lanes
+		stored, err = a.shard.store.Lane(a.ref, to)
 	}
-	stored, err := a.shard.store.Lane(a.ref, to)
 	if err != nil {
 		a.rt.log.Error("cannot read a lane", a.attr(), errAttr(err))
 		return 0, entity.Errorf(entity.NotExecuted, "a lane could not be read: retry with the same key; the log of node %s says why", a.rt.cfg.Node)
+	}
+	if !a.out.again && a.out.first == nil {
+		a.out.first = newLane(to, stateOf(stored))
 	}
 	return stored.GetNumbered(), nil
 }
@@ -116,7 +123,10 @@ func (a *activation) startRelay(c actor.Context) {
 	if a.out.used = a.out.again; a.out.again {
 		a.checkRelayLater()
 	}
-	a.out.again = true
+	if l := a.out.first; l != nil {
+		r.lanes.set(l.to, l)
+	}
+	a.out.again, a.out.first = true, nil
 	var err error
 	if a.out.relay, err = a.rt.spawn(c, r); err != nil {
 		a.rt.log.Error("cannot start a relay", a.attr(), errAttr(err))

@@ -155,7 +155,7 @@ func (r *relay) lane(to entity.Ref) *lane {
 	l := r.lanes.get(to)
 	if l == nil {
 		state, _ := r.read(to)
-		l = &lane{to: to, state: state, acked: state.confirmed}
+		l = newLane(to, state)
 		r.lanes.set(to, l)
 	}
 	return l

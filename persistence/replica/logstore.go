@@ -24,7 +24,12 @@ import (
 const (
 	logMemTableBytes = 16 << 20
 	logCacheBytes    = 8 << 20
-	logFormat        = pebble.FormatValueSeparation // the newest stable format of pebble 2.1
+	// An entry lives until its shard's next flush, which may be half a minute away. Compactions
+	// that come sooner only copy it. This threshold starts one after eight memtables, and all
+	// live entries fit into one level below them.
+	logCompactionThreshold = 16
+	logBaseBytes           = 1 << 30
+	logFormat              = pebble.FormatValueSeparation // the newest stable format of pebble 2.1
 	// closeLimit bounds the wait for a log store that has failed.
 	closeLimit = 2 * time.Second
 	// slowDisk is how long a write or sync takes before it is warned of.
@@ -97,7 +102,8 @@ func openNodeLog(dir string, fs vfs.FS, logger *slog.Logger) (*nodeLog, error) {
 		Cache:                       cache,
 		MemTableSize:                logMemTableBytes,
 		MemTableStopWritesThreshold: 4,
-		L0CompactionThreshold:       4,
+		L0CompactionThreshold:       logCompactionThreshold,
+		LBaseMaxBytes:               logBaseBytes,
 		L0StopWritesThreshold:       64,
 		MaxOpenFiles:                128,
 		FormatMajorVersion:          logFormat,
