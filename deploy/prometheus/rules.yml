@@ -175,6 +175,33 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: A change of certificates, keys or tokens is unfinished
+      - alert: WritTokenExpires
+        expr: min by (job) (writ_token_expiry_timestamp_seconds > 0) - time() < 7 * 86400
+        labels: {severity: ticket}
+        annotations:
+          summary: A token expires within 7 days
+      - alert: WritNodeExposed
+        expr: writ_security_exposed == 1
+        labels: {severity: ticket}
+        annotations:
+          summary: Node {{ $labels.instance }} listens beyond loopback without tokens or without TLS
+      - alert: WritCallersRefused
+        # Not for a few: people mistype, and strangers try any open port.
+        expr: sum by (job, reason) (increase(writ_auth_refusals_total[10m])) > 20
+        labels: {severity: ticket}
+        annotations:
+          summary: Many calls are refused as {{ $labels.reason }}
+      - alert: WritConnectionsRefused
+        expr: sum by (instance, protocol) (increase(writ_connections_dropped_total{reason!="timed_out"}[10m])) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: Node {{ $labels.instance }} has too many {{ $labels.protocol }} connections
+      - alert: WritTenantRefused
+        expr: sum by (job, tenant) (rate(writ_tenant_refused_total[5m])) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: Calls of tenant {{ $labels.tenant }} keep being refused as overloaded
   - name: writ-sources
     rules:
       - alert: WritSourceStopped

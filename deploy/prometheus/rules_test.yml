@@ -380,3 +380,42 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket}
             exp_annotations: {summary: The cluster has no backup from the last 26 hours}
+  - name: callers are refused
+    interval: 1m
+    input_series:
+      - {series: 'writ_token_expiry_timestamp_seconds{job="shop", instance="n1"}', values: 0x9 86400x10}
+      - {series: 'writ_security_exposed{instance="n1"}', values: 1x20}
+      - {series: 'writ_security_exposed{instance="n2"}', values: 0x20}
+      - {series: 'writ_auth_refusals_total{job="shop", reason="DENIED"}', values: 0+1x20}
+      - {series: 'writ_auth_refusals_total{job="shop", reason="UNAUTHENTICATED"}', values: 0+5x20}
+      - {series: 'writ_connections_dropped_total{instance="n1", protocol="http", reason="timed_out"}', values: 0+4x20}
+      - {series: 'writ_connections_dropped_total{instance="n1", protocol="grpc", reason="refused"}', values: 0+1x20}
+      - {series: 'writ_tenant_refused_total{job="shop", tenant="acme"}', values: 0+9x20}
+      - {series: 'writ_tenant_refused_total{job="shop", tenant="beta"}', values: 0 3x19}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: WritTokenExpires}
+      - eval_time: 15m
+        alertname: WritTokenExpires
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: shop}
+            exp_annotations: {summary: A token expires within 7 days}
+      - eval_time: 15m
+        alertname: WritNodeExposed
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1}
+            exp_annotations: {summary: Node n1 listens beyond loopback without tokens or without TLS}
+      - eval_time: 15m
+        alertname: WritCallersRefused
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: shop, reason: UNAUTHENTICATED}
+            exp_annotations: {summary: Many calls are refused as UNAUTHENTICATED}
+      - eval_time: 15m
+        alertname: WritConnectionsRefused
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, protocol: grpc}
+            exp_annotations: {summary: Node n1 has too many grpc connections}
+      - eval_time: 15m
+        alertname: WritTenantRefused
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: shop, tenant: acme}
+            exp_annotations: {summary: Calls of tenant acme keep being refused as overloaded}

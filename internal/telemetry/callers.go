@@ -59,6 +59,9 @@ func (c Callers) Collect(ch chan<- prometheus.Metric) {
 	busiest := slices.SortedFunc(maps.Keys(load), func(a, b string) int {
 		return cmp.Or(cmp.Compare(load[b].GetCalls()+load[b].GetRefused(), load[a].GetCalls()+load[a].GetRefused()), cmp.Compare(a, b))
 	})
+	if len(busiest) == 0 { // so that the metrics exist before the first call
+		busiest = []string{gateway.DefaultTenant}
+	}
 	for _, tenant := range busiest[:min(len(busiest), tenantsExported)] {
 		l := load[tenant]
 		calls(float64(l.GetCalls()), tenant)

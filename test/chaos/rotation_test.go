@@ -45,7 +45,7 @@ func TestRotation(t *testing.T) {
 
 	r.restart(now, "none\n"+now.key, "WRIT_TLS_OPTIONAL=true")
 	r.moveClients(now.token, now.ca)
-	r.says(0, "plain connections are still taken", "security", "status", "--wait", "30s")
+	r.says(0, "plain connections are still accepted", "security", "status", "--wait", "30s")
 	for _, node := range r.cluster.Nodes() {
 		r.awaitMetric(node, "writ_tls_plain_connections 0")
 	}

@@ -40,7 +40,7 @@ func TestPackage(t *testing.T) {
 	sh.run(t, deposit+" --addr "+addr+":7400", "executed")
 
 	settings = sh.run(t, `sed "s/127.0.0.1/`+addr+`/; s,=/var/lib,=$HERE," root/etc/writ/backup.env`)
-	sh.run(t, `"$PROGRAM" backup run --help`, regexp.MustCompile(`WRIT_\w+`).FindAllString(settings, -1)...)
+	sh.run(t, `"$PROGRAM" backup run --help`, regexp.MustCompile(`WRIT_\w+`).FindAllString(strings.ReplaceAll(settings, "TOKEN_FILE", "TOKEN"), -1)...)
 	options := regexp.MustCompile(`(?m)^BACKUP_OPTIONS=(.*)`).FindStringSubmatch(settings)[1]
 	start = strings.Fields(strings.Replace(sh.run(t, "sed -n s/^ExecStart=//p writ-backup.service"), "$BACKUP_OPTIONS", options, 1))
 	backups := exec.Command(start[0], start[1:]...)

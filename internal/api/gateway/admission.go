@@ -58,9 +58,9 @@ const (
 	// version may take up. They may wait long, and for something that may never come:
 	// without a bound of their own they would keep commands out.
 	waitShare = 4
-	// commandByteShare keeps one tenant's requests, local and forwarded together, below
+	// tenantBytesMax keeps one tenant's requests, local and forwarded together, below
 	// what a single shard accepts with the default limits (entities.ShardBytes).
-	commandByteShare = 0.1
+	tenantBytesMax = 24 << 20
 	// tenantsKept is the number of idle tenants whose counters are kept.
 	tenantsKept = 1024
 	// rateBurst is how much of its rate a tenant may use at once.
@@ -79,9 +79,11 @@ func mayWait(request proto.Message) bool {
 }
 
 func newAdmission(what string, limits Limits) *admission {
+	// The factor at which a tenant alone gets tenantBytesMax, unless its fair share is less.
+	byteShare := min(fairShare, tenantBytesMax/float64(max(1, limits.InFlightBytes-tenantBytesMax)))
 	return &admission{
 		what: what, callsMax: limits.InFlight, bytesMax: limits.InFlightBytes, limit: "gateway.InFlight", limitValue: limits.InFlight,
-		byteShare: commandByteShare, credentials: OpenCredentials(), tenants: map[string]*tenantLoad{}, forgetAt: tenantsKept,
+		byteShare: byteShare, credentials: OpenCredentials(), tenants: map[string]*tenantLoad{}, forgetAt: tenantsKept,
 	}
 }
 
