@@ -63,6 +63,7 @@ linters:
             - "**/internal/fakeleader/*.go"
             - "**/internal/fault/*.go"
             - "**/internal/format/*.go"
+            - "**/internal/lineage/*.go"
             - "**/internal/mutant/*.go"
             - "**/internal/platform/**"
             - "**/internal/plural/*.go"
@@ -168,7 +169,7 @@ linters:
             - "!$test"
           allow: [
             $gostd, writ/actors/entity$, writ/connectors$, writ/internal/definitions$, writ/internal/fault$,
-            writ/internal/format$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
+            writ/internal/format$, writ/internal/lineage$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
             writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/proto/, google.golang.org/protobuf,
           ]
         runtime: # The entity runtime. It sees storage and routing through its own interfaces.
@@ -177,7 +178,7 @@ linters:
             - "**/actors/*.go"
             - "!$test"
           allow: [
-            writ/actors/entity$, writ/actors/sink$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
+            writ/actors/entity$, writ/actors/sink$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$, writ/internal/mutant$,
             writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
             writ/internal/userjson$, writ/proto/, writ/sharding$,
           ]
@@ -215,7 +216,7 @@ linters:
             - "!$test"
           allow: [
             writ/actors/entity$, writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/api/mesh$, writ/internal/api/mux$,
-            writ/internal/catalogjson$, writ/internal/commandjson$, writ/internal/fault$, writ/internal/format$,
+            writ/internal/catalogjson$, writ/internal/commandjson$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$,
             writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$, writ/internal/security/tlsnet$,
             writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/proto/, writ/sharding$,
           ]
@@ -256,7 +257,7 @@ linters:
             - "**/internal/backup/restore/*.go"
             - "!$test"
           allow: [
-            writ/actors/entity$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
+            writ/actors/entity$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$, writ/internal/mutant$,
             writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
             writ/internal/userjson$, writ/internal/verify$, writ/persistence$, writ/persistence/replica$, writ/proto/,
             writ/sharding$, writ/sharding/cluster$,
@@ -269,7 +270,7 @@ linters:
             - "!$test"
           allow: [
             writ/actors$, writ/actors/entity$, writ/internal/admin/guarantee$, writ/internal/api/mesh$, writ/internal/api/query$,
-            writ/internal/backup/restore$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
+            writ/internal/backup/restore$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$, writ/internal/mutant$,
             writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
             writ/internal/userjson$, writ/persistence$, writ/persistence/replica$, writ/proto/, writ/sharding$,
             writ/sharding/,
@@ -285,7 +286,7 @@ linters:
             writ/actors$, writ/actors/entity$, writ/actors/sink$, writ/actors/source$, writ/connectors$,
             writ/internal/admin/auditlog$, writ/internal/admin/guarantee$, writ/internal/api/, writ/internal/backup$,
             writ/internal/backup/restore$, writ/internal/crashloop$, writ/internal/definitions$, writ/internal/fault$,
-            writ/internal/format$, writ/internal/localnode$, writ/internal/mutant$, writ/internal/platform/,
+            writ/internal/format$, writ/internal/lineage$, writ/internal/localnode$, writ/internal/mutant$, writ/internal/platform/,
             writ/internal/protoref$, writ/internal/security/, writ/internal/trace$, writ/internal/truncate$,
             writ/internal/userjson$, writ/internal/verify$, writ/persistence$, writ/persistence/replica$, writ/proto/,
             writ/sharding$, writ/sharding/,
@@ -304,7 +305,7 @@ linters:
             writ/internal/bulk$, writ/internal/exitcode$, writ/internal/plural$,
             writ/actors/client$, writ/actors/entity$, writ/actors/sink$, writ/internal/admin/client$,
             writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/commandjson$, writ/internal/fault$,
-            writ/internal/format$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
+            writ/internal/format$, writ/internal/lineage$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
             writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/proto/,
           ]
           deny: *other-layers

@@ -303,7 +303,7 @@ func (a *activation) decide(c *call, s *submit) {
 	}
 	span := a.commitSpan(s)
 	ctx := entity.NewContext(a.ref, entity.Ref{}, now.UTC())
-	d, commit, result, err := a.execute(s.handler, ctx, s.command, hand, nil, origin{acceptedAt: accepted, trace: traceAfter(span, s.trace), hops: 1})
+	d, commit, result, err := a.execute(s.handler, ctx, s.command, hand, nil, origin{acceptedAt: accepted, trace: traceAfter(span, s.trace), hops: 1, command: s})
 	if err != nil {
 		a.undecided(c, err, span)
 		return

@@ -46,8 +46,8 @@ type Config struct {
 	// HoldBack is asked before a lane's rows are taken; its error is trouble for that
 	// lane. Nil takes all.
 	HoldBack func(lane *nodev1.DeliverRequest) error
-	// RestoredAt is when the cluster was restored, Unix nanoseconds. 0 or nil: it was not.
-	RestoredAt func() int64
+	// Restore is the restore that the cluster began with. Nil, or a nil result: it began empty.
+	Restore func() *nodev1.Restore
 	// Format is the cluster's active format. Nil: the newest.
 	Format func() uint32
 	// ConfirmInterval lies between two confirmations of a lane that flows. Default 500 ms.
@@ -132,6 +132,9 @@ func (c Config) withDefaults() Config {
 	set(&c.Skew, time.Minute)
 	if c.Clock == nil {
 		c.Clock = time.Now
+	}
+	if c.Restore == nil {
+		c.Restore = func() *nodev1.Restore { return nil }
 	}
 	if c.Format == nil {
 		c.Format = func() uint32 { return format.Max }

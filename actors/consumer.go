@@ -260,12 +260,18 @@ func (a *activation) apply(s *source, row *recordv1.Row, span trace.Span) (*node
 // come from the entity's own counters and are stored with them: a row is applied
 // once, so no redelivery makes them again.
 func derived(row *recordv1.Row) origin {
-	return origin{
+	from := origin{
 		acceptedAt: row.GetAcceptedAt(),
 		trace:      row.GetTrace(),
 		parent:     &recordv1.EventId{Source: row.GetSource(), Epoch: row.GetEpoch(), Sequence: row.GetSequence()},
 		hops:       row.GetHops() + 1,
+		cause:      row.GetCause(),
+		causedAt:   row.GetCausedAt(),
 	}
+	if row.GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED {
+		from.salvaged = recordv1.Row_ANCESTOR
+	}
+	return from
 }
 
 // openEvent finds a row's handler and decodes its event.

@@ -39,6 +39,11 @@ type origin struct {
 	trace      string
 	parent     *recordv1.EventId
 	hops       uint32
+	// As in a row. The cause of a command is missing until withCause adds it.
+	cause    []byte
+	causedAt int64
+	salvaged recordv1.Row_Salvaged
+	command  *submit
 }
 
 // handlerError is a handler that panicked or that broke its contract. The text may
@@ -218,19 +223,22 @@ func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error)
 	if len(d.emitted) > limits.Rows {
 		return nil, entity.TooMany("emitted events", limitName("Rows"), len(d.emitted), limits.Rows)
 	}
-	numbered := map[entity.Ref]uint64{}
+	if len(d.emitted) > 0 || len(d.timers) > 0 {
+		from = a.withCause(from)
+	}
+	lanes := map[entity.Ref]struct{ numbered, added uint64 }{}
 	for i, e := range d.emitted {
-		row, err := a.row(e, from)
+		lane := lanes[e.To]
+		row, err := a.row(e, lane.added, from)
+		if err == nil && lane.added == 0 {
+			lane.numbered, err = a.numbered(e.To)
+		}
 		if err != nil {
 			return nil, err
 		}
-		if _, known := numbered[e.To]; !known {
-			if numbered[e.To], err = a.numbered(e.To); err != nil {
-				return nil, err
-			}
-		}
-		numbered[e.To]++
-		row.Sequence, row.LaneSequence = a.sequence+uint64(i)+1, numbered[e.To]
+		lane.added++
+		lanes[e.To] = lane
+		row.Sequence, row.LaneSequence = a.sequence+uint64(i)+1, lane.numbered+lane.added
 		commit.Rows = append(commit.Rows, row)
 	}
 	if err := a.copyToSinks(commit); err != nil {
@@ -242,8 +250,8 @@ func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error)
 	return commit, a.composeTimers(commit, d, from)
 }
 
-// row makes the row of one emission, without its numbers.
-func (a *activation) row(e entity.Emission, from origin) (*recordv1.Row, error) {
+// row makes the row of the nth emission to its destination, without its numbers.
+func (a *activation) row(e entity.Emission, nth uint64, from origin) (*recordv1.Row, error) {
 	if e.Event == nil || !e.Event.ProtoReflect().IsValid() {
 		return nil, a.handlerFailed("it emitted no message")
 	}
@@ -261,10 +269,11 @@ func (a *activation) row(e entity.Emission, from origin) (*recordv1.Row, error) 
 	if size, most := len(event.GetData()), a.rt.cfg.Limits.Event; size > most {
 		return nil, tooLarge("event", "Event", size, most)
 	}
-	return &recordv1.Row{
+	row := &recordv1.Row{
 		Source: a.name, Epoch: a.leadership.Epoch(), Destination: protoref.Of(e.To), Event: event,
 		AcceptedAt: from.acceptedAt, Parent: from.parent, Hops: from.hops, Trace: from.trace,
-	}, nil
+	}
+	return row, a.setRowCause(row, e, nth, from)
 }
 
 func eventName(e entity.Emission) string {

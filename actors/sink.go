@@ -186,7 +186,7 @@ func (a *activation) composeStep(step sink.Step) (*recordv1.Commit, error) {
 		if m.Answer == nil {
 			continue
 		}
-		answer, err := a.row(entity.Emission{To: protoref.Entity(m.Row.GetSource()), Event: m.Answer}, derived(m.Row))
+		answer, err := a.row(entity.Emission{To: protoref.Entity(m.Row.GetSource()), Event: m.Answer}, 0, derived(m.Row))
 		if err == nil {
 			err = a.appendRow(commit, answer)
 		}

@@ -82,7 +82,7 @@ func newSinkWorld(t *testing.T, definition string, receive receiver, change ...f
 		return nil
 	}})
 	w.meta.Store(&nodev1.MetaState{ClusterId: "test", ActiveFormat: format.Edge})
-	w.world = newWorld(t, worldConfig{kinds: []entity.Definer{asks, emitter("teller"), delays}, change: func(c *actors.Config) {
+	w.world = newWorld(t, worldConfig{kinds: []entity.Definer{asks, emitter("teller"), delays, payerKind()}, change: func(c *actors.Config) {
 		w.sinks = sink.NewSet(sink.Config{
 			Node: "n1", Registry: c.Registry, Secrets: definitions.Secrets(""), State: w.meta.Load,
 			Connectors: map[string]connectors.Open{"http": httpcall.Open, "webhook": webhook.Open},

@@ -149,6 +149,7 @@ func (a *activation) changed(changes *timerChanges, change entity.TimerChange, n
 		return nil, nil
 	}
 	timer = proto.CloneOf(timer)
+	moveTimerCause(timer, dueAt(change.MoveTo))
 	timer.Due, timer.Attempts, timer.Reason = dueAt(change.MoveTo), 0, ""
 	timer.Next = timer.GetDue()
 	return timer, nil
@@ -192,6 +193,7 @@ func (a *activation) newTimer(set *entity.Timer, now time.Time, from origin) (*r
 	}
 	timer := &recordv1.Timer{Due: dueAt(at), Message: payload, Every: int64(set.Every), Trace: from.trace}
 	timer.Next = timer.GetDue()
+	a.setTimerCause(timer, set.Every != 0 && !set.At.IsZero(), now, from)
 	if set.Event != nil {
 		timer.Destination = &recordv1.Ref{Tenant: a.ref.Tenant, Kind: set.To.Kind, Id: set.To.ID}
 	}
@@ -353,10 +355,12 @@ func (a *activation) fireEvent(c *call, fired *firedTimer, now time.Time, late i
 	}
 	commit := a.emptyCommit()
 	fired.span = a.fireSpan(fired.name, fired.timer)
+	from := a.firingOrigin(fired, now)
 	commit.Rows = []*recordv1.Row{{
 		Source: protoref.Of(a.ref), Epoch: a.leadership.Epoch(), Sequence: a.sequence + 1, Destination: protoref.Of(to), LaneSequence: numbered + 1,
-		Event: fired.timer.GetMessage(), AcceptedAt: now.UnixNano(), Hops: 1, Trace: traceAfter(fired.span, fired.timer.GetTrace()),
+		Event: fired.timer.GetMessage(), AcceptedAt: from.acceptedAt, Hops: from.hops, Trace: from.trace, CausedAt: from.causedAt,
 	}}
+	commit.Rows[0].Cause = rowCause(commit.GetRows()[0], 0, from)
 	if err := a.copyToSinks(commit); err != nil {
 		endSpan(fired.span, err)
 		c.refuse(err)
@@ -395,7 +399,7 @@ func (a *activation) fireCommand(c *call, fired *firedTimer, now time.Time, late
 	ctx := entity.NewContext(a.ref, entity.Ref{}, now.UTC())
 	ctx.SetDue(time.Unix(0, timer.GetDue()).UTC())
 	fired.span = a.fireSpan(fired.name, timer)
-	d, commit, result, err := a.execute(h, ctx, command, hand, fired, origin{acceptedAt: now.UnixNano(), trace: traceAfter(fired.span, timer.GetTrace()), hops: 1})
+	d, commit, result, err := a.execute(h, ctx, command, hand, fired, a.firingOrigin(fired, now))
 	if err != nil {
 		endSpan(fired.span, err)
 		a.unfired(c, fired, now, err)

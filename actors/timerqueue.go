@@ -132,6 +132,10 @@ func (t *timers) pass(g *shardActor) {
 		t.again = true
 		return
 	}
+	if g.rt.cfg.timersHeld() {
+		t.arm(g, g.rt.cfg.Clock().Add(retryTimer).UnixNano())
+		return
+	}
 	t.passing, t.again, t.position, t.later = true, false, "", 0
 	t.read(g)
 }

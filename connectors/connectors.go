@@ -71,10 +71,12 @@ type Promise struct {
 	RepeatAfter time.Duration
 	// Format is the oldest cluster format whose nodes all understand the settings; 0 means any.
 	Format uint32
+	// SendsKey is set if the receiver deduplicates by Event.IdempotencyKey where there is one.
+	SendsKey bool
 }
 
-// Event is one event of a lane. Every field but TraceParent and InDoubt is the same in every
-// attempt.
+// Event is one event of a lane. Every field but TraceParent, InDoubt and SenderEpoch is the same
+// in every attempt.
 type Event struct {
 	ID                   string // a UUID in its usual form
 	Cluster              string // tells a cluster from an earlier one, whose lanes had the same names
@@ -93,6 +95,14 @@ type Event struct {
 	// InDoubt is set if an earlier attempt may have taken effect. It is reliable only if the
 	// promise has OpenMark.
 	InDoubt bool
+	// IdempotencyKey is named by the emitter or derived from the event's cause. Unlike ID, it is
+	// the same when a restored cluster emits the event again. It is printable ASCII of at most 255
+	// bytes, and empty for events from before format 4.
+	IdempotencyKey string
+	// Lineage is shared by all clusters that were restored from one another. Among them, the one
+	// with the highest SenderEpoch has replaced the others. A cluster that began empty has 0.
+	Lineage     string
+	SenderEpoch uint64
 }
 
 // Outcome is what came of one attempt at one event.

@@ -37,6 +37,21 @@ func (e *Event) Position() string { return fmt.Sprintf("%010d-%020d", e.Epoch, e
 // IsRequest reports whether the emitter wrote the body itself, which then need not be JSON.
 func (e *Event) IsRequest() bool { return e.Type == "writ.sink.v1.Request" }
 
+// KeyHeader carries the idempotency key to receivers that get the id as well.
+const KeyHeader = "writ-idempotency-key"
+
+// Fence is the name under which a receiver keeps the highest SenderEpoch of a lineage among its
+// lanes, and this sender's epoch as a text that sorts. No lane has such a name.
+func (e *Event) Fence() (name, epoch string) {
+	return "fence/" + Escape(e.Lineage, "."), fmt.Sprintf("%020d", e.SenderEpoch)
+}
+
+// Replaced is the result for an event that a receiver has refused because of its [Event.Fence].
+func (e *Event) Replaced() Result {
+	name, _ := e.Fence()
+	return Trouble.Because("this cluster was replaced: the receiver has had events from a cluster that was restored later. Stop this cluster, or remove %s at the receiver if the other one was abandoned", name)
+}
+
 // Metadata yields the headers that go with a message to a broker. The first two have the
 // names that readers of Debezium's outbox router know.
 func (e *Event) Metadata(yield func(name, value string) bool) {
@@ -45,6 +60,7 @@ func (e *Event) Metadata(yield func(name, value string) bool) {
 		yield("writ-source", e.Source()) &&
 		yield("writ-epoch", strconv.FormatUint(e.Epoch, 10)) &&
 		yield("writ-sequence", strconv.FormatUint(e.Sequence, 10)) &&
+		(e.IdempotencyKey == "" || yield(KeyHeader, e.IdempotencyKey)) &&
 		e.TraceParent != "" && yield("traceparent", e.TraceParent)
 }
 

@@ -28,6 +28,9 @@ type Context struct {
 type Emission struct {
 	To    Ref
 	Event proto.Message
+	// Key is the idempotency key of [Context.EmitWithKey], if Keyed is set.
+	Key   string
+	Keyed bool
 }
 
 // NewContext is for the runtime: a context for one call of a handler. The
@@ -59,6 +62,20 @@ func (c *Context) Time() time.Time { return c.now }
 // message must not be changed afterwards.
 func (c *Context) Emit(to Address, event proto.Message) {
 	c.emitted = append(c.emitted, Emission{To: Ref{Tenant: c.self.Tenant, Kind: to.Kind, ID: to.ID}, Event: event})
+}
+
+// EmitWithKey is [Context.Emit] for an event that stands for one external effect, such as the
+// payment of an order. Sinks send the key, for example "charge/"+c.ID(), as the call's idempotency
+// key. A receiver that deduplicates by key then acts once, whatever led to the event, even if a
+// restored cluster emits it again.
+//
+// The key is a text of 1 to 1024 bytes. It must name a different effect than every other key of
+// the tenant at that receiver. Writ itself does not deduplicate by it. If the destination is an
+// entity, the keys of the calls that follow from the event derive from this one.
+func (c *Context) EmitWithKey(to Address, event proto.Message, key string) {
+	c.Emit(to, event)
+	e := &c.emitted[len(c.emitted)-1]
+	e.Key, e.Keyed = key, true
 }
 
 // Delete deletes the entity: when the handler returns nil state and tables are gone, its

@@ -112,7 +112,7 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 	for i, r := range a.results {
 		row, call := a.rows[i], a.call
 		if i > 0 {
-			call = newCall(a.events[i].ID, row)
+			call = newCall(k.lineage, k, row)
 			call.State, call.Attempts, call.Revision = sinkv1.Call_OPEN, 1, k.stored.GetRevision()
 			call.FirstAt, call.LastAt = a.call.GetLastAt(), a.call.GetLastAt()
 		}

@@ -20,7 +20,9 @@ import (
 
 	"writ/actors/entity"
 	"writ/connectors"
+	"writ/internal/lineage"
 	"writ/internal/mutant"
+	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -28,10 +30,45 @@ import (
 // eventID is a UUID of version 8. Receivers remember it, so the way in which it is made must
 // never change. The cluster is part of it: else the first events of a cluster that begins
 // afresh would be taken for repetitions, and dropped.
-func eventID(cluster string, row *recordv1.Row) string {
+func eventID(cluster string, epoch uint64, row *recordv1.Row) string {
 	source := row.GetSource()
 	b := appendTexts(make([]byte, 0, 128), cluster, source.GetTenant(), source.GetKind(), source.GetId())
-	id := sha256.Sum256(binary.AppendUvarint(binary.AppendUvarint(b, row.GetEpoch()), row.GetSequence()))
+	return uuid(binary.AppendUvarint(binary.AppendUvarint(b, epoch), row.GetSequence()))
+}
+
+// idOf is the id of a row's event.
+func idOf(s *nodev1.MetaState, row *recordv1.Row) string {
+	cluster, epoch := birthplace(s, row)
+	return eventID(cluster, epoch, row)
+}
+
+// maxKey is the longest idempotency key that common receivers accept.
+const maxKey = 255
+
+// idempotencyKey is the same in every cluster of a lineage that emits an event for the same cause.
+// It is empty for a row without a cause. Like the id, it must never change.
+func idempotencyKey(s *nodev1.MetaState, row *recordv1.Row) string {
+	to := row.GetDestination()
+	switch {
+	case len(row.GetCause()) == 0 || mutant.Off(mutant.StableKey):
+		return ""
+	case row.GetKey() == "":
+		return uuid(appendTexts(make([]byte, 0, 128), "cause", lineage.Of(s).ID, string(row.GetCause()), to.GetKind(), to.GetId()))
+	}
+	// Tenants run the same handlers and may share a receiver, but must not share keys.
+	key := connectors.Escape(row.GetKey(), "/.:")
+	if to.GetTenant() != "default" {
+		key += "@" + connectors.Escape(to.GetTenant(), ".")
+	}
+	if len(key) > maxKey {
+		return uuid(appendTexts(nil, "key", key))
+	}
+	return key
+}
+
+// uuid hashes bytes into a UUID of version 8.
+func uuid(b []byte) string {
+	id := sha256.Sum256(b)
 	id[6], id[8] = id[6]&0x0f|0x80, id[8]&0x3f|0x80
 	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:16])
 }
@@ -46,14 +83,16 @@ func appendTexts(b []byte, texts ...string) []byte {
 
 // event is a row as a connector takes it.
 func (k *sink) event(row *recordv1.Row) (connectors.Event, error) {
-	source, cluster := row.GetSource(), birthplace(k.lineage, row)
+	source, own := row.GetSource(), lineage.Of(k.lineage)
+	cluster, epoch := birthplace(k.lineage, row)
 	e := connectors.Event{
-		ID: eventID(cluster, row), Cluster: cluster, Tenant: source.GetTenant(), Sink: k.name, Key: row.GetDestination().GetId(),
-		SourceKind: source.GetKind(), SourceID: source.GetId(), Epoch: row.GetEpoch(), Sequence: row.GetSequence(),
+		ID: eventID(cluster, epoch, row), Cluster: cluster, Tenant: source.GetTenant(), Sink: k.name, Key: row.GetDestination().GetId(),
+		SourceKind: source.GetKind(), SourceID: source.GetId(), Epoch: epoch, Sequence: row.GetSequence(),
 		Type: row.GetEvent().GetType(), Time: time.Unix(0, row.GetAcceptedAt()).UTC(), TraceParent: row.GetTrace(),
+		IdempotencyKey: idempotencyKey(k.lineage, row), Lineage: own.ID, SenderEpoch: own.Epoch,
 	}
 	if mutant.Off(mutant.StableID) {
-		e.ID = eventID(rand.Text(), row)
+		e.ID, e.IdempotencyKey = eventID(rand.Text(), epoch, row), ""
 	}
 	t, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName(e.Type))
 	if err != nil {
@@ -112,6 +151,7 @@ func (c *Config) answer(row *recordv1.Row, call *sinkv1.Call, reply *connectors.
 	a := &sinkv1.Answer{
 		EventId: call.GetEventId(), Event: &anypb.Any{TypeUrl: "type.googleapis.com/" + row.GetEvent().GetType()},
 		Taken: call.GetState() == sinkv1.Call_TAKEN, Replayed: call.GetReplayed(), Attempts: call.GetAttempts(), Settled: call.GetSettled(),
+		IdempotencyKey: call.GetIdempotencyKey(),
 	}
 	if data := row.GetEvent().GetData(); len(data) <= echoMax {
 		a.Event.Value = data

@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -47,18 +48,39 @@ func edit(l *sinkv1.Ledger) draft {
 	return draft{&sinkv1.Ledger{Pending: slices.Clone(l.GetPending()), Ended: slices.Clone(l.GetEnded()), Counts: AddCounts(l.GetCounts(), nil)}}
 }
 
-// pending is a copy of the pending call of an event, or nil.
-func pending(l *sinkv1.Ledger, id string) *sinkv1.Call {
+// pending is a copy of the pending call of an event, or nil. Of calls that share a named key, it
+// is the first that is unknown.
+func pending(l *sinkv1.Ledger, id string) (found *sinkv1.Call) {
 	for _, call := range l.GetPending() {
-		if call.GetEventId() == id {
+		if call.GetEventId() == id && found.GetState() != sinkv1.Call_UNKNOWN {
+			found = proto.CloneOf(call)
+		}
+	}
+	return found
+}
+
+// pendingOf is a copy of the pending call of a row, or a new call. k may be nil.
+func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
+	fresh := newCall(s, k, row)
+	for _, call := range l.GetPending() {
+		// It may have been begun with another connector. Emitters can share a named key.
+		if id := call.GetEventId(); sameEmitter(call, fresh) && (id == fresh.GetIdempotencyKey() || id == idOf(s, row)) {
 			return proto.CloneOf(call)
 		}
 	}
-	return nil
+	return fresh
 }
 
-func newCall(id string, row *recordv1.Row) *sinkv1.Call {
-	return &sinkv1.Call{EventId: id, SourceKind: row.GetSource().GetKind(), SourceId: row.GetSource().GetId(), LaneSequence: row.GetLaneSequence()}
+// newCall names a call as its receiver knows it.
+func newCall(s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
+	call := &sinkv1.Call{
+		EventId: idOf(s, row), IdempotencyKey: idempotencyKey(s, row),
+		SourceKind: row.GetSource().GetKind(), SourceId: row.GetSource().GetId(), LaneSequence: row.GetLaneSequence(),
+	}
+	if k != nil && k.promise.SendsKey {
+		call.EventId = cmp.Or(call.GetIdempotencyKey(), call.GetEventId())
+	}
+	return call
 }
 
 // guarded reports that to repeat a call blindly could double its effect. Such a call leaves

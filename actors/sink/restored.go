@@ -2,34 +2,61 @@ package sink
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
+	"fmt"
 
+	"writ/internal/lineage"
 	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// birthplace is the cluster in which a row was emitted. Its id is made of that one, so that a
-// receiver knows it again after a restore.
-func birthplace(s *nodev1.MetaState, row *recordv1.Row) string {
+// birthplace is the cluster in which a row was emitted, and its epoch there. Its id is made of
+// these, so that a receiver recognizes it after a restore. A row that may never have been
+// committed belongs to the cluster that recovered it: its old id may name another event.
+func birthplace(s *nodev1.MetaState, row *recordv1.Row) (cluster string, epoch uint64) {
+	epoch, salvaged := row.GetEpoch(), row.GetSalvaged() == recordv1.Row_ITSELF
 	for _, r := range s.GetRestores() {
-		if row.GetEpoch() < r.GetEpoch() && !mutant.Off(mutant.FormerID) {
-			return r.GetFormerClusterId()
+		switch {
+		case epoch >= r.GetEpoch():
+		case salvaged:
+			epoch, salvaged = r.GetEpoch(), false
+		case !mutant.Off(mutant.FormerID):
+			return r.GetFormerClusterId(), epoch
 		}
 	}
-	return s.GetClusterId()
+	return s.GetClusterId(), epoch
 }
 
-// doubt notes in a call what a former cluster may have done after the cut, of which the ledger
-// knows nothing. It does so once for each restore, so that an operator's verdict stands. If
-// not even a receiver that remembers its keys would recognise the call, it says why.
-func (k *sink) doubt(restores []*nodev1.Restore, call *sinkv1.Call, row *recordv1.Row) (unrecognised string) {
+// repeated reports whether the former cluster may have emitted the twin of a row of the restored one.
+func repeated(row *recordv1.Row, r *nodev1.Restore) bool {
+	at := cmp.Or(row.GetCausedAt(), row.GetAcceptedAt())
+	if mutant.Off(mutant.DoubtByCause) {
+		at = row.GetAcceptedAt()
+	}
+	return row.GetEpoch() >= r.GetEpoch() && at <= lineage.FenceTime(r)
+}
+
+// doubt records in a call what a former cluster may have done after the cut, of which the ledger
+// knows nothing. It does so once for each restore, so that an operator's verdict stands. If the
+// call must not be made even to a receiver that remembers its keys, it says why.
+func (k *sink) doubt(restores []*nodev1.Restore, call *sinkv1.Call, row *recordv1.Row) (park string) {
 	for _, r := range restores {
 		waited := row.GetEpoch() < r.GetEpoch()
-		// Its cause waited at the cut, so the former cluster may have emitted its twin.
-		derived := row.GetParent() != nil && row.GetAcceptedAt() <= r.GetRestoredAt() && !waited
-		if call.GetRestored() >= r.GetEpoch() || r.GetRepeatCalls() || !waited && !derived || mutant.Off(mutant.DoubtAfterRestore) {
+		if call.GetRestored() >= r.GetEpoch() || r.GetRepeatCalls() || mutant.Off(mutant.DoubtAfterRestore) {
+			continue
+		}
+		if how := row.GetSalvaged(); r.GetCutAt() == 0 && (how == recordv1.Row_ITSELF && waited || how == recordv1.Row_ANCESTOR) {
+			call.InDoubt, call.Restored, call.Reason = true, r.GetEpoch(), "the cluster was recovered by force"
+			park = "its cause may never have been committed, and its client may have cancelled it"
+			if waited && call.GetEventId() != call.GetIdempotencyKey() {
+				call.Reason += fmt.Sprintf("; the old one gave the id %s to this event or to another one", eventID(r.GetFormerClusterId(), row.GetEpoch(), row))
+			}
+			continue
+		}
+		if !waited && !repeated(row, r) {
 			continue
 		}
 		if !k.promise.OpenMark {
@@ -39,19 +66,19 @@ func (k *sink) doubt(restores []*nodev1.Restore, call *sinkv1.Call, row *recordv
 		if !guarded(call) {
 			e, _ := k.event(row) // begin refuses one that cannot be made
 			// A call that was opened before the cut would be in the ledger.
-			call.FirstAt = max(row.GetAcceptedAt(), r.GetCutAt())
+			call.FirstAt = max(cmp.Or(row.GetCausedAt(), row.GetAcceptedAt()), r.GetCutAt())
 			call.LastAt, call.RequestSha256 = call.GetFirstAt(), k.digest(&e)
 		}
-		call.InDoubt, call.Restored, call.Reason = true, r.GetEpoch(), "the cluster was restored, and the former one may have made the call"
+		call.InDoubt, call.Restored, call.Reason = true, r.GetEpoch(), "the cluster was restored, and the old one may have made the call"
 		switch sum := sha256.Sum256([]byte(k.stored.GetJson())); {
-		case derived:
-			unrecognised = "it would have had another id there"
+		case !waited && (call.GetIdempotencyKey() == "" || !r.GetStableKeys() || !k.promise.SendsKey):
+			park = "it would have had another id there"
 		case !bytes.Equal(sum[:], r.GetSinks()[k.name]):
-			unrecognised = "the sink's definition has changed since"
+			park = "the sink's definition has changed since"
 		}
 	}
-	if unrecognised != "" {
+	if park != "" {
 		call.RequestSha256 = make([]byte, sha256.Size) // no request has it, so a replay of the lane parks again
 	}
-	return unrecognised
+	return park
 }

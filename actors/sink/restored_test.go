@@ -42,7 +42,7 @@ func TestIDsAcrossRestores(t *testing.T) {
 	for epoch, cluster := range map[uint64]string{1: "first", 100: "second", 200: "present"} {
 		rows := rowsOf(epoch, time.Now())
 		a := s.Begin(nil, rows).Attempt
-		if e := a.events[0]; e.ID != eventID(cluster, rows[0]) || e.Cluster != cluster || a.call.GetEventId() != e.ID {
+		if e := a.events[0]; e.ID != eventID(cluster, epoch, rows[0]) || e.Cluster != cluster || a.call.GetEventId() != e.ID {
 			t.Errorf("epoch %d: %+v in call %v, want the id of cluster %s", epoch, e, a.call, cluster)
 		}
 	}
@@ -104,7 +104,81 @@ func TestEveryCallThatARestoreParksCanBeSettled(t *testing.T) {
 		t.Fatal(err)
 	}
 	step := s.Begin(s.Begin(ledger, posted("0")).Ledger, last)
-	if pending(step.Ledger, eventID("first", last[0])).GetState() != sinkv1.Call_UNKNOWN {
+	if pending(step.Ledger, idOf(s.cfg.State(), last[0])).GetState() != sinkv1.Call_UNKNOWN {
 		t.Errorf("with room it is not kept as unknown: %v, %v", step.Refusal, step.Trouble)
+	}
+}
+
+// Receivers remember keys across upgrades of Writ.
+func TestIdempotencyKeyNeverChanges(t *testing.T) {
+	t.Parallel()
+	first := &nodev1.MetaState{ClusterId: "first"}
+	third := &nodev1.MetaState{ClusterId: "third", Restores: []*nodev1.Restore{{FormerClusterId: "first", Epoch: 2}, {FormerClusterId: "second", Epoch: 3}}}
+	for named, want := range map[string]string{
+		"":                       "b17ea0a6-10cd-8032-84fb-323d0a23a026",
+		"charge/42":              "charge/42",
+		"a@b\n":                  "a%40b%0A",
+		strings.Repeat("é", 100): "98b60964-4afc-8e59-b1ae-02d49bdcf2a8",
+	} {
+		row := posted("alice")[0]
+		row.Cause, row.Key = []byte("0123456789abcdef"), named
+		if a, b := idempotencyKey(first, row), idempotencyKey(third, row); a != want || b != want {
+			t.Errorf("%q: %s, and after two restores %s", named, a, b)
+		}
+		if other := idempotencyKey(&nodev1.MetaState{ClusterId: "unrelated"}, row); named == "" && other == want {
+			t.Error("a cluster that begins afresh uses the same keys")
+		}
+	}
+}
+
+func TestRepeatedCausesAfterARestore(t *testing.T) {
+	t.Parallel()
+	const windowed = `"http": {"url": "http://a.invalid", "key_window": "1h"}`
+	for name, c := range map[string]struct {
+		connector string
+		age       time.Duration // of the cut and of the cause
+		stable    bool
+		parks     string
+	}{
+		"within the window":     {windowed, time.Minute, true, ""},
+		"after the window":      {windowed, 2 * time.Hour, true, "forgets its key"},
+		"from an older format":  {windowed, time.Minute, false, "another id"},
+		"a receiver of its ids": {`"own": {}`, time.Minute, true, "another id"},
+	} {
+		s, r := restoredSet(t, c.connector, time.Now().Add(-c.age))
+		r.StableKeys = c.stable
+		rows := rowsOf(100, time.Now())
+		rows[0].Parent, rows[0].Cause, rows[0].CausedAt = nil, []byte("timer"), r.GetCutAt()
+		step := s.Begin(nil, rows)
+		if (step.Attempt != nil) != (c.parks == "") || !strings.Contains(step.Refusal.GetReason(), c.parks) || !step.Ledger.GetPending()[0].GetInDoubt() {
+			t.Errorf("%s: %+v, want parked for %q", name, step, c.parks)
+		}
+	}
+}
+
+// The lost majority may have given the row's sequence to another event.
+func TestSalvagedRowsParkWithEveryConnector(t *testing.T) {
+	t.Parallel()
+	for _, connector := range []string{`"webhook": {"url": "http://a.invalid"}`, `"http": {"url": "http://a.invalid", "key_window": "1h"}`} {
+		for how, epoch := range map[recordv1.Row_Salvaged]uint64{recordv1.Row_ITSELF: 1, recordv1.Row_ANCESTOR: 100} {
+			s, r := restoredSet(t, connector, time.Now())
+			r.CutAt = 0
+			committed, rows := rowsOf(100, time.Now()), rowsOf(epoch, time.Now())
+			rows[0].Salvaged = how
+			if a := s.Begin(nil, append(committed, rows...)).Attempt; len(a.rows) != 1 {
+				t.Errorf("%s, %v: it is sent with the row before it", connector, how)
+			}
+			step := s.Begin(s.Begin(nil, rows).Ledger, rows)
+			if step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
+				t.Fatalf("%s, %v: %+v", connector, how, step)
+			}
+			settled, err := Settle(step.Ledger, &nodev1.SettleCallRequest{EventId: step.Ledger.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_OPEN})
+			if step = s.Begin(settled, rows); err != nil || step.Attempt == nil {
+				t.Fatalf("%s, %v, settled as not happened: %+v, %v", connector, how, step, err)
+			}
+			if e := step.Attempt.events[0]; e.ID != eventID("present", 100, rows[0]) || e.Cluster != "present" || e.Epoch != 100 {
+				t.Errorf("%s, %v: it is sent as an event of the old cluster: %+v", connector, how, e)
+			}
+		}
 	}
 }

@@ -137,6 +137,15 @@ func (s *Set) Close() {
 	s.closing.Wait()
 }
 
+// Any reports whether the cluster has a sink, or the node cannot tell yet. A nil set has none.
+func (s *Set) Any() bool {
+	if s == nil {
+		return false
+	}
+	v := s.view()
+	return v.state == nil || len(v.sinks) > 0
+}
+
 // MayBe reports whether a kind is a sink, or the node cannot tell yet. A nil set has none.
 func (s *Set) MayBe(kind string) bool {
 	if s == nil {

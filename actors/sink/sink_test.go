@@ -121,7 +121,7 @@ func posted(by string) []*recordv1.Row {
 // Receivers remember ids across upgrades of Writ.
 func TestEventIDNeverChanges(t *testing.T) {
 	t.Parallel()
-	if got := eventID("c", posted("alice")[0]); got != "8f9b7946-d4d8-890c-875a-a1fa03ba5339" {
+	if got := eventID("c", 1, posted("alice")[0]); got != "8f9b7946-d4d8-890c-875a-a1fa03ba5339" {
 		t.Error(got)
 	}
 }

@@ -2,7 +2,6 @@ package sink
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -63,8 +62,8 @@ func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
 	if v.state == nil {
 		return Step{Trouble: s.errUnsure()}
 	}
-	to, id := row.GetDestination(), eventID(birthplace(v.state, row), row)
-	k, d, call := v.sinks[to.GetKind()], edit(l), cmp.Or(pending(l, id), newCall(id, row))
+	to, k := row.GetDestination(), v.sinks[row.GetDestination().GetKind()]
+	d, call := edit(l), pendingOf(l, v.state, k, row)
 	switch {
 	case row.GetEvent() == nil:
 		d.Counts.Skipped++
@@ -94,10 +93,10 @@ func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
 	return k.begin(d, call, k.batch(rows))
 }
 
-// batch is the first rows that one record can mark.
+// batch is the first rows that one record can mark. A salvaged row needs a decision of its own.
 func (k *sink) batch(rows []*recordv1.Row) []*recordv1.Row {
 	for i, row := range rows {
-		if row.GetEvent() == nil || i >= answersMax && k.cfg.answers(row) {
+		if row.GetEvent() == nil || i >= answersMax && k.cfg.answers(row) || i > 0 && row.GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED {
 			return rows[:i]
 		}
 	}
@@ -107,7 +106,7 @@ func (k *sink) batch(rows []*recordv1.Row) []*recordv1.Row {
 func (k *sink) dropAll(d draft, rows []*recordv1.Row) Step {
 	step := Step{Ledger: d.Ledger}
 	for _, row := range rows {
-		call := newCall(eventID(birthplace(k.lineage, row), row), row)
+		call := newCall(k.lineage, k, row)
 		d.Counts.Discarded++
 		d.end(call, sinkv1.Call_DROPPED)
 		step.Marks = append(step.Marks, Mark{row, k.cfg.answer(row, call, nil)})

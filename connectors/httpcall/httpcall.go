@@ -3,6 +3,7 @@
 package httpcall
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -75,6 +76,7 @@ func (c *caller) UseLegacyDefaults() []string {
 func (c *caller) Promise() connectors.Promise {
 	p := c.Endpoint.Promise()
 	p.OpenMark, p.KeyWindow, p.Format = true, time.Duration(c.KeyWindow), connectors.FormatOf(&c.settings)
+	p.SendsKey = true
 	p.Duplicates = fmt.Sprintf("the receiver stops duplicates by %s for %v; after that an unknown outcome parks its lane", c.KeyHeader, p.KeyWindow)
 	if c.KeyWindow == 0 {
 		p.Duplicates = "at most once: an unknown outcome parks its lane"
@@ -93,7 +95,7 @@ func (c *caller) Send(ctx context.Context, events []connectors.Event) []connecto
 		if err := c.Apply(r, e); err != nil {
 			return connectors.Unfit(err)
 		}
-		key := e.ID
+		key := cmp.Or(e.IdempotencyKey, e.ID)
 		if c.KeyQuoted {
 			key = `"` + key + `"`
 		}

@@ -98,6 +98,9 @@ func (s *sender) Send(ctx context.Context, events []connectors.Event) []connecto
 		if s.CloudEvents {
 			describe(r.Header, e)
 		}
+		if e.IdempotencyKey != "" {
+			r.Header.Set(connectors.KeyHeader, e.IdempotencyKey)
+		}
 		sign(r.Header, keys, e.ID, body)
 		reply, failure := s.Do(r)
 		if reply == nil {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/backup/restore"
+	"writ/internal/lineage"
 	"writ/internal/platform/caps"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -26,7 +26,7 @@ func (p *Parts) Admit(shard uint32) error {
 	if r == nil || r.Store() == nil {
 		return nil // the shard actor gives the more precise error
 	}
-	if p.restored().GetPaused() {
+	if p.Restore().GetPaused() {
 		voters, _ := r.Members()
 		if reason := p.UnderReplicated(shard, len(voters)); reason != "" {
 			return entity.Errorf(entity.NotExecuted, "%s", reason)
@@ -83,25 +83,25 @@ func (n *Node) StoredBytes(bool) (sum uint64) {
 	return sum
 }
 
-// restored is the restore that the cluster began with, or nil.
-func (p *Parts) restored() *nodev1.Restore {
+// Restore is the restore that the cluster began with, or nil.
+func (p *Parts) Restore() *nodev1.Restore {
 	if p.Meta == nil {
 		return nil
 	}
-	return restore.Latest(p.Meta.State())
+	return lineage.Latest(p.Meta.State())
 }
-
-// RestoredAt is when the cluster was restored, in Unix nanoseconds; 0 if it never was.
-func (p *Parts) RestoredAt() int64 { return p.restored().GetRestoredAt() }
 
 // UnderReplicated says that a restored shard has not reached the initial nodes yet, "" if it has.
 // Until then an answer would rest on one disk, where the operator counts on three.
 func (p *Parts) UnderReplicated(shard uint32, voters int) string {
-	if want := min(p.node.InitialNodes, int(p.Meta.State().GetReplication())); voters < want && p.restored().GetPaused() {
+	if want := min(p.node.InitialNodes, int(p.Meta.State().GetReplication())); voters < want && p.Restore().GetPaused() {
 		return fmt.Sprintf("restored shard %d has %d of %d replicas so far: start the other initial nodes on empty data directories", shard, voters, want)
 	}
 	return ""
 }
+
+// Paused reports whether events to a destination are paused.
+func (p *Parts) Paused(to *recordv1.Ref) bool { return checkPaused(p.Meta.State(), to) != nil }
 
 // checkPaused refuses events to a destination that is paused.
 func checkPaused(s *nodev1.MetaState, to *recordv1.Ref) error {

@@ -52,6 +52,16 @@ const (
 	FormerID Safeguard = "same id after a restore"
 	// A call that a former cluster may have made is in doubt.
 	DoubtAfterRestore Safeguard = "doubt after a restore"
+	// A call's idempotency key derives from its cause, and so is the same in a restored cluster.
+	StableKey Safeguard = "same key for the same cause"
+	// Calls that timers and sources repeat after a restore are in doubt.
+	DoubtByCause Safeguard = "doubt by the time of the cause"
+	// Timers wait while a restored cluster is paused or catching up.
+	HeldTimers Safeguard = "timers held after a restore"
+	// A forced recovery parks the calls of entries that may never have been committed.
+	Uncommitted Safeguard = "uncommitted entries parked"
+	// A node that was replaced does not start again.
+	Replaced Safeguard = "replaced node stays down"
 	// A refused event is counted through the log.
 	Attempt Safeguard = "attempts in the log"
 	// A skip is marked at the destination before its row loses the event.
@@ -80,6 +90,7 @@ const (
 func All() []Safeguard {
 	return []Safeguard{
 		ElectionBackoff, FollowerLog, Tunnel, DrainToAny, BackupFailover,
+		StableKey, DoubtByCause, HeldTimers, Uncommitted, Replaced,
 		Term, Version, Lane, Applied, Key, SendBeforeMark, OutputGate, TermStart, ReadBarrier, IndexWithContent,
 		DropAtRestore, MonotonicTime, Sync, LogFloor, InFlightKey, AnswerPerLane, OutdatedAnswer, ActiveFormat, Attempt, SkipThere,
 		CallBeforeMark, StableID, KeyWindow, FormerID, DoubtAfterRestore, CutCauses,

@@ -60,6 +60,9 @@ var hunts = []hunt{
 	{mutant.CallBeforeMark, "actors", "TestSinkMarksOnlyWhatWasTaken"},
 	{mutant.FormerID, "actors/sink", "TestIDsAcrossRestores"},
 	{mutant.DoubtAfterRestore, "actors/sink", "TestCallsAfterARestore"},
+	{mutant.StableKey, "actors", "TestSameCauseSameKey"},
+	{mutant.DoubtByCause, "actors", "TestTimersAfterARestore"},
+	{mutant.HeldTimers, "actors", "TestTimersAfterARestore"},
 	{mutant.StableID, "actors", "TestSinkChargesOnce"},
 	{mutant.KeyWindow, "actors", "TestSinkParksWhatItCannotRepeat"},
 }

@@ -64,7 +64,8 @@ func (c *sinksSettleCommand) Run(ctx context.Context, std streams, admin nodev1.
 		return c.list(std, calls)
 	}
 	at := slices.IndexFunc(calls, func(u adminclient.UnknownCall) bool {
-		return strings.EqualFold(u.GetEventId(), strings.TrimSpace(c.Event))
+		id, typed := u.GetEventId(), strings.TrimSpace(c.Event)
+		return id == typed || id == strings.ToLower(typed) && strings.Count(id, "-") == 4 // a UUID, not a named key
 	})
 	if at < 0 {
 		return fmt.Errorf("no call of event %q is unknown; \"writ sinks settle %s\" lists those that are", c.Event, c.Name)

@@ -57,6 +57,9 @@ func (x *explainer) call(c *sinkv1.Call) string {
 }
 
 func callDetails(c *sinkv1.Call) (parts []string) {
+	if key := c.GetIdempotencyKey(); key != "" && key != c.GetEventId() {
+		parts = append(parts, "its idempotency key is "+key)
+	}
 	answer, reason := fmt.Sprint(c.GetStatus()), c.GetReason()
 	if c.GetStatus() != 0 && (strings.HasPrefix(reason+" ", answer+" ") || strings.HasPrefix(reason, answer+":")) {
 		answer, reason = reason, ""

@@ -7,6 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/api/gateway"
+	"writ/internal/lineage"
 	"writ/internal/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -39,7 +40,7 @@ func (a *admin) Inspect(ctx context.Context, req *nodev1.InspectRequest) (*nodev
 	}
 	res := &nodev1.InspectResponse{
 		Shard: shard, Leader: a.node.ID, Term: leadership.Term(),
-		LogTime: leadership.LogTime(), ExpiredThrough: store.ExpiredThrough(), RestoredAt: p.RestoredAt(),
+		LogTime: leadership.LogTime(), ExpiredThrough: store.ExpiredThrough(), RestoredAt: lineage.FenceTime(p.Restore()),
 	}
 	if err := Inspect(store, a.node.Registry.Kind(ref.Kind), ref, req, res); err != nil {
 		return nil, gateway.ToStatus(err)

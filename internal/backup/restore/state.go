@@ -31,6 +31,7 @@ func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaS
 	// The epoch is the time: receivers drop events whose epoch and sequence do not rise, and a
 	// backup does not know which epochs were made of it before.
 	r := &nodev1.Restore{FormerClusterId: s.GetClusterId(), Epoch: uint64(max(now.Unix(), 0)), RestoredAt: now.UnixNano(), Paused: true}
+	r.StableKeys = s.GetActiveFormat() >= format.Causes && len(s.GetSinks()) > 0
 	replaces := s.GetClusterId()
 	if !m.Cut.IsZero() { // a backup may be tried out while its cluster lives
 		replaces, r.CutAt = "", m.Cut.UnixNano()

@@ -2493,8 +2493,8 @@ type Timer struct {
 	Trace string `protobuf:"bytes,11,opt,name=trace,proto3" json:"trace,omitempty"`
 	// From format 4 on, in a cluster that has sinks: a hash of what set the timer. See Row.cause.
 	Cause []byte `protobuf:"bytes,20,opt,name=cause,proto3" json:"cause,omitempty"`
-	// Set with cause if the timer is due relative to the time of its setting: that time.
-	SetAt int64 `protobuf:"varint,21,opt,name=set_at,json=setAt,proto3" json:"set_at,omitempty"`
+	// Set with cause: due less anchor tells the timer's occurrences apart.
+	Anchor int64 `protobuf:"varint,21,opt,name=anchor,proto3" json:"anchor,omitempty"`
 	// By how many nanoseconds the former cluster may have set it earlier, before a restore.
 	SetLate       int64 `protobuf:"varint,22,opt,name=set_late,json=setLate,proto3" json:"set_late,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2615,9 +2615,9 @@ func (x *Timer) GetCause() []byte {
 	return nil
 }
 
-func (x *Timer) GetSetAt() int64 {
+func (x *Timer) GetAnchor() int64 {
 	if x != nil {
-		return x.SetAt
+		return x.Anchor
 	}
 	return 0
 }
@@ -3352,7 +3352,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"\x06PARKED\x10\x01\x12\n" +
 	"\n" +
-	"\x06PAUSED\x10\x02\"\xc7\x03\n" +
+	"\x06PAUSED\x10\x02\"\xc8\x03\n" +
 	"\x05Timer\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\x04R\x03set\x12\x10\n" +
 	"\x03due\x18\x02 \x01(\x03R\x03due\x12\x12\n" +
@@ -3366,8 +3366,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x06reason\x18\n" +
 	" \x01(\tR\x06reason\x12\x14\n" +
 	"\x05trace\x18\v \x01(\tR\x05trace\x12\x14\n" +
-	"\x05cause\x18\x14 \x01(\fR\x05cause\x12\x15\n" +
-	"\x06set_at\x18\x15 \x01(\x03R\x05setAt\x12\x19\n" +
+	"\x05cause\x18\x14 \x01(\fR\x05cause\x12\x16\n" +
+	"\x06anchor\x18\x15 \x01(\x03R\x06anchor\x12\x19\n" +
 	"\bset_late\x18\x16 \x01(\x03R\asetLate\"&\n" +
 	"\aCatchUp\x12\b\n" +
 	"\x04ONCE\x10\x00\x12\b\n" +

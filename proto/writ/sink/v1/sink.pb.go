@@ -159,7 +159,7 @@ func (x *Request) GetBody() []byte {
 // kind that handles Answer gets it. Its source is the entity that the event went to.
 type Answer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The event's id.
+	// The id under which the receiver knows the event. For an http sink, that is its idempotency key.
 	EventId string `protobuf:"bytes,1,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
 	// The event itself. One of more than 64 KiB has only its type here.
 	Event *anypb.Any `protobuf:"bytes,2,opt,name=event,proto3" json:"event,omitempty"`
@@ -177,7 +177,7 @@ type Answer struct {
 	Attempts uint32 `protobuf:"varint,9,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	// The reply was lost, and an operator has said what came of the call.
 	Settled bool `protobuf:"varint,10,opt,name=settled,proto3" json:"settled,omitempty"`
-	// The idempotency key that was sent with the event. Empty: that was its id.
+	// The key that the event's cause or its emitter gave it. Empty for events from before format 4.
 	IdempotencyKey string `protobuf:"bytes,11,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
