@@ -13,8 +13,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// arrivals asks whether what one entity has sent to another has got there: the answer
-// to a command tells only what has happened to its own entity.
+// arrivals checks whether an entity's events have been applied at their destination. The answer
+// to a command only covers the command's own entity.
 type arrivals struct {
 	cluster *adminclient.Cluster
 	conn    *adminclient.Conn
@@ -26,12 +26,12 @@ type arrivals struct {
 
 const (
 	arrivalsAsked = 16
-	// arrivalsPause comes before the first question, which would seldom get a good answer
-	// sooner. Pauses double up to arrivalsPauseMax.
+	// arrivalsPause precedes the first check, which would rarely succeed sooner. It doubles up
+	// to arrivalsPauseMax.
 	arrivalsPause    = 8 * time.Millisecond
 	arrivalsPauseMax = 250 * time.Millisecond
-	// arrivalsGrace is how long an event is given where nobody can be asked: it takes
-	// some milliseconds as a rule.
+	// arrivalsGrace is how long to wait instead if the caller lacks permission to check. Delivery
+	// usually takes a few milliseconds.
 	arrivalsGrace = 200 * time.Millisecond
 )
 
@@ -39,8 +39,8 @@ func newArrivals(c *adminclient.Cluster) *arrivals {
 	return &arrivals{cluster: c, conn: c.Conn(adminclient.HasShards), asking: make(chan struct{}, arrivalsAsked)}
 }
 
-// await waits until all events from one entity to another have been applied. It is
-// false if they were not when ctx ended, or will not be before an operator acts.
+// await waits until all events from one entity to another have been applied. It returns false
+// if ctx ends first, or if the lane is parked or paused.
 func (a *arrivals) await(ctx context.Context, from, to [2]string) bool {
 	tenant, err := a.tenant(ctx)
 	if err != nil {

@@ -8,8 +8,7 @@ import (
 	"writ/internal/userjson"
 )
 
-// remarks are what is to be said of the lines of a file. What holds for many lines is
-// said once.
+// remarks collects messages about lines. A message that applies to many lines is printed once.
 type remarks struct {
 	texts []string // in the order in which they came up
 	lines map[string]*remarkedLines

@@ -22,9 +22,12 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
+	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
+	"writ/cmd/node/nodetest"
 	adminclient "writ/internal/admin/client"
 	"writ/internal/exitcode"
+	"writ/internal/wait"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
@@ -61,30 +64,10 @@ func ownKinds() []entity.Definer {
 // startNode runs a cluster of one node.
 func startNode(t *testing.T, change func(*node.Config)) *node.Node {
 	t.Helper()
-	cfg := node.Config{
-		ID: "n1", Dir: filepath.Join(t.TempDir(), "n1"), Cluster: "test", InitialNodes: []string{"n1"}, Shards: 4, Kinds: ownKinds(),
-		GRPC: "127.0.0.1:0", HTTP: "127.0.0.1:0", Gossip: "127.0.0.1:0", Raft: "127.0.0.1:0",
+	if change == nil {
+		change = func(*node.Config) {}
 	}
-	if change != nil {
-		change(&cfg)
-	}
-	n, err := node.Start(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-		defer cancel()
-		if err := n.Stop(ctx); err != nil {
-			t.Error(err)
-		}
-	})
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	if err := n.AwaitReady(ctx); err != nil {
-		t.Fatal(err)
-	}
-	return n
+	return nodetest.Start(t, 1, ownKinds, change).Node("n1")
 }
 
 // clusterAt gives clients for the nodes at these addresses.
@@ -392,9 +375,7 @@ func TestNobodySpeaks(t *testing.T) {
 	defer func() { _ = l.Close() }()
 	start := time.Now()
 	call(t, "health", "--http", l.Addr().String(), "--wait", "200ms").says(t, 1, "no node answers")
-	if took := time.Since(start); took > askTimeout*9/10 {
-		t.Errorf("--wait 200ms took %v", took)
-	}
+	wait.AtMost(t, "--wait 200ms", time.Since(start), askTimeout*9/10)
 	types := clusterAt(t, l.Addr().String()).Types(t.Context())
 	payload := &recordv1.Payload{Type: "nobody.knows.This", Data: []byte("x")}
 	start = time.Now()
@@ -551,13 +532,9 @@ func TestLanesOfOneTenant(t *testing.T) {
 // to list and nothing to change, which is not a success, and another one is asked.
 func TestNodesThatKnowNothing(t *testing.T) {
 	t.Parallel()
-	forming, err := node.Start(t.Context(), node.Config{
-		ID: "n1", Dir: t.TempDir(), Cluster: "forming", InitialNodes: []string{"n1", "n2", "n3"}, Kinds: ownKinds(),
-		GRPC: "127.0.0.1:0", HTTP: "127.0.0.1:0", Gossip: "127.0.0.1:0", Raft: "127.0.0.1:0",
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	config := testnode.Config(t.TempDir(), "forming", "n1", []string{"n1", "n2", "n3"})
+	config.Kinds = ownKinds()
+	forming := testnode.Start(t, config)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 		defer cancel()
@@ -764,11 +741,5 @@ func TestReplayKeepsTheEventID(t *testing.T) {
 
 func eventually(t *testing.T, ok func() bool) {
 	t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for over := time.Now().Add(time.Minute); !ok(); <-tick.C {
-		if time.Now().After(over) {
-			t.Fatal("it did not happen within a minute")
-		}
-	}
+	wait.Until(t, "a condition", ok)
 }
