@@ -44,7 +44,7 @@ func TestBackupVerbs(t *testing.T) {
 	want(create+"job --key-file=", 2, "empty")
 	want(sealed+"--share 0", 2, "1 to 100")
 	want("backup create --addr NODE --to s3:/bucket", 1, "s3://BUCKET")
-	want("backup run --addr NODE --to PLACE --schedule nightly", 2, "no schedule")
+	want("backup run --addr NODE --to PLACE --schedule nightly", 2, "is not a valid schedule")
 	want("backup list --from PLACE", 1, "no backup")
 
 	want(deposit+"1", 0, "")

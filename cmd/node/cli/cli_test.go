@@ -458,9 +458,9 @@ func TestLanesThatStand(t *testing.T) {
 			fmt.Sprintf(`{"what":"emit","to_id":"x%02d"}`, i)).says(t, 0, "executed")
 	}
 	eventually(t, func() bool { return strings.Count(call(t, "lanes", "list", "--parked").out, "PARKED") == lanes })
-	call(t, "audit", "--wait", "1ms").says(t, 0, "OK:", fmt.Sprintf("pending %d, parked lanes %d", lanes, lanes), fmt.Sprintf("%d lanes stand", lanes), "see writ lanes list")
+	call(t, "audit", "--wait", "1ms").says(t, 0, "OK:", fmt.Sprintf("pending %d, parked lanes %d", lanes, lanes), fmt.Sprintf("%d lanes are blocked", lanes), "see writ lanes list")
 	preview := call(t, "lanes", "replay", "--all")
-	preview.says(t, 0, "and 5 more", fmt.Sprintf("would replay %d lanes with %d rows waiting", lanes, lanes))
+	preview.says(t, 0, "and 5 more", fmt.Sprintf("would replay %d lanes with %d events waiting", lanes, lanes))
 	if n := strings.Count(preview.out, "shop/a"); n != lanesShown {
 		t.Errorf("%d lanes are listed: %v", n, preview)
 	}
@@ -502,7 +502,7 @@ func TestLanesThatStand(t *testing.T) {
 	}
 	call(t, "submit", "--kind", "account", "--id", "a", "--key", "k", "--command", "writ.account.v1.Deposit", "--json", `{"amount_minor":1,"currency":"EUR"}`).says(t, 0, "executed")
 	call(t, "lanes", "pause", "--destination", "statement", "--yes").says(t, 0, "1 lane done")
-	call(t, "audit", "--wait", "1ms").says(t, 0, fmt.Sprintf("%d parked and 1 paused", lanes-2))
+	call(t, "audit", "--wait", "1ms").says(t, 0, fmt.Sprintf("%d parked, 1 paused", lanes-2))
 	call(t, "lanes", "resume", "--destination", "statement", "--yes").says(t, 0, "1 lane done")
 }
 
