@@ -144,7 +144,7 @@ func (a *activation) hangUp(out *outCall) {
 	out.cancel()
 	delete(a.outCalls, out.source)
 	for _, c := range out.waiting {
-		c.refuse(entity.Errorf(entity.OutcomeUnknown, "node %s broke a call off, as it does when the shard changes its leader", a.rt.cfg.Node))
+		c.refuse(entity.Errorf(entity.OutcomeUnknown, "node %s interrupted a call, probably because the shard changed its leader", a.rt.cfg.Node))
 	}
 }
 

@@ -86,7 +86,7 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(k.promise.Timeout, defaultTimeout))
 	defer cancel()
-	defer func() { // else the event would end every node that leads its shard, in turn
+	defer func() { // otherwise the event would crash each leader of its shard in turn
 		if p := recover(); p != nil {
 			results = []connectors.Result{connectors.Unknown.Because("the connector panicked: %v", p)}
 		}
@@ -125,7 +125,7 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 			d.decide(call, sinkv1.Call_TAKEN)
 		case r.Outcome == connectors.Unknown && r.Park && k.promise.OpenMark:
 			call.InDoubt = true
-			return k.unknown(d, call, "to ask again would bring the same reply")
+			return k.unknown(d, call, "a repetition would get the same reply")
 		case r.Outcome != connectors.Refused:
 			step.Trouble = k.postpone(d, call, r)
 			return step
@@ -155,7 +155,7 @@ func knowsKey(reply *connectors.Answer) bool {
 
 // postpone notes an attempt that has failed, and when the next one may follow.
 func (k *sink) postpone(d draft, call *sinkv1.Call, r connectors.Result) error {
-	wait := max(pause(call.GetAttempts(), k.promise), min(r.RetryAfter, retryAfterMax))
+	wait := max(backoff(call.GetAttempts(), k.promise), min(r.RetryAfter, retryAfterMax))
 	if r.Outcome == connectors.Unknown && k.promise.MaxRepeats > 0 {
 		if call.UnknownAttempts++; !k.repeatsExhausted(call) {
 			wait = max(wait, min(k.promise.RepeatAfter, retryAfterMax))

@@ -19,11 +19,11 @@ const (
 	failuresUnready = 3
 	// callFailureTTL outlasts the pause between two attempts at one event. Without a newer
 	// failure, the event has been skipped or has moved to another node.
-	callFailureTTL = pauseLongest + time.Minute
+	callFailureTTL = backoffMax + time.Minute
 	// An idle sink is checked this often, as long as something asks for its status.
 	probeInterval = time.Minute
 	probeTimeout  = 10 * time.Second
-	// probeWait is how long a listing waits for such a check.
+	// probeWait is how long after the start of such a check listings wait for it.
 	probeWait = 2 * time.Second
 	// samplesMax bounds the work of a check.
 	samplesMax = 100
@@ -38,7 +38,8 @@ type health struct {
 	expires      time.Time // of callFailure
 	failingSince time.Time
 	checkError   string
-	verified     time.Time     // the latest check, or call that the receiver answered
+	verified     time.Time // the latest check, or call that the receiver answered
+	probeStart   time.Time
 	probing      chan struct{} // closed when the background check ends; nil without one
 }
 
@@ -82,28 +83,27 @@ func (h *health) problem() string {
 
 // probe starts a check in the background if nothing recent is known of the sink. It returns a
 // channel that is closed when the check under way ends, or nil.
-func (s *Set) probe(k *sink) <-chan struct{} {
+func (s *Set) probe(k *sink) (done <-chan struct{}, start time.Time) {
 	if k.discard || k.stored.GetPaused() || k.unready() != nil {
-		return nil
+		return nil, start
 	}
 	h := &k.health
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	unexplained := h.callFailure != "" && h.checkError == "" && h.verified.Before(h.failingSince)
 	if h.probing == nil && (unexplained || time.Since(h.verified) >= probeInterval) {
-		done := make(chan struct{})
-		h.probing = done
+		h.probing, h.probeStart = make(chan struct{}), time.Now()
 		go func() { // Close waits for it through inUse
 			ctx, cancel := context.WithTimeout(s.life, probeTimeout)
 			defer cancel()
 			_ = k.check(ctx) // recorded in h
 			h.mu.Lock()
 			defer h.mu.Unlock()
+			close(h.probing)
 			h.probing = nil
-			close(done)
 		}()
 	}
-	return h.probing
+	return h.probing, h.probeStart
 }
 
 var errChanged = errors.New("the sink has just changed: check again")
@@ -176,11 +176,11 @@ func (s *Set) Health(ctx context.Context, info *nodev1.DefinitionInfo) {
 	}
 	info.Warnings = append(info.Warnings, k.warnings...)
 	var pending string
-	if done := s.probe(k); done != nil {
+	if done, start := s.probe(k); done != nil {
 		select {
 		case <-done:
 		case <-ctx.Done():
-		case <-time.After(probeWait):
+		case <-time.After(time.Until(start.Add(probeWait))):
 			pending = k.health.neverVerified()
 		}
 	}

@@ -143,7 +143,7 @@ func Settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, er
 	case state != sinkv1.Call_TAKEN && state != sinkv1.Call_OPEN && state != sinkv1.Call_REFUSED:
 		return nil, entity.Errorf(entity.Invalid, "the verdict must be TAKEN, OPEN or REFUSED")
 	case call == nil || call.GetAttempts() != req.GetAttempts():
-		return nil, entity.Errorf(entity.Invalid, "the call of event %.64s has ended, or was tried again: look at it again", req.GetEventId())
+		return nil, entity.Errorf(entity.Invalid, "the call of event %.64s has ended, or was tried again: list the unknown calls again", req.GetEventId())
 	case call.GetSettled() && call.GetState() == state:
 		return l, nil
 	case call.GetState() != sinkv1.Call_UNKNOWN:

@@ -98,7 +98,7 @@ func (l *limiter) admit(a *Attempt) (wait time.Duration, reason string) {
 			maps.DeleteFunc(l.tickets, func(_ *Attempt, expiry time.Time) bool { return !expiry.IsZero() && expiry.Before(now) })
 		}
 		if len(l.tickets) >= l.capacity {
-			return pauseFirst, errConcurrency.Error()
+			return backoffFirst, errConcurrency.Error()
 		}
 		l.tickets[a] = time.Now().Add(ticketTTL)
 	}

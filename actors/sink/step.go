@@ -42,7 +42,7 @@ func refusal(kind nodev1.Refusal_Kind, format string, args ...any) *nodev1.Refus
 
 // trouble has the lane come again after a while.
 func (k *sink) trouble(wait time.Duration, format string, args ...any) *entity.Error {
-	return entity.Errorf(entity.NotExecuted, "sink %s on node %s: %s", k.name, k.cfg.Node, fmt.Sprintf(format, args...)).Retry(min(wait, askAgain))
+	return entity.Errorf(entity.NotExecuted, "sink %s on node %s: %s", k.name, k.cfg.Node, fmt.Sprintf(format, args...)).Retry(min(wait, laneSleepMax))
 }
 
 // retry is the trouble of a call that has failed. Operators read it, so it must not say "not

@@ -215,7 +215,7 @@ func (m *mailer) deliver(c *client, e *connectors.Event) connectors.Result {
 	if len(m.To) > 0 { // a notice of any event
 		l = letter{To: m.To, Subject: fmt.Sprintf("%s %d from %s", e.Type, e.Sequence, e.Source()), Text: string(e.Body)}
 	} else if err := connectors.Decode(e.Body, &l); err != nil {
-		return connectors.Unfit(fmt.Errorf(`the sink has no "to", and the event is no mail: %w`, err))
+		return connectors.Unfit(fmt.Errorf(`the sink has no "to", and the event is not a valid mail: %w`, err))
 	}
 	c.allow(m.Timeout.Or(connectors.DefaultTimeout))
 	if err := c.Mail(path(m.From[0])); err != nil {

@@ -20,7 +20,7 @@ func Config(url connectors.Secret, secrets connectors.Secrets) (*pgxpool.Config,
 	}
 	config, err := pgxpool.ParseConfig(text)
 	if err != nil {
-		return nil, fmt.Errorf("the secret %s is no connection string, or names a file that cannot be read: write postgres://USER:PASSWORD@HOST:5432/DATABASE, with special characters as %%XX", url)
+		return nil, fmt.Errorf("the secret %s is not a valid connection string, or names a file that cannot be read: write postgres://USER:PASSWORD@HOST:5432/DATABASE, with special characters as %%XX", url)
 	}
 	if config.ConnConfig.ConnectTimeout == 0 {
 		config.ConnConfig.ConnectTimeout = 10 * time.Second

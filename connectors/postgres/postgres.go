@@ -58,7 +58,7 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 		return nil, err
 	}
 	if !processedTableForm.MatchString(w.Table) {
-		return nil, errors.New(`"processed_table": write table or schema.table, in small letters, digits and "_"`)
+		return nil, errors.New(`"processed_table": write table or schema.table, in lowercase letters, digits and "_"`)
 	}
 	table := pgx.Identifier(strings.Split(w.Table, ".")).Sanitize()
 	w.create, w.mark = fmt.Sprintf(createSQL, table), fmt.Sprintf(markSQL, table)

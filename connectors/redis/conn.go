@@ -45,5 +45,5 @@ func (c *conn) do(ctx context.Context, command ...string) (reply string, err err
 	case '-':
 		return "", serverError(text)
 	}
-	return "", errors.New("the server does not answer as Redis does")
+	return "", errors.New("the server's reply is not in the Redis protocol")
 }

@@ -55,7 +55,7 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 	case (b.AccessKey == connectors.Text{}) != (b.SecretKey == "") || b.SessionToken != "" && b.SecretKey == "":
 		return nil, errors.New(`"access_key" and "secret_key" go together, and "session_token" needs both; leave all out to use the node's AWS credentials`)
 	case strings.Contains(b.URL, "?") || strings.Count(u.Path, "/") > 1:
-		return nil, errors.New(`"url" ends with the bucket: put a prefix into "object"`)
+		return nil, errors.New(`"url" must end with the bucket: put a prefix into "object"`)
 	case b.Region == "" || connectors.Escape(b.Region, "") != b.Region:
 		return nil, errors.New(`"region": write its code, such as "eu-west-1"`)
 	case !fs.ValidPath(b.Object.Fill("x")):

@@ -25,7 +25,7 @@ func TestMail(t *testing.T) {
 	equal(t, "status", send(t, c, "refused", mail(fields{"to": "a@example.com, nobody@example.com"})).Answer.Status, 550)
 	says(t, send(t, c, "trouble", mail(fields{"to": "full@example.com"})).Reason, "452")
 	for _, f := range []fields{{}, {"to": "a"}, {"to": "a@example.com\r\nBcc: b@example.com"}, {"to": "a@example.com", "body": "misnamed"}} {
-		says(t, send(t, c, "refused", mail(f)).Reason, "is no mail")
+		says(t, send(t, c, "refused", mail(f)).Reason, "is not a valid mail")
 	}
 	equal(t, "mails", len(box.Mails(t)), 0)
 

@@ -26,7 +26,7 @@ type backupCommand struct {
 // backupFlags say how backups are made.
 type backupFlags struct {
 	target         `embed:""`
-	To             string  `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"Destination: a local directory, or s3://BUCKET/PREFIX. For S3, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, outside AWS, AWS_ENDPOINT_URL."`
+	To             string  `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"Destination: a local directory, or s3://BUCKET/PREFIX. S3 uses the AWS credential chain: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, a profile or a role. Set AWS_REGION and, outside AWS, AWS_ENDPOINT_URL."`
 	KeyFile        *string `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"Encrypt with the first key in this file. The public key is sufficient."`
 	Full           bool    `help:"Copy all shards, even those that are unchanged since an earlier backup."`
 	Share          uint32  `default:"10" help:"Percentage of one CPU that copying may use on a busy node. 100 turns throttling off."`

@@ -1,4 +1,4 @@
-// Package web is what the connectors that speak HTTP have in common.
+// Package web is the HTTP client and the settings that the HTTP-based connectors share.
 package web
 
 import (

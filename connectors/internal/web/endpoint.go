@@ -37,11 +37,11 @@ func ParseURL(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
 	switch {
 	case strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) || strings.ContainsRune(" {}#", r) }):
-		return nil, errors.New(`"url" may hold no space, invisible character, placeholder or "#"`)
+		return nil, errors.New(`"url" must contain no space, invisible character, placeholder or "#"`)
 	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "":
 		return nil, errors.New(`"url" must begin with https:// or http:// and a host`)
 	case u.User != nil:
-		return nil, errors.New(`"url" may hold no user or password: credentials have settings of their own`)
+		return nil, errors.New(`"url" must contain no user or password: use "bearer", "oauth" or "headers"`)
 	}
 	if _, err := strconv.ParseUint(cmp.Or(u.Port(), "80"), 10, 16); err != nil {
 		return nil, errors.New(`"url": a port is at most 65535`)

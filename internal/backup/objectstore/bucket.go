@@ -47,7 +47,7 @@ type bucket struct {
 func openBucket(place string, env func(string) string) (Store, error) {
 	name, prefix, _ := strings.Cut(strings.TrimRight(place, "/"), "/")
 	if !bucketName.MatchString(name) || prefix == "." || prefix != "" && !fs.ValidPath(prefix) {
-		return nil, fmt.Errorf("%q: write s3://BUCKET/FOLDER, the bucket in lower case; the address of an S3 server belongs in AWS_ENDPOINT_URL", "s3://"+place)
+		return nil, fmt.Errorf("%q: write s3://BUCKET/PREFIX, the bucket in lower case; the address of an S3 server belongs in AWS_ENDPOINT_URL", "s3://"+place)
 	}
 	b := &bucket{
 		prefix: strings.TrimPrefix(prefix+"/", "/"), region: cmp.Or(env("AWS_REGION"), env("AWS_DEFAULT_REGION")),

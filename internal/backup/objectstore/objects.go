@@ -33,16 +33,16 @@ type Info struct {
 // Unfinished ends the name of what a process leaves in a directory when it dies in Put.
 const Unfinished = durable.TempSuffix
 
-// Open understands a path and s3://BUCKET/FOLDER, for which it asks env for AWS's usual
+// Open understands a path and s3://BUCKET/PREFIX, for which it asks env for AWS's usual
 // variables. Without keys there it uses AWS's credential chain. It does not access the place.
 func Open(place string, env func(string) string) (Store, error) {
 	switch scheme, rest, isURL := strings.Cut(strings.TrimSpace(place), "://"); {
 	case isURL && strings.EqualFold(scheme, "s3"):
 		return openBucket(rest, func(name string) string { return strings.TrimSpace(env(name)) })
 	case isURL, strings.HasPrefix(strings.ToLower(scheme), "s3:"):
-		return nil, fmt.Errorf("%q is neither a directory nor s3://BUCKET/FOLDER; the address of an S3 server belongs in AWS_ENDPOINT_URL", place)
+		return nil, fmt.Errorf("%q is neither a directory nor s3://BUCKET/PREFIX; the address of an S3 server belongs in AWS_ENDPOINT_URL", place)
 	case scheme == "":
-		return nil, errors.New("name a directory, or s3://BUCKET/FOLDER")
+		return nil, errors.New("name a directory, or s3://BUCKET/PREFIX")
 	}
 	return directory(place), nil
 }

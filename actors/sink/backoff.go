@@ -10,21 +10,21 @@ import (
 
 const (
 	// The pause between attempts at one event doubles from the first to the longest.
-	pauseFirst   = 20 * time.Millisecond
-	pauseLongest = 5 * time.Minute
+	backoffFirst = 20 * time.Millisecond
+	backoffMax   = 5 * time.Minute
 	// retryAfterMax bounds what a receiver can ask for: its header may be a mistake.
 	retryAfterMax = time.Hour
-	// askAgain bounds a lane's sleep during a pause, so that it soon meets a fixed
+	// laneSleepMax bounds a lane's sleep during a pause, so that it soon meets a fixed
 	// definition. To ask costs neither a call nor a commit.
-	askAgain = 15 * time.Second
+	laneSleepMax = 15 * time.Second
 	// After failuresMax failures in a row a node tries a sink only once in probeEvery.
 	failuresMax = 32
 	probeEvery  = 100 * time.Millisecond
 )
 
-// pause is the time after a failed attempt. Several attempts fit into a key window.
-func pause(attempts uint32, p connectors.Promise) time.Duration {
-	d := min(pauseFirst<<min(attempts-1, 20), pauseLongest)
+// backoff is the time after a failed attempt. Several attempts fit into a key window.
+func backoff(attempts uint32, p connectors.Promise) time.Duration {
+	d := min(backoffFirst<<min(attempts-1, 20), backoffMax)
 	if p.OpenMark && p.KeyWindow > 0 {
 		d = min(d, p.KeyWindow/8)
 	}
