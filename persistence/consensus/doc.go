@@ -1,29 +1,28 @@
 // Package consensus decides what one replica of a Raft group does next. It wraps
-// go.etcd.io/raft and has no clock, goroutine, network or disk of its own: the same
-// calls give the same [Output]. persistence/replica drives it on a node, and the
+// go.etcd.io/raft and has no clock, goroutine, network or disk of its own, so the same
+// calls always produce the same [Output]. persistence/replica drives it on a node, and the
 // simulations drive the same code.
 //
-// A driver tells a [Core] what has happened (a tick, a message, a proposal, a
-// finished write), takes its Output and carries that out. The one thing that a Core
-// asks for in between is old entries, through [Config.Read].
+// A driver tells a [Core] what has happened (a tick, a message, a proposal, a finished
+// write), takes its Output, and carries it out. The Core calls back only to read old log
+// entries, through [Config.Read].
 //
-//   - core.go: the order of writing, sending and applying
-//   - election.go: who may lead
-//   - request.go: proposals and reads, and what is said of their fate
-//   - members.go: configurations
-//   - log.go: what is known of the log, and the checks at a start
+//   - core.go: the order of writing, sending and applying, and how much log followers need
+//   - election.go: election timers, their backoff, and leadership transfer
+//   - request.go: proposals and linearizable reads, and their outcomes
+//   - members.go: membership changes
+//   - log.go: the in-memory index of the log, and the consistency checks at startup
 //
 // # Invariants
 //
-//   - An acknowledgement, a vote and a request for votes leave only when all that was
-//     to be written before them is synced. A leader's entries leave at once, but its
-//     own copy counts only when it is synced.
-//   - An entry is applied only when it is committed and in the own synced log.
-//   - The last configuration in the log holds, committed or not, as in chapter 4 of
-//     the Raft thesis. So the commit index need not be stored. The library never sees
-//     a configuration entry: it is told the members.
-//   - While a snapshot is installed nothing else is written.
+//   - An acknowledgement, a vote or a vote request is sent only after all earlier writes are
+//     synced. A leader sends its entries at once, but counts its own copy only when it is synced.
+//   - An entry is applied only when it is committed and synced in the local log.
+//   - The last configuration in the log is in force, committed or not, as in chapter 4 of the
+//     Raft thesis. Membership therefore does not depend on a stored commit index. The library
+//     never sees a configuration entry: the Core tells it the members.
+//   - Nothing else is written while a snapshot is being installed.
 //
-// A Core panics on what cannot be, and when Config.Read fails. It must not be used
+// A Core panics if an invariant is violated or Config.Read fails. It must not be used
 // after that.
 package consensus

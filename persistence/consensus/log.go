@@ -81,7 +81,7 @@ func (s *Stored) Add(e Entry) error {
 			s.log.terms = nil
 		}
 	} else if e.Index != s.log.last+1 {
-		return fmt.Errorf("the log has no entry %d though it goes on at %d", s.log.last+1, e.Index)
+		return fmt.Errorf("the log lacks entry %d and continues at %d", s.log.last+1, e.Index)
 	}
 	return s.log.add(e)
 }
@@ -95,9 +95,9 @@ func (s *Stored) Check() (discard bool, err error) {
 	fits := last >= index && s.log.term(index) == term
 	switch {
 	case latest > s.Vote.Term:
-		return false, fmt.Errorf("file and log speak of term %d, but the remembered term is %d: votes are lost", latest, s.Vote.Term)
+		return false, fmt.Errorf("the file or the log contains term %d, but the stored term is %d: votes are lost", latest, s.Vote.Term)
 	case s.first > index+1:
-		return false, fmt.Errorf("the log begins at %d, the file ends at %d: what lies between is lost", s.first, index)
+		return false, fmt.Errorf("the log begins at %d, the file ends at %d: the entries in between are lost", s.first, index)
 	case last < index && !s.Installed:
 		return false, fmt.Errorf("the log ends at %d, the file at %d: the end of the log is lost", last, index)
 	case !fits && !s.Installed:

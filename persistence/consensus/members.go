@@ -129,7 +129,7 @@ func (c *Core) Change(base uint64, next Members, token any) {
 	case now.Index != base || c.committedInTerm() < now.Index || c.status.HandsOver:
 		c.answer(token, ErrBusy)
 	case differ > 1 || !next.Votes(c.self):
-		c.answer(token, errors.New("a change concerns one voter at most, and not the leader"))
+		c.answer(token, errors.New("a membership change may add or remove only one voter, and not the leader"))
 	default:
 		// First, so that a server is not sent its own removal: with the longest log and
 		// no right to stand, it could keep the others from being elected.

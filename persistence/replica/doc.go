@@ -1,51 +1,49 @@
-// Package replica runs the Raft groups of one node: one group for each shard
-// that the node holds a replica of, and the meta group.
+// Package replica runs the Raft groups of one node: one for each shard of which the node
+// holds a replica, and the meta group.
 //
-// A [Host] owns what the groups of a node share: one loop, one log store (a pebble
-// database), the connections to other nodes, and the directory of shard files. A
-// [Replica] is one shard's group: its state machine is a persistence.Store, and its
-// snapshot is the shard file itself. A [Leadership] is the right to lead a shard, and
-// [Meta] is the meta group. What Raft decides is in package consensus; this package
-// gives it time, disk and network.
+// A [Host] owns what the groups share: one event loop, one log store (a pebble database),
+// the connections to other nodes, and the directory of shard files. A [Replica] is one
+// shard's group. Its state machine is a persistence.Store, and its snapshot is the shard
+// file itself. A [Leadership] lets its holder propose records for one term, and [Meta] is
+// the meta group. Package consensus makes the Raft decisions; this package supplies it with
+// time, disk and network.
 //
-// # The way of a record
+// # The path of a record
 //
-//   - leadership.go: the replica that consensus has elected gets a leadership, once its
-//     TermStart is applied.
-//   - batcher.go: the leadership packs waiting records into one entry.
-//   - loop.go: one goroutine steps the cores of all groups. Another writes their
-//     entries and votes with one sync (grouplog.go, logstore.go), while link.go
-//     carries their messages.
-//   - apply.go: one goroutine for each group applies what is committed, and answers.
-//   - trim.go shortens the log; a follower that is behind its beginning gets a copy of
-//     the file (copies.go, snapshot.go).
+//   - leadership.go: an elected replica gets a Leadership once its TermStart is applied.
+//   - batcher.go: the Leadership packs waiting records into one log entry.
+//   - loop.go: one goroutine steps the cores of all groups. Another writes their entries and
+//     votes with one sync (grouplog.go, logstore.go), while link.go sends their messages.
+//   - apply.go: one goroutine per group applies committed entries and answers their proposers.
+//   - trim.go truncates the log, but keeps what backups and followers that are catching up
+//     still need. A follower that is behind the start of the log gets a copy of the shard
+//     file (copies.go, snapshot.go).
 //
 // # Invariants
 //
-//   - Nothing is acknowledged before a majority has it in a synced log. The
-//     shard file follows behind; the log is never trimmed above the index that
-//     the file stands for, so a crash loses no more than a replay.
-//   - A replica id (node, incarnation, generation) votes only with the memory it
-//     has voted with before. Whatever looks like lost or damaged memory puts the
-//     replica in quarantine: it answers nobody, and is replaced by a replica
-//     with a new generation. What is lost or damaged of the shared log, or of the
-//     meta replica, is lost for the whole node: [LogCorruptionError]. A directory that has no
-//     log or no meta directory any more is refused: their disks may not be mounted.
-//   - A leadership has one term for its whole life: the term of the log entry that
-//     carried its TermStart. Apply refuses its records under any other term.
-//   - Raft messages reach exactly the replica they are meant for: every
-//     connection opens with a handshake that names the cluster and both disks, and
-//     every message names shard, epoch and both generations.
+//   - Nothing is acknowledged before a majority has it in a synced log. The shard file is
+//     written later. The log is never truncated beyond the index that the file has reached,
+//     so a crash costs only a replay.
+//   - A replica id (node, incarnation, generation) never votes after it has lost state. A
+//     replica whose data looks lost or damaged is quarantined: it answers nobody, and a
+//     replica with a new generation replaces it. Damage to the shared log or to the meta
+//     replica affects the whole node: see [LogCorruptionError]. A data directory whose log or
+//     meta directory has disappeared is refused, because their disks may not be mounted.
+//   - A Leadership keeps the term of the log entry that carried its TermStart. Apply refuses
+//     its records under any other term.
+//   - Raft messages reach only the replica that they are meant for. Every connection opens
+//     with a handshake that names the cluster and both incarnations, and every message names
+//     the shard, the epoch and both generations.
 //
 // # Failures
 //
-// A core panics when it cannot go on, and pebble ends the process when a commit
-// fails. Neither may take the node down: the replica, or all replicas of the node if
-// it is the shared log, are marked failed, fall silent and lose their leaderships. A
-// goroutine that meets a failed log is ended by runtime.Goexit; its deferred calls
-// run. A failed log store may leave goroutines behind that wait inside pebble;
-// only a new process recovers from it.
+// A core panics when it cannot continue, and pebble exits the process when a commit fails.
+// Neither may take the node down. Instead, the replica is marked failed, stops sending and
+// loses its leadership; if the shared log has failed, all replicas of the node do. A
+// goroutine that uses a failed log is ended with runtime.Goexit, so its deferred calls run.
+// A failed log store may leave goroutines blocked inside pebble, and only a restart
+// recovers from it.
 //
-// A proposal's answer is one of three: nil (committed and applied),
-// entity.NotExecuted (it never will be), entity.OutcomeUnknown.
+// A proposal has one of three results: nil (committed and applied), entity.NotExecuted (it
+// never will be), or entity.OutcomeUnknown.
 package replica

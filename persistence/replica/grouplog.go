@@ -94,7 +94,7 @@ func (l *groupLog) scan(from, to uint64, visit func(consensus.Entry) (more bool)
 // load reads the whole log at a start, and checks it against the state machine.
 func (l *groupLog) load(at consensus.Snapshot) (*consensus.Stored, error) {
 	if least := l.number(stableEmptied); at.Index < least {
-		return nil, quarantineErrorf("the file ends at %d, but one that reached %d was installed: it is lost", at.Index, least)
+		return nil, quarantineErrorf("the shard file ends at index %d, but a snapshot up to index %d was installed: the newer file is lost", at.Index, least)
 	}
 	stored := &consensus.Stored{Vote: l.vote(), Snapshot: at, Installed: l.installed(at.Index)}
 	var odd error

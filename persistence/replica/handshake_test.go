@@ -109,7 +109,7 @@ func TestSnapshotsReachOnlyTheirReplica(t *testing.T) {
 		"is a#disk-a#1":                func(o *offer) { o.To.Generation++ },
 		"serves no replica of shard 9": func(o *offer) { o.Shard = 9 },
 		"is at epoch 1":                func(o *offer) { o.Epoch++ },
-		"announced was":                func(o *offer) { o.Head.Index++ },
+		"the sender announced":         func(o *offer) { o.Head.Index++ },
 	} {
 		head, content, err := r.snapshot()
 		if err != nil {

@@ -104,7 +104,7 @@ func (g *group) TransferLeadership(ctx context.Context, to string) error {
 	defer cancel()
 	g.awaitRole(ctx, func(r consensus.Role) bool { return !r.HandsOver && r.Leader.Node != "" })
 	if g.view().Leads {
-		return fmt.Errorf("transfer leadership of shard %d: nobody has taken over in time", g.key.shard)
+		return fmt.Errorf("transfer leadership of shard %d: no other replica took over in time", g.key.shard)
 	}
 	return nil
 }

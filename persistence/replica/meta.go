@@ -106,7 +106,7 @@ func (m *Meta) openDir(dir string) error {
 	_, statErr := os.Stat(dir)
 	switch exists := !errors.Is(statErr, os.ErrNotExist); {
 	case exists && m.log.value(stableBorn) == nil:
-		return quarantineErrorf("the log of the meta group is missing, and with it what this replica has voted")
+		return quarantineErrorf("the log of the meta group is missing, so this replica's votes are lost")
 	case !exists && !m.log.pristine():
 		return missing(dir)
 	case !exists:

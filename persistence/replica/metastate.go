@@ -36,7 +36,7 @@ type metaState struct {
 }
 
 // errOutdated is the result of a command whose base version is not the state's.
-var errOutdated = errors.New("the state has changed meanwhile")
+var errOutdated = errors.New("the meta state was changed concurrently")
 
 func (m *Meta) apply(e consensus.Entry) (results []error, err error) {
 	next := &metaState{consensus.Snapshot{Index: e.Index, Term: e.Term, Configuration: *m.members.Load()}, m.State()}

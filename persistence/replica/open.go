@@ -96,7 +96,7 @@ func (r *Replica) openStore() (err error) {
 	case !exists && !r.log.pristine():
 		return quarantineErrorf("shard file %s is missing, though its log is there", config.Path)
 	case exists && born == nil:
-		return quarantineErrorf("the log of shard file %s is missing, and with it what this replica has voted", config.Path)
+		return quarantineErrorf("the log of shard file %s is missing, so this replica's votes are lost", config.Path)
 	case exists:
 		config.QuickOpen = r.host.quickOpen(r.key)
 		r.store, err = persistence.Open(config)

@@ -42,7 +42,7 @@ func (h *Host) checkOwner(log *nodeLog, dir string) (claim func(), err error) {
 		}
 		return func() {
 			write()
-			h.logger.Info("the data directory of an older version is taken over: that version cannot open it any more")
+			h.logger.Info("converting the data directory of an older version: that version can no longer open it")
 		}, nil
 	default:
 		return nil, fmt.Errorf("the log in %s belongs to %s, and this is %s: bring this node's own log back", dir, strings.TrimSuffix(owner, takenOver), self)

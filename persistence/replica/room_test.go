@@ -90,7 +90,7 @@ func TestFilesTravelWhenThereIsRoom(t *testing.T) {
 		if names := filesIn(t, filepath.Join(c.dirs[c.nodes[node]], tmpDir)); len(names) != 0 {
 			t.Errorf("%s: left are %v", c.nodes[node], names)
 		}
-		const said = "a shard file cannot travel: it is tried again"
+		const said = "not enough disk space to transfer a shard file; retrying"
 		if got := log.count(said); got != node+1 {
 			t.Errorf("it is said %d times that there is no room, want %d", got, node+1)
 		}
@@ -110,7 +110,7 @@ func TestFilesTravelWhenThereIsRoom(t *testing.T) {
 	if learner.log.number(stableInstalled) == 0 {
 		t.Error("the learner got the log, not the file")
 	}
-	if got := log.count("there is room for the shard file again"); got != 2 {
+	if got := log.count("there is enough disk space for the shard file again"); got != 2 {
 		t.Errorf("it is said %d times that there is room again, want twice", got)
 	}
 	eventually(t, "b to catch up", func() bool {

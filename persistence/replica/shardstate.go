@@ -50,7 +50,7 @@ func (r *Replica) verify(path string, announced snapshotHead) error {
 	}
 	s, err := snapshotOf(meta)
 	if err == nil && !reflect.DeepEqual(s, announced.Snapshot) {
-		err = fmt.Errorf("the file stands at %v, announced was %v", s, announced.Snapshot)
+		err = fmt.Errorf("the received file is at %v, but the sender announced %v", s, announced.Snapshot)
 	}
 	return err
 }

@@ -58,7 +58,7 @@ func TestFollowerOnASlowLinkNeedsOneSnapshot(t *testing.T) {
 	leader := leaderWithShortLog(t, c)
 	learner := addLearner(t, c, leader)
 	awaitShut(t, inSnapshot)
-	for i := range 200 {
+	for i := range 300 {
 		c.write(0, fmt.Sprint("late", i), 0, strings.Repeat("x", 32<<10))
 	}
 	inReplay.mu.Lock()
@@ -84,8 +84,10 @@ func TestFollowerOnASlowLinkNeedsOneSnapshot(t *testing.T) {
 		return first > before
 	})
 	inReplay.release()
-	c.write(0, "last", 0, "x")
-	c.wantEverywhere(0, "last", "x")
+	for _, id := range []string{"caught up", "and logged"} { // the second follows any installation
+		c.write(0, id, 0, "x")
+		c.wantEverywhere(0, id, "x")
+	}
 	if n := log.count("snapshot installed"); n != 1 {
 		t.Errorf("the follower has installed %d snapshots, want 1", n)
 	}

@@ -58,7 +58,7 @@ func (g *group) beginSending(to Server, term uint64) {
 	g.spawn(func() {
 		refused, err := g.sendSnapshot(to, term, refused)
 		if err != nil && g.ctx.Err() == nil {
-			g.host.warn("a snapshot was not sent: it is tried again", to.Node, fmt.Errorf("shard %d: %w", g.key.shard, err))
+			g.host.warn("sending a snapshot failed; retrying", to.Node, fmt.Errorf("shard %d: %w", g.key.shard, err))
 			pause(g.ctx, g.timing.ElectionTimeout)
 		}
 		g.do(func(c *consensus.Core) {

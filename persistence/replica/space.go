@@ -62,13 +62,13 @@ type shortage struct{ reason atomic.Pointer[string] }
 func (s *shortage) note(logger *slog.Logger, err error) {
 	if err == nil {
 		if s.reason.Swap(nil) != nil {
-			logger.Info("there is room for the shard file again")
+			logger.Info("there is enough disk space for the shard file again")
 		}
 		return
 	}
 	reason := err.Error()
 	if s.reason.Swap(&reason) == nil {
-		logger.Error("a shard file cannot travel: it is tried again", slog.Any("error", err))
+		logger.Error("not enough disk space to transfer a shard file; retrying", slog.Any("error", err))
 	}
 }
 

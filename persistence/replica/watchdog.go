@@ -30,7 +30,7 @@ func (h *Host) watchLog() {
 // have they, through no fault of the disk: they get a moment to end.
 func (h *Host) watchGroups(slept time.Duration) {
 	if stall := h.config.Timing.Stall; slept > stall/2 {
-		h.logger.Warn("the process has stood still: it was stopped, or got no processor", slog.Duration("for", slept.Round(time.Millisecond)))
+		h.logger.Warn("the process was paused: it was stopped by a signal, or got no CPU time", slog.Duration("for", slept.Round(time.Millisecond)))
 		if !pause(h.ctx, stall/4) {
 			return
 		}
@@ -92,19 +92,19 @@ func (g *group) watch(log time.Duration, stuck bool) {
 	case why != "" && !was:
 		g.logger.Error("the disk hangs", slog.String("reason", why))
 	case why == "" && was:
-		g.logger.Warn("the disk answers again")
+		g.logger.Warn("the disk responds again")
 	}
 	switch {
 	case leave && !suspended:
 		g.suspended.Store(true)
-		g.logger.Error("the replica leaves its group until its disk answers")
+		g.logger.Error("the replica is suspended until its disk responds")
 		g.sayGoodbye()
 		if l := g.leadership.Load(); l != nil {
 			l.end(errSuspended)
 		}
 	case !leave && suspended:
 		g.suspended.Store(false)
-		g.logger.Warn("the replica returns to its group")
+		g.logger.Warn("the replica is no longer suspended")
 	}
 }
 

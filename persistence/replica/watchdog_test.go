@@ -18,7 +18,7 @@ func TestStoppedProcessIsNoHangingDisk(t *testing.T) {
 		h.log.appending.Store(1) // a minute ago, when the process was stopped
 		time.AfterFunc(time.Millisecond, func() { h.log.appending.Store(0) })
 		h.watchGroups(time.Minute)
-		if said.count("the disk hangs") != 0 || said.count("the process has stood still") != 1 {
+		if said.count("the disk hangs") != 0 || said.count("the process was paused") != 1 {
 			t.Error("the disk is blamed for a write that ends at once")
 		}
 		h.log.appending.Store(1)
