@@ -363,6 +363,7 @@ linters:
             - "**/test/pages/*.go"
             - "**/test/servers/*.go"
             - "**/test/sim/*.go"
+            - "**/test/sources/*.go"
             - "!$test"
           allow: [
             writ/actors/account$, writ/actors/entity$, writ/cmd/node/cli$, writ/connectors$, writ/internal/fault$,
