@@ -142,6 +142,9 @@ func parseRoutes(text []byte, registry *entity.Registry, legacy bool) ([]*route,
 	if string(text) == `"ignore"` {
 		return nil, nil
 	}
+	if bytes.IndexAny(text, "{[") != 0 {
+		return nil, errors.New(`write a route such as {"kind": "account", "command": "Deposit"}, a list of routes, or exactly "ignore"`)
+	}
 	var texts oneOrMany[json.RawMessage]
 	if err := json.Unmarshal(text, &texts); err != nil {
 		return nil, err

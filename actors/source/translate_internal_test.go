@@ -193,6 +193,7 @@ func TestWrongDefinitions(t *testing.T) {
 		{fromKafka + `"routes": {"*": {"kind": "writ.intake", "command": "Batch"}}`, "registered: account, statement"},
 		{fromKafka + `"routes": {"*": {"kind": "account", "command": "Pay"}}`, "v1.Deposit"},
 		{fromKafka + `"routes": {"invoice.*": "ignore"}`, "one type exactly"},
+		{fromKafka + `"routes": {"*": "Ignore"}`, `exactly "ignore"`},
 		{fromKafka + `"routes": {"*": []}`, "empty"},
 		{fromKafka + `"routes": {"*": [{` + deposit + `}, {` + deposit + `}]}`, "never apply"},
 		{fromKafka + route(`"id": "data.id"`), "JSON pointer"},

@@ -52,8 +52,18 @@ func TestProcessSourcePostgres(t *testing.T) {
 		return strings.Contains(s.GetIntake().GetFailure(), "does not exist")
 	})
 	r.sourceLeader(`writ_source_failing{source="in"} 1`)
+	r.writ(0, "not ready", "sources", "list")
 	db.Query(t, "alter table away rename to outbox")
 	r.sourceLeader(`writ_source_failing{source="in"} 0`)
+	r.writ(1, "writ sources pause in", "sources", "seek", "in", "--to", "earliest", "--yes")
+
+	db.Query(t, "truncate outbox")
+	r.sourceLeader(`writ_source_stopped{source="in"} 1`)
+	r.writ(1, "not ready", "sources", "check")
+	r.writ(1, "add --yes", "sources", "seek", "in", "--to", "earliest")
+	r.writ(0, "stopped: ", "sources", "status", "in")
+	r.writ(0, "the start", "sources", "seek", "in", "--to", "earliest", "--yes")
+	r.writ(0, "ready", "sources", "check")
 }
 
 // killReaders kills the intake's leader in the middle of its work. Each

@@ -23,6 +23,7 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	adminclient "writ/internal/admin/client"
+	"writ/internal/wait"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -75,20 +76,7 @@ func (r *rig) must(err error) {
 // await polls: operators' calls have no stream to wait on.
 func (r *rig) await(try func(context.Context) error) {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.t.Context(), 90*time.Second)
-	defer cancel()
-	var last error
-	for {
-		err := try(ctx)
-		if err == nil {
-			return
-		}
-		if ctx.Err() != nil {
-			r.t.Fatalf("gave up: %v", errors.Join(last, err))
-		}
-		last = err
-		<-time.After(50 * time.Millisecond)
-	}
+	wait.For(r.t, func(ctx context.Context) (struct{}, error) { return struct{}{}, try(ctx) })
 }
 
 func (r *rig) setSecret(name, value string) {
