@@ -92,8 +92,8 @@ spec:
             - --tokens=/etc/writ/keys/tokens.json
             - --secrets=/etc/writ/secrets/
             - --profiles=off
-            - --memory-max-mb=2048 # the rest of the limit caches shard files
-            - --disk-max-mb=8192 # the rest of the volume is for the log and for files that travel
+            - --memory-max-mb=1024 # the rest of the limit caches shard files
+            - --disk-max-mb=9216 # the rest of the volume is for the log and for files that travel
             - --log-format=json
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
@@ -122,8 +122,8 @@ spec:
             timeoutSeconds: 2
           # No limit on processors: a throttled node loses its leaderships.
           resources:
-            requests: {cpu: "1", memory: 4Gi}
-            limits: {memory: 4Gi}
+            requests: {cpu: "1", memory: 2Gi}
+            limits: {memory: 2Gi}
           # No subPath: a changed secret would not arrive.
           volumeMounts:
             - {name: data, mountPath: /data}
