@@ -22,8 +22,9 @@ import (
 const (
 	// DefaultLogRetention lets a daily backup still find the previous day's entries.
 	DefaultLogRetention = 48 * time.Hour
-	// purgeWait outlasts the pin that a finished snapshot or backup leaves on the log.
-	purgeWait = pinAfter + 15*time.Second
+	// purgeWait is how long followers and log archiving get to catch up. It outlasts the
+	// longest interval between two restore points.
+	purgeWait = 70 * time.Second
 	purgePoll = 20 * time.Millisecond
 
 	// The log's last index at a time (Unix nanoseconds). Being stored, it survives restarts.
@@ -143,7 +144,7 @@ func (h *Host) purge(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return
 		}
-		r.copies.discard()
+		r.copies.purge()
 		if !r.dropBefore(r.applied.Load(), max(time.Until(over), time.Second)) {
 			held = append(held, r.key.shard)
 		}
@@ -152,6 +153,19 @@ func (h *Host) purge(ctx context.Context) error {
 		return err
 	}
 	return fmt.Errorf("the logs of shards %v keep old entries for a follower or a backup that is behind: try again when it has caught up", held)
+}
+
+// purge discards the latest copy, and stops keeping the log for copies that nobody reads any more.
+// At worst, a follower that has just received one needs another.
+func (c *copies) purge() {
+	c.making.Lock()
+	defer c.making.Unlock()
+	c.discard()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.older) == 0 {
+		c.replica.log.pin(0, time.Time{})
+	}
 }
 
 // scrubbing is the state that a [nodeLog] shares with its file system.

@@ -14,6 +14,7 @@ type clusterCompactCommand struct {
 	statusFlags `embed:""`
 	Shard       []uint32 `help:"Compact only these shards."`
 	Node        []string `help:"Compact only the replicas on these nodes."`
+	PurgeLog    bool     `help:"Then remove all applied entries from the Raft logs of these nodes, so that no deleted data remains. The next backup copies all shards that have changed."`
 }
 
 type compactedReplica struct {
@@ -43,8 +44,27 @@ func (c *clusterCompactCommand) Run(ctx context.Context, std streams, cluster *a
 			fmt.Fprintf(std.out, "shard %d on %s: %.1f MiB, was %.1f MiB\n", r.Shard, r.Node, float64(r.BytesAfter)/(1<<20), float64(r.BytesBefore)/(1<<20))
 		}
 	}
+	if err := c.purgeLogs(ctx, std, admin, replicas); err != nil {
+		return err
+	}
 	if c.JSON {
 		return printJSON(std.out, map[string][]compactedReplica{"replicas": replicas})
+	}
+	return nil
+}
+
+func (c *clusterCompactCommand) purgeLogs(ctx context.Context, std streams, admin nodev1.AdminServiceClient, replicas []compactedReplica) error {
+	purged := map[string]bool{}
+	for _, r := range replicas {
+		if !c.PurgeLog || purged[r.Node] {
+			continue
+		}
+		if _, err := admin.PurgeLog(ctx, &nodev1.PurgeLogRequest{Node: r.Node}); err != nil {
+			return fmt.Errorf("the shard files are compacted, but the logs are not purged: %w", err)
+		}
+		if purged[r.Node] = true; !c.JSON {
+			fmt.Fprintf(std.out, "log of %s: purged\n", r.Node)
+		}
 	}
 	return nil
 }

@@ -42,6 +42,21 @@ func (a *admin) CompactReplica(ctx context.Context, req *nodev1.CompactReplicaRe
 	return &nodev1.CompactReplicaResponse{BytesBefore: before, BytesAfter: r.FileBytes()}, nil
 }
 
+// PurgeLog removes old entries from the log of the node that the request names.
+func (a *admin) PurgeLog(ctx context.Context, req *nodev1.PurgeLogRequest) (*nodev1.PurgeLogResponse, error) {
+	if req.GetNode() != a.node.ID {
+		return forwardTo(ctx, a, req.GetNode(), "its log", req, nodev1.AdminServiceClient.PurgeLog)
+	}
+	p := a.node.Parts()
+	if p == nil {
+		return nil, gateway.ToStatus(a.node.ErrNotFormed())
+	}
+	if err := p.Host.PurgeLog(ctx); err != nil {
+		return nil, gateway.ToStatus(entity.Errorf(entity.NotExecuted, "node %s: %v", a.node.ID, err))
+	}
+	return &nodev1.PurgeLogResponse{}, nil
+}
+
 // withoutHop is a call's metadata for a new call that may be forwarded once more.
 func withoutHop(ctx context.Context) metadata.MD {
 	md, _ := metadata.FromIncomingContext(ctx)

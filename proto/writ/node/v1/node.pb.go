@@ -5750,6 +5750,86 @@ func (x *InspectedLane) GetRows() []*v11.Row {
 	return nil
 }
 
+type PurgeLogRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PurgeLogRequest) Reset() {
+	*x = PurgeLogRequest{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PurgeLogRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PurgeLogRequest) ProtoMessage() {}
+
+func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PurgeLogRequest.ProtoReflect.Descriptor instead.
+func (*PurgeLogRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
+}
+
+func (x *PurgeLogRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+type PurgeLogResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PurgeLogResponse) Reset() {
+	*x = PurgeLogResponse{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PurgeLogResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PurgeLogResponse) ProtoMessage() {}
+
+func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PurgeLogResponse.ProtoReflect.Descriptor instead.
+func (*PurgeLogResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
+}
+
 var File_writ_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_node_proto_rawDesc = "" +
@@ -6242,7 +6322,10 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\rInspectedLane\x125\n" +
 	"\vdestination\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12(\n" +
 	"\x04lane\x18\x02 \x01(\v2\x14.writ.record.v1.LaneR\x04lane\x12'\n" +
-	"\x04rows\x18\x03 \x03(\v2\x13.writ.record.v1.RowR\x04rows2\x9b\x06\n" +
+	"\x04rows\x18\x03 \x03(\v2\x13.writ.record.v1.RowR\x04rows\"%\n" +
+	"\x0fPurgeLogRequest\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\"\x12\n" +
+	"\x10PurgeLogResponse2\x9b\x06\n" +
 	"\vNodeService\x12F\n" +
 	"\aForward\x12\x1c.writ.node.v1.ForwardRequest\x1a\x1d.writ.node.v1.ForwardResponse\x12W\n" +
 	"\fDeliverBatch\x12!.writ.node.v1.DeliverBatchRequest\x1a\".writ.node.v1.DeliverBatchResponse0\x01\x12F\n" +
@@ -6253,7 +6336,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\vLookupLanes\x12 .writ.node.v1.LookupLanesRequest\x1a!.writ.node.v1.LookupLanesResponse\x12R\n" +
 	"\vNoteCrashes\x12 .writ.node.v1.NoteCrashesRequest\x1a!.writ.node.v1.NoteCrashesResponse\x12L\n" +
 	"\tGuarantee\x12\x1e.writ.node.v1.GuaranteeRequest\x1a\x1f.writ.node.v1.GuaranteeResponse\x12C\n" +
-	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xb1\x0f\n" +
+	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xfc\x0f\n" +
 	"\fAdminService\x12C\n" +
 	"\x06Status\x12\x1b.writ.node.v1.StatusRequest\x1a\x1c.writ.node.v1.StatusResponse\x12O\n" +
 	"\n" +
@@ -6264,7 +6347,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\tListLanes\x12\x1e.writ.node.v1.ListLanesRequest\x1a\x16.writ.node.v1.LaneInfo0\x01\x12U\n" +
 	"\fSetNodeState\x12!.writ.node.v1.SetNodeStateRequest\x1a\".writ.node.v1.SetNodeStateResponse\x12L\n" +
 	"\tMoveShard\x12\x1e.writ.node.v1.MoveShardRequest\x1a\x1f.writ.node.v1.MoveShardResponse\x12[\n" +
-	"\x0eCompactReplica\x12#.writ.node.v1.CompactReplicaRequest\x1a$.writ.node.v1.CompactReplicaResponse\x12F\n" +
+	"\x0eCompactReplica\x12#.writ.node.v1.CompactReplicaRequest\x1a$.writ.node.v1.CompactReplicaResponse\x12I\n" +
+	"\bPurgeLog\x12\x1d.writ.node.v1.PurgeLogRequest\x1a\x1e.writ.node.v1.PurgeLogResponse\x12F\n" +
 	"\aUpgrade\x12\x1c.writ.node.v1.UpgradeRequest\x1a\x1d.writ.node.v1.UpgradeResponse\x12C\n" +
 	"\x06Resume\x12\x1b.writ.node.v1.ResumeRequest\x1a\x1c.writ.node.v1.ResumeResponse\x12R\n" +
 	"\vSetContract\x12 .writ.node.v1.SetContractRequest\x1a!.writ.node.v1.SetContractResponse\x12X\n" +
@@ -6300,7 +6384,7 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                 // 0: writ.node.v1.Refusal.Kind
 	(NodeEntry_State)(0),              // 1: writ.node.v1.NodeEntry.State
@@ -6382,126 +6466,128 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*InspectRequest)(nil),            // 77: writ.node.v1.InspectRequest
 	(*InspectResponse)(nil),           // 78: writ.node.v1.InspectResponse
 	(*InspectedLane)(nil),             // 79: writ.node.v1.InspectedLane
-	nil,                               // 80: writ.node.v1.MetaState.NodesEntry
-	nil,                               // 81: writ.node.v1.MetaState.SinksEntry
-	nil,                               // 82: writ.node.v1.MetaState.SourcesEntry
-	nil,                               // 83: writ.node.v1.Contract.WindowByKindEntry
-	nil,                               // 84: writ.node.v1.LaneComparison.MarkedEntry
-	nil,                               // 85: writ.node.v1.LaneComparison.SkippedEntry
-	nil,                               // 86: writ.node.v1.SetContractRequest.WindowByKindEntry
-	(*v1.SubmitRequest)(nil),          // 87: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),            // 88: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),         // 89: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),         // 90: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),           // 91: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),        // 92: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                   // 93: writ.record.v1.Row
-	(*status.Status)(nil),             // 94: google.rpc.Status
-	(*Link)(nil),                      // 95: writ.node.v1.Link
-	(*Restore)(nil),                   // 96: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 97: writ.node.v1.AuditLog
-	(*v11.Ref)(nil),                   // 98: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 99: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 100: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 101: writ.record.v1.Timer
-	(*v1.Guarantee)(nil),              // 102: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 103: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 104: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 105: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 106: writ.node.v1.Definition
-	(*SearchRequest)(nil),             // 107: writ.node.v1.SearchRequest
-	(*ResumeRequest)(nil),             // 108: writ.node.v1.ResumeRequest
-	(*ListDefinitionsRequest)(nil),    // 109: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 110: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 111: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 112: writ.node.v1.CountCallsRequest
-	(*SearchResponse)(nil),            // 113: writ.node.v1.SearchResponse
-	(*ResumeResponse)(nil),            // 114: writ.node.v1.ResumeResponse
-	(*ListDefinitionsResponse)(nil),   // 115: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 116: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 117: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 118: writ.node.v1.CountCallsResponse
+	(*PurgeLogRequest)(nil),           // 80: writ.node.v1.PurgeLogRequest
+	(*PurgeLogResponse)(nil),          // 81: writ.node.v1.PurgeLogResponse
+	nil,                               // 82: writ.node.v1.MetaState.NodesEntry
+	nil,                               // 83: writ.node.v1.MetaState.SinksEntry
+	nil,                               // 84: writ.node.v1.MetaState.SourcesEntry
+	nil,                               // 85: writ.node.v1.Contract.WindowByKindEntry
+	nil,                               // 86: writ.node.v1.LaneComparison.MarkedEntry
+	nil,                               // 87: writ.node.v1.LaneComparison.SkippedEntry
+	nil,                               // 88: writ.node.v1.SetContractRequest.WindowByKindEntry
+	(*v1.SubmitRequest)(nil),          // 89: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),            // 90: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),         // 91: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),         // 92: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),           // 93: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),        // 94: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                   // 95: writ.record.v1.Row
+	(*status.Status)(nil),             // 96: google.rpc.Status
+	(*Link)(nil),                      // 97: writ.node.v1.Link
+	(*Restore)(nil),                   // 98: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 99: writ.node.v1.AuditLog
+	(*v11.Ref)(nil),                   // 100: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 101: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 102: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 103: writ.record.v1.Timer
+	(*v1.Guarantee)(nil),              // 104: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 105: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 106: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 107: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 108: writ.node.v1.Definition
+	(*SearchRequest)(nil),             // 109: writ.node.v1.SearchRequest
+	(*ResumeRequest)(nil),             // 110: writ.node.v1.ResumeRequest
+	(*ListDefinitionsRequest)(nil),    // 111: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 112: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 113: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 114: writ.node.v1.CountCallsRequest
+	(*SearchResponse)(nil),            // 115: writ.node.v1.SearchResponse
+	(*ResumeResponse)(nil),            // 116: writ.node.v1.ResumeResponse
+	(*ListDefinitionsResponse)(nil),   // 117: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 118: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 119: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 120: writ.node.v1.CountCallsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
-	87,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	88,  // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	89,  // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	89,  // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	90,  // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	91,  // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	92,  // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
-	93,  // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	89,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	90,  // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	91,  // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	91,  // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	92,  // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	93,  // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	94,  // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	95,  // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
 	10,  // 8: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
 	5,   // 9: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
 	9,   // 10: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
 	6,   // 11: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	94,  // 12: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	96,  // 12: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
 	0,   // 13: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
 	30,  // 14: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	95,  // 15: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	80,  // 16: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	97,  // 15: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	82,  // 16: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
 	24,  // 17: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
 	26,  // 18: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
 	22,  // 19: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
 	21,  // 20: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	96,  // 21: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	81,  // 22: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	82,  // 23: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	98,  // 21: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	83,  // 22: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	84,  // 23: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
 	20,  // 24: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	97,  // 25: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	99,  // 25: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
 	1,   // 26: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
 	25,  // 27: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	83,  // 28: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	85,  // 28: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
 	19,  // 29: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
 	19,  // 30: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
 	30,  // 31: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
 	31,  // 32: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
 	35,  // 33: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
 	34,  // 34: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	84,  // 35: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	85,  // 36: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	98,  // 37: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	98,  // 38: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	86,  // 35: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	87,  // 36: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	100, // 37: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	100, // 38: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
 	43,  // 39: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	98,  // 40: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	98,  // 41: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	99,  // 42: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	100, // 40: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	100, // 41: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	101, // 42: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
 	68,  // 43: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
 	44,  // 44: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	93,  // 45: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	95,  // 45: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
 	68,  // 46: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
 	2,   // 47: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
 	44,  // 48: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
 	43,  // 49: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	93,  // 50: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	100, // 51: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	98,  // 52: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	101, // 53: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	95,  // 50: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	102, // 51: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	100, // 52: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	103, // 53: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
 	54,  // 54: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
 	1,   // 55: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	86,  // 56: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	88,  // 56: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
 	26,  // 57: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
 	22,  // 58: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
 	22,  // 59: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	98,  // 60: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	98,  // 61: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	100, // 60: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	100, // 61: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
 	68,  // 62: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
 	37,  // 63: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
 	20,  // 64: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	102, // 65: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	98,  // 66: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	98,  // 67: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	103, // 68: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	104, // 69: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	104, // 65: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	100, // 66: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	100, // 67: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	105, // 68: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	106, // 69: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
 	79,  // 70: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
 	37,  // 71: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	105, // 72: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	98,  // 73: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	99,  // 74: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	93,  // 75: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	107, // 72: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	100, // 73: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	101, // 74: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	95,  // 75: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
 	23,  // 76: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	106, // 77: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	106, // 78: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	108, // 77: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	108, // 78: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
 	3,   // 79: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
 	7,   // 80: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
 	11,  // 81: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
@@ -6511,7 +6597,7 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	69,  // 85: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
 	71,  // 86: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
 	73,  // 87: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	107, // 88: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	109, // 88: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
 	28,  // 89: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
 	32,  // 90: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
 	36,  // 91: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
@@ -6520,58 +6606,60 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	58,  // 94: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
 	60,  // 95: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
 	39,  // 96: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	62,  // 97: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	108, // 98: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	64,  // 99: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	75,  // 100: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	45,  // 101: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	47,  // 102: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	66,  // 103: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	51,  // 104: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	53,  // 105: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	56,  // 106: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	49,  // 107: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	77,  // 108: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	109, // 109: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	110, // 110: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	111, // 111: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	112, // 112: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	4,   // 113: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	8,   // 114: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	12,  // 115: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	14,  // 116: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	16,  // 117: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	18,  // 118: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	70,  // 119: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	72,  // 120: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	74,  // 121: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	113, // 122: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	29,  // 123: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	33,  // 124: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	37,  // 125: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	41,  // 126: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	44,  // 127: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	59,  // 128: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	61,  // 129: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	40,  // 130: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	63,  // 131: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	114, // 132: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	65,  // 133: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	76,  // 134: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	46,  // 135: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	48,  // 136: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	67,  // 137: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	52,  // 138: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	55,  // 139: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	57,  // 140: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	50,  // 141: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	78,  // 142: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	115, // 143: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	116, // 144: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	117, // 145: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	118, // 146: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	113, // [113:147] is the sub-list for method output_type
-	79,  // [79:113] is the sub-list for method input_type
+	80,  // 97: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	62,  // 98: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	110, // 99: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	64,  // 100: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	75,  // 101: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	45,  // 102: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	47,  // 103: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	66,  // 104: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	51,  // 105: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	53,  // 106: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	56,  // 107: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	49,  // 108: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	77,  // 109: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	111, // 110: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	112, // 111: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	113, // 112: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	114, // 113: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	4,   // 114: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	8,   // 115: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	12,  // 116: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	14,  // 117: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	16,  // 118: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	18,  // 119: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	70,  // 120: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	72,  // 121: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	74,  // 122: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	115, // 123: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	29,  // 124: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	33,  // 125: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	37,  // 126: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	41,  // 127: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	44,  // 128: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	59,  // 129: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	61,  // 130: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	40,  // 131: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	81,  // 132: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	63,  // 133: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	116, // 134: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	65,  // 135: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	76,  // 136: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	46,  // 137: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	48,  // 138: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	67,  // 139: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	52,  // 140: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	55,  // 141: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	57,  // 142: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	50,  // 143: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	78,  // 144: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	117, // 145: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	118, // 146: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	119, // 147: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	120, // 148: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	114, // [114:149] is the sub-list for method output_type
+	79,  // [79:114] is the sub-list for method input_type
 	79,  // [79:79] is the sub-list for extension type_name
 	79,  // [79:79] is the sub-list for extension extendee
 	0,   // [0:79] is the sub-list for field type_name
@@ -6606,7 +6694,7 @@ func file_writ_node_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   84,
+			NumMessages:   86,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -512,6 +512,7 @@ const (
 	AdminService_SetNodeState_FullMethodName      = "/writ.node.v1.AdminService/SetNodeState"
 	AdminService_MoveShard_FullMethodName         = "/writ.node.v1.AdminService/MoveShard"
 	AdminService_CompactReplica_FullMethodName    = "/writ.node.v1.AdminService/CompactReplica"
+	AdminService_PurgeLog_FullMethodName          = "/writ.node.v1.AdminService/PurgeLog"
 	AdminService_Upgrade_FullMethodName           = "/writ.node.v1.AdminService/Upgrade"
 	AdminService_Resume_FullMethodName            = "/writ.node.v1.AdminService/Resume"
 	AdminService_SetContract_FullMethodName       = "/writ.node.v1.AdminService/SetContract"
@@ -554,6 +555,8 @@ type AdminServiceClient interface {
 	MoveShard(ctx context.Context, in *MoveShardRequest, opts ...grpc.CallOption) (*MoveShardResponse, error)
 	// CompactReplica rewrites one replica's shard file, and answers when that is done.
 	CompactReplica(ctx context.Context, in *CompactReplicaRequest, opts ...grpc.CallOption) (*CompactReplicaResponse, error)
+	// PurgeLog removes the applied entries of all shards from one node's Raft log and its files.
+	PurgeLog(ctx context.Context, in *PurgeLogRequest, opts ...grpc.CallOption) (*PurgeLogResponse, error)
 	// Upgrade raises the active format to the newest one that all nodes read.
 	Upgrade(ctx context.Context, in *UpgradeRequest, opts ...grpc.CallOption) (*UpgradeResponse, error)
 	// Resume lets go on what a restore has paused: events, sinks and sources.
@@ -695,6 +698,16 @@ func (c *adminServiceClient) CompactReplica(ctx context.Context, in *CompactRepl
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CompactReplicaResponse)
 	err := c.cc.Invoke(ctx, AdminService_CompactReplica_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) PurgeLog(ctx context.Context, in *PurgeLogRequest, opts ...grpc.CallOption) (*PurgeLogResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PurgeLogResponse)
+	err := c.cc.Invoke(ctx, AdminService_PurgeLog_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -903,6 +916,8 @@ type AdminServiceServer interface {
 	MoveShard(context.Context, *MoveShardRequest) (*MoveShardResponse, error)
 	// CompactReplica rewrites one replica's shard file, and answers when that is done.
 	CompactReplica(context.Context, *CompactReplicaRequest) (*CompactReplicaResponse, error)
+	// PurgeLog removes the applied entries of all shards from one node's Raft log and its files.
+	PurgeLog(context.Context, *PurgeLogRequest) (*PurgeLogResponse, error)
 	// Upgrade raises the active format to the newest one that all nodes read.
 	Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error)
 	// Resume lets go on what a restore has paused: events, sinks and sources.
@@ -975,6 +990,9 @@ func (UnimplementedAdminServiceServer) MoveShard(context.Context, *MoveShardRequ
 }
 func (UnimplementedAdminServiceServer) CompactReplica(context.Context, *CompactReplicaRequest) (*CompactReplicaResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CompactReplica not implemented")
+}
+func (UnimplementedAdminServiceServer) PurgeLog(context.Context, *PurgeLogRequest) (*PurgeLogResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PurgeLog not implemented")
 }
 func (UnimplementedAdminServiceServer) Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Upgrade not implemented")
@@ -1171,6 +1189,24 @@ func _AdminService_CompactReplica_Handler(srv interface{}, ctx context.Context, 
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServiceServer).CompactReplica(ctx, req.(*CompactReplicaRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_PurgeLog_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PurgeLogRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).PurgeLog(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_PurgeLog_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).PurgeLog(ctx, req.(*PurgeLogRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1479,6 +1515,10 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CompactReplica",
 			Handler:    _AdminService_CompactReplica_Handler,
+		},
+		{
+			MethodName: "PurgeLog",
+			Handler:    _AdminService_PurgeLog_Handler,
 		},
 		{
 			MethodName: "Upgrade",
