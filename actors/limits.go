@@ -7,20 +7,21 @@ import (
 	"writ/actors/entity"
 )
 
-// Limits bound what the runtime takes in and what handlers may make of it.
-// Sizes are in bytes.
+// Limits bound the runtime's input and the output of handlers. Sizes are in
+// bytes.
 type Limits struct {
 	// Command, State, Event and Reply bound one encoded message each.
 	Command int
 	State   int
 	Event   int
 	Reply   int
-	// Rows is the number of events that one command or event may emit.
+	// Rows is the maximum number of events that one command or event may emit.
 	Rows int
 	// Timers is the number of timers that one message may set, move or cancel.
 	Timers int
-	// Entries is the number of entries of tables that one message may put or delete,
-	// DroppedEntries the number that may go with a deleted entity. State bounds each.
+	// Entries is the number of table entries that one message may put or
+	// delete. DroppedEntries is the number that may be removed by deleting an
+	// entity. State bounds the size of each entry.
 	Entries        int
 	DroppedEntries int
 	// Record bounds the whole commit record.
@@ -28,30 +29,33 @@ type Limits struct {
 	// Name bounds tenant and id, Key an idempotency key.
 	Name int
 	Key  int
-	// Text bounds a rejection's message and a park reason; longer ones are cut.
+	// Text bounds a rejection's message and a park reason; longer ones are
+	// truncated.
 	Text int
 	// Hops is the length of a chain of events after which its lane is parked.
 	Hops int
-	// Outbox is the number of an entity's unconfirmed rows above which its commands
-	// are refused; events are still handled.
+	// Outbox is the number of an entity's unacknowledged outbox events above
+	// which its commands are refused; events are still handled.
 	Outbox int
-	// ShardCalls, ShardBytes: work in progress in one shard; calls and deliveries are
-	// counted separately. EntityCalls, EntityBytes: the same for one entity, so that
-	// one whose handler does not return leaves the others their room.
+	// ShardCalls and ShardBytes bound the work in progress in one shard; calls
+	// and deliveries are counted separately. EntityCalls and EntityBytes do the
+	// same for one entity, so that a stuck handler cannot use up the shard's
+	// capacity.
 	ShardCalls  int
 	ShardBytes  int64
 	EntityCalls int
 	EntityBytes int64
-	// Activations, ActivationBytes: how many entities of one shard stay in memory
-	// unused, and the encoded bytes of their states. Above either those end that have
-	// been unused for longest; one that has work or events on their way does not.
+	// Activations and ActivationBytes bound the number of a shard's entities
+	// that stay in memory, and the encoded size of their states. Above either
+	// limit, the least recently used entities are deactivated, except those
+	// with work in progress or events in transit.
 	Activations     int
 	ActivationBytes int64
-	// Waits is the number of reads that wait for a version in one shard. They are
-	// counted apart, so that they never keep a command out.
+	// Waits is the number of reads that wait for a version in one shard. They
+	// are counted separately, so that they never cause a command to be refused.
 	Waits int
-	// Proposals, ProposalBytes: records waiting in a leadership above which new work
-	// is refused.
+	// Proposals and ProposalBytes bound the records that wait to be committed
+	// by a shard's leader. Above either limit, new work is refused.
 	Proposals     int
 	ProposalBytes int
 }

@@ -12,18 +12,21 @@ import (
 	"time"
 )
 
-// Open makes a connector from its settings, a JSON object, or says what to fix in them.
-// It neither connects nor reads a secret, so it also serves to check a definition.
+// Open creates a connector from its settings, a JSON object, or returns an
+// error that says what to fix. It neither connects nor reads a secret, so it
+// also serves to check a definition.
 type Open func(settings []byte, secrets Secrets) (Connector, error)
 
-// Connector sends events to one outside system. Many lanes use it at once.
+// Connector sends events to one external system. Many lanes use it at once.
 type Connector interface {
-	// Promise is the same for as long as the settings are.
+	// Promise returns the connector's delivery properties, which depend only on
+	// its settings.
 	Promise() Promise
-	// Send makes one attempt at the next events of one lane, in order, and returns when
-	// ctx ends at the latest. It gives the results of the first n events, n >= 1, of which
-	// only the last may be other than Taken or Replayed. The events after those are to be
-	// sent again; if the promise has OpenMark, they have surely not left.
+	// Send makes one attempt to send the next events of one lane, in order, and
+	// returns no later than when ctx ends. It returns the results of the first
+	// n events, n >= 1. Only the last result may be something other than Taken
+	// or Replayed. The sink sends the remaining events again; if the promise
+	// has OpenMark, the connector must not have sent them.
 	Send(ctx context.Context, events []Event) []Result
 	// Check tests what Send needs (secrets, connection, destination and permissions) without
 	// any effect on the system. Nodes also call it periodically while a sink is idle.
@@ -46,11 +49,12 @@ type Legacy interface {
 	UseLegacyDefaults() (warnings []string)
 }
 
-// Promise says what the system does about an event that reaches it twice.
+// Promise describes how the external system handles an event that it receives
+// twice.
 type Promise struct {
-	// OpenMark is set if a repetition is safe within KeyWindow only. The sink then commits
-	// that a call is open before it makes it. Without it, an event whose outcome is
-	// unknown is simply sent again.
+	// OpenMark is set if resending is safe only within KeyWindow. The sink then
+	// durably records each call as open before it makes the call. Otherwise an
+	// event whose outcome is unknown is simply sent again.
 	OpenMark bool
 	// KeyWindow is how long after its first attempt a call of unknown outcome may be
 	// repeated. With OpenMark, 0 means never.
@@ -61,7 +65,8 @@ type Promise struct {
 	Timeout time.Duration
 	// Target names the receiver for an operator. It holds no secret.
 	Target string
-	// Duplicates says in one clause who stops duplicates, for the guarantee.
+	// Duplicates describes in one clause what prevents duplicates. It is shown
+	// in the guarantee.
 	Duplicates string
 	// Secrets are the names of the secrets that every node needs.
 	Secrets []string
@@ -83,7 +88,8 @@ type Event struct {
 	Tenant               string
 	Sink, Key            string // the kind and the id that the event was emitted to
 	SourceKind, SourceID string // the emitter
-	// Epoch and Sequence, compared in this order, rise along a lane, perhaps with gaps.
+	// Epoch and Sequence, compared in this order, increase within a lane,
+	// possibly with gaps.
 	Epoch, Sequence uint64
 	Type            string    // the full name of the message
 	Time            time.Time // when it was emitted
@@ -105,10 +111,11 @@ type Event struct {
 	SenderEpoch uint64
 }
 
-// Outcome is what came of one attempt at one event.
+// Outcome is the result of one attempt to send one event.
 type Outcome int
 
-// The outcomes. The zero value claims nothing.
+// The outcomes. The zero value makes no claim about whether the event was
+// delivered.
 const (
 	Unknown  Outcome = iota // it may have taken effect
 	Taken                   // it took effect
@@ -129,13 +136,13 @@ type Result struct {
 	Outcome Outcome
 	// Reason is for an operator, and empty if the outcome is Done.
 	Reason string
-	// Park says of a refusal, or of an unknown outcome, that to ask again is useless.
+	// Park is set on a refusal or an unknown outcome if retrying cannot help.
 	Park bool
-	// RetryAfter is how long the receiver wants to be left alone: by all lanes of the event's
-	// tenant, or with LaneOnly by the event's own lane.
+	// RetryAfter is the delay that the receiver requested. It applies to all
+	// lanes of the event's tenant, or with LaneOnly to the event's lane.
 	RetryAfter time.Duration
-	// Answer is the receiver's last word on the event, if it gave one. A refusal without
-	// an answer is not the emitter's business.
+	// Answer is the receiver's final response to the event, if it gave one. A
+	// refusal without an Answer is not reported to the emitter.
 	Answer *Answer
 	// LaneOnly limits RetryAfter to the event's lane.
 	LaneOnly bool
@@ -146,8 +153,8 @@ type Result struct {
 	Setup bool
 }
 
-// AnswerMax is the size at which the body of an answer is cut: an effect that has
-// happened must not fail by size.
+// AnswerMax is the size to which a response body is truncated. A call that has
+// taken effect must not fail because its response is too large.
 const AnswerMax = 256 << 10
 
 // Answer is what a receiver replied.
@@ -159,13 +166,14 @@ type Answer struct {
 	Replayed bool // it is the stored answer to an earlier attempt
 }
 
-// Because is a result with this outcome and a reason.
+// Because returns a result with this outcome and a reason.
 func (o Outcome) Because(format string, args ...any) Result {
 	return Result{Outcome: o, Reason: strings.ToValidUTF8(fmt.Sprintf(format, args...), "?")}
 }
 
-// OneByOne is Send for a system that takes one event at a time. It begins no event after
-// a quarter of the time has passed: one that the deadline cuts off would be unknown.
+// OneByOne implements Send for a system that accepts one event at a time. It
+// starts no further event once a quarter of the timeout has passed, because an
+// event interrupted by the deadline would have an unknown outcome.
 func OneByOne(ctx context.Context, events []Event, send func(*Event) Result) []Result {
 	deadline, bounded := ctx.Deadline()
 	reserve := time.Until(deadline) / 4 * 3
@@ -179,15 +187,16 @@ func OneByOne(ctx context.Context, events []Event, send func(*Event) Result) []R
 	return results
 }
 
-// Unfit is the result for an event that was not sent, and cannot be with these settings.
+// Unfit returns the result for an event that was not sent and cannot be sent
+// with these settings.
 func Unfit(why error) Result {
 	result := Refused.Because("not sent: %v", why)
 	result.Park = true
 	return result
 }
 
-// Misconfigured turns a result into a refusal that is the operator's to fix: the lane parks,
-// and the emitter gets no answer.
+// Misconfigured turns a result into a refusal that an operator must fix: the
+// lane parks, and the emitter gets no answer.
 func (r Result) Misconfigured() Result {
 	r.Outcome, r.Park, r.Setup, r.Answer = Refused, true, true, nil
 	return r

@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// Escape writes every byte as %XX that is not a letter of ASCII, a digit, "-", "_" or one
-// of keep. An entity's id is any text, and must not become a part of the syntax around it.
+// Escape percent-encodes every byte except ASCII letters, digits, "-", "_" and
+// the bytes in keep. An entity id is arbitrary text and must not be interpreted
+// as part of the surrounding syntax.
 func Escape(text, keep string) string {
 	escaped := make([]byte, 0, len(text))
 	for _, c := range []byte(text) {
@@ -26,12 +27,13 @@ func (e *Event) Source() string {
 	return Escape(e.Tenant, ".") + "/" + Escape(e.SourceKind, ".") + "/" + Escape(e.SourceID, ".")
 }
 
-// Lane is a name that the events of one lane share, and no others.
+// Lane returns a name that uniquely identifies the event's lane.
 func (e *Event) Lane() string {
 	return Escape(e.Cluster, ".") + "/" + e.Source() + "/" + Escape(e.Sink, ".") + "/" + Escape(e.Key, ".")
 }
 
-// Position is the event's place in its lane, as a text that sorts in the lane's order.
+// Position returns the event's position in its lane, as a string that sorts in
+// lane order.
 func (e *Event) Position() string { return fmt.Sprintf("%010d-%020d", e.Epoch, e.Sequence) }
 
 // IsRequest reports whether the emitter wrote the body itself, which then need not be JSON.
@@ -40,8 +42,9 @@ func (e *Event) IsRequest() bool { return e.Type == "writ.sink.v1.Request" }
 // KeyHeader carries the idempotency key to receivers that get the id as well.
 const KeyHeader = "writ-idempotency-key"
 
-// Fence is the name under which a receiver keeps the highest SenderEpoch of a lineage among its
-// lanes, and this sender's epoch as a text that sorts. No lane has such a name.
+// Fence returns the name under which a receiver stores the highest SenderEpoch
+// of a lineage, next to its lane positions, and this sender's epoch as a
+// sortable string. The name cannot collide with a lane's.
 func (e *Event) Fence() (name, epoch string) {
 	return "fence/" + Escape(e.Lineage, "."), fmt.Sprintf("%020d", e.SenderEpoch)
 }
@@ -79,12 +82,13 @@ func (t *Template) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Fill puts one text in the place of every placeholder.
+// Fill replaces every placeholder with the same text.
 func (t Template) Fill(text string) string {
 	return t.Expand(&Event{}, func(string) string { return text })
 }
 
-// Expand puts the event's values, passed through escape, in the place of the placeholders.
+// Expand replaces the placeholders with the event's values, passed through
+// escape.
 func (t Template) Expand(e *Event, escape func(string) string) string {
 	var out strings.Builder
 	for rest := string(t); ; {

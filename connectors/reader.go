@@ -43,7 +43,8 @@ func Stop(format string, args ...any) error {
 type Record struct {
 	// Position is where the reading of Stream, a partition or a table, continues after it.
 	Stream, Position string
-	// Name tells a person where to find it. A record without one only moves the position.
+	// Name tells an operator where to find the record. A record without a name
+	// only advances the position.
 	Name      string
 	Key, Type string
 	Body      []byte

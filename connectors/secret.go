@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// Secrets reads the secret of a name, without the line end of its file. Connectors call it
-// as often as for every event, so that a new value needs no restart. The error for a
-// secret that is not there is [io/fs.ErrNotExist].
+// Secrets returns the named secret, without its file's trailing newline.
+// Connectors may call it for every event, so that a new value needs no restart.
+// The error for a missing secret is [io/fs.ErrNotExist].
 type Secrets func(name string) (string, error)
 
 // Secret is the name in a setting that must be written "secret:NAME": definitions are
@@ -78,7 +78,8 @@ func (t Text) Read(secrets Secrets) (string, error) {
 	return t.Secret.Read(secrets)
 }
 
-// Redact takes the values of secrets out of what a receiver said: some quote the request.
+// Redact removes secret values from a receiver's response, because some
+// receivers quote the request.
 func Redact(text string, values ...string) string {
 	for _, value := range values {
 		if value = strings.TrimSpace(value); value == "" { // as a header is trimmed on its way

@@ -17,10 +17,10 @@ import (
 	"time"
 )
 
-// Decode reads a JSON object into the tagged fields of a struct, also those of embedded
-// structs. Unlike encoding/json it takes no other name, no other case and no null. A field
-// with a tag `need:"what it is"` may not be empty. Errors do not quote values, which may be
-// passwords in the wrong place.
+// Decode reads a JSON object into the tagged fields of a struct, also those of
+// embedded structs. Unlike encoding/json it rejects unknown names, names in a
+// different case, and null. A field with a tag `need:"what it is"` may not be
+// empty. Errors do not quote values, which may be passwords in the wrong place.
 func Decode(object []byte, into any) error {
 	var given map[string]json.RawMessage
 	if json.Unmarshal(object, &given) != nil || given == nil {
@@ -111,7 +111,7 @@ func (d *Duration) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Or is the duration, or another if it was left out.
+// Or returns the duration, or the given default if it was left out.
 func (d Duration) Or(fallback time.Duration) time.Duration {
 	return cmp.Or(time.Duration(d), fallback)
 }
@@ -160,7 +160,7 @@ func (a Address) DialWith(ctx context.Context, secure bool, certificates Certifi
 	return (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", string(a))
 }
 
-// OneOf checks that a setting has one of the values that it can have.
+// OneOf checks that a setting has one of the allowed values.
 func OneOf(name, value string, choices ...string) error {
 	if slices.Contains(choices, value) {
 		return nil

@@ -16,18 +16,18 @@
 //   - A currency is three capital letters. The first money that an account gets
 //     fixes the account's currency.
 //   - An account is never overdrawn.
-//   - What an account holds and what may come back to it fit in an int64, so a
+//   - An account's balance plus its possible refunds fits in an int64, so a
 //     refund is never refused.
-//   - Nobody transfers to oneself.
+//   - An account cannot transfer to itself.
 //   - A command's reference, free text for people, has at most 4,096 bytes. It
-//     goes with the command's posting.
+//     is copied to the command's posting.
 //
 // # Invariants
 //
 // Per currency, the balances and the money in flight add up to what was
 // deposited less what was withdrawn. When nothing is in flight, the statement's
-// total equals the sum of the balances. A total that does not fit in 64 bits is kept
-// exactly, as a decimal in Total.exact.
+// total equals the sum of the balances. A total that does not fit in 64 bits is
+// kept exactly, as a decimal in Total.exact.
 //
 // # Failures
 //
@@ -35,5 +35,5 @@
 // An event is never rejected by a rule: the handler accepts it and answers with
 // a compensation, so that one bad credit does not hold up those after it. The
 // one event that is rejected is the answer to a transfer that the account never
-// made: it means that a promise of Writ was broken, and parks its lane.
+// made: it means that Writ's guarantee was violated, and it parks its lane.
 package account

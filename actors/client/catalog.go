@@ -13,27 +13,30 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// ListOptions say which entities of a kind are meant. The zero value means all that have a state.
+// ListOptions select entities of a kind. The zero value selects all entities
+// that have a state.
 type ListOptions struct {
-	// Prefix is what their ids begin with.
+	// Prefix selects the ids that start with it.
 	Prefix string
-	// Index names an index of the kind. Their value in it is Value; or it is at least From and
-	// less than To, of which one may be empty; or, with AnyValue, they only have one. So a
-	// Value that is empty by mistake is an error, and does not select everything.
+	// Index names an index of the kind. Select by exact Value, by the range
+	// From (inclusive) to To (exclusive), where one bound may be empty, or with
+	// AnyValue all entities in the index. Setting none of them is an error, so
+	// an accidentally empty Value does not select everything.
 	Index, Value, From, To string
 	AnyValue               bool
-	// Partial takes what an index has while it lacks entities. Otherwise a call waits for an
-	// index that is being built.
+	// Partial accepts results from an incomplete index. Otherwise the call
+	// waits until the index is built.
 	Partial bool
-	// Deleted entities too.
+	// Deleted includes deleted entities.
 	Deleted bool
 	// Stale lets any replica answer.
 	Stale bool
-	// States brings each entity's state.
+	// States includes each entity's state.
 	States bool
-	// PageSize is the most that one call fetches, up to 10,000; 0: 1,000.
+	// PageSize is the maximum number of entities per call, up to 10,000. The
+	// default is 1,000.
 	PageSize uint32
-	// PageToken goes on behind the page whose Next it was.
+	// PageToken continues a list. It is the Next field of the previous page.
 	PageToken string
 }
 
@@ -82,8 +85,8 @@ type Page[S proto.Message] struct {
 	Entities []Entity[S]
 	// Next is the PageToken of the next page, "" on the last one.
 	Next string
-	// Age says how old a stale answer may be, and Unindexed how many entities a partial one
-	// has not considered.
+	// Age bounds the staleness of a stale result. Unindexed is the number of
+	// entities that a partial result did not consider.
 	Age       time.Duration
 	Unindexed uint64
 }
@@ -107,10 +110,12 @@ func ListPage[S proto.Message](ctx context.Context, c *Client, kind entity.Name[
 	return Page[S]{entities, res.GetNextPageToken(), res.GetAge().AsDuration(), res.GetUnindexed()}, err
 }
 
-// List yields the entities of a kind: by their value in the index, if there is one, then short
-// ids before long ones, then by id. It holds one page at a time, and retries each like Read.
-// An entity that stays in its place all the while comes exactly once; one whose value changes
-// may come twice, or not at all. An error is the last thing yielded.
+// List yields the entities of a kind, ordered by index value (if an index is
+// used), then by length of id, then by id. It holds one page in memory at a
+// time, and retries each page as [Client.Read] does. An entity whose position
+// does not change during the iteration is yielded exactly once; one whose index
+// value changes may be yielded twice or not at all. An error ends the
+// iteration.
 func List[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S], opts ...ListOptions) iter.Seq2[Entity[S], error] {
 	return func(yield func(Entity[S], error) bool) {
 		for o := lastOf(opts); ; {
@@ -138,8 +143,8 @@ type Counted struct {
 	Unindexed uint64
 }
 
-// Count tells how many entities a whole [List] would yield. Without prefix and index it reads
-// none of them.
+// Count returns the number of entities that [List] would yield. Without a
+// prefix or an index, it does not need to scan them.
 func Count[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S], opts ...ListOptions) (Counted, error) {
 	o := lastOf(opts)
 	sel, err := o.selection(string(kind))
@@ -154,9 +159,9 @@ func Count[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S],
 	return Counted{res.GetCount(), res.GetAge().AsDuration(), res.GetUnindexed()}, err
 }
 
-// ShowOptions change one Show.
+// ShowOptions are the options of Show.
 type ShowOptions struct {
-	// Limit is the length of each list, up to 1,000; 0: 20.
+	// Limit is the maximum length of each list, up to 1,000. The default is 20.
 	Limit uint32
 	// Stale lets any replica answer.
 	Stale bool
@@ -175,8 +180,9 @@ func (c *Client) Show(ctx context.Context, kind, id string, opts ...ShowOptions)
 	return res, err
 }
 
-// An attempt that is cut short is lost work here, and busy nodes read slowly on purpose. A
-// count takes as long as its call may; pings find a node that has vanished.
+// These attempts get long timeouts, because an interrupted scan is wasted work
+// and busy nodes throttle scans. A count may use the whole deadline of its
+// call; keepalive pings detect a dead node.
 const (
 	pageTimeout  = 8 * time.Second
 	countTimeout = time.Hour

@@ -88,12 +88,13 @@ func (c *Config) authorize(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+c.Token)
 }
 
-// Outcome is what became of a command that was executed.
+// Outcome is the result of an executed command.
 type Outcome struct {
 	// Reply is the handler's answer. If its type is not linked into the program
 	// it is the *anypb.Any that holds it; nil if there is none.
 	Reply proto.Message
-	// Replayed: an earlier call with the same key has decided it.
+	// Replayed is set if an earlier call with the same key executed the
+	// command.
 	Replayed bool
 	// AcceptedAt is when the command was accepted first.
 	AcceptedAt time.Time
@@ -103,11 +104,12 @@ type Outcome struct {
 	Attempts int
 }
 
-// SubmitOptions change one Submit. The zero value suits most.
+// SubmitOptions are the options of Submit. The zero value suits most calls.
 type SubmitOptions struct {
-	// IssuedAt is when this command was first sent; zero: now. Set it when the
-	// key comes from an earlier call or process, so that a retry that is older
-	// than what Writ remembers is refused (EXPIRED) instead of executed again.
+	// IssuedAt is when this command was first sent; the default is now. Set it
+	// when the key comes from an earlier call or process, so that a retry that
+	// is older than what Writ remembers is refused (EXPIRED) instead of
+	// executed again.
 	IssuedAt time.Time
 	// IfVersion executes only if the entity is at this version.
 	IfVersion *uint64
@@ -115,10 +117,10 @@ type SubmitOptions struct {
 	NoWait bool
 }
 
-// Submit sends one command, as often as it takes, with the same key; see the
-// package comment. A command that is an *anypb.Any is sent as it is. The key may
-// be empty for commands that are executed at least once. The error is a
-// *[RejectedError] or an *[Error].
+// Submit sends one command and retries it with the same key until it has an
+// outcome; see the package comment. A command that is an *anypb.Any is sent as
+// it is. The key may be empty for commands that are executed at least once. The
+// error is a *[RejectedError] or an *[Error].
 func (c *Client) Submit(ctx context.Context, kind, id, key string, command proto.Message, opts SubmitOptions) (*Outcome, error) {
 	req, err := c.request(kind, id, key, command, opts)
 	if err != nil {

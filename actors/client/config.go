@@ -16,7 +16,8 @@ import (
 // deadline. It equals the default retry horizon of a cluster; windows are longer.
 const DefaultCallTimeout = 60 * time.Second
 
-// Config says whom to call and how patiently. Only Addresses must be set.
+// Config holds the addresses, credentials and timeouts of a client. Only
+// Addresses is required.
 type Config struct {
 	// Addresses are host:port of nodes; any node serves any entity, so a few are
 	// enough. A command goes to its leader if that is among them, which saves a hop,
@@ -24,29 +25,34 @@ type Config struct {
 	Addresses []string
 	// Token is sent as bearer token; "" sends none.
 	Token string
-	// Tenant is the one to act for, unless a call has [WithTenant]; "": the token's own.
+	// Tenant is the tenant to act for, unless a call uses [WithTenant]. The
+	// default is the token's own tenant.
 	Tenant string
-	// TLS secures the connections; nil: plain text.
+	// TLS secures the connections. If it is nil, they are unencrypted.
 	TLS *tls.Config
-	// CallTimeout bounds a call whose context has no deadline; 0: 60 s.
+	// CallTimeout bounds a call whose context has no deadline. The default is
+	// 60 s.
 	CallTimeout time.Duration
-	// AttemptTimeout bounds one attempt on one node, so that a node that does not
-	// answer costs little. An attempt that was too short does no harm: the next
-	// one, with the same key, joins the execution in progress. 0: 2.5 s, so that a
-	// call to a node that is lost is answered by another within 3 s.
+	// AttemptTimeout bounds one attempt on one node, to limit the delay that an
+	// unresponsive node causes. A timeout does no harm: the next attempt has
+	// the same key and joins the execution in progress. The default is 2.5 s,
+	// so that another node answers within 3 s if the first is down.
 	AttemptTimeout time.Duration
-	// BackoffMin and BackoffMax bound the pause between attempts, which grows
-	// with jitter; a node's own hint can make it longer. 0: 25 ms and 2 s.
+	// BackoffMin and BackoffMax bound the delay between attempts, which grows
+	// with jitter. A node's retry hint can make it longer. The defaults are 25
+	// ms and 2 s.
 	BackoffMin, BackoffMax time.Duration
-	// Troubled, if set, is told of every attempt that failed and will be made again,
-	// with what is known so far. It must not block.
+	// Troubled, if set, is called with the error of every failed attempt that
+	// will be retried. It must not block.
 	Troubled func(*Error)
-	// MessageMax is the largest request or answer, bytes. 0: 16 MiB.
+	// MessageMax is the maximum size of a request or response in bytes. The
+	// default is 16 MiB.
 	MessageMax int
 	// Unary gives every command a gRPC call of its own, for proxies that balance, limit
 	// or log by call. Otherwise commands share one stream to each node, which is faster.
 	Unary bool
-	// Dial, if set, makes the connection to one of Addresses, as through a tunnel.
+	// Dial, if set, opens the connection to one of Addresses, for example
+	// through a tunnel.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
@@ -86,8 +92,8 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// CheckAddress refuses what can never be dialled. Without it every attempt would
-// fail, and a caller would learn of a typing mistake when its patience ends.
+// CheckAddress returns an error for an address that can never be dialled.
+// Without this check, a typo would only show when the call times out.
 func CheckAddress(address string) error {
 	host, port, err := net.SplitHostPort(address)
 	number, notNumber := strconv.ParseUint(port, 10, 16)

@@ -6,24 +6,26 @@
 //	out, err := c.Submit(ctx, "account", "alice", key, &accountv1.Deposit{…}, client.SubmitOptions{})
 //
 // Submit repeats a call with the same key, over all addresses, until it has an
-// outcome, until repeating cannot help, or until its context ends. So there are
-// three kinds of answers:
+// outcome, until repeating cannot help, or until its context ends. There are
+// three kinds of result:
 //
 //   - an [Outcome]: executed, once, by this call or (Replayed) an earlier one;
-//   - a [RejectedError]: the entity's rules refuse; this too is stored and
-//     replayed, so the same key never gives another answer;
+//   - a [RejectedError]: the entity's handler rejected the command; this too is
+//     stored and replayed, so the same key never gives another answer;
 //   - an [Error]: no outcome. If Unknown is set, the command may have been
 //     executed, and only the same key is safe to send again.
 //
-// [Call], [Ask] and [Get] are Submit and Read with types that the compiler checks.
+// [Call], [Ask] and [Get] are Submit and Read with types that the compiler
+// checks.
 //
-// A process that may die between attempts keeps the key and the time of its
-// first attempt (SubmitOptions.IssuedAt) somewhere durable before it calls.
+// A process that may crash between attempts should store the key and the time
+// of its first attempt (SubmitOptions.IssuedAt) durably before it calls.
 //
-// Use one Client for all goroutines: their commands share one stream to each node, and
-// each keeps its own deadline and cancellation. A command gets a gRPC call of its own if
-// it is over 60 KiB, if its context has outgoing metadata, or while there is no stream.
+// Use one Client for all goroutines: their commands share one stream to each
+// node, and each keeps its own deadline and cancellation. A command gets a gRPC
+// call of its own if it is over 60 KiB, if its context has outgoing metadata,
+// or while there is no stream.
 //
-// Kinds and ids are UTF-8 strings; a key may be any bytes. Connections are direct:
-// proxies named in the environment are not used.
+// Kinds and ids are UTF-8 strings; a key may be any bytes. Connections are
+// direct: proxies named in the environment are not used.
 package client

@@ -36,29 +36,30 @@ const (
 // domain marks the details that Writ itself has made.
 const domain = "writ"
 
-// Error is an answer without an outcome.
+// Error is a failed call that did not return an outcome of the command.
 type Error struct {
-	// Reason classifies the last answer; "" if it did not come from Writ, or if a call
-	// that changes nothing has run out of time: nothing needs to be repeated then.
+	// Reason classifies the last response. It is empty if the response did not
+	// come from Writ, or if a read-only call timed out, which needs no retry.
 	Reason string
 	// Code of the last answer.
 	Code codes.Code
-	// Message is for people.
+	// Message is human-readable.
 	Message string
-	// Unknown: the command may have been executed, by this attempt or an earlier
-	// one. Retry with the same key; another key could execute it twice. If it has
-	// EXPIRED no retry helps: nobody can find out any more.
+	// Unknown is set if this attempt or an earlier one may have executed the
+	// command. Retry with the same key; a different key could execute it twice.
+	// If Reason is EXPIRED, retrying does not help, because Writ no longer
+	// remembers the key.
 	Unknown bool
 	// Attempts made.
 	Attempts int
-	// Address of the node that gave the last answer, or did not give one.
+	// Address is the node of the last attempt.
 	Address string
 	// RetryAfter is the node's hint; 0 means none.
 	RetryAfter time.Duration
-	// Details are for programs: "limit", "size", "leader", "field" …
+	// Details are machine-readable values, such as "limit", "size", "leader"
+	// and "field".
 	Details map[string]string
-	// Err is what has ended the call if it was not the last answer: the
-	// context's error.
+	// Err is the context's error, if that is what ended the call.
 	Err error
 }
 
@@ -77,8 +78,9 @@ func (e *Error) Error() string {
 	return text
 }
 
-// Fields are the fields that a handler has found invalid, each with its problem. Of many or
-// long ones only some are here; Message says how many there are.
+// Fields returns the fields that a handler found invalid, each with its
+// problem. If there are many or they are long, only some are returned; Message
+// gives the total.
 func (e *Error) Fields() map[string]string {
 	fields := map[string]string{}
 	for name, problem := range e.Details {
@@ -92,11 +94,12 @@ func (e *Error) Fields() map[string]string {
 // Unwrap gives the context's error, so that errors.Is finds it.
 func (e *Error) Unwrap() error { return e.Err }
 
-// RejectedError is the stored outcome of a command that the entity's rules
-// refuse. The same key gives it again for as long as the key is remembered.
+// RejectedError is the stored outcome of a command that the entity's handler
+// rejected. A retry with the same key returns it again for as long as the key
+// is remembered.
 type RejectedError struct {
 	Code codes.Code
-	// Reason is the handler's own word.
+	// Reason is the machine-readable reason that the handler chose.
 	Reason   string
 	Message  string
 	Replayed bool
@@ -209,9 +212,9 @@ func judge(a answer, sent bool) commitResult {
 	}
 }
 
-// IsUnknown reports whether err leaves the fate of the command open, so that it
-// must be retried with the same key, unless its Reason is EXPIRED: then a person has
-// to find out.
+// IsUnknown reports whether the command may or may not have been executed. If
+// so, retry it with the same key. The exception is the reason EXPIRED: Writ no
+// longer remembers the key, so the outcome must be determined manually.
 func IsUnknown(err error) bool {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Unknown

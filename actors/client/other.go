@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// What gRPC says of an answer that is not gRPC's.
+// These match gRPC's error messages for a response that is not gRPC.
 var (
 	httpAnswer = regexp.MustCompile(`unexpected HTTP status code received from server: (\d+)`)
 	httpType   = regexp.MustCompile(`unexpected content-type "([^";]*)`)

@@ -14,11 +14,14 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// ReadOptions change one Read. The zero value reads the state, linearizably.
+// ReadOptions are the options of Read. The zero value reads the state,
+// linearizably.
 type ReadOptions struct {
-	// Query is answered instead of returning the state.
+	// Query, if set, is evaluated, and its result is returned instead of the
+	// state.
 	Query proto.Message
-	// Stale lets any replica answer; it says how far it is.
+	// Stale lets any replica answer. The response reports how current the
+	// replica is.
 	Stale bool
 	// MinVersion waits until the entity has reached this version.
 	MinVersion uint64
@@ -72,7 +75,7 @@ func (c *Client) Read(ctx context.Context, kind, id string, opts ReadOptions) (*
 	}, nil
 }
 
-// KeyState is what became of an idempotency key.
+// KeyState is the status of an idempotency key.
 type KeyState = writv1.OutcomeResponse_State
 
 // States of a key. NeverSeen does not promise that a delayed copy of the command
@@ -95,15 +98,16 @@ type KeyOutcome struct {
 	Rejected *RejectedError
 }
 
-// KeyOptions change one Outcome or Cancel.
+// KeyOptions are the options of Outcome and Cancel.
 type KeyOptions struct {
-	// IssuedAt is when the command was first sent; zero: not said. With it a key
-	// that may have been forgotten is Expired, or its Cancel refused as such;
-	// without it NeverSeen and Cancelled speak only of the window.
+	// IssuedAt is when the command was first sent. If it is set and the key may
+	// have been forgotten, Outcome returns Expired and Cancel is refused as
+	// EXPIRED. If it is zero, NeverSeen and Cancelled apply only to the
+	// idempotency window.
 	IssuedAt time.Time
 }
 
-// Outcome tells what became of a key. commandType is the full name of the
+// Outcome returns the status of a key. commandType is the full name of the
 // command's message type. It changes nothing and is linearizable.
 func (c *Client) Outcome(ctx context.Context, kind, id, key, commandType string, opts ...KeyOptions) (*KeyOutcome, error) {
 	return c.keyCall(ctx, false, keyRequest(kind, id, key, commandType, opts), writv1.EntityServiceClient.Outcome)

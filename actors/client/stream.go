@@ -24,10 +24,11 @@ func (c *Client) Stream(ctx context.Context, window int) *Stream {
 	return &Stream{client: c, ctx: ctx, cancel: cancel, slots: make(chan struct{}, max(window, 1))}
 }
 
-// Submit sends a command and returns as soon as there is room in the window. If
-// it returns nil then done is called once, from another goroutine, with what
-// Client.Submit would return; it must not block, since this Stream's answers queue
-// up behind it. Commands take effect in no order, even those for one entity.
+// Submit waits for a free slot in the window, sends a command and returns. If
+// it returns nil, done is called once, from another goroutine, with what
+// [Client.Submit] would return. done must not block, because it delays the
+// stream's other responses. Commands take effect in no particular order, even
+// for the same entity.
 func (s *Stream) Submit(kind, id, key string, command proto.Message, opts SubmitOptions, done func(*Outcome, error)) error {
 	req, err := s.client.request(kind, id, key, command, opts)
 	if err != nil {

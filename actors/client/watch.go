@@ -16,32 +16,38 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// WatchOptions say what is watched. The zero value means the whole kind, from now on.
+// WatchOptions select what is watched. The zero value watches the whole kind,
+// starting now.
 type WatchOptions struct {
-	// ID is the only entity of interest.
+	// ID restricts the watch to one entity.
 	ID string
-	// Cursor goes on behind the Changes that had it, however long ago. After a restore of the
-	// cluster it is refused as EXPIRED.
+	// Cursor resumes after the Changes that returned it, however old it is.
+	// After a restore of the cluster, it is refused as EXPIRED.
 	Cursor string
-	// Existing begins with all that is there, deleted entities too, unless there is a Cursor.
+	// Existing starts with all existing entities, including deleted ones. It is
+	// ignored if Cursor is set.
 	Existing bool
 }
 
 // Changes are the latest states of entities that have changed.
 type Changes[S proto.Message] struct {
 	Entities []Entity[S]
-	// Cursor is to be kept once the entities are dealt with.
+	// Cursor resumes after this batch. Store it once the entities are
+	// processed.
 	Cursor string
-	// CaughtUp: the cluster had no more to tell. All that was acknowledged before the call has come.
+	// CaughtUp is set if the cluster had no further changes. Every change
+	// acknowledged before the call has then been delivered.
 	CaughtUp bool
 }
 
-// Watch yields what changes, in batches. The first one is empty and says that the stream
-// stands; other empty ones bring newer cursors. States in between may be left out, and one may
-// come twice, but never an older one after a newer one.
+// Watch yields changes in batches. The first batch is empty and confirms that
+// the stream is established; later empty batches carry newer cursors.
+// Intermediate states may be skipped and a state may be repeated, but an older
+// state never follows a newer one.
 //
-// When its node fails it goes on at another. It ends with an error: the context's, a refusal,
-// or that no node was reached for as long as a call is tried.
+// If its node fails, Watch continues on another. It always ends with an error:
+// the context ended, the request was refused, or no node was reachable within
+// the call timeout.
 func Watch[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S], opts ...WatchOptions) iter.Seq2[Changes[S], error] {
 	return func(yield func(Changes[S], error) bool) {
 		o := lastOf(opts)
@@ -120,12 +126,13 @@ func (w *watcher) open(ctx context.Context) (first *writv1.WatchResponse, err er
 // ErrDeleted is wrapped by the error of an [Await] whose entity was deleted.
 var ErrDeleted = errors.New("the entity is deleted")
 
-// Await returns an entity's state as soon as it meets a condition, which may be at once. It sees
-// all that was acknowledged before the call, waits for an entity that has no state yet, and is
-// bounded by the context alone. With an error comes the last state seen.
+// Await returns an entity's state as soon as it meets a condition, which may be
+// at once. It sees all that was acknowledged before the call, waits for an
+// entity that has no state yet, and is bounded by the context alone. On error,
+// it also returns the last state seen.
 //
-// A state that passes quickly may be missed, so ask for what stays true: "no longer reserving",
-// not "reserved" if payment may follow.
+// A short-lived state may be missed, so use a condition that stays true: "no
+// longer reserving", not "reserved" if payment may follow.
 func Await[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S], id string, met func(S) bool) (state S, err error) {
 	if id == "" {
 		return state, &Error{Reason: ReasonInvalid, Code: codes.InvalidArgument, Message: "the id is empty: Await is for one entity, Watch for a kind"}

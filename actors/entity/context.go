@@ -8,8 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Context is what a handler knows besides state and message, and how it acts.
-// It is valid until the handler returns and must not be shared.
+// Context gives a handler information about the current call and lets it emit
+// events, set timers and reject. It is valid until the handler returns and must
+// not be shared.
 type Context struct {
 	self    Ref
 	source  Ref
@@ -33,8 +34,9 @@ type Emission struct {
 	Keyed bool
 }
 
-// NewContext is for the runtime: a context for one call of a handler. The
-// source is the emitter of the event being handled, or zero for a command.
+// NewContext is for the runtime: it returns the context for one call of a
+// handler. The source is the emitter of the event being handled, or zero for a
+// command.
 func NewContext(self, source Ref, now time.Time) *Context {
 	return &Context{self: self, source: source, now: now}
 }
@@ -64,33 +66,37 @@ func (c *Context) Emit(to Address, event proto.Message) {
 	c.emitted = append(c.emitted, Emission{To: Ref{Tenant: c.self.Tenant, Kind: to.Kind, ID: to.ID}, Event: event})
 }
 
-// EmitWithKey is [Context.Emit] for an event that stands for one external effect, such as the
-// payment of an order. Sinks send the key, for example "charge/"+c.ID(), as the call's idempotency
-// key. A receiver that deduplicates by key then acts once, whatever led to the event, even if a
-// restored cluster emits it again.
+// EmitWithKey is [Context.Emit] for an event that stands for one external
+// effect, such as the payment of an order. Sinks send the key, for example
+// "charge/"+c.ID(), as the call's idempotency key. A receiver that deduplicates
+// by key then acts once, whatever led to the event, even if a restored cluster
+// emits it again.
 //
-// The key is a text of 1 to 1024 bytes. It must name a different effect than every other key of
-// the tenant at that receiver. Writ itself does not deduplicate by it. If the destination is an
-// entity, the keys of the calls that follow from the event derive from this one.
+// The key is a string of 1 to 1024 bytes. It must be unique to this effect
+// among the tenant's keys at that receiver. Writ itself does not deduplicate by
+// it. If the destination is an entity, the keys of the calls that follow from
+// the event derive from this one.
 func (c *Context) EmitWithKey(to Address, event proto.Message, key string) {
 	c.Emit(to, event)
 	e := &c.emitted[len(c.emitted)-1]
 	e.Key, e.Keyed = key, true
 }
 
-// Delete deletes the entity: when the handler returns nil state and tables are gone, its
-// timers are cancelled, and the next message finds the kind's initial state. Version
-// and event numbers continue, keys stay for their window and what was applied stays
-// applied, so nothing old is ever taken for new.
+// Delete deletes the entity. When the handler returns nil, the state and tables
+// are removed and the timers are cancelled; the next message sees the kind's
+// initial state. The version and event sequence numbers keep counting,
+// idempotency keys are kept for their window, and applied events stay recorded,
+// so an old command or event is still recognized as a duplicate.
 func (c *Context) Delete() { c.deleted = true }
 
 // Deleted is for the runtime.
 func (c *Context) Deleted() bool { return c.deleted }
 
-// Reject returns the error by which a handler refuses. In a command it is the
-// command's stored outcome. In an event it counts as a failed delivery, which is
-// tried again and in the end parks the lane. To refuse an event by the rules of the
-// domain, accept it and emit a compensation instead.
+// Reject returns the error with which a handler rejects a message. For a
+// command, the rejection is stored as its outcome. For an event, it counts as a
+// failed delivery, which is retried and eventually parks the lane. To decline
+// an event for a business reason, accept it and emit a compensating event
+// instead.
 func (c *Context) Reject(code Code, reason, format string, args ...any) error {
 	return &Rejection{Code: code, Reason: reason, Message: fmt.Sprintf(format, args...)}
 }

@@ -14,17 +14,18 @@ type Entry struct {
 	Data []byte
 }
 
-// EntriesEnd is for the runtime: it lies after the key of every [Entry].
+// EntriesEnd is for the runtime: it sorts after the key of every [Entry].
 const EntriesEnd = "\xff"
 
 // Entries is for the runtime: all tables of one entity, or changes to them.
 type Entries interface {
-	// First is the entry with the least key in from ≤ key < to; nil if there is none.
+	// First returns the entry with the smallest key in from ≤ key < to, or nil.
 	First(from, to string) (*Entry, error)
 }
 
-// FirstOver is for the runtime: [Entries.First] of what changes make of the entries below
-// them, which may be nil. It reads nothing below that a change hides.
+// FirstOver is for the runtime: it is [Entries.First] on the result of applying
+// changes to the underlying entries, which may be nil. It does not read
+// underlying entries that a change hides.
 func FirstOver(changes, below Entries, from, to string) (*Entry, error) {
 	for from < to {
 		change, err := changes.First(from, to)
@@ -76,9 +77,10 @@ func (c *Context) SetTables(tables Entries) { c.tables = tables }
 // Entries is for the runtime: what was put and deleted, in the order of the keys.
 func (c *Context) Entries() []*Entry { return c.entries }
 
-// Failure is for the runtime: why a method of a [Table] has ended the handler with a panic.
-// It counts even if the handler has recovered: else it could take an entry that was not
-// readable for one that is not there.
+// Failure is for the runtime: it returns the error with which a [Table] method
+// aborted the handler by panicking. The error counts even if the handler
+// recovered, because the handler could otherwise mistake an unreadable entry
+// for a missing one.
 func (c *Context) Failure() error { return c.failure }
 
 func (c *Context) fail(err error) {

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// FingerprintAlgorithm is the number stored beside every fingerprint. Another
-// way to compute it gets another number.
+// FingerprintAlgorithm is the algorithm version stored with every fingerprint.
+// Any change to the computation needs a new version.
 const FingerprintAlgorithm = 1
 
 // anyDepth bounds how deep a message in a google.protobuf.Any is looked into:
@@ -26,18 +26,20 @@ const anyDepth = 16
 
 const anyName protoreflect.FullName = "google.protobuf.Any"
 
-// Fingerprint is a SHA-256 over what a command means: its type and its populated
-// fields. It does not depend on the serialized bytes, which differ between
-// languages and even between two calls in one process.
+// Fingerprint is a SHA-256 over what a command means: its type and its
+// populated fields. It does not depend on the serialized bytes, which differ
+// between languages and even between two calls in one process.
 //
-// The walk goes by protobuf presence: fields by number, map entries by key, a
-// zero without presence is absent, a zero with presence is there. A message in
-// an Any counts by its content if its type is linked in and by its bytes if not.
-// Unknown fields take no part: refuse them first with [UnknownField].
+// Fields are hashed in order of their numbers, and map entries in order of
+// their keys. A zero value is hashed only if its field has explicit presence. A
+// message in an Any is hashed by content if its type is linked into the binary,
+// and by its bytes otherwise. Unknown fields are ignored, so refuse them first
+// with [UnknownField].
 func Fingerprint(command proto.Message) []byte { return new(walker).command(command) }
 
-// Fingerprints is [Fingerprint] and, if that has looked into an Any, a second one behind
-// it that has not. A program that lacks the type in the Any can compare that one.
+// Fingerprints returns [Fingerprint] and, if that unpacked an Any, appends a
+// second fingerprint computed without unpacking it. A binary that lacks the
+// type in the Any can compare the second one.
 func Fingerprints(command proto.Message) []byte {
 	w := new(walker)
 	sum := w.command(command)
@@ -50,8 +52,9 @@ func Fingerprints(command proto.Message) []byte {
 // typesTried bounds the work of SameCommand, which doubles with each type.
 const typesTried = 4
 
-// SameCommand reports whether stored is what [Fingerprint] or [Fingerprints] has made of
-// this command, possibly in a program that links other types than this one.
+// SameCommand reports whether stored is the result of [Fingerprint] or
+// [Fingerprints] for this command, even if it was computed by a binary that
+// links different types.
 func SameCommand(command proto.Message, stored []byte) bool {
 	matches := func(w *walker) bool {
 		sum := w.command(command)
@@ -193,9 +196,9 @@ func (w *walker) float(f float64) {
 
 // UnknownField looks for content that this program does not know, at any depth:
 // a field number that its message type lacks, an Any that does not hold what it
-// says, or Anys nested too deep to look into. It names the place, such as
+// says, or Anys nested too deep to look into. It returns the path, such as
 // "lines[2].7" for field 7 of the third line. An Any of a type that is not
-// linked in is content like any other.
+// linked in does not count as unknown.
 func UnknownField(m proto.Message) (path string, found bool) {
 	path = unknownIn(m.ProtoReflect(), 0)
 	return strings.TrimPrefix(path, "."), path != ""

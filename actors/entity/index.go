@@ -14,16 +14,18 @@ import (
 
 const (
 	indexesMax = 16
-	// IndexOrderBytes is how much of a value counts for its order in an index.
+	// IndexOrderBytes is the length of the prefix by which an index sorts its
+	// values.
 	IndexOrderBytes = 256
 )
 
-// Index lets clients find the kind's entities by a value, or by a range of values in the
-// order of their bytes. The value is UTF-8; "" leaves the entity out. The function runs
-// whenever a state is stored. It must depend on the state alone and not change it. If it
-// panics, the command still takes effect, and queries say that the index lacks an entity.
+// Index lets clients find the kind's entities by a value, or by a range of
+// values in the order of their bytes. The value is UTF-8; "" leaves the entity
+// out. The function runs whenever a state is stored. It must depend on the
+// state alone and not change it. If it panics, the command still takes effect,
+// and queries report that the index is incomplete.
 //
-// Entities that are there already are indexed in the background. When the function changes,
+// Existing entities are indexed in the background. When the function changes,
 // give it a new [Revision].
 func Index[S proto.Message](k *Kind[S], name string, value func(S) string, options ...IndexOption) {
 	d := k.def
@@ -52,8 +54,8 @@ func Index[S proto.Message](k *Kind[S], name string, value func(S) string, optio
 // IndexOption changes an index.
 type IndexOption func(*index)
 
-// Revision numbers the function of an index; without it the number is 0. With another number
-// the index is built again, and no query sees values of the old function.
+// Revision sets the version of an index function; the default is 0. Changing it
+// rebuilds the index, and no query sees values of the old function.
 func Revision(n uint32) IndexOption { return func(i *index) { i.revision = n } }
 
 type index struct {
@@ -77,8 +79,9 @@ func (i index) of(state proto.Message) (value string, err error) {
 	return IndexValue(value), nil
 }
 
-// IndexValue is a value as an index holds it. A hash stands for the end of a long one: values
-// come from users' data, and none of them may be too long to be found.
+// IndexValue returns a value in the form that an index stores. The end of a
+// long value is replaced by a hash, so that values of any length can be looked
+// up.
 func IndexValue(value string) string {
 	if len(value) <= IndexOrderBytes {
 		return value
@@ -111,9 +114,10 @@ func (d *Definition) IndexRevision(name string) (uint32, error) {
 	return 0, Errorf(Invalid, "kind %q has no index %.64q; it has: %s", d.name, name, strings.Join(d.Indexes(), ", "))
 }
 
-// Indexed is for the runtime: the index values of a state, as an encoded
-// writ.record.v1.Indexed. That also says which functions have failed, and the error why. A nil
-// state is one that cannot be decoded.
+// Indexed is for the runtime: it returns the index values of a state as an
+// encoded writ.record.v1.Indexed, which also lists the index functions that
+// failed. The error gives the cause. Pass nil for a state that cannot be
+// decoded.
 func (d *Definition) Indexed(state proto.Message) (encoded []byte, failures error) {
 	for _, i := range d.indexes {
 		value, err := i.of(state)

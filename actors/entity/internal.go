@@ -13,8 +13,9 @@ func Internal() KindOption { return func(def *Definition) { def.internal = true 
 // Internal reports whether the kind is a part of Writ.
 func (d *Definition) Internal() bool { return d.internal }
 
-// Carry is for the runtime: it lets every kind take one more event, which carries a
-// command. So a command can travel in a lane, where no window limits it.
+// Carry is for the runtime: it makes every kind accept an additional event that
+// wraps a command. Such a command is deduplicated by its lane, so no
+// idempotency window applies to it.
 func (r *Registry) Carry(event proto.Message, fn func(def *Definition, c *Context, state, event proto.Message) error) {
 	for _, def := range r.kinds {
 		if def.internal {
@@ -26,8 +27,9 @@ func (r *Registry) Carry(event proto.Message, fn func(def *Definition, c *Contex
 	}
 }
 
-// Try is for the runtime: it runs the handler of a command within that of an event.
-// After an error, state and context are as they were, so that the event can still be taken.
+// Try is for the runtime: it runs the handler of a command within that of an
+// event. After an error, state and context are as they were, so that the event
+// can still be applied.
 func (c *Context) Try(h *Handler, state, command proto.Message) error {
 	before, saved := *c, proto.Clone(state)
 	c.entries = slices.Clone(c.entries)

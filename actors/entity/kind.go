@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// Kind is the definition of an entity kind whose state is the message S.
-// Define it once at start and hand it to [NewRegistry], which checks it.
+// Kind is the definition of an entity kind whose state is the message S. Define
+// it once at start and pass it to [NewRegistry], which checks it.
 type Kind[S proto.Message] struct{ def *Definition }
 
 // NewKind begins the definition of a kind. Its name is 1 to 64 letters, digits,
@@ -42,8 +42,8 @@ func NewKind[S proto.Message](name string, options ...KindOption) *Kind[S] {
 	return k
 }
 
-// Definition returns the untyped definition that the runtime works with; nil for a
-// kind that [NewKind] has not made.
+// Definition returns the untyped definition that the runtime works with; nil if
+// the kind was not created by [NewKind].
 func (k *Kind[S]) Definition() *Definition {
 	if k == nil {
 		return nil
@@ -54,7 +54,8 @@ func (k *Kind[S]) Definition() *Definition {
 // KindOption changes a kind's defaults.
 type KindOption func(*Definition)
 
-// Window sets the least time for which the kind's idempotency keys are remembered.
+// Window sets the minimum time for which the kind's idempotency keys are
+// remembered.
 func Window(d time.Duration) KindOption { return func(def *Definition) { def.window = d } }
 
 // Schema sets the version number stored beside the kind's states and events.
@@ -63,12 +64,13 @@ func Schema(version uint32) KindOption { return func(def *Definition) { def.sche
 // HandleOption changes how one command is treated.
 type HandleOption func(*Handler)
 
-// AtLeastOnce drops the idempotency machinery for a command whose repetition is
-// harmless: it needs no key and a retry executes it again.
+// AtLeastOnce turns off deduplication for a command that is harmless to repeat.
+// The command needs no idempotency key, and a retry executes it again.
 func AtLeastOnce() HandleOption { return func(h *Handler) { h.AtLeastOnce = true } }
 
-// Handle defines the handler of command C, whose reply is R. Like On and Read it
-// is called before [NewRegistry], which names what is wrong, and panics afterwards.
+// Handle defines the handler of command C, whose reply is R. Like [On] and
+// [Read], it must be called before [NewRegistry], which reports invalid
+// definitions. Calling it later panics.
 func Handle[S, C, R proto.Message](k *Kind[S], fn func(*Context, S, C) (R, error), options ...HandleOption) {
 	h := replying(fn)
 	for _, o := range options {
@@ -124,8 +126,9 @@ func (h *Handler) name() protoreflect.FullName {
 	return h.Type.Descriptor().FullName()
 }
 
-// Call runs the handler. The state is changed in place: hand it a copy. The
-// error is one that the context has made, or any other for a handler that failed.
+// Call runs the handler. It modifies the state in place, so pass a copy. An
+// error created by the context is a deliberate answer; any other error means
+// that the handler failed.
 func (h *Handler) Call(c *Context, state, message proto.Message) (proto.Message, error) {
 	return h.call(c, state, message)
 }
@@ -161,7 +164,8 @@ func (d *Definition) NewState() proto.Message { return d.state.New().Interface()
 // Schema is the version stored beside states and events.
 func (d *Definition) Schema() uint32 { return d.schema }
 
-// Window is the kind's own idempotency window, 0 for the cluster's.
+// Window returns the kind's own idempotency window, or 0 if it uses the
+// cluster's.
 func (d *Definition) Window() time.Duration { return d.window }
 
 // Command finds the handler of a command by its message's full name, nil if none.
@@ -300,7 +304,7 @@ type Definer interface{ Definition() *Definition }
 // concurrent use.
 type Registry struct{ kinds map[string]*Definition }
 
-// NewRegistry checks all kinds and names everything that is wrong with them.
+// NewRegistry validates the kinds. Its error lists every problem found.
 func NewRegistry(kinds ...Definer) (*Registry, error) {
 	r := &Registry{kinds: make(map[string]*Definition, len(kinds))}
 	var errs []error

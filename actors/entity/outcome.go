@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Code is the status code of a rejection by rule. The values are those of
-// google.rpc.Code, and only these five may be chosen by a handler.
+// Code is the status code of a rejection. The values are those of
+// google.rpc.Code; a handler can choose only these five.
 type Code uint32
 
 // Codes that a handler may reject with.
@@ -35,9 +35,9 @@ func (c Code) Valid() bool {
 //nolint:errname // a rejection is an outcome; it is an error only on its way out of a handler
 type Rejection struct {
 	Code Code
-	// Reason is for programs: capital letters, digits and underscores.
+	// Reason is machine-readable: capital letters, digits and underscores.
 	Reason string
-	// Message is for people.
+	// Message is human-readable.
 	Message string
 
 	details *Details // a pointer, since programs compare rejections with ==
@@ -86,19 +86,20 @@ const (
 	// Not decided yet.
 	InFlight Reason = "IN_FLIGHT"
 
-	// Fate unknown: only the same key is safe to retry.
+	// The outcome is unknown; a retry is safe only with the same key.
 	OutcomeUnknown Reason = "OUTCOME_UNKNOWN"
 	Expired        Reason = "EXPIRED"
 )
 
-// Error is an answer without an outcome. It crosses all layers as this one
-// type; match it with [ReasonOf].
+// Error is a failure that is not a stored outcome of the command. All layers
+// pass it on as this type; inspect it with [ReasonOf].
 type Error struct {
 	Reason  Reason
 	Message string
 	// RetryAfter is a hint; 0 means none.
 	RetryAfter time.Duration
-	// Details are short, for programs: "limit", "max", "size", "field" …
+	// Details are short machine-readable values, such as "limit", "max", "size"
+	// and "field".
 	Details map[string]string
 }
 
@@ -113,8 +114,8 @@ func Errorf(reason Reason, format string, args ...any) *Error {
 // and sizes overflows.
 const maxLimit = 1 << 40
 
-// CheckLimit says what is wrong with the value of a limit that was set, by its name
-// in docs/limits.md.
+// CheckLimit validates the configured value of a limit. The error uses the
+// limit's name in docs/limits.md.
 func CheckLimit(name string, value int64) error {
 	switch {
 	case value <= 0:
@@ -125,14 +126,14 @@ func CheckLimit(name string, value int64) error {
 	return nil
 }
 
-// OverLimit is the refusal of something that is larger than a limit allows. It is
-// made here alone, so that programs find the same details in all of them: "limit",
-// its name in docs/limits.md, "max" and "size".
+// OverLimit returns the error for something that exceeds a size limit. All such
+// errors are created here so that they have the same details: "limit" (the name
+// in docs/limits.md), "max" and "size".
 func OverLimit(what, limit string, size, most int) *Error {
 	return overLimit("the %s has %d bytes, limit %s is %d", what, limit, size, most)
 }
 
-// TooMany is OverLimit for what is counted.
+// TooMany is [OverLimit] for a limit on a count.
 func TooMany(what, limit string, number, most int) *Error {
 	return overLimit("too many %s: %d, limit %s is %d", what, limit, number, most)
 }
@@ -142,8 +143,9 @@ func overLimit(format, what, limit string, size, most int) *Error {
 		With("limit", limit).With("max", strconv.Itoa(most)).With("size", strconv.Itoa(size))
 }
 
-// Overload is the refusal of work for which a limit leaves no room now. Its details
-// are "limit", the name in docs/limits.md, and "max".
+// Overload returns the error for work that is refused because a capacity limit
+// is currently reached. Its details are "limit" (the name in docs/limits.md)
+// and "max".
 func Overload(limit string, most int64, format string, args ...any) *Error {
 	return Errorf(Overloaded, format+" (limit %s is %d): retry later with the same key", append(args, limit, most)...).
 		With("limit", limit).With("max", strconv.FormatInt(most, 10))

@@ -2,8 +2,8 @@ package entity
 
 import "fmt"
 
-// Ref names an entity. It is always handled as a struct: joining its parts to
-// a string would make different entities look the same.
+// Ref names an entity. It is always handled as a struct: joining its parts into
+// a string could make different entities collide.
 type Ref struct {
 	Tenant string
 	Kind   string

@@ -6,13 +6,14 @@ import (
 	"time"
 )
 
-// Details tell a program more about a rejection: at most 8, each named by 1 to 24 small
-// letters, digits and underscores. The names outcome, version and accepted_at are Writ's.
-// They travel in gRPC trailers, so values are cut to an equal share of 480 bytes.
+// Details are machine-readable information about a rejection. There can be at
+// most 8, each named by 1 to 24 lowercase letters, digits and underscores. The
+// names outcome, version and accepted_at are reserved. Details are sent in gRPC
+// trailers, so each value is truncated to an equal share of 480 bytes.
 type Details = map[string]string
 
-// OwnDetails is for the runtime: a copy of details without those that are Writ's; nil if
-// none is left.
+// OwnDetails is for the runtime: it returns a copy of details without the
+// reserved names, or nil if none is left.
 func OwnDetails(all Details) Details {
 	own := maps.Clone(all)
 	maps.DeleteFunc(own, func(name, _ string) bool { return name == "outcome" || name == "version" || name == "accepted_at" })
@@ -36,18 +37,22 @@ type FieldError struct {
 
 func (e *FieldError) Error() string { return e.Field + ": " + e.Problem }
 
-// FieldDetail and a field's path name the detail of an INVALID that has the
-// field's problem.
+// FieldDetail is the prefix of the details of an INVALID error that describe
+// invalid fields. The field's path follows it.
 const FieldDetail = "field."
 
-// Invalid returns the error by which a handler refuses a malformed command or query; join
-// several with [errors.Join]. Nothing is stored, so the fixed command may have the same
-// key. A key that is stored is replayed without the handler, however strict that has become.
+// Invalid returns the error with which a handler refuses a malformed command or
+// query; combine several with [errors.Join]. Nothing is stored, so the
+// corrected command can reuse the key. A key whose outcome is already stored is
+// replayed without calling the handler, even if validation has since become
+// stricter.
 //
-// Judge the message alone by it, and use [Context.Reject] for what depends on state or
-// time: else a late copy of the refused command could still be executed.
+// Use Invalid only for checks on the message itself, and [Context.Reject] for
+// checks that depend on state or time. Otherwise a delayed copy of the refused
+// command could still be executed.
 //
-// In an event or a timer it counts as a failure. A source lists it as a problem.
+// For an event or a timer, the error counts as a failure. A source lists it as
+// a problem.
 func (c *Context) Invalid(field, format string, args ...any) error {
 	return &FieldError{Field: field, Problem: fmt.Sprintf(format, args...)}
 }
@@ -69,17 +74,20 @@ func Fields(err error) (fields []*FieldError) {
 	return fields
 }
 
-// NotYet returns the error by which a handler asks for the message again after a pause,
-// which is kept between 10 ms and 5 minutes. Nothing is stored, and the key stays free. The
-// reason has the form of a rejection's; callers find it in the detail "waits_for".
+// NotYet returns the error with which a handler asks for the message to be
+// retried after a delay, which is clamped to between 10 ms and 5 minutes.
+// Nothing is stored, and the idempotency key stays unused. The reason has the
+// same format as a rejection's; callers find it in the detail "waits_for".
 //
-// The Go client repeats a command or query until its deadline. A timer is put off. An event,
-// or a command from a topic or table, waits and holds up its lane: never wait for something
-// that the same sender sends later. None of them is parked for it, however long it takes.
+// The Go client retries a command or query until its deadline. A timer is
+// postponed. An event, or a command from a topic or table, waits and blocks its
+// lane, so never wait for something that the same sender sends later. NotYet
+// never causes a timer or lane to be parked, however long the wait.
 func (c *Context) NotYet(pause time.Duration, reason, format string, args ...any) error {
 	return Errorf(NotYet, "%s: %s", reason, fmt.Sprintf(format, args...)).
 		With(WaitsFor, reason).Retry(min(max(pause, 10*time.Millisecond), 5*time.Minute))
 }
 
-// WaitsFor names the detail of a NOT_YET that has the handler's reason.
+// WaitsFor is the name of the detail that holds the handler's reason in a
+// NOT_YET error.
 const WaitsFor = "waits_for"

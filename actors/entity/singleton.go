@@ -10,19 +10,24 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Singleton gives the entity id a schedule: a repeated timer that exists without anybody
-// having sent a command, in each of the tenants, or else in "default". An entity may have
-// several, under different names.
+// Singleton gives the entity id a schedule: a repeating timer that exists
+// without any command having been sent. It is created in each of the given
+// tenants, or in "default" if none is given. An entity can have several
+// schedules with different names.
 //
-// The timer has a Command and Every. It is due After past each multiple of Every since 1970
-// UTC, or since At if that is set: Every 24 hours and After 3 hours is 03:00 UTC. So
-// restarts do not shift it. At only places these times; it does not delay the first.
+// The timer must set Command and Every. It is due at each multiple of Every,
+// plus After, counted from 1970 UTC or from At if that is set. For example,
+// Every 24 hours with After 3 hours is 03:00 UTC. Restarts therefore do not
+// shift the schedule. At only aligns the times; it does not delay the first
+// one.
 //
-// The program of the node that leads decides. A changed schedule replaces the stored one, one
-// that is gone never fires again, and one that was parked starts again with the next leader.
-// Handlers cannot change it, and it outlives [Context.Delete].
+// The definition in the binary of the shard's leader applies. A changed
+// schedule replaces the stored one, a removed schedule never fires again, and a
+// parked schedule resumes under the next leader. Handlers cannot change a
+// schedule, and it survives [Context.Delete].
 //
-// Clients can send the command too. To forbid that, reject it if [Context.Due] is zero.
+// Clients can also send the command. To forbid that, reject it if [Context.Due]
+// is zero.
 func Singleton[S proto.Message](k *Kind[S], id, name string, t Timer, tenants ...string) {
 	if k.def.registered.Load() {
 		panic(fmt.Sprintf("entity: schedule %q is defined after kind %q was registered: define all of a kind before NewRegistry", name, k.def.name))
@@ -42,13 +47,14 @@ func Singleton[S proto.Message](k *Kind[S], id, name string, t Timer, tenants ..
 	}
 }
 
-// SchedulePrefix begins the names of the timers that [Singleton] sets, and of no others.
+// SchedulePrefix is the name prefix reserved for the timers that [Singleton]
+// sets.
 const SchedulePrefix = "writ.schedule/"
 
 // Schedule is for the runtime: a timer that [Singleton] has declared.
 type Schedule struct {
 	Entity Ref
-	// Name is the timer's, with [SchedulePrefix].
+	// Name is the timer's name, including [SchedulePrefix].
 	Name  string
 	Timer Timer
 }
@@ -67,7 +73,8 @@ func (s *Schedule) Next(from time.Time) time.Time {
 	return next
 }
 
-// Schedules is for the runtime: those of all singletons of the kind.
+// Schedules is for the runtime: it returns the schedules of all singletons of
+// the kind.
 func (d *Definition) Schedules() []Schedule { return d.schedules }
 
 // Schedule is for the runtime: it finds one by its timer's name, nil if there is none.

@@ -7,18 +7,19 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Table names entries that each entity keeps beside its state, ordered by the bytes of
-// their keys:
+// Table names entries that each entity keeps beside its state, ordered by the
+// bytes of their keys:
 //
 //	const lines entity.Table[*shopv1.Line] = "lines"
 //
-// A state is written whole with every message; of a table only what is touched is read or
-// written. Changes commit with the state or are dropped with it, and [Context.Delete]
-// empties all tables. Keep counts and sums in the state.
+// Every message writes the whole state, but reads and writes only the table
+// entries that it uses. Changes commit with the state or are dropped with it,
+// and [Context.Delete] empties all tables. Keep counts and sums in the state.
 //
-// The name has the form of a kind's. A key is any bytes, at most 1024. A table keeps its
-// message, whose fields may change. No method returns an error: if one fails, the handler
-// ends there and nothing is stored.
+// A table name has the same format as a kind name. A key is up to 1024
+// arbitrary bytes. A table's message type must stay the same, although its
+// fields can change. No method returns an error: if one fails, the handler is
+// aborted and nothing is stored.
 type Table[V proto.Message] string
 
 // Get returns a copy of the value under a key, or nil and false.
@@ -55,9 +56,10 @@ func (t Table[V]) Delete(c *Context, key string) {
 	}
 }
 
-// Range yields the entries with from ≤ key < to in order; an empty to means the end. Each is
-// read when its turn comes, so the loop may stop early, and may put and delete. There is no
-// way backwards: for the latest first, use keys that count down.
+// Range yields the entries with from ≤ key < to in order; an empty to means no
+// upper bound. Entries are read lazily, so the loop can stop early, and can put
+// and delete entries. There is no reverse iteration: to get the latest entries
+// first, use descending keys.
 func (t Table[V]) Range(c *Context, from, to string) iter.Seq2[string, V] {
 	return func(yield func(string, V) bool) {
 		prefix := t.prefix(c)

@@ -6,15 +6,16 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Timer is a message for later. It commits together with the state and fires
-// once, on whoever leads then: a Command is handled by the entity itself under a
-// key of its own, an Event is sent to another entity.
+// Timer is a delayed message. It is committed together with the state and fires
+// once, on the node that leads the shard at that time. A Command is handled by
+// the entity itself, with a generated idempotency key; an Event is sent to
+// another entity.
 //
-// A timer never fires before its time by the clock of the node that leads. It
-// fires soon after, or soon after there is a leader again.
+// A timer never fires early according to the leader's clock. It fires soon
+// after it is due, or soon after the shard has a leader again.
 type Timer struct {
-	// At is when the timer is due. If it is zero, the timer is due After from now.
-	// Times later than April 2262 count as that.
+	// At is when the timer is due. If it is zero, the timer is due After from
+	// now. Times later than April 2262 are clamped to it.
 	At    time.Time
 	After time.Duration
 	// Exactly one of Command and Event. It must not be changed afterwards.
@@ -22,21 +23,22 @@ type Timer struct {
 	Event   proto.Message
 	// To is where an Event goes.
 	To Address
-	// Every makes the timer fire again and again. At least a millisecond.
+	// Every makes the timer repeat at this interval, which must be at least a
+	// millisecond.
 	Every time.Duration
-	// CatchUp says what becomes of times that were missed, if Every is set.
+	// CatchUp selects how missed occurrences are handled if Every is set.
 	CatchUp CatchUp
 }
 
-// CatchUp says what becomes of the times that a repeated timer has missed.
+// CatchUp selects how a repeating timer handles missed occurrences.
 type CatchUp int
 
 const (
-	// CatchUpOnce fires once for all of them.
+	// CatchUpOnce fires once for all missed occurrences.
 	CatchUpOnce CatchUp = iota
-	// CatchUpSkip fires for none that is more than one period old.
+	// CatchUpSkip skips occurrences that are more than one period old.
 	CatchUpSkip
-	// CatchUpAll fires for each.
+	// CatchUpAll fires for every missed occurrence.
 	CatchUpAll
 )
 
@@ -55,7 +57,7 @@ func (c *Context) SetTimer(name string, t Timer) {
 	c.timers = append(c.timers, TimerChange{Name: name, Set: &t})
 }
 
-// MoveTimer gives a timer another time. It does nothing if there is no timer of that
+// MoveTimer reschedules a timer. It does nothing if there is no timer of that
 // name. A timer that was parked because it failed starts again.
 func (c *Context) MoveTimer(name string, at time.Time) {
 	c.timers = append(c.timers, TimerChange{Name: name, MoveTo: at})

@@ -28,7 +28,8 @@ func (d declared[S]) belongs(k *Kind[S], message proto.Message) {
 	}
 }
 
-// Command says that a kind with state S takes the command C and replies R.
+// Command declares that a kind with state S accepts the command C and replies
+// with R.
 type Command[S, C, R proto.Message] struct{ declared[S] }
 
 // NewCommand declares a command. Callers send it with client.Call.
@@ -72,9 +73,10 @@ func NewQuery[Q, R, S proto.Message](kind Name[S]) Query[S, Q, R] {
 	return Query[S, Q, R]{declared[S]{kind}}
 }
 
-// Read defines the query's handler. Unlike that of [Read] it has a context, by which it
-// reads tables at the version of the state. It fails if it writes to a table, emits, sets
-// a timer or deletes. It may run twice for one call.
+// Read defines the query's handler. Unlike a handler passed to [Read], it
+// receives a context, through which it can read tables at the same version as
+// the state. The query fails if the handler writes to a table, emits an event,
+// sets a timer or deletes the entity. The handler may run twice for one call.
 func (d Query[S, Q, R]) Read(k *Kind[S], fn func(*Context, S, Q) (R, error)) {
 	var zero Q
 	var reply R

@@ -9,12 +9,14 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Upgrade lets a kind read states that were stored as the message Old. New is the kind's
-// state, or the Old of another upgrade. Handlers, reads and lists see only the result, which
-// is stored with the entity's next change. Until then fn runs at every read, on any
-// replica, so it must depend on nothing but its argument. Keep it while an old state may exist.
+// Upgrade lets a kind read states that were stored as the message Old. New is
+// the kind's state, or the Old of another upgrade. Handlers, reads and lists
+// see only the result, which is stored with the entity's next change. Until
+// then fn runs at every read, on any replica, so it must depend on nothing but
+// its argument. Keep it while an old state may exist.
 //
-// A node whose program does not have the new message refuses an entity that was stored with it.
+// A node whose binary lacks the new message refuses an entity that was stored
+// with it.
 func Upgrade[S, Old, New proto.Message](k *Kind[S], fn func(Old) New) {
 	var old Old
 	var next New
@@ -44,15 +46,16 @@ func (d *Definition) checkUpgrades() (errs []error) {
 	return errs
 }
 
-// OtherStateError is for the runtime: a stored state is neither the kind's nor a former one.
+// OtherStateError is for the runtime: a stored state has neither the kind's
+// current message type nor one that [Upgrade] converts.
 type OtherStateError struct{ Stored, Defined string }
 
 func (e *OtherStateError) Error() string {
 	return fmt.Sprintf("its stored state is a %s, and the kind is defined here with a %s: a kind keeps its state message, or names the former one in entity.Upgrade", e.Stored, e.Defined)
 }
 
-// DecodeState is for the runtime: the state that stored bytes of the named message stand
-// for, upgraded if need be.
+// DecodeState is for the runtime: it decodes a stored state of the named
+// message type, and upgrades it if necessary.
 func (d *Definition) DecodeState(message string, data []byte) (state proto.Message, err error) {
 	of, h := d.state, d.upgrades[protoreflect.FullName(message)]
 	if h != nil {

@@ -10,8 +10,9 @@ import (
 	"writ/actors/entity"
 )
 
-// Call is [client.Call] with a new key, and ends the test unless the command is executed. Like
-// Rejected, Get and Ask it takes any client, that of real nodes too.
+// Call is [client.Call] with a new key, and fails the test unless the command
+// is executed. Like Rejected, Get and Ask it takes any client, including one
+// connected to real nodes.
 func Call[S, C, R proto.Message](tb testing.TB, c *client.Client, declared entity.Command[S, C, R], id string, command C) R {
 	tb.Helper()
 	reply, _, err := client.Call(tb.Context(), c, declared, id, client.NewKey(), command)
@@ -21,7 +22,8 @@ func Call[S, C, R proto.Message](tb testing.TB, c *client.Client, declared entit
 	return reply
 }
 
-// Rejected sends a command with a new key, and ends the test unless it is rejected for this reason.
+// Rejected sends a command with a new key, and fails the test unless it is
+// rejected for this reason.
 func Rejected[S, C, R proto.Message](tb testing.TB, c *client.Client, declared entity.Command[S, C, R], id string, command C, reason string) client.RejectedError {
 	tb.Helper()
 	reply, _, err := client.Call(tb.Context(), c, declared, id, client.NewKey(), command)
@@ -32,7 +34,7 @@ func Rejected[S, C, R proto.Message](tb testing.TB, c *client.Client, declared e
 	return *rejected
 }
 
-// Get is [client.Get], and ends the test if that fails.
+// Get is [client.Get], and fails the test on error.
 func Get[S proto.Message](tb testing.TB, c *client.Client, kind entity.Name[S], id string) S {
 	tb.Helper()
 	state, _, err := client.Get(tb.Context(), c, kind, id)
@@ -42,7 +44,7 @@ func Get[S proto.Message](tb testing.TB, c *client.Client, kind entity.Name[S], 
 	return state
 }
 
-// Ask is [client.Ask], and ends the test if that fails.
+// Ask is [client.Ask], and fails the test on error.
 func Ask[S, Q, R proto.Message](tb testing.TB, c *client.Client, declared entity.Query[S, Q, R], id string, query Q) R {
 	tb.Helper()
 	answer, _, err := client.Ask(tb.Context(), c, declared, id, query)

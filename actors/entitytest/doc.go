@@ -10,23 +10,26 @@
 //		})
 //	}
 //
-// A [World] is the real client, gateway, runtime and store of one shard. Only Raft and the
-// network are replaced, by a scheduler that does one thing at a time. For real nodes there
-// is package nodetest.
+// A [World] is the real client, gateway, runtime and store of one shard. Only
+// Raft and the network are replaced, by a scheduler that does one thing at a
+// time. For real nodes there is package nodetest.
 //
 // # Faults
 //
-// What a node would only log fails the test, with its cause: a handler that panics or makes
-// what it may not make, an event that is rejected or that nobody handles, a timer that fails.
-// A node tries an event eight times before it parks the lane; a world parks it at once. When
-// the test returns, the world quiesces, delivers everything again and audits its store.
+// Faults that a node would only log fail the test, with their cause: a handler
+// that panics or produces invalid output, an event that is rejected or has no
+// handler, and a timer that fails. A node tries an event eight times before it
+// parks the lane; a world parks it at once. When the test returns, the world
+// quiesces, delivers everything again and audits its store.
 //
 // # Time
 //
-// The test runs in a bubble of [testing/synctest], whose clock starts at midnight UTC on
-// 1 January 2000. It moves by [World.Advance], and while the test waits: an event takes some
-// milliseconds, and so does a call in the shuffled runs of [Explore]. As on a cluster, a call
-// returns before its events have arrived. Use [World.Quiesce] or client.Await.
+// The test runs in a bubble of [testing/synctest], whose clock starts at
+// midnight UTC on 1 January 2000. It moves by [World.Advance], and while the
+// test waits: an event takes some milliseconds, and so does a call in the
+// shuffled runs of [Explore]. As on a cluster, a call returns before its events
+// have arrived. Use [World.Quiesce] or client.Await.
 //
-// Inside the test's function do not call t.Run, t.Parallel or synctest.Wait, and use no network.
+// Inside the test's function do not call t.Run, t.Parallel or synctest.Wait,
+// and use no network.
 package entitytest

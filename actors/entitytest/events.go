@@ -20,8 +20,9 @@ type Event[E proto.Message] struct {
 	Message  E
 }
 
-// Emitted are the events of type E so far, to entities and to sinks, in the order of their
-// commits, whether or not they have arrived. With E = proto.Message they are all.
+// Emitted returns the events of type E emitted so far, to entities and to
+// sinks, in commit order, whether or not they have been delivered. Use E =
+// proto.Message for all events.
 func Emitted[E proto.Message](w *World) (events []Event[E]) {
 	w.t.Helper()
 	w.scheduler.between(func() {})
@@ -36,8 +37,9 @@ func Emitted[E proto.Message](w *World) (events []Event[E]) {
 	return events
 }
 
-// Emit puts an event into the outbox of an entity of the tenant "default", as if its handler
-// had emitted it. The emitter's kind need not exist unless it is answered.
+// Emit puts an event into the outbox of an entity of the tenant "default", as
+// if its handler had emitted it. The emitter's kind need not exist unless the
+// receiver replies to it.
 func (w *World) Emit(from, to entity.Address, event proto.Message) {
 	w.t.Helper()
 	row := &recordv1.Row{Source: refOf(from), Destination: refOf(to), Epoch: epoch, Event: w.payload(event), Hops: 1}
@@ -50,8 +52,8 @@ func (w *World) Emit(from, to entity.Address, event proto.Message) {
 	})
 }
 
-// Put stores the state of an entity of the tenant "default", without a handler. It may be a
-// former message of the kind, for entity.Upgrade.
+// Put stores the state of an entity of the tenant "default", without a handler.
+// To test entity.Upgrade, pass a former state message of the kind.
 func (w *World) Put(at entity.Address, state proto.Message) {
 	w.t.Helper()
 	def, err := w.node.Load().registry.Find(at.Kind)

@@ -37,8 +37,8 @@ func newJournal(t *testing.T) *journal {
 	return &journal{t: t, events: map[persistence.LaneName][]string{}, expected: map[string]bool{}, reported: map[string]bool{}}
 }
 
-// ExpectFault lets the faults from now on pass whose text contains this one. The test fails
-// if none has come by its end.
+// ExpectFault tolerates later faults whose message contains the given text. The
+// test fails if no such fault has occurred by its end.
 func (w *World) ExpectFault(text string) {
 	w.journal.mu.Lock()
 	defer w.journal.mu.Unlock()

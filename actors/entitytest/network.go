@@ -72,7 +72,8 @@ func (n *network) connect() (*client.Client, error) {
 	return client.New(client.Config{
 		Addresses: []string{"127.0.0.1:1"}, // only a name
 		Dial:      func(ctx context.Context, _ string) (net.Conn, error) { return n.listener.Load().DialContext(ctx) },
-		// A shared stream would be pinged. Pauses, which are random, stay below every hint of a handler.
+		// Unary avoids the pings of a shared stream. The random backoff stays
+		// below any retry hint of a handler.
 		Unary: true, BackoffMin: 5 * time.Millisecond, BackoffMax: 5 * time.Millisecond,
 	})
 }

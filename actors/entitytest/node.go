@@ -41,7 +41,7 @@ func (w *World) start() error {
 		Node: nodeName, Registry: registry, Sinks: n.sinks, Courier: w.network, Shards: func() uint32 { return 1 },
 		Logger:    slog.New(logHandler{journal: w.journal}),
 		Freshness: func(uint32) (uint64, time.Duration) { return w.index.Load(), 0 },
-		// What a node tries again, or leaves to an upgrade, shows at once.
+		// Fail at once where a node would retry or wait for an upgrade.
 		MaxAttempts: 1, UpgradePatience: time.Nanosecond,
 		// Only the scheduler delays, and an idle day costs next to nothing.
 		Retry:       actors.Retry{First: 20 * time.Millisecond, Most: time.Minute, Steady: true},

@@ -25,15 +25,18 @@ func Run(t *testing.T, kinds func() []entity.Definer, test func(*testing.T, *Wor
 	run(t, 0, kinds, test)
 }
 
-// Explore runs a test many times, each in a new world: as [Run] does; then once for every
-// boundary of that run, with a crash there; then 20 times shuffled, with random crashes, and
-// with delays by which lanes and calls overtake each other. There is a boundary before and
-// after each record: of a command, an event, a timer, a sink's call or a confirmation. So the
-// time grows with the square of a test's length; for long ones there is [Shuffle].
+// Explore runs a test many times, each in a new world. The first run is that of
+// [Run]. Then there is one run for every commit boundary of the first, with a
+// crash at that boundary. Finally there are 20 shuffled runs, with random
+// crashes and with delays that reorder lanes and calls. There is a boundary
+// before and after the record of each command, event, timer, sink call and
+// acknowledgement, so the time grows with the square of a test's length. Use
+// [Shuffle] for long tests.
 //
-// It stops at the first run that fails, and prints its seed. The variable ENTITYTEST_SEED
-// repeats that run alone, and ENTITYTEST_SHUFFLES sets the number of shuffled runs. Seeds are
-// the same each time, so a test that passes does not fail by chance later.
+// Explore stops at the first failing run and prints its seed. Set
+// ENTITYTEST_SEED to repeat only that run, and ENTITYTEST_SHUFFLES to change
+// the number of shuffled runs. The seeds are fixed, so a passing test does not
+// fail by chance later.
 func Explore(t *testing.T, kinds func() []entity.Definer, test func(*testing.T, *World)) {
 	t.Helper()
 	if _, chosen := setting(t, "ENTITYTEST_SEED"); !chosen {

@@ -15,8 +15,9 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// Receiver is the system behind a sink. It knows an event by its id: one that comes again
-// after a crash gets its first answer.
+// Receiver simulates the external system behind a sink. It deduplicates by
+// event id: an event that is redelivered after a crash gets its original
+// response.
 type Receiver struct {
 	answer func(connectors.Event) *sinkv1.Answer
 
@@ -25,10 +26,11 @@ type Receiver struct {
 	results  map[string]connectors.Result
 }
 
-// Sink defines a sink, which must exist before a handler emits to it. answer is called once
-// for each event, not on the test's goroutine. Of its result count Taken, Status, Headers and
-// Body. If either is nil, the event is taken with status 200. For a receiver that is away,
-// use [World.Hold].
+// Sink defines a sink, which must exist before a handler emits to it. answer is
+// called once for each event, on a goroutine other than the test's. Only Taken,
+// Status, Headers and Body of its result are used. If answer or its result is
+// nil, the event is accepted with status 200. To simulate an unavailable
+// receiver, use [World.Hold].
 func (w *World) Sink(name string, answer func(connectors.Event) *sinkv1.Answer) *Receiver {
 	w.t.Helper()
 	state := proto.CloneOf(w.outside.state.Load())

@@ -100,14 +100,14 @@ func (w *World) do(chore func() error) {
 
 func (w *World) changes() uint64 { return w.store.Meta().GetCounters().GetChanges() }
 
-// Client is the client of production, connected to this world.
+// Client returns the production client, connected to this world.
 func (w *World) Client() *client.Client { return w.client }
 
 // Seed names this run. Seed the test's own random choices with it.
 func (w *World) Seed() uint64 { return w.seed }
 
-// Quiesce delivers events until it is quiet: all are applied, but for those that are held,
-// parked, or answered "not yet" by the latest state.
+// Quiesce delivers events until all are applied, except those that are held,
+// parked, or answered with NotYet in the latest state.
 func (w *World) Quiesce() {
 	w.t.Helper()
 	w.watchdog.Reset(maxWait)
@@ -173,13 +173,15 @@ func (w *World) Hold(kind string) (release func()) {
 	return release
 }
 
-// Crash ends the node and starts another at once, with nothing but what is committed.
+// Crash kills the node and immediately starts another, which has only the
+// committed data.
 func (w *World) Crash() {
 	w.t.Helper()
 	w.Outage(0)
 }
 
-// Outage is a crash after which there is no node for a while: timers miss their times.
+// Outage is a crash followed by a period without a node, during which timers
+// cannot fire.
 func (w *World) Outage(d time.Duration) {
 	w.t.Helper()
 	w.watchdog.Stop()
@@ -192,8 +194,8 @@ func (w *World) Outage(d time.Duration) {
 	})
 }
 
-// Deploy replaces the program. The new kinds find the states, timers and waiting events that
-// the old ones have left.
+// Deploy replaces the kinds, as deploying a new binary does. The new kinds see
+// the states, timers and pending events that the old ones left.
 func (w *World) Deploy(kinds func() []entity.Definer) {
 	w.t.Helper()
 	_, err := source.NewRegistry(kinds()...)

@@ -33,7 +33,7 @@ type Consistency int32
 const (
 	// The answer reflects every command acknowledged before the read began.
 	Consistency_LINEARIZABLE Consistency = 0
-	// Any replica answers and says how far it is: log_index and age.
+	// Any replica answers, and reports how current it is in log_index and age.
 	Consistency_STALE Consistency = 1
 )
 
@@ -86,8 +86,8 @@ const (
 	OutcomeResponse_IN_FLIGHT  OutcomeResponse_State = 2
 	OutcomeResponse_EXECUTED   OutcomeResponse_State = 3
 	OutcomeResponse_REJECTED   OutcomeResponse_State = 4
-	// Not stored, and issued_at lies before what was forgotten: it may have
-	// executed.
+	// The key is not stored, and issued_at is old enough for it to have been
+	// forgotten. The command may have been executed.
 	OutcomeResponse_EXPIRED   OutcomeResponse_State = 5
 	OutcomeResponse_CANCELLED OutcomeResponse_State = 6
 )
@@ -644,7 +644,7 @@ func (x *OutcomeRequest) GetIdempotencyKeyBytes() []byte {
 	return nil
 }
 
-// OutcomeResponse tells what became of a key.
+// OutcomeResponse is the status of a key.
 type OutcomeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	State OutcomeResponse_State  `protobuf:"varint,1,opt,name=state,proto3,enum=writ.v1.OutcomeResponse_State" json:"state,omitempty"`
@@ -698,7 +698,8 @@ func (x *OutcomeResponse) GetOutcome() *SubmitResponse {
 	return nil
 }
 
-// StreamControl gives a command on a stream what gRPC gives a call.
+// StreamControl gives a command on a stream the deadline and cancellation that
+// gRPC gives a call.
 type StreamControl struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In the first message, which holds no command: the stream is shared. The node
@@ -707,8 +708,9 @@ type StreamControl struct {
 	Hello bool `protobuf:"varint,1,opt,name=hello,proto3" json:"hello,omitempty"`
 	// For how long the caller waits for this command; 0: as long as the stream lasts.
 	TimeoutNanos int64 `protobuf:"varint,2,opt,name=timeout_nanos,json=timeoutNanos,proto3" json:"timeout_nanos,omitempty"`
-	// In a message without a command: nobody waits for the command with this tag any
-	// more. It is not started if it still waits, but it may have been executed.
+	// In a message without a command: the caller no longer waits for the command
+	// with this tag. If it is still queued it is dropped, but it may already have
+	// been executed.
 	Abandon       bool `protobuf:"varint,3,opt,name=abandon,proto3" json:"abandon,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -770,7 +772,8 @@ type StreamNotice struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In the answer to hello: how many commands may be in progress on the stream.
 	Window uint32 `protobuf:"varint,1,opt,name=window,proto3" json:"window,omitempty"`
-	// The node stops. It answers all that it receives; close the stream soon.
+	// The node is shutting down. It still answers every command that it receives;
+	// close the stream soon.
 	Closing bool `protobuf:"varint,2,opt,name=closing,proto3" json:"closing,omitempty"`
 	// In the answer to hello, and now and then while commands come.
 	Routes        *Routes `protobuf:"bytes,3,opt,name=routes,proto3" json:"routes,omitempty"`
@@ -829,11 +832,11 @@ func (x *StreamNotice) GetRoutes() *Routes {
 	return nil
 }
 
-// Routes say where a command saves a hop. They may be out of date, and every node
-// takes every command.
+// Routes let a client send a command directly to its shard's leader, which
+// saves a hop. They may be out of date; every node accepts every command.
 type Routes struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name of the node that speaks.
+	// The name of the responding node.
 	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	// The caller's tenant, which is part of an entity's hash.
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`

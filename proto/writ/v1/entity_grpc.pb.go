@@ -32,21 +32,22 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// EntityService is the door for clients. Every node serves it for every
-// entity; the tenant is the token's. A token that may act for others names one in the
-// metadata "writ-tenant", with % and what is not ASCII escaped as in a URL.
+// EntityService is the main client API. Every node serves it for every entity;
+// the tenant is the token's. A token that may act for others names one in the
+// metadata "writ-tenant", with % and non-ASCII bytes escaped as in a URL.
 type EntityServiceClient interface {
 	// Submit sends one command. It takes effect once per idempotency key.
 	Submit(ctx context.Context, in *SubmitRequest, opts ...grpc.CallOption) (*SubmitResponse, error)
 	// SubmitStream sends many commands on one stream. Answers carry the request's
-	// tag and come in any order; a refusal stands in SubmitResponse.rejection.
+	// tag and come in any order; a refusal is returned in
+	// SubmitResponse.rejection.
 	SubmitStream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[SubmitRequest, SubmitResponse], error)
 	// Read returns an entity's state or the answer to a named query.
 	Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (*ReadResponse, error)
-	// Outcome tells what became of an idempotency key. It is linearizable.
+	// Outcome returns the status of an idempotency key. It is linearizable.
 	Outcome(ctx context.Context, in *OutcomeRequest, opts ...grpc.CallOption) (*OutcomeResponse, error)
-	// Cancel makes sure that a key that has not executed never will within its
-	// window, nor after it if it is sent with issued_at.
+	// Cancel ensures that a key that has not been executed never will be: within
+	// its window, and also afterwards if the command is sent with issued_at.
 	Cancel(ctx context.Context, in *OutcomeRequest, opts ...grpc.CallOption) (*OutcomeResponse, error)
 }
 
@@ -115,21 +116,22 @@ func (c *entityServiceClient) Cancel(ctx context.Context, in *OutcomeRequest, op
 // All implementations must embed UnimplementedEntityServiceServer
 // for forward compatibility.
 //
-// EntityService is the door for clients. Every node serves it for every
-// entity; the tenant is the token's. A token that may act for others names one in the
-// metadata "writ-tenant", with % and what is not ASCII escaped as in a URL.
+// EntityService is the main client API. Every node serves it for every entity;
+// the tenant is the token's. A token that may act for others names one in the
+// metadata "writ-tenant", with % and non-ASCII bytes escaped as in a URL.
 type EntityServiceServer interface {
 	// Submit sends one command. It takes effect once per idempotency key.
 	Submit(context.Context, *SubmitRequest) (*SubmitResponse, error)
 	// SubmitStream sends many commands on one stream. Answers carry the request's
-	// tag and come in any order; a refusal stands in SubmitResponse.rejection.
+	// tag and come in any order; a refusal is returned in
+	// SubmitResponse.rejection.
 	SubmitStream(grpc.BidiStreamingServer[SubmitRequest, SubmitResponse]) error
 	// Read returns an entity's state or the answer to a named query.
 	Read(context.Context, *ReadRequest) (*ReadResponse, error)
-	// Outcome tells what became of an idempotency key. It is linearizable.
+	// Outcome returns the status of an idempotency key. It is linearizable.
 	Outcome(context.Context, *OutcomeRequest) (*OutcomeResponse, error)
-	// Cancel makes sure that a key that has not executed never will within its
-	// window, nor after it if it is sent with issued_at.
+	// Cancel ensures that a key that has not been executed never will be: within
+	// its window, and also afterwards if the command is sent with issued_at.
 	Cancel(context.Context, *OutcomeRequest) (*OutcomeResponse, error)
 	mustEmbedUnimplementedEntityServiceServer()
 }

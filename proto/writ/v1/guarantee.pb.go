@@ -28,7 +28,7 @@ const (
 
 type GetGuaranteeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Return only what the node that is asked sees itself.
+	// Return only the view of the node that is called.
 	Local         bool `protobuf:"varint,1,opt,name=local,proto3" json:"local,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -71,13 +71,13 @@ func (x *GetGuaranteeRequest) GetLocal() bool {
 	return false
 }
 
-// Guarantee is the contract and its truth.
+// Guarantee is the contract and its current status.
 type Guarantee struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In the order of docs/guarantee.md: scope, window, replay, degradation,
 	// boundary.
 	Clauses []*Clause `protobuf:"bytes,1,rep,name=clauses,proto3" json:"clauses,omitempty"`
-	// Everything the clauses rest on, met or not.
+	// All preconditions of the clauses, met or not.
 	Preconditions []*Precondition `protobuf:"bytes,2,rep,name=preconditions,proto3" json:"preconditions,omitempty"`
 	Contract      *Contract       `protobuf:"bytes,3,opt,name=contract,proto3" json:"contract,omitempty"`
 	// All clauses hold.
@@ -165,7 +165,8 @@ func (x *Guarantee) GetSilent() []string {
 // Contract holds the values that the cluster has agreed on.
 type Contract struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The least time for which an idempotency key is remembered, from its acceptance.
+	// The minimum time for which an idempotency key is remembered, from its
+	// acceptance.
 	Window *durationpb.Duration `protobuf:"bytes,1,opt,name=window,proto3" json:"window,omitempty"`
 	// The same by kind, for every kind of this node.
 	WindowByKind map[string]*durationpb.Duration `protobuf:"bytes,2,rep,name=window_by_kind,json=windowByKind,proto3" json:"window_by_kind,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -235,22 +236,23 @@ func (x *Contract) GetReplication() uint32 {
 	return 0
 }
 
-// Clause is one of the five.
+// Clause is one of the five clauses of the guarantee.
 type Clause struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "scope", "window", "replay", "degradation" or "boundary".
 	Name    string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Promise string `protobuf:"bytes,2,opt,name=promise,proto3" json:"promise,omitempty"`
 	Held    bool   `protobuf:"varint,3,opt,name=held,proto3" json:"held,omitempty"`
-	// Since when it has been held, or not held, without a break: the latest such
-	// moment of all nodes, each counting from its own start.
+	// When held last changed: the latest such time of all nodes, each of which
+	// counts from its own start.
 	Since *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
-	// What the truth rests on, in words.
+	// Human-readable evidence for the status.
 	Evidence []string `protobuf:"bytes,5,rep,name=evidence,proto3" json:"evidence,omitempty"`
 	// Names of the preconditions that are not met.
 	Violated []string `protobuf:"bytes,6,rep,name=violated,proto3" json:"violated,omitempty"`
-	// Names of those of which nobody knows just now: the nodes that alone could tell do
-	// not answer. The clause is not held then, and nothing says that it is broken.
+	// Names of the preconditions whose status is unknown because the only nodes
+	// that could report it do not respond. The clause then counts as not held,
+	// although it is not known to be violated.
 	Unknown       []string `protobuf:"bytes,7,rep,name=unknown,proto3" json:"unknown,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -335,10 +337,10 @@ func (x *Clause) GetUnknown() []string {
 	return nil
 }
 
-// Precondition is one thing that a clause rests on.
+// Precondition is a condition that a clause depends on.
 type Precondition struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A word of a closed list, e.g. "disk_space"; the label of the metric
+	// A name from a fixed list, e.g. "disk_space"; the label of the metric
 	// writ_guarantee_precondition_met.
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	About string                 `protobuf:"bytes,2,opt,name=about,proto3" json:"about,omitempty"`
@@ -346,7 +348,8 @@ type Precondition struct {
 	Since *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
 	// Why it is not met: "node: reason".
 	Reasons []string `protobuf:"bytes,5,rep,name=reasons,proto3" json:"reasons,omitempty"`
-	// It is not met only because a node that alone could tell does not answer.
+	// The precondition counts as not met only because the node that could report
+	// it does not respond.
 	Unknown       bool `protobuf:"varint,6,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

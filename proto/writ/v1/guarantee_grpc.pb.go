@@ -31,8 +31,8 @@ const (
 //
 // GuaranteeService states the guarantee. Every node serves it.
 type GuaranteeServiceClient interface {
-	// Get returns the five clauses, their values and their truth at this moment,
-	// as all nodes see it together.
+	// Get returns the five clauses, their configured values and whether they
+	// currently hold, combined over all nodes.
 	Get(ctx context.Context, in *GetGuaranteeRequest, opts ...grpc.CallOption) (*Guarantee, error)
 }
 
@@ -60,8 +60,8 @@ func (c *guaranteeServiceClient) Get(ctx context.Context, in *GetGuaranteeReques
 //
 // GuaranteeService states the guarantee. Every node serves it.
 type GuaranteeServiceServer interface {
-	// Get returns the five clauses, their values and their truth at this moment,
-	// as all nodes see it together.
+	// Get returns the five clauses, their configured values and whether they
+	// currently hold, combined over all nodes.
 	Get(context.Context, *GetGuaranteeRequest) (*Guarantee, error)
 	mustEmbedUnimplementedGuaranteeServiceServer()
 }
