@@ -20,7 +20,7 @@ import (
 // must never vote again under its incarnation. Trouble that may pass (rights, a
 // full or failing disk, another process, a newer program) is not reported so: what
 // it hides may be sound.
-type LogCorruptionError struct { //nolint:errname // it is a finding
+type LogCorruptionError struct {
 	Reason string
 	// InUse: the log store was open when it met the damage, and goroutines inside it
 	// may go on writing to its directory for as long as this process lives.

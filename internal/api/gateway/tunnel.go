@@ -92,9 +92,9 @@ type tunnelStream interface {
 // splice copies in both directions until one side ends, and closes conn. The caller must
 // then end the stream.
 func splice(stream tunnelStream, conn net.Conn) {
-	defer conn.Close()
+	defer func() { _ = conn.Close() }()
 	go func() {
-		defer conn.Close()
+		defer func() { _ = conn.Close() }()
 		for {
 			frame, err := stream.Recv()
 			if err == nil {
