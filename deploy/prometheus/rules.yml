@@ -112,6 +112,12 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Shard {{ $labels.shard }} has not been recounted for {{ $value }} s
+      - alert: WritScrubBehind
+        expr: time() - writ_shard_scrubbed_timestamp_seconds > 86400 and on (instance) time() - process_start_time_seconds > 86400
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: The file of shard {{ $labels.shard }} on {{ $labels.instance }} is overdue for its check for damage
   - name: writ-sinks
     interval: 5s
     rules:

@@ -361,6 +361,20 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1}
             exp_annotations: {summary: Node n1 has given up most of its caches to stay within its memory budget}
+  - name: a scrub that does not finish
+    interval: 1m
+    input_series:
+      - {series: 'process_start_time_seconds{instance="n1"}', values: -200000x7}
+      - {series: 'process_start_time_seconds{instance="n2"}', values: 0x7}
+      - {series: 'writ_shard_scrubbed_timestamp_seconds{instance="n1", shard="0"}', values: -90000x7}
+      - {series: 'writ_shard_scrubbed_timestamp_seconds{instance="n1", shard="1"}', values: 0x7}
+      - {series: 'writ_shard_scrubbed_timestamp_seconds{instance="n2", shard="0"}', values: -90000x7}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: WritScrubBehind
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, shard: "0"}
+            exp_annotations: {summary: The file of shard 0 on n1 is overdue for its check for damage}
   - name: backups have stopped
     interval: 1m
     input_series:
