@@ -29,6 +29,7 @@ type activation struct {
 	// What the next message works on: ahead of what is committed.
 	current  snapshot
 	sequence uint64 // last source sequence given out
+	floor    uint64 // at which the sequence began, if the entity had no record
 	// What is committed: what reads see.
 	committed snapshot
 	queue     queue
@@ -159,6 +160,11 @@ func (a *activation) load() error {
 		return err
 	}
 	a.committed, a.sequence = a.current, rec.GetSourceSequence()
+	if rec == nil {
+		a.floor, err = a.shard.store.SequenceFloor(a.ref)
+		a.sequence = a.floor
+		return err
+	}
 	if !rec.GetDeleted() {
 		a.weigh(len(rec.GetState().GetData()))
 	}
@@ -228,6 +234,8 @@ func (a *activation) take(c *call) {
 		a.outcome(c, work)
 	case *delivery:
 		a.deliver(c, work)
+	case *idleExpiry:
+		a.expireIdle(c, work)
 	case *firing:
 		a.fire(c, work)
 	case *laneChange:

@@ -20,6 +20,9 @@ import (
 type delivery struct {
 	source entity.Ref
 	rows   []*recordv1.Row
+	stamp  []byte
+	opens  bool            // its stamp goes into the lane's first mark
+	purge  *recordv1.Purge // if set, the rows only name the lane
 	// again: it stood beyond the lane once and has waited for a barrier.
 	again bool
 	// lane is set once all rows are applied or in flight: it hears of their commits.
@@ -49,7 +52,7 @@ func (r *Runtime) openDelivery(c *call, req *nodev1.DeliverRequest) error {
 	if source.Tenant != destination.Tenant {
 		return entity.Errorf(entity.Invalid, "the delivery goes to another tenant")
 	}
-	c.ref, c.work = destination, &delivery{source: source, rows: rows}
+	c.ref, c.work = destination, &delivery{source: source, rows: rows, stamp: req.GetStamp(), purge: req.GetPurge()}
 	return nil
 }
 
@@ -60,6 +63,7 @@ type source struct {
 	current  uint64
 	applied  uint64
 	skipped  uint64 // committed: the latest row that no handler saw
+	opened   []byte // see fence.go
 	inFlight int
 }
 
@@ -75,7 +79,17 @@ func (a *activation) source(ref entity.Ref) (*source, error) {
 	}
 	return &source{
 		epoch: stored.GetEpoch(), current: stored.GetLaneSequence(), applied: stored.GetLaneSequence(), skipped: stored.GetSkipped(),
+		opened: stored.GetOpened(),
 	}, nil
+}
+
+// mark says that a row is applied.
+func (s *source) mark(row *recordv1.Row) *recordv1.AppliedMark {
+	mark := &recordv1.AppliedMark{Source: row.GetSource(), Epoch: row.GetEpoch(), LaneSequence: row.GetLaneSequence(), Skipped: row.GetEvent() == nil}
+	if s.current == 0 {
+		mark.Opened = s.opened
+	}
+	return mark
 }
 
 // rowOrder is where a row stands in its lane.
@@ -109,9 +123,8 @@ func (a *activation) deliver(c *call, d *delivery) {
 		a.sendOut(c, d)
 		return
 	}
-	s, err := a.source(d.source)
-	if err != nil {
-		a.unreadable(c, "applied mark", err)
+	s := a.laneOf(c, d)
+	if s == nil {
 		return
 	}
 	if err := a.room(); err != nil {
@@ -229,9 +242,7 @@ func (a *activation) apply(s *source, row *recordv1.Row, span trace.Span) (*node
 		}
 		state, timers = d.state, d.changes
 	}
-	commit.Applied = []*recordv1.AppliedMark{{
-		Source: row.GetSource(), Epoch: row.GetEpoch(), LaneSequence: row.GetLaneSequence(), Skipped: row.GetEvent() == nil,
-	}}
+	commit.Applied = []*recordv1.AppliedMark{s.mark(row)}
 	size := proto.Size(commit)
 	if size > a.rt.cfg.Limits.Record {
 		return a.rowRefusal(tooLarge("record", "Record", size, a.rt.cfg.Limits.Record)), nil

@@ -56,7 +56,7 @@ func (a *activation) numbered(to entity.Ref) (uint64, error) {
 	}
 	var stored *recordv1.Lane
 	var err error
-	if a.sequence > 0 { // else it has never emitted, and has no lanes
+	if a.sequence > a.floor { // else it has never emitted, and has no lanes
 		stored, err = a.shard.store.Lane(a.ref, to)
 	}
 	if err != nil {
@@ -65,6 +65,9 @@ func (a *activation) numbered(to entity.Ref) (uint64, error) {
 	}
 	if !a.out.again && a.out.first == nil {
 		a.out.first = newLane(to, stateOf(stored))
+	}
+	if stored.GetClosing() {
+		return 0, entity.Errorf(entity.NotExecuted, "the entity's former lane to %v is being purged: retry with the same key", to)
 	}
 	return stored.GetNumbered(), nil
 }

@@ -183,6 +183,7 @@ func (g *shardActor) housekeep(c actor.Context, now time.Time) {
 	g.timers.relieve(g, now)
 	g.timers.look(g)
 	g.expire()
+	g.purge()
 }
 
 // expire has the keys forgotten whose time has passed, by a record.

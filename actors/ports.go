@@ -54,6 +54,14 @@ type Store interface {
 	DueTimers(behind string, until int64, limit int, yield func(position string, ref entity.Ref, name string, t *recordv1.Timer)) (next int64, err error)
 	Expirable(logTime int64) (throughGeneration uint64, ok bool)
 	ExpiredThrough() int64
+
+	// The rest serves purges (purge.go). Without UsesPurge, there is nothing to find.
+	UsesPurge() bool
+	Fence(sourceShard uint32) ([]byte, error)
+	SequenceFloor(ref entity.Ref) (uint64, error)
+	DueEntities(logTime int64, limit int) ([]entity.Ref, error)
+	QueuedLanes(behindSource, behindDestination entity.Ref, limit int, yield func(source, destination entity.Ref)) error
+	Peers(ref entity.Ref, limit int) (destinations, sources []entity.Ref, err error)
 }
 
 // Transport carries a batch to the leader of its destinations' shard. It calls answered
@@ -96,6 +104,10 @@ const (
 	Passivations Counter = "passivations"
 
 	HandlersHung Counter = "handlers_hung"
+
+	EntitiesExpired Counter = "entities_expired"
+	PurgeSteps      Counter = "purge_steps"
+	PurgeFailures   Counter = "purge_failures"
 
 	TimersFired   Counter = "timers_fired"
 	TimersSkipped Counter = "timers_skipped"

@@ -66,6 +66,7 @@ func (a *activation) handOver(p *proposal) {
 		}
 		p.then = nil
 	}
+	a.schedulePurge(p.commit)
 	rec := &recordv1.Record{Body: &recordv1.Record_Commit{Commit: p.commit}}
 	if len(p.commit.GetApplied()) > 0 {
 		// No client waits for a handled event; a command behind it takes it along.

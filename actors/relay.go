@@ -184,6 +184,11 @@ func (r *relay) grow(rows []*recordv1.Row) {
 	// Backwards, so that a lane is known in its whole length before it is sent.
 	for _, row := range slices.Backward(rows) {
 		l := r.lane(protoref.Entity(row.GetDestination()))
+		if l.state.numbered >= row.GetLaneSequence() && l.quiescent() {
+			// The row was delivered already, or the lane was purged and begins again.
+			l.state, _ = r.read(l.to)
+			l.acked = l.state.confirmed
+		}
 		l.state.numbered = max(l.state.numbered, row.GetLaneSequence())
 		r.step(l, row)
 	}

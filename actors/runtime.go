@@ -20,6 +20,7 @@ type Runtime struct {
 	log      *slog.Logger
 	system   *actor.ActorSystem
 	names    atomic.Uint64
+	ticks    atomic.Uint64 // see fence.go
 	actors   *dispatcher
 	spawners sync.Pool // of *spawner
 	// handlings are the handlers that run now.

@@ -18,7 +18,6 @@ import (
 	"writ/internal/trace"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	"writ/sharding"
 )
 
 // Bounds of a batch, and of one lane's delivery in it. A larger row travels alone.
@@ -68,6 +67,7 @@ type job struct {
 	// against a row.
 	outdated atomic.Bool
 
+	stamp     []byte
 	recipient *recipient
 	bytes     int64
 	spans     []trace.Span
@@ -134,9 +134,7 @@ func newSender(rt *Runtime) *sender {
 // queue has a job travel with one of the next batches to its shard.
 func (s *sender) queue(j *job) {
 	key := routeKey{again: j.attempt > 1, outside: s.rt.cfg.Registry.Kind(j.to.Kind) == nil}
-	if n := s.rt.cfg.Shards(); n > 0 {
-		key.shard = sharding.Locate(n, j.to)
-	}
+	key.shard = s.rt.shardOf(j.to)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.routes[key]
@@ -237,6 +235,7 @@ func shift[T any](queue *[]T) T {
 
 // read fetches a job's rows, all of one epoch.
 func (j *job) read(bytes int) error {
+	j.stamp = stampOf(j.relay.leadership, j.relay.rt.ticks.Load()) // first: while the relay still runs
 	if j.relay.stopped() {
 		return context.Canceled
 	}
@@ -301,7 +300,7 @@ func (s *sender) deliver(r *route, jobs []*job) error {
 	})
 	req, rows := &nodev1.DeliverBatchRequest{Lanes: make([]*nodev1.DeliverRequest, len(jobs))}, 0
 	for i, j := range jobs {
-		req.Lanes[i], j.spans = &nodev1.DeliverRequest{Rows: j.rows}, s.rt.sendSpans(j, j.rows)
+		req.Lanes[i], j.spans = &nodev1.DeliverRequest{Rows: j.rows, Stamp: j.stamp}, s.rt.sendSpans(j, j.rows)
 		rows += len(j.rows)
 	}
 	s.rt.cfg.Metrics.Add(RowsSent, "", rows)

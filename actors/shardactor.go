@@ -36,6 +36,7 @@ type shardActor struct {
 	now       time.Time // of the last tick: good enough for idle times
 	takeover  takeover
 	timers    timers
+	purger    purger
 	expiring  bool // an Expire record is in flight
 	closing   bool
 }
@@ -142,6 +143,8 @@ func (g *shardActor) Receive(c actor.Context) {
 		g.timersRead(c, m)
 	case *timerDone:
 		g.timerDone(m)
+	case *purged:
+		g.passEnded(m)
 	case *expired:
 		g.expiring = g.expiring && m.leadership != g.leadership
 	case tick:
@@ -206,6 +209,7 @@ func (g *shardActor) endTerm(now bool) {
 	}
 	g.leadership, g.expiring = nil, false
 	g.takeover = takeover{}
+	g.purger = purger{}
 	g.timers.end()
 	for _, e := range g.entries {
 		e.state = orphaned
@@ -247,6 +251,10 @@ func (g *shardActor) admit(c actor.Context, call *call) *entry {
 	}
 	if call.abandoned() {
 		call.refuse(errAbandoned())
+		return nil
+	}
+	if d, ok := call.work.(*delivery); ok && d.purge != nil {
+		g.takePurge(call, d)
 		return nil
 	}
 	e := g.entries[call.ref]

@@ -57,9 +57,8 @@ func (a *activation) sendOut(c *call, d *delivery) {
 		out.waiting = append(out.waiting, c)
 		return
 	}
-	s, err := a.source(d.source)
-	if err != nil {
-		a.unreadable(c, "applied mark", err)
+	s := a.laneOf(c, d)
+	if s == nil {
 		return
 	}
 	first := slices.IndexFunc(d.rows, func(row *recordv1.Row) bool { return s.orderOf(row) != known })
@@ -86,6 +85,9 @@ func (a *activation) carryOut(source entity.Ref, step sink.Step, waiting []*call
 	if err != nil {
 		err = a.rt.errUnread(err)
 	} else if step.Ledger != nil {
+		if d := waiting[0].work.(*delivery); d.opens && s.current == 0 {
+			s.opened = d.stamp
+		}
 		err = a.record(s, step)
 	}
 	if err == nil && step.Attempt != nil {
@@ -150,14 +152,14 @@ func (a *activation) hangUp(out *outCall) {
 
 // record proposes the ledger, the marks and the answers of a step as one commit.
 func (a *activation) record(s *source, step sink.Step) error {
-	commit, err := a.composeStep(step)
+	commit, err := a.composeStep(s, step)
 	if entity.ReasonOf(err) == entity.TooLarge { // an effect that has happened must not fail by size
 		for _, m := range step.Marks {
 			if m.Answer != nil {
 				m.Answer.Headers, m.Answer.Body, m.Answer.Event.Value, m.Answer.Cut = nil, nil, nil, true
 			}
 		}
-		commit, err = a.composeStep(step)
+		commit, err = a.composeStep(s, step)
 	}
 	if err != nil {
 		return entity.Errorf(entity.NotExecuted, "the ledger of %v cannot be written: %v", a.ref, err)
@@ -174,15 +176,13 @@ func (a *activation) record(s *source, step sink.Step) error {
 	return nil
 }
 
-func (a *activation) composeStep(step sink.Step) (*recordv1.Commit, error) {
+func (a *activation) composeStep(s *source, step sink.Step) (*recordv1.Commit, error) {
 	commit, err := a.compose(&decision{state: step.Ledger}, origin{})
 	if err != nil {
 		return nil, err
 	}
 	for _, m := range step.Marks {
-		commit.Applied = append(commit.Applied, &recordv1.AppliedMark{
-			Source: m.Row.GetSource(), Epoch: m.Row.GetEpoch(), LaneSequence: m.Row.GetLaneSequence(), Skipped: m.Row.GetEvent() == nil,
-		})
+		commit.Applied = append(commit.Applied, s.mark(m.Row))
 		if m.Answer == nil {
 			continue
 		}

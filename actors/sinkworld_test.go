@@ -83,16 +83,17 @@ func newSinkWorld(t *testing.T, definition string, receive receiver, change ...f
 	}})
 	w.meta.Store(&nodev1.MetaState{ClusterId: "test", ActiveFormat: format.Edge})
 	w.world = newWorld(t, worldConfig{kinds: []entity.Definer{asks, emitter("teller"), delays, payerKind()}, change: func(c *actors.Config) {
+		c.SendTimeout = time.Hour
+		for _, do := range change {
+			do(c)
+		}
 		w.sinks = sink.NewSet(sink.Config{
 			Node: "n1", Registry: c.Registry, Secrets: definitions.Secrets(""), State: w.meta.Load,
 			Connectors: map[string]connectors.Open{"http": httpcall.Open, "webhook": webhook.Open},
 			Clock:      func() time.Time { return time.Now().Add(time.Duration(w.ahead.Load())) },
 			Count:      func(_ string, o connectors.Outcome, _ bool) { w.metrics.Add("calls", o.String(), 1) },
 		})
-		c.Sinks, c.SendTimeout = w.sinks, time.Hour
-		for _, do := range change {
-			do(c)
-		}
+		c.Sinks = w.sinks
 	}})
 	server.Start()
 	w.url = server.URL

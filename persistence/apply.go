@@ -121,6 +121,8 @@ func (s *Store) applyRecord(r *record, term uint64) error {
 		return s.updateLane(&r.lane)
 	case bodyReindex:
 		return s.reindex(&r.reindex)
+	case bodyPurge:
+		return s.purge(&r.purge)
 	case bodyExpire:
 		return s.expire(r.through)
 	case bodyCheckpoint:
@@ -162,6 +164,7 @@ func (s *Store) commit(c *commit) {
 		v.changed = n.Changes + 1 + c.further
 		s.recent.add(v.changed, p.key)
 	}
+	v.due = s.dueAfter(c, v)
 	s.putEntity(v)
 	for i := range c.rows {
 		row := &c.rows[i]

@@ -24,6 +24,8 @@ type Audit struct {
 	Hash []byte
 
 	Entities uint64
+	// Purged entities are gone. The sums below include what they and their lanes had counted.
+	Purged   uint64
 	KeysLive uint64
 	// KeysExpired is from the counters: expired keys are gone.
 	KeysExpired uint64
@@ -54,6 +56,7 @@ type auditor struct {
 	digest   *xxhash.Digest
 	versions uint64
 	indexed  uint64 // the hash that the bucket indexes should have
+	due      uint64 // and the purge queue
 	epochs   uint64 // highest epoch of an applied mark
 	source   entity.Ref
 	sourceN  uint64 // rows numbered by source
@@ -99,7 +102,7 @@ func (s *Store) audit(ctx context.Context, readKeys bool) (*Audit, error) {
 }
 
 func (a *auditor) count() error {
-	for _, part := range []func() error{a.entities, a.keys, a.lanes, a.marks, a.parked, a.timers, a.tables, a.indexes} {
+	for _, part := range []func() error{a.entities, a.keys, a.lanes, a.marks, a.parked, a.timers, a.tables, a.indexes, a.purges} {
 		if err := part(); err != nil {
 			return err
 		}
@@ -139,6 +142,9 @@ func (a *auditor) entities() error {
 			a.find("state: %q: %v", key, err)
 		}
 		a.expectIndexed(key, v.indexed)
+		if v.due != 0 {
+			a.due += pairHash(a.digest, purgeBucket, purgeDueKey(v.due, key), []byte(inIndex))
+		}
 		a.Entities++
 		a.Effects += v.decided
 		a.versions += v.version
@@ -205,6 +211,9 @@ func (a *auditor) lanes() error {
 		if indexed := a.get(parkedBucket, key).exists(); indexed != (lane.status != recordv1.Lane_ACTIVE) {
 			a.find("lane %q is %v, listed as standing: %t", key, lane.status, indexed)
 		}
+		if lane.closing && !a.get(purgeBucket, purgeLane+key).exists() {
+			a.find("lane %q is closing, but not queued", key)
+		}
 		a.addSource(source, lane.numbered)
 		return nil
 	})
@@ -237,8 +246,8 @@ func (a *auditor) addSource(source entity.Ref, numbered uint64) {
 			if f := a.get(stateBucket, stateKey(a.source)); f.exists() {
 				v, _ = parseEntity(f.value) // entities has found it
 			}
-			if v.sequence != a.sourceN {
-				a.find("entity %v has emitted %d events, its lanes have numbered %d", a.source, v.sequence, a.sourceN)
+			if v.sequence-v.retired != a.sourceN {
+				a.find("entity %v has emitted %d events, its lanes have numbered %d", a.source, v.sequence-v.retired, a.sourceN)
 			}
 		}
 		a.source, a.sourceN = source, 0

@@ -63,6 +63,15 @@ func (s *Store) checkEntity(c *commit) error {
 	if version := s.apply.plan.value.version; c.base != version && !mutant.Off(mutant.Version) {
 		return refuse("version", "entity is at version %d, the record is based on %d", version, c.base)
 	}
+	if (c.purgeAt != 0 || c.expireAt != 0) && (s.meta.Format < format.Purge || len(s.apply.plan.key)+2*numberSize > maxKeySize) {
+		return refuse("record", "the entity cannot be queued for a purge")
+	}
+	if p := &s.apply.plan; c.floor > 0 {
+		if p.old.exists() || c.floor > s.apply.view.sequenceFloor(p.key) {
+			return refuse("lane", "the entity cannot begin at sequence %d", c.floor)
+		}
+		p.value.sequence, p.value.retired = c.floor, c.floor
+	}
 	return nil
 }
 
@@ -143,6 +152,9 @@ func (s *Store) checkRows(c *commit) error {
 			return err
 		}
 		lane := &p.lanes[at].value
+		if lane.closing {
+			return refuse("lane", "row %d goes into a lane that is closing", i)
+		}
 		if row.lane != lane.numbered+1 && !mutant.Off(mutant.Lane) {
 			return refuse("lane", "row %d has lane sequence %d, the lane's last is %d", i, row.lane, lane.numbered)
 		}
@@ -211,6 +223,9 @@ func (s *Store) checkMarks(c *commit) error {
 		restored := m.epoch > last.epoch && m.lane >= 1 && m.lane < next
 		if !fits && !restored && !mutant.Off(mutant.Applied) {
 			return refuse("applied", "mark %d has epoch %d, lane sequence %d; applied is epoch %d, %d", i, m.epoch, m.lane, last.epoch, last.sequence)
+		}
+		if last.sequence == 0 {
+			last.opened = m.opened
 		}
 		last.epoch, last.sequence = m.epoch, m.lane
 		switch {

@@ -20,6 +20,7 @@ const (
 	bodyExpire     body = 6
 	bodyCheckpoint body = 7
 	bodyReindex    body = 10
+	bodyPurge      body = 11
 	bodyNote       body = 15
 )
 
@@ -41,6 +42,7 @@ type record struct {
 	commit      commit
 	lane        laneUpdate
 	reindex     reindex
+	purge       purge
 	through     uint64 // of an Expire
 	audit       []byte // of a Checkpoint
 }
@@ -62,6 +64,9 @@ type commit struct {
 	marks     []mark
 	tombstone bool
 	further   uint64 // versions
+
+	purgeAt, expireAt int64
+	floor             uint64
 }
 
 type mutation struct {
@@ -90,6 +95,7 @@ type mark struct {
 	source      name
 	epoch, lane uint64
 	skipped     bool
+	opened      []byte
 }
 
 type laneUpdate struct {
@@ -171,7 +177,7 @@ func (r *record) decode(b []byte) error {
 			r.epoch = s.uint()
 		case 2:
 			r.term = s.uint()
-		case 3, 4, 5, 6, 7, 10, 15:
+		case 3, 4, 5, 6, 7, 10, 11, 15:
 			if r.body != 0 {
 				return errTwice
 			}
@@ -199,6 +205,8 @@ func (r *record) decodeBody(b []byte) error {
 		return r.lane.decode(b)
 	case bodyReindex:
 		return r.reindex.decode(b)
+	case bodyPurge:
+		return r.purge.decode(b)
 	case bodyExpire, bodyCheckpoint, bodyNote: // one field each
 	}
 	s := scanner{rest: b}
@@ -261,6 +269,12 @@ func (c *commit) decode(b []byte) error {
 			c.tombstone = s.flag()
 		case 9:
 			c.further = s.uint()
+		case 12:
+			c.purgeAt = int64(s.uint())
+		case 13:
+			c.expireAt = int64(s.uint())
+		case 14:
+			c.floor = s.uint()
 		default:
 			s.unknown()
 		}
@@ -360,6 +374,8 @@ func (m *mark) decode(b []byte) error {
 			m.lane = s.uint()
 		case 4:
 			m.skipped = s.flag()
+		case 5:
+			m.opened = s.bytes()
 		default:
 			s.unknown()
 		}

@@ -2,6 +2,7 @@ package persistence
 
 import (
 	"bytes"
+	"reflect"
 	"testing"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -86,7 +87,7 @@ func fromProto(t *testing.T, r *recordv1.Record) record {
 			d.commit.rows = append(d.commit.rows, row{n(r.Source), n(r.Destination), r.Epoch, r.Sequence, r.LaneSequence, raw(r)})
 		}
 		for _, a := range c.Applied {
-			d.commit.marks = append(d.commit.marks, mark{n(a.Source), a.Epoch, a.LaneSequence, a.Skipped})
+			d.commit.marks = append(d.commit.marks, mark{n(a.Source), a.Epoch, a.LaneSequence, a.Skipped, a.Opened})
 		}
 	case *recordv1.Record_Lane:
 		d.body = bodyLane
@@ -204,7 +205,7 @@ func TestValuesAgreeWithProtobuf(t *testing.T) {
 	l := laneValue{numbered: 1, confirmed: 2, skipped: 3, status: 2, reason: []byte("r"), attempts: 4}
 	same(&recordv1.Lane{Numbered: 1, Confirmed: 2, Skipped: 3, Status: 2, Reason: "r", Attempts: 4}, l.encode())
 	same(&recordv1.Lane{}, laneValue{}.encode())
-	same(&recordv1.Applied{Epoch: 1, LaneSequence: 2, Skipped: 3}, appliedValue{1, 2, 3}.encode())
+	same(&recordv1.Applied{Epoch: 1, LaneSequence: 2, Skipped: 3, Opened: []byte{4}}, appliedValue{1, 2, 3, []byte{4}}.encode())
 	same(&recordv1.Park{LaneSequence: 1, Reason: "r"}, encodeParked(1, []byte("r")))
 
 	if got, err := parseEntity(e.encode()); err != nil || words(got) != words(e) {
@@ -213,7 +214,7 @@ func TestValuesAgreeWithProtobuf(t *testing.T) {
 	if got, err := parseLane(l.encode()); err != nil || words(got) != words(l) {
 		t.Errorf("lane %v %v", got, err)
 	}
-	if got, err := parseApplied(appliedValue{1, 2, 3}.encode()); err != nil || got != (appliedValue{1, 2, 3}) {
+	if got, err := parseApplied(appliedValue{1, 2, 3, []byte{4}}.encode()); err != nil || !reflect.DeepEqual(got, appliedValue{1, 2, 3, []byte{4}}) {
 		t.Errorf("applied %v %v", got, err)
 	}
 	for _, b := range [][]byte{{0xff}, {0x7a, 0}, protowire.AppendTag(nil, 1, protowire.BytesType), {8, 1, 8, 1}} {

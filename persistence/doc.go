@@ -18,7 +18,7 @@
 // for a flush: the caller bounds [Store.UnflushedBytes] at admission.
 //
 // The file has the buckets meta, state, idem, outbox, applied, lanes, timers, parked, tables,
-// indexes and stats; keys.go describes their keys. Idempotency keys have one bucket per
+// indexes, purge and stats; keys.go describes their keys. Idempotency keys have one bucket per
 // generation, a slice of log time, so that forgetting them drops whole buckets. A snapshot is a
 // copy of the file.
 //
@@ -34,7 +34,8 @@
 //     a recount finds; [Store.Audit] counts.
 //   - The bucket indexes holds exactly the values that the entities' records name.
 //   - A lane's rows are exactly those that are numbered and not confirmed.
-//   - No number and no live idempotency key is ever used twice, even after the entity's deletion.
+//   - No event sequence and no live idempotency key is ever used twice, even after the entity's
+//     deletion. Versions and lane sequences begin again only after a purge (purge.go).
 //
 // # Failures
 //

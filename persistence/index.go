@@ -126,6 +126,7 @@ func (s *Store) putEntity(v entityValue) {
 	if moved || v.deleted != p.value.deleted || (v.state == nil) != (p.value.state == nil) {
 		s.indexStats.change(p.key, p.value, v)
 	}
+	s.moveDue(v.due)
 	s.put(stateBucket, p.key, v.encode(), p.old)
 }
 

@@ -23,6 +23,7 @@ import (
 //	applied         tenant kind id of the destination, of the source
 //	tables          tenant kind id, then the subkey without a length
 //	indexes         tenant kind index, revision, value, id (index.go)
+//	purge           see purge.go
 //
 // Generations and sequences are 8 bytes, big endian: in order of their value.
 // The encoding of an entity is also what its shard hash is computed over.
@@ -38,12 +39,13 @@ const (
 	parkedBucket  = recordv1.Bucket_PARKED
 	tablesBucket  = recordv1.Bucket_TABLES
 	indexesBucket = recordv1.Bucket_INDEXES
+	purgeBucket   = recordv1.Bucket_PURGE
 )
 
 // buckets are the buckets with content, in the order of the hashes in the meta.
 //
 //nolint:gochecknoglobals // a constant
-var buckets = [...]bucket{stateBucket, idemBucket, outboxBucket, appliedBucket, lanesBucket, timersBucket, parkedBucket, tablesBucket, indexesBucket}
+var buckets = [...]bucket{stateBucket, idemBucket, outboxBucket, appliedBucket, lanesBucket, timersBucket, parkedBucket, tablesBucket, indexesBucket, purgeBucket}
 
 const (
 	bucketCount = len(buckets)
@@ -60,13 +62,16 @@ const (
 // meta holds the head and the heads of the key generations.
 //
 //nolint:gochecknoglobals // a constant
-var bucketNames = [bucketCount + 1]string{"meta", "state", "idem", "outbox", "applied", "lanes", "timers", "parked", "tables", "indexes"}
+var bucketNames = [bucketCount + 1]string{"meta", "state", "idem", "outbox", "applied", "lanes", "timers", "parked", "tables", "indexes", "purge"}
 
 // bucketsOf are the buckets of a format. The head has a hash for these alone, so that it is
-// what an older program makes. Those of format 3 appear in the file with their first pair.
+// what an older program makes. Those of later formats appear in a plain file with their first pair.
 func bucketsOf(f uint32) []bucket {
 	if f < format.Catalog {
 		return buckets[:parkedBucket]
+	}
+	if f < format.Purge {
+		return buckets[:indexesBucket]
 	}
 	return buckets[:]
 }

@@ -26,6 +26,9 @@ func (s *Store) updateLane(u *laneUpdate) error {
 	if !old.exists() {
 		return refuse("lane", "lane %v to %v does not exist", u.source.ref(), u.destination.ref())
 	}
+	if lane.closing && u.change != laneConfirm {
+		return refuse("lane", "the lane is empty and is being removed")
+	}
 	before := lane
 	if err := s.changeLane(u, key, &lane); err != nil {
 		return err

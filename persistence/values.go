@@ -18,6 +18,8 @@ type entityValue struct {
 	deleted                    bool
 	changed                    uint64
 	indexed                    []byte // encoded Indexed
+	due                        int64
+	retired, closed            uint64
 }
 
 func parseEntity(b []byte) (v entityValue, err error) {
@@ -38,6 +40,12 @@ func parseEntity(b []byte) (v entityValue, err error) {
 			v.changed = s.uint()
 		case 7:
 			v.indexed = s.bytes()
+		case 8:
+			v.due = int64(s.uint())
+		case 9:
+			v.retired = s.uint()
+		case 10:
+			v.closed = s.uint()
 		default:
 			s.unknown()
 		}
@@ -58,7 +66,7 @@ func (v entityValue) encode() []byte {
 	if len(v.indexed) > 0 {
 		b = appendBytes(b, 7, v.indexed)
 	}
-	return b
+	return appendUint(appendUint(appendUint(b, 8, uint64(v.due)), 9, v.retired), 10, v.closed)
 }
 
 // laneValue is a Lane.
@@ -67,6 +75,7 @@ type laneValue struct {
 	status                       recordv1.Lane_Status
 	reason                       []byte
 	attempts                     uint64
+	closing                      bool
 }
 
 // pending is the number of rows in the outbox.
@@ -88,6 +97,8 @@ func parseLane(b []byte) (v laneValue, err error) {
 			v.reason = s.bytes()
 		case 6:
 			v.attempts = s.uint()
+		case 7:
+			v.closing = s.flag()
 		default:
 			s.unknown()
 		}
@@ -104,11 +115,14 @@ func (v laneValue) encode() []byte {
 	if len(v.reason) > 0 {
 		b = appendBytes(b, 5, v.reason)
 	}
-	return appendUint(b, 6, v.attempts)
+	return appendUint(appendUint(b, 6, v.attempts), 7, protowire.EncodeBool(v.closing))
 }
 
 // appliedValue is an Applied.
-type appliedValue struct{ epoch, sequence, skipped uint64 }
+type appliedValue struct {
+	epoch, sequence, skipped uint64
+	opened                   []byte
+}
 
 func parseApplied(b []byte) (v appliedValue, err error) {
 	s := scanner{rest: b}
@@ -120,6 +134,8 @@ func parseApplied(b []byte) (v appliedValue, err error) {
 			v.sequence = s.uint()
 		case 3:
 			v.skipped = s.uint()
+		case 4:
+			v.opened = s.bytes()
 		default:
 			s.unknown()
 		}
@@ -129,7 +145,11 @@ func parseApplied(b []byte) (v appliedValue, err error) {
 
 func (v appliedValue) encode() []byte {
 	b := appendUint(make([]byte, 0, 16), 1, v.epoch)
-	return appendUint(appendUint(b, 2, v.sequence), 3, v.skipped)
+	b = appendUint(appendUint(b, 2, v.sequence), 3, v.skipped)
+	if len(v.opened) > 0 {
+		b = appendBytes(b, 4, v.opened)
+	}
+	return b
 }
 
 // encodeKeyRecord makes a KeyRecord of an encoded Key and Outcome.

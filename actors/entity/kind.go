@@ -146,6 +146,9 @@ type Definition struct {
 	window   time.Duration
 	problems []error
 
+	purgesDeleted bool
+	idleExpiry    time.Duration
+
 	upgrades  map[protoreflect.FullName]*Handler // by the former state
 	schedules []Schedule
 

@@ -91,7 +91,7 @@ func (j *journal) committed(rec *recordv1.Record) {
 	defer j.mu.Unlock()
 	for _, row := range rec.GetCommit().GetRows() {
 		j.rows = append(j.rows, row)
-		j.events[laneOf(row)] = append(j.events[laneOf(row)], row.GetEvent().GetType())
+		j.events[laneOf(row)] = append(j.events[laneOf(row)][:row.GetLaneSequence()-1], row.GetEvent().GetType())
 	}
 }
 

@@ -133,7 +133,7 @@ func (n *network) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequ
 	var answering sync.Mutex
 	for i, lane := range req.GetLanes() {
 		lanes.Go(func() {
-			answer, err := n.carry(ctx, lane.GetRows())
+			answer, err := n.carry(ctx, lane)
 			answering.Lock()
 			defer answering.Unlock()
 			answered(i, answer, err)
@@ -143,14 +143,18 @@ func (n *network) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequ
 	return nil
 }
 
-func (n *network) carry(ctx context.Context, rows []*recordv1.Row) (*nodev1.DeliverResponse, error) {
+func (n *network) carry(ctx context.Context, req *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error) {
+	if req.GetPurge() != nil { // no handler sees it, so its order tests nothing
+		return n.deliver(ctx, req)
+	}
+	rows := req.GetRows()
 	lane := laneOf(rows[0])
 	lot, err := n.world.scheduler.travel(ctx, fmt.Sprintf("event %v %020d", lane.Source, rows[0].GetSequence()), lane.Destination.Kind)
 	if err != nil {
 		return nil, err
 	}
 	// Rows that stay behind come again, so other lanes get in between.
-	answer, err := n.deliver(ctx, rows[:len(rows)-int(lot%uint64(len(rows)))])
+	answer, err := n.deliver(ctx, &nodev1.DeliverRequest{Rows: rows[:len(rows)-int(lot%uint64(len(rows)))], Stamp: req.GetStamp()})
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if delete(n.putOff, lane); entity.ReasonOf(err) == entity.NotYet {
@@ -159,8 +163,8 @@ func (n *network) carry(ctx context.Context, rows []*recordv1.Row) (*nodev1.Deli
 	return answer, err
 }
 
-func (n *network) deliver(ctx context.Context, rows []*recordv1.Row) (answer *nodev1.DeliverResponse, err error) {
-	req := &nodev1.DeliverBatchRequest{Lanes: []*nodev1.DeliverRequest{{Rows: rows}}}
+func (n *network) deliver(ctx context.Context, lane *nodev1.DeliverRequest) (answer *nodev1.DeliverResponse, err error) {
+	req := &nodev1.DeliverBatchRequest{Lanes: []*nodev1.DeliverRequest{lane}}
 	if failed := n.world.node.Load().runtime.DeliverBatch(ctx, req, func(_ int, a *nodev1.DeliverResponse, e error) { answer, err = a, e }); failed != nil {
 		return nil, failed
 	}

@@ -14,6 +14,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/source"
 	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
@@ -220,7 +221,10 @@ func (w *World) Redeliver() {
 		name := laneOf(row)
 		lane, err := w.store.Lane(name.Source, name.Destination)
 		if err == nil && row.GetLaneSequence() <= lane.GetConfirmed() {
-			_, err = w.network.deliver(w.t.Context(), []*recordv1.Row{row})
+			_, err = w.network.deliver(w.t.Context(), &nodev1.DeliverRequest{Rows: []*recordv1.Row{row}})
+		}
+		if entity.ReasonOf(err) == entity.NotExecuted && w.store.UsesPurge() {
+			err = nil // the fence of a purge has stopped it
 		}
 		w.must(err)
 	}

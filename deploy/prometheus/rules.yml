@@ -112,6 +112,12 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Shard {{ $labels.shard }} has not been recounted for {{ $value }} s
+      - alert: WritPurgeFailing
+        expr: rate(writ_purge_failures_total[2m]) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: Node {{ $labels.instance }} cannot finish removing deleted entities
       - alert: WritScrubBehind
         expr: time() - writ_shard_scrubbed_timestamp_seconds > 86400 and on (instance) time() - process_start_time_seconds > 86400
         for: 5m

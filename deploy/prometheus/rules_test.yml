@@ -361,6 +361,17 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1}
             exp_annotations: {summary: Node n1 has given up most of its caches to stay within its memory budget}
+  - name: purges that keep failing
+    interval: 1m
+    input_series:
+      - {series: 'writ_purge_failures_total{instance="n1"}', values: 0+9x18}
+      - {series: 'writ_purge_failures_total{instance="n2"}', values: 0 1x17}
+    alert_rule_test:
+      - eval_time: 17m
+        alertname: WritPurgeFailing
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1}
+            exp_annotations: {summary: Node n1 cannot finish removing deleted entities}
   - name: a scrub that does not finish
     interval: 1m
     input_series:

@@ -3,6 +3,7 @@ package backup
 import (
 	"errors"
 	"fmt"
+	"math"
 
 	"google.golang.org/protobuf/proto"
 
@@ -48,6 +49,10 @@ type step struct {
 	applied             bool // false: numbered
 }
 
+// purgeSequence stands for the purge of a lane, as if it were its last row: the lane is closed, then
+// its mark is removed, and then the lane.
+const purgeSequence = math.MaxUint64
+
 // position names an entry.
 type position struct {
 	shard uint32
@@ -73,6 +78,15 @@ func (c *causes) add(e *nodev1.LogEntry) error {
 	for _, record := range entry.GetRecords() {
 		if lane := record.GetLane(); lane != nil {
 			need(step{ref(lane.GetSource()), ref(lane.GetDestination()), max(lane.GetConfirm(), lane.GetSkip()), true})
+		}
+		switch p := record.GetPurge(); p.GetStep() { //nolint:exhaustive // the others involve one shard
+		case recordv1.Purge_CLOSE_LANE:
+			c.done[step{ref(p.GetEntity()), ref(p.GetOther()), purgeSequence, false}] = at
+		case recordv1.Purge_REMOVE_MARK:
+			need(step{ref(p.GetOther()), ref(p.GetEntity()), purgeSequence, false})
+			c.done[step{ref(p.GetOther()), ref(p.GetEntity()), purgeSequence, true}] = at
+		case recordv1.Purge_REMOVE_LANE:
+			need(step{ref(p.GetEntity()), ref(p.GetOther()), purgeSequence, true})
 		}
 		commit := record.GetCommit()
 		self := ref(commit.GetEntity())

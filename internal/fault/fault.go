@@ -27,6 +27,10 @@ const (
 	Compacting Name = "compacting"
 	// Compacted: the successor has taken the shard file's place, and the directory is not synced.
 	Compacted Name = "compacted"
+	// LaneClosed: a purge has closed lanes, whose marks are still there.
+	LaneClosed Name = "lane-closed"
+	// MarkRemoved: their marks are removed, and the lanes are still there.
+	MarkRemoved Name = "mark-removed"
 	// BeforeSend: a batch is packed and not sent.
 	BeforeSend Name = "before-send"
 	// AfterSend: the destination has answered for one lane of a batch, whose rows are not marked.
@@ -67,7 +71,7 @@ func All() []Name {
 	return []Name{
 		BeforePropose, BeforeAppend, AfterAppend, AfterCommit, BeforeFlush, AfterFlush, BeforeSend, AfterSend, ConsumerBeforeCommit,
 		ConsumerAfterCommit, MidBatch, Snapshot, Receive, Restore, Restored, Expiry, Move, AddReplica, PromoteReplica,
-		RemoveReplica, LeaseLoss, BeforeCall, AfterCall, MergeRuns, Compacting, Compacted,
+		RemoveReplica, LeaseLoss, BeforeCall, AfterCall, MergeRuns, Compacting, Compacted, LaneClosed, MarkRemoved,
 	}
 }
 

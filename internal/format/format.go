@@ -26,6 +26,8 @@ const (
 	// SourceProblems is the first format in which a source keeps its problems, with their
 	// records, and its idempotency keys in tables.
 	SourceProblems uint32 = 4
+	// Purge is the first format in which entities, lanes and marks can be removed.
+	Purge uint32 = 4
 	// Blocks is the first format whose shard files may hold checksummed blocks and key runs.
 	Blocks uint32 = 4
 	// Causes is the first format in which events and timers carry their causes, and events a named key.

@@ -82,6 +82,14 @@ const (
 	Mirror Safeguard = "flush reaches a compaction"
 	// A block of the shard file is verified whenever it is read.
 	Checksum Safeguard = "checksum on read"
+	// A delivery from before a purge is refused.
+	Fence Safeguard = "fence of a purge"
+	// A late request to remove a mark leaves a newer lane's mark alone.
+	LateClose Safeguard = "late close ignored"
+	// A lane is removed only after its mark.
+	MarkBeforeLane Safeguard = "mark removed before lane"
+	// An entity whose id was purged does not repeat event sequences.
+	SequenceFloor Safeguard = "sequence floor"
 	// A key whose hash matches is compared in full.
 	WholeKey Safeguard = "whole key compared"
 )
@@ -94,7 +102,7 @@ func All() []Safeguard {
 		Term, Version, Lane, Applied, Key, SendBeforeMark, OutputGate, TermStart, ReadBarrier, IndexWithContent,
 		DropAtRestore, MonotonicTime, Sync, LogFloor, InFlightKey, AnswerPerLane, OutdatedAnswer, ActiveFormat, Attempt, SkipThere,
 		CallBeforeMark, StableID, KeyWindow, FormerID, DoubtAfterRestore, CutCauses,
-		Mirror, Checksum, WholeKey,
+		Mirror, Checksum, WholeKey, Fence, LateClose, MarkBeforeLane, SequenceFloor,
 	}
 }
 

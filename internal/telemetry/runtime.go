@@ -36,6 +36,10 @@ func counterHelp() map[actors.Counter]struct{ help, label string } {
 
 		actors.HandlersHung: {"Handlers that did not come back in time; the log names them.", ""},
 
+		actors.EntitiesExpired: {"Idle entities that were deleted.", ""},
+		actors.PurgeSteps:      {"Steps in the removal of deleted entities and their lanes, by step.", "step"},
+		actors.PurgeFailures:   {"Passes of a purge that left work undone, for example because a shard had no leader.", ""},
+
 		actors.TimersFired:   {"Timers fired, by how late they were.", "late"},
 		actors.TimersSkipped: {"Missed times of repeated timers that were skipped, by how late they were found.", "late"},
 		actors.TimersFailed:  {"Failures of timers' commands.", ""},

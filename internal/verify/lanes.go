@@ -50,7 +50,7 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 	}
 	here := map[laneEnd]uint64{}
 	for _, l := range lanes {
-		here[laneEnd{l.LaneName, Lost}] = l.Lane.GetConfirmed()
+		here[laneEnd{l.LaneName, Lost}] = Claimed(describe(l.LaneName, l.Lane, nil))
 		if p.ordered != nil && l.Lane.GetStatus() == recordv1.Lane_PAUSED {
 			p.ordered.Paused++
 		}
@@ -64,7 +64,7 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 			if err != nil {
 				return err
 			}
-			here[end] = max(side.GetApplied(), side.GetConfirmed()) // an end has one of the two
+			here[end] = Claimed(side)
 		}
 	}
 	if err := p.compare(ctx, here); err != nil {
@@ -115,11 +115,28 @@ func (p *pass) compare(ctx context.Context, here map[laneEnd]uint64) (failed err
 			}
 			for i, name := range names {
 				end := laneEnd{name, q.class}
-				p.judge(end, here[end], there[i])
+				claimed := here[end]
+				if claimed > max(there[i].GetApplied(), there[i].GetNumbered()) {
+					// A purge may have removed the other end since this one was read.
+					side, err := endOf(p.store, name, q.class == Phantom)
+					if err != nil {
+						return err
+					}
+					claimed = min(claimed, Claimed(side))
+				}
+				p.judge(end, claimed, there[i])
 			}
 		}
 	}
 	return failed
+}
+
+// Claimed is the number of events that one end of a lane expects the other end to have.
+func Claimed(end *nodev1.AuditLane) uint64 {
+	if end.GetClosing() {
+		return 0
+	}
+	return max(end.GetApplied(), end.GetConfirmed()) // an end has one of the two
 }
 
 // judge keeps, or takes back, what is found about one end of a lane.
@@ -231,5 +248,6 @@ func describe(at persistence.LaneName, lane *recordv1.Lane, mark *recordv1.Appli
 	return &nodev1.AuditLane{
 		Source: protoref.Of(at.Source), Destination: protoref.Of(at.Destination), Applied: mark.GetLaneSequence(),
 		Numbered: lane.GetNumbered(), Confirmed: lane.GetConfirmed(), Skipped: lane.GetSkipped(), Pending: lane.GetNumbered() - lane.GetConfirmed(),
+		Closing: lane.GetClosing(),
 	}
 }

@@ -25,6 +25,8 @@ const (
 	Child Victim = "child"
 	// Store: the same, while it merges runs and compacts its file.
 	Store Victim = "store"
+	// Purger: a node that removes deleted entities.
+	Purger Victim = "purger"
 )
 
 // Outcome is what must become of a victim. In every case, and whatever it is,
@@ -88,6 +90,8 @@ func Cases() []Case {
 		{fault.MergeRuns, Store, "while runs of keys are merged", outcomes(Refuses, Hangs)},
 		{fault.Compacting, Store, "in the middle of a compaction", outcomes(Refuses, Hangs)},
 		{fault.Compacted, Store, "after a compacted file was swapped in", outcomes(GoesOn, Hangs)},
+		{fault.LaneClosed, Purger, "after a purge has closed lanes, before their marks are removed", outcomes(GoesOn, Hangs)},
+		{fault.MarkRemoved, Purger, "after their marks are removed, before the lanes are", outcomes(GoesOn, Hangs)},
 		{fault.Restored, Child, "after a received file was swapped in", outcomes(GoesOn, Hangs)},
 	}
 }

@@ -62,6 +62,10 @@ func TestChild(t *testing.T) {
 	if os.Getenv(childLoop) != "" {
 		swapForEver(t, dir)
 	}
+	if mode := os.Getenv(childPurges); mode != "" {
+		purge(t, dir, mode == "first")
+		return
+	}
 	if os.Getenv(childCompacts) != "" {
 		mergeAndCompact(t, dir)
 		return

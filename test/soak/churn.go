@@ -25,7 +25,7 @@ type count = wrapperspb.Int64Value
 
 // serveChurn is a node whose orders tell one ledger of themselves, and are deleted.
 func serveChurn() {
-	order, ledger := entity.NewKind[*count]("order"), entity.NewKind[*count]("ledger")
+	order, ledger := entity.NewKind[*count]("order", entity.PurgeDeleted()), entity.NewKind[*count]("ledger")
 	entity.Handle(order, func(c *entity.Context, _, n *count) (*count, error) {
 		c.Emit(entity.To("ledger", "all"), n)
 		c.Delete()

@@ -82,7 +82,7 @@ func Recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Dur
 	if err := AwaitDelivery(ctx, admin, wait); err != nil {
 		return nil, err
 	}
-	callsBefore, err := CountCalls(ctx, admin)
+	callsBefore, err := countCalls(ctx, admin)
 	if err != nil {
 		return nil, err
 	}
@@ -102,11 +102,16 @@ func Recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Dur
 	}); err != nil {
 		return nil, err
 	}
-	calls, err := CountCalls(ctx, admin)
+	calls, err := countCalls(ctx, admin)
 	if err != nil {
 		return nil, err
 	}
-	r.compareSinks(callsBefore, calls, marks, skips)
+	for kind, closed := range calls.GetClosedBySink() {
+		marks[kind] += closed
+	}
+	if calls.GetPurged() == callsBefore.GetPurged() { // else marks and ledgers have vanished between the readings
+		r.compareSinks(callsBefore.GetBySink(), calls.GetBySink(), marks, skips)
+	}
 	r.conclude()
 	return r, nil
 }

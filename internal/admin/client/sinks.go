@@ -47,16 +47,23 @@ func parkedAsUnknown(lane *recordv1.Lane) bool {
 
 // CountCalls adds up the ledgers of all shards, by sink.
 func CountCalls(ctx context.Context, admin nodev1.AdminServiceClient) (map[string]*sinkv1.Counts, error) {
+	sums, err := countCalls(ctx, admin)
+	return sums.GetBySink(), err
+}
+
+func countCalls(ctx context.Context, admin nodev1.AdminServiceClient) (*nodev1.CountCallsResponse, error) {
 	// Without sinks the walk over all marks is spared.
 	if status, err := admin.Status(ctx, &nodev1.StatusRequest{}); err != nil || len(status.GetMeta().GetSinks()) == 0 {
 		return nil, err
 	}
-	sums := map[string]*sinkv1.Counts{}
+	sums := &nodev1.CountCallsResponse{BySink: map[string]*sinkv1.Counts{}, ClosedBySink: map[string]uint64{}}
 	return sums, EachShard(ctx, admin, func(shard uint32) error {
 		res, err := admin.CountCalls(ctx, &nodev1.CountCallsRequest{Shard: shard})
 		for name, counts := range res.GetBySink() {
-			sums[name] = sink.AddCounts(sums[name], counts)
+			sums.BySink[name] = sink.AddCounts(sums.GetBySink()[name], counts)
+			sums.ClosedBySink[name] += res.GetClosedBySink()[name]
 		}
+		sums.Purged += res.GetPurged()
 		return err
 	})
 }

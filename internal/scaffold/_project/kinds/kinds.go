@@ -24,7 +24,7 @@ var (
 )
 
 func show() entity.Definer {
-	k := Shows.Kind()
+	k := Shows.Kind(entity.PurgeDeleted())
 	Offer.Handle(k, func(c *entity.Context, s *ticketsv1.Show, cmd *ticketsv1.Offer) (*ticketsv1.Show, error) {
 		if cmd.Seats < 1 {
 			return nil, c.Invalid("seats", "must be at least 1")
@@ -49,7 +49,7 @@ func show() entity.Definer {
 }
 
 func guest() entity.Definer {
-	k := Guests.Kind()
+	k := Guests.Kind(entity.PurgeDeleted())
 	Booked.On(k, func(_ *entity.Context, g *ticketsv1.Guest, e *ticketsv1.Booked) error {
 		g.Tickets += int64(e.Seats)
 		return nil

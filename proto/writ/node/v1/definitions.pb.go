@@ -733,8 +733,12 @@ func (x *CountCallsRequest) GetShard() uint32 {
 
 // CountCallsResponse has the sums of a shard's ledgers.
 type CountCallsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	BySink        map[string]*v11.Counts `protobuf:"bytes,1,rep,name=by_sink,json=bySink,proto3" json:"by_sink,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	BySink map[string]*v11.Counts `protobuf:"bytes,1,rep,name=by_sink,json=bySink,proto3" json:"by_sink,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Events that those ledgers count, and whose applied marks were purged.
+	ClosedBySink map[string]uint64 `protobuf:"bytes,2,rep,name=closed_by_sink,json=closedBySink,proto3" json:"closed_by_sink,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// All events in the shard whose applied marks were purged.
+	Purged        uint64 `protobuf:"varint,3,opt,name=purged,proto3" json:"purged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -774,6 +778,20 @@ func (x *CountCallsResponse) GetBySink() map[string]*v11.Counts {
 		return x.BySink
 	}
 	return nil
+}
+
+func (x *CountCallsResponse) GetClosedBySink() map[string]uint64 {
+	if x != nil {
+		return x.ClosedBySink
+	}
+	return nil
+}
+
+func (x *CountCallsResponse) GetPurged() uint64 {
+	if x != nil {
+		return x.Purged
+	}
+	return 0
 }
 
 var File_writ_node_v1_definitions_proto protoreflect.FileDescriptor
@@ -835,12 +853,17 @@ const file_writ_node_v1_definitions_proto_rawDesc = "" +
 	"\averdict\x18\x04 \x01(\x0e2\x18.writ.sink.v1.Call.StateR\averdict\"\x14\n" +
 	"\x12SettleCallResponse\")\n" +
 	"\x11CountCallsRequest\x12\x14\n" +
-	"\x05shard\x18\x01 \x01(\rR\x05shard\"\xac\x01\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\"\xdf\x02\n" +
 	"\x12CountCallsResponse\x12E\n" +
-	"\aby_sink\x18\x01 \x03(\v2,.writ.node.v1.CountCallsResponse.BySinkEntryR\x06bySink\x1aO\n" +
+	"\aby_sink\x18\x01 \x03(\v2,.writ.node.v1.CountCallsResponse.BySinkEntryR\x06bySink\x12X\n" +
+	"\x0eclosed_by_sink\x18\x02 \x03(\v22.writ.node.v1.CountCallsResponse.ClosedBySinkEntryR\fclosedBySink\x12\x16\n" +
+	"\x06purged\x18\x03 \x01(\x04R\x06purged\x1aO\n" +
 	"\vBySinkEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
-	"\x05value\x18\x02 \x01(\v2\x14.writ.sink.v1.CountsR\x05value:\x028\x01B Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
+	"\x05value\x18\x02 \x01(\v2\x14.writ.sink.v1.CountsR\x05value:\x028\x01\x1a?\n" +
+	"\x11ClosedBySinkEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01B Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
 
 var (
 	file_writ_node_v1_definitions_proto_rawDescOnce sync.Once
@@ -855,7 +878,7 @@ func file_writ_node_v1_definitions_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_definitions_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_writ_node_v1_definitions_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_writ_node_v1_definitions_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_writ_node_v1_definitions_proto_goTypes = []any{
 	(Definition_Class)(0),             // 0: writ.node.v1.Definition.Class
 	(*Definition)(nil),                // 1: writ.node.v1.Definition
@@ -871,9 +894,10 @@ var file_writ_node_v1_definitions_proto_goTypes = []any{
 	(*CountCallsResponse)(nil),        // 11: writ.node.v1.CountCallsResponse
 	nil,                               // 12: writ.node.v1.ChangeDefinitionsRequest.SetEntry
 	nil,                               // 13: writ.node.v1.CountCallsResponse.BySinkEntry
-	(*v1.Ref)(nil),                    // 14: writ.record.v1.Ref
-	(v11.Call_State)(0),               // 15: writ.sink.v1.Call.State
-	(*v11.Counts)(nil),                // 16: writ.sink.v1.Counts
+	nil,                               // 14: writ.node.v1.CountCallsResponse.ClosedBySinkEntry
+	(*v1.Ref)(nil),                    // 15: writ.record.v1.Ref
+	(v11.Call_State)(0),               // 16: writ.sink.v1.Call.State
+	(*v11.Counts)(nil),                // 17: writ.sink.v1.Counts
 }
 var file_writ_node_v1_definitions_proto_depIdxs = []int32{
 	1,  // 0: writ.node.v1.DefinitionInfo.definition:type_name -> writ.node.v1.Definition
@@ -882,15 +906,16 @@ var file_writ_node_v1_definitions_proto_depIdxs = []int32{
 	0,  // 3: writ.node.v1.ChangeDefinitionsRequest.class:type_name -> writ.node.v1.Definition.Class
 	12, // 4: writ.node.v1.ChangeDefinitionsRequest.set:type_name -> writ.node.v1.ChangeDefinitionsRequest.SetEntry
 	7,  // 5: writ.node.v1.ChangeDefinitionsResponse.changes:type_name -> writ.node.v1.DefinitionChange
-	14, // 6: writ.node.v1.SettleCallRequest.entity:type_name -> writ.record.v1.Ref
-	15, // 7: writ.node.v1.SettleCallRequest.verdict:type_name -> writ.sink.v1.Call.State
+	15, // 6: writ.node.v1.SettleCallRequest.entity:type_name -> writ.record.v1.Ref
+	16, // 7: writ.node.v1.SettleCallRequest.verdict:type_name -> writ.sink.v1.Call.State
 	13, // 8: writ.node.v1.CountCallsResponse.by_sink:type_name -> writ.node.v1.CountCallsResponse.BySinkEntry
-	16, // 9: writ.node.v1.CountCallsResponse.BySinkEntry.value:type_name -> writ.sink.v1.Counts
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	14, // 9: writ.node.v1.CountCallsResponse.closed_by_sink:type_name -> writ.node.v1.CountCallsResponse.ClosedBySinkEntry
+	17, // 10: writ.node.v1.CountCallsResponse.BySinkEntry.value:type_name -> writ.sink.v1.Counts
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_definitions_proto_init() }
@@ -904,7 +929,7 @@ func file_writ_node_v1_definitions_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_definitions_proto_rawDesc), len(file_writ_node_v1_definitions_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -473,11 +473,15 @@ func (*ForwardResponse_Outcome) isForwardResponse_Answer() {}
 
 // DeliverRequest carries consecutive rows of one lane, in lane order.
 type DeliverRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Shard         uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
-	TermHint      uint64                 `protobuf:"varint,3,opt,name=term_hint,json=termHint,proto3" json:"term_hint,omitempty"`
-	Rows          []*v11.Row             `protobuf:"bytes,4,rep,name=rows,proto3" json:"rows,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Shard     uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
+	TermHint  uint64                 `protobuf:"varint,3,opt,name=term_hint,json=termHint,proto3" json:"term_hint,omitempty"`
+	Rows      []*v11.Row             `protobuf:"bytes,4,rep,name=rows,proto3" json:"rows,omitempty"`
+	// Orders the delivery among those of its source's shard, for the fence of a purge.
+	Stamp []byte `protobuf:"bytes,5,opt,name=stamp,proto3" json:"stamp,omitempty"`
+	// From format 4 on: in the place of events, a step of a purge for the one row's destination.
+	Purge         *v11.Purge `protobuf:"bytes,6,opt,name=purge,proto3" json:"purge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -536,6 +540,20 @@ func (x *DeliverRequest) GetTermHint() uint64 {
 func (x *DeliverRequest) GetRows() []*v11.Row {
 	if x != nil {
 		return x.Rows
+	}
+	return nil
+}
+
+func (x *DeliverRequest) GetStamp() []byte {
+	if x != nil {
+		return x.Stamp
+	}
+	return nil
+}
+
+func (x *DeliverRequest) GetPurge() *v11.Purge {
+	if x != nil {
+		return x.Purge
 	}
 	return nil
 }
@@ -620,7 +638,7 @@ type DeliverBatchRequest struct {
 	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	Shard     uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
 	TermHint  uint64                 `protobuf:"varint,3,opt,name=term_hint,json=termHint,proto3" json:"term_hint,omitempty"`
-	// Of each only the rows count. Neighbours with one destination share a record.
+	// Of each only rows, stamp and purge count. Neighbours with one destination share a record.
 	Lanes         []*DeliverRequest `protobuf:"bytes,4,rep,name=lanes,proto3" json:"lanes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3108,7 +3126,9 @@ type AuditLane struct {
 	Skipped   uint64 `protobuf:"varint,5,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	Pending   uint64 `protobuf:"varint,6,opt,name=pending,proto3" json:"pending,omitempty"`
 	// As a destination.
-	Applied       uint64 `protobuf:"varint,7,opt,name=applied,proto3" json:"applied,omitempty"`
+	Applied uint64 `protobuf:"varint,7,opt,name=applied,proto3" json:"applied,omitempty"`
+	// As a source: the destination may have removed its mark.
+	Closing       bool `protobuf:"varint,8,opt,name=closing,proto3" json:"closing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3190,6 +3210,13 @@ func (x *AuditLane) GetApplied() uint64 {
 		return x.Applied
 	}
 	return 0
+}
+
+func (x *AuditLane) GetClosing() bool {
+	if x != nil {
+		return x.Closing
+	}
+	return false
 }
 
 type DiskProbeRequest struct {
@@ -5852,13 +5879,15 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06submit\x18\x01 \x01(\v2\x17.writ.v1.SubmitResponseH\x00R\x06submit\x12+\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.writ.v1.ReadResponseH\x00R\x04read\x124\n" +
 	"\aoutcome\x18\x03 \x01(\v2\x18.writ.v1.OutcomeResponseH\x00R\aoutcomeB\b\n" +
-	"\x06answer\"\x8b\x01\n" +
+	"\x06answer\"\xce\x01\n" +
 	"\x0eDeliverRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x1b\n" +
 	"\tterm_hint\x18\x03 \x01(\x04R\btermHint\x12'\n" +
-	"\x04rows\x18\x04 \x03(\v2\x13.writ.record.v1.RowR\x04rows\"\x88\x01\n" +
+	"\x04rows\x18\x04 \x03(\v2\x13.writ.record.v1.RowR\x04rows\x12\x14\n" +
+	"\x05stamp\x18\x05 \x01(\fR\x05stamp\x12+\n" +
+	"\x05purge\x18\x06 \x01(\v2\x15.writ.record.v1.PurgeR\x05purge\"\x88\x01\n" +
 	"\x0fDeliverResponse\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12\x10\n" +
 	"\x03gap\x18\x02 \x01(\bR\x03gap\x12/\n" +
@@ -6124,7 +6153,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x05error\x18\x04 \x01(\tR\x05error\"P\n" +
 	"\x11AuditLanesRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12%\n" +
-	"\x0eas_destination\x18\x02 \x01(\bR\rasDestination\"\xf7\x01\n" +
+	"\x0eas_destination\x18\x02 \x01(\bR\rasDestination\"\x91\x02\n" +
 	"\tAuditLane\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x125\n" +
 	"\vdestination\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12\x1a\n" +
@@ -6132,7 +6161,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\tconfirmed\x18\x04 \x01(\x04R\tconfirmed\x12\x18\n" +
 	"\askipped\x18\x05 \x01(\x04R\askipped\x12\x18\n" +
 	"\apending\x18\x06 \x01(\x04R\apending\x12\x18\n" +
-	"\aapplied\x18\a \x01(\x04R\aapplied\"B\n" +
+	"\aapplied\x18\a \x01(\x04R\aapplied\x12\x18\n" +
+	"\aclosing\x18\b \x01(\bR\aclosing\"B\n" +
 	"\x10DiskProbeRequest\x12\x18\n" +
 	"\asamples\x18\x01 \x01(\rR\asamples\x12\x14\n" +
 	"\x05pause\x18\x02 \x01(\x03R\x05pause\"A\n" +
@@ -6482,31 +6512,32 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*v1.ReadResponse)(nil),           // 93: writ.v1.ReadResponse
 	(*v1.OutcomeResponse)(nil),        // 94: writ.v1.OutcomeResponse
 	(*v11.Row)(nil),                   // 95: writ.record.v1.Row
-	(*status.Status)(nil),             // 96: google.rpc.Status
-	(*Link)(nil),                      // 97: writ.node.v1.Link
-	(*Restore)(nil),                   // 98: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 99: writ.node.v1.AuditLog
-	(*v11.Ref)(nil),                   // 100: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 101: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 102: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 103: writ.record.v1.Timer
-	(*v1.Guarantee)(nil),              // 104: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 105: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 106: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 107: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 108: writ.node.v1.Definition
-	(*SearchRequest)(nil),             // 109: writ.node.v1.SearchRequest
-	(*ResumeRequest)(nil),             // 110: writ.node.v1.ResumeRequest
-	(*ListDefinitionsRequest)(nil),    // 111: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 112: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 113: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 114: writ.node.v1.CountCallsRequest
-	(*SearchResponse)(nil),            // 115: writ.node.v1.SearchResponse
-	(*ResumeResponse)(nil),            // 116: writ.node.v1.ResumeResponse
-	(*ListDefinitionsResponse)(nil),   // 117: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 118: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 119: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 120: writ.node.v1.CountCallsResponse
+	(*v11.Purge)(nil),                 // 96: writ.record.v1.Purge
+	(*status.Status)(nil),             // 97: google.rpc.Status
+	(*Link)(nil),                      // 98: writ.node.v1.Link
+	(*Restore)(nil),                   // 99: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 100: writ.node.v1.AuditLog
+	(*v11.Ref)(nil),                   // 101: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 102: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 103: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 104: writ.record.v1.Timer
+	(*v1.Guarantee)(nil),              // 105: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 106: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 107: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 108: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 109: writ.node.v1.Definition
+	(*SearchRequest)(nil),             // 110: writ.node.v1.SearchRequest
+	(*ResumeRequest)(nil),             // 111: writ.node.v1.ResumeRequest
+	(*ListDefinitionsRequest)(nil),    // 112: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 113: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 114: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 115: writ.node.v1.CountCallsRequest
+	(*SearchResponse)(nil),            // 116: writ.node.v1.SearchResponse
+	(*ResumeResponse)(nil),            // 117: writ.node.v1.ResumeResponse
+	(*ListDefinitionsResponse)(nil),   // 118: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 119: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 120: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 121: writ.node.v1.CountCallsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
 	89,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
@@ -6517,152 +6548,153 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	93,  // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
 	94,  // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
 	95,  // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
-	10,  // 8: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
-	5,   // 9: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
-	9,   // 10: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
-	6,   // 11: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	96,  // 12: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
-	0,   // 13: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
-	30,  // 14: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	97,  // 15: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	82,  // 16: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
-	24,  // 17: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
-	26,  // 18: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
-	22,  // 19: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
-	21,  // 20: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	98,  // 21: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	83,  // 22: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	84,  // 23: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
-	20,  // 24: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	99,  // 25: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
-	1,   // 26: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
-	25,  // 27: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	85,  // 28: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
-	19,  // 29: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
-	19,  // 30: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	30,  // 31: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	31,  // 32: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	35,  // 33: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	34,  // 34: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	86,  // 35: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	87,  // 36: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	100, // 37: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	100, // 38: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	43,  // 39: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	100, // 40: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	100, // 41: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	101, // 42: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	68,  // 43: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	44,  // 44: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	95,  // 45: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	68,  // 46: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	2,   // 47: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	44,  // 48: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	43,  // 49: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	95,  // 50: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	102, // 51: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	100, // 52: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	103, // 53: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	54,  // 54: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	1,   // 55: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	88,  // 56: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	26,  // 57: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	22,  // 58: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	22,  // 59: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	100, // 60: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	100, // 61: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	68,  // 62: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	37,  // 63: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	20,  // 64: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	104, // 65: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	100, // 66: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	100, // 67: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	105, // 68: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	106, // 69: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	79,  // 70: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	37,  // 71: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	107, // 72: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	100, // 73: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	101, // 74: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	95,  // 75: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	23,  // 76: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	108, // 77: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	108, // 78: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	3,   // 79: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	7,   // 80: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	11,  // 81: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	13,  // 82: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	15,  // 83: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	17,  // 84: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	69,  // 85: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	71,  // 86: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	73,  // 87: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	109, // 88: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	28,  // 89: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	32,  // 90: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	36,  // 91: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	38,  // 92: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	42,  // 93: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	58,  // 94: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	60,  // 95: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	39,  // 96: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	80,  // 97: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	62,  // 98: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	110, // 99: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	64,  // 100: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	75,  // 101: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	45,  // 102: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	47,  // 103: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	66,  // 104: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	51,  // 105: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	53,  // 106: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	56,  // 107: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	49,  // 108: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	77,  // 109: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	111, // 110: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	112, // 111: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	113, // 112: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	114, // 113: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	4,   // 114: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	8,   // 115: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	12,  // 116: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	14,  // 117: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	16,  // 118: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	18,  // 119: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	70,  // 120: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	72,  // 121: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	74,  // 122: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	115, // 123: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	29,  // 124: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	33,  // 125: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	37,  // 126: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	41,  // 127: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	44,  // 128: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	59,  // 129: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	61,  // 130: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	40,  // 131: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	81,  // 132: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	63,  // 133: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	116, // 134: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	65,  // 135: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	76,  // 136: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	46,  // 137: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	48,  // 138: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	67,  // 139: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	52,  // 140: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	55,  // 141: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	57,  // 142: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	50,  // 143: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	78,  // 144: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	117, // 145: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	118, // 146: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	119, // 147: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	120, // 148: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	114, // [114:149] is the sub-list for method output_type
-	79,  // [79:114] is the sub-list for method input_type
-	79,  // [79:79] is the sub-list for extension type_name
-	79,  // [79:79] is the sub-list for extension extendee
-	0,   // [0:79] is the sub-list for field type_name
+	96,  // 8: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
+	10,  // 9: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
+	5,   // 10: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
+	9,   // 11: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
+	6,   // 12: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
+	97,  // 13: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	0,   // 14: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
+	30,  // 15: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
+	98,  // 16: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	82,  // 17: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	24,  // 18: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
+	26,  // 19: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
+	22,  // 20: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
+	21,  // 21: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
+	99,  // 22: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	83,  // 23: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	84,  // 24: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	20,  // 25: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
+	100, // 26: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	1,   // 27: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
+	25,  // 28: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
+	85,  // 29: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	19,  // 30: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
+	19,  // 31: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
+	30,  // 32: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	31,  // 33: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	35,  // 34: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	34,  // 35: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	86,  // 36: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	87,  // 37: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	101, // 38: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	101, // 39: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	43,  // 40: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	101, // 41: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	101, // 42: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	102, // 43: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	68,  // 44: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	44,  // 45: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	95,  // 46: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	68,  // 47: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	2,   // 48: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	44,  // 49: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	43,  // 50: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	95,  // 51: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	103, // 52: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	101, // 53: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	104, // 54: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	54,  // 55: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	1,   // 56: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	88,  // 57: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	26,  // 58: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	22,  // 59: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	22,  // 60: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	101, // 61: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	101, // 62: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	68,  // 63: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	37,  // 64: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	20,  // 65: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	105, // 66: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	101, // 67: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	101, // 68: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	106, // 69: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	107, // 70: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	79,  // 71: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	37,  // 72: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	108, // 73: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	101, // 74: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	102, // 75: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	95,  // 76: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	23,  // 77: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	109, // 78: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	109, // 79: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	3,   // 80: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	7,   // 81: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	11,  // 82: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	13,  // 83: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	15,  // 84: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	17,  // 85: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	69,  // 86: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	71,  // 87: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	73,  // 88: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	110, // 89: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	28,  // 90: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	32,  // 91: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	36,  // 92: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	38,  // 93: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	42,  // 94: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	58,  // 95: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	60,  // 96: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	39,  // 97: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	80,  // 98: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	62,  // 99: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	111, // 100: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	64,  // 101: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	75,  // 102: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	45,  // 103: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	47,  // 104: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	66,  // 105: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	51,  // 106: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	53,  // 107: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	56,  // 108: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	49,  // 109: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	77,  // 110: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	112, // 111: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	113, // 112: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	114, // 113: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	115, // 114: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	4,   // 115: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	8,   // 116: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	12,  // 117: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	14,  // 118: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	16,  // 119: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	18,  // 120: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	70,  // 121: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	72,  // 122: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	74,  // 123: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	116, // 124: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	29,  // 125: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	33,  // 126: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	37,  // 127: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	41,  // 128: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	44,  // 129: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	59,  // 130: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	61,  // 131: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	40,  // 132: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	81,  // 133: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	63,  // 134: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	117, // 135: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	65,  // 136: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	76,  // 137: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	46,  // 138: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	48,  // 139: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	67,  // 140: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	52,  // 141: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	55,  // 142: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	57,  // 143: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	50,  // 144: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	78,  // 145: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	118, // 146: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	119, // 147: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	120, // 148: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	121, // 149: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	115, // [115:150] is the sub-list for method output_type
+	80,  // [80:115] is the sub-list for method input_type
+	80,  // [80:80] is the sub-list for extension type_name
+	80,  // [80:80] is the sub-list for extension extendee
+	0,   // [0:80] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }

@@ -40,21 +40,24 @@ const (
 	// From format 3 on.
 	Bucket_TABLES  Bucket = 8
 	Bucket_INDEXES Bucket = 9
+	// From format 4 on.
+	Bucket_PURGE Bucket = 10
 )
 
 // Enum value maps for Bucket.
 var (
 	Bucket_name = map[int32]string{
-		0: "BUCKET_UNSPECIFIED",
-		1: "STATE",
-		2: "IDEM",
-		3: "OUTBOX",
-		4: "APPLIED",
-		5: "LANES",
-		6: "TIMERS",
-		7: "PARKED",
-		8: "TABLES",
-		9: "INDEXES",
+		0:  "BUCKET_UNSPECIFIED",
+		1:  "STATE",
+		2:  "IDEM",
+		3:  "OUTBOX",
+		4:  "APPLIED",
+		5:  "LANES",
+		6:  "TIMERS",
+		7:  "PARKED",
+		8:  "TABLES",
+		9:  "INDEXES",
+		10: "PURGE",
 	}
 	Bucket_value = map[string]int32{
 		"BUCKET_UNSPECIFIED": 0,
@@ -67,6 +70,7 @@ var (
 		"PARKED":             7,
 		"TABLES":             8,
 		"INDEXES":            9,
+		"PURGE":              10,
 	}
 )
 
@@ -149,6 +153,74 @@ func (Row_Salvaged) EnumDescriptor() ([]byte, []int) {
 	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{3, 0}
 }
 
+type Purge_Step int32
+
+const (
+	Purge_STEP_UNSPECIFIED Purge_Step = 0
+	// Queues the lane entity → other for closing.
+	Purge_QUEUE_LANE Purge_Step = 1
+	// Closes that lane if it has confirmed all of its number rows, and else takes it off the queue.
+	Purge_CLOSE_LANE Purge_Step = 2
+	// Removes the mark of the lane other → entity, which stands at number, and raises the fence.
+	// A sink's entity then becomes due.
+	Purge_REMOVE_MARK Purge_Step = 3
+	// Removes the closed lane entity → other.
+	Purge_REMOVE_LANE Purge_Step = 4
+	// Removes the entity at version number. If it still has lanes, marks or timers: RESCHEDULE.
+	Purge_REMOVE_ENTITY Purge_Step = 5
+	// Sets when the entity at version number is due.
+	Purge_RESCHEDULE Purge_Step = 6
+)
+
+// Enum value maps for Purge_Step.
+var (
+	Purge_Step_name = map[int32]string{
+		0: "STEP_UNSPECIFIED",
+		1: "QUEUE_LANE",
+		2: "CLOSE_LANE",
+		3: "REMOVE_MARK",
+		4: "REMOVE_LANE",
+		5: "REMOVE_ENTITY",
+		6: "RESCHEDULE",
+	}
+	Purge_Step_value = map[string]int32{
+		"STEP_UNSPECIFIED": 0,
+		"QUEUE_LANE":       1,
+		"CLOSE_LANE":       2,
+		"REMOVE_MARK":      3,
+		"REMOVE_LANE":      4,
+		"REMOVE_ENTITY":    5,
+		"RESCHEDULE":       6,
+	}
+)
+
+func (x Purge_Step) Enum() *Purge_Step {
+	p := new(Purge_Step)
+	*p = x
+	return p
+}
+
+func (x Purge_Step) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Purge_Step) Descriptor() protoreflect.EnumDescriptor {
+	return file_writ_record_v1_record_proto_enumTypes[2].Descriptor()
+}
+
+func (Purge_Step) Type() protoreflect.EnumType {
+	return &file_writ_record_v1_record_proto_enumTypes[2]
+}
+
+func (x Purge_Step) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Purge_Step.Descriptor instead.
+func (Purge_Step) EnumDescriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13, 0}
+}
+
 type Outcome_Decision int32
 
 const (
@@ -185,11 +257,11 @@ func (x Outcome_Decision) String() string {
 }
 
 func (Outcome_Decision) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_record_v1_record_proto_enumTypes[2].Descriptor()
+	return file_writ_record_v1_record_proto_enumTypes[3].Descriptor()
 }
 
 func (Outcome_Decision) Type() protoreflect.EnumType {
-	return &file_writ_record_v1_record_proto_enumTypes[2]
+	return &file_writ_record_v1_record_proto_enumTypes[3]
 }
 
 func (x Outcome_Decision) Number() protoreflect.EnumNumber {
@@ -198,7 +270,7 @@ func (x Outcome_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome_Decision.Descriptor instead.
 func (Outcome_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16, 0}
 }
 
 type Lane_Status int32
@@ -234,11 +306,11 @@ func (x Lane_Status) String() string {
 }
 
 func (Lane_Status) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_record_v1_record_proto_enumTypes[3].Descriptor()
+	return file_writ_record_v1_record_proto_enumTypes[4].Descriptor()
 }
 
 func (Lane_Status) Type() protoreflect.EnumType {
-	return &file_writ_record_v1_record_proto_enumTypes[3]
+	return &file_writ_record_v1_record_proto_enumTypes[4]
 }
 
 func (x Lane_Status) Number() protoreflect.EnumNumber {
@@ -247,7 +319,7 @@ func (x Lane_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Lane_Status.Descriptor instead.
 func (Lane_Status) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27, 0}
 }
 
 // CatchUp says what becomes of the times that a timer has missed.
@@ -285,11 +357,11 @@ func (x Timer_CatchUp) String() string {
 }
 
 func (Timer_CatchUp) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_record_v1_record_proto_enumTypes[4].Descriptor()
+	return file_writ_record_v1_record_proto_enumTypes[5].Descriptor()
 }
 
 func (Timer_CatchUp) Type() protoreflect.EnumType {
-	return &file_writ_record_v1_record_proto_enumTypes[4]
+	return &file_writ_record_v1_record_proto_enumTypes[5]
 }
 
 func (x Timer_CatchUp) Number() protoreflect.EnumNumber {
@@ -298,7 +370,7 @@ func (x Timer_CatchUp) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Timer_CatchUp.Descriptor instead.
 func (Timer_CatchUp) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28, 0}
 }
 
 // Ref names an entity. The tenant is part of the identity everywhere.
@@ -734,6 +806,7 @@ type Record struct {
 	//	*Record_Expire
 	//	*Record_Checkpoint
 	//	*Record_Reindex
+	//	*Record_Purge
 	//	*Record_Note
 	Body          isRecord_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
@@ -845,6 +918,15 @@ func (x *Record) GetReindex() *Reindex {
 	return nil
 }
 
+func (x *Record) GetPurge() *Purge {
+	if x != nil {
+		if x, ok := x.Body.(*Record_Purge); ok {
+			return x.Purge
+		}
+	}
+	return nil
+}
+
 func (x *Record) GetNote() *Note {
 	if x != nil {
 		if x, ok := x.Body.(*Record_Note); ok {
@@ -882,6 +964,10 @@ type Record_Reindex struct {
 	Reindex *Reindex `protobuf:"bytes,10,opt,name=reindex,proto3,oneof"`
 }
 
+type Record_Purge struct {
+	Purge *Purge `protobuf:"bytes,11,opt,name=purge,proto3,oneof"`
+}
+
 type Record_Note struct {
 	// Far from the others: no release writes it.
 	Note *Note `protobuf:"bytes,15,opt,name=note,proto3,oneof"`
@@ -898,6 +984,8 @@ func (*Record_Expire) isRecord_Body() {}
 func (*Record_Checkpoint) isRecord_Body() {}
 
 func (*Record_Reindex) isRecord_Body() {}
+
+func (*Record_Purge) isRecord_Body() {}
 
 func (*Record_Note) isRecord_Body() {}
 
@@ -1326,6 +1414,99 @@ func (x *Reindex) GetIndexed() []byte {
 	return nil
 }
 
+// Purge is one step in the removal of deleted entities. It raises no version.
+type Purge struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Step          Purge_Step             `protobuf:"varint,1,opt,name=step,proto3,enum=writ.record.v1.Purge_Step" json:"step,omitempty"`
+	Entity        *Ref                   `protobuf:"bytes,2,opt,name=entity,proto3" json:"entity,omitempty"`
+	Other         *Ref                   `protobuf:"bytes,3,opt,name=other,proto3" json:"other,omitempty"`
+	Number        uint64                 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
+	Due           int64                  `protobuf:"varint,5,opt,name=due,proto3" json:"due,omitempty"`
+	Fence         []byte                 `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
+	SourceShard   uint32                 `protobuf:"varint,7,opt,name=source_shard,json=sourceShard,proto3" json:"source_shard,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Purge) Reset() {
+	*x = Purge{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Purge) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Purge) ProtoMessage() {}
+
+func (x *Purge) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Purge.ProtoReflect.Descriptor instead.
+func (*Purge) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *Purge) GetStep() Purge_Step {
+	if x != nil {
+		return x.Step
+	}
+	return Purge_STEP_UNSPECIFIED
+}
+
+func (x *Purge) GetEntity() *Ref {
+	if x != nil {
+		return x.Entity
+	}
+	return nil
+}
+
+func (x *Purge) GetOther() *Ref {
+	if x != nil {
+		return x.Other
+	}
+	return nil
+}
+
+func (x *Purge) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *Purge) GetDue() int64 {
+	if x != nil {
+		return x.Due
+	}
+	return 0
+}
+
+func (x *Purge) GetFence() []byte {
+	if x != nil {
+		return x.Fence
+	}
+	return nil
+}
+
+func (x *Purge) GetSourceShard() uint32 {
+	if x != nil {
+		return x.SourceShard
+	}
+	return 0
+}
+
 // Commit is one decision of one entity: everything in it takes effect, or
 // nothing does. It raises the entity's version by one, rejections too.
 type Commit struct {
@@ -1344,13 +1525,19 @@ type Commit struct {
 	// From format 2 on, events that are handled together share a commit, and each
 	// raises the version: this is their number less one.
 	FurtherVersions uint64 `protobuf:"varint,9,opt,name=further_versions,json=furtherVersions,proto3" json:"further_versions,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// From format 4 on, the log time at which the entity is removed if it has no state now, and at
+	// which it expires if it has one. 0: never.
+	PurgeAt  int64 `protobuf:"varint,12,opt,name=purge_at,json=purgeAt,proto3" json:"purge_at,omitempty"`
+	ExpireAt int64 `protobuf:"varint,13,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
+	// In an entity's first commit: the source sequence from which it continues.
+	SequenceFloor uint64 `protobuf:"varint,14,opt,name=sequence_floor,json=sequenceFloor,proto3" json:"sequence_floor,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Commit) Reset() {
 	*x = Commit{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[13]
+	mi := &file_writ_record_v1_record_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1362,7 +1549,7 @@ func (x *Commit) String() string {
 func (*Commit) ProtoMessage() {}
 
 func (x *Commit) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[13]
+	mi := &file_writ_record_v1_record_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1375,7 +1562,7 @@ func (x *Commit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Commit.ProtoReflect.Descriptor instead.
 func (*Commit) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Commit) GetEntity() *Ref {
@@ -1441,6 +1628,27 @@ func (x *Commit) GetFurtherVersions() uint64 {
 	return 0
 }
 
+func (x *Commit) GetPurgeAt() int64 {
+	if x != nil {
+		return x.PurgeAt
+	}
+	return 0
+}
+
+func (x *Commit) GetExpireAt() int64 {
+	if x != nil {
+		return x.ExpireAt
+	}
+	return 0
+}
+
+func (x *Commit) GetSequenceFloor() uint64 {
+	if x != nil {
+		return x.SequenceFloor
+	}
+	return 0
+}
+
 // Key is one accepted idempotency key. Its scope is (entity, command type, key).
 type Key struct {
 	state                protoimpl.MessageState `protogen:"open.v1"`
@@ -1459,7 +1667,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[14]
+	mi := &file_writ_record_v1_record_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1471,7 +1679,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[14]
+	mi := &file_writ_record_v1_record_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1484,7 +1692,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{14}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Key) GetCommandType() string {
@@ -1554,7 +1762,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	mi := &file_writ_record_v1_record_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1566,7 +1774,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	mi := &file_writ_record_v1_record_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1579,7 +1787,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Outcome) GetDecision() Outcome_Decision {
@@ -1666,7 +1874,7 @@ type Emitted struct {
 
 func (x *Emitted) Reset() {
 	*x = Emitted{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[16]
+	mi := &file_writ_record_v1_record_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1678,7 +1886,7 @@ func (x *Emitted) String() string {
 func (*Emitted) ProtoMessage() {}
 
 func (x *Emitted) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[16]
+	mi := &file_writ_record_v1_record_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1691,7 +1899,7 @@ func (x *Emitted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Emitted.ProtoReflect.Descriptor instead.
 func (*Emitted) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Emitted) GetKind() string {
@@ -1729,14 +1937,16 @@ type AppliedMark struct {
 	Epoch        uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	LaneSequence uint64                 `protobuf:"varint,3,opt,name=lane_sequence,json=laneSequence,proto3" json:"lane_sequence,omitempty"`
 	// An operator skipped the row: no handler has seen it, and none ever will.
-	Skipped       bool `protobuf:"varint,4,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	Skipped bool `protobuf:"varint,4,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	// As in Applied.
+	Opened        []byte `protobuf:"bytes,5,opt,name=opened,proto3" json:"opened,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AppliedMark) Reset() {
 	*x = AppliedMark{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[17]
+	mi := &file_writ_record_v1_record_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1748,7 +1958,7 @@ func (x *AppliedMark) String() string {
 func (*AppliedMark) ProtoMessage() {}
 
 func (x *AppliedMark) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[17]
+	mi := &file_writ_record_v1_record_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1761,7 +1971,7 @@ func (x *AppliedMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedMark.ProtoReflect.Descriptor instead.
 func (*AppliedMark) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AppliedMark) GetSource() *Ref {
@@ -1792,6 +2002,13 @@ func (x *AppliedMark) GetSkipped() bool {
 	return false
 }
 
+func (x *AppliedMark) GetOpened() []byte {
+	if x != nil {
+		return x.Opened
+	}
+	return nil
+}
+
 // LaneUpdate changes the sending side of one lane. It does not raise the
 // source's version, so it never conflicts with a command in flight.
 type LaneUpdate struct {
@@ -1813,7 +2030,7 @@ type LaneUpdate struct {
 
 func (x *LaneUpdate) Reset() {
 	*x = LaneUpdate{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[18]
+	mi := &file_writ_record_v1_record_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1825,7 +2042,7 @@ func (x *LaneUpdate) String() string {
 func (*LaneUpdate) ProtoMessage() {}
 
 func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[18]
+	mi := &file_writ_record_v1_record_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1838,7 +2055,7 @@ func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneUpdate.ProtoReflect.Descriptor instead.
 func (*LaneUpdate) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *LaneUpdate) GetSource() *Ref {
@@ -1973,7 +2190,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[19]
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1985,7 +2202,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[19]
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1998,7 +2215,7 @@ func (x *Attempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempt.ProtoReflect.Descriptor instead.
 func (*Attempt) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Attempt) GetLaneSequence() uint64 {
@@ -2033,7 +2250,7 @@ type Park struct {
 
 func (x *Park) Reset() {
 	*x = Park{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2045,7 +2262,7 @@ func (x *Park) String() string {
 func (*Park) ProtoMessage() {}
 
 func (x *Park) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2058,7 +2275,7 @@ func (x *Park) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Park.ProtoReflect.Descriptor instead.
 func (*Park) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Park) GetLaneSequence() uint64 {
@@ -2085,7 +2302,7 @@ type Pause struct {
 
 func (x *Pause) Reset() {
 	*x = Pause{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2097,7 +2314,7 @@ func (x *Pause) String() string {
 func (*Pause) ProtoMessage() {}
 
 func (x *Pause) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2110,7 +2327,7 @@ func (x *Pause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pause.ProtoReflect.Descriptor instead.
 func (*Pause) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Pause) GetReason() string {
@@ -2131,7 +2348,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2143,7 +2360,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2156,7 +2373,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Expire) GetThroughGeneration() uint64 {
@@ -2178,15 +2395,21 @@ type EntityRecord struct {
 	Deleted bool     `protobuf:"varint,5,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	// From format 3 on: the shard's change number (Counters.changes) when the state was last
 	// written or deleted, and an encoded Indexed.
-	Changed       uint64 `protobuf:"varint,6,opt,name=changed,proto3" json:"changed,omitempty"`
-	Indexed       []byte `protobuf:"bytes,7,opt,name=indexed,proto3" json:"indexed,omitempty"`
+	Changed uint64 `protobuf:"varint,6,opt,name=changed,proto3" json:"changed,omitempty"`
+	Indexed []byte `protobuf:"bytes,7,opt,name=indexed,proto3" json:"indexed,omitempty"`
+	// From format 4 on: the log time at which it expires or is removed; 0: never.
+	Due int64 `protobuf:"varint,8,opt,name=due,proto3" json:"due,omitempty"`
+	// The part of source_sequence that no lane accounts for: its floor, and its removed lanes.
+	Retired uint64 `protobuf:"varint,9,opt,name=retired,proto3" json:"retired,omitempty"`
+	// Of a sink's entity: the events whose applied marks were removed.
+	Closed        uint64 `protobuf:"varint,10,opt,name=closed,proto3" json:"closed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EntityRecord) Reset() {
 	*x = EntityRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2198,7 +2421,7 @@ func (x *EntityRecord) String() string {
 func (*EntityRecord) ProtoMessage() {}
 
 func (x *EntityRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2211,7 +2434,7 @@ func (x *EntityRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EntityRecord.ProtoReflect.Descriptor instead.
 func (*EntityRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *EntityRecord) GetVersion() uint64 {
@@ -2263,6 +2486,27 @@ func (x *EntityRecord) GetIndexed() []byte {
 	return nil
 }
 
+func (x *EntityRecord) GetDue() int64 {
+	if x != nil {
+		return x.Due
+	}
+	return 0
+}
+
+func (x *EntityRecord) GetRetired() uint64 {
+	if x != nil {
+		return x.Retired
+	}
+	return 0
+}
+
+func (x *EntityRecord) GetClosed() uint64 {
+	if x != nil {
+		return x.Closed
+	}
+	return 0
+}
+
 // KeyRecord is the value of the bucket idem.
 type KeyRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2274,7 +2518,7 @@ type KeyRecord struct {
 
 func (x *KeyRecord) Reset() {
 	*x = KeyRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2286,7 +2530,7 @@ func (x *KeyRecord) String() string {
 func (*KeyRecord) ProtoMessage() {}
 
 func (x *KeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2299,7 +2543,7 @@ func (x *KeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRecord.ProtoReflect.Descriptor instead.
 func (*KeyRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *KeyRecord) GetKey() *Key {
@@ -2322,14 +2566,16 @@ type Applied struct {
 	Epoch        uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	LaneSequence uint64                 `protobuf:"varint,2,opt,name=lane_sequence,json=laneSequence,proto3" json:"lane_sequence,omitempty"`
 	// Lane sequence of the latest row that was skipped; 0: none.
-	Skipped       uint64 `protobuf:"varint,3,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	Skipped uint64 `protobuf:"varint,3,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	// If the source's shard had a fence here when the lane began: the stamp of its first delivery.
+	Opened        []byte `protobuf:"bytes,4,opt,name=opened,proto3" json:"opened,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Applied) Reset() {
 	*x = Applied{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2341,7 +2587,7 @@ func (x *Applied) String() string {
 func (*Applied) ProtoMessage() {}
 
 func (x *Applied) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2354,7 +2600,7 @@ func (x *Applied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Applied.ProtoReflect.Descriptor instead.
 func (*Applied) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Applied) GetEpoch() uint64 {
@@ -2378,6 +2624,13 @@ func (x *Applied) GetSkipped() uint64 {
 	return 0
 }
 
+func (x *Applied) GetOpened() []byte {
+	if x != nil {
+		return x.Opened
+	}
+	return nil
+}
+
 // Lane is the value of the bucket lanes, by (source, destination).
 type Lane struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2390,14 +2643,16 @@ type Lane struct {
 	Status  Lane_Status `protobuf:"varint,4,opt,name=status,proto3,enum=writ.record.v1.Lane_Status" json:"status,omitempty"`
 	Reason  string      `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Refused deliveries of the row confirmed + 1.
-	Attempts      uint32 `protobuf:"varint,6,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	Attempts uint32 `protobuf:"varint,6,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	// The lane takes no more rows, and its destination may have removed the mark.
+	Closing       bool `protobuf:"varint,7,opt,name=closing,proto3" json:"closing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Lane) Reset() {
 	*x = Lane{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2409,7 +2664,7 @@ func (x *Lane) String() string {
 func (*Lane) ProtoMessage() {}
 
 func (x *Lane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2422,7 +2677,7 @@ func (x *Lane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lane.ProtoReflect.Descriptor instead.
 func (*Lane) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Lane) GetNumbered() uint64 {
@@ -2467,6 +2722,13 @@ func (x *Lane) GetAttempts() uint32 {
 	return 0
 }
 
+func (x *Lane) GetClosing() bool {
+	if x != nil {
+		return x.Closing
+	}
+	return false
+}
+
 // Timer is the value of the bucket timers, by (entity, name), as the data of a
 // Payload whose type is this message. Apply keeps an index by next beside it.
 type Timer struct {
@@ -2503,7 +2765,7 @@ type Timer struct {
 
 func (x *Timer) Reset() {
 	*x = Timer{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2515,7 +2777,7 @@ func (x *Timer) String() string {
 func (*Timer) ProtoMessage() {}
 
 func (x *Timer) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2528,7 +2790,7 @@ func (x *Timer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timer.ProtoReflect.Descriptor instead.
 func (*Timer) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Timer) GetSet() uint64 {
@@ -2665,7 +2927,7 @@ type ShardMeta struct {
 
 func (x *ShardMeta) Reset() {
 	*x = ShardMeta{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[28]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2677,7 +2939,7 @@ func (x *ShardMeta) String() string {
 func (*ShardMeta) ProtoMessage() {}
 
 func (x *ShardMeta) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[28]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2690,7 +2952,7 @@ func (x *ShardMeta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMeta.ProtoReflect.Descriptor instead.
 func (*ShardMeta) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ShardMeta) GetFormat() uint32 {
@@ -2842,7 +3104,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[29]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2854,7 +3116,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[29]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2867,7 +3129,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Counters) GetChanges() uint64 {
@@ -2961,7 +3223,7 @@ type Generation struct {
 
 func (x *Generation) Reset() {
 	*x = Generation{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2973,7 +3235,7 @@ func (x *Generation) String() string {
 func (*Generation) ProtoMessage() {}
 
 func (x *Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2986,7 +3248,7 @@ func (x *Generation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Generation.ProtoReflect.Descriptor instead.
 func (*Generation) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Generation) GetKeys() uint64 {
@@ -3050,7 +3312,7 @@ type KindStats struct {
 
 func (x *KindStats) Reset() {
 	*x = KindStats{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3062,7 +3324,7 @@ func (x *KindStats) String() string {
 func (*KindStats) ProtoMessage() {}
 
 func (x *KindStats) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3075,7 +3337,7 @@ func (x *KindStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats.ProtoReflect.Descriptor instead.
 func (*KindStats) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *KindStats) GetLive() int64 {
@@ -3112,7 +3374,7 @@ type KindStats_Index struct {
 
 func (x *KindStats_Index) Reset() {
 	*x = KindStats_Index{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3124,7 +3386,7 @@ func (x *KindStats_Index) String() string {
 func (*KindStats_Index) ProtoMessage() {}
 
 func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3137,7 +3399,7 @@ func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats_Index.ProtoReflect.Descriptor instead.
 func (*KindStats_Index) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32, 0}
 }
 
 func (x *KindStats_Index) GetName() string {
@@ -3211,7 +3473,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x05Entry\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x19\n" +
 	"\blog_time\x18\x02 \x01(\x03R\alogTime\x120\n" +
-	"\arecords\x18\x03 \x03(\v2\x16.writ.record.v1.RecordR\arecords\"\xab\x03\n" +
+	"\arecords\x18\x03 \x03(\v2\x16.writ.record.v1.RecordR\arecords\"\xda\x03\n" +
 	"\x06Record\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12:\n" +
@@ -3224,7 +3486,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"checkpoint\x18\a \x01(\v2\x1a.writ.record.v1.CheckpointH\x00R\n" +
 	"checkpoint\x123\n" +
 	"\areindex\x18\n" +
-	" \x01(\v2\x17.writ.record.v1.ReindexH\x00R\areindex\x12*\n" +
+	" \x01(\v2\x17.writ.record.v1.ReindexH\x00R\areindex\x12-\n" +
+	"\x05purge\x18\v \x01(\v2\x15.writ.record.v1.PurgeH\x00R\x05purge\x12*\n" +
 	"\x04note\x18\x0f \x01(\v2\x14.writ.record.v1.NoteH\x00R\x04noteB\x06\n" +
 	"\x04body\"R\n" +
 	"\tTermStart\x12\x12\n" +
@@ -3255,7 +3518,26 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aReindex\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\x04R\achanged\x12\x18\n" +
-	"\aindexed\x18\x03 \x01(\fR\aindexed\"\x93\x03\n" +
+	"\aindexed\x18\x03 \x01(\fR\aindexed\"\xf6\x02\n" +
+	"\x05Purge\x12.\n" +
+	"\x04step\x18\x01 \x01(\x0e2\x1a.writ.record.v1.Purge.StepR\x04step\x12+\n" +
+	"\x06entity\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12)\n" +
+	"\x05other\x18\x03 \x01(\v2\x13.writ.record.v1.RefR\x05other\x12\x16\n" +
+	"\x06number\x18\x04 \x01(\x04R\x06number\x12\x10\n" +
+	"\x03due\x18\x05 \x01(\x03R\x03due\x12\x14\n" +
+	"\x05fence\x18\x06 \x01(\fR\x05fence\x12!\n" +
+	"\fsource_shard\x18\a \x01(\rR\vsourceShard\"\x81\x01\n" +
+	"\x04Step\x12\x14\n" +
+	"\x10STEP_UNSPECIFIED\x10\x00\x12\x0e\n" +
+	"\n" +
+	"QUEUE_LANE\x10\x01\x12\x0e\n" +
+	"\n" +
+	"CLOSE_LANE\x10\x02\x12\x0f\n" +
+	"\vREMOVE_MARK\x10\x03\x12\x0f\n" +
+	"\vREMOVE_LANE\x10\x04\x12\x11\n" +
+	"\rREMOVE_ENTITY\x10\x05\x12\x0e\n" +
+	"\n" +
+	"RESCHEDULE\x10\x06\"\xf2\x03\n" +
 	"\x06Commit\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12!\n" +
 	"\fbase_version\x18\x02 \x01(\x04R\vbaseVersion\x126\n" +
@@ -3265,7 +3547,10 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x04rows\x18\x06 \x03(\v2\x13.writ.record.v1.RowR\x04rows\x125\n" +
 	"\aapplied\x18\a \x03(\v2\x1b.writ.record.v1.AppliedMarkR\aapplied\x12\x1c\n" +
 	"\ttombstone\x18\b \x01(\bR\ttombstone\x12)\n" +
-	"\x10further_versions\x18\t \x01(\x04R\x0ffurtherVersions\"\xd1\x01\n" +
+	"\x10further_versions\x18\t \x01(\x04R\x0ffurtherVersions\x12\x19\n" +
+	"\bpurge_at\x18\f \x01(\x03R\apurgeAt\x12\x1b\n" +
+	"\texpire_at\x18\r \x01(\x03R\bexpireAt\x12%\n" +
+	"\x0esequence_floor\x18\x0e \x01(\x04R\rsequenceFloor\"\xd1\x01\n" +
 	"\x03Key\x12!\n" +
 	"\fcommand_type\x18\x01 \x01(\tR\vcommandType\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x123\n" +
@@ -3296,12 +3581,13 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12#\n" +
 	"\rlane_sequence\x18\x03 \x01(\x04R\flaneSequence\x12\x12\n" +
-	"\x04rows\x18\x04 \x01(\rR\x04rows\"\x8f\x01\n" +
+	"\x04rows\x18\x04 \x01(\rR\x04rows\"\xa7\x01\n" +
 	"\vAppliedMark\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12#\n" +
 	"\rlane_sequence\x18\x03 \x01(\x04R\flaneSequence\x12\x18\n" +
-	"\askipped\x18\x04 \x01(\bR\askipped\"\xd6\x02\n" +
+	"\askipped\x18\x04 \x01(\bR\askipped\x12\x16\n" +
+	"\x06opened\x18\x05 \x01(\fR\x06opened\"\xd6\x02\n" +
 	"\n" +
 	"LaneUpdate\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x125\n" +
@@ -3323,7 +3609,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x05Pause\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\"7\n" +
 	"\x06Expire\x12-\n" +
-	"\x12through_generation\x18\x01 \x01(\x04R\x11throughGeneration\"\xe8\x01\n" +
+	"\x12through_generation\x18\x01 \x01(\x04R\x11throughGeneration\"\xac\x02\n" +
 	"\fEntityRecord\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12'\n" +
 	"\x0fsource_sequence\x18\x02 \x01(\x04R\x0esourceSequence\x12\x18\n" +
@@ -3331,21 +3617,27 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x05state\x18\x04 \x01(\v2\x17.writ.record.v1.PayloadR\x05state\x12\x18\n" +
 	"\adeleted\x18\x05 \x01(\bR\adeleted\x12\x18\n" +
 	"\achanged\x18\x06 \x01(\x04R\achanged\x12\x18\n" +
-	"\aindexed\x18\a \x01(\fR\aindexed\"e\n" +
+	"\aindexed\x18\a \x01(\fR\aindexed\x12\x10\n" +
+	"\x03due\x18\b \x01(\x03R\x03due\x12\x18\n" +
+	"\aretired\x18\t \x01(\x04R\aretired\x12\x16\n" +
+	"\x06closed\x18\n" +
+	" \x01(\x04R\x06closed\"e\n" +
 	"\tKeyRecord\x12%\n" +
 	"\x03key\x18\x01 \x01(\v2\x13.writ.record.v1.KeyR\x03key\x121\n" +
-	"\aoutcome\x18\x02 \x01(\v2\x17.writ.record.v1.OutcomeR\aoutcome\"^\n" +
+	"\aoutcome\x18\x02 \x01(\v2\x17.writ.record.v1.OutcomeR\aoutcome\"v\n" +
 	"\aApplied\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12#\n" +
 	"\rlane_sequence\x18\x02 \x01(\x04R\flaneSequence\x12\x18\n" +
-	"\askipped\x18\x03 \x01(\x04R\askipped\"\xf1\x01\n" +
+	"\askipped\x18\x03 \x01(\x04R\askipped\x12\x16\n" +
+	"\x06opened\x18\x04 \x01(\fR\x06opened\"\x8b\x02\n" +
 	"\x04Lane\x12\x1a\n" +
 	"\bnumbered\x18\x01 \x01(\x04R\bnumbered\x12\x1c\n" +
 	"\tconfirmed\x18\x02 \x01(\x04R\tconfirmed\x12\x18\n" +
 	"\askipped\x18\x03 \x01(\x04R\askipped\x123\n" +
 	"\x06status\x18\x04 \x01(\x0e2\x1b.writ.record.v1.Lane.StatusR\x06status\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x1a\n" +
-	"\battempts\x18\x06 \x01(\rR\battempts\",\n" +
+	"\battempts\x18\x06 \x01(\rR\battempts\x12\x18\n" +
+	"\aclosing\x18\a \x01(\bR\aclosing\",\n" +
 	"\x06Status\x12\n" +
 	"\n" +
 	"\x06ACTIVE\x10\x00\x12\n" +
@@ -3425,7 +3717,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\rR\brevision\x12\x18\n" +
 	"\aindexed\x18\x03 \x01(\x03R\aindexed\x12\x16\n" +
-	"\x06failed\x18\x04 \x01(\x03R\x06failed*\x8a\x01\n" +
+	"\x06failed\x18\x04 \x01(\x03R\x06failed*\x95\x01\n" +
 	"\x06Bucket\x12\x16\n" +
 	"\x12BUCKET_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05STATE\x10\x01\x12\b\n" +
@@ -3440,7 +3732,9 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x06PARKED\x10\a\x12\n" +
 	"\n" +
 	"\x06TABLES\x10\b\x12\v\n" +
-	"\aINDEXES\x10\tB$Z\"writ/proto/writ/record/v1;recordv1b\x06proto3"
+	"\aINDEXES\x10\t\x12\t\n" +
+	"\x05PURGE\x10\n" +
+	"B$Z\"writ/proto/writ/record/v1;recordv1b\x06proto3"
 
 var (
 	file_writ_record_v1_record_proto_rawDescOnce sync.Once
@@ -3454,97 +3748,103 @@ func file_writ_record_v1_record_proto_rawDescGZIP() []byte {
 	return file_writ_record_v1_record_proto_rawDescData
 }
 
-var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
+var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_writ_record_v1_record_proto_goTypes = []any{
 	(Bucket)(0),             // 0: writ.record.v1.Bucket
 	(Row_Salvaged)(0),       // 1: writ.record.v1.Row.Salvaged
-	(Outcome_Decision)(0),   // 2: writ.record.v1.Outcome.Decision
-	(Lane_Status)(0),        // 3: writ.record.v1.Lane.Status
-	(Timer_CatchUp)(0),      // 4: writ.record.v1.Timer.CatchUp
-	(*Ref)(nil),             // 5: writ.record.v1.Ref
-	(*Payload)(nil),         // 6: writ.record.v1.Payload
-	(*EventId)(nil),         // 7: writ.record.v1.EventId
-	(*Row)(nil),             // 8: writ.record.v1.Row
-	(*Entry)(nil),           // 9: writ.record.v1.Entry
-	(*Record)(nil),          // 10: writ.record.v1.Record
-	(*TermStart)(nil),       // 11: writ.record.v1.TermStart
-	(*Checkpoint)(nil),      // 12: writ.record.v1.Checkpoint
-	(*Note)(nil),            // 13: writ.record.v1.Note
-	(*Mutation)(nil),        // 14: writ.record.v1.Mutation
-	(*Indexed)(nil),         // 15: writ.record.v1.Indexed
-	(*IndexValue)(nil),      // 16: writ.record.v1.IndexValue
-	(*Reindex)(nil),         // 17: writ.record.v1.Reindex
-	(*Commit)(nil),          // 18: writ.record.v1.Commit
-	(*Key)(nil),             // 19: writ.record.v1.Key
-	(*Outcome)(nil),         // 20: writ.record.v1.Outcome
-	(*Emitted)(nil),         // 21: writ.record.v1.Emitted
-	(*AppliedMark)(nil),     // 22: writ.record.v1.AppliedMark
-	(*LaneUpdate)(nil),      // 23: writ.record.v1.LaneUpdate
-	(*Attempt)(nil),         // 24: writ.record.v1.Attempt
-	(*Park)(nil),            // 25: writ.record.v1.Park
-	(*Pause)(nil),           // 26: writ.record.v1.Pause
-	(*Expire)(nil),          // 27: writ.record.v1.Expire
-	(*EntityRecord)(nil),    // 28: writ.record.v1.EntityRecord
-	(*KeyRecord)(nil),       // 29: writ.record.v1.KeyRecord
-	(*Applied)(nil),         // 30: writ.record.v1.Applied
-	(*Lane)(nil),            // 31: writ.record.v1.Lane
-	(*Timer)(nil),           // 32: writ.record.v1.Timer
-	(*ShardMeta)(nil),       // 33: writ.record.v1.ShardMeta
-	(*Counters)(nil),        // 34: writ.record.v1.Counters
-	(*Generation)(nil),      // 35: writ.record.v1.Generation
-	(*KindStats)(nil),       // 36: writ.record.v1.KindStats
-	(*KindStats_Index)(nil), // 37: writ.record.v1.KindStats.Index
+	(Purge_Step)(0),         // 2: writ.record.v1.Purge.Step
+	(Outcome_Decision)(0),   // 3: writ.record.v1.Outcome.Decision
+	(Lane_Status)(0),        // 4: writ.record.v1.Lane.Status
+	(Timer_CatchUp)(0),      // 5: writ.record.v1.Timer.CatchUp
+	(*Ref)(nil),             // 6: writ.record.v1.Ref
+	(*Payload)(nil),         // 7: writ.record.v1.Payload
+	(*EventId)(nil),         // 8: writ.record.v1.EventId
+	(*Row)(nil),             // 9: writ.record.v1.Row
+	(*Entry)(nil),           // 10: writ.record.v1.Entry
+	(*Record)(nil),          // 11: writ.record.v1.Record
+	(*TermStart)(nil),       // 12: writ.record.v1.TermStart
+	(*Checkpoint)(nil),      // 13: writ.record.v1.Checkpoint
+	(*Note)(nil),            // 14: writ.record.v1.Note
+	(*Mutation)(nil),        // 15: writ.record.v1.Mutation
+	(*Indexed)(nil),         // 16: writ.record.v1.Indexed
+	(*IndexValue)(nil),      // 17: writ.record.v1.IndexValue
+	(*Reindex)(nil),         // 18: writ.record.v1.Reindex
+	(*Purge)(nil),           // 19: writ.record.v1.Purge
+	(*Commit)(nil),          // 20: writ.record.v1.Commit
+	(*Key)(nil),             // 21: writ.record.v1.Key
+	(*Outcome)(nil),         // 22: writ.record.v1.Outcome
+	(*Emitted)(nil),         // 23: writ.record.v1.Emitted
+	(*AppliedMark)(nil),     // 24: writ.record.v1.AppliedMark
+	(*LaneUpdate)(nil),      // 25: writ.record.v1.LaneUpdate
+	(*Attempt)(nil),         // 26: writ.record.v1.Attempt
+	(*Park)(nil),            // 27: writ.record.v1.Park
+	(*Pause)(nil),           // 28: writ.record.v1.Pause
+	(*Expire)(nil),          // 29: writ.record.v1.Expire
+	(*EntityRecord)(nil),    // 30: writ.record.v1.EntityRecord
+	(*KeyRecord)(nil),       // 31: writ.record.v1.KeyRecord
+	(*Applied)(nil),         // 32: writ.record.v1.Applied
+	(*Lane)(nil),            // 33: writ.record.v1.Lane
+	(*Timer)(nil),           // 34: writ.record.v1.Timer
+	(*ShardMeta)(nil),       // 35: writ.record.v1.ShardMeta
+	(*Counters)(nil),        // 36: writ.record.v1.Counters
+	(*Generation)(nil),      // 37: writ.record.v1.Generation
+	(*KindStats)(nil),       // 38: writ.record.v1.KindStats
+	(*KindStats_Index)(nil), // 39: writ.record.v1.KindStats.Index
 }
 var file_writ_record_v1_record_proto_depIdxs = []int32{
-	5,  // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
-	5,  // 1: writ.record.v1.Row.source:type_name -> writ.record.v1.Ref
-	5,  // 2: writ.record.v1.Row.destination:type_name -> writ.record.v1.Ref
-	6,  // 3: writ.record.v1.Row.event:type_name -> writ.record.v1.Payload
-	7,  // 4: writ.record.v1.Row.parent:type_name -> writ.record.v1.EventId
+	6,  // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
+	6,  // 1: writ.record.v1.Row.source:type_name -> writ.record.v1.Ref
+	6,  // 2: writ.record.v1.Row.destination:type_name -> writ.record.v1.Ref
+	7,  // 3: writ.record.v1.Row.event:type_name -> writ.record.v1.Payload
+	8,  // 4: writ.record.v1.Row.parent:type_name -> writ.record.v1.EventId
 	1,  // 5: writ.record.v1.Row.salvaged:type_name -> writ.record.v1.Row.Salvaged
-	10, // 6: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
-	11, // 7: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
-	18, // 8: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
-	23, // 9: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
-	27, // 10: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
-	12, // 11: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
-	17, // 12: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
-	13, // 13: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
-	0,  // 14: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
-	5,  // 15: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
-	6,  // 16: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
-	16, // 17: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
-	5,  // 18: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
-	5,  // 19: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
-	14, // 20: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
-	19, // 21: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
-	20, // 22: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
-	8,  // 23: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
-	22, // 24: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
-	2,  // 25: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
-	6,  // 26: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
-	21, // 27: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
-	5,  // 28: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
-	5,  // 29: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
-	5,  // 30: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
-	24, // 31: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
-	25, // 32: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
-	26, // 33: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
-	6,  // 34: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
-	19, // 35: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
-	20, // 36: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
-	3,  // 37: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
-	6,  // 38: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
-	5,  // 39: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
-	4,  // 40: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
-	34, // 41: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
-	37, // 42: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
-	43, // [43:43] is the sub-list for method output_type
-	43, // [43:43] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	11, // 6: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
+	12, // 7: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
+	20, // 8: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
+	25, // 9: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
+	29, // 10: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
+	13, // 11: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
+	18, // 12: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
+	19, // 13: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
+	14, // 14: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
+	0,  // 15: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
+	6,  // 16: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
+	7,  // 17: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
+	17, // 18: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
+	6,  // 19: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
+	2,  // 20: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
+	6,  // 21: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
+	6,  // 22: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
+	6,  // 23: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
+	15, // 24: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
+	21, // 25: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
+	22, // 26: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
+	9,  // 27: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
+	24, // 28: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
+	3,  // 29: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
+	7,  // 30: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
+	23, // 31: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
+	6,  // 32: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
+	6,  // 33: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
+	6,  // 34: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
+	26, // 35: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
+	27, // 36: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
+	28, // 37: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
+	7,  // 38: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
+	21, // 39: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
+	22, // 40: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
+	4,  // 41: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
+	7,  // 42: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
+	6,  // 43: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
+	5,  // 44: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
+	36, // 45: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
+	39, // 46: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
+	47, // [47:47] is the sub-list for method output_type
+	47, // [47:47] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_writ_record_v1_record_proto_init() }
@@ -3559,9 +3859,10 @@ func file_writ_record_v1_record_proto_init() {
 		(*Record_Expire)(nil),
 		(*Record_Checkpoint)(nil),
 		(*Record_Reindex)(nil),
+		(*Record_Purge)(nil),
 		(*Record_Note)(nil),
 	}
-	file_writ_record_v1_record_proto_msgTypes[18].OneofWrappers = []any{
+	file_writ_record_v1_record_proto_msgTypes[19].OneofWrappers = []any{
 		(*LaneUpdate_Confirm)(nil),
 		(*LaneUpdate_Attempt)(nil),
 		(*LaneUpdate_Park)(nil),
@@ -3574,8 +3875,8 @@ func file_writ_record_v1_record_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_record_v1_record_proto_rawDesc), len(file_writ_record_v1_record_proto_rawDesc)),
-			NumEnums:      5,
-			NumMessages:   33,
+			NumEnums:      6,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,27 @@
+package entity
+
+import "time"
+
+// PurgeDeleted removes a deleted entity completely once its idempotency window has passed: its
+// tombstone, its lanes, and their applied marks at both ends. Without it, these are kept forever.
+//
+// An id that is used again after the purge begins at version 0. Its events get new ids, and late
+// copies of the old entity's events have no effect.
+func PurgeDeleted() KindOption { return func(def *Definition) { def.purgesDeleted = true } }
+
+// ExpireIdle deletes an entity that has committed nothing for the given time and has no timers, as
+// [Context.Delete] would. No handler runs. Reads do not keep an entity alive. Combine it with
+// [PurgeDeleted] to leave nothing behind.
+func ExpireIdle(after time.Duration) KindOption {
+	return func(def *Definition) {
+		if def.idleExpiry = after; after < time.Second {
+			def.wrong("ExpireIdle is %v: it must be at least 1s", after)
+		}
+	}
+}
+
+// PurgesDeleted reports whether the kind has the option [PurgeDeleted].
+func (d *Definition) PurgesDeleted() bool { return d.purgesDeleted }
+
+// IdleExpiry is the time given to [ExpireIdle], 0 if entities do not expire.
+func (d *Definition) IdleExpiry() time.Duration { return d.idleExpiry }

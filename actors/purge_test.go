@@ -1,0 +1,272 @@
+package actors_test
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"sync"
+	"testing"
+	"time"
+
+	"writ/actors"
+	"writ/actors/entity"
+	"writ/internal/wait"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+const purgeWindow = 2 * time.Second
+
+// purgeKinds are orders, which report each number that they get to the ledger, and are deleted by
+// an odd one. The ledger adds up what it hears, and passes the numbers of its commands to orders.
+func purgeKinds(options ...entity.KindOption) []entity.Definer {
+	order, ledger := entity.NewKind[*num]("order", append(options, entity.Window(purgeWindow))...), entity.NewKind[*num]("ledger")
+	report := func(c *entity.Context, s, n *num) error {
+		s.Value++
+		if c.Emit(entity.To("ledger", "all"), n); n.GetValue()%2 == 1 {
+			c.Delete()
+		}
+		return nil
+	}
+	entity.Handle(order, func(c *entity.Context, s, n *num) (*num, error) { return s, report(c, s, n) })
+	entity.Handle(order, func(c *entity.Context, s *num, _ *text) (*num, error) {
+		c.SetTimer("reminder", entity.Timer{After: time.Hour, Command: &num{}})
+		return s, nil
+	})
+	entity.On(order, report)
+	entity.Handle(ledger, func(c *entity.Context, s, n *num) (*num, error) {
+		c.Emit(entity.To("order", fmt.Sprint(n.GetValue()/2%purgeOrders)), n)
+		return s, nil
+	})
+	entity.On(ledger, func(_ *entity.Context, s, n *num) error {
+		s.Value += n.GetValue()
+		return nil
+	})
+	return []entity.Definer{order, ledger}
+}
+
+const purgeOrders = 4
+
+// insist retries a command as a client would: a purge may cost it an attempt.
+func (w *world) insist(to entity.Ref, key string, n int64) {
+	w.t.Helper()
+	for range 1000 {
+		if _, err := w.submit(submitted{ref: to, key: key, command: &num{Value: n}}); err == nil {
+			return
+		}
+		pause(100 * time.Millisecond)
+	}
+	w.t.Fatalf("%v does not take %d", to, n)
+}
+
+// leftovers counts the records of all shards.
+func (w *world) leftovers() (entities, lanes, marks int) {
+	w.t.Helper()
+	for _, store := range w.stores {
+		audit, e1 := store.Audit(w.t.Context())
+		l, e2 := store.LanesOf(persistence.EveryLane, persistence.LaneName{}, 1000)
+		m, e3 := store.MarksAfter(persistence.LaneName{}, 1000)
+		if err := errors.Join(e1, e2, e3); err != nil || len(audit.Findings) > 0 {
+			w.t.Fatal(err, audit)
+		}
+		entities, lanes, marks = entities+int(audit.Entities), lanes+len(l), marks+len(m)
+	}
+	return entities, lanes, marks
+}
+
+// hostileNetwork loses requests and answers, and keeps every request to deliver it again at any time.
+type hostileNetwork struct {
+	w *world
+
+	mu     sync.Mutex
+	random *rand.Rand
+	sent   []*nodev1.DeliverRequest
+	events map[string]int64 // by id
+}
+
+func (n *hostileNetwork) carry(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+	n.mu.Lock()
+	n.sent = append(n.sent, req)
+	luck := n.random.IntN(8)
+	for _, row := range req.GetRows() {
+		if req.GetPurge() != nil {
+			break
+		}
+		id, value := fmt.Sprint(row.GetSource().GetKind(), row.GetSource().GetId(), "/", row.GetSequence()), numberOf(n.w.t, row.GetEvent().GetData())
+		if before, seen := n.events[id]; seen && before != value {
+			n.w.t.Errorf("the events %d and %d have the id %s", before, value, id)
+		}
+		n.events[id] = value
+	}
+	n.mu.Unlock()
+	if luck == 0 {
+		return nil, errors.New("the request is lost")
+	}
+	answer, err := deliver()
+	if luck == 1 {
+		return nil, errors.New("the answer is lost")
+	}
+	return answer, err
+}
+
+func numberOf(tb testing.TB, data []byte) int64 {
+	tb.Helper()
+	a := pack(tb, &num{})
+	a.Value = data
+	return unpack(tb, a)
+}
+
+// replay delivers all earlier requests again, from one on.
+func (n *hostileNetwork) replay(last int) {
+	n.mu.Lock()
+	sent := n.sent[max(0, len(n.sent)-last):]
+	n.mu.Unlock()
+	for _, req := range sent {
+		_, _ = n.w.rt.Deliver(n.w.t.Context(), req)
+	}
+}
+
+// Orders are deleted, purged and used again while leaders change, and while every request that was
+// ever sent may arrive again. Each event is applied once, no two share an id, and nothing is left.
+func TestPurgeUnderLateCopies(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(6) {
+		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T) {
+				w := newWorld(t, worldConfig{shards: 3, kinds: purgeKinds(entity.PurgeDeleted()), generation: purgeWindow / 24, change: func(c *actors.Config) {
+					c.Window = func(string) time.Duration { return purgeWindow }
+				}})
+				random := rand.New(rand.NewPCG(seed, 0))
+				network := &hostileNetwork{w: w, random: rand.New(rand.NewPCG(seed, 1)), events: map[string]int64{}}
+				w.courier.set(network.carry)
+				ledger, sum := ref("ledger", "all"), int64(0)
+				for step := range int64(80) {
+					n := 2*step + int64(min(random.IntN(3), 1))
+					to := ref("order", fmt.Sprint(random.IntN(purgeOrders)))
+					if random.IntN(3) == 0 {
+						to = ledger
+					}
+					w.insist(to, fmt.Sprint(step), n)
+					sum += n
+					pause(time.Duration(random.Int64N(int64(2 * purgeWindow))))
+					if shard := random.IntN(15); shard < 3 {
+						w.leaderships[shard].end(nil)
+						w.lead(shard)
+					}
+					network.replay(40)
+				}
+				pause(time.Minute)
+				for i := range purgeOrders {
+					w.insist(ref("order", fmt.Sprint(i)), "last", 1)
+					sum++
+				}
+				pause(2 * time.Minute)
+				network.replay(len(network.sent))
+				if got, _ := w.read(ledger); got != sum {
+					t.Errorf("the ledger has %d, want %d", got, sum)
+				}
+				if entities, lanes, marks := w.leftovers(); entities != 1 || lanes+marks != 0 {
+					t.Errorf("%d entities, %d lanes and %d marks are left; want the ledger alone", entities, lanes, marks)
+				}
+				if removed := w.metrics.get("purge_steps REMOVE_LANE"); removed < 4*purgeOrders {
+					t.Errorf("only %d lanes were removed: too few began again", removed)
+				}
+			})
+		})
+	}
+}
+
+func TestPurgeWaitsForTheWindowAndTheEvents(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		w := newWorld(t, worldConfig{kinds: purgeKinds(entity.PurgeDeleted())})
+		order := ref("order", "1")
+		w.must(order, "first", &num{Value: 1})
+		pause(purgeWindow - time.Millisecond)
+		if _, rec := w.stored(order); !rec.GetDeleted() {
+			t.Errorf("within the window the record is %v", rec)
+		}
+		w.courier.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
+			return nil, errors.New("down")
+		})
+		w.must(order, "second", &num{Value: 3})
+		pause(10 * purgeWindow)
+		if _, rec := w.stored(order); rec.GetVersion() != 2 || w.lane(order, ref("ledger", "all")).GetNumbered() != 2 {
+			t.Errorf("while an event waits the record is %v", rec)
+		}
+		w.courier.set(nil)
+		pause(10 * purgeWindow)
+		if got, _ := w.read(ref("ledger", "all")); got != 4 {
+			t.Errorf("the ledger has %d", got)
+		}
+		w.insist(order, "third", 2)
+		if _, version := w.read(order); version != 1 {
+			t.Errorf("after the purge the id begins at version %d", version)
+		}
+	})
+}
+
+func TestDeletedEntitiesStayWithoutTheOption(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		w := newWorld(t, worldConfig{kinds: purgeKinds()})
+		w.must(ref("order", "1"), "k", &num{Value: 1})
+		pause(10 * purgeWindow)
+		if entities, lanes, marks := w.leftovers(); entities != 2 || lanes != 1 || marks != 1 || w.stores[0].UsesPurge() {
+			t.Errorf("%d entities, %d lanes and %d marks are left", entities, lanes, marks)
+		}
+	})
+}
+
+func TestIdleEntitiesExpire(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		const idle = time.Minute
+		w := newWorld(t, worldConfig{kinds: purgeKinds(entity.ExpireIdle(idle))})
+		unused, used, waiting := ref("order", "unused"), ref("order", "used"), ref("order", "waiting")
+		w.must(unused, "k", &num{Value: 2})
+		w.must(waiting, "k", &text{})
+		for i := range 4 {
+			w.must(used, fmt.Sprint(i), &num{Value: 2})
+			if value, _ := w.read(unused); (value == 0) != (i >= 2) {
+				t.Errorf("after %v the unused entity has %d", time.Duration(i)*idle*2/3, value)
+			}
+			pause(idle * 2 / 3)
+		}
+		for order, deleted := range map[entity.Ref]bool{unused: true, used: false, waiting: false} {
+			if _, rec := w.stored(order); rec.GetDeleted() != deleted {
+				t.Errorf("%v: %v", order, rec)
+			}
+		}
+	})
+}
+
+// The sink's entity goes too, and a lane to it can begin again.
+func TestPurgeOfALaneToASink(t *testing.T) {
+	t.Parallel()
+	payer := entity.NewKind[*num]("buyer", entity.PurgeDeleted())
+	entity.Handle(payer, func(c *entity.Context, s, n *num) (*num, error) {
+		c.Emit(entity.To(outlet.Kind, outlet.ID), n)
+		c.Delete()
+		return s, nil
+	})
+	entity.On(payer, func(c *entity.Context, _ *num, _ *sinkv1.Answer) error {
+		c.Delete()
+		return nil
+	})
+	w := newSinkWorld(t, keyedSink, func(int, http.ResponseWriter, *http.Request) int { return http.StatusCreated }, func(c *actors.Config) {
+		c.Tick, c.Window = 10*time.Millisecond, func(string) time.Duration { return time.Second }
+		var err error
+		if c.Registry, err = entity.NewRegistry(payer); err != nil {
+			t.Fatal(err)
+		}
+	})
+	for round := 1; round <= 2; round++ {
+		w.insist(ref("buyer", "1"), fmt.Sprint(round), 1)
+		wait.Until(t, "the purge", func() bool {
+			w.leaderships[0].jump.Add(int64(100 * time.Millisecond))
+			entities, lanes, marks := w.leftovers()
+			return entities+lanes+marks == 0
+		})
+		w.wantRequests(round, round)
+	}
+}
