@@ -183,23 +183,24 @@ func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
 	in.configure(r.GetRetention())
 	in.ageKeys(2)
 	reply, own, sameKey := &sourcev1.ReportReply{}, in.find(r.GetIdentity()), in.find(r.GetKey())
-	switch outcome := r.GetOutcome(); {
-	case outcome == sourcev1.Report_IGNORED:
+	switch r.GetOutcome() {
+	case sourcev1.Report_OUTCOME_UNSPECIFIED: // it only sets the retention
+	case sourcev1.Report_IGNORED:
 		in.Ignored++
 		in.resolve(own, sourcev1.Problem_IGNORED)
-	case outcome == sourcev1.Report_UNREADABLE:
+	case sourcev1.Report_UNREADABLE:
 		if reply.ExecutedBefore = in.seenKey(r.GetIdentity()) != nil; reply.GetExecutedBefore() {
 			in.Duplicates++
 			in.resolve(own, sourcev1.Problem_EXECUTED)
 		} else {
 			in.addOrUpdate(own, r.GetProblem())
 		}
-	case outcome == sourcev1.Report_EXECUTED:
+	case sourcev1.Report_EXECUTED:
 		in.count(r)
 		in.rememberKey(r.GetIdentity(), &sourcev1.SeenKey{})
 		in.resolve(own, sourcev1.Problem_EXECUTED)
 		in.resolve(in.find(r.GetKey()), sourcev1.Problem_EXECUTED)
-	case outcome == sourcev1.Report_REJECTED:
+	case sourcev1.Report_REJECTED:
 		in.count(r)
 		// One rejection has one entry: with two, each could be retried.
 		if own == nil {

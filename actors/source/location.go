@@ -100,12 +100,12 @@ func (m *message) find(l location) (*commandjson.Value, error) {
 		return textValue(m.Key, l)
 	case inKey:
 		return m.findInKey(l)
-	default:
-		if m.badBody != nil {
-			return nil, m.badBody
-		}
-		return m.body.At(l.pointer, m.embedded), nil
+	case inBody:
 	}
+	if m.badBody != nil {
+		return nil, m.badBody
+	}
+	return m.body.At(l.pointer, m.embedded), nil
 }
 
 // connectStruct is a key with one field, as Kafka Connect's StringConverter writes it. With more

@@ -60,8 +60,8 @@ func (c *cursor) probe(ctx context.Context) error {
 // The server parses the table's name, and returns it quoted. A row with a null, an invented or a
 // repeated position would be passed over, so the table must not allow one.
 const inspectTable = `
-select t::text, %s, (select oid::int8 from pg_database where datname = current_database()), t::oid::int8,
-	extract(epoch from date_trunc('second', pg_postmaster_start_time()))::int8, coalesce(pg_relation_filenode(t)::int8, 0),
+select t::text, %s, (select oid::int8 from pg_database where datname = current_database()),
+	extract(epoch from date_trunc('second', pg_postmaster_start_time()))::int8,
 	pg_is_in_recovery(), row_security_active(t), pg_current_snapshot()::text,
 	exists (select from pg_attribute join pg_attrdef on adrelid = attrelid and adnum = attnum
 		where attrelid = t and attname = 'txid' and attnotnull and pg_get_expr(adbin, adrelid) = 'pg_current_xact_id()'),
@@ -79,8 +79,8 @@ func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 	var rowSecurity, hasTxid, hasID bool
 	var unordered *string
 	o := &t.origin
-	err := c.conn.QueryRow(ctx, fmt.Sprintf(inspectTable, c.identity), c.table).Scan(&t.quoted, &o.server, &o.timeline, &o.database, &o.table,
-		&o.started, &o.file, &t.standby, &rowSecurity, &current, &hasTxid, &hasID, &unordered)
+	err := c.conn.QueryRow(ctx, fmt.Sprintf(inspectTable, c.identity), c.table).Scan(&t.quoted, &o.server, &o.timeline, &o.database,
+		&o.started, &t.standby, &rowSecurity, &current, &hasTxid, &hasID, &unordered)
 	switch {
 	case err != nil:
 		return nil, err
@@ -101,7 +101,10 @@ func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 		return nil, fmt.Errorf("the server's snapshot %.100q is malformed", current)
 	}
 	t.oldest = oldest.next
-	if err := c.conn.QueryRow(ctx, `select coalesce((select txid::text::int8 from `+t.quoted+` o order by o.txid desc limit 1), -1)`).Scan(&t.newest); err != nil {
+	// This is the first statement to lock the table. Until then it can still be truncated or
+	// recreated, which no snapshot hides, so only now is it asked which table it is.
+	if err := c.conn.QueryRow(ctx, `select coalesce((select txid::text::int8 from `+t.quoted+` o order by o.txid desc limit 1), -1),
+		t::oid::int8, coalesce(pg_relation_filenode(t)::int8, 0) from cast($1::text as regclass) t`, t.quoted).Scan(&t.newest, &o.table, &o.file); err != nil {
 		return nil, err
 	}
 	if t.newest >= 0 && !t.finished.has(t.newest) {

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"writ/connectors"
+	"writ/internal/wait"
 	"writ/test/servers"
 )
 
@@ -279,8 +280,18 @@ func restoredDump(o *outbox) {
 
 	o.run("insert into TABLE (txid, payload) values ('5', '3')")
 	o.expectError(true, "row 3 was not read")
-	o.run("truncate TABLE")
-	o.expectError(true, "reloaded")
+	// The truncation commits while the reader, which has its snapshot already, waits for the lock.
+	truncate, read := o.session(), make(chan error, 1)
+	truncate("begin; truncate TABLE")
+	go func() {
+		_, err := o.read()
+		read <- err
+	}()
+	wait.Until(o.t, "the reader waits", func() bool { return len(o.run("select pid from pg_locks where not granted")) > 0 })
+	truncate("commit")
+	if err := <-read; !errors.Is(err, connectors.ErrStopped) || !strings.Contains(err.Error(), "reloaded") {
+		o.t.Fatalf("after a truncation: %v", err)
+	}
 	o.run("drop table TABLE;" + create)
 	o.expectError(true, "not the one")
 }
