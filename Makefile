@@ -196,7 +196,7 @@ ship: build ## Kubernetes manifests, systemd unit, packages and released modules
 	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -parallel=4 -timeout=30m . | grep -a --line-buffered -vE '^=== '
 
 # Tests that have a long form, which WRIT_LONG=1 runs.
-LONG := Browser|HangingLanes|HotEntity|PoisonCostsOthersNothing|TimersAcrossLeaders|BrokenStoresShow|BrokenPreconditionsShow|PrometheusFiresAnAlert
+LONG := Browser|HangingLanes|HotEntity|PoisonCostsOthersNothing|TimersAcrossLeaders|BrokenStoresShow|BrokenPreconditionsShow|PrometheusFiresAnAlert|RandomRestores
 
 # -v prints what each case did and measured. The cases that run side by side wait most of
 # the time: six of them keep two cores busy.
@@ -220,7 +220,7 @@ chaos-long: ## "make chaos" with its full numbers, and on containers
 # What measures has the machine to itself: one package after the other.
 .PHONY: long
 long: ## Poison rows, hot entities, timers and alerts with their full numbers, a quarter of an hour on a quiet machine
-	WRIT_LONG=1 go test -p 1 -parallel 1 -v -count=1 -timeout=3h -run '$(LONG)' ./actors ./cmd/node/node ./test/sim | grep -a --line-buffered -vE '^=== '
+	WRIT_LONG=1 go test -p 1 -parallel 1 -v -count=1 -timeout=3h -run '$(LONG)' ./actors ./cmd/node/cli ./cmd/node/node ./test/sim | grep -a --line-buffered -vE '^=== '
 
 .PHONY: backup-cost
 backup-cost: ## What backups take from 64 clients; three minutes on a quiet machine

@@ -67,6 +67,18 @@ func (a *activation) firingOrigin(fired *firedTimer, now time.Time) origin {
 	return from
 }
 
+// causedAt is Row.caused_at. An event that waited at a restore arose before it, even if a clock
+// that was ahead has given it a later time.
+func (a *activation) causedAt(from origin) int64 {
+	if from.cause == nil || from.causedAt != 0 || from.parent == nil || from.parent.GetEpoch() >= a.leadership.Epoch() {
+		return from.causedAt
+	}
+	if r := a.rt.cfg.Restore(); r != nil && from.acceptedAt > r.GetRestoredAt() {
+		return max(1, r.GetCutAt())
+	}
+	return 0
+}
+
 // setTimerCause records what set a timer. Its first due time usually depends on when the handler ran,
 // which differs after a restore, so occurrences count from there. Only a timer that repeats at
 // fixed times has the same due times in both clusters.
@@ -77,7 +89,7 @@ func (a *activation) setTimerCause(timer *recordv1.Timer, fixedTimes bool, now t
 	if !fixedTimes {
 		timer.Anchor = timer.GetDue()
 	}
-	if r, at := a.rt.cfg.Restore(), cmp.Or(from.causedAt, from.acceptedAt); at <= lineage.FenceTime(r) {
+	if r, at := a.rt.cfg.Restore(), cmp.Or(a.causedAt(from), from.acceptedAt); at <= lineage.FenceTime(r) {
 		timer.SetLate = max(0, now.UnixNano()-max(at, r.GetCutAt()))
 	}
 }
@@ -100,7 +112,7 @@ func rowCause(row *recordv1.Row, nth uint64, from origin) []byte {
 
 // setRowCause gives the row of an emission its cause, and its key if the handler has named one.
 func (a *activation) setRowCause(row *recordv1.Row, e entity.Emission, nth uint64, from origin) error {
-	row.CausedAt, row.Salvaged = from.causedAt, from.salvaged
+	row.CausedAt, row.Salvaged = a.causedAt(from), from.salvaged
 	record, carried := e.Event.(*sourcev1.Command)
 	switch {
 	case e.Keyed && !validName(e.Key, maxCallKey):

@@ -54,3 +54,18 @@ type Record struct {
 	// Headers are those of a Kafka record or a webhook. A webhook's names are in lower case.
 	Headers map[string]string
 }
+
+type caughtUpKey struct{}
+
+// WithCaughtUp returns a context for [Reader.Read] that reports to notify when the reader has
+// passed on all that its system held when Read began. It may be called more than once.
+func WithCaughtUp(ctx context.Context, notify func()) context.Context {
+	return context.WithValue(ctx, caughtUpKey{}, notify)
+}
+
+// CaughtUp is a reader's side of [WithCaughtUp]. A restored cluster holds its timers until then.
+func CaughtUp(ctx context.Context) {
+	if notify, ok := ctx.Value(caughtUpKey{}).(func()); ok {
+		notify()
+	}
+}

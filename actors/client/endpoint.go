@@ -41,6 +41,8 @@ type endpoint struct {
 	monitor *dial.Monitor
 	service writv1.EntityServiceClient
 	stream  *sharedStream
+	// streamEpoch is the fence's latest epoch when the stream was opened.
+	streamEpoch atomic.Pointer[string]
 	// name is that of the node that has answered the latest stream; nil before.
 	name atomic.Pointer[string]
 	// born is where the times of this struct begin, nanoseconds by the monotonic
@@ -56,13 +58,13 @@ type endpoint struct {
 
 // newEndpoint makes the connection to the node at a place among those that the
 // address stands for.
-func newEndpoint(address string, nth int, cfg Config) (*endpoint, error) {
+func newEndpoint(address string, nth int, cfg Config, fence *epochFence) (*endpoint, error) {
 	monitor := dial.NewMonitor(address)
 	connect := cfg.Dial
 	if connect == nil {
 		connect = dial.Nth(nth)
 	}
-	conn, err := grpc.NewClient("passthrough:///"+address, // the dialer resolves names, at each dial
+	conn, err := grpc.NewClient("passthrough:///"+address, append(fence.dialOptions(), // the dialer resolves names, at each dial
 		monitor.Credentials(cfg.TLS),
 		monitor.Dialer(connect), // no proxy of the environment takes part
 		grpc.WithDisableRetry(), // the client's own loop knows what is safe
@@ -77,7 +79,7 @@ func newEndpoint(address string, nth int, cfg Config) (*endpoint, error) {
 			Backoff:           backoff.Config{BaseDelay: redialMin, Multiplier: 1.6, Jitter: 0.2, MaxDelay: redialMax},
 			MinConnectTimeout: dialTimeout,
 		}),
-	)
+	)...)
 	if err != nil {
 		return nil, err
 	}

@@ -51,7 +51,7 @@ func TestConnectionThatEndsUnused(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	address, stop := listen(t, "127.0.0.1:0")
-	e, err := newEndpoint(address, 0, Config{}.withDefaults())
+	e, err := newEndpoint(address, 0, Config{}.withDefaults(), &epochFence{})
 	if err != nil {
 		t.Fatal(err)
 	}

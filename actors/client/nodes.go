@@ -21,6 +21,7 @@ type nodes struct {
 	first   sync.Once // before the first call names are resolved
 	// routes are the latest that any node has told; nil after an attempt has failed.
 	routes atomic.Pointer[writv1.Routes]
+	fence  epochFence
 
 	mu     sync.Mutex
 	count  map[string]int // endpoints of each address
@@ -55,7 +56,7 @@ func (n *nodes) open(cfg Config) error {
 func (n *nodes) grow(address string, to int) error {
 	all := append([]*endpoint(nil), n.all()...)
 	for ; n.count[address] < to; n.count[address]++ {
-		e, err := newEndpoint(address, n.count[address], n.cfg)
+		e, err := newEndpoint(address, n.count[address], n.cfg, &n.fence)
 		if err != nil {
 			return fmt.Errorf("address %q: %w", address, err)
 		}

@@ -20,6 +20,7 @@ type sharedStream = mux.Client[*writv1.SubmitRequest, *writv1.SubmitResponse]
 func (n *nodes) newSharedStream(e *endpoint) *sharedStream {
 	return mux.New(mux.Config[*writv1.SubmitRequest, *writv1.SubmitResponse]{
 		Open: func(ctx context.Context) (grpc.ClientStream, error) {
+			e.streamEpoch.Store(n.fence.latest.Load())
 			// gRPC would end the stream for one answer that is too large: onStream checks each.
 			return e.service.SubmitStream(n.cfg.authorize(ctx), grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32))
 		},
@@ -50,6 +51,10 @@ func (k *call) shares(ctx context.Context) bool {
 
 // onStream makes an attempt on the node's shared stream. The error is that of a unary call.
 func (k *call) onStream(ctx context.Context, node *endpoint) (mux.SendStatus, error) {
+	if node.streamEpoch.Load() != k.client.nodes.fence.latest.Load() { // it may lead to a replaced cluster
+		node.stream.Replace()
+		return mux.Declined, nil
+	}
 	resp, fate, err := node.stream.Call(ctx, k.command)
 	k.command.Tag, k.command.Control = 0, nil // a unary call with them would be refused
 	if fate == mux.Declined || err != nil {

@@ -39,6 +39,15 @@ func repeated(row *recordv1.Row, r *nodev1.Restore) bool {
 	return row.GetEpoch() >= r.GetEpoch() && at <= lineage.FenceTime(r)
 }
 
+// earliestCall is when the former cluster can first have made a row's call. One that it opened before
+// the cut would be in the ledger. A command that came after the restore may be a retry of any age.
+func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
+	if row.GetCausedAt() == 0 && row.GetAcceptedAt() > r.GetRestoredAt() {
+		return r.GetCutAt()
+	}
+	return max(cmp.Or(row.GetCausedAt(), row.GetAcceptedAt()), r.GetCutAt())
+}
+
 // doubt records in a call what a former cluster may have done after the cut, of which the ledger
 // knows nothing. It does so once for each restore, so that an operator's verdict stands. If the
 // call must not be made even to a receiver that remembers its keys, it says why.
@@ -65,8 +74,7 @@ func (k *sink) doubt(restores []*nodev1.Restore, call *sinkv1.Call, row *recordv
 		}
 		if !guarded(call) {
 			e, _ := k.event(row) // begin refuses one that cannot be made
-			// A call that was opened before the cut would be in the ledger.
-			call.FirstAt = max(cmp.Or(row.GetCausedAt(), row.GetAcceptedAt()), r.GetCutAt())
+			call.FirstAt = earliestCall(row, r)
 			call.LastAt, call.RequestSha256 = call.GetFirstAt(), k.digest(&e)
 		}
 		call.InDoubt, call.Restored, call.Reason = true, r.GetEpoch(), "the cluster was restored, and the old one may have made the call"

@@ -156,6 +156,18 @@ func TestRepeatedCausesAfterARestore(t *testing.T) {
 	}
 }
 
+// It may be the retry of a command that the old cluster executed right after the cut.
+func TestCommandDuringThePause(t *testing.T) {
+	t.Parallel()
+	s, r := restoredSet(t, `"http": {"url": "http://a.invalid", "key_window": "1h"}`, time.Now().Add(-2*time.Hour))
+	rows := rowsOf(100, time.Now())
+	rows[0].Parent, rows[0].Cause = nil, []byte("command")
+	r.StableKeys, r.ResumedAt = true, time.Now().UnixNano()
+	if step := s.Begin(nil, rows); !strings.Contains(step.Refusal.GetReason(), "forgets its key") {
+		t.Errorf("%+v", step)
+	}
+}
+
 // The lost majority may have given the row's sequence to another event.
 func TestSalvagedRowsParkWithEveryConnector(t *testing.T) {
 	t.Parallel()

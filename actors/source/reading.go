@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -63,6 +65,19 @@ func (s *Sources) Run(ctx context.Context) {
 	}
 }
 
+// Behind names a running source that this node has never read to its end, "" if there is none.
+// It looks at the sources whose intakes are among the given entities.
+func (s *Sources) Behind(among func(entity.Ref) bool) string {
+	state := s.cfg.Meta()
+	for _, name := range slices.Sorted(maps.Keys(state.GetSources())) {
+		d, _ := s.definition(state, name)
+		if _, done := s.caughtUp.Load(name); !done && d.system != "webhook" && !state.GetSources()[name].GetPaused() && among(d.intake) {
+			return name
+		}
+	}
+	return ""
+}
+
 // pause reports whether the context has outlasted it.
 func pause(ctx context.Context, d time.Duration) bool {
 	select {
@@ -96,7 +111,12 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		}
 		r := &reading{sources: s, definition: d, extended: extended(state), batches: in.GetBatches(), failure: in.GetFailure()}
 		if err = broken; err == nil {
-			err = d.reader.Read(ctx, in.GetPositions(), func(records []connectors.Record) error {
+			notifying := connectors.WithCaughtUp(ctx, func() {
+				if r.failure == "" { // else a part of the system cannot be read
+					s.caughtUp.Store(name, true)
+				}
+			})
+			err = d.reader.Read(notifying, in.GetPositions(), func(records []connectors.Record) error {
 				err := r.take(ctx, records)
 				if err == nil {
 					wait = 0

@@ -65,6 +65,7 @@ type Sources struct {
 	webhooks *prometheus.CounterVec
 	refusals refusals
 	parsed   sync.Map // name → parsed
+	caughtUp sync.Map // names
 }
 
 type parsed struct {

@@ -158,7 +158,7 @@ func (r *reader) resume(ctx context.Context, t *topic, positions map[string]stri
 	if err != nil {
 		return nil, nil, err
 	}
-	offsets = map[int32]kgo.Offset{}
+	offsets, t.backlog = map[int32]kgo.Offset{}, map[int32]int64{}
 	for p := range t.partitions() {
 		next, epoch, err := t.parsePosition(positions[t.stream(p)])
 		if err != nil {
@@ -182,6 +182,9 @@ func (r *reader) resume(ctx context.Context, t *topic, positions map[string]stri
 			}
 			marks, next, epoch = append(marks, mark), firsts[p], -1
 		}
+		if next < ends[p] {
+			t.backlog[p] = ends[p]
+		}
 		offsets[p] = kgo.NoResetOffset().At(next).WithEpoch(epoch)
 	}
 	return offsets, marks, nil
@@ -191,7 +194,11 @@ func (r *reader) resume(ctx context.Context, t *topic, positions map[string]stri
 func (t *topic) poll(ctx context.Context, take func([]connectors.Record) error) error {
 	ctx, cancel := context.WithTimeout(ctx, lookEvery)
 	defer cancel()
+	idle := true
 	for ctx.Err() == nil {
+		if len(t.backlog) == 0 {
+			connectors.CaughtUp(ctx)
+		}
 		fetches := t.client.PollFetches(ctx)
 		for _, e := range fetches.Errors() {
 			if loss, ok := errors.AsType[*kgo.ErrDataLoss](e.Err); ok {
@@ -205,13 +212,21 @@ func (t *topic) poll(ctx context.Context, take func([]connectors.Record) error) 
 			}
 		}
 		var records []connectors.Record
-		fetches.EachRecord(func(r *kgo.Record) { records = append(records, t.record(r)) })
+		fetches.EachRecord(func(r *kgo.Record) {
+			records, idle = append(records, t.record(r)), false
+			if left := t.backlog[r.Partition] - r.Offset - 1; left <= 0 || left == 1 && r.Attrs.IsTransactional() { // its commit marker
+				delete(t.backlog, r.Partition)
+			}
+		})
 		if len(records) == 0 {
 			continue
 		}
 		if err := take(records); err != nil {
 			return err
 		}
+	}
+	if idle { // what is left are offsets without records
+		clear(t.backlog)
 	}
 	return nil
 }

@@ -32,6 +32,8 @@ type topic struct {
 	name    string
 	id      [16]byte
 	leaders []int32 // by partition; negative for none
+	// backlog has the partitions that are not read yet up to where they ended at the start.
+	backlog map[int32]int64
 }
 
 func lookUp(ctx context.Context, client *kgo.Client, name string) (*topic, error) {
@@ -50,7 +52,7 @@ func lookUp(ctx context.Context, client *kgo.Client, name string) (*topic, error
 	if err := kerr.ErrorForCode(found.ErrorCode); err != nil {
 		return nil, fmt.Errorf("topic %s: %w", name, err)
 	}
-	t := &topic{client, name, found.TopicID, slices.Repeat([]int32{-1}, len(found.Partitions))}
+	t := &topic{client: client, name: name, id: found.TopicID, leaders: slices.Repeat([]int32{-1}, len(found.Partitions))}
 	for _, p := range found.Partitions {
 		if 0 <= p.Partition && p.Partition < t.partitions() {
 			t.leaders[p.Partition] = p.Leader

@@ -32,6 +32,8 @@ type cursor struct {
 	bounded bool
 	// identity is the SQL for what this server lets the user know of it.
 	identity string
+	// full: the latest page was cut off by its limits.
+	full bool
 }
 
 func (c *cursor) close(ctx context.Context) { _ = c.conn.Close(ctx) }
@@ -56,6 +58,7 @@ func (c *cursor) view(ctx context.Context, fn func(context.Context, *tableState)
 
 // next reads on. held says why further rows, which are committed, must wait.
 func (c *cursor) next(ctx context.Context) (records []connectors.Record, held, err error) {
+	c.full = false
 	err = c.view(ctx, func(ctx context.Context, t *tableState) (err error) {
 		if err := c.verify(ctx, t); err != nil {
 			return err
@@ -147,6 +150,7 @@ func (c *cursor) fetch(ctx context.Context, t *tableState, selection string, adv
 		}
 		r.Name, r.Position = fmt.Sprintf("%s id %d", t.quoted, row.id), c.at.String()
 		records, size = append(records, r), size+len(r.Body)+len(r.Position)
+		c.full = len(records) == pollRows || size >= pollBytes
 	}
 	return records, rows.Err()
 }

@@ -27,6 +27,13 @@ const (
 		where not exists (select from %[1]s where lane = $1 and position >= $2)
 		on conflict (lane, position) do nothing`
 
+	// fenceSQL gives a row if a later cluster of the lineage has written here. A restored
+	// cluster, whose epoch is not all zeros, leaves its own as the position of a lane.
+	fenceSQL = `with latest as (select coalesce(max(position), '') as epoch from %[1]s where lane = $1),
+		raised as (insert into %[1]s (lane, position, id) select $1::text, $2::text, $3::uuid from latest
+			where epoch < $2 and ltrim($2, '0') <> '' on conflict (lane, position) do nothing)
+		select from latest where epoch > $2`
+
 	// limitsSQL keeps a frozen leader's transaction from holding up its successor for ever,
 	// and a commit from being acknowledged before it is on disk.
 	limitsSQL = `select set_config('idle_in_transaction_session_timeout', $1, true),
@@ -45,8 +52,8 @@ type writer struct {
 	Timeout   connectors.Duration `json:"timeout"`
 
 	database
-	secrets      connectors.Secrets
-	create, mark string
+	secrets             connectors.Secrets
+	create, mark, fence string
 }
 
 var processedTableForm = regexp.MustCompile(`^([a-z_][a-z0-9_]{0,62}\.)?[a-z_][a-z0-9_]{0,62}$`)
@@ -61,7 +68,7 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 		return nil, errors.New(`"processed_table": write table or schema.table, in lowercase letters, digits and "_"`)
 	}
 	table := pgx.Identifier(strings.Split(w.Table, ".")).Sanitize()
-	w.create, w.mark = fmt.Sprintf(createSQL, table), fmt.Sprintf(markSQL, table)
+	w.create, w.mark, w.fence = fmt.Sprintf(createSQL, table), fmt.Sprintf(markSQL, table), fmt.Sprintf(fenceSQL, table)
 	return w, nil
 }
 
@@ -71,6 +78,7 @@ func (w *writer) Promise() connectors.Promise {
 		Target:     "the database of secret:" + string(w.URL),
 		Duplicates: "once: the table " + w.Table + " stops duplicates in the statement's own transaction",
 		Secrets:    connectors.Names(w.URL),
+		Format:     w.Statement.format,
 	}
 }
 
@@ -94,8 +102,11 @@ func (w *writer) Send(ctx context.Context, events []connectors.Event) []connecto
 // transact commits the first events together, or gives one result that says why not.
 func (w *writer) transact(ctx context.Context, conn *pgconn.PgConn, events []connectors.Event) []connectors.Result {
 	defer rollback(ctx, conn)
-	if err := w.begin(ctx, conn); err != nil {
+	switch replaced, err := w.begin(ctx, conn, &events[0]); {
+	case err != nil:
 		return []connectors.Result{connectors.Trouble.Because("%v", err)}
+	case replaced:
+		return []connectors.Result{events[0].Replaced()}
 	}
 	results := connectors.OneByOne(ctx, events, func(e *connectors.Event) connectors.Result {
 		fresh, err := w.claim(ctx, conn, e)
@@ -119,18 +130,28 @@ func (w *writer) transact(ctx context.Context, conn *pgconn.PgConn, events []con
 	return results
 }
 
-// begin starts a transaction, after making the table if the connection has not seen it.
-func (w *writer) begin(ctx context.Context, conn *pgconn.PgConn) error {
+// begin starts a transaction, after making the table if the connection has not seen it, and
+// reports whether the event's cluster was replaced.
+func (w *writer) begin(ctx context.Context, conn *pgconn.PgConn, e *connectors.Event) (replaced bool, err error) {
 	if seen := conn.CustomData(); seen[w.Table] == nil {
 		if err := w.ensureTable(ctx, conn); err != nil {
-			return fmt.Errorf("table %s: %w", w.Table, err)
+			return false, fmt.Errorf("table %s: %w", w.Table, err)
 		}
 		seen[w.Table] = true
 	}
 	var batch pgconn.Batch
 	batch.ExecParams("begin", nil, nil, nil, nil)
 	batch.ExecParams(limitsSQL, [][]byte{fmt.Append(nil, time.Duration(w.Timeout).Milliseconds())}, nil, nil, nil)
-	return conn.ExecBatch(ctx, &batch).Close()
+	name, epoch := e.Fence()
+	batch.ExecParams(w.fence, [][]byte{[]byte(name), []byte(epoch), []byte(e.ID)}, nil, nil, nil)
+	results, err := conn.ExecBatch(ctx, &batch).ReadAll()
+	if sqlState(err) == undefinedTable {
+		delete(conn.CustomData(), w.Table)
+	}
+	if err != nil {
+		return false, fmt.Errorf("table %s: %w", w.Table, err)
+	}
+	return results[len(results)-1].CommandTag.RowsAffected() > 0, nil
 }
 
 // ensureTable looks first: a user who may not create tables may still use one.
@@ -144,9 +165,6 @@ func (w *writer) ensureTable(ctx context.Context, conn *pgconn.PgConn) error {
 
 func (w *writer) claim(ctx context.Context, conn *pgconn.PgConn, e *connectors.Event) (fresh bool, err error) {
 	tag, err := conn.ExecParams(ctx, w.mark, [][]byte{[]byte(e.Lane()), []byte(e.Position()), []byte(e.ID)}, nil, nil, nil).Close()
-	if sqlState(err) == undefinedTable {
-		delete(conn.CustomData(), w.Table)
-	}
 	return tag.RowsAffected() == 1, err
 }
 

@@ -141,12 +141,18 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 		return err
 	}
 	defer c.close(ctx)
-	for free := time.Now(); ; {
+	for free, short := time.Now(), 0; ; {
 		records, held, err := c.next(ctx)
 		switch {
 		case err != nil:
 		case len(records) > 0 || held == nil:
 			err, free = take(records), time.Now()
+			// The first short page may only complete the snapshot of the stored position.
+			if c.full {
+				short = 0
+			} else if short++; short > 1 && err == nil {
+				connectors.CaughtUp(ctx)
+			}
 		case time.Since(free) > heldMax:
 			err = held
 		}

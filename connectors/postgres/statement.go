@@ -1,10 +1,12 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"regexp"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -19,7 +21,11 @@ type statement struct {
 	sql    string
 	types  []uint32
 	values []func(*connectors.Event) string
+	format uint32 // as in connectors.Promise
 }
+
+// keyFormat is the first cluster format whose nodes know the parameter @idempotency_key.
+const keyFormat = 4
 
 // effectful is how a statement must begin, after comments. Others, such as "rollback",
 // would part the mark from the effect.
@@ -28,7 +34,7 @@ var effectful = regexp.MustCompile(`(?is)^(\s|--[^\n]*\n|/\*.*?\*/)*(insert|upda
 // numbered finds $1 outside of quotes; it matches the quoted parts only to pass over them.
 var numbered = regexp.MustCompile(`'[^']*'|"[^"]*"|\B\$\d`)
 
-var errParameters = errors.New("the parameters are @id, @tenant, @key, @source_kind, @source_id, @type, @epoch, @sequence, @time and @body")
+var errParameters = errors.New("the parameters are @id, @idempotency_key, @tenant, @key, @source_kind, @source_id, @type, @epoch, @sequence, @time and @body")
 
 func (s *statement) UnmarshalText(text []byte) error {
 	if !effectful.Match(text) {
@@ -45,21 +51,24 @@ func (s *statement) UnmarshalText(text []byte) error {
 		value func(event) string
 	}
 	sql, used, err := pgx.NamedArgs{
-		"id":          parameter{pgtype.UUIDOID, func(e event) string { return e.ID }},
-		"tenant":      parameter{pgtype.TextOID, func(e event) string { return e.Tenant }},
-		"key":         parameter{pgtype.TextOID, func(e event) string { return e.Key }},
-		"source_kind": parameter{pgtype.TextOID, func(e event) string { return e.SourceKind }},
-		"source_id":   parameter{pgtype.TextOID, func(e event) string { return e.SourceID }},
-		"type":        parameter{pgtype.TextOID, func(e event) string { return e.Type }},
-		"epoch":       parameter{pgtype.Int8OID, func(e event) string { return strconv.FormatUint(e.Epoch, 10) }},
-		"sequence":    parameter{pgtype.Int8OID, func(e event) string { return strconv.FormatUint(e.Sequence, 10) }},
-		"time":        parameter{pgtype.TimestamptzOID, func(e event) string { return e.Time.UTC().Format(time.RFC3339Nano) }},
-		"body":        parameter{pgtype.JSONBOID, func(e event) string { return string(e.Body) }},
+		"id":              parameter{pgtype.UUIDOID, func(e event) string { return e.ID }},
+		"idempotency_key": parameter{pgtype.TextOID, func(e event) string { return cmp.Or(e.IdempotencyKey, e.ID) }},
+		"tenant":          parameter{pgtype.TextOID, func(e event) string { return e.Tenant }},
+		"key":             parameter{pgtype.TextOID, func(e event) string { return e.Key }},
+		"source_kind":     parameter{pgtype.TextOID, func(e event) string { return e.SourceKind }},
+		"source_id":       parameter{pgtype.TextOID, func(e event) string { return e.SourceID }},
+		"type":            parameter{pgtype.TextOID, func(e event) string { return e.Type }},
+		"epoch":           parameter{pgtype.Int8OID, func(e event) string { return strconv.FormatUint(e.Epoch, 10) }},
+		"sequence":        parameter{pgtype.Int8OID, func(e event) string { return strconv.FormatUint(e.Sequence, 10) }},
+		"time":            parameter{pgtype.TimestamptzOID, func(e event) string { return e.Time.UTC().Format(time.RFC3339Nano) }},
+		"body":            parameter{pgtype.JSONBOID, func(e event) string { return string(e.Body) }},
 	}.RewriteQuery(context.Background(), nil, string(text), nil)
 	if err != nil {
 		return err
 	}
-	s.sql = sql
+	if s.sql = sql; strings.Count(sql, "@idempotency_key") < strings.Count(string(text), "@idempotency_key") {
+		s.format = keyFormat
+	}
 	for _, argument := range used {
 		p, known := argument.(parameter)
 		if !known {

@@ -18,11 +18,15 @@ import (
 // script adds an entry unless the lane has got that far. It runs as one step, so a stream
 // can be shared by lanes, and be trimmed, and still takes no event twice. Redis does not undo a
 // script that fails halfway, so the first HSET, which changes nothing, proves that the last works.
+// The field ARGV[3] has the epoch of the latest restored cluster: an earlier one gets -1.
 const script = `
+local latest = redis.call('HGET', KEYS[2], ARGV[3]) or string.rep('0', #ARGV[4])
+if latest > ARGV[4] then return -1 end
+if latest < ARGV[4] then redis.call('HSET', KEYS[2], ARGV[3], ARGV[4]) end
 local reached = redis.call('HGET', KEYS[2], ARGV[1]) or ''
 if reached >= ARGV[2] then return 0 end
 redis.call('HSET', KEYS[2], ARGV[1], reached)
-redis.call('XADD', KEYS[1], unpack(ARGV, 3))
+redis.call('XADD', KEYS[1], unpack(ARGV, 5))
 redis.call('HSET', KEYS[2], ARGV[1], ARGV[2])
 return 1`
 
@@ -135,9 +139,13 @@ func (a *adder) Send(ctx context.Context, events []connectors.Event) []connector
 	}
 	return connectors.OneByOne(ctx, events, func(e *connectors.Event) connectors.Result {
 		added, err := c.do(ctx, a.command(e)...)
-		if err == nil && added == "0" {
+		switch {
+		case err != nil:
+		case added == "-1":
+			return e.Replaced()
+		case added == "0":
 			return connectors.Result{Outcome: connectors.Replayed}
-		} else if err == nil {
+		default:
 			return connectors.Result{Outcome: connectors.Taken}
 		}
 		_, c = c.Close(), nil // also after READONLY: the name may lead to the new primary by now
@@ -150,7 +158,8 @@ func (a *adder) Send(ctx context.Context, events []connectors.Event) []connector
 
 func (a *adder) command(e *connectors.Event) []string {
 	stream := a.Stream.Expand(e, func(value string) string { return connectors.Escape(value, ".@") })
-	command := []string{"EVAL", script, "2", stream, lanesKey(stream), e.Lane(), e.Position()}
+	fence, epoch := e.Fence()
+	command := []string{"EVAL", script, "2", stream, lanesKey(stream), e.Lane(), e.Position(), fence, epoch}
 	if a.MaxLength > 0 {
 		command = append(command, "MAXLEN", "~", strconv.Itoa(a.MaxLength))
 	}

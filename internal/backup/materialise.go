@@ -53,72 +53,107 @@ func (a *Archive) Verify(ctx context.Context, p Point, dir string, tell func(Pro
 }
 
 func (a *Archive) unpack(ctx context.Context, p Point, dir string, tell func(Progress), recount bool) (*Cut, Content, error) {
-	l, err := a.List(ctx)
+	l, m, err := a.choose(ctx, p)
 	if err != nil {
 		return nil, Content{}, err
-	}
-	m, err := l.find(p)
-	if err != nil {
-		return nil, Content{}, fmt.Errorf("%q: %w", a.url, err)
 	}
 	c, err := a.resolve(ctx, l, m.backup, m.id)
+	if err == nil {
+		err = a.checkKey(c)
+	}
 	if err != nil {
 		return nil, Content{}, err
 	}
-	if c.Key != "" && a.keys.secret[c.Key] == nil {
-		how := "encrypted"
-		if len(a.keys.secret) > 0 {
-			how = "encrypted with another key"
-		}
-		return nil, Content{}, fmt.Errorf("backup %s is %s: give --key-file with the secret key of %q", c.ID, how, c.Key)
-	}
 	if missing := l.missing(c); len(missing) > 0 {
-		return nil, Content{}, fmt.Errorf("backup %s needs files that are missing or of another size: %s", c.ID, strings.Join(missing, ", "))
+		return nil, Content{}, damage{fmt.Errorf("backup %s needs files that are missing or of another size: %s", c.ID, strings.Join(missing, ", "))}
 	}
-	r := &rebuild{archive: a, cut: c, tell: tell}
-	if err = r.fill(ctx, dir); err == nil && recount {
+	r := a.newRebuild(c, c.Shards, tell)
+	if c.Meta, err = a.readMeta(ctx, c); err == nil {
+		err = r.fill(ctx, dir)
+	}
+	if err == nil && recount {
 		err = r.check(ctx)
 	}
-	for _, store := range r.stores {
-		err = errors.Join(err, store.Close())
-	}
-	if err != nil {
+	if err = errors.Join(err, r.close()); err != nil {
 		return nil, Content{}, fmt.Errorf("backup %s: %w", c.ID, err)
 	}
 	return c, r.content, nil
 }
 
-// rebuild brings the shards of a cut to its indexes.
+func (a *Archive) choose(ctx context.Context, p Point) (*Listing, moment, error) {
+	l, err := a.List(ctx)
+	if err != nil {
+		return nil, moment{}, err
+	}
+	m, err := l.find(p)
+	if err != nil {
+		return nil, moment{}, fmt.Errorf("%q: %w", a.url, err)
+	}
+	return l, m, nil
+}
+
+func (a *Archive) checkKey(c *Cut) error {
+	if c.Key == "" || a.keys.secret[c.Key] != nil {
+		return nil
+	}
+	how := "encrypted"
+	if len(a.keys.secret) > 0 {
+		how = "encrypted with another key"
+	}
+	return fmt.Errorf("backup %s is %s: give --key-file with the secret key of %q", c.ID, how, c.Key)
+}
+
+func (a *Archive) readMeta(ctx context.Context, c *Cut) (*nodev1.MetaState, error) {
+	meta := &nodev1.MetaState{}
+	return meta, a.get(ctx, c.MetaFile, func(plain io.Reader) error {
+		encoded, err := io.ReadAll(plain)
+		return errors.Join(err, proto.Unmarshal(encoded, meta))
+	})
+}
+
+// rebuild brings some shards of a cut to its indexes.
 type rebuild struct {
 	archive *Archive
 	cut     *Cut
+	shards  []ShardCut
 	tell    func(Progress)
+	// By shard. The stores of the other shards are nil.
 	stores  []*persistence.Store
 	reached []uint64
 	content Content
+}
+
+func (a *Archive) newRebuild(c *Cut, shards []ShardCut, tell func(Progress)) *rebuild {
+	return &rebuild{archive: a, cut: c, shards: shards, tell: tell, stores: make([]*persistence.Store, len(c.Shards)), reached: make([]uint64, len(c.Shards))}
+}
+
+func (r *rebuild) close() (err error) {
+	for _, store := range r.stores {
+		if store != nil {
+			err = errors.Join(err, store.Close())
+		}
+	}
+	return err
 }
 
 func (r *rebuild) fill(ctx context.Context, dir string) error {
 	if err := durable.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	r.cut.Meta = &nodev1.MetaState{}
-	if err := r.archive.get(ctx, r.cut.MetaFile, func(plain io.Reader) error {
-		encoded, err := io.ReadAll(plain)
-		return errors.Join(err, proto.Unmarshal(encoded, r.cut.Meta))
-	}); err != nil {
-		return err
-	}
-	for i, s := range r.cut.Shards {
-		r.tell(Progress{"reading shards", float64(i), len(r.cut.Shards)})
+	for _, s := range r.shards {
+		r.tell(Progress{"reading shards", float64(s.Shard), len(r.cut.Shards)})
 		if err := r.open(ctx, s, ShardPath(dir, s.Shard)); err != nil {
 			return err
 		}
 	}
 	for i, l := range r.cut.Logs {
+		wanted := slices.DeleteFunc(slices.Clone(l.Shards), func(shard uint32) bool { return r.stores[shard] == nil })
+		if len(wanted) == 0 {
+			continue
+		}
 		r.tell(Progress{"applying logs", float64(i), len(r.cut.Logs)})
 		if err := r.archive.get(ctx, l.File, entries(func(e *nodev1.LogEntry) error {
-			if !slices.Contains(l.Shards, e.GetShard()) {
+			if !slices.Contains(wanted, e.GetShard()) {
 				return nil
 			}
 			return r.apply(ctx, e)
@@ -126,9 +161,9 @@ func (r *rebuild) fill(ctx context.Context, dir string) error {
 			return err
 		}
 	}
-	for i, s := range r.cut.Shards {
-		if r.reached[i] != s.Index {
-			return fmt.Errorf("shard %d ends at entry %d, the cut is at %d", i, r.reached[i], s.Index)
+	for _, s := range r.shards {
+		if r.reached[s.Shard] != s.Index {
+			return damage{fmt.Errorf("shard %d ends at entry %d, the cut is at %d", s.Shard, r.reached[s.Shard], s.Index)}
 		}
 	}
 	return nil
@@ -158,14 +193,14 @@ func (r *rebuild) open(ctx context.Context, s ShardCut, path string) error {
 	if err != nil {
 		return err
 	}
-	r.stores, r.reached = append(r.stores, store), append(r.reached, head.GetIndex())
+	r.stores[s.Shard], r.reached[s.Shard] = store, head.GetIndex()
 	return r.compare(s.Shard)
 }
 
 func (r *rebuild) apply(ctx context.Context, e *nodev1.LogEntry) error {
 	shard := e.GetShard()
 	if e.GetIndex() != r.reached[shard]+1 {
-		return fmt.Errorf("shard %d: entry %d follows entry %d", shard, e.GetIndex(), r.reached[shard])
+		return damage{fmt.Errorf("shard %d: entry %d follows entry %d", shard, e.GetIndex(), r.reached[shard])}
 	}
 	r.reached[shard]++
 	if len(e.GetData()) == 0 {
@@ -183,7 +218,7 @@ func (r *rebuild) apply(ctx context.Context, e *nodev1.LogEntry) error {
 func (r *rebuild) compare(shard uint32) error {
 	if s := r.cut.Shards[shard]; r.reached[shard] == s.HashIndex {
 		if _, hash := r.stores[shard].StateHash(); !bytes.Equal(hash, s.Hash) {
-			return fmt.Errorf("shard %d has the state hash %x at entry %d, its leader had %x", shard, hash, s.HashIndex, s.Hash)
+			return damage{fmt.Errorf("shard %d has the state hash %x at entry %d, its leader had %x", shard, hash, s.HashIndex, s.Hash)}
 		}
 	}
 	return nil

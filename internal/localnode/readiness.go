@@ -152,7 +152,7 @@ func (n *Node) splitBrain() string {
 	}
 	foreign := n.Gossip.ForeignNodes()
 	for _, id := range slices.Sorted(maps.Keys(foreign)) {
-		if names := foreign[id]; len(names) >= own && !cluster.Replaces(self, id) {
+		if names := foreign[id]; len(names) >= own && !cluster.Replaces(self, id) && !n.hasReplaced(id) {
 			return fmt.Sprintf("split brain: this node belongs to cluster %s, but %s to cluster %s, which has the same name: keep one cluster, and start the nodes of the other on empty directories with --join", self, strings.Join(names, ", "), id)
 		}
 	}
@@ -195,16 +195,4 @@ type Readiness struct {
 func (n *Node) NeedsRestart() bool {
 	p := n.Parts()
 	return p != nil && p.Host.LogFailed() && n.Disk.Reason() == ""
-}
-
-// CheckReplaced ends a node that meets the cluster which has replaced its own. If a majority
-// came back after all, both would execute the same keys.
-func (n *Node) CheckReplaced() error {
-	for id, names := range n.Gossip.ForeignNodes() {
-		if cluster.Replaces(id, n.ClusterID()) {
-			return fmt.Errorf("data directory %s belongs to cluster %s, which a forced recovery has replaced by cluster %s (%s): keep the directory, since it may hold data that the new cluster lacks, and start this node on an empty one",
-				n.Dir, n.ClusterID(), id, strings.Join(names, ", "))
-		}
-	}
-	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"writ/actors/sink"
 	"writ/connectors"
 	"writ/internal/crashloop"
+	"writ/internal/lineage"
 	"writ/internal/localnode"
 	"writ/internal/platform/caps"
 	"writ/internal/verify"
@@ -92,6 +93,8 @@ func (m *Metrics) Collect(s Sources) {
 		func() float64 { return time.Duration(s.CurrentMeta().GetBackups().GetBackup()).Seconds() })
 	m.gauge("writ_backup_log_timestamp_seconds", "Unix time up to which the log is archived, updated once a minute; 0: it is not archived.", nil,
 		func() float64 { return time.Duration(s.CurrentMeta().GetBackups().GetLog()).Seconds() })
+	m.gauge("writ_restore_timers_held", "1 while the timers of a restored cluster wait for writ cluster resume, or for lanes and sources to catch up.", nil,
+		func() float64 { return boolToFloat(lineage.TimersHeld(lineage.Latest(s.CurrentMeta()))) })
 	for name, c := range map[string]*caps.Cap{"memory": s.MemoryCap, "disk": s.DiskCap} {
 		labels := prometheus.Labels{"cap": name}
 		m.gauge("writ_cap_bytes", "A cap of this node; 0 if none is set.", labels, func() float64 { return float64(c.Max) })

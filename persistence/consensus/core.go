@@ -81,6 +81,9 @@ type Write struct {
 	Entries []Entry
 	// Trim: the entries below this index go.
 	Trim uint64
+	// Commit, with Entries: the log is committed at least up to here. Raft does not need it. It
+	// tells a forced recovery which entries are certain.
+	Commit uint64
 }
 
 // Committed is an entry to apply, with the token of its proposal if that waits here.
@@ -324,6 +327,7 @@ func (c *Core) store(ready *raft.Ready) {
 	}
 	if len(ready.Entries) > 0 {
 		w.Entries = c.log.append(ready.Entries)
+		w.Commit = max(c.status.Commit, ready.GetCommit())
 		c.track(c.log.configuration().Members)
 	}
 	if w.Vote != nil || w.Entries != nil {

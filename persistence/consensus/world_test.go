@@ -34,6 +34,7 @@ type world struct {
 	trace  uint64
 
 	history []uint64          // by index: the sum of all entries up to it
+	terms   map[uint64]uint64 // of committed entries, by index
 	members Configuration     // the last that was applied anywhere
 	leaders map[uint64]*Core  // by term: a restart makes another Core
 	fates   map[string]string // by command
@@ -76,7 +77,7 @@ type call struct {
 func newWorld(seed uint64, tally map[string]int) *world {
 	w := &world{
 		dice: rand.New(rand.NewPCG(seed, 1)), cut: map[[2]string]bool{}, tally: tally,
-		history: []uint64{0}, leaders: map[uint64]*Core{}, fates: map[string]string{},
+		history: []uint64{0}, terms: map[uint64]uint64{}, leaders: map[uint64]*Core{}, fates: map[string]string{},
 	}
 	w.rough = 4 << w.dice.IntN(5)
 	for i := range 5 {
@@ -180,6 +181,17 @@ func (n *node) write(w Write) {
 		}
 		return overwritten || e.Index < w.Trim
 	}), w.Entries...)
+	for _, e := range n.log {
+		if e.Index <= w.Commit {
+			n.committed(e)
+		}
+	}
+}
+
+// committed notes an entry that a replica applies, or that its disk says is committed.
+func (n *node) committed(e Entry) {
+	require(cmp.Or(n.terms[e.Index], e.Term) == e.Term, "%v takes another entry %d for committed", n.self, e.Index)
+	n.terms[e.Index] = e.Term
 }
 
 // carry is the network.
@@ -266,6 +278,7 @@ func (w *world) decide(command, fate string) {
 
 // apply does as a shard file does: only a command moves its index.
 func (n *node) apply(e Committed) {
+	n.committed(e.Entry)
 	sum := crc64.Update(n.history[e.Index-1]+e.Term, sums, e.Data)
 	first := e.Index == uint64(len(n.history))
 	if first {

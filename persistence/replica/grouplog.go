@@ -145,6 +145,9 @@ func (l *groupLog) stage(b *pebble.Batch, w consensus.Write) {
 	if w.Vote != nil {
 		l.setVote(b, *w.Vote)
 	}
+	if w.Commit > 0 {
+		l.setNumber(b, stableCommitted, w.Commit)
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.node.must("append", func() (err error) {

@@ -9,9 +9,13 @@ import (
 	"os"
 	"path/filepath"
 
+	"google.golang.org/protobuf/proto"
+
+	"writ/internal/mutant"
 	"writ/persistence"
 	"writ/persistence/consensus"
 	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
 )
 
 // End is the last entry that a replica has. Of two replicas, the one with the later end has
@@ -38,11 +42,21 @@ type ShardRemains struct {
 	Shard uint32
 	File  string
 	End   End
+	// Uncommitted are the applied commits that may never have been committed, in the log's order.
+	Uncommitted []Uncommitted
+}
+
+// Uncommitted is a commit of one entity. Key is nil unless it was a command's or a timer's.
+type Uncommitted struct {
+	Entity *recordv1.Ref
+	Key    *recordv1.Key
+	Events int
 }
 
 // Salvage reads the directory of a node that does not run, and changes nothing in it: it works
-// on copies in an empty directory. Logs are applied to their ends. How far they were committed
-// is not stored, and the last entry may be one that a client has had its answer to.
+// on copies in an empty directory. Logs are applied to their ends: an entry beyond the known
+// commit index may be one that a client has had its answer to. It may also be one that the lost
+// majority has replaced, so it is listed, and its events are marked.
 func Salvage(ctx context.Context, dir, work, clusterID string, metaGeneration uint64) (r *Remains, err error) {
 	r = &Remains{}
 	h := idleHost(Config{Dir: dir, ClusterID: clusterID})
@@ -88,7 +102,10 @@ func (h *Host) salvageMeta(r *Remains, generation uint64) error {
 		return err
 	}
 	m.state.Store(s)
-	r.MetaEnd, err = h.replay(m.key, s.Snapshot, m.apply)
+	r.MetaEnd, err = h.replay(m.key, s.Snapshot, func(e consensus.Entry, _ bool) error {
+		_, err := m.apply(e)
+		return err
+	})
 	r.Meta = m.State()
 	return err
 }
@@ -107,23 +124,53 @@ func (h *Host) salvageShard(r *Remains, path, to string) error {
 		return errors.Join(quarantineErrorf("it belongs to cluster %s", head.GetClusterId()), store.Close())
 	}
 	key := groupKey{head.GetShard(), head.GetEpoch(), head.GetReplicaGeneration()}
-	end, err := h.replay(key, consensus.Snapshot{Index: head.GetIndex(), Term: head.GetTerm()}, func(e consensus.Entry) ([]error, error) {
-		if e.Kind != consensus.KindCommand {
-			return nil, nil
+	found := ShardRemains{Shard: key.shard, File: to}
+	found.End, err = h.replay(key, consensus.Snapshot{Index: head.GetIndex(), Term: head.GetTerm()}, func(e consensus.Entry, committed bool) (err error) {
+		switch {
+		case e.Kind != consensus.KindCommand:
+		case committed || mutant.Off(mutant.Uncommitted):
+			_, err = store.Apply(e.Index, e.Term, e.Data)
+		default:
+			err = found.applyUncommitted(store, e)
 		}
-		return store.Apply(e.Index, e.Term, e.Data)
+		return err
 	})
 	if err := store.Close(); err != nil {
 		return err
 	}
-	if end.Index > 0 { // else it is a learner that was never filled
-		r.Shards = append(r.Shards, ShardRemains{key.shard, to, end})
+	if found.End.Index > 0 { // else it is a learner that was never filled
+		r.Shards = append(r.Shards, found)
+	}
+	return err
+}
+
+// applyUncommitted applies an entry with its rows marked, and lists the commits that take effect.
+func (s *ShardRemains) applyUncommitted(store persistence.Orphan, e consensus.Entry) error {
+	entry := &recordv1.Entry{}
+	if proto.Unmarshal(e.Data, entry) != nil {
+		_, err := store.Apply(e.Index, e.Term, e.Data) // it tells damage from a newer format
+		return err
+	}
+	for _, record := range entry.GetRecords() {
+		for _, row := range record.GetCommit().GetRows() {
+			row.Salvaged = recordv1.Row_ITSELF
+		}
+	}
+	marked, err := proto.MarshalOptions{Deterministic: true}.Marshal(entry)
+	if err != nil {
+		return err
+	}
+	refusals, err := store.Apply(e.Index, e.Term, marked)
+	for i, record := range entry.GetRecords() {
+		if commit := record.GetCommit(); commit != nil && err == nil && refusals[i] == nil {
+			s.Uncommitted = append(s.Uncommitted, Uncommitted{commit.GetEntity(), commit.GetKey(), len(commit.GetRows())})
+		}
 	}
 	return err
 }
 
 // replay applies what a group's log has beyond a snapshot.
-func (h *Host) replay(key groupKey, at consensus.Snapshot, apply func(consensus.Entry) ([]error, error)) (End, error) {
+func (h *Host) replay(key groupKey, at consensus.Snapshot, apply func(e consensus.Entry, committed bool) error) (End, error) {
 	end := End{at.Term, at.Index}
 	if h.log == nil {
 		return end, nil
@@ -134,8 +181,9 @@ func (h *Host) replay(key groupKey, at consensus.Snapshot, apply func(consensus.
 			return err
 		}
 		_, last := l.bounds()
+		committed := l.number(stableCommitted)
 		err := l.scan(at.Index+1, max(last, at.Index)+1, func(e consensus.Entry) bool {
-			if _, failed = apply(e); failed == nil {
+			if failed = apply(e, e.Index <= committed); failed == nil {
 				end = End{e.Term, e.Index}
 			}
 			return failed == nil

@@ -27,6 +27,8 @@ const (
 	// stableEmptied is the index of the last snapshot for which the log was emptied:
 	// nothing else tells its loss from a replica that has never had anything.
 	stableEmptied = "writ/emptied"
+	// stableCommitted is the commit index as of the last append. Only Salvage reads it.
+	stableCommitted = "writ/committed"
 	// stableDropped stays for ever when a replica has been deleted.
 	stableDropped = "writ/dropped"
 )

@@ -14,6 +14,7 @@ import (
 	"github.com/gofrs/flock"
 
 	"writ/internal/format"
+	"writ/internal/mutant"
 	"writ/internal/platform/durable"
 )
 
@@ -53,6 +54,8 @@ type identityRecord struct {
 	ActiveFormat uint32 `json:"active_format,omitempty"`
 	HeldData     bool   `json:"held_data,omitempty"`
 	Loss         *loss  `json:"loss,omitempty"` // never changed, only replaced
+	// ReplacedBy is the id of the restored cluster that has replaced this node's.
+	ReplacedBy string `json:"replaced_by,omitempty"`
 }
 
 const (
@@ -101,6 +104,8 @@ func (id *Identity) load(name string) error {
 		return id.create(name)
 	case err != nil:
 		return err
+	case record.ReplacedBy != "" && !mutant.Off(mutant.Replaced):
+		return errReplaced(id.dir, record)
 	case record.Name != name:
 		return fmt.Errorf("data directory %s belongs to node %q and this node is %q: give each node a directory of its own", id.dir, record.Name, name)
 	}
@@ -236,7 +241,7 @@ func (id *Identity) change(step func(*identityRecord) error) error {
 
 func (r identityRecord) equal(other identityRecord) bool {
 	same := slices.Equal(r.Bootstrap, other.Bootstrap) && r.ClusterName == other.ClusterName &&
-		r.ActiveFormat == other.ActiveFormat && r.HeldData == other.HeldData && r.Loss == other.Loss
+		r.ActiveFormat == other.ActiveFormat && r.HeldData == other.HeldData && r.Loss == other.Loss && r.ReplacedBy == other.ReplacedBy
 	return same && r.ClusterID == other.ClusterID && r.ListHash == other.ListHash && r.Member == other.Member
 }
 

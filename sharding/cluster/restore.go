@@ -128,6 +128,22 @@ func OpenStopped(dir string) (*Identity, error) {
 	return &Identity{dir: dir, lock: lock, record: record}, nil
 }
 
+// NoteReplaced records that a restored cluster has replaced the node's, so that the node does not
+// start again. It always returns an error, with which the node must exit.
+func (id *Identity) NoteReplaced(by string) error {
+	record := id.snapshot()
+	record.ReplacedBy = by
+	return errors.Join(errReplaced(id.dir, record), id.change(func(r *identityRecord) error {
+		r.ReplacedBy = by
+		return nil
+	}))
+}
+
+func errReplaced(dir string, r identityRecord) error {
+	return fmt.Errorf(`data directory %s belongs to cluster %s, which a restore or a forced recovery has replaced by cluster %s: keep the directory, since it may hold data that the new cluster lacks, and start this node on an empty one. To go back to its data, run "writ cluster recover"`,
+		dir, r.ClusterID, r.ReplacedBy)
+}
+
 // NewClusterID draws an id. With the id of a cluster that the new one replaces by force, it
 // ends in a hash of that: the id is all that nodes of two clusters hear of each other.
 func NewClusterID(replaces string) (string, error) {

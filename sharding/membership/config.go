@@ -24,7 +24,9 @@ type Member struct {
 	Gossip    string
 	Zone      string
 	ClusterID string // empty: belongs to no cluster yet
-	Alive     bool   // as believed here and now
+	// Position is a resumed cluster's place among restored clusters, else empty.
+	Position string
+	Alive    bool // as believed here and now
 }
 
 // Config is what Start needs.

@@ -115,7 +115,7 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 		return err
 	}
 	if own, isForeign := d.g.table.isForeign(m.ClusterID); isForeign {
-		d.g.table.foreign(m.Name, m.ClusterID)
+		d.g.table.foreign(m.Name, m.ClusterID, m.Position)
 		d.g.signal()
 		return fmt.Errorf("it belongs to cluster %s, this node to %s", m.ClusterID, own)
 	}
@@ -145,7 +145,7 @@ func (d delegate) NotifyMerge(peers []*memberlist.Node) error {
 			welcome = true
 			continue
 		}
-		d.g.table.foreign(m.Name, m.ClusterID)
+		d.g.table.foreign(m.Name, m.ClusterID, m.Position)
 		refusal = fmt.Errorf("node %s belongs to cluster %s, this node to %s", m.Name, m.ClusterID, own)
 	}
 	if welcome {

@@ -160,6 +160,9 @@ func (g *Gossip) Members() []Member { return g.table.list() }
 // either cluster.
 func (g *Gossip) ForeignNodes() map[string][]string { return g.table.foreignNodes() }
 
+// ForeignPosition is the position that members of another cluster have announced, "" for none.
+func (g *Gossip) ForeignPosition(clusterID string) string { return g.table.foreignPosition(clusterID) }
+
 // Lookup finds a member by name, dead or alive.
 func (g *Gossip) Lookup(name string) (Member, bool) { return g.table.lookup(name) }
 
@@ -179,10 +182,21 @@ func (g *Gossip) Failed() <-chan error { return g.failed }
 // another one disappear.
 func (g *Gossip) SetClusterID(id string) error {
 	self := g.table.own()
-	if self.ClusterID == id {
+	self.ClusterID = id
+	return g.setSelf(self)
+}
+
+// SetPosition announces [Member.Position]. It must not run concurrently with SetClusterID.
+func (g *Gossip) SetPosition(position string) error {
+	self := g.table.own()
+	self.Position = position
+	return g.setSelf(self)
+}
+
+func (g *Gossip) setSelf(self Member) error {
+	if self == g.table.own() {
 		return nil
 	}
-	self.ClusterID = id
 	if err := g.describe(self); err != nil {
 		return err
 	}

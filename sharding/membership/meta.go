@@ -23,6 +23,7 @@ type entry struct {
 	Raft        string `json:"r,omitempty"`
 	Zone        string `json:"z,omitempty"`
 	ClusterID   string `json:"c,omitempty"`
+	Position    string `json:"l,omitempty"`
 }
 
 const entryFormat = 1
@@ -45,7 +46,7 @@ func encodeEntry(m Member, instance string, started int64) ([]byte, error) {
 	}
 	b, err := json.Marshal(entry{
 		Format: entryFormat, Incarnation: m.Incarnation, Instance: instance, Started: started,
-		GRPC: grpc, HTTP: http, Raft: raft, Zone: m.Zone, ClusterID: m.ClusterID,
+		GRPC: grpc, HTTP: http, Raft: raft, Zone: m.Zone, ClusterID: m.ClusterID, Position: m.Position,
 	})
 	if err != nil {
 		return nil, err
@@ -84,7 +85,7 @@ func decodeEntry(n *memberlist.Node) (Member, entry, error) {
 	if n.Name == "" || len(n.Name) > nameBytesMax || e.Incarnation == "" {
 		return Member{}, e, errors.New("a node has no valid name or incarnation")
 	}
-	m := Member{Name: n.Name, Incarnation: e.Incarnation, Gossip: n.Address(), Zone: e.Zone, ClusterID: e.ClusterID}
+	m := Member{Name: n.Name, Incarnation: e.Incarnation, Gossip: n.Address(), Zone: e.Zone, ClusterID: e.ClusterID, Position: e.Position}
 	gossipHost := n.Addr.String()
 	m.GRPC = unpackAddress(e.GRPC, gossipHost, "")
 	grpcHost, _, _ := splitPort(m.GRPC)

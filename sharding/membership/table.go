@@ -22,6 +22,7 @@ type table struct {
 // foreignNode is a node of another cluster under this one's name, when it was last
 // heard of.
 type foreignNode struct {
+	position  string
 	clusterID string
 	heard     time.Time
 }
@@ -91,7 +92,7 @@ func (t *table) forget() {
 }
 
 // foreign notes that a member has turned out to belong to another cluster.
-func (t *table) foreign(name, clusterID string) {
+func (t *table) foreign(name, clusterID, position string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if m, ok := t.members[name]; ok {
@@ -99,7 +100,7 @@ func (t *table) foreign(name, clusterID string) {
 	}
 	maps.DeleteFunc(t.refused, func(_ string, s foreignNode) bool { return time.Since(s.heard) > t.life })
 	if len(t.refused) < deadMax {
-		t.refused[name] = foreignNode{clusterID: clusterID, heard: time.Now()}
+		t.refused[name] = foreignNode{clusterID: clusterID, position: position, heard: time.Now()}
 	}
 }
 
@@ -125,6 +126,17 @@ func (t *table) foreignNodes() map[string][]string {
 		}
 	}
 	return clusters
+}
+
+func (t *table) foreignPosition(clusterID string) string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, s := range t.refused {
+		if s.clusterID == clusterID && s.position != "" {
+			return s.position
+		}
+	}
+	return ""
 }
 
 // isForeign reports whether a cluster id is another one than this node's.

@@ -1,14 +1,21 @@
 package chaos
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"math"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"writ/actors/entity"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
 )
 
 // One node of three is left, killed with commands that only its log has.
@@ -54,6 +61,8 @@ func TestProcessForcedRecovery(t *testing.T) {
 	r.check("money", r.money(ops, w.Accounts()))
 
 	old.process.SetArgs("n2", "--join", r.cluster.Addrs("a").Gossip)
+	old.endsWith("n2", "a forced recovery has replaced")
+	old.process.SetArgs("n2") // out of reach of the new cluster
 	old.endsWith("n2", "a forced recovery has replaced")
 	must(t, AwaitReady(ctx, r.cluster, r.running()...))
 }
@@ -151,5 +160,60 @@ func TestProcessOlderCopyOfAFolder(t *testing.T) {
 	r.up("n3", "n2") // it sets the copy aside, and is filled again
 	if !r.deposit(ctx, "x", "4", 1).Replayed {
 		t.Error("an acknowledged command is lost")
+	}
+}
+
+// The leader that survives has an entry that the others never saw. They cancel its key, and give
+// its event's sequence to another event.
+func TestProcessRecoveryOfAnUncommittedEntry(t *testing.T) {
+	beside(t)
+	ctx, in := within(t, 5*time.Minute), newInbox(t)
+	old := in.original(t, 3)
+	old.awaitPreferred(ctx)
+	old.deposit(ctx, "x", "first", 1)
+	old.audit()
+	status, err := old.links.Admin("old-0").Status(ctx, &nodev1.StatusRequest{})
+	must(t, err)
+	leader := status.GetShards()[sharding.Locate(4, entity.Ref{Tenant: "default", Kind: "account", ID: "x"})].GetLeader()
+	others := slices.DeleteFunc(slices.Clone(old.cluster.Nodes()), func(name string) bool { return name == leader })
+	for _, name := range others {
+		must(t, old.cluster.Pause(name))
+	}
+	if a := call(within(t, 5*time.Second), old.links.Entity(leader), Op{Action: Deposit, Account: "x", Key: "cut-off", Amount: 111}); a.Reason == "NOT_EXECUTED" {
+		t.Skipf("the leader stepped down before it got the command: %+v", a)
+	}
+	old.kill(old.cluster.Nodes()...)
+	old.up(others...)
+	old.succeeds("cancel", "--addr", old.addr(), "--kind", "account", "--id", "x", "--key", "cut-off", "--command", "writ.account.v1.Deposit")
+	old.deposit(ctx, "x", "second", 999)
+	must(t, eventually(ctx, "the second event", func(context.Context) error {
+		if sent, _, _ := in.compare("old", 0); sent < 2 {
+			return errors.New("the receiver lacks it")
+		}
+		return nil
+	}))
+	old.kill(others...)
+
+	r := in.cluster(t, "new", 1)
+	report := r.fillFolder("new-0", "cluster", "recover", old.process.Dir(leader), "--yes")
+	if !slices.Contains(report.Uncommitted, struct{ Entity, Key string }{"account/x", "cut-off"}) {
+		t.Fatalf("the command is not listed: %+v", report)
+	}
+	r.up("new-0")
+	r.resume()
+	var id string
+	must(t, eventually(ctx, "the parked call", func(context.Context) error {
+		if id = regexp.MustCompile(`[0-9a-f-]{36}`).FindString(r.succeeds("sinks", "settle", "hook", "--addr", r.addr())); id == "" {
+			return errors.New("none is listed")
+		}
+		return nil
+	}))
+	if _, fresh, _ := in.compare("new", report.Epoch); fresh > 0 {
+		t.Error("the event was sent without a verdict")
+	}
+	r.succeeds("sinks", "settle", "hook", id, "--not-happened", "--addr", r.addr())
+	r.audit()
+	if _, fresh, err := in.compare("new", report.Epoch); fresh != 1 || err != nil {
+		t.Errorf("%d events under new ids: %v", fresh, err)
 	}
 }

@@ -28,6 +28,8 @@ type restoreReport struct {
 	Sinks  map[string]int
 	Lanes  []struct{ Source, Destination string }
 	Damage []string
+
+	Uncommitted []struct{ Entity, Key string }
 }
 
 // succeeds runs a subcommand that must succeed, and returns its output.

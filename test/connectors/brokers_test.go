@@ -72,6 +72,13 @@ func TestNATSMessages(t *testing.T) {
 	says(t, astray.Check(within(t)), "no stream")
 }
 
+func TestRedisRefusesReplacedClusters(t *testing.T) {
+	t.Parallel()
+	addr := servers.Redis(t)
+	refusesReplacedClusters(t, open(t, "redis", `{"server": "`+addr+`", "user": "default", "password": "secret:password", "stream": "all"}`, secrets()))
+	equal(t, "entries", redisCLI(t, addr, "XLEN", "all"), []string{"4"})
+}
+
 func TestRedisStream(t *testing.T) {
 	t.Parallel()
 	_, config := trusted(t)

@@ -66,6 +66,21 @@ func TestPostgres(t *testing.T) {
 		equal(t, "rows", query("select count(*), count(distinct n) from t"), "[20|20]")
 	})
 
+	run("fenced", "n int", insert, func(t *testing.T, c connectors.Connector, query func(string) string) {
+		t.Helper()
+		refusesReplacedClusters(t, c)
+		equal(t, "rows", query("select count(*) from t"), "[4]")
+	})
+
+	run("by_key", "k text primary key", "insert into t values (@idempotency_key) on conflict do nothing", func(t *testing.T, c connectors.Connector, query func(string) string) {
+		t.Helper()
+		events := lane("a", 2)
+		events[0].IdempotencyKey, events[1].IdempotencyKey = "charge/1", "charge/1"
+		send(t, c, "taken taken", events...)
+		equal(t, "rows", query("table t"), "[charge/1]")
+		equal(t, "format", c.Promise().Format, 4)
+	})
+
 	run("pruned", "n int", insert, func(t *testing.T, c connectors.Connector, query func(string) string) {
 		t.Helper()
 		send(t, c, "taken taken", lane("a", 2)...)
@@ -85,4 +100,20 @@ func TestPostgres(t *testing.T) {
 		query("alter table t rename to later")
 		send(t, c, "taken", lane("a", 1)...)
 	})
+}
+
+// refusesReplacedClusters has four events taken, from clusters that were restored from one another.
+func refusesReplacedClusters(t *testing.T, c connectors.Connector) {
+	t.Helper()
+	for i, step := range []struct {
+		lineage string
+		epoch   uint64
+		want    string
+	}{{"shop", 0, "taken"}, {"shop", 100, "taken"}, {"shop", 0, "trouble"}, {"shop", 99, "trouble"}, {"other", 0, "taken"}, {"shop", 100, "taken"}} {
+		e := lane(fmt.Sprint("fenced", i), 1)[0]
+		e.Lineage, e.SenderEpoch = step.lineage, step.epoch
+		if result := send(t, c, step.want, e); step.want == "trouble" {
+			says(t, result.Reason, "this cluster was replaced")
+		}
+	}
 }

@@ -67,6 +67,8 @@ var hunts = []hunt{
 	{mutant.StableKey, "actors", "TestSameCauseSameKey"},
 	{mutant.DoubtByCause, "actors", "TestTimersAfterARestore"},
 	{mutant.HeldTimers, "actors", "TestTimersAfterARestore"},
+	{mutant.Uncommitted, "persistence/replica", "TestSalvageMarksWhatMayBeUncommitted"},
+	{mutant.Replaced, "sharding/cluster", "TestReplacedNodeDoesNotStartAgain"},
 	{mutant.StableID, "actors", "TestSinkChargesOnce"},
 	{mutant.KeyWindow, "actors", "TestSinkParksWhatItCannotRepeat"},
 }

@@ -98,6 +98,7 @@ func (c *backupCreateCommand) Run(ctx context.Context, std streams, cluster *adm
 		if err != nil {
 			return fmt.Errorf("the backup is not finished: %w", cmp.Or(context.Cause(ctx), err))
 		}
+		warnOfLanes(ctx, cluster, o.Remark)
 		return c.made(ctx, std.out, archive, cut)
 	})
 }
@@ -119,6 +120,7 @@ func (c *backupRunCommand) Run(ctx context.Context, std streams, cluster *adminc
 	}
 	return c.with(ctx, std, cluster, func(archive *backup.Archive, o backup.Options) error {
 		return archive.Run(ctx, o, backup.Plan{Schedule: schedule, LogEvery: c.LogEvery, Made: func(cut *backup.Cut) {
+			warnOfLanes(ctx, cluster, o.Remark)
 			if err := c.made(ctx, std.out, archive, cut); err != nil {
 				o.Remark(err.Error())
 			}

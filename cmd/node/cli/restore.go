@@ -15,6 +15,7 @@ import (
 	adminclient "writ/internal/admin/client"
 	"writ/internal/backup"
 	"writ/internal/backup/restore"
+	"writ/internal/lineage"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -44,11 +45,44 @@ func (f firstNodeFlags) restore(ctx context.Context, std streams, c restore.Conf
 type backupRestoreCommand struct {
 	backupPoint    `embed:""`
 	firstNodeFlags `embed:""`
+	Force          bool `help:"Restore what can be restored of a damaged backup: take damaged shards from older backups, and repair lanes whose ends disagree. Only a preview unless --yes is given."`
+	Yes            bool `help:"With --force: perform the restore."`
+	EmptyShards    bool `help:"With --force: start a shard empty if no backup has an intact copy. Its entities are lost."`
 }
 
 // Run implements the subcommand.
 func (c *backupRestoreCommand) Run(ctx context.Context, std streams) error {
-	return c.restore(ctx, std, restore.Config{}, c.source(std))
+	switch {
+	case c.Force:
+		return c.restore(ctx, std, restore.Config{Force: true, Preview: !c.Yes, EmptyShards: c.EmptyShards}, c.salvage(std))
+	case c.Yes || c.EmptyShards:
+		return usage("--yes and --empty-shards need --force")
+	}
+	err := c.restore(ctx, std, restore.Config{}, c.source(std))
+	if backup.IsDamage(err) {
+		return fmt.Errorf("%w; add --force to preview what can be restored all the same", err)
+	}
+	return err
+}
+
+func (p *backupPoint) salvage(std streams) restore.Source {
+	return func(ctx context.Context, work string) (*restore.Material, error) {
+		archive, point, err := p.open(ctx)
+		if err != nil {
+			return nil, err
+		}
+		found, err := archive.Salvage(ctx, point, work, backupProgress(std.err, isTerminal(std.err)))
+		if err != nil {
+			return nil, err
+		}
+		m := &restore.Material{Meta: found.Meta, Cut: found.Time, Damage: found.Damage, Shards: make([]restore.Shard, len(found.From))}
+		for shard, id := range found.From {
+			if id != "" {
+				m.Shards[shard] = restore.Shard{File: backup.ShardPath(work, uint32(shard)), From: "backup " + id}
+			}
+		}
+		return m, nil
+	}
 }
 
 func (p *backupPoint) source(std streams) restore.Source {
@@ -98,39 +132,77 @@ func (c *clusterRecoverCommand) Run(ctx context.Context, std streams) error {
 // clusterResumeCommand ends the pause after a restore.
 type clusterResumeCommand struct {
 	statusFlags `embed:""`
-	RepeatCalls bool          `help:"Repeat the calls of http and mail sinks that the old cluster may already have made, instead of parking them as unknown. They may take effect twice."`
-	Wait        time.Duration `default:"1m" help:"How long to wait for the shards to be replicated to all initial nodes."`
+	RepeatCalls bool          `help:"Make the calls that the old cluster may already have made, instead of parking them as unknown. They may take effect twice."`
+	Timers      bool          `help:"Release the timers now, even if lanes and sources have not caught up."`
+	Wait        time.Duration `default:"1m" help:"How long to wait for the shards to be replicated to all initial nodes, and for the timers to be released."`
 }
+
+const resumePoll = 200 * time.Millisecond
 
 // Run implements the subcommand.
 func (c *clusterResumeCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	for began := time.Now(); ; <-time.After(200 * time.Millisecond) {
-		res, err := admin.Resume(ctx, &nodev1.ResumeRequest{RepeatCalls: c.RepeatCalls})
-		switch {
-		case err != nil && adminclient.ReasonOf(status.Convert(err)) == client.ReasonNotExecuted && time.Since(began) < c.Wait:
-			continue
-		case err != nil:
-		case c.JSON:
-			err = printMessage(std.out, res)
-		case res.GetResumed():
-			_, err = fmt.Fprintf(std.out, "event delivery has resumed; sinks resumed: %s; sources resumed: %s\n",
-				or(strings.Join(res.GetSinks(), ", "), "none"), or(strings.Join(res.GetSources(), ", "), "none"))
-		default:
-			_, err = fmt.Fprintln(std.out, "the cluster has already been resumed")
-		}
+	end, req := time.Now().Add(c.Wait), &nodev1.ResumeRequest{RepeatCalls: c.RepeatCalls, Timers: c.Timers}
+	res, err := admin.Resume(ctx, req)
+	for err != nil && adminclient.ReasonOf(status.Convert(err)) == client.ReasonNotExecuted && time.Now().Before(end) {
+		<-time.After(resumePoll)
+		res, err = admin.Resume(ctx, req)
+	}
+	if err != nil {
 		return err
 	}
+	for res.GetTimersHeld() && time.Now().Before(end) && ctx.Err() == nil {
+		<-time.After(resumePoll)
+		// The cluster is resumed whatever becomes of this call. A node that lags still shows the pause.
+		st, _ := admin.Status(ctx, &nodev1.StatusRequest{})
+		if r := lineage.Latest(st.GetMeta()); r != nil && !r.GetPaused() {
+			res.TimersHeld, res.WaitingFor = r.GetTimersHeld(), r.GetWaitingFor()
+		}
+	}
+	if c.JSON {
+		return printMessage(std.out, res)
+	}
+	events, timers := "the cluster has already been resumed", "timers are running"
+	if res.GetResumed() {
+		events = fmt.Sprintf("event delivery has resumed; sinks resumed: %s; sources resumed: %s",
+			or(strings.Join(res.GetSinks(), ", "), "none"), or(strings.Join(res.GetSources(), ", "), "none"))
+	}
+	if res.GetTimersHeld() {
+		timers = heldTimers(res.GetWaitingFor())
+	}
+	_, err = fmt.Fprintf(std.out, "%s\n%s\n", events, timers)
+	return err
+}
+
+func heldTimers(waitingFor string) string {
+	return fmt.Sprintf(`TIMERS ARE HELD: they wait for %s; "writ cluster resume --timers" releases them now`, oneLine(waitingFor))
 }
 
 // restoredLine says where a cluster has come from, with a line break; "" if it began empty.
 func restoredLine(s *nodev1.MetaState) string {
-	r := restore.Latest(s)
+	r := lineage.Latest(s)
 	if r == nil {
 		return ""
 	}
 	line := fmt.Sprintf("restored from cluster %s at %s, epoch %d", r.GetFormerClusterId(), exactly(time.Unix(0, r.GetRestoredAt())), r.GetEpoch())
 	if r.GetPaused() {
-		line += `; PAUSED: events, sinks and sources wait for "writ cluster resume"`
+		line += `; PAUSED: events, sinks, sources and timers wait for "writ cluster resume"`
+	} else if r.GetTimersHeld() {
+		line += "; " + heldTimers(r.GetWaitingFor())
 	}
 	return line + "\n"
+}
+
+// warnOfLanes says so if the cluster's audit has found lanes whose ends disagree: every backup inherits them.
+func warnOfLanes(ctx context.Context, cluster *adminclient.Cluster, warn func(string)) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	g, err := cluster.Guarantee(ctx, false)
+	if err != nil {
+		warn(fmt.Sprintf(`cannot tell whether the cluster's lanes agree (%s): "writ backup verify" checks the backup`, status.Convert(err).Message()))
+	}
+	for _, p := range g.GetPreconditions() {
+		if p.GetName() == "lanes_agree" && !p.GetMet() && !p.GetUnknown() {
+			warn(fmt.Sprintf(`WARNING: the ends of some lanes disagree, so only "writ backup restore --force" can restore this backup; see "writ audit --deep": %s`, strings.Join(p.GetReasons(), "; ")))
+		}
+	}
 }

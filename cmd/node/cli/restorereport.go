@@ -15,12 +15,14 @@ import (
 // printRestore writes the report of a restore or a forced recovery for a person.
 func printRestore(out io.Writer, r *restore.Report, dir string) error {
 	w := &bytes.Buffer{}
-	until := "the recovery"
+	operation, advice := "restore", "If an intact backup is recent enough, restore that with --backup or --at."
+	if r.Forced {
+		operation, advice = "recovery", "If you can still start a majority of the nodes, do that instead: it loses no data."
+	}
 	if r.Done {
-		until = exactly(r.RestoredAt)
 		fmt.Fprintf(w, "Cluster %s is restored as cluster %s, epoch %d.\n\n", r.FormerClusterID, r.ClusterID, r.Epoch)
 	} else {
-		fmt.Fprintf(w, "Preview of the recovery of cluster %s. Nothing is changed.\n\n", r.FormerClusterID)
+		fmt.Fprintf(w, "Preview of the %s of cluster %s. Nothing is changed.\n\n", operation, r.FormerClusterID)
 	}
 	table := newTable(w)
 	_ = row(table, "SHARD", "FROM", "INDEX", "ENTITIES", "KEYS", "LAST COMMAND") // a buffer does not fail
@@ -29,24 +31,31 @@ func printRestore(out io.Writer, r *restore.Report, dir string) error {
 	}
 	_ = table.Flush()
 	printMissing(w, r)
+	printUncommitted(w, r)
 	printRepeated(w, r)
-	fmt.Fprintf(w, `
+	fmt.Fprint(w, `
 What clients must know:
 - Retrying one of the keys counted above returns its stored outcome.
-- Any other key issued before %s is EXPIRED: its outcome is unknown.
+- Any other key issued before "writ cluster resume" is EXPIRED: its outcome is unknown.
 - If such a command is sent with a later issued_at, or with none, it is executed, possibly for the second time.
+  A client whose clock is ahead sends a later issued_at.
 - Entity versions may have decreased: read them again.
 
-`, until)
+What only you can fence:
+- Old nodes exit for good when they contact the new cluster. A majority of them that does not keeps serving.
+- If you cannot make sure that they are stopped, change the secrets of the sinks at their receivers,
+  and give clients new tokens that only the new nodes accept.
+
+`)
 	if r.Done {
 		fmt.Fprintf(w, `Next:
 1. Make sure that no node of the old cluster is running.
 2. Start node %s on %s, and the other nodes on empty directories.
-3. Run "writ cluster resume". Until then events, sinks and sources are paused.
+3. Run "writ cluster resume". Until then events, sinks, sources and timers are paused.
 This report is kept in %s.
 `, r.Node, oneLine(dir), oneLine(filepath.Join(dir, restore.ReportFile)))
 	} else {
-		fmt.Fprintln(w, "If you can still start a majority of the nodes, do that instead: it loses no data. Otherwise, add --yes.")
+		fmt.Fprintln(w, advice, "Otherwise, add --yes.")
 	}
 	_, err := w.WriteTo(out)
 	return err
@@ -54,7 +63,9 @@ This report is kept in %s.
 
 func printMissing(w io.Writer, r *restore.Report) {
 	fmt.Fprintln(w, "\nWhat may be missing:")
+	flags := "--empty-shards"
 	if r.Forced {
+		flags = "--fill-from and " + flags
 		fmt.Fprintln(w, "- In each shard, everything after the last command shown above, even if it was acknowledged.")
 		fmt.Fprintln(w, "- The latest changes to the contract, sinks and sources.")
 	} else {
@@ -62,7 +73,7 @@ func printMissing(w io.Writer, r *restore.Report) {
 	}
 	for _, s := range r.Shards {
 		if s.From == "" {
-			fmt.Fprintf(w, "- All entities of shard %d: see --fill-from and --empty-shards.\n", s.Shard)
+			fmt.Fprintf(w, "- All entities of shard %d: see %s.\n", s.Shard, flags)
 		}
 	}
 	for _, damage := range r.Damage {
@@ -71,12 +82,24 @@ func printMissing(w io.Writer, r *restore.Report) {
 	if len(r.Lanes) > 0 {
 		fmt.Fprintf(w, "- In %s, events that only the source or only the destination has recorded. The lanes keep working; correct the affected entities with commands.\n", count(len(r.Lanes), "lane"))
 	}
-	for i, lane := range r.Lanes {
-		if i == findingsShown {
-			fmt.Fprintf(w, "    and %d more: --json and %s list all\n", len(r.Lanes)-i, restore.ReportFile)
-			break
-		}
-		fmt.Fprintln(w, "   ", oneLine(fmt.Sprint(lane)))
+	printFirst(w, r.Lanes)
+}
+
+func printFirst[T fmt.Stringer](w io.Writer, list []T) {
+	for _, item := range list[:min(len(list), findingsShown)] {
+		fmt.Fprintln(w, "   ", item)
+	}
+	if more := len(list) - findingsShown; more > 0 {
+		fmt.Fprintf(w, "    and %d more: --json and %s list all\n", more, restore.ReportFile)
+	}
+}
+
+func printUncommitted(w io.Writer, r *restore.Report) {
+	if len(r.Uncommitted) > 0 {
+		fmt.Fprintln(w, "\nPerhaps never committed:")
+		fmt.Fprintf(w, "- The data includes %s that the lost nodes may have discarded. A client may have been told that such a command was cancelled.\n", count(len(r.Uncommitted), "change"))
+		fmt.Fprintln(w, `- Sinks park the calls that follow from them: see "writ sinks settle".`)
+		printFirst(w, r.Uncommitted)
 	}
 }
 
@@ -89,9 +112,13 @@ func printRepeated(w io.Writer, r *restore.Report) {
 	for _, name := range r.Sources {
 		fmt.Fprintf(w, "- Source %s continues from its restored checkpoint. Records that the external system no longer has, or does not resend, are lost.\n", oneLine(name))
 	}
-	if len(r.Sinks) > 0 {
+	if r.StableKeys {
+		fmt.Fprintln(w, "- The events that these emit get new IDs, but the same idempotency keys as in the old cluster.")
+		fmt.Fprintln(w, `- http sinks repeat such calls within their key_window. Other calls of http and mail sinks are parked: see "writ sinks settle".`)
+	} else if len(r.Sinks) > 0 {
 		fmt.Fprintln(w, "- The events that these emit get new IDs, so receivers cannot recognize them as duplicates.")
 		fmt.Fprintln(w, `- http and mail sinks park each call that was pending, or is caused by a pending event, unless the receiver deduplicates it: see "writ sinks settle".`)
+		fmt.Fprintln(w, `- Run "writ cluster upgrade" before you resume, so that they also park the calls that timers and sources repeat.`)
 	}
 }
 

@@ -256,7 +256,8 @@ func (n *Node) openGateway() (err error) {
 		return err
 	}
 	if n.server, err = gateway.NewServer(gateway.ServerConfig{
-		Entity: n.entities, Node: nodes, Mesh: n.local.Mesh, Observe: n.metrics.ObserveGRPC, Credentials: n.keys.Credentials, Secret: n.keys.Secret, Orders: n.auditLog, Limits: limits, Logger: n.log,
+		Position: n.local.Position,
+		Entity:   n.entities, Node: nodes, Mesh: n.local.Mesh, Observe: n.metrics.ObserveGRPC, Credentials: n.keys.Credentials, Secret: n.keys.Secret, Orders: n.auditLog, Limits: limits, Logger: n.log,
 	}); err != nil {
 		return err
 	}

@@ -39,6 +39,7 @@ func (n *Node) form(ctx context.Context) error {
 	n.wg.Go(func() { n.check(n.recordCorruption(p.Host.AwaitLogCorruption(ctx))) })
 	n.wg.Go(func() { n.watchMeta(ctx, p) })
 	n.wg.Go(func() { n.journal.Run(ctx) })
+	n.wg.Go(func() { n.admin.ReleaseTimers(ctx, p) })
 	p.Agent.Run(ctx)
 	return nil
 }
@@ -48,6 +49,9 @@ func (n *Node) watchMeta(ctx context.Context, p *localnode.Parts) {
 	onChange(ctx, p.Meta.Changed, func() error {
 		n.checkStart()
 		n.routesChanged() // a destination may take events again
+		if err := n.local.AnnounceResumed(); err != nil {
+			n.log.Warn("cannot tell the old cluster's nodes that they are replaced", slog.Any("error", err))
+		}
 		err := n.local.Identity.NoteFormat(replica.ActiveFormat(p.Meta.State()))
 		if err != nil {
 			n.log.Warn("cannot save the active format; will retry", slog.Any("error", err))

@@ -65,6 +65,10 @@ func (c control) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest
 // ReplicaStatus describes this node's replica of a shard. With an audit's name
 // it waits until the replica has applied the audit's checkpoint.
 func (c control) ReplicaStatus(ctx context.Context, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
+	if req.CaughtUpThrough != nil {
+		waiting, err := c.node.shardWaitsFor(ctx, req.GetShard(), req.GetCaughtUpThrough())
+		return &nodev1.ReplicaStatusResponse{Node: c.node.ID, WaitingFor: waiting}, err
+	}
 	p := c.node.Parts()
 	if p == nil {
 		return nil, c.node.ErrNotFormed()

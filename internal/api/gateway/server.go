@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"google.golang.org/grpc/reflection"
 
 	"writ/internal/api/mesh"
+	"writ/internal/lineage"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -52,6 +54,8 @@ type ServerConfig struct {
 	Logger *slog.Logger
 	// Observe may be nil.
 	Observe Observer
+	// Position is the cluster's place among restored clusters. It may be nil.
+	Position func() lineage.Position
 }
 
 // Server is a node's gRPC port: client API, node service, health and reflection.
@@ -75,7 +79,7 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	cfg.Entity.stopping, cfg.Entity.observe = stopping, cfg.Observe
 	cfg.Node.admission.credentials, cfg.Node.admission.forwarded = cfg.Credentials, true
 	s := &Server{
-		grpc:         grpc.NewServer(append(cfg.Observe.options(), options(cfg)...)...),
+		grpc:         grpc.NewServer(slices.Concat(cfg.Observe.options(), options(cfg), epochFence(cfg.Position).options())...),
 		health:       health.NewServer(),
 		connections:  cfg.Entity.NewConnections(),
 		closeStreams: sync.OnceFunc(func() { close(stopping) }),

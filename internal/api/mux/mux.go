@@ -91,6 +91,13 @@ func (c *Client[Req, Resp]) Call(ctx context.Context, req Req) (resp Resp, sendS
 	return s.call(ctx, req)
 }
 
+// Replace retires the current stream, if there is one, and makes the next one due.
+func (c *Client[Req, Resp]) Replace() {
+	if s := c.current.Load(); s != nil {
+		c.replace(s)
+	}
+}
+
 // replace retires a stream before its time, and makes the next one due.
 func (c *Client[Req, Resp]) replace(s *stream[Req, Resp]) {
 	s.retire()

@@ -7,9 +7,11 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"writ/actors/entity"
 	"writ/persistence"
+	"writ/persistence/replica"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -23,7 +25,8 @@ type Report struct {
 	Node            string    `json:"node,omitempty"`
 	ClusterID       string    `json:"cluster_id,omitempty"`
 	Epoch           uint64    `json:"epoch,omitempty"`
-	// RestoredAt: a key that was issued until then, and is not stored, has an unknown outcome.
+	// RestoredAt: a key that was issued until then, or until the cluster is resumed, and is not
+	// stored, has an unknown outcome.
 	RestoredAt time.Time     `json:"restored_at,omitzero"`
 	Shards     []ShardReport `json:"shards"`
 	// Events wait for entities; Sinks counts those that wait for each sink.
@@ -33,6 +36,40 @@ type Report struct {
 	TimersDue uint64            `json:"timers_due"`
 	Lanes     []Lane            `json:"lanes"`
 	Damage    []string          `json:"damage"`
+	// StableKeys: calls that are made again have the idempotency keys that the old cluster gave them.
+	StableKeys  bool          `json:"stable_keys"`
+	Uncommitted []Uncommitted `json:"uncommitted"`
+}
+
+// Uncommitted is a change that is in the recovered data, and that the old cluster may never have committed.
+type Uncommitted struct {
+	Tenant string `json:"tenant"`
+	Entity string `json:"entity"`
+	// Command and Key are empty for a handled event. A key that is not UTF-8 is in KeyBytes.
+	Command  string `json:"command,omitempty"`
+	Key      string `json:"key,omitempty"`
+	KeyBytes []byte `json:"key_bytes,omitempty"`
+	// Events is the number that it emitted.
+	Events int `json:"events"`
+}
+
+func (u Uncommitted) String() string {
+	what := "a change without a key"
+	if u.Command != "" {
+		what = fmt.Sprintf("%q with key %q", u.Command, u.Key+string(u.KeyBytes))
+	}
+	return fmt.Sprintf("%q of tenant %q: %s; events: %d", u.Entity, u.Tenant, what, u.Events)
+}
+
+func (r *Report) addUncommitted(found replica.Uncommitted) {
+	ref := found.Entity
+	u := Uncommitted{Tenant: ref.GetTenant(), Entity: ref.GetKind() + "/" + ref.GetId(), Command: found.Key.GetCommandType(), Events: found.Events}
+	if key := found.Key.GetKey(); utf8.Valid(key) {
+		u.Key = string(key)
+	} else {
+		u.KeyBytes = key
+	}
+	r.Uncommitted = append(r.Uncommitted, u)
 }
 
 // ShardReport describes one shard.
@@ -73,6 +110,7 @@ func newReport(m *Material) *Report {
 	r := &Report{
 		Forced: m.Cut.IsZero(), FormerClusterID: m.Meta.GetClusterId(), Cut: m.Cut.UTC(), Sinks: map[string]uint64{}, Lanes: []Lane{},
 		Sources: append([]string{}, slices.Sorted(maps.Keys(m.Meta.GetSources()))...), Damage: append([]string{}, m.Damage...),
+		StableKeys: stableKeys(m.Meta), Uncommitted: []Uncommitted{},
 	}
 	for name := range m.Meta.GetSinks() {
 		r.Sinks[name] = 0
@@ -98,12 +136,15 @@ const timersAtOnce = 1000
 
 // addShard lists what a recount finds as damage, and goes on: the former cluster had the same
 // content, and there may be no other copy.
-func (r *Report) addShard(ctx context.Context, store persistence.Orphan, from string) error {
+func (r *Report) addShard(ctx context.Context, store persistence.Orphan, shard Shard) error {
+	for _, u := range shard.Uncommitted {
+		r.addUncommitted(u)
+	}
 	counted, err := store.Audit(ctx)
 	if err != nil {
 		return err
 	}
-	s := ShardReport{Shard: store.Meta().GetShard(), From: from, Index: counted.Index, Entities: counted.Entities, Keys: counted.KeysLive}
+	s := ShardReport{Shard: store.Meta().GetShard(), From: shard.From, Index: counted.Index, Entities: counted.Entities, Keys: counted.KeysLive}
 	if len(counted.Findings) > 0 {
 		r.Damage = append(r.Damage, fmt.Sprintf("shard %d will not pass the audit: %s", s.Shard, strings.Join(counted.Findings, "; ")))
 	}

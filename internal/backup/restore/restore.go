@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"writ/internal/lineage"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -58,20 +59,27 @@ type Material struct {
 	Meta *nodev1.MetaState
 	// Shards are in the order of their numbers.
 	Shards []Shard
-	// Cut is the time of a consistent cut. Zero: there is none, and the recovery is forced.
+	// Cut is the time of the backup's cut, or of the oldest if shards come from several. Zero: there
+	// is none, and the recovery is forced.
 	Cut time.Time
 	// Damage says what could not be used.
 	Damage []string
 }
 
-// Shard is a closed shard file, and where it has come from: "" if nothing was left of it.
-type Shard struct{ File, From string }
+// Shard is a closed shard file.
+type Shard struct {
+	// From says where it has come from, "" if nothing was left of it.
+	File, From  string
+	Uncommitted []replica.Uncommitted
+}
 
 // Config names the first node of the new cluster.
 type Config struct {
 	Node, Dir string
-	// Preview only reports. It needs the room in Dir all the same.
+	// Preview only reports. It needs the free space in Dir all the same.
 	Preview bool
+	// Force allows a backup whose lanes disagree.
+	Force bool
 	// EmptyShards allows shards of which nothing is left.
 	EmptyShards bool
 }
@@ -93,17 +101,24 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 		err = errors.Join(err, directory.Close())
 	}()
 	m, err := source(ctx, directory.Work)
+	if err == nil {
+		err = m.addEmptyFiles(directory.Work)
+	}
 	if err != nil {
 		return nil, err
 	}
-	r, err := examine(ctx, m)
+	r, err := examine(ctx, m, c.Force)
 	if err != nil || c.Preview {
 		return r, err
 	}
 	var files []string
 	for i, s := range m.Shards {
 		if s.From == "" && !c.EmptyShards {
-			return nil, fmt.Errorf("nothing is left of shard %d: name a directory that has it, take it from a backup with --fill-from, or add --empty-shards to go on without its entities", i)
+			other := "name a directory that has it, take it from a backup with --fill-from"
+			if !r.Forced {
+				other = "put its damaged files back from a copy"
+			}
+			return nil, fmt.Errorf("nothing is left of shard %d: %s, or add --empty-shards to continue without its entities", i, other)
 		}
 		files = append(files, s.File)
 	}
@@ -112,7 +127,7 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 	if err != nil {
 		return nil, err
 	}
-	r.Done, r.Node, r.ClusterID, r.Epoch = true, c.Node, state.GetClusterId(), Latest(state).GetEpoch()
+	r.Done, r.Node, r.ClusterID, r.Epoch = true, c.Node, state.GetClusterId(), lineage.Latest(state).GetEpoch()
 	if err := replica.Seed(c.Dir, directory.Self, state, files); err != nil {
 		return nil, err
 	}
@@ -124,7 +139,7 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 }
 
 // examine makes the ends of all lanes agree, recounts the files and describes them.
-func examine(ctx context.Context, m *Material) (r *Report, err error) {
+func examine(ctx context.Context, m *Material, force bool) (r *Report, err error) {
 	places := m.Meta.GetShards()
 	if len(places) == 0 || len(places) != len(m.Shards) {
 		return nil, fmt.Errorf("the cluster had %d shards, and there are files of %d", len(places), len(m.Shards))
@@ -151,11 +166,11 @@ func examine(ctx context.Context, m *Material) (r *Report, err error) {
 			return nil, err
 		}
 	}
-	if !r.Forced && len(r.Lanes) > 0 {
-		return nil, fmt.Errorf("the backup is no consistent cut: the ends of %d lanes disagree, such as %v; restore another one", len(r.Lanes), r.Lanes[0])
+	if !r.Forced && !force && len(r.Lanes) > 0 {
+		return nil, fmt.Errorf("the backup is not a consistent cut: the ends of %d lanes disagree, such as %v; restore another backup, or add --force to preview a repair", len(r.Lanes), r.Lanes[0])
 	}
 	for i, store := range all {
-		if err := r.addShard(ctx, store, m.Shards[i].From); err != nil {
+		if err := r.addShard(ctx, store, m.Shards[i]); err != nil {
 			return nil, fmt.Errorf("shard %d: %w", i, err)
 		}
 	}

@@ -10,28 +10,21 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
+	"writ/internal/lineage"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
 )
 
-// Latest is the restore that a cluster began with, nil if it began empty.
-func Latest(s *nodev1.MetaState) *nodev1.Restore {
-	if all := s.GetRestores(); len(all) > 0 {
-		return all[len(all)-1]
-	}
-	return nil
-}
-
 // successor is the first state of the new cluster's meta group.
 func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaState, err error) {
 	s = proto.CloneOf(m.Meta)
-	if Latest(s).GetPaused() { // else what that restore has paused would pass for an operator's wish
+	if lineage.Latest(s).GetPaused() { // else what that restore has paused would pass for an operator's wish
 		lift(s)
 	}
 	// The epoch is the time: receivers drop events whose epoch and sequence do not rise, and a
 	// backup does not know which epochs were made of it before.
 	r := &nodev1.Restore{FormerClusterId: s.GetClusterId(), Epoch: uint64(max(now.Unix(), 0)), RestoredAt: now.UnixNano(), Paused: true}
-	r.StableKeys = s.GetActiveFormat() >= format.Causes && len(s.GetSinks()) > 0
+	r.StableKeys = stableKeys(s)
 	replaces := s.GetClusterId()
 	if !m.Cut.IsZero() { // a backup may be tried out while its cluster lives
 		replaces, r.CutAt = "", m.Cut.UnixNano()
@@ -58,6 +51,11 @@ func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaS
 	return s, err
 }
 
+// stableKeys reports whether a cluster derived the keys of its calls from their causes.
+func stableKeys(s *nodev1.MetaState) bool {
+	return s.GetActiveFormat() >= format.Causes && len(s.GetSinks()) > 0
+}
+
 // everyKind is the paused destination that stands for all.
 const everyKind = "*"
 
@@ -70,17 +68,24 @@ func pause(definitions map[string]*nodev1.Definition) (paused []string) {
 	return paused
 }
 
-// Resume lets go on, in a state of the meta group, what a restore has paused.
-func Resume(s *nodev1.MetaState, req *nodev1.ResumeRequest) (*nodev1.ResumeResponse, error) {
-	r := Latest(s)
+// Resume ends the pause of a restored cluster in a state of the meta group, and so declares the
+// former cluster stopped. Timers stay held until lanes and sources have caught up.
+func Resume(s *nodev1.MetaState, req *nodev1.ResumeRequest, now time.Time) (*nodev1.ResumeResponse, error) {
+	r := lineage.Latest(s)
 	if r == nil {
-		return nil, entity.Errorf(entity.Invalid, `this cluster was not restored: what an operator has paused goes on with "writ lanes resume", "writ sinks resume" or "writ sources resume"`)
+		return nil, entity.Errorf(entity.Invalid, `this cluster was not restored: to resume what an operator has paused, use "writ lanes resume", "writ sinks resume" or "writ sources resume"`)
 	}
 	r.RepeatCalls = r.GetRepeatCalls() || req.GetRepeatCalls()
-	if !r.GetPaused() {
-		return &nodev1.ResumeResponse{}, nil
+	res := &nodev1.ResumeResponse{}
+	if r.GetPaused() {
+		res = lift(s)
+		r.ResumedAt, r.TimersHeld, r.WaitingFor = now.UnixNano(), true, "lanes and sources"
 	}
-	return lift(s), nil
+	if req.GetTimers() {
+		r.TimersHeld, r.WaitingFor = false, ""
+	}
+	res.TimersHeld, res.WaitingFor = r.GetTimersHeld(), r.GetWaitingFor()
+	return res, nil
 }
 
 func lift(s *nodev1.MetaState) *nodev1.ResumeResponse {
@@ -92,7 +97,7 @@ func lift(s *nodev1.MetaState) *nodev1.ResumeResponse {
 		}
 		return resumed
 	}
-	r := Latest(s)
+	r := lineage.Latest(s)
 	res := &nodev1.ResumeResponse{Resumed: true, Sinks: resume(s.GetSinks(), r.GetPausedSinks()), Sources: resume(s.GetSources(), r.GetPausedSources())}
 	r.Paused, r.PausedSinks, r.PausedSources = false, nil, nil
 	s.Paused = slices.DeleteFunc(s.GetPaused(), func(d *nodev1.PausedDestination) bool { return d.GetKind() == everyKind })

@@ -71,7 +71,7 @@ func (s *Survivors) Source(ctx context.Context, work string) (*Material, error) 
 		for _, found := range remains.Shards {
 			spare := found.File
 			if found.End.After(ends[found.Shard]) {
-				spare, best[found.Shard], ends[found.Shard] = best[found.Shard].File, Shard{found.File, dir}, found.End
+				spare, best[found.Shard], ends[found.Shard] = best[found.Shard].File, Shard{found.File, dir, found.Uncommitted}, found.End
 			}
 			_ = os.Remove(spare) // only to make room
 		}
@@ -80,16 +80,22 @@ func (s *Survivors) Source(ctx context.Context, work string) (*Material, error) 
 		return nil, errors.New(strings.Join(append([]string{"no directory has the cluster's placement and contract: name another one, even an older copy, or restore a backup"}, m.Damage...), "; "))
 	}
 	for _, place := range m.Meta.GetShards() {
-		shard, found := best[place.GetShard()]
-		if !found {
-			shard.File = filepath.Join(work, fmt.Sprintf("empty-%d.db", place.GetShard()))
-			if err := createEmpty(shard.File, m.Meta, place); err != nil {
-				return nil, err
+		m.Shards = append(m.Shards, best[place.GetShard()])
+	}
+	return m, m.addEmptyFiles(work)
+}
+
+// addEmptyFiles creates a file for each shard of which nothing is left.
+func (m *Material) addEmptyFiles(work string) error {
+	for i, place := range m.Meta.GetShards() {
+		if i < len(m.Shards) && m.Shards[i].File == "" {
+			m.Shards[i].File = filepath.Join(work, fmt.Sprintf("empty-%d.db", place.GetShard()))
+			if err := createEmpty(m.Shards[i].File, m.Meta, place); err != nil {
+				return err
 			}
 		}
-		m.Shards = append(m.Shards, shard)
 	}
-	return m, nil
+	return nil
 }
 
 func createEmpty(path string, s *nodev1.MetaState, place *nodev1.ShardPlacement) error {

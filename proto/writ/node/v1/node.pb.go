@@ -1141,12 +1141,15 @@ func (x *RegisterResponse) GetLeader() string {
 // ReplicaStatusRequest asks about one replica. With an audit id the answer
 // waits until the checkpoint of that audit is applied.
 type ReplicaStatusRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Shard         uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
-	Audit         string                 `protobuf:"bytes,3,opt,name=audit,proto3" json:"audit,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Shard     uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
+	Audit     string                 `protobuf:"bytes,3,opt,name=audit,proto3" json:"audit,omitempty"`
+	// Asks the shard's leader only for waiting_for: whether the shard's sources have caught up after
+	// a restore, and whether the events accepted until this time have arrived. Unix nanoseconds.
+	CaughtUpThrough *int64 `protobuf:"varint,4,opt,name=caught_up_through,json=caughtUpThrough,proto3,oneof" json:"caught_up_through,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ReplicaStatusRequest) Reset() {
@@ -1200,6 +1203,13 @@ func (x *ReplicaStatusRequest) GetAudit() string {
 	return ""
 }
 
+func (x *ReplicaStatusRequest) GetCaughtUpThrough() int64 {
+	if x != nil && x.CaughtUpThrough != nil {
+		return *x.CaughtUpThrough
+	}
+	return 0
+}
+
 // ReplicaStatusResponse describes a replica.
 type ReplicaStatusResponse struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
@@ -1216,8 +1226,10 @@ type ReplicaStatusResponse struct {
 	// Index and state hash of the checkpoint asked for.
 	CheckpointIndex uint64 `protobuf:"varint,10,opt,name=checkpoint_index,json=checkpointIndex,proto3" json:"checkpoint_index,omitempty"`
 	Hash            []byte `protobuf:"bytes,11,opt,name=hash,proto3" json:"hash,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Empty if the shard has caught up.
+	WaitingFor    string `protobuf:"bytes,12,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReplicaStatusResponse) Reset() {
@@ -1325,6 +1337,13 @@ func (x *ReplicaStatusResponse) GetHash() []byte {
 		return x.Hash
 	}
 	return nil
+}
+
+func (x *ReplicaStatusResponse) GetWaitingFor() string {
+	if x != nil {
+		return x.WaitingFor
+	}
+	return ""
 }
 
 // ReportRequest asks a node about its replicas of shards and of the meta group.
@@ -5943,12 +5962,14 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"registered\x18\x02 \x01(\bR\n" +
 	"registered\x12\x16\n" +
-	"\x06leader\x18\x03 \x01(\tR\x06leader\"a\n" +
+	"\x06leader\x18\x03 \x01(\tR\x06leader\"\xa8\x01\n" +
 	"\x14ReplicaStatusRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x14\n" +
-	"\x05audit\x18\x03 \x01(\tR\x05audit\"\xe1\x02\n" +
+	"\x05audit\x18\x03 \x01(\tR\x05audit\x12/\n" +
+	"\x11caught_up_through\x18\x04 \x01(\x03H\x00R\x0fcaughtUpThrough\x88\x01\x01B\x14\n" +
+	"\x12_caught_up_through\"\x82\x03\n" +
 	"\x15ReplicaStatusResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12-\n" +
 	"\x12replica_generation\x18\x02 \x01(\x04R\x11replicaGeneration\x12#\n" +
@@ -5961,7 +5982,9 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06reason\x18\t \x01(\tR\x06reason\x12)\n" +
 	"\x10checkpoint_index\x18\n" +
 	" \x01(\x04R\x0fcheckpointIndex\x12\x12\n" +
-	"\x04hash\x18\v \x01(\fR\x04hash\".\n" +
+	"\x04hash\x18\v \x01(\fR\x04hash\x12\x1f\n" +
+	"\vwaiting_for\x18\f \x01(\tR\n" +
+	"waitingFor\".\n" +
 	"\rReportRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\xbe\x01\n" +
@@ -6718,6 +6741,7 @@ func file_writ_node_v1_node_proto_init() {
 		(*ForwardResponse_Read)(nil),
 		(*ForwardResponse_Outcome)(nil),
 	}
+	file_writ_node_v1_node_proto_msgTypes[12].OneofWrappers = []any{}
 	file_writ_node_v1_node_proto_msgTypes[43].OneofWrappers = []any{}
 	file_writ_node_v1_node_proto_msgTypes[61].OneofWrappers = []any{}
 	type x struct{}

@@ -1,0 +1,301 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"writ/actors/account"
+	"writ/actors/client"
+	"writ/actors/entity"
+	"writ/actors/entitytest"
+	"writ/cmd/node/internal/testnode"
+	"writ/cmd/node/node"
+	"writ/cmd/node/nodetest"
+	"writ/internal/backup/restore"
+	"writ/internal/wait"
+	"writ/persistence"
+	accountv1 "writ/proto/writ/account/v1"
+	testingv1 "writ/proto/writ/testing/v1"
+	"writ/sharding"
+	"writ/test/servers"
+)
+
+// operated is a cluster with the command line that talks to its first node.
+type operated struct {
+	*nodetest.Cluster
+	t *testing.T
+}
+
+func operate(t *testing.T, size int, kinds func() []entity.Definer, changes ...func(*node.Config)) operated {
+	t.Helper()
+	return operated{nodetest.Start(t, size, kinds, changes...), t}
+}
+
+// on starts n1 on a directory.
+func on(dir string) func(*node.Config) {
+	return func(cfg *node.Config) {
+		if cfg.ID == "n1" {
+			cfg.Dir = dir
+		}
+	}
+}
+
+func (o operated) writ(args ...string) result {
+	o.t.Helper()
+	res := call(o.t, append(args, "--addr", o.Addresses("n1").GRPC)...)
+	if res.says(o.t, 0); o.t.Failed() {
+		o.t.FailNow()
+	}
+	return res
+}
+
+func (o operated) define(class, text string) {
+	o.t.Helper()
+	file := filepath.Join(o.t.TempDir(), "definitions.json")
+	noError(o.t, os.WriteFile(file, []byte(text), 0o600))
+	o.writ(class, "set", "-f", file)
+}
+
+func (o operated) backUp(to string, flags ...string) (id string) {
+	o.t.Helper()
+	var made struct{ ID string }
+	noError(o.t, json.Unmarshal([]byte(o.writ(append([]string{"backup", "create", "--to", to, "--share", "100", "--json"}, flags...)...).out), &made))
+	return made.ID
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// restoreBackup writes the directory of n1.
+func restoreBackup(t *testing.T, from string, flags ...string) (dir string, report restore.Report) {
+	t.Helper()
+	dir = t.TempDir()
+	res := call(t, append([]string{"backup", "restore", "--from", from, "--id", "n1", "--dir", dir, "--json"}, flags...)...)
+	if err := json.Unmarshal([]byte(res.out), &report); err != nil {
+		t.Fatal(res)
+	}
+	return dir, report
+}
+
+func skipIfShort(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+}
+
+// The order is paid after the backup, through a topic. Its timeout is overdue in the restored cluster.
+func TestTimersWaitForWhatWouldCancelThem(t *testing.T) {
+	skipIfShort(t)
+	const order entity.Name[*testingv1.Told] = "order"
+	act := entity.NewCommand[*testingv1.Act, *testingv1.Told](order)
+	kinds := func() []entity.Definer {
+		k := order.Kind()
+		act.Handle(k, func(c *entity.Context, s *testingv1.Told, a *testingv1.Act) (*testingv1.Told, error) {
+			if s.Text += a.GetWhat() + " "; a.GetWhat() == "placed" {
+				c.SetTimer("timeout", entity.Timer{After: time.Hour, Command: &testingv1.Act{What: "expired"}})
+			} else {
+				c.CancelTimer("timeout")
+			}
+			return s, nil
+		})
+		return []entity.Definer{k}
+	}
+	old, archive, topic := operate(t, 1, kinds), t.TempDir(), servers.Kafka(t, 1, "in")
+	old.define("sources", fmt.Sprintf(`{"in": {"kafka": {"brokers": [%q], "topic": "in"}, "routes": {"*": {"kind": "order", "command": "writ.testing.v1.Act"}}}}`, topic.ListenAddrs()[0]))
+	for _, id := range []string{"paid", "unpaid"} {
+		entitytest.Call(t, old.Client(), act, id, &testingv1.Act{What: "placed"})
+	}
+	old.backUp(archive)
+	old.Kill("n1")
+	produce(t, topic.ListenAddrs(), "paid", `{"what": "paid"}`)
+
+	dir, _ := restoreBackup(t, archive)
+	r := operate(t, 1, kinds, on(dir), func(cfg *node.Config) { cfg.Clock = func() time.Time { return time.Now().Add(2 * time.Hour) } })
+	state := func(id string) string {
+		read, err := r.Client().Read(t.Context(), "order", id, client.ReadOptions{})
+		noError(t, err)
+		return read.State.(*testingv1.Told).GetText()
+	}
+	r.writ("cluster", "status").says(t, 0, "PAUSED")
+	if got := state("unpaid"); got != "placed " {
+		t.Errorf("the paused cluster has changed an order: %s", got)
+	}
+	r.writ("cluster", "resume").says(t, 0, "sources resumed: in", "timers are running")
+	wait.Until(t, "the unpaid order has expired", func() bool { return state("unpaid") == "placed expired " })
+	if got := state("paid"); got != "placed paid " {
+		t.Errorf("the paid order: %s", got)
+	}
+
+	topic.Close()
+	dir, _ = restoreBackup(t, archive)
+	r = operate(t, 1, kinds, on(dir))
+	wait.Until(t, "the reason is named", func() bool {
+		return strings.Contains(r.writ("cluster", "resume", "--wait", "1s").out, "TIMERS ARE HELD: they wait for source in")
+	})
+	r.writ("cluster", "status").says(t, 0, "TIMERS ARE HELD")
+	r.writ("cluster", "resume", "--timers").says(t, 0, "timers are running")
+}
+
+func TestOldClusterIsFenced(t *testing.T) {
+	skipIfShort(t)
+	named := func(cfg *node.Config) { cfg.Cluster = "shop" }
+	oldDir, archive, euro := t.TempDir(), t.TempDir(), &accountv1.Deposit{AmountMinor: 1, Currency: "EUR"}
+	old := operate(t, 1, account.Kinds, named, on(oldDir))
+	old.backUp(archive)
+	dir := t.TempDir()
+	call(t, "backup", "restore", "--from", archive, "--id", "new", "--dir", dir).says(t, 0, "What only you can fence", "change the secrets of the sinks")
+	r := operate(t, 1, account.Kinds, named, on(dir), func(cfg *node.Config) { cfg.ID, cfg.InitialNodes = "new", []string{"new"} })
+	issued := time.Now() // the old cluster still runs
+	r.writ("cluster", "resume")
+	if _, err := r.Client().Submit(t.Context(), "account", "x", "k", euro, client.SubmitOptions{IssuedAt: issued}); !strings.Contains(fmt.Sprint(err), "EXPIRED") {
+		t.Errorf("a command from between restore and resume: %v", err)
+	}
+
+	both, err := client.New(client.Config{Addresses: []string{old.Addresses("n1").GRPC, r.Addresses("n1").GRPC}})
+	noError(t, err)
+	defer func() { _ = both.Close() }()
+	entitytest.Call(t, both, account.Deposit, "first", euro) // at the old cluster, to which it opens a stream
+	for range 2 {                                            // lists go to the nodes in turn
+		for _, err := range client.List(t.Context(), both, entity.Name[*accountv1.Balance](account.AccountKind), client.ListOptions{}) {
+			noError(t, err)
+		}
+	}
+	for range 20 {
+		entitytest.Call(t, both, account.Deposit, "x", euro)
+	}
+	if inOld, inNew := old.Audit().Effects, entitytest.Call(t, r.Client(), account.Deposit, "x", euro).GetAmountMinor(); inOld != 1 || inNew != 21 {
+		t.Errorf("the old cluster has executed %d commands, the new one %d", inOld, inNew)
+	}
+
+	old.Kill("n1")
+	const replaced = "a restore or a forced recovery has replaced"
+	cfg := testnode.Config("", "shop", "n1", []string{"n1"})
+	cfg.Dir, cfg.Join = oldDir, []string{r.Addresses("n1").Gossip}
+	n := testnode.Start(t, cfg)
+	select {
+	case err = <-n.Failed():
+	case <-time.After(wait.Timeout):
+	}
+	if noError(t, n.Kill()); !strings.Contains(fmt.Sprint(err), replaced) {
+		t.Fatalf("the old node has met the new cluster: %v", err)
+	}
+	cfg.Join = nil
+	if _, err := node.Start(t.Context(), cfg); !strings.Contains(fmt.Sprint(err), replaced) {
+		t.Errorf("the old node starts out of its reach: %v", err)
+	}
+	testnode.AwaitReady(t, r.Node("n1"))
+}
+
+func TestDamagedBackupIsStillUseful(t *testing.T) {
+	skipIfShort(t)
+	old, archive := operate(t, 1, account.Kinds), t.TempDir()
+	var ids []string
+	for range 2 {
+		for i := range 16 {
+			entitytest.Call(t, old.Client(), account.Deposit, fmt.Sprint(i), &accountv1.Deposit{AmountMinor: 1, Currency: "EUR"})
+		}
+		old.Quiesce()
+		ids = append(ids, old.backUp(archive, "--full"))
+	}
+	shardFile := func(id string) string {
+		files, _ := filepath.Glob(filepath.Join(archive, id, "shard-0001-*"))
+		return files[0]
+	}
+	content, err := os.ReadFile(shardFile(ids[1]))
+	noError(t, err)
+	content[len(content)/2]++
+	noError(t, os.WriteFile(shardFile(ids[1]), content, 0o600))
+
+	into := func(flags ...string) result {
+		return call(t, append([]string{"backup", "restore", "--from", archive, "--id", "n1", "--dir", t.TempDir()}, flags...)...)
+	}
+	into().says(t, 1, "checksum is wrong", "add --force")
+	into("--force").says(t, 0, "Preview of the restore", "shard 1 in backup "+ids[1], "add --yes")
+	dir, report := restoreBackup(t, archive, "--force", "--yes")
+	if !report.Done || report.Shards[0].From != "backup "+ids[1] || report.Shards[1].From != "backup "+ids[0] || len(report.Lanes) == 0 || len(report.Damage) != 1 {
+		t.Fatalf("report: %+v", report)
+	}
+	r := operate(t, 1, account.Kinds, on(dir))
+	r.writ("cluster", "resume")
+	r.Audit()
+	for i := range 16 {
+		want := int64(3)
+		if sharding.Locate(4, entity.Ref{Tenant: "default", Kind: "account", ID: fmt.Sprint(i)}) == 1 {
+			want--
+		}
+		if got := entitytest.Call(t, r.Client(), account.Deposit, fmt.Sprint(i), &accountv1.Deposit{AmountMinor: 1, Currency: "EUR"}); got.GetAmountMinor() != want {
+			t.Errorf("account %d: %v, want %d", i, got, want)
+		}
+	}
+
+	noError(t, os.Remove(shardFile(ids[0])))
+	into("--force", "--yes").says(t, 1, "nothing is left of shard 1", "--empty-shards")
+	into("--force", "--yes", "--empty-shards").says(t, 0, "All entities of shard 1")
+}
+
+func TestBackupOfLanesThatDisagree(t *testing.T) {
+	skipIfShort(t)
+	first, archive := t.TempDir(), t.TempDir()
+	if res := operate(t, 1, account.Kinds).writ("backup", "create", "--to", first); strings.Contains(res.err, "lanes") {
+		t.Errorf("a warning without a reason: %s", res.err)
+	}
+	dir, _ := restoreBackup(t, first)
+	lane := persistence.LaneName{Source: entity.Ref{Tenant: "default", Kind: "account", ID: "x"}, Destination: entity.Ref{Tenant: "default", Kind: "account", ID: "y"}}
+	files, _ := filepath.Glob(filepath.Join(dir, "shards", "*.db"))
+	store, err := persistence.OpenOrphan(files[sharding.Locate(4, lane.Destination)])
+	noError(t, err)
+	noError(t, store.RaiseMark(lane, 3)) // events that were never emitted
+	noError(t, store.Close())
+
+	c := operate(t, 1, account.Kinds, on(dir), func(cfg *node.Config) { cfg.AuditInterval = time.Second })
+	wait.For(t, func(context.Context) (res result, err error) {
+		if res = c.writ("backup", "create", "--to", archive); !strings.Contains(res.err, "WARNING: the ends of some lanes disagree") {
+			err = fmt.Errorf("no warning: %v", res)
+		}
+		return res, err
+	})
+	call(t, "backup", "restore", "--from", archive, "--id", "n1", "--dir", t.TempDir()).says(t, 1, "the ends of 1 lanes disagree", "add --force")
+	dir, report := restoreBackup(t, archive, "--force", "--yes")
+	if len(report.Lanes) != 1 || report.Lanes[0].MissingAt != restore.AtSource {
+		t.Fatalf("report: %+v", report)
+	}
+	r := operate(t, 1, account.Kinds, on(dir))
+	r.writ("cluster", "resume")
+	r.Audit()
+}
+
+// The event waits at the backup, with the time of a client whose clock is five minutes ahead.
+func TestWaitingEventFromAClockAhead(t *testing.T) {
+	skipIfShort(t)
+	books, secrets := (&processor{keys: map[string]bool{}, booked: map[string]int{}}).fork(t, 1)
+	old, archive := operate(t, 1, payerKinds, secrets), t.TempDir()
+	old.define("sinks", `{"cash": {"http": {"url": "secret:processor", "unknown": "park"}}}`)
+	old.writ("lanes", "pause", "--destination", "payer", "--yes")
+	_, err := old.Client().Submit(t.Context(), "payer", "x", "k", &testingv1.Act{What: "event pay", Text: "cash", ToKind: "cash"}, client.SubmitOptions{IssuedAt: time.Now().Add(5 * time.Minute)})
+	noError(t, err)
+	old.backUp(archive)
+	dir, _ := restoreBackup(t, archive)
+	r := operate(t, 1, payerKinds, secrets, on(dir))
+	r.writ("cluster", "resume")
+	for _, c := range []operated{old, r} {
+		c.writ("lanes", "resume", "--destination", "payer", "--yes")
+		c.awaitRest()
+	}
+	books.mu.Lock()
+	defer books.mu.Unlock()
+	if parked := r.awaitRest(); books.booked["cash"] != 1 || parked["cash"] != 1 {
+		t.Errorf("booked: %v; parked: %v", books.booked, parked)
+	}
+}

@@ -1,0 +1,109 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// damage is an error in an archive's content that says so in its own words.
+type damage struct{ error }
+
+func (d damage) Is(target error) bool { return target == errDamaged }
+
+// IsDamage reports whether an error is due to an archive's content, so that trying again cannot help.
+func IsDamage(err error) bool {
+	_, inShard := errors.AsType[*persistence.Damage](err)
+	return inShard || errors.Is(err, errDamaged)
+}
+
+// Salvaged is what could be read of a cut, completed from older backups.
+type Salvaged struct {
+	Meta *nodev1.MetaState
+	// From names the cut that each shard's file is of, "" if none has an intact copy.
+	From []string
+	// Time is that of the oldest cut that was used.
+	Time time.Time
+	// Damage says what could not be used, and why.
+	Damage []string
+}
+
+// Salvage is [Archive.Materialise] for a cut that may be damaged. It takes a shard, or the meta
+// state, that cannot be read from the newest older backup that has it intact. Any other error
+// ends it: a bad connection is no reason to lose data.
+func (a *Archive) Salvage(ctx context.Context, p Point, dir string, tell func(Progress)) (*Salvaged, error) {
+	l, m, err := a.choose(ctx, p)
+	if err != nil {
+		return nil, err
+	}
+	s := &Salvaged{}
+	chosen, err := a.resolve(ctx, l, m.backup, m.id)
+	if IsDamage(err) || errors.Is(err, fs.ErrNotExist) { // a manifest of the archived log
+		s.Damage = append(s.Damage, err.Error())
+		chosen, err = a.resolve(ctx, l, m.backup, m.backup)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := a.checkKey(chosen); err != nil {
+		return nil, err
+	}
+	s.From, s.Time = make([]string, len(chosen.Shards)), chosen.Time
+	cuts := []*Cut{chosen}
+	for _, b := range slices.Backward(l.Backups) {
+		if b.ID != chosen.ID && !b.Until.After(chosen.Until) && b.Cluster == chosen.Cluster && b.Shards == len(chosen.Shards) {
+			cuts = append(cuts, b.cut)
+		}
+	}
+	from, err := s.firstIntact(a, cuts, "the cluster's definitions", func(c *Cut) (err error) {
+		s.Meta, err = a.readMeta(ctx, c)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if from == "" {
+		return nil, fmt.Errorf("no backup has the cluster's placement and contract intact: %s", strings.Join(s.Damage, "; "))
+	}
+	for shard := range s.From {
+		if s.From[shard], err = s.firstIntact(a, cuts, fmt.Sprint("shard ", shard), func(c *Cut) error {
+			r := a.newRebuild(c, c.Shards[shard:shard+1], tell)
+			err := r.fill(ctx, dir)
+			if err = errors.Join(err, r.close()); err != nil {
+				_ = os.Remove(ShardPath(dir, uint32(shard))) // if it stays, the next attempt fails
+			}
+			return err
+		}); err != nil {
+			return nil, err
+		}
+	}
+	return s, nil
+}
+
+// firstIntact reads one part from cut after cut, and names the first in which it is intact.
+func (s *Salvaged) firstIntact(a *Archive, cuts []*Cut, part string, read func(*Cut) error) (string, error) {
+	for _, c := range cuts {
+		err := a.checkKey(c)
+		if err == nil {
+			if err = read(c); err != nil && !IsDamage(err) && !errors.Is(err, fs.ErrNotExist) {
+				return "", fmt.Errorf("backup %s: %w", c.ID, err)
+			}
+		}
+		if err == nil {
+			if c.Time.Before(s.Time) {
+				s.Time = c.Time
+			}
+			return c.ID, nil
+		}
+		s.Damage = append(s.Damage, fmt.Sprintf("%s in backup %s: %v", part, c.ID, err))
+	}
+	return "", nil
+}

@@ -1,0 +1,43 @@
+package localnode
+
+import (
+	"slices"
+
+	"writ/internal/lineage"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding/cluster"
+)
+
+// Position is the place of this node's cluster in its lineage.
+func (n *Node) Position() lineage.Position {
+	if own := lineage.Of(n.MetaState()); own.ID != "" {
+		return own
+	}
+	return lineage.Position{ID: n.ClusterID()} // without a majority, the meta state may not be applied yet
+}
+
+// AnnounceResumed tells the nodes of earlier clusters that they are replaced, once this cluster
+// is resumed. Until then it may be a rehearsal.
+func (n *Node) AnnounceResumed() error {
+	state := n.MetaState()
+	if r := lineage.Latest(state); r == nil || r.GetPaused() {
+		return nil
+	}
+	return n.Gossip.SetPosition(lineage.Of(state).String())
+}
+
+// hasReplaced reports whether this cluster was restored from another one, and resumed.
+func (n *Node) hasReplaced(id string) bool {
+	return slices.ContainsFunc(n.MetaState().GetRestores(), func(r *nodev1.Restore) bool { return r.GetFormerClusterId() == id && !r.GetPaused() })
+}
+
+// CheckReplaced returns an error if this node has met the cluster that has replaced its own, and
+// keeps it from starting again. Otherwise both clusters could execute the same keys.
+func (n *Node) CheckReplaced() error {
+	for id := range n.Gossip.ForeignNodes() {
+		if cluster.Replaces(id, n.ClusterID()) || lineage.Parse(n.Gossip.ForeignPosition(id)).Replaces(n.Position()) {
+			return n.Identity.NoteReplaced(id)
+		}
+	}
+	return nil
+}
