@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"writ/internal/userjson"
@@ -26,10 +27,11 @@ func (b BackgroundAudit) String() string {
 		when = "recounted " + b.RecountedAt.UTC().Format(time.RFC3339)
 	}
 	text := fmt.Sprintf("shard %d, auditor on %s: %s, effects %d, keys %d, lanes compared %d", b.Shard, b.Node, when, b.Effects, b.Keys, b.LanesChecked)
+	lines := []string{text}
 	for _, finding := range b.Findings {
-		text += "\n- " + userjson.OneLine(finding)
+		lines = append(lines, userjson.OneLine(finding))
 	}
-	return text
+	return strings.Join(lines, "\n- ")
 }
 
 // AddBackground adds the findings of each shard's background auditor. Any finding fails the audit.

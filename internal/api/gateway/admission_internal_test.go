@@ -77,9 +77,9 @@ func TestTenantLimits(t *testing.T) {
 			}
 		}
 		expect(calls, "acme", 10, "tenant.rate")
-		time.Sleep(300 * time.Millisecond)
+		<-time.After(300 * time.Millisecond)
 		expect(calls, "acme", 3, "tenant.rate")
-		time.Sleep(time.Hour)
+		<-time.After(time.Hour)
 		expect(calls, "acme", 10, "tenant.rate")
 		expect(calls, "any other", 5, "tenant.in_flight")
 		expect(newStreamAdmission("streams", DefaultLimits(), c), "acme", 2, "tenant.streams")

@@ -63,12 +63,12 @@ func TestAnonymousConnectionsGiveWay(t *testing.T) {
 		if s := set.Stats(); !isClosed(oldest) || s.Anonymous != set.spare+3 || s.Displaced == 0 {
 			t.Errorf("after a flood: %+v", s)
 		}
-		time.Sleep(anonymousIdle + time.Second)
+		<-time.After(anonymousIdle + time.Second)
 		if s := set.Stats(); !isClosed(silent) || isClosed(probe) || isClosed(node) || isClosed(client) || s.Anonymous != 1 {
 			t.Errorf("only idle connections without a token may time out: %+v", s)
 		}
 		probe.End()
-		time.Sleep(anonymousIdle + time.Second)
+		<-time.After(anonymousIdle + time.Second)
 		if !isClosed(probe) {
 			t.Error("an anonymous connection stays after its call")
 		}
@@ -98,15 +98,15 @@ func TestConnectionsAtTheLimit(t *testing.T) {
 			t.Fatalf("acme got %d connections, beta %d, operators %d; %+v", len(acme), len(beta), len(operators), set.Stats())
 		}
 		beta[0].End()
-		time.Sleep(reclaimIdle)
+		<-time.After(reclaimIdle)
 		if len(open(owner{tenant: "acme"})) != 0 {
 			t.Error("the larger tenant took a connection from the smaller")
 		}
 		acme[3].End()
-		time.Sleep(reclaimIdle)
+		<-time.After(reclaimIdle)
 		if n := len(open(owner{tenant: "gamma"})); n != 2 || !isClosed(acme[3]) || !isClosed(beta[0]) || isClosed(acme[0]) {
 			t.Errorf("a newcomer got %d connections; want those of the two idle ones", n)
 		}
-		time.Sleep(2 * anonymousIdle)
+		<-time.After(2 * anonymousIdle)
 	})
 }

@@ -61,15 +61,15 @@ func (g guard) tap(ctx context.Context, info *tap.Info) (context.Context, error)
 
 // caller finds out who makes a call, for the sake of its connection.
 func (g guard) caller(ctx context.Context, method string) (owner, error) {
-	switch permissions[method] {
-	case Anybody:
+	permission := permissions[method]
+	if permission == Anybody {
 		return owner{}, nil
-	case Nodes:
-		return owner{node: true}, g.node(ctx)
-	default:
-		id, err := g.credentials.bearer(ctx)
-		return g.credentials.ownerOf(id), err
 	}
+	if permission == Nodes {
+		return owner{node: true}, g.node(ctx)
+	}
+	id, err := g.credentials.bearer(ctx)
+	return g.credentials.ownerOf(id), err
 }
 
 // hold marks the call's connection as in use, until the caller calls its End method. A call

@@ -65,7 +65,7 @@ func TestRefusalsAreLoggedWithinARate(t *testing.T) {
 		if lines := strings.Count(out.String(), "\n"); lines != refusalLines || strings.Count(out.String(), "from=noisy") != refusalLinesPerHost || l.unauthenticated != 2000 {
 			t.Errorf("%d lines for %d refusals:\n%s", lines, l.unauthenticated, &out)
 		}
-		time.Sleep(time.Minute)
+		<-time.After(time.Minute)
 		out.Reset()
 		if refuse("noisy"); !strings.Contains(out.String(), "from=noisy") || strings.Contains(out.String(), "unlogged_before=0") {
 			t.Errorf("a minute later: %s", &out)

@@ -20,8 +20,8 @@ import (
 const (
 	pageDefault = 100
 	maxPage     = 10_000
-	// maxId is what a store could hold, whatever the limits say.
-	maxId = 32 << 10
+	// maxID is what a store could hold, whatever the limits say.
+	maxID = 32 << 10
 )
 
 // List returns one page.
@@ -132,7 +132,7 @@ func (c *Service) checkSelection(sel *writv1.Selection) (uint32, error) {
 	}
 	var wrong string
 	switch exact, ranged := sel.Value != nil, sel.GetFrom() != "" || sel.GetTo() != ""; {
-	case len(sel.GetPrefix()) > maxId:
+	case len(sel.GetPrefix()) > maxID:
 		wrong = "the prefix is longer than any id"
 	case sel.GetIndex() == "" && (exact || ranged):
 		wrong = "value, from and to are for an index: name one"
