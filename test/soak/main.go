@@ -68,11 +68,12 @@ func main() {
 	flag.DurationVar(&o.duration, "duration", 20*time.Minute, "load of the rows steady and keys")
 	flag.DurationVar(&o.brief, "brief", time.Minute, "load of the rows restart and disk")
 	flag.BoolVar(&o.survival, "survival", false, "fail only on kills, refusals and wrong results, not on speed")
-	about := "comma-separated rows to run (default all):"
+	var about strings.Builder
+	about.WriteString("comma-separated rows to run (default all):")
 	for _, r := range rows() {
-		about += fmt.Sprintf("\n  %-12s %s", r.name, r.about)
+		fmt.Fprintf(&about, "\n  %-12s %s", r.name, r.about)
 	}
-	names := flag.String("rows", "", about)
+	names := flag.String("rows", "", about.String())
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := run(ctx, o, *names, os.Stdout)
@@ -109,16 +110,17 @@ func run(ctx context.Context, o options, names string, w io.Writer) error {
 		return err
 	}
 	var errs []error
-	table := "| row | figure | measured | target | met |\n|---|---|---|---|---|\n"
+	var table strings.Builder
+	table.WriteString("\n| row | figure | measured | target | met |\n|---|---|---|---|---|\n")
 	for _, r := range chosen {
 		log.Printf("%s: %s", r.name, r.about)
 		results, err := r.run(ctx, o)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", r.name, err))
-			table += fmt.Sprintf("| %s | failed | | | no |\n", r.name)
+			fmt.Fprintf(&table, "| %s | failed | | | no |\n", r.name)
 		}
 		for _, one := range results {
-			table += fmt.Sprintf("| %s | %s |\n", r.name, one)
+			fmt.Fprintf(&table, "| %s | %s |\n", r.name, one)
 			if !one.met() && (!one.speed || !o.survival) {
 				errs = append(errs, fmt.Errorf("%s: the target is missed: %s", r.name, one.name))
 			}
@@ -127,7 +129,7 @@ func run(ctx context.Context, o options, names string, w io.Writer) error {
 			break
 		}
 	}
-	_, err = io.WriteString(w, "\n"+table)
+	_, err = io.WriteString(w, table.String())
 	return errors.Join(append(errs, err, drawSaved(o.out))...)
 }
 
