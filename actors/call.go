@@ -231,7 +231,7 @@ func (r *Runtime) checkName(what, name string) error {
 	case len(name) > most:
 		return tooLarge(what, "Name", len(name), most)
 	case !validName(name, most):
-		return entity.Errorf(entity.Invalid, "the %s must be a text of 1 to %d bytes", what, most)
+		return entity.Errorf(entity.Invalid, "the %s must be a UTF-8 string of 1 to %d bytes", what, most)
 	}
 	return nil
 }

@@ -178,7 +178,7 @@ func (c Config) Validate() error {
 		errs = append(errs, errors.New("courier is missing"))
 	}
 	if c.Skew < 0 || c.SendTimeout < 0 || c.Passivation < 0 || c.Patience < 0 {
-		errs = append(errs, errors.New("skew, send timeout, patience and passivation must not be negative"))
+		errs = append(errs, errors.New("the clock skew, send timeout, upgrade timeout and passivation time must not be negative"))
 	}
 	if c.MaxAttempts < 1 || c.MaxCrashes < 1 {
 		errs = append(errs, errors.New("max attempts and max crashes must be at least 1"))

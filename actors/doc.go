@@ -1,57 +1,67 @@
-// Package actors executes commands. It is the entity runtime on a shard's leader: it runs one actor per
-// active entity, deduplicates commands by idempotency key, calls the handler, proposes the result to
-// the shard's Raft log, and delivers the emitted events. Commands arrive from internal/api/gateway,
-// already authorized and routed; persistence/replica replicates the proposals. It uses the actor
-// package of protoactor-go, but not its cluster or remote packages.
+// Package actors executes commands. It is the entity runtime on a shard's
+// leader: it runs one actor per active entity, deduplicates commands by
+// idempotency key, calls the handler, proposes the result to the shard's Raft
+// log, and delivers the emitted events. Commands arrive from
+// internal/api/gateway, already authorized and routed; persistence/replica
+// replicates the proposals. It uses the actor package of protoactor-go, but not
+// its cluster or remote packages.
 //
 // # Shape
 //
-// A [Runtime] hosts shards. Each open shard has one permanent shard actor, which is the parent of the
-// shard's entity actors and the only one that sends them work. An entity actor (an activation) handles
-// its entity's commands and events one at a time. Its relay, a child actor, owns its lanes and drains
-// its outbox. The sender batches what all relays have for one shard.
+// A [Runtime] hosts shards. Each open shard has one permanent shard actor,
+// which is the parent of the shard's entity actors and the only one that sends
+// them work. An entity actor (an activation) handles its entity's commands and
+// events one at a time. Its relay, a child actor, owns its lanes and drains its
+// outbox. The sender batches what all relays have for one shard.
 //
-// The shard actor counts the calls in progress per entity and publishes which entities are at their
-// limit, so that [Runtime.Forward] can refuse further calls without involving it.
+// The shard actor counts the calls in progress per entity and publishes which
+// entities are at their limit, so that [Runtime.Forward] can refuse further
+// calls without involving it.
 //
 //	Forward, DeliverBatch ─► shard actor ─► activation ─► Leadership.Propose ─► (committed) ─► answer
 //	                                            └─ relay ─► sender ─► another shard actor
 //
 // # Invariants
 //
-//   - A shard actor works under a [Leadership] or refuses: NOT_EXECUTED. When the leadership ends
-//     its activations end; nothing in memory survives a term.
-//   - At most one activation of an entity takes work in a term. A new one starts
-//     only after every record of the one before is committed or has failed.
-//   - An activation runs ahead: the next command works on the speculative state
-//     while records before it are in flight. No answer leaves before the last
-//     record that it depends on is committed; an answer that rests on something
-//     being absent waits for a barrier as well.
-//   - If a record fails, all later ones in flight of the entity fail with it and
-//     the activation is dropped.
-//   - An event is always sent before it is confirmed. Attempts are counted through the
-//     log before the next send.
-//   - No actor blocks while it receives: sends and scans run in goroutines of the
-//     runtime, which waits for them on Close. Handlers are the exception: they
-//     run in their own entity's turn and hold up nobody else.
+//   - A shard actor works under a [Leadership] or refuses: NOT_EXECUTED. When
+//     the leadership ends its activations end; nothing in memory survives a
+//     term.
+//   - At most one activation of an entity takes work in a term. A new one
+//     starts only after every record of the one before is committed or has
+//     failed.
+//   - An activation is pipelined: the next command works on the speculative
+//     state while records before it are in flight. No response is sent before
+//     the last record that it depends on is committed. A response that depends
+//     on something being absent also waits for a barrier.
+//   - If a record fails, all later ones in flight of the entity fail with it
+//     and the activation is dropped.
+//   - An event is always sent before it is acknowledged. Attempts are counted
+//     through the log before the next send.
+//   - No actor blocks while it receives: sends and scans run in goroutines of
+//     the runtime, which waits for them on Close. Handlers are the exception:
+//     they run in their own entity's turn and block no other entity.
 //
 // # Memory
 //
-// Activations are a cache of the store. An entity that is used once is evicted soon, and idle ones
-// stay within [Config.IdleBytes] (passivation.go). A relay exists only while there are events to
-// send. If more entities wait for a destination than fit into memory, they take turns (backlog.go).
+// Activations are a cache of the store. An entity that is used once is evicted
+// soon, and idle ones stay within [Config.IdleBytes] (passivation.go). A relay
+// exists only while there are events to send. If more entities wait for a
+// destination than fit into memory, they take turns (backlog.go).
 //
 // # Failures
 //
-// A handler that panics, or that returns an error that its context has not made, or
-// whose result is not valid, costs its caller HANDLER_PANIC; nothing is stored, as
-// a barrier confirms, and the next command runs on state read again. The same handler called
-// for an event refuses the row, which its source counts. A record whose outcome is
-// unknown is OUTCOME_UNKNOWN; the same key tells later what became of it.
+// If a command handler panics, returns an error that its context did not
+// create, or produces an invalid result, the caller gets HANDLER_PANIC. Nothing
+// is stored, which a barrier confirms, and the state is reloaded for the next
+// command. If an event handler fails in the same way, the event is refused and
+// its source counts an attempt. If the commit result of a record is unknown,
+// the caller gets OUTCOME_UNKNOWN, and can learn the outcome later with the
+// same key.
 //
 // # Goroutines
 //
-// The runtime owns one ticker, one goroutine for each batch in flight, and per shard actor one
-// goroutine that reads timers and one that reads pending outboxes during a takeover. Actors run on the
-// runtime's own worker pool (dispatcher.go); an idle actor has no goroutine.
+// The runtime owns one ticker, one goroutine for each batch in flight, and per
+// shard actor one goroutine that reads timers and one that reads pending
+// outboxes during a takeover. Actors run on the runtime's own worker pool
+// (dispatcher.go); an idle actor has no goroutine.
 package actors

@@ -57,7 +57,7 @@ type handlerError struct {
 // How a handler fails.
 const (
 	howPanicked = "panicked"
-	howError    = "returned an error that is no rejection (to refuse a command, a handler returns c.Reject)"
+	howError    = "returned an error that is not a rejection (to reject a command, return c.Reject)"
 	howInvalid  = "produced an invalid result"
 )
 
@@ -171,7 +171,7 @@ func (a *activation) sortOut(err error) error {
 	case strings.Trim(out.Reason, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_") != "":
 		return a.handlerFailed("it rejected with reason %.100q, which must consist of capital letters, digits and underscores", out.Reason)
 	case !utf8.ValidString(out.Message):
-		return a.handlerFailed("it rejected with a text that is not UTF-8")
+		return a.handlerFailed("it rejected with a message that is not UTF-8")
 	}
 	out.Reason, out.Message = truncate.UTF8(out.Reason, 64), truncate.UTF8(out.Message, a.rt.cfg.Limits.Text)
 	return &out
@@ -253,13 +253,13 @@ func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error)
 // row makes the row of the nth emission to its destination, without its numbers.
 func (a *activation) row(e entity.Emission, nth uint64, from origin) (*recordv1.Row, error) {
 	if e.Event == nil || !e.Event.ProtoReflect().IsValid() {
-		return nil, a.handlerFailed("it emitted no message")
+		return nil, a.handlerFailed("it emitted a nil message")
 	}
 	if !validName(e.To.Kind, maxKind) {
 		return nil, a.handlerFailed("it emitted %s to the kind %q: a kind's name is a text of 1 to %d bytes", eventName(e), truncate.UTF8(e.To.Kind, maxKind), maxKind)
 	}
 	if most := a.rt.cfg.Limits.Name; !validName(e.To.ID, most) {
-		return nil, a.handlerFailed("it emitted %s to an id of kind %q that begins with %q and has %d bytes: an id is a text of 1 to %d bytes, and a handler rejects what leads to another one",
+		return nil, a.handlerFailed("it emitted %s to an id of kind %q that begins with %q and has %d bytes: an id is a text of 1 to %d bytes, so reject commands that would produce an invalid one",
 			eventName(e), e.To.Kind, truncate.UTF8(e.To.ID, 32), len(e.To.ID), most)
 	}
 	event, err := a.encode(e.Event)

@@ -11,7 +11,7 @@ import (
 func (a *activation) indexed(state proto.Message) []byte {
 	indexed, err := a.def.Indexed(state)
 	if err != nil {
-		a.rt.log.Error("an index lacks an entity", a.attr(), errAttr(err))
+		a.rt.log.Error("an entity could not be added to an index", a.attr(), errAttr(err))
 	}
 	if indexed == nil || a.rt.cfg.Format() < format.Catalog {
 		return nil

@@ -171,9 +171,9 @@ func (r *relay) sent(j *job) {
 		r.refused(l, applied+1, j.answer.GetRefusal())
 	case j.answer.GetGap() && applied+1 < j.from:
 		r.decide(l, &decisionOnRow{sequence: applied + 1, park: true, reason: fmt.Sprintf(
-			"the destination has applied %d rows only, but %d were confirmed: it has lost what it had", applied, j.from-1)})
+			"the destination has applied only %d events, but had acknowledged %d: it has lost data", applied, j.from-1)})
 	case l.acked < j.from:
-		r.trouble(l, errors.New("the destination did not apply the rows and does not say why"))
+		r.trouble(l, errors.New("the destination did not apply the events and gave no reason"))
 	default: // it may have taken only the first ones
 		r.recover(l)
 	}
@@ -260,7 +260,7 @@ func (r *relay) awaitUpgrade(l *lane, reason string) bool {
 	}
 	if r.retries(l).unknown.IsZero() {
 		l.retry.unknown = time.Now()
-		r.rt.log.Warn("a destination's node does not know what is sent to it: waiting for its upgrade",
+		r.rt.log.Warn("the destination's node does not recognize an event: waiting for that node to be upgraded",
 			r.attr(), slog.String("destination", l.to.String()), slog.String("reason", reason))
 	}
 	if time.Since(l.retry.unknown) >= r.rt.cfg.UpgradePatience {

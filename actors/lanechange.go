@@ -26,11 +26,11 @@ func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv
 	switch update.GetChange().(type) {
 	case *recordv1.LaneUpdate_Resume, *recordv1.LaneUpdate_Pause, *recordv1.LaneUpdate_Skip:
 	default:
-		return entity.Errorf(entity.Invalid, "a lane can be resumed, paused, or one row of it skipped")
+		return entity.Errorf(entity.Invalid, "a lane change must be resume, pause or skip")
 	}
 	source := protoref.Entity(update.GetSource())
 	if !validName(source.Tenant, r.cfg.Limits.Name) || !validName(source.Kind, maxKind) || !validName(source.ID, r.cfg.Limits.Name) {
-		return entity.Errorf(entity.Invalid, "the lane's source cannot exist")
+		return entity.Errorf(entity.Invalid, "the lane's source is not a valid entity name")
 	}
 	destination := protoref.Entity(update.GetDestination())
 	if sequence := update.GetSkip(); sequence != 0 && !mutant.Off(mutant.SkipThere) {
@@ -41,7 +41,7 @@ func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv
 		if taken {
 			defer func() {
 				if err != nil {
-					err = entity.Errorf(entity.OutcomeUnknown, "%v has skipped the row, and its lane may not have noted it (%v): repeat the skip", destination, err)
+					err = entity.Errorf(entity.OutcomeUnknown, "%v has skipped the row, but its lane may not have recorded that (%v): repeat the skip", destination, err)
 				}
 			}()
 		}
@@ -79,7 +79,7 @@ func (r *Runtime) skipThere(ctx context.Context, number uint32, source, destinat
 	case err != nil:
 		return false, entity.Errorf(entity.OutcomeUnknown, "whether %v has skipped the row is not known (%v): repeat the skip", destination, err)
 	case answer.GetApplied() < sequence:
-		return false, entity.Errorf(entity.NotExecuted, "%v has applied the lane up to %d only, row %d cannot be skipped there: writ audit --deep shows more",
+		return false, entity.Errorf(entity.NotExecuted, "%v has applied the lane only up to row %d, so row %d cannot be skipped: run writ audit --deep for details",
 			destination, answer.GetApplied(), sequence)
 	case answer.GetSkipped() != sequence:
 		return false, entity.Errorf(entity.Invalid, "%v has applied row %d: replay or resume the lane, and it will be confirmed", destination, sequence)

@@ -128,7 +128,7 @@ func (l *leadership) waiting() int { return l.Len() }
 // end ends the leadership. What waits gets the given verdict, NOT_EXECUTED if nil.
 func (l *leadership) end(commitResult error) {
 	if commitResult == nil {
-		commitResult = entity.Errorf(entity.NotExecuted, "the lease has ended")
+		commitResult = entity.Errorf(entity.NotExecuted, "leadership was lost")
 	}
 	l.set(func() { l.over = cmp.Or(l.over, commitResult) })
 	l.Cancel()

@@ -188,7 +188,7 @@ func (a *activation) relayEnded() {
 		return
 	}
 	for _, c := range a.out.changes {
-		c.refuse(entity.Errorf(entity.OutcomeUnknown, "the lane's source ended on node %s before the change was committed: repeat it", a.rt.cfg.Node))
+		c.refuse(entity.Errorf(entity.OutcomeUnknown, "the lane's source entity stopped on node %s before the change was committed: try again", a.rt.cfg.Node))
 	}
 	a.out.changes = nil
 }

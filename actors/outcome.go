@@ -30,7 +30,7 @@ func (r *Runtime) openOutcome(c *call, tenant string, body *writv1.OutcomeReques
 	case h == nil:
 		return entity.Errorf(entity.Invalid, "kind %q has no command %q", def.Name(), truncate.UTF8(o.id.commandType, 256))
 	case h.AtLeastOnce:
-		return entity.Errorf(entity.Invalid, "command %q keeps no keys", o.id.commandType)
+		return entity.Errorf(entity.Invalid, "command %q is declared AtLeastOnce, so its keys are not stored", o.id.commandType)
 	case o.id.key == "" || len(o.id.key) > r.cfg.Limits.Key:
 		return r.badKey(o.id.key)
 	}

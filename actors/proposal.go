@@ -163,7 +163,7 @@ func (a *activation) failed(err error) error {
 		a.breakOff()
 	}
 	if entity.ReasonOf(err) == "" { // committed behind one that failed, or no commit result at all
-		return entity.Errorf(entity.OutcomeUnknown, "a record of the entity failed: retry with the same key")
+		return entity.Errorf(entity.OutcomeUnknown, "a write of the entity failed to commit: retry with the same key")
 	}
 	return err
 }
@@ -171,7 +171,7 @@ func (a *activation) failed(err error) error {
 // errEarlier is the answer to work that has no record of its own and that rests
 // on one that has failed.
 func errEarlier() *entity.Error {
-	return entity.Errorf(entity.NotExecuted, "the answer depends on an earlier record that failed: retry with the same key")
+	return entity.Errorf(entity.NotExecuted, "the answer depends on an earlier write that failed to commit: retry with the same key")
 }
 
 // asNotExecuted turns the commit result of another record, or of a barrier, into the answer
@@ -188,7 +188,7 @@ func (a *activation) abandon() {
 	for p := a.queue.first; p != nil; p = p.next {
 		err := error(errEarlier())
 		if p.commit != nil {
-			err = entity.Errorf(entity.OutcomeUnknown, "the shard was closed here: retry with the same key")
+			err = entity.Errorf(entity.OutcomeUnknown, "the shard was closed on this node: retry with the same key")
 		}
 		for _, then := range p.then {
 			then(err)

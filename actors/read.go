@@ -116,7 +116,7 @@ func (q *query) run(state proto.Message, tables entity.Entries) (result proto.Me
 	}()
 	result, err = q.handler.Call(ctx, state, proto.Clone(q.message)) // it may run again
 	if len(ctx.Entries())+len(ctx.Emitted())+len(ctx.Timers()) > 0 || ctx.Deleted() {
-		return nil, entity.Errorf(entity.HandlerPanic, "the query's handler wrote to a table, emitted, changed a timer or deleted: only commands and events may")
+		return nil, entity.Errorf(entity.HandlerPanic, "the query's handler wrote to a table, emitted an event, changed a timer or deleted the entity: only command and event handlers may do that")
 	}
 	if refused := q.rt.unstored(err); refused != nil {
 		return nil, refused

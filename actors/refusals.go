@@ -69,13 +69,13 @@ func (a *activation) storedDetails(details entity.Details) (pairs []string, _ er
 	case len(details) > maxDetails:
 		return nil, a.handlerFailed("it rejected with %d details, more than %d", len(details), maxDetails)
 	case len(entity.OwnDetails(details)) < len(details):
-		return nil, a.handlerFailed("it rejected with a detail named outcome, version or accepted_at, which are Writ's own")
+		return nil, a.handlerFailed("it rejected with a detail named outcome, version or accepted_at, which are reserved")
 	case a.rt.cfg.Format() < format.Tables:
 		return nil, errOldFormat("details of a rejection")
 	}
 	for _, name := range slices.Sorted(maps.Keys(details)) {
 		if !validName(name, detailNameBytes) || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") != "" {
-			return nil, a.handlerFailed("it rejected with a detail named %.100q, which is not 1 to %d small letters, digits and underscores", name, detailNameBytes)
+			return nil, a.handlerFailed("it rejected with a detail named %.100q, which is not 1 to %d lowercase letters, digits and underscores", name, detailNameBytes)
 		}
 		pairs = append(pairs, name, truncate.UTF8(details[name], detailValueBytes/len(details)))
 	}

@@ -49,7 +49,7 @@ const (
 )
 
 var (
-	errRowGone  = errors.New("the row is gone from the outbox")
+	errRowGone  = errors.New("the event is no longer in the outbox")
 	errNoAnswer = errors.New("the destination's node gave no answer for the lane")
 )
 

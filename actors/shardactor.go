@@ -98,7 +98,7 @@ func (g *shardActor) Receive(c actor.Context) {
 		if p := recover(); p != nil {
 			g.rt.log.Error("a shard actor panicked", g.attr(), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
 			if call, ok := c.Message().(*call); ok {
-				call.refuse(entity.Errorf(entity.OutcomeUnknown, "the node failed while it took the call: retry with the same key"))
+				call.refuse(entity.Errorf(entity.OutcomeUnknown, "the node failed while accepting the call: retry with the same key"))
 			}
 		}
 	}()
@@ -205,7 +205,7 @@ func (g *shardActor) begin(leadership Leadership) {
 // waiting for records in flight.
 func (g *shardActor) endTerm(now bool) {
 	if g.leadership != nil {
-		g.rt.log.Info("shard is no longer led", g.attr(), slog.Uint64("term", g.leadership.Term()))
+		g.rt.log.Info("this node no longer leads the shard", g.attr(), slog.Uint64("term", g.leadership.Term()))
 	}
 	g.leadership, g.expiring = nil, false
 	g.takeover = takeover{}

@@ -103,7 +103,7 @@ func endSends(spans []trace.Span, rows []*recordv1.Row, answer *nodev1.DeliverRe
 		case n == answer.GetApplied()+1 && answer.GetRefusal() != nil:
 			span.End(refusedError(answer.GetRefusal()))
 		default:
-			span.End(errors.New("the destination did not take the row"))
+			span.End(errors.New("the destination did not accept the event"))
 		}
 	}
 }

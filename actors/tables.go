@@ -169,7 +169,7 @@ func (q *query) runPinned(least uint64) (result proto.Message, version uint64, e
 		return nil, 0, q.rt.errNoReplica(q.shard)
 	}
 	ctx, cancel := context.WithTimeoutCause(context.Background(), maxPin,
-		entity.Errorf(entity.TooLarge, "the query has read tables for more than %v: answer by pages", maxPin))
+		entity.Errorf(entity.TooLarge, "the query has read tables for more than %v: paginate its result", maxPin))
 	defer cancel()
 	rec, entries, err := s.store.PinEntity(ctx, q.ref)
 	state, undecoded := decodeState(q.rt.cfg.Registry.Kind(q.ref.Kind), rec)

@@ -47,7 +47,7 @@ func Decode(object []byte, into any) error {
 		delete(given, name)
 	}
 	if len(given) > 0 { // comes first: what seems to be missing may be misspelled
-		return fmt.Errorf("%q is not known here; the names are %s", slices.Sorted(maps.Keys(given))[0], strings.Join(names, ", "))
+		return fmt.Errorf("%q is not a known field; the fields are %s", slices.Sorted(maps.Keys(given))[0], strings.Join(names, ", "))
 	}
 	return missing
 }
@@ -88,7 +88,7 @@ func decodeValue(raw []byte, value reflect.Value) error {
 		reflect.Int:   "a whole number, without quotation marks",
 		reflect.Slice: `a list of texts, ["…"]`,
 		reflect.Map:   `an object of texts, {"name": "…"}`,
-	}[value.Kind()], "a text in quotation marks"))
+	}[value.Kind()], "a string in quotation marks"))
 }
 
 // Duration is a setting such as "30s", "24h" or "3d". It is 0 only if it was left out.

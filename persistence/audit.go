@@ -195,7 +195,7 @@ func (a *auditor) lanes() error {
 			}
 			a.row(rows)
 			if got := number(rows.key[len(key):]); len(rows.key) != len(key)+numberSize || got != next {
-				a.find("lane %q: row %d stands where %d should be", key, got, next)
+				a.find("lane %q: found row %d where row %d should be", key, got, next)
 			}
 			next++
 		}
@@ -209,7 +209,7 @@ func (a *auditor) lanes() error {
 			a.Parked++
 		}
 		if indexed := a.get(parkedBucket, key).exists(); indexed != (lane.status != recordv1.Lane_ACTIVE) {
-			a.find("lane %q is %v, listed as standing: %t", key, lane.status, indexed)
+			a.find("lane %q is %v, listed as stopped: %t", key, lane.status, indexed)
 		}
 		if lane.closing && !a.get(purgeBucket, purgeLane+key).exists() {
 			a.find("lane %q is closing, but not queued", key)
@@ -271,7 +271,7 @@ func (a *auditor) marks() error {
 func (a *auditor) parked() error {
 	return a.every(parkedBucket, "", func(key string, _ []byte) error {
 		if !a.get(lanesBucket, key).exists() {
-			a.find("lane %q is listed as standing, but does not exist", key)
+			a.find("lane %q is listed as stopped, but does not exist", key)
 		}
 		return nil
 	})

@@ -67,7 +67,7 @@ func TestAuditFinds(t *testing.T) {
 		tamper func(*Store)
 		want   string
 	}{
-		{"a row is missing", set(outboxBucket, rowOf(a, 2), nil), "row 3 stands where 2 should be"},
+		{"a row is missing", set(outboxBucket, rowOf(a, 2), nil), "found row 3 where row 2 should be"},
 		{"the last row is missing", set(outboxBucket, rowOf(a, 3), nil), "2 rows are in the outbox, should be 3"},
 		{"a row too many", set(outboxBucket, rowOf(a, 4), []byte{}), "4 rows are in the outbox"},
 		{"a row of no lane", set(outboxBucket, rowOf(y, 1), []byte{}), "is in no lane"},
@@ -86,10 +86,10 @@ func TestAuditFinds(t *testing.T) {
 		{"a lane confirmed too far", set(lanesBucket, laneKey(a, x), laneValue{numbered: 3, confirmed: 1, status: 1}.encode()), "rows confirmed: counted 1"},
 		{"a lane skipped", set(lanesBucket, laneKey(a, x), laneValue{numbered: 3, skipped: 1, status: 1}.encode()), "rows skipped: counted 1"},
 		{"a lane numbered too far", set(lanesBucket, laneKey(a, x), laneValue{numbered: 4, status: 1}.encode()), "rows numbered: counted 7"},
-		{"a parked lane that says it is active", set(lanesBucket, laneKey(a, x), laneValue{numbered: 3}.encode()), "is ACTIVE, listed as standing: true"},
+		{"a parked lane that says it is active", set(lanesBucket, laneKey(a, x), laneValue{numbered: 3}.encode()), "is ACTIVE, listed as stopped: true"},
 		{"a lane that cannot be read", set(lanesBucket, laneKey(a, x), []byte{0xff}), "cannot be read"},
-		{"a parked lane not listed", set(parkedBucket, laneKey(a, x), nil), "is PARKED, listed as standing: false"},
-		{"a lane listed that is not there", set(parkedBucket, laneKey(x, a), []byte{}), "is listed as standing, but does not exist"},
+		{"a parked lane not listed", set(parkedBucket, laneKey(a, x), nil), "is PARKED, listed as stopped: false"},
+		{"a lane listed that is not there", set(parkedBucket, laneKey(x, a), []byte{}), "is listed as stopped, but does not exist"},
 		{"an event applied too often", set(appliedBucket, laneKey(a, y), appliedValue{epoch: 1, sequence: 2}.encode()), "events applied: counted 3, the counters say 2"},
 		{"a mark that cannot be read", set(appliedBucket, laneKey(a, y), []byte{0xff}), "cannot be read"},
 		{"a timer from nowhere", set(timersBucket, "t", []byte{}), "bucket timers"},

@@ -39,7 +39,7 @@ func (s *Store) ChangePlace() ChangePlace {
 // Why a store cannot go on from a place.
 var (
 	// ErrBehind says that this replica could tell older states than were told.
-	ErrBehind = errors.New("the replica has not come so far")
+	ErrBehind = errors.New("the replica has not reached this position yet")
 	// ErrRestored says that the shard has another history now, in which the numbers repeat.
 	ErrRestored = errors.New("the shard was restored since")
 )

@@ -240,7 +240,7 @@ func bucketNamed(name string) bucket {
 func identity(head *recordv1.ShardMeta, want Config, sameReplica bool) string {
 	switch {
 	case !formatKnown(head):
-		return fmt.Sprintf("has format %d, which there never was", head.Format)
+		return fmt.Sprintf("has the invalid format %d", head.Format)
 	case want.anyIdentity:
 	case head.ClusterId != want.ClusterID:
 		return fmt.Sprintf("belongs to cluster %q, want %q", head.ClusterId, want.ClusterID)

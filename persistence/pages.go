@@ -152,7 +152,7 @@ func (p *pages) walkBucket(path []string, header []byte, visit pairVisitor) erro
 		return errors.New("buckets are nested too deeply")
 	}
 	if len(header) < bucketHead {
-		return errors.New("bucket head is cut")
+		return errors.New("bucket header is truncated")
 	}
 	w := bucketWalk{
 		pages: p,
@@ -165,7 +165,7 @@ func (p *pages) walkBucket(path []string, header []byte, visit pairVisitor) erro
 		return w.page(root, 0)
 	}
 	if len(header) < bucketHead+pageHead {
-		return errors.New("inline bucket is cut")
+		return errors.New("inline bucket is truncated")
 	}
 	inline := header[bucketHead:]
 	if flags := order.Uint16(inline[8:]); flags != pageLeaf {
@@ -297,13 +297,13 @@ func (p *pages) checkFreelist() error {
 		count, ids = order.Uint64(ids), ids[8:]
 	}
 	if count > uint64(len(ids)/8) {
-		return errors.New("list of free pages is cut")
+		return errors.New("list of free pages is truncated")
 	}
 	last := uint64(1)
 	for i := range count {
 		id := order.Uint64(ids[8*i:])
 		if id <= last || id >= p.high || p.seen[id/64]&(1<<(id%64)) != 0 {
-			return fmt.Errorf("page %d is listed as free, and cannot be", id)
+			return fmt.Errorf("page %d is wrongly listed as free", id)
 		}
 		last = id
 	}

@@ -49,7 +49,7 @@ func (o Orphan) Rehome(clusterID string, epoch, generation uint64, configuration
 	err := o.edit(func() error {
 		m := o.meta
 		if epoch <= m.Epoch {
-			return fmt.Errorf("shard %d is of epoch %d, which must rise, not become %d", m.Shard, m.Epoch, epoch)
+			return fmt.Errorf("shard %d has epoch %d, and the new epoch %d must be higher", m.Shard, m.Epoch, epoch)
 		}
 		m.ClusterId, m.Epoch, m.ReplicaGeneration = clusterID, epoch, generation
 		m.Index, m.Term = m.Index+1, m.Term+1

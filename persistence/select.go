@@ -161,7 +161,7 @@ func (st *Step) byIndex(v *view, kind string, sel Selection, behind Place, visit
 		if st.Count++; visit != nil {
 			e, ok, err := selected(st.Last, v.get(stateBucket, kind+rest).value)
 			if !ok {
-				return cmp.Or(err, errors.New("an index names an entity that is not there"))
+				return cmp.Or(err, errors.New("an index refers to an entity that does not exist"))
 			}
 			room = visit(e)
 		}

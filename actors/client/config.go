@@ -87,7 +87,7 @@ func (c Config) Validate() error {
 		errs = append(errs, errors.New("timeouts and sizes must not be negative"))
 	}
 	if c.BackoffMin < 0 || c.BackoffMax < c.BackoffMin {
-		errs = append(errs, fmt.Errorf("backoff must grow: min %s, max %s", c.BackoffMin, c.BackoffMax))
+		errs = append(errs, fmt.Errorf("the maximum backoff must not be below the minimum: min %s, max %s", c.BackoffMin, c.BackoffMax))
 	}
 	return errors.Join(errs...)
 }

@@ -32,26 +32,26 @@ func judgeHTTP(e *Error, code int, sent bool) commitResult {
 	switch {
 	case code == http.StatusRequestEntityTooLarge:
 		e.Reason, e.Code = ReasonTooLarge, codes.InvalidArgument
-		e.Message = "a proxy lets no request of this size pass (" + said + "): raise its limit, or send less"
+		e.Message = "a proxy refuses a request of this size (" + said + "): raise its limit, or send less"
 		return commitResult{}
 	case code == http.StatusUnauthorized, code == http.StatusForbidden:
 		e.Message = "a proxy refuses the call (" + said + ")"
 		return commitResult{}
 	case code == http.StatusTooManyRequests:
-		e.Message = "a proxy takes no more calls just now (" + said + ")"
+		e.Message = "a proxy is rate limiting calls (" + said + ")"
 		return commitResult{again: true}
 	case code == http.StatusRequestTimeout, code >= http.StatusInternalServerError:
-		e.Message = "a proxy has no answer of a node (" + said + ")"
+		e.Message = "a proxy got no response from a node (" + said + ")"
 		return commitResult{again: true, unknown: sent, link: true}
 	case code >= http.StatusMultipleChoices:
-		e.Message = "what answers is no node of Writ, nor a proxy that knows one (" + said + ")"
+		e.Message = "the server is not a Writ node or a proxy for one (" + said + ")"
 		return commitResult{again: true, link: true, stranger: true}
 	}
 	kind := "no gRPC"
 	if found := httpType.FindStringSubmatch(e.Message); found != nil {
 		kind = found[1]
 	}
-	e.Message = "what answers is no node of Writ: it sends " + kind + " (" + said + ")"
+	e.Message = "the server is not a Writ node: it sends " + kind + " (" + said + ")"
 	// A page instead of an answer may still have a node behind it.
 	return commitResult{again: true, unknown: sent, link: true, stranger: true}
 }

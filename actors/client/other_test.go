@@ -47,8 +47,8 @@ func TestAnswersOfOthers(t *testing.T) {
 	}{
 		"too large":     {true, http.StatusRequestEntityTooLarge, "HTTP 413", client.ReasonTooLarge, false},
 		"forbidden":     {true, http.StatusForbidden, "a proxy refuses the call (HTTP 403", "", false},
-		"no such path":  {true, http.StatusNotFound, "no node of Writ", "", false},
-		"login page":    {true, http.StatusFound, "no node of Writ", "", false},
+		"no such path":  {true, http.StatusNotFound, "not a Writ node", "", false},
+		"login page":    {true, http.StatusFound, "not a Writ node", "", false},
 		"a page":        {true, http.StatusOK, "it sends text/html", "", true},
 		"speaks HTTP/1": {false, http.StatusOK, "does not speak gRPC", "", false},
 	} {

@@ -101,7 +101,7 @@ func (w *watcher) next(ctx context.Context) (*writv1.WatchResponse, error) {
 	case <-time.After(max(w.client.cfg.BackoffMin, a.err.RetryAfter)):
 		return w.open(ctx)
 	case <-ctx.Done():
-		return nil, &Error{Code: status.FromContextError(ctx.Err()).Code(), Message: "the stream of changes was ended by its caller", Err: context.Cause(ctx)}
+		return nil, &Error{Code: status.FromContextError(ctx.Err()).Code(), Message: "the change stream was closed by its caller", Err: context.Cause(ctx)}
 	}
 }
 

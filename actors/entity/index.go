@@ -41,7 +41,7 @@ func Index[S proto.Message](k *Kind[S], name string, value func(S) string, optio
 	case value == nil || slices.ContainsFunc(options, func(o IndexOption) bool { return o == nil }):
 		d.wrong("the function or an option of index %q is nil", name)
 	case len(d.indexes) == indexesMax:
-		d.wrong("index %q is one too many: a kind has at most %d", name, indexesMax)
+		d.wrong("index %q exceeds the limit: a kind has at most %d", name, indexesMax)
 	default:
 		i := index{name: name, value: func(state proto.Message) string { return value(state.(S)) }}
 		for _, o := range options {

@@ -16,7 +16,7 @@ func TestBadIndexesAreNamed(t *testing.T) {
 		entity.Index(k, name, (*testingv1.Told).GetText)
 	}
 	_, err := entity.NewRegistry(k)
-	for _, want := range []string{`"none" is nil`, `" " must be`, `"a" is defined twice`, `"q" is one too many`} {
+	for _, want := range []string{`"none" is nil`, `" " must be`, `"a" is defined twice`, `"q" exceeds the limit`} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v lacks %s", err, want)
 		}

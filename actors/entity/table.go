@@ -85,7 +85,7 @@ func (t Table[V]) prefix(c *Context) string {
 func (t Table[V]) decode(c *Context, e *Entry) (value V) {
 	of := messageType(value)
 	if of == nil || string(of.Descriptor().FullName()) != e.Type {
-		c.fail(fmt.Errorf("table %s holds a %s, not a %T: a table keeps its message", t, e.Type, value))
+		c.fail(fmt.Errorf("table %s holds a %s, not a %T: a table's message type cannot change", t, e.Type, value))
 	}
 	value = of.New().Interface().(V)
 	if err := proto.Unmarshal(e.Data, value); err != nil {

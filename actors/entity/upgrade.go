@@ -31,7 +31,7 @@ func (d *Definition) checkUpgrades() (errs []error) {
 	for _, name := range slices.Sorted(maps.Keys(d.upgrades)) {
 		h := d.upgrades[name]
 		if h.Type == d.state {
-			errs = append(errs, fmt.Errorf("%s is its state and cannot be upgraded", name))
+			errs = append(errs, fmt.Errorf("%s is its current state message and cannot be upgraded", name))
 			continue
 		}
 		for range d.upgrades {
@@ -51,7 +51,7 @@ func (d *Definition) checkUpgrades() (errs []error) {
 type OtherStateError struct{ Stored, Defined string }
 
 func (e *OtherStateError) Error() string {
-	return fmt.Sprintf("its stored state is a %s, and the kind is defined here with a %s: a kind keeps its state message, or names the former one in entity.Upgrade", e.Stored, e.Defined)
+	return fmt.Sprintf("its stored state is a %s, and the kind is defined here with a %s: keep the state message, or convert the former one with entity.Upgrade", e.Stored, e.Defined)
 }
 
 // DecodeState is for the runtime: it decodes a stored state of the named

@@ -77,7 +77,7 @@ func (w *World) commit() bool {
 		}
 		p.commitResult = w.apply(n.leadership, p.Record)
 		synctest.Wait() // for those who watch the store
-		if w.crashes(round, "after that commit, before anybody has heard of it") {
+		if w.crashes(round, "after that commit, before it was acknowledged") {
 			return true
 		}
 	}

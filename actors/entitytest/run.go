@@ -68,7 +68,7 @@ func setting(t *testing.T, name string) (value uint64, set bool) {
 	text := strings.TrimSpace(os.Getenv(name))
 	value, err := strconv.ParseUint(text, 10, 64)
 	if text != "" && err != nil {
-		t.Fatalf("%s is %q: give a whole number without a sign", name, text)
+		t.Fatalf("%s is %q: give a non-negative integer", name, text)
 	}
 	return value, text != ""
 }

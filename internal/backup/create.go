@@ -167,7 +167,7 @@ func (a *Archive) newest(ctx context.Context, o Options, meta *nodev1.MetaState)
 	case err != nil:
 		return nil, nil, err
 	case len(l.missing(c)) > 0:
-		o.Remark(fmt.Sprintf("all shards are copied again: %s is missing or of another size", l.missing(c)[0]))
+		o.Remark(fmt.Sprintf("all shards are copied again: %s is missing or has the wrong size", l.missing(c)[0]))
 	case c.Key == a.keys.public && slices.EqualFunc(c.Shards, meta.GetShards(), func(s ShardCut, p *nodev1.ShardPlacement) bool { return s.Epoch == p.GetEpoch() }):
 		return l, c, nil
 	}
@@ -276,7 +276,7 @@ func (c *creation) check(ctx context.Context) error {
 		return err
 	}
 	if missing := l.missing(c.cut); len(missing) > 0 {
-		return fmt.Errorf("%s was removed while the backup was made: make it again", missing[0])
+		return fmt.Errorf("%s was removed while the backup was running: run the backup again", missing[0])
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ const (
 	notes
 )
 
-var errUnproven = errors.New("no consistent cut was found among the entries at hand")
+var errUnproven = errors.New("no consistent cut was found among the available log entries")
 
 // step is something that happens to one row.
 type step struct {

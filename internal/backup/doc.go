@@ -1,11 +1,12 @@
-// Package backup backs up a running cluster to an archive, which is a directory or an S3 bucket, and
-// archives its log for point-in-time recovery. Package restore, below it, creates a cluster from an
-// archive.
+// Package backup backs up a running cluster to an archive, which is a directory
+// or an S3 bucket, and archives its log for point-in-time recovery. Package
+// restore, below it, creates a cluster from an archive.
 //
-// A cut is one log index for each shard, such that no shard knows of something that another
-// has not done yet (cut.go). The archive holds each shard as a copy of its file and the log
-// from there to the cut. That one form serves a full backup, an increment, which takes over
-// the files of the cut before it, and a point of the archived log.
+// A consistent cut is one log index for each shard, chosen so that no shard
+// reflects something that another has not done yet (cut.go). The archive holds
+// each shard as a copy of its file and the log from there to the cut. The same
+// representation serves full backups, incremental backups (which reuse the
+// files of the previous cut) and recovery points in the archived log.
 //
 //	ID/backup.json    a backup's manifest, which names all that it needs; written last
 //	ID/point-ID.json  a later cut: it names the one before, and the log between them
@@ -14,9 +15,10 @@
 //	ID/meta-*.zst     the state of the meta group
 //	ID/running        the backup is being made
 //
-// Manifests are plain text, so that an archive is extended, listed and pruned without the
-// secret key. Their checksums find damage, not forgery.
+// Manifests are plain text, so that an archive is extended, listed and pruned
+// without the secret key. Their checksums detect corruption, not tampering.
 //
-// The program that makes a backup has all of its state. Nodes ([Server]) only answer, and
-// keep their logs for a minute when asked: nothing is left to undo when the program dies.
+// All state of a running backup is in the backup process. Nodes ([Server]) only
+// answer requests, and retain their logs for a minute when asked, so nothing
+// needs cleaning up if that process dies.
 package backup

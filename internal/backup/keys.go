@@ -73,7 +73,7 @@ func parseKeys(text string) (keys, error) {
 		} else if err != nil {
 			return k, fmt.Errorf("line %d is neither a secret key (AGE-SECRET-KEY-1…) nor a public one (age1…)", i+1)
 		} else if k.public != "" && k.public != public.String() {
-			return k, fmt.Errorf("line %d is a further public key, but only the first key encrypts", i+1)
+			return k, fmt.Errorf("line %d is an additional public key, but only the first key encrypts", i+1)
 		}
 		if k.public == "" {
 			k.public, k.recipient = public.String(), public

@@ -170,7 +170,7 @@ func (l *Listing) find(p Point) (moment, error) {
 	}
 	switch {
 	case len(l.cuts) == 0:
-		return moment{}, errors.New("there is no finished backup: name the place that \"writ backup create --to\" was given")
+		return moment{}, errors.New("there is no finished backup: give the location that was passed to \"writ backup create --to\"")
 	case id != "":
 		return moment{}, fmt.Errorf("there is no backup %q: see \"writ backup list\"", p.ID)
 	case p.Time.IsZero():
@@ -182,7 +182,7 @@ func (l *Listing) find(p Point) (moment, error) {
 		case age < 0:
 			next = "the next is at " + m.until.Format(TimeLayout)
 		case age > gapLeast:
-			return moment{}, fmt.Errorf("%s is in a gap of the archived log: the cut before is at %s, and %s; give --at such a time", p.Time.UTC().Format(TimeLayout), m.until.Format(TimeLayout), next)
+			return moment{}, fmt.Errorf("%s is in a gap of the archived log: the previous recovery point is at %s, and %s; pass a time outside the gap to --at", p.Time.UTC().Format(TimeLayout), m.until.Format(TimeLayout), next)
 		default:
 			return m, nil
 		}

@@ -158,7 +158,7 @@ func unseal(text []byte) (*Cut, error) {
 		healthy = healthy && ownName.MatchString(f.Name)
 	}
 	if !healthy {
-		return nil, fmt.Errorf("%w: it makes no sense", errDamaged)
+		return nil, fmt.Errorf("%w: its content is invalid", errDamaged)
 	}
 	return c, nil
 }

@@ -118,7 +118,7 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 			return nil
 		case <-time.After(time.Until(due)):
 		case err := <-broken:
-			o.Remark(fmt.Sprintf("%v; a new backup ends the gap", err))
+			o.Remark(fmt.Sprintf("%v; a new backup closes the gap", err))
 		}
 		switch made, err := a.Create(ctx, o); { // points go on meanwhile
 		case ctx.Err() != nil:

@@ -43,7 +43,7 @@ func Plan(dir, module, writ string) (*Project, error) {
 	}
 	name := filepath.Base(dir)
 	if !projectName.MatchString(name) || len(name) > 63 {
-		return nil, fmt.Errorf("name %q: it also names an image, so use up to 63 small letters and digits, with - or _ between them, and begin with a letter", name)
+		return nil, fmt.Errorf("name %q: it also names an image, so use up to 63 lowercase letters and digits, with - or _ between them, and begin with a letter", name)
 	}
 	p := &Project{Dir: dir, Module: cmp.Or(module, "example.com/"+name)}
 	if !modulePath.MatchString(p.Module) {

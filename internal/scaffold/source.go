@@ -69,7 +69,7 @@ func ownSource() (source, error) {
 			}
 		}
 	}
-	return source{}, errors.New("say where the project gets Writ from: --writ FOLDER for a clone, or --writ HOST/PATH@VERSION")
+	return source{}, errors.New("say where the project gets Writ from: --writ DIRECTORY for a clone, or --writ HOST/PATH@VERSION")
 }
 
 func clone(dir string) (s source, ok bool) {

@@ -37,9 +37,9 @@ func (c Callers) Collect(ch chan<- prometheus.Metric) {
 	refusals(float64(unauthenticated), "UNAUTHENTICATED")
 	refusals(float64(denied), "DENIED")
 
-	open := metric(prometheus.GaugeValue, "writ_connections", "Open connections of clients, of nodes, and of callers that have shown no credential.", "protocol", "caller")
+	open := metric(prometheus.GaugeValue, "writ_connections", "Open connections of clients, of nodes, and of callers that have not authenticated.", "protocol", "caller")
 	dropped := metric(prometheus.CounterValue, "writ_connections_dropped_total",
-		"Connections closed for showing no token (timed_out) or to make space (displaced, reclaimed), and calls on connections that found no place (refused).", "protocol", "reason")
+		"Connections closed for not authenticating in time (timed_out) or to free a slot (displaced, reclaimed), and calls refused because no connection slot was free (refused).", "protocol", "reason")
 	for protocol, set := range c.Connections {
 		s := set.Stats()
 		for caller, n := range map[string]int{"anonymous": s.Anonymous, "client": s.Clients, "node": s.Nodes} {

@@ -27,16 +27,16 @@ func descsOfGuarantee() guaranteeDescs {
 		return prometheus.NewDesc(name, help, labels, nil)
 	}
 	return guaranteeDescs{
-		ttl:           desc("writ_idempotency_configured_ttl_seconds", "How long keys of a kind are remembered at least, by the contract.", "kind"),
-		horizon:       desc("writ_idempotency_retry_horizon_seconds", "For how long clients may retry one key, by the contract."),
+		ttl:           desc("writ_idempotency_configured_ttl_seconds", "Minimum time for which a kind's idempotency keys are remembered, according to the contract.", "kind"),
+		horizon:       desc("writ_idempotency_retry_horizon_seconds", "How long clients may retry with the same idempotency key, according to the contract."),
 		precondition:  desc("writ_guarantee_precondition_met", "1 if a precondition of the guarantee is met, as this node sees it; see writ contract show.", "precondition"),
-		oldestPending: desc("writ_idempotency_oldest_pending_age_seconds", "Age of the key that has been in flight for longest: decided, and its record not yet committed. 0 if none is."),
-		findings:      desc("writ_audit_findings", "Contradictions that the background auditor knows of in shards led here, by finding.", "finding"),
+		oldestPending: desc("writ_idempotency_oldest_pending_age_seconds", "Age of the oldest command that has been executed but not yet committed; 0 if there is none."),
+		findings:      desc("writ_audit_findings", "Current inconsistencies that the background auditor has found in shards that this node leads, by finding.", "finding"),
 		leaderless:    desc("writ_shards_without_leader", "Shards that have no leader, as this node sees it."),
 		metaLeads:     desc("writ_meta_leads", "1 if this node leads the meta group."),
 		diskFree:      desc("writ_disk_free_bytes", "Free space of the data disk."),
 		diskTotal:     desc("writ_disk_total_bytes", "Size of the data disk."),
-		build:         desc("writ_build_info", "1; the version of the program is the label.", "version"),
+		build:         desc("writ_build_info", "Always 1; the label holds the version of the binary.", "version"),
 	}
 }
 

@@ -30,20 +30,20 @@ func newMeter(registry *prometheus.Registry) *meter {
 	buckets := prometheus.ExponentialBuckets(0.0005, 2, 16)
 	m := &meter{
 		commit: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "writ_commit_seconds", Help: "From the proposal of a record to its result: committed and applied here, refused, or unknown. Confirmations that wait for others to share their entry are left out.", Buckets: buckets,
+			Name: "writ_commit_seconds", Help: "Time from proposing a record to its result (applied on this node, refused, or unknown). Excludes acknowledgements that wait to be batched.", Buckets: buckets,
 		}),
 		pending: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "writ_idempotency_pending_age_seconds", Help: "How long an idempotency key was in flight: decided, but its record not yet committed.",
+			Name: "writ_idempotency_pending_age_seconds", Help: "Time for which an idempotency key was in flight, from the execution of its command to the commit.",
 			Buckets: append(buckets, 30, 60, 120, 300),
 		}),
 		flush: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "writ_flush_seconds", Help: "One flush of a shard into its file, synced.", Buckets: buckets,
+			Name: "writ_flush_seconds", Help: "Duration of flushing a shard to its file, including the sync.", Buckets: buckets,
 		}),
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "writ_records_refused_total", Help: "Records that the state machine refused whole, by the check that they failed; nothing of them took effect.",
+			Name: "writ_records_refused_total", Help: "Records that the state machine refused, by failed check. A refused record has no effect.",
 		}, []string{"check"}),
 		marks: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "writ_marks_refused_total", Help: "Confirmations, counted attempts and other marks of lanes that the state machine refused.",
+			Name: "writ_marks_refused_total", Help: "Lane updates, such as acknowledgements and attempt counts, that the state machine refused.",
 		}),
 		leaderships: map[uint32]*meteredLeadership{},
 	}

@@ -89,21 +89,21 @@ func (m *Metrics) Collect(s Sources) {
 		directories, _ := s.Identity.Quarantine() // none can be counted on a disk that cannot be read
 		return float64(len(directories))
 	})
-	m.gauge("writ_backup_timestamp_seconds", "Unix time of the cut of the cluster's last backup; 0: none is known.", nil,
+	m.gauge("writ_backup_timestamp_seconds", "Point in time that the cluster's last backup captures, as Unix time; 0 if none is known.", nil,
 		func() float64 { return time.Duration(s.CurrentMeta().GetBackups().GetBackup()).Seconds() })
-	m.gauge("writ_backup_log_timestamp_seconds", "Unix time up to which the log is archived, updated once a minute; 0: it is not archived.", nil,
+	m.gauge("writ_backup_log_timestamp_seconds", "Unix time up to which the log is archived, updated once a minute; 0 if it is not archived.", nil,
 		func() float64 { return time.Duration(s.CurrentMeta().GetBackups().GetLog()).Seconds() })
 	m.gauge("writ_restore_timers_held", "1 while the timers of a restored cluster wait for writ cluster resume, or for lanes and sources to catch up.", nil,
 		func() float64 { return boolToFloat(lineage.TimersHeld(lineage.Latest(s.CurrentMeta()))) })
 	for name, c := range map[string]*caps.Cap{"memory": s.MemoryCap, "disk": s.DiskCap} {
 		labels := prometheus.Labels{"cap": name}
-		m.gauge("writ_cap_bytes", "A cap of this node; 0 if none is set.", labels, func() float64 { return float64(c.Max) })
-		m.gauge("writ_cap_used_bytes", "What counts towards a cap that is set.", labels, func() float64 { return float64(c.Used()) })
+		m.gauge("writ_cap_bytes", "Configured resource cap of this node; 0 if none is set.", labels, func() float64 { return float64(c.Max) })
+		m.gauge("writ_cap_used_bytes", "Current usage of a resource that has a cap.", labels, func() float64 { return float64(c.Used()) })
 		m.gauge("writ_cap_reached", "1 while commands are refused because of a cap.", labels, func() float64 { return boolToFloat(c.Reached()) })
 	}
 	m.gauge("writ_memory_pressure", "How far the node has shrunk its caches to stay within its memory budget: 0 not at all, 1 completely.", nil, s.Memory.Pressure)
 	for part, bytes := range map[string]func() int64{"heap": s.Memory.Live, "stores": s.StoreBytes, "entities": s.EntityBytes} {
-		m.gauge("writ_memory_bytes", "The live heap, and estimates of what stores and active entities hold of it.", prometheus.Labels{"part": part},
+		m.gauge("writ_memory_bytes", "Size of the live heap, and estimates of the parts used by stores and active entities.", prometheus.Labels{"part": part},
 			func() float64 { return float64(bytes()) })
 	}
 }

@@ -35,7 +35,7 @@ func newRequests() *requests {
 			Name: "writ_requests_total", Help: "Requests that this node has answered. Each command of a client's stream counts as a Submit.",
 		}, []string{"protocol", "method", "code"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "writ_request_seconds", Help: "From a request to its answer; over HTTP to the first byte of it. Streams of gRPC are left out, their commands are not.",
+			Name: "writ_request_seconds", Help: "Request latency; for HTTP, until the first byte of the response. Excludes gRPC streams, but includes each command sent on one.",
 			Buckets: prometheus.ExponentialBuckets(0.00025, 2, 18),
 		}, []string{"protocol", "method"}),
 	}

@@ -73,24 +73,24 @@ func shardMetrics() []shardMetric {
 		metric("writ_shard_applied_index", "Raft index applied by the local replica.", gauge, false, always(func(s *shardScrape) float64 { return float64(s.status.AppliedIndex) })),
 		metric("writ_shard_file_bytes", "Size of the shard file.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.total) })),
 		metric("writ_shard_file_live_bytes", "Part of the shard file that holds content; the rest are free pages.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.live) })),
-		metric("writ_shard_scrubbed_timestamp_seconds", "When all of the local shard file was last verified, Unix time; 0 if not since it was opened.", gauge, false, stored(func(s *shardScrape) float64 { return float64(max(0, s.replica.Checked().Unix())) })),
-		metric("writ_shard_unflushed_bytes", "Applied, but only in memory and in the log.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.unflushed) })),
-		metric("writ_effects_total", "Commands decided under a key, rejections included, as the store of each shard led here counts them.", counter, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetDecided()) })),
-		metric("writ_idempotency_keys_registered_total", "Idempotency keys registered, live and expired, as the store of each shard led here counts them.", counter, true, stored(func(s *shardScrape) float64 {
+		metric("writ_shard_scrubbed_timestamp_seconds", "Unix time of the last full verification of the local shard file; 0 if there was none since it was opened.", gauge, false, stored(func(s *shardScrape) float64 { return float64(max(0, s.replica.Checked().Unix())) })),
+		metric("writ_shard_unflushed_bytes", "Applied changes that are in memory and in the Raft log, but not yet flushed to the shard file.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.unflushed) })),
+		metric("writ_effects_total", "Commands executed or rejected with an idempotency key, as counted by the store of each shard that this node leads.", counter, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetDecided()) })),
+		metric("writ_idempotency_keys_registered_total", "Idempotency keys registered, live and expired, as counted by the store of each shard that this node leads.", counter, true, stored(func(s *shardScrape) float64 {
 			return float64(s.counters.GetKeysLive() + s.counters.GetKeysExpired())
 		})),
-		metric("writ_idempotency_keys_live", "Idempotency keys that are remembered now, of shards led here.", gauge, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetKeysLive()) })),
-		metric("writ_effect_per_key_ratio", "Effects per key of each shard led here, as the auditor's last recount of the whole store found them; before its first recount, by the store's running totals. 1 where there are none.", gauge, true, stored(ratio)),
-		metric("writ_outbox_rows", "Rows that their destination has not confirmed, parked ones included, of shards led here.", gauge, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetRowsPending()) })),
-		metric("writ_outbox_oldest_age_seconds", "Age of the oldest row at the head of a lane that is not parked or paused, since the acceptance of its command; 0 if none waits.", gauge, true, stored(func(s *shardScrape) float64 {
+		metric("writ_idempotency_keys_live", "Idempotency keys currently remembered in shards that this node leads.", gauge, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetKeysLive()) })),
+		metric("writ_effect_per_key_ratio", "Effects per idempotency key in each shard that this node leads; must be 1. Taken from the auditor's last full check, or before that from the store's running totals. Also 1 for a shard without keys.", gauge, true, stored(ratio)),
+		metric("writ_outbox_rows", "Unacknowledged outbox events, including parked ones, in shards that this node leads.", gauge, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetRowsPending()) })),
+		metric("writ_outbox_oldest_age_seconds", "Age of the oldest event at the head of a lane that is not parked or paused, counted from the acceptance of its command; 0 if there is none.", gauge, true, stored(func(s *shardScrape) float64 {
 			if s.oldest.IsZero() {
 				return 0
 			}
 			return max(0, s.now.Sub(s.oldest).Seconds())
 		})),
-		metric("writ_outbox_rows_numbered_total", "Rows ever given a number, of shards led here. Sends per row: writ_rows_sent_total over this.", counter, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetNumbered()) })),
-		metric("writ_lanes_parked", "Parked lanes of shards led here.", gauge, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetLanesParked()) })),
-		metric("writ_audit_finished_timestamp_seconds", "When the auditor's last recount of a shard led here ended, Unix time.", gauge, true, func(s *shardScrape) (float64, bool) {
+		metric("writ_outbox_rows_numbered_total", "Events ever emitted in shards that this node leads. Divide writ_rows_sent_total by this to get the sends per event.", counter, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetNumbered()) })),
+		metric("writ_lanes_parked", "Parked lanes in shards that this node leads.", gauge, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetLanesParked()) })),
+		metric("writ_audit_finished_timestamp_seconds", "Unix time at which the auditor finished its last full check of a shard that this node leads.", gauge, true, func(s *shardScrape) (float64, bool) {
 			if s.audit == nil {
 				return 0, false
 			}

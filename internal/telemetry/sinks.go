@@ -25,19 +25,19 @@ func newSinkMetrics() *sinkMetrics {
 	}
 	return &sinkMetrics{
 		calls: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "writ_sink_calls_total", Help: "Attempts to send an event outside, by outcome: taken, replayed, refused, trouble or unknown.",
+			Name: "writ_sink_calls_total", Help: "Attempts to send an event to an external system, by outcome: taken, replayed, refused, trouble or unknown.",
 		}, []string{"sink", "outcome"}),
 		replays: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "writ_external_call_idempotent_replay_total", Help: "Calls of sinks that the receiver recognised as repetitions.",
+			Name: "writ_external_call_idempotent_replay_total", Help: "Sink calls that the receiver recognized as duplicates.",
 		}),
 		duplicates: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "writ_external_call_duplicate_total",
-			Help: "Calls of sinks that were repeated after a recorded attempt of unknown outcome, and that the receiver took without calling them repetitions. Each may be a duplicate.",
+			Help: "Sink calls that were repeated after a recorded attempt of unknown outcome, and that the receiver accepted as new. Each may be a duplicate.",
 		}),
-		open:   desc("writ_sink_open_calls", "Calls that this node has under way."),
+		open:   desc("writ_sink_open_calls", "Sink calls in progress on this node."),
 		ready:  desc("writ_sink_ready", "1 if this node has the sink's connector and secrets, and its latest calls and check have not failed."),
 		paused: desc("writ_sink_paused", "1 if an operator has paused the sink."),
-		parked: desc("writ_sink_parked_lanes", "Parked lanes to a sink from shards led here, by cause: unknown or refused.", "cause"),
+		parked: desc("writ_sink_parked_lanes", "Parked lanes to a sink from shards that this node leads, by cause: unknown or refused.", "cause"),
 	}
 }
 

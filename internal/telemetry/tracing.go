@@ -187,7 +187,7 @@ func (e *loggingExporter) ExportSpans(ctx context.Context, spans []sdktrace.Read
 	if was := e.fail.Swap(err != nil); err != nil && !was {
 		e.log.Warn("cannot send traces: spans are dropped until the collector answers", slog.Any("error", err))
 	} else if err == nil && was {
-		e.log.Info("traces are sent again")
+		e.log.Info("sending traces works again")
 	}
 	return nil
 }

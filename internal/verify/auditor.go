@@ -127,16 +127,16 @@ type auditMetrics struct {
 func New(node string, cluster Cluster, log *slog.Logger, registry *prometheus.Registry) *Auditor {
 	m := &auditMetrics{
 		rounds: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "writ_audit_recounts_total", Help: "Recounts of a shard by the background auditor of its leader.",
+			Name: "writ_audit_recounts_total", Help: "Full consistency checks of a shard, run by the background auditor on its leader.",
 		}),
 		lanes: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "writ_audit_lanes_checked_total", Help: "Lanes whose end in a shard led here was compared with the other end.",
+			Name: "writ_audit_lanes_checked_total", Help: "Lanes whose source and destination were compared by the background auditor on this node.",
 		}),
 		findings: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "writ_audit_findings_total", Help: "Contradictions found by the background auditor, by kind; each is counted when it appears.",
+			Name: "writ_audit_findings_total", Help: "Inconsistencies found by the background auditor, by kind; each is counted when it appears.",
 		}, []string{"finding"}),
 		phantoms: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "writ_idempotency_phantom_effect_total", Help: "Effects without a cause, found by reconciliation: events applied that no source has numbered, and commands decided beyond the keys registered.",
+			Name: "writ_idempotency_phantom_effect_total", Help: "Effects without a cause that the auditor found: applied events that no source emitted, and commands in excess of the registered idempotency keys.",
 		}),
 	}
 	for _, class := range Classes() {

@@ -188,7 +188,7 @@ func (a *Auditor) Lookup(ctx context.Context, shard uint32, asDestination bool, 
 	}
 	res, err := a.cluster.LookupLanes(ctx, req)
 	if err == nil && len(res.GetLanes()) != len(names) {
-		err = fmt.Errorf("%d lanes were asked for, %d answered", len(names), len(res.GetLanes()))
+		err = fmt.Errorf("%d lanes were requested, but the response has %d", len(names), len(res.GetLanes()))
 	}
 	return res.GetLanes(), err
 }
@@ -196,7 +196,7 @@ func (a *Auditor) Lookup(ctx context.Context, shard uint32, asDestination bool, 
 // Ends answers a look-up.
 func Ends(store *persistence.Store, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
 	if len(req.GetLanes()) > lookupMax {
-		return nil, entity.Errorf(entity.Invalid, "%d lanes are asked for, the limit is %d", len(req.GetLanes()), lookupMax)
+		return nil, entity.Errorf(entity.Invalid, "%d lanes were requested, but the limit is %d", len(req.GetLanes()), lookupMax)
 	}
 	res := &nodev1.LookupLanesResponse{}
 	for _, name := range req.GetLanes() {

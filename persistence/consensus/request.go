@@ -13,7 +13,7 @@ import (
 // What becomes of a request that does not succeed. Only after ErrUnknown may it take
 // effect: with the others it has never been in a log.
 var (
-	ErrNotLeader = errors.New("this replica does not lead")
+	ErrNotLeader = errors.New("this replica is not the leader")
 	ErrBusy      = errors.New("leadership or membership is changing")
 	ErrUnknown   = errors.New("leadership was lost before the entry was committed")
 )

@@ -81,7 +81,7 @@ func (g *group) swapIn(r *received) error {
 	g.supersede(r.Term)
 	g.log.installing(r.Index, g.machine.floor())
 	if err := g.machine.install(r.path, r.Snapshot); err != nil {
-		return fmt.Errorf("swap the received file in: %w", err)
+		return fmt.Errorf("install the received file: %w", err)
 	}
 	g.log.empty(r.Index)
 	g.members.Store(&r.Configuration)

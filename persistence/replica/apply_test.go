@@ -22,7 +22,7 @@ func TestFailedSwapFailsTheReplica(t *testing.T) {
 		core.Offer(leader, term, s, &received{Snapshot: s, path: filepath.Join(t.TempDir(), "gone")})
 	})
 	<-r.ctx.Done()
-	if s := r.Status(); s.State != Failed || !strings.Contains(s.Reason, "swap the received file in") {
+	if s := r.Status(); s.State != Failed || !strings.Contains(s.Reason, "install the received file") {
 		t.Errorf("the replica stands as %s: %s", s.State, s.Reason)
 	}
 	if s := c.reopen("a").Status(); s.State != Serving {

@@ -243,7 +243,7 @@ func (b *batcher) settle() {
 	for next := range b.proposed {
 		results := b.wait(next)
 		if err := fault.Point(fault.AfterCommit); err != nil {
-			next.err = entity.Errorf(entity.OutcomeUnknown, "the verdict is lost: %v", err)
+			next.err = entity.Errorf(entity.OutcomeUnknown, "the commit result is unknown: %v", err)
 		}
 		<-b.slots
 		b.rounds.answered(next)
@@ -295,7 +295,7 @@ func (b *batcher) wait(next *batch) []error {
 		select {
 		case <-r.done:
 		case <-time.After(answerGrace):
-			next.err = entity.Errorf(entity.OutcomeUnknown, "the lease has ended: %v", context.Cause(b.leadership.ctx))
+			next.err = entity.Errorf(entity.OutcomeUnknown, "leadership was lost: %v", context.Cause(b.leadership.ctx))
 			return nil
 		}
 	}
@@ -341,7 +341,7 @@ func (b *batcher) result(results []error, i int) error {
 }
 
 func (b *batcher) ended() error {
-	return entity.Errorf(entity.NotExecuted, "the lease of shard %d has ended: %v", b.leadership.shard, context.Cause(b.leadership.ctx))
+	return entity.Errorf(entity.NotExecuted, "leadership of shard %d was lost: %v", b.leadership.shard, context.Cause(b.leadership.ctx))
 }
 
 // entryHeader begins an Entry: format and log time.

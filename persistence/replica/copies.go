@@ -206,7 +206,7 @@ func (c *copies) renew(copied *fileCopy) {
 		c.keep(copied)
 	case !copied.slow:
 		copied.slow = true
-		c.replica.logger.Warn("sending a shard file takes too long: the log behind it is kept no longer, and whoever gets it may need the next one; make the network faster or the load lower",
+		c.replica.logger.Warn("sending a shard file is taking too long: the log is no longer retained for it, so the receiver may need another copy; increase the network bandwidth or reduce the load",
 			slog.Uint64("index", copied.head.Index), slog.Int64("bytes", copied.head.Size), slog.Duration("took", took))
 	}
 }

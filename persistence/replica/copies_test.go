@@ -171,7 +171,7 @@ func TestReadingKeepsTheLog(t *testing.T) {
 	if !keeps() {
 		t.Error("the log behind a copy that is being read is gone")
 	}
-	const slow = "sending a shard file takes too long"
+	const slow = "sending a shard file is taking too long"
 	if log.count(slow) != 0 {
 		t.Error("a copy that was made just now is called slow")
 	}

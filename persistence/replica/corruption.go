@@ -28,7 +28,7 @@ type LogCorruptionError struct {
 }
 
 func (l *LogCorruptionError) Error() string {
-	return "this node's memory of what it has voted and acknowledged is lost: " + l.Reason
+	return "this node has lost its Raft state (its votes and acknowledged entries): " + l.Reason
 }
 
 // errDamaged marks damage that pebble does not mark.
@@ -158,11 +158,11 @@ func (l *groupLog) behind(index, term uint64) string {
 	current := l.number(stableTerm)
 	switch {
 	case l.value(stableBorn) == nil:
-		return "the log has never heard of this replica"
+		return "the log has no record of this replica"
 	case term > current:
-		return fmt.Sprintf("the file is of term %d, the remembered term is %d: votes are lost", term, current)
+		return fmt.Sprintf("the file is of term %d, the stored term is %d: votes are lost", term, current)
 	case last < index && !l.installed(index):
-		return fmt.Sprintf("the file stands at %d, the log ends at %d", index, last)
+		return fmt.Sprintf("the file is at index %d, the log ends at %d", index, last)
 	}
 	return ""
 }

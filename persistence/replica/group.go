@@ -283,7 +283,7 @@ func within(limit time.Duration, f func() error) error {
 	case err := <-done:
 		return err
 	case <-time.After(limit):
-		return fmt.Errorf("did not end within %v", limit)
+		return fmt.Errorf("did not stop within %v", limit)
 	}
 }
 

@@ -100,7 +100,7 @@ func NewHost(c Config) (*Host, error) {
 }
 
 // orClear is the way out if what is missing in a data directory does not come back.
-const orClear = "or clear the whole data directory (never in a cluster of one node) to let the node join again, to be filled by the others"
+const orClear = "or clear the whole data directory (never in a cluster of one node) so that the node rejoins and replicates from the others"
 
 // checkHeld refuses a directory that has lost its log, before anything is made again
 // in it: who brings the log back needs its place empty.
@@ -109,7 +109,7 @@ func (h *Host) checkHeld() error {
 	if !h.config.HeldLog || logExists(dir, h.config.fs) || hasLogFiles(dir) {
 		return nil
 	}
-	return fmt.Errorf("data directory %s has held data, but its log (%s) is gone, and with it what this node has voted and acknowledged: the disk may not be mounted; bring the directory %s back as it was last, %s", h.config.Dir, dir, logDir, orClear)
+	return fmt.Errorf("data directory %s has held data, but its log (%s) is gone, and with it this node's votes and acknowledged entries: the disk may not be mounted; bring the directory %s back in its latest state, %s", h.config.Dir, dir, logDir, orClear)
 }
 
 // prepareDir makes the directories and removes what was left half-received.
@@ -193,7 +193,7 @@ func (h *Host) Reopen(c ShardConfig) error {
 	// Its error is the failure that is known; it may take for ever on a bad disk.
 	_ = within(closeLimit, r.close)
 	if !r.closed.Load() || !r.ended.Load() {
-		return fmt.Errorf("reopen shard %d: the failed replica has not ended (does its disk hang?): it is tried again; if that does not help, restart the process", c.Shard)
+		return fmt.Errorf("reopen shard %d: the failed replica has not stopped (its disk may be hanging): retrying; if that does not help, restart the process", c.Shard)
 	}
 	h.mu.Lock()
 	if !slices.Contains(h.kept, r.key) {

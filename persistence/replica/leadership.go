@@ -20,7 +20,7 @@ var (
 	errSuperseded = errors.New("a later term has begun")
 	errStopped    = errors.New("the replica stops")
 	errFailed     = errors.New("the replica has failed")
-	errSuspended  = errors.New("this replica is suspended: its disk does not answer")
+	errSuspended  = errors.New("this replica is suspended: its disk does not respond")
 )
 
 // Leadership is the right to lead a shard under one (epoch, term). It begins when a
@@ -169,5 +169,5 @@ func answerTo(err error) (e *entity.Error, lost bool) {
 	case errors.Is(err, consensus.ErrBusy):
 		return entity.Errorf(entity.NotExecuted, "not proposed: %v", err), false
 	}
-	return entity.Errorf(entity.OutcomeUnknown, "proposed, fate unknown: %v", err), true
+	return entity.Errorf(entity.OutcomeUnknown, "proposed, but the commit result is unknown: %v", err), true
 }

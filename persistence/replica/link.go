@@ -43,7 +43,7 @@ func parseEnvelope(b []byte, said hello) (e envelope, err error) {
 	for i := range numbers {
 		var size int
 		if numbers[i], size = binary.Uvarint(b); size <= 0 {
-			return e, errors.New("the head of a message cannot be read")
+			return e, errors.New("the header of a message cannot be read")
 		}
 		b = b[size:]
 	}

@@ -94,7 +94,7 @@ func openNodeLog(dir string, fs vfs.FS, logger *slog.Logger) (*nodeLog, error) {
 	defer cache.Unref()
 	// pebble itself times only a file system of its own choice.
 	fs, l.timer = vfs.WithDiskHealthChecks(aheadFS{scrubFS{fs, &l.scrubbing}}, slowDisk, nil, func(info vfs.DiskSlowInfo) {
-		logger.Warn("shared log: slow disk, unless the process has stood still", slog.String("info", info.String()))
+		logger.Warn("shared log: slow disk, unless the process was paused", slog.String("info", info.String()))
 	})
 	options := &pebble.Options{
 		FS:                          fs,
@@ -308,7 +308,7 @@ func guarded(f func() error) (err error) {
 }
 
 // errEnded is the result of an operation whose goroutine ended in it.
-var errEnded = errors.New("the operation met a failed store")
+var errEnded = errors.New("the log store has failed")
 
 // aside runs f in a goroutine of its own and waits for it, so that neither a
 // panic nor a Goexit inside f reaches the caller. The panic is a plain error: it may

@@ -203,7 +203,7 @@ func (m *Meta) readSnapshot(dir string) (*metaState, error) {
 	unreadable := json.Unmarshal(encoded, &head)
 	members, err := head.Configuration.Members()
 	if unreadable != nil || err != nil || head.CRC == nil || !strings.HasPrefix(filepath.Base(dir), fmt.Sprintf("%d-%d-", head.Term, head.Index)) {
-		return nil, quarantineErrorf("%s makes no sense", headFile)
+		return nil, quarantineErrorf("%s is invalid", headFile)
 	}
 	content, err := m.readState(filepath.Join(dir, stateFile), head.CRC)
 	configuration := consensus.Configuration{Index: head.ConfigurationIndex, Members: members}

@@ -167,7 +167,7 @@ func TestReturningFollowerDoesNotDisturb(t *testing.T) {
 		c.wantEverywhere(0, "e", value)
 		eventually(t, "the follower to find its leader", func() bool { return r.Status().Leader == node || l.Context().Err() != nil })
 		if l.Context().Err() != nil {
-			return fmt.Sprintf("the lease has ended: %v; before the return: %v", context.Cause(l.Context()), early)
+			return fmt.Sprintf("leadership was lost: %v; before the return: %v", context.Cause(l.Context()), early)
 		}
 		return ""
 	})

@@ -47,7 +47,7 @@ type ShardConfig struct {
 func (c ShardConfig) validate(self Server) error {
 	switch {
 	case c.Shard == metaShard:
-		return errors.New("this shard number is the meta group's")
+		return errors.New("this shard number is reserved for the meta group")
 	case c.Epoch == 0:
 		return errors.New("epochs start at 1")
 	case c.Generation == 0:
@@ -64,7 +64,7 @@ func validateBootstrap(servers []Server, self Server) error {
 			return fmt.Errorf("bootstrap: %w", err)
 		}
 		if nodes[s.Node] {
-			return fmt.Errorf("bootstrap: node %s stands twice", s.Node)
+			return fmt.Errorf("bootstrap: node %s is listed twice", s.Node)
 		}
 		nodes[s.Node] = true
 		found = found || s == self

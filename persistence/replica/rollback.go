@@ -134,7 +134,7 @@ func (w *rollbackDetector) hear(e envelope) error {
 	defer w.mu.Unlock()
 	own := e.To.Generation
 	if own > w.stamps.Last || slices.ContainsFunc(w.stamps.Breaks, func(b [2]uint64) bool { return b[0] < own && own < b[1] }) {
-		err := fmt.Errorf("%w: data directory %s is an older copy, or its log has lost its end: node %s remembers that node %s wrote to it at %s, and the directory does not",
+		err := fmt.Errorf("%w: data directory %s is an older copy, or its log has lost its end: node %s has seen node %s write to it at %s, but the directory has no record of that write",
 			errDamaged, w.host.config.Dir, e.From.Node, e.To.Node, time.UnixMilli(int64(own)).UTC().Format(time.RFC3339Nano))
 		w.host.log.fail(err)
 		return err

@@ -30,7 +30,7 @@ func TestRoomIsPromisedOnce(t *testing.T) {
 		return p
 	}
 	first := promise(60)
-	if _, err := r.promise(50); err == nil || err.Error() != "no room for a shard file: full" {
+	if _, err := r.promise(50); err == nil || err.Error() != "not enough disk space for a shard file: full" {
 		t.Errorf("the same room was promised twice: %v", err)
 	}
 	second := promise(40)
@@ -102,7 +102,7 @@ func TestFilesTravelWhenThereIsRoom(t *testing.T) {
 	full[0].Store(false)
 	eventually(t, "the reason to be shown", func() bool {
 		ok, reason := learner.Ready()
-		return !ok && strings.HasSuffix(reason, "; no room for a shard file: b is full")
+		return !ok && strings.HasSuffix(reason, "; not enough disk space for a shard file: b is full")
 	})
 	refused(1)
 	full[1].Store(false)

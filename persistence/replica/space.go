@@ -25,7 +25,7 @@ func (r *room) promise(bytes int64) (*promise, error) {
 	r.mu.Unlock()
 	if err := r.ask(all); err != nil {
 		r.give(bytes)
-		return nil, fmt.Errorf("no room for a shard file: %w", err)
+		return nil, fmt.Errorf("not enough disk space for a shard file: %w", err)
 	}
 	return &promise{room: r, left: bytes}, nil
 }

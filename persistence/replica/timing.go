@@ -77,9 +77,9 @@ func (t Timing) Validate() error {
 	} {
 		need(d.value >= 5*time.Millisecond, "%s %v is below 5 ms", d.name, d.value)
 	}
-	need(t.RPC >= 2*t.ElectionTimeout, "rpc %v is below twice the heartbeat %v: a busy moment would cost connections", t.RPC, t.ElectionTimeout)
+	need(t.RPC >= 2*t.ElectionTimeout, "rpc %v is below twice the election timeout %v: a short load spike would drop connections", t.RPC, t.ElectionTimeout)
 	need(t.Dial <= t.RPC, "dial %v is above rpc %v", t.Dial, t.RPC)
-	need(t.Stall > t.ElectionTimeout, "stall %v is not above heartbeat %v", t.Stall, t.ElectionTimeout)
+	need(t.Stall > t.ElectionTimeout, "stall %v is not above the election timeout %v", t.Stall, t.ElectionTimeout)
 	need(t.FlushStall >= t.Stall, "flush stall %v is below stall %v: a flush writes more than an append", t.FlushStall, t.Stall)
 	need(t.TrailingLogs >= trailingMin, "trailing logs %d are fewer than %d", t.TrailingLogs, trailingMin)
 	need(t.SnapshotThreshold >= 1, "snapshot threshold is 0")

@@ -14,7 +14,7 @@ import (
 var mistakes = [][3]string{
 	{"webhook", `null`, "JSON object"},
 	{"webhook", `{}`, `"url" is missing`},
-	{"webhook", `{"URL": "http://h"}`, `"URL" is not known here; the names are url,`},
+	{"webhook", `{"URL": "http://h"}`, `"URL" is not a known field; the fields are url,`},
 	{"webhook", `{"url": "h:80/x"}`, "https://"},
 	{"webhook", `{"url": "http://h/x "}`, "no space"},
 	{"webhook", `{"url": "http://h/\u200b"}`, "invisible"},

@@ -21,7 +21,7 @@ func TestABadDay(t *testing.T) {
 	n, b := nodes[0], newTab(t, nodes[0])
 	b.look("sign-in", "This cluster requires a token")
 	b.enter("Token", "wrong")
-	b.see("the token is not known")
+	b.see("the token is not recognized")
 	b.enter("Token", "viewer-token")
 	b.look("overview-healthy", "Nothing needs attention", "3 of 3", "4 of 4", "read-only")
 

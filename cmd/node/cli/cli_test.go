@@ -275,7 +275,7 @@ func TestCommandLines(t *testing.T) {
 		"explain --entity account":                                              {2, []string{`--entity "account": give KIND/ID, e.g. account/alice`}},
 		"explain --key order-3":                                                 {2, []string{"on which entity the key was used"}},
 		"explain --event account#3":                                             {2, []string{`the source of --event "account": give KIND/ID`}},
-		"explain --entity account/nobody":                                       {0, []string{"never handled anything"}},
+		"explain --entity account/nobody":                                       {0, []string{"never handled a command or an event"}},
 		"lanes list --destination ledger":                                       {1, []string{`kind "ledger" ` + registered}},
 		"lanes list --kind acount --json":                                       {1, []string{`kind "acount" ` + registered}},
 		"lanes list --destination statement":                                    {0, []string{"DESTINATION"}},
@@ -307,7 +307,7 @@ func TestCommandLines(t *testing.T) {
 		"explain --event account/a#1.1":                                         {0, []string{"Event 1 does not exist: account/a has emitted 0."}},
 		"serve --cluster c --id n --dir d --limits " + limits:                   {1, []string{`unknown field "Row"`, "entities: {Command, State"}},
 		"submit --kind shop --id a --key p --command writ.testing.v1.Act --json {\"what\":\"panic\"}": {exitcode.Refused, []string{"HANDLER_PANIC", "panicked", "see the log of node n1"}},
-		"submit --kind shop --id a --key p --command writ.testing.v1.Act --json {\"what\":\"error\"}": {exitcode.Refused, []string{"HANDLER_PANIC", "a handler returns c.Reject", "see the log of node n1"}},
+		"submit --kind shop --id a --key p --command writ.testing.v1.Act --json {\"what\":\"error\"}": {exitcode.Refused, []string{"HANDLER_PANIC", "return c.Reject", "see the log of node n1"}},
 	} {
 		t.Run(line, func(t *testing.T) {
 			t.Parallel()
@@ -401,9 +401,9 @@ func TestTokens(t *testing.T) {
 		status int
 		texts  []string
 	}{
-		"verb without":   {[]string{"audit"}, 1, []string{"this cluster wants a token: give --token, or set WRIT_TOKEN"}},
+		"verb without":   {[]string{"audit"}, 1, []string{"this cluster requires a token: give --token, or set WRIT_TOKEN"}},
 		"call without":   {deposit, exitcode.Refused, []string{"UNAUTHENTICATED", "give --token, or set WRIT_TOKEN"}},
-		"verb, stranger": {[]string{"audit", "--token", "?"}, 1, []string{"the token is not known here"}},
+		"verb, stranger": {[]string{"audit", "--token", "?"}, 1, []string{"the token is not recognized"}},
 		"verb, user":     {[]string{"audit", "--token", "user"}, 1, []string{"this call is for operators"}},
 		"call, user":     {append(deposit, "--token", "user"), 0, []string{"executed"}},
 		"verb, operator": {[]string{"cluster", "status", "--token", "op"}, 0, []string{", 1 node, 4 shards, "}},
@@ -470,8 +470,8 @@ func TestLanesThatStand(t *testing.T) {
 	call(t, "lanes", "list", "--destination", "nowhere/x02").says(t, 0, "PARKED", "nowhere")
 	for _, args := range [][]string{{"--entity", "shop/a", "--key", "k0"}, {"--event", "shop/a#1.1"}} {
 		r := call(t, append([]string{"explain"}, args...)...)
-		r.says(t, 0, "event 1 was skipped by an operator, and the lane stands still until \"writ lanes replay --tenant default --entity shop/a --destination nowhere/x00\".")
-		if strings.Contains(r.out, "on its way back") {
+		r.says(t, 0, "event 1 was skipped by an operator, and the lane is stopped until you run \"writ lanes replay --tenant default --entity shop/a --destination nowhere/x00\".")
+		if strings.Contains(r.out, "acknowledgement is in transit") {
 			t.Errorf("nothing is on its way: %v", r)
 		}
 	}
@@ -524,7 +524,7 @@ func TestLanesOfOneTenant(t *testing.T) {
 		t.Errorf("an event of another tenant: %v", r)
 	}
 	const flags = "--tenant acme --entity shop/a --destination nowhere/x"
-	call(t, "explain", "--tenant", "acme", "--entity", "shop/a").says(t, 0, `until "writ lanes replay `+flags+`" or "writ lanes skip `+flags+`".`)
+	call(t, "explain", "--tenant", "acme", "--entity", "shop/a").says(t, 0, `until you run "writ lanes replay `+flags+`" or "writ lanes skip `+flags+`".`)
 	call(t, append([]string{"lanes", "skip", "--yes"}, strings.Fields(flags)...)...).says(t, 0, "acme", "1 lane done")
 }
 
@@ -552,7 +552,7 @@ func TestNodesThatKnowNothing(t *testing.T) {
 		"crashes list":            "ELSEWHERE",
 		"crashes forget --all":    "n1: 0 forgotten",
 		"audit":                   "OK: effects",
-		"explain --entity shop/a": "never handled anything",
+		"explain --entity shop/a": "never handled a command or an event",
 	} {
 		t.Run(line, func(t *testing.T) {
 			t.Parallel()

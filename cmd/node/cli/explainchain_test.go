@@ -71,11 +71,11 @@ func TestExplainWhatIsConfirmed(t *testing.T) {
 	text := explain(explainCommand{Entity: "account/alice", Key: "pay"})
 	for _, want := range []string{
 		"Transfer was executed once", "It emitted 2 events.",
-		"Row 1 in its lane to account/bob: applied there, once, and confirmed; it has applied the lane up to row 1.",
-		"account/bob has emitted 1 event to account/alice: all confirmed.",
-		"account/bob has emitted 1 event to statement/all: all confirmed.",
-		"Row 2 in its lane to statement/all: applied there, once, and confirmed; it has applied the lane up to row 2.",
-		"account/alice has emitted 2 events to statement/all: all confirmed.",
+		"Row 1 in its lane to account/bob: applied once and acknowledged; the destination has applied the lane up to row 1.",
+		"account/bob has emitted 1 event to account/alice: all acknowledged.",
+		"account/bob has emitted 1 event to statement/all: all acknowledged.",
+		"Row 2 in its lane to statement/all: applied once and acknowledged; the destination has applied the lane up to row 2.",
+		"account/alice has emitted 2 events to statement/all: all acknowledged.",
 		"Nothing waits downstream: everything that it caused has been applied.",
 		"It was not traced",
 	} {

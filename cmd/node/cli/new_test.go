@@ -12,7 +12,7 @@ func TestNewProject(t *testing.T) {
 	t.Parallel()
 	home := t.TempDir()
 	dir := filepath.Join(home, "box-office")
-	call(t, "new", filepath.Join(home, "Box Office")).says(t, 2, "small letters")
+	call(t, "new", filepath.Join(home, "Box Office")).says(t, 2, "lowercase letters")
 	call(t, "new", dir, "--module", "https://example.com/x").says(t, 2, "--module")
 	call(t, "new", dir, "--writ", "example.com/writ").says(t, 2, "with its version")
 	call(t, "new", dir, "--writ", home).says(t, 2, "directory of a clone")

@@ -73,7 +73,7 @@ func TestSettingsAsWritten(t *testing.T) {
 		return call(t, "read", "--addr", grpc, "--token", token, "--kind", "account", "--id", "a")
 	}
 	read("old").says(t, 0)
-	read("new").says(t, exitcode.Refused, "not known here")
+	read("new").says(t, exitcode.Refused, "not recognized")
 
 	path("tokens.json", `{"new": "shop"}`)
 	if err := syscall.Kill(os.Getpid(), syscall.SIGHUP); err != nil {
@@ -84,7 +84,7 @@ func TestSettingsAsWritten(t *testing.T) {
 			t.Fatalf("the new token is not known:\n%v", &logs)
 		}
 	}
-	read("old").says(t, exitcode.Refused, "not known here")
+	read("old").says(t, exitcode.Refused, "not recognized")
 	cancel()
 	if err := <-ended; err != nil {
 		t.Error(err)

@@ -178,7 +178,7 @@ func TestOutcomeTable(t *testing.T) {
 		{name: "another version", req: atVersion, code: codes.Aborted, reason: "VERSION_MISMATCH", detail: "version"},
 		{name: "cancelled", req: act("cancelled", "ok", nil), code: codes.FailedPrecondition, reason: "CANCELLED"},
 		{name: "panic", req: act("panic", "panic", nil), code: codes.Internal, reason: "HANDLER_PANIC"},
-		{name: "error that is no rejection", req: act("error", "error", nil), code: codes.Internal, reason: "HANDLER_PANIC"},
+		{name: "error that is not a rejection", req: act("error", "error", nil), code: codes.Internal, reason: "HANDLER_PANIC"},
 		{name: "at least once, no key", req: command(t, "actor", "a", "", &testingv1.Touch{}), code: codes.OK},
 	} {
 		t.Run(row.name, func(t *testing.T) {

@@ -407,7 +407,7 @@ func TestFailedHandlersAreTraced(t *testing.T) {
 	col := newCollector(t)
 	c := newCluster(t, 1, func(cfg *node.Config) { newActing().conf(cfg); col.conf(cfg) })
 	cl := writv1.NewEntityServiceClient(c.dial("n1"))
-	for what, want := range map[string]string{"panic": "the handler panicked", "error": "the handler returned an error that is no rejection"} {
+	for what, want := range map[string]string{"panic": "the handler panicked", "error": "the handler returned an error that is not a rejection"} {
 		c.undisturbed(col, func(r *trial) {
 			id := r.name(what)
 			if got, ok := r.submit(cl, command(t, "actor", id, "k", &testingv1.Act{What: what}), codes.Internal); !ok || got.reason != "HANDLER_PANIC" {

@@ -195,7 +195,7 @@ func TestWebPorts(t *testing.T) {
 		})
 	}
 	for want, web := range map[string]node.WebConfig{
-		"every website": {Origins: []string{"*"}}, "give scheme": {Origins: []string{"localhost:3000"}}, "give on, off": {API: "8080"},
+		"every website": {Origins: []string{"*"}}, "give a scheme": {Origins: []string{"localhost:3000"}}, "give on, off": {API: "8080"},
 	} {
 		if err := (node.Config{Web: web}).Validate(); !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v; want %q", web, err, want)

@@ -146,7 +146,7 @@ func (r *AuditReport) addShard(s *nodev1.AuditShardResponse) {
 		r.Findings = append(r.Findings, fmt.Sprintf("shard %d: source and destination disagree on %d more lanes", s.GetShard(), more))
 	}
 	if s.GetEffects() != s.GetKeysLive()+s.GetKeysExpired() {
-		r.Findings = append(r.Findings, fmt.Sprintf("shard %d: effects %d, keys %d", s.GetShard(), s.GetEffects(), s.GetKeysLive()+s.GetKeysExpired()))
+		r.Findings = append(r.Findings, fmt.Sprintf("shard %d: effects %d, keys %d; the two counts must be equal", s.GetShard(), s.GetEffects(), s.GetKeysLive()+s.GetKeysExpired()))
 	}
 	for _, f := range s.GetFindings() {
 		r.Findings = append(r.Findings, fmt.Sprintf("shard %d: %s", s.GetShard(), f))
@@ -169,7 +169,7 @@ func (r *AuditReport) compareReplicas(s *nodev1.AuditShardResponse) {
 		case first == nil:
 			first = h
 		case h.GetIndex() != first.GetIndex() || !bytes.Equal(h.GetHash(), first.GetHash()):
-			r.Findings = append(r.Findings, fmt.Sprintf("shard %d: at index %d the replica on %s has hash %x, at index %d that on %s has %x",
+			r.Findings = append(r.Findings, fmt.Sprintf("shard %d: replicas differ: at index %d the replica on %s has hash %x, and at index %d the replica on %s has %x",
 				s.GetShard(), h.GetIndex(), h.GetNode(), h.GetHash(), first.GetIndex(), first.GetNode(), first.GetHash()))
 		}
 	}

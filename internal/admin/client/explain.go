@@ -79,7 +79,7 @@ func (x *explainer) ago(unixNano int64) string {
 
 // where says who has answered.
 func (x *explainer) where(ref *recordv1.Ref, seen *nodev1.InspectResponse) {
-	x.say(0, "%s of tenant %s lives in shard %d, led by %s in term %d.", NameOf(ref), ref.GetTenant(), seen.GetShard(), seen.GetLeader(), seen.GetTerm())
+	x.say(0, "%s of tenant %s is in shard %d, led by %s in term %d.", NameOf(ref), ref.GetTenant(), seen.GetShard(), seen.GetLeader(), seen.GetTerm())
 }
 
 // key explains a command.
@@ -93,37 +93,37 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 		} else if through != 0 {
 			x.say(0, "Keys accepted up to %s have been forgotten.", x.ago(through))
 		} else {
-			x.say(0, "No key of this shard has been forgotten yet, so none was committed. It may be in flight: run \"writ outcome\".")
+			x.say(0, "This shard has not forgotten any key yet, so no command with this key was committed. It may still be in flight: run \"writ outcome\".")
 		}
 		return
 	}
 	switch outcome.GetDecision() {
 	case recordv1.Outcome_EXECUTED:
-		x.decide("Key %q: %s was executed once, accepted %s; it made version %d.", key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetVersion())
+		x.decide("Key %q: %s was executed once, accepted %s, and produced version %d.", key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetVersion())
 	case recordv1.Outcome_REJECTED:
-		x.decide("Key %q: %s was rejected by rule, accepted %s: %s: %s. The state did not change, and every retry gets this answer.",
+		x.decide("Key %q: %s was rejected by its handler, decided %s: %s: %s. The state did not change, and every retry gets this answer.",
 			key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetReason(), outcome.GetMessage())
 	case recordv1.Outcome_CANCELLED:
 		x.decide("Key %q was cancelled %s: its command will never execute within the key's window.", key, x.ago(k.GetAcceptedAt()))
 	case recordv1.Outcome_DECISION_UNSPECIFIED:
-		x.decide("Key %q holds an outcome that this program does not know.", key)
+		x.decide("Key %q holds an outcome that this version of writ does not recognize.", key)
 	}
-	x.say(0, "The key is remembered for at least another %v of log time.", time.Duration(max(0, k.GetExpiresAt()-seen.GetLogTime())).Round(time.Second))
+	x.say(0, "The key is remembered for at least another %v by the shard's clock.", time.Duration(max(0, k.GetExpiresAt()-seen.GetLogTime())).Round(time.Second))
 	if outcome.GetDecision() != recordv1.Outcome_EXECUTED {
 		return
 	}
 	waiting := x.rows(ctx, 1, ref, seen, func(row *recordv1.Row) bool { return emittedBy(k, outcome, row) })
 	if waiting == 0 && outcome.GetRows() == 0 {
-		x.say(0, "None of its events is waiting: it emitted none, or their destinations have confirmed them all.")
+		x.say(0, "None of its events is waiting: it emitted none, or their destinations have acknowledged them all.")
 	}
 	x.emitted(ctx, ref, seen, outcome)
 	if seen.GetCut() {
 		x.say(0, "%s has more outgoing lanes than the %d that were checked.", NameOf(ref), len(seen.GetOutgoing()))
 	}
 	if id := traceID(outcome.GetTrace()); id != "" {
-		x.say(0, "Its trace is %s: it shows the time and attempt of each delivery.", id)
+		x.say(0, "Its trace ID is %s; the trace shows the time and attempt of each delivery.", id)
 	} else if outcome.GetRows() > 0 {
-		x.say(0, "It was not traced: only a trace shows when each event went from entity to entity.")
+		x.say(0, "It was not traced, so the times of its deliveries are not known.")
 	}
 }
 
@@ -153,7 +153,7 @@ func standsSkipped(l *nodev1.InspectedLane) bool {
 
 // skippedHere says how such a lane goes on.
 func skippedHere(l *nodev1.InspectedLane) string {
-	return fmt.Sprintf("event %d was skipped by an operator, and the lane stands still until \"writ lanes %s %s\"",
+	return fmt.Sprintf("event %d was skipped by an operator, and the lane is stopped until you run \"writ lanes %s %s\"",
 		l.GetRows()[0].GetSequence(), goesOn(l.GetLane()), laneFlags(l))
 }
 
@@ -208,10 +208,10 @@ func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *no
 		return
 	}
 	if beyond(seen, number) {
-		x.decide("Event %d comes after the first %d rows of its lane, or is in a lane that is not shown: it waits for those before it.", number, rowsShown(seen))
+		x.decide("Event %d comes after the first %d events of its lane, or is in a lane that is not shown. It waits for the events before it.", number, rowsShown(seen))
 		return
 	}
-	x.decide("Event %d is confirmed: its destination has applied it once, or an operator has skipped it. Its row is gone.", number)
+	x.decide("Event %d is acknowledged: its destination has applied it once, or an operator has skipped it. It is no longer in the outbox.", number)
 	if asked.GetEpoch() != 0 {
 		x.say(0, "Whether it was of epoch %d cannot be checked, because only waiting events record their epoch.", asked.GetEpoch())
 	}
@@ -244,29 +244,29 @@ func (x *explainer) entity(ctx context.Context, ref *recordv1.Ref, seen *nodev1.
 	x.where(ref, seen)
 	e := seen.GetEntity()
 	if e == nil {
-		x.say(0, "It has never handled anything.")
+		x.say(0, "It has never handled a command or an event.")
 		return
 	}
-	x.say(0, "Version %d; %s decided under a key; %s emitted.", e.GetVersion(), count(e.GetDecided(), "command"), events(e.GetSourceSequence()))
+	x.say(0, "Version %d; %s executed or rejected with an idempotency key; %s emitted.", e.GetVersion(), count(e.GetDecided(), "command"), events(e.GetSourceSequence()))
 	if e.GetDeleted() {
-		x.say(0, "It is deleted; version and counters stay.")
+		x.say(0, "It is deleted; its version and counters are kept.")
 	}
 	x.ledger(seen.GetLedger())
 	for _, l := range seen.GetIncoming() {
-		x.say(0, "From %s it has applied %s.", NameOf(l.GetSource()), events(l.GetApplied()))
+		x.say(0, "Incoming from %s: %s applied.", NameOf(l.GetSource()), events(l.GetApplied()))
 	}
 	for _, l := range seen.GetOutgoing() {
 		lane := l.GetLane()
-		x.say(0, "To %s it has emitted %s; confirmed: %d; skipped: %d.", NameOf(l.GetDestination()), events(lane.GetNumbered()), lane.GetConfirmed(), lane.GetSkipped())
+		x.say(0, "Outgoing to %s: %s emitted, %d acknowledged, %d skipped.", NameOf(l.GetDestination()), events(lane.GetNumbered()), lane.GetConfirmed(), lane.GetSkipped())
 		if stop := x.draw(ctx, ref, l.GetDestination(), l, lane.GetNumbered()); len(l.GetRows()) > 0 {
 			x.say(1, "%s", stop.why)
 		}
 	}
 	if seen.GetCutIncoming() {
-		x.say(0, "There are more lanes to it than are shown here.")
+		x.say(0, "It has more incoming lanes than are shown here.")
 	}
 	if seen.GetCut() {
-		x.say(0, "There are more lanes from it than are shown here.")
+		x.say(0, "It has more outgoing lanes than are shown here.")
 	}
 }
 
@@ -330,13 +330,13 @@ func (x *explainer) why(l *nodev1.InspectedLane, row *recordv1.Row, there *desti
 	case standsSkipped(l):
 		return fmt.Sprintf("The lane waits: %s.", skippedHere(l))
 	case there.err == nil && row.GetLaneSequence() <= there.seen.GetApplied() && row.GetEvent() == nil:
-		return "The lane continues without it; the confirmation is on its way back."
+		return "The lane continues without it; the acknowledgement is in transit."
 	case there.err == nil && row.GetLaneSequence() <= there.seen.GetApplied():
-		return fmt.Sprintf("%s has applied it; the confirmation is on its way back.", to)
+		return fmt.Sprintf("%s has applied it; the acknowledgement is in transit.", to)
 	case parkedAsUnknown(lane):
 		return fmt.Sprintf("The lane is parked at row %d: %s.", lane.GetConfirmed()+1, lane.GetReason())
 	case lane.GetStatus() == recordv1.Lane_PARKED:
-		return fmt.Sprintf("The lane is parked at row %d after %s: %s. It is stopped until \"writ lanes replay %[4]s\" or \"writ lanes skip %[4]s\".",
+		return fmt.Sprintf("The lane is parked at row %d after %s: %s. It is stopped until you run \"writ lanes replay %[4]s\" or \"writ lanes skip %[4]s\".",
 			lane.GetConfirmed()+1, number(uint64(lane.GetAttempts()), "refused delivery", "refused deliveries"), lane.GetReason(), laneFlags(l))
 	case lane.GetStatus() == recordv1.Lane_PAUSED:
 		return fmt.Sprintf("An operator has paused the lane: %s.", lane.GetReason())
@@ -347,11 +347,11 @@ func (x *explainer) why(l *nodev1.InspectedLane, row *recordv1.Row, there *desti
 	case there.trouble != "":
 		return fmt.Sprintf("The lane waits: %s.", there.trouble)
 	case lane.GetAttempts() > 0:
-		return fmt.Sprintf("Row %d was refused (%s): %s. It will be retried; the rows behind it wait.", lane.GetConfirmed()+1, count(lane.GetAttempts(), "attempt"), lane.GetReason())
+		return fmt.Sprintf("Row %d was refused (%s): %s. It will be retried; later events wait for it.", lane.GetConfirmed()+1, count(lane.GetAttempts(), "attempt"), lane.GetReason())
 	case row.GetLaneSequence() > there.seen.GetApplied()+1:
-		return fmt.Sprintf("%s has applied the lane up to row %d: the rows between come first.", to, there.seen.GetApplied())
+		return fmt.Sprintf("%s has applied the lane up to row %d; the earlier events must be applied first.", to, there.seen.GetApplied())
 	}
-	return fmt.Sprintf("It is next at %s and on its way.", to)
+	return fmt.Sprintf("It is the next event for %s and is in transit.", to)
 }
 
 func laneFlags(l *nodev1.InspectedLane) string {

@@ -34,7 +34,7 @@ func (x *explainer) calls(depth int, stop *Hop, maybe bool, l *sinkv1.Ledger, so
 		}
 	}
 	if l != nil && !found {
-		x.say(depth, "That is a sink. Its ledger keeps only the latest calls, and has none of these.")
+		x.say(depth, "The destination is a sink. Its ledger keeps only recent calls, and has none for these events.")
 	}
 }
 
@@ -49,7 +49,7 @@ func pendingCall(l *sinkv1.Ledger, row *recordv1.Row) *sinkv1.Call {
 }
 
 func (x *explainer) call(c *sinkv1.Call) string {
-	text := fmt.Sprintf("Row %d of %s has the id %s outside: %s", c.GetLaneSequence(), EmitterOf(c), c.GetEventId(), c.GetState())
+	text := fmt.Sprintf("Row %d from %s has the external id %s: %s", c.GetLaneSequence(), EmitterOf(c), c.GetEventId(), c.GetState())
 	if c.GetLastAt() != 0 {
 		text += fmt.Sprintf(" after %s, the latest at %s", count(c.GetAttempts(), "attempt"), x.ago(c.GetLastAt()))
 	}
@@ -70,7 +70,7 @@ func callDetails(c *sinkv1.Call) (parts []string) {
 	}{
 		{c.GetStatus() != 0, "the receiver answered " + answer},
 		{reason != "", reason},
-		{c.GetReplayed(), "the receiver knew the event already"},
+		{c.GetReplayed(), "the receiver recognized the event as a duplicate"},
 		{c.GetSettled(), "an operator has settled it"},
 		{c.GetInDoubt() && !c.GetSettled(), "it may have taken effect"},
 	} {

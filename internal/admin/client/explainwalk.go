@@ -20,7 +20,7 @@ func (x *explainer) emitted(ctx context.Context, ref *recordv1.Ref, seen *nodev1
 	}
 	x.say(0, "It emitted %s.", events(uint64(outcome.GetRows())))
 	if len(outcome.GetEmitted()) == 0 {
-		x.say(1, "They went to more lanes than its stored outcome lists.")
+		x.say(1, "They went to too many lanes for the stored outcome to list, so they cannot be followed.")
 		return
 	}
 	// Twice: events may move on while the walk goes from entity to entity. Where
@@ -138,7 +138,7 @@ func (x *explainer) onward(ctx context.Context, depth int, at *recordv1.Ref, see
 		to, lane := l.GetDestination(), l.GetLane()
 		pending := lane.GetNumbered() - lane.GetConfirmed()
 		w.numbered += lane.GetNumbered()
-		text := "all confirmed"
+		text := "all acknowledged"
 		if pending > 0 {
 			text = events(pending) + wait(pending)
 			w.waits(at, to, pending)
@@ -153,10 +153,10 @@ func (x *explainer) onward(ctx context.Context, depth int, at *recordv1.Ref, see
 		}
 		switch {
 		case depth >= explainDepth:
-			w.miss("%s is too far down the chain", NameOf(to))
+			w.miss("%s is beyond the maximum depth", NameOf(to))
 			continue
 		case len(w.seen) >= entitiesWalked:
-			w.miss("more than %d entities would have to be asked", entitiesWalked)
+			w.miss("more than %d entities would have to be inspected", entitiesWalked)
 			continue
 		}
 		there, err := x.admin.Inspect(ctx, &nodev1.InspectRequest{Entity: to, Source: at})
@@ -175,15 +175,15 @@ func delivered(l *nodev1.InspectedLane, last, applied uint64) string {
 	lane := l.GetLane()
 	switch {
 	case l == nil && applied >= last:
-		return "applied there, once"
+		return "applied once"
 	case lane.GetConfirmed() >= last && lane.GetSkipped() > 0:
-		return fmt.Sprintf("confirmed; an operator has skipped %d in this lane", lane.GetSkipped())
+		return fmt.Sprintf("acknowledged; an operator has skipped %d in this lane", lane.GetSkipped())
 	case lane.GetConfirmed() >= last:
-		return fmt.Sprintf("applied there, once, and confirmed; it has applied the lane up to row %d", applied)
+		return fmt.Sprintf("applied once and acknowledged; the destination has applied the lane up to row %d", applied)
 	case applied >= last && standsSkipped(l):
 		return skippedHere(l)
 	case applied >= last:
-		return "applied there; the confirmation is on its way back"
+		return "applied; the acknowledgement is in transit"
 	}
-	return fmt.Sprintf("applied there up to row %d", applied)
+	return fmt.Sprintf("the destination has applied the lane up to row %d", applied)
 }

@@ -117,7 +117,7 @@ func CheckKinds(ctx context.Context, admin nodev1.AdminServiceClient, kinds ...s
 	}
 	for _, kind := range kinds {
 		if known := status.GetKinds(); kind != "" && len(known) > 0 && !slices.Contains(known, kind) && status.GetMeta().GetSinks()[kind] == nil {
-			return fmt.Errorf("nothing passes the filter, and kind %q is not registered; registered: %s", kind, strings.Join(known, ", "))
+			return fmt.Errorf("no lane matches the filter, and kind %q is not registered; registered: %s", kind, strings.Join(known, ", "))
 		}
 	}
 	return nil

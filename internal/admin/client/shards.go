@@ -45,7 +45,7 @@ func Shards(cluster *nodev1.StatusResponse, g *writv1.Guarantee) (shards []Shard
 		}
 		if !answers(cluster, g, s.Leader) {
 			s.State, s.Leader = "down", ""
-			s.Why = slices.Insert(s.Why, 0, "It has no leader, and takes no commands until a majority of its voters elects one.")
+			s.Why = slices.Insert(s.Why, 0, "It has no leader, and accepts no commands until a majority of its voters elects one.")
 		}
 		shards = append(shards, s)
 	}

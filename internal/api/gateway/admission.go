@@ -190,7 +190,7 @@ func (a *admission) checkTotal(c charge) error {
 		return entity.Overload("gateway.InFlightBytes", a.bytesMax, "%d bytes of %s are in progress on this node", a.total.bytes, a.what)
 	case c.waits > 0 && a.total.waits >= a.waitsMax():
 		return entity.Overload("gateway.InFlight", int64(a.callsMax),
-			"%d reads that wait for a version are in progress among the %s of this node, and may take up one in %d", a.total.waits, a.what, waitShare)
+			"%d reads that wait for a version are in progress among the %s of this node; they are limited to 1/%d of the capacity", a.total.waits, a.what, waitShare)
 	}
 	return nil
 }

@@ -161,7 +161,7 @@ func (cs *Connections) makeSpace(who owner) (surplus *Conn, err error) {
 	case who.operator && cs.stats.Clients < cs.max+operatorReserve:
 		return nil, nil //nolint:nilnil // from the reserve
 	case full:
-		return nil, entity.Overload("gateway.Connections", int64(cs.max), "%d connections of clients are in use on this node", cs.stats.Clients).Retry(reclaimIdle)
+		return nil, entity.Overload("gateway.Connections", int64(cs.max), "%d client connections are in use on this node", cs.stats.Clients).Retry(reclaimIdle)
 	}
 	return nil, errShare("gateway.Connections", int64(cs.max), who.tenant, "connections")
 }

@@ -239,7 +239,7 @@ func (c *Credentials) bearer(ctx context.Context) (Identity, error) {
 	values := metadata.ValueFromIncomingContext(ctx, "authorization")
 	if len(values) == 0 {
 		return Identity{}, entity.Errorf(entity.Unauthenticated,
-			"this cluster wants a token: send the metadata \"authorization: Bearer TOKEN\"")
+			"this cluster requires a token: send the metadata \"authorization: Bearer TOKEN\"")
 	}
 	if len(values) > 1 {
 		return Identity{}, entity.Errorf(entity.Unauthenticated, "send one authorization header, not %d", len(values))
@@ -247,12 +247,12 @@ func (c *Credentials) bearer(ctx context.Context) (Identity, error) {
 	scheme, token, _ := strings.Cut(values[0], " ")
 	if !strings.EqualFold(scheme, "bearer") {
 		return Identity{}, entity.Errorf(entity.Unauthenticated,
-			"the authorization must read \"Bearer TOKEN\"; other schemes are not known here")
+			"the authorization must read \"Bearer TOKEN\"; other schemes are not supported")
 	}
 	id, ok := table.byHash[sha256.Sum256([]byte(strings.TrimSpace(token)))]
 	if !ok {
 		return Identity{}, entity.Errorf(entity.Unauthenticated,
-			"the token is not known here: check it, or have it added to the token table of every node")
+			"the token is not recognized: check it, or have it added to the token table of every node")
 	}
 	if id.expired() {
 		return Identity{}, entity.Errorf(entity.Unauthenticated, "the token %q expired at %s: ask an operator for a new one", id.Name, id.expires.UTC().Format(time.RFC3339))

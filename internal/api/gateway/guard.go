@@ -139,7 +139,7 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 	permission, listed := permissions[method]
 	switch {
 	case !listed:
-		return nil, entity.Errorf(entity.Denied, "nobody may call %s: it is not in the gateway's table of permissions", method)
+		return nil, entity.Errorf(entity.Denied, "%s cannot be called: it is not in the gateway's permission table", method)
 	case permission == Nodes:
 		return nil, g.node(ctx)
 	case permission == Anybody, strings.HasPrefix(method, "/writ.v1.EntityService/"): // which checks by itself, with the kind
@@ -190,7 +190,7 @@ func (g guard) finish(method string, end func(string), err *error) {
 // node refuses all but the nodes of this cluster.
 func (g guard) node(ctx context.Context) error {
 	if p, ok := peer.FromContext(ctx); ok && (p.Addr.Network() == inProcess || tlsnet.IsClient(p.Addr)) {
-		return entity.Errorf(entity.Denied, "only nodes of this cluster may call this service, and the caller has shown no certificate of a node")
+		return entity.Errorf(entity.Denied, "only nodes of this cluster may call this service, and the caller presented no certificate of a node")
 	}
 	return g.secret.check(ctx)
 }
@@ -232,5 +232,5 @@ func (s guardedStream) RecvMsg(m any) error {
 // had come, so the outcome is unknown.
 func recovered(log *slog.Logger, method string, p any) error {
 	log.Error("call panicked", slog.String("method", method), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
-	return entity.Errorf(entity.OutcomeUnknown, "unexpected trouble in the node, see its log: retry with the same key")
+	return entity.Errorf(entity.OutcomeUnknown, "internal error in the node, see its log: retry with the same key")
 }

@@ -152,7 +152,7 @@ func (s *NodeService) checkCluster(id string) error {
 }
 
 func notFormed() *entity.Error {
-	return entity.Errorf(entity.NotExecuted, "this node does not know the shards yet: \"writ health\" says what it waits for")
+	return entity.Errorf(entity.NotExecuted, "this node does not know the shards yet: \"writ health\" shows what it is waiting for")
 }
 
 func (s *NodeService) status(err error) error {

@@ -86,7 +86,7 @@ func statusProto(err error) *spb.Status {
 	case errors.Is(err, context.Canceled):
 		return status.New(codes.Canceled, "the call was cancelled before the outcome was known: retry with the same key").Proto()
 	}
-	return statusProto(entity.Errorf(entity.OutcomeUnknown, "unexpected trouble in the node, see its log: retry with the same key"))
+	return statusProto(entity.Errorf(entity.OutcomeUnknown, "internal error in the node, see its log: retry with the same key"))
 }
 
 func (o outcome) status(e *entity.Error) *spb.Status {

@@ -115,7 +115,7 @@ func TestLeaderChangeMidway(t *testing.T) {
 			c.table.lead("n3", 2)
 			c.routers["n1"].Wake()
 		})
-		return nil, entity.Errorf(entity.NotExecuted, "the lease has ended")
+		return nil, entity.Errorf(entity.NotExecuted, "leadership was lost")
 	}}
 	c = start(t, setup{
 		hosts:  map[string]gateway.Host{"n1": fails(entity.Errorf(entity.NotExecuted, "not me")), "n2": n2, "n3": echoes(3)},
@@ -262,7 +262,7 @@ func TestFlappingLeaders(t *testing.T) {
 	n1.Host = &fakeHost{forward: func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 		c.table.lead("n1", uint64(n1.forwards.Load())+1)
 		c.routers["n1"].Wake()
-		return nil, entity.Errorf(entity.NotExecuted, "the lease has ended")
+		return nil, entity.Errorf(entity.NotExecuted, "leadership was lost")
 	}}
 	c = start(t, setup{hosts: map[string]gateway.Host{"n1": n1}, leader: "n1", wait: ended})
 	_, err := c.client("n1").Submit(ctx(t), deposit("k"))

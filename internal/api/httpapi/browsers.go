@@ -32,7 +32,7 @@ func (b Browsers) Validate() error {
 		case origin == "*" && !b.Tokens:
 			errs = append(errs, errors.New(`http origin "*" would let every website send commands: name the origins, or give --tokens`))
 		case origin != "*" && normalOrigin(origin) == "":
-			errs = append(errs, fmt.Errorf("http origin %q: give scheme, host and perhaps port, such as https://shop.example or http://localhost:3000", origin))
+			errs = append(errs, fmt.Errorf("http origin %q: give a scheme, a host and optionally a port, such as https://shop.example or http://localhost:3000", origin))
 		}
 	}
 	for _, host := range b.Hosts {

@@ -26,9 +26,9 @@ type kindRoute struct {
 func kindRoutes() []kindRoute {
 	selection := []string{"prefix", "index", "value", "from", "to", "deleted", "partial", "stale"}
 	return []kindRoute{
-		{"list", "", "List entities, by pages", slices.Concat(selection, []string{"states", "page_size", "page_token"}), (*API).list},
+		{"list", "", "List entities, one page at a time", slices.Concat(selection, []string{"states", "page_size", "page_token"}), (*API).list},
 		{"count", ":count", "Count entities", selection, (*API).countEntities},
-		{"show", ":show", "Show an entity and what it did lately", []string{"id", "limit", "stale"}, (*API).show},
+		{"show", ":show", "Show an entity and its recent history", []string{"id", "limit", "stale"}, (*API).show},
 		{"watch", ":watch", "Follow changes, as server-sent events", []string{"id", "cursor", "existing"}, (*API).watch},
 	}
 }
@@ -36,21 +36,21 @@ func kindRoutes() []kindRoute {
 // kindParameter is the type of a parameter, and what it means.
 func kindParameter(name string) (typ, text string) {
 	p := map[string][2]string{
-		"prefix":     {"string", "The id begins with this."},
+		"prefix":     {"string", "Select ids with this prefix."},
 		"index":      {"string", "An index of the kind."},
-		"value":      {"string", "The value in the index is this one."},
-		"from":       {"string", "The value in the index is at least this."},
-		"to":         {"string", "The value in the index is less than this."},
+		"value":      {"string", "Select this index value."},
+		"from":       {"string", "Lower bound of the index value, inclusive."},
+		"to":         {"string", "Upper bound of the index value, exclusive."},
 		"deleted":    {"boolean", "Deleted entities too."},
-		"partial":    {"boolean", "Answer although the index lacks entities."},
+		"partial":    {"boolean", "Return results even if the index is incomplete."},
 		"stale":      {"boolean", "Let any replica answer."},
-		"states":     {"boolean", "With the entities' states."},
-		"page_size":  {"integer", "At most so many: 100 unless given, never more than 10,000."},
-		"page_token": {"string", "next_page_token of the page before; the last page has none."},
+		"states":     {"boolean", "Include the entities' states."},
+		"page_size":  {"integer", "Maximum number of entities: 100 by default, at most 10,000."},
+		"page_token": {"string", "The next_page_token of the previous page; the last page has none."},
 		"id":         {"string", "The id of one entity."},
-		"limit":      {"integer", "The length of each list: 20 unless given, never more than 1,000."},
-		"cursor":     {"string", "Go on behind the event with this cursor. The header Last-Event-ID goes before it."},
-		"existing":   {"boolean", "Without a cursor: begin with all that is there."},
+		"limit":      {"integer", "Maximum length of each list: 20 by default, at most 1,000."},
+		"cursor":     {"string", "Resume after the event with this cursor. The Last-Event-ID header takes precedence."},
+		"existing":   {"boolean", "Without a cursor: start with all existing entities."},
 	}[name]
 	return p[0], p[1]
 }

@@ -22,7 +22,7 @@ func (s schemas) kindOperation(def *entity.Definition, rt kindRoute) object {
 	answer := object{"list": catalogjson.Page{}, "count": catalogjson.Count{}, "show": catalogjson.History{}, "watch": catalogjson.Changes{}}[rt.name]
 	media, text := plainJSON, "The answer."
 	if rt.name == "watch" {
-		media, text = eventStream, "Events, each with this as its data."
+		media, text = eventStream, "Server-sent events; the data of each has this schema."
 	}
 	return object{
 		"operationId": def.Name() + "_" + rt.name, "summary": rt.summary, "tags": []string{def.Name()}, "parameters": parameters,

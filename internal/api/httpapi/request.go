@@ -33,7 +33,7 @@ func keyOf(h http.Header, optional bool) (string, error) {
 		return "", entity.Errorf(entity.Invalid, "the request has two different %s headers: send one", keyHeader)
 	case !utf8.ValidString(key):
 		// Browsers and Python send Latin-1, curl UTF-8: one key would become two.
-		return "", entity.Errorf(entity.Invalid, "the %s is not UTF-8: keep to ASCII, which all clients send alike", keyHeader)
+		return "", entity.Errorf(entity.Invalid, "the %s is not UTF-8: use ASCII, which all clients encode the same way", keyHeader)
 	case key == "undefined" || key == "null":
 		// All of a page's commands would be taken for retries of its first one.
 		return "", entity.Errorf(entity.Invalid, "the %s is %s, as JavaScript sends a variable without a value; if that is the key, put it in quotation marks", keyHeader, key)
@@ -76,7 +76,7 @@ func checkedParameters(query string, allowed []string, check func(name, text str
 	for name, list := range values {
 		switch {
 		case !slices.Contains(allowed, name):
-			err = errors.New("it is not known here; this call takes " + strings.Join(allowed, ", "))
+			err = errors.New("it is not a known parameter; this call takes " + strings.Join(allowed, ", "))
 		case len(list) > 1:
 			err = errors.New("it is given twice")
 		default:
@@ -124,7 +124,7 @@ func readBody(r *http.Request, limit string, most int) ([]byte, error) {
 	}
 	body, err := io.ReadAll(io.LimitReader(r.Body, int64(most)+1))
 	if err != nil {
-		return nil, entity.Errorf(entity.NotExecuted, "the body did not arrive whole: retry with the same key")
+		return nil, entity.Errorf(entity.NotExecuted, "the body was not received completely: retry with the same key")
 	}
 	if len(body) > most {
 		return nil, entity.OverLimit("beginning of the body", limit, len(body), most)

@@ -53,7 +53,7 @@ func (c *Service) Run(ctx context.Context) {
 				builders[shard] = &builder{Service: c, Replica: r, shard: shard, began: time.Now()}
 			}
 			if err := builders[shard].build(ctx); err != nil {
-				c.cfg.Logger.Debug("indexing is put off", slog.Uint64("shard", uint64(shard)), slog.Any("error", err))
+				c.cfg.Logger.Debug("indexing is postponed", slog.Uint64("shard", uint64(shard)), slog.Any("error", err))
 				next = buildAgain
 			}
 		}
@@ -130,7 +130,7 @@ func (b *builder) sample() (map[string]bool, error) {
 			return nil, err
 		}
 		if changed[n.Kind] = len(records) > 0; changed[n.Kind] {
-			b.cfg.Logger.Warn("an index function gives other values than before, and queries may miss entities: give it a new entity.Revision",
+			b.cfg.Logger.Warn("an index function returns different values than before, and queries may miss entities: give it a new entity.Revision",
 				slog.Uint64("shard", uint64(b.shard)), slog.String("kind", n.Kind))
 		}
 	}
@@ -159,7 +159,7 @@ func (b *builder) pass(ctx context.Context, def *entity.Definition, tenant strin
 	log := b.cfg.Logger.With(slog.Uint64("shard", uint64(b.shard)), slog.String("tenant", tenant), slog.String("kind", def.Name()))
 	log.Info("indexed", slog.Int("entities", written))
 	if w.failed > 0 {
-		log.Error("an index lacks entities", slog.Int("entities", w.failed), slog.Any("first", w.failures))
+		log.Error("an index is incomplete", slog.Int("entities", w.failed), slog.Any("first", w.failures))
 	}
 	return nil
 }

@@ -39,7 +39,7 @@ func (c *Service) List(ctx context.Context, tenant string, req *writv1.ListReque
 	}
 	scope := scopeOf("list", tenant, sel.GetKind(), sel.GetPrefix(), sel.GetIndex(), sel.GetValue(), sel.GetFrom(), sel.GetTo())
 	if token := req.GetPageToken(); token != "" && !scope.read(token, list.GetAfter()) {
-		return nil, entity.Errorf(entity.Invalid, "the page token is damaged or of another list: give it whole, with the same selection")
+		return nil, entity.Errorf(entity.Invalid, "the page token is invalid or belongs to another list: pass it unchanged, with the same selection")
 	}
 	parts, all, err := c.gather(ctx, tenant, shards, req.GetConsistency(), list)
 	if err != nil {
@@ -115,7 +115,7 @@ func (c *Service) part(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.
 }
 
 func incomplete(sel *writv1.Selection, unindexed, failed uint64) error {
-	e := entity.Errorf(entity.NotExecuted, "index %q of kind %q is being built and still lacks %d entities: see that all nodes declare it and retry, or ask for a partial answer",
+	e := entity.Errorf(entity.NotExecuted, "index %q of kind %q is being built and still lacks %d entities: make sure that all nodes declare it and retry, or ask for a partial answer",
 		sel.GetIndex(), sel.GetKind(), unindexed).Retry(250 * time.Millisecond)
 	if failed > 0 {
 		e = entity.Errorf(entity.HandlerPanic, "the function of index %q of kind %q has failed for %d entities, see the nodes' logs: fix it, or ask for a partial answer",
@@ -147,7 +147,7 @@ func (c *Service) checkSelection(sel *writv1.Selection) (uint32, error) {
 	case max(len(sel.GetFrom()), len(sel.GetTo())) > entity.IndexOrderBytes:
 		wrong = "from and to have at most " + strconv.Itoa(entity.IndexOrderBytes) + " bytes"
 	case sel.GetTo() != "" && sel.GetFrom() > sel.GetTo():
-		wrong = "from lies behind to: values are compared as text, so write numbers with leading zeros"
+		wrong = "from is greater than to: values are compared as text, so write numbers with leading zeros"
 	default:
 		return def.IndexRevision(sel.GetIndex())
 	}

@@ -89,7 +89,7 @@ func New(cfg Config) *Service {
 func (c *Service) Stop() { c.stop() }
 
 func errStopping() error {
-	return entity.Errorf(entity.NotExecuted, "the node is stopping: go on at another one")
+	return entity.Errorf(entity.NotExecuted, "the node is stopping: continue on another node")
 }
 
 // applied counts the changes of all replicas here.
@@ -106,7 +106,7 @@ func (c *Service) applied() (changes uint64) {
 func (c *Service) shards() (uint32, error) {
 	n := c.cfg.Shards()
 	if n == 0 {
-		return 0, entity.Errorf(entity.NotExecuted, `this node does not know the shards yet: "writ health" says what it waits for`)
+		return 0, entity.Errorf(entity.NotExecuted, `this node does not know the shards yet: "writ health" shows what it is waiting for`)
 	}
 	if active := c.cfg.Format(); active < format.Catalog {
 		if c.cfg.CaughtUp != nil && !c.cfg.CaughtUp() || c.cfg.Format() != active {

@@ -42,7 +42,7 @@ type changeBatch struct {
 }
 
 func errRestored() error {
-	return entity.Errorf(entity.Expired, "the cursor is of another cluster, or from before a restore, so what it has told may be undone: begin again, with the existing entities")
+	return entity.Errorf(entity.Expired, "the cursor is from another cluster or from before a restore, so changes already delivered may have been undone: start again with the existing entities")
 }
 
 // Watch sends batches of changes until something fails. A receiver that is slow holds up
@@ -93,7 +93,7 @@ func (w *watch) begin(ctx context.Context, req *writv1.WatchRequest) error {
 		return errStopping()
 	case req.GetCursor() == "":
 	case !w.scope.read(req.GetCursor(), w.cursor):
-		return entity.Errorf(entity.Invalid, "the cursor is damaged or of another stream: give it whole, with the same kind and id")
+		return entity.Errorf(entity.Invalid, "the cursor is invalid or belongs to another stream: pass it unchanged, with the same kind and id")
 	case w.cursor.GetClusterId() != w.cfg.ClusterID() || len(w.cursor.GetShards()) != int(shards):
 		return errRestored()
 	default:

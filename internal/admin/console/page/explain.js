@@ -42,7 +42,7 @@ export const explain = {
   title: "Explain",
   ofTenant: true,
   top: (params) => [
-    heading("Explain", "What became of a command or an event, and what it waits for."),
+    heading("Explain", "What happened to a command or an event, and what it is waiting for."),
     filters("explain", "Show trace", field("Entity", "entity", params, {placeholder: "kind/id", required: true}),
       field("Idempotency key", "key", params), field("Or event number", "event", params), field("Tenant", "tenant", params)),
   ],
