@@ -88,7 +88,7 @@ func (x *Deposit) GetReference() string {
 	return ""
 }
 
-// Withdraw takes money from an account; overdraft is refused by rule.
+// Withdraw takes money from an account; overdraft is rejected.
 type Withdraw struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	AmountMinor int64                  `protobuf:"varint,1,opt,name=amount_minor,json=amountMinor,proto3" json:"amount_minor,omitempty"`
@@ -232,7 +232,7 @@ type Balance struct {
 	// Transfers whose credit is not confirmed yet.
 	PendingTransfers uint64 `protobuf:"varint,3,opt,name=pending_transfers,json=pendingTransfers,proto3" json:"pending_transfers,omitempty"`
 	// Money of those transfers. It has left the balance and may come back, so the
-	// account keeps room for it.
+	// account reserves capacity for it.
 	InFlightMinor int64 `protobuf:"varint,4,opt,name=in_flight_minor,json=inFlightMinor,proto3" json:"in_flight_minor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -538,7 +538,7 @@ func (x *Posted) GetReference() string {
 // Total is a sum of postings.
 type Total struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The sum; if it does not fit, the end of the range that it exceeds. Then read exact.
+	// The sum, clamped to the range of an int64. If it was clamped, read exact.
 	AmountMinor int64  `protobuf:"varint,1,opt,name=amount_minor,json=amountMinor,proto3" json:"amount_minor,omitempty"`
 	Postings    uint64 `protobuf:"varint,2,opt,name=postings,proto3" json:"postings,omitempty"`
 	// The sum in decimal. Set only if amount_minor cannot hold it: one account always

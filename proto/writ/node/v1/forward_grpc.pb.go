@@ -28,7 +28,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ForwardService is for nodes alone, as NodeService is.
+// ForwardService is for nodes only, like NodeService.
 type ForwardServiceClient interface {
 	// ForwardStream carries many calls of NodeService.Forward on one shared stream.
 	ForwardStream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ForwardStreamRequest, ForwardStreamResponse], error)
@@ -59,7 +59,7 @@ type ForwardService_ForwardStreamClient = grpc.BidiStreamingClient[ForwardStream
 // All implementations must embed UnimplementedForwardServiceServer
 // for forward compatibility.
 //
-// ForwardService is for nodes alone, as NodeService is.
+// ForwardService is for nodes only, like NodeService.
 type ForwardServiceServer interface {
 	// ForwardStream carries many calls of NodeService.Forward on one shared stream.
 	ForwardStream(grpc.BidiStreamingServer[ForwardStreamRequest, ForwardStreamResponse]) error

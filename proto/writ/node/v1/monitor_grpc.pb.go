@@ -33,7 +33,7 @@ const (
 type MonitorServiceClient interface {
 	// Activity collects OwnActivity from all nodes. It is for operators.
 	Activity(ctx context.Context, in *ActivityRequest, opts ...grpc.CallOption) (*ActivityResponse, error)
-	// OwnActivity describes the node that is called. It is for nodes alone.
+	// OwnActivity describes the node that is called. It is for nodes only.
 	OwnActivity(ctx context.Context, in *OwnActivityRequest, opts ...grpc.CallOption) (*NodeActivity, error)
 }
 
@@ -73,7 +73,7 @@ func (c *monitorServiceClient) OwnActivity(ctx context.Context, in *OwnActivityR
 type MonitorServiceServer interface {
 	// Activity collects OwnActivity from all nodes. It is for operators.
 	Activity(context.Context, *ActivityRequest) (*ActivityResponse, error)
-	// OwnActivity describes the node that is called. It is for nodes alone.
+	// OwnActivity describes the node that is called. It is for nodes only.
 	OwnActivity(context.Context, *OwnActivityRequest) (*NodeActivity, error)
 	mustEmbedUnimplementedMonitorServiceServer()
 }

@@ -26,22 +26,25 @@ const (
 // Restore is the step from one cluster to the next, by a backup or by forced recovery.
 type Restore struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Events of lower epochs were emitted there, or before: their ids are made of it.
+	// The former cluster. Events of lower epochs were emitted there or earlier,
+	// and their ids derive from that cluster's id.
 	FormerClusterId string `protobuf:"bytes,1,opt,name=former_cluster_id,json=formerClusterId,proto3" json:"former_cluster_id,omitempty"`
-	// Of all shards, from then on.
+	// The epoch of all shards after the restore.
 	Epoch uint64 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// The cut, 0 after a forced recovery, and the restore, in Unix nanoseconds. What the
-	// former cluster did between the two is not known.
+	// The times of the cut (0 after a forced recovery) and of the restore, in
+	// Unix nanoseconds. What the former cluster did between them is not known.
 	CutAt      int64 `protobuf:"varint,3,opt,name=cut_at,json=cutAt,proto3" json:"cut_at,omitempty"`
 	RestoredAt int64 `protobuf:"varint,4,opt,name=restored_at,json=restoredAt,proto3" json:"restored_at,omitempty"`
 	// No operator has resumed the cluster yet.
 	Paused bool `protobuf:"varint,5,opt,name=paused,proto3" json:"paused,omitempty"`
-	// What the restore has paused. What was paused before stays so.
+	// What the restore paused. Anything that was paused before stays paused on
+	// resume.
 	PausedSinks   []string `protobuf:"bytes,6,rep,name=paused_sinks,json=pausedSinks,proto3" json:"paused_sinks,omitempty"`
 	PausedSources []string `protobuf:"bytes,7,rep,name=paused_sources,json=pausedSources,proto3" json:"paused_sources,omitempty"`
 	// SHA-256 of each sink's definition at the cut.
 	Sinks map[string][]byte `protobuf:"bytes,8,rep,name=sinks,proto3" json:"sinks,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// An operator has said that calls which may have been made are to be made all the same.
+	// An operator has chosen to repeat calls that the former cluster may have
+	// made.
 	RepeatCalls bool `protobuf:"varint,9,opt,name=repeat_calls,json=repeatCalls,proto3" json:"repeat_calls,omitempty"`
 	// When an operator resumed the cluster, and so declared the former one stopped.
 	ResumedAt int64 `protobuf:"varint,10,opt,name=resumed_at,json=resumedAt,proto3" json:"resumed_at,omitempty"`
@@ -229,10 +232,10 @@ func (x *ResumeRequest) GetTimers() bool {
 	return false
 }
 
-// ResumeResponse says what goes on now.
+// ResumeResponse lists what was resumed.
 type ResumeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// false: the cluster was resumed before.
+	// False if the cluster had already been resumed.
 	Resumed bool     `protobuf:"varint,1,opt,name=resumed,proto3" json:"resumed,omitempty"`
 	Sinks   []string `protobuf:"bytes,2,rep,name=sinks,proto3" json:"sinks,omitempty"`
 	Sources []string `protobuf:"bytes,3,rep,name=sources,proto3" json:"sources,omitempty"`
