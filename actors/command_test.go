@@ -335,7 +335,7 @@ func TestPanicAmongOthers(t *testing.T) {
 
 // A leader whose leadership ends cannot know that nothing is stored: its successor may have
 // executed the key.
-func TestPanicWithoutLease(t *testing.T) {
+func TestPanicWithoutLeadership(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{kinds: []entity.Definer{kind("counter", hooks{command: func(*entity.Context, *num, string) error {
 		panic("no")

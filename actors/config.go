@@ -16,7 +16,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Config is what a runtime needs to know. Registry and Courier have no default.
+// Config configures a runtime. Registry and Transport have no default.
 type Config struct {
 	// Node is this node's name, for messages.
 	Node string
@@ -33,40 +33,41 @@ type Config struct {
 	// Window says how long a kind's idempotency keys are remembered, in log time.
 	// Where it is nil or 0 the kind's own window counts, and then 24 h.
 	Window func(kind string) time.Duration
-	// Skew is how far a client's clock may run ahead when its command first arrives
-	// after a mark of Cancel was forgotten: a command issued up to this long after
-	// the latest forgotten acceptance is refused as EXPIRED. At most a quarter of the
-	// shortest window counts. Default 1 min.
+	// Skew is how far a client's clock may be ahead when its command first
+	// arrives after a cancellation of its key was forgotten. A command issued
+	// up to this long after the latest forgotten acceptance is refused as
+	// EXPIRED. It is capped at a quarter of the shortest window. Default 1 min.
 	Skew time.Duration
 	// Clock is the wall clock by which commands are accepted and timers fire. Nil:
 	// time.Now. Clocks of nodes and of clients may differ, and be set.
 	Clock func() time.Time
 	// Transport carries events.
 	Courier Transport
-	// HoldBack is asked before a lane's rows are taken; its error is trouble for that
-	// lane. Nil takes all.
+	// HoldBack is called before a lane's events are accepted. Its error is a
+	// transient failure of that lane. Nil accepts all.
 	HoldBack func(lane *nodev1.DeliverRequest) error
 	// Restore is the restore that the cluster began with. Nil, or a nil result: it began empty.
 	Restore func() *nodev1.Restore
 	// Format is the cluster's active format. Nil: the newest.
 	Format func() uint32
-	// ConfirmInterval lies between two confirmations of a lane that flows. Default 500 ms.
+	// ConfirmInterval is the interval between two acknowledgements of a busy
+	// lane. Default 500 ms.
 	ConfirmInterval time.Duration
-	// SendTimeout ends one batch. Default 10 s.
+	// SendTimeout bounds the delivery of one batch. Default 10 s.
 	SendTimeout time.Duration
 	// Retry is the time between tries of a lane. Default 20 ms to 5 s.
 	Retry Retry
 	// MaxAttempts is the number of refused deliveries after which a lane is
 	// parked. Default 8.
 	MaxAttempts int
-	// UpgradePatience is how long a lane waits, under one leader of the source, if the
-	// destination's node does not know the event, and a timer if its node does not
-	// know the command, before it is parked. Default 1 h.
+	// UpgradePatience is how long to wait for an upgrade before parking a lane
+	// whose destination node does not know the event, or a timer whose node
+	// does not know the command. It restarts with each leader of the source.
+	// Default 1 h.
 	UpgradePatience time.Duration
-	// MaxCrashes is the number of times that a row, a timer, a command or a query may
-	// end the process before its lane or the timer is parked, or the command or query
-	// refused.
-	// Default 3.
+	// MaxCrashes is the number of times that an event, a timer, a command or a
+	// query may crash the process before its lane or the timer is parked, or
+	// the command or query refused. Default 3.
 	MaxCrashes int
 	// TimerSkew is how much longer a timer waits in another term than the one in
 	// which it was set: the clocks of two nodes may differ by this much. Default
@@ -77,8 +78,9 @@ type Config struct {
 	Patience time.Duration
 	// Passivation is how long an entity stays in memory unused. Default 5 min.
 	Passivation time.Duration
-	// Tick is the pace of the shard actors' housekeeping. Default 1 s, less for a short
-	// Passivation. In virtual time a longer one lets days pass quickly.
+	// Tick is the interval of the shard actors' housekeeping. Default 1 s, less
+	// for a short Passivation. In virtual time a longer one lets days pass
+	// quickly.
 	Tick time.Duration
 	// Admit is asked before every client call for a shard; its error, an
 	// *entity.Error, is the answer. Nil admits all.
@@ -93,9 +95,11 @@ type Config struct {
 	// DiskCapped is asked after a command's handler has run. Its error is the answer, unless
 	// the command frees space. It may be nil.
 	DiskCapped func() error
-	// Freshness is told by STALE reads. Nil: zero values.
+	// Freshness supplies the log index and age that STALE reads report. Nil:
+	// zero values.
 	Freshness Freshness
-	// InFlightJournal may be nil: then nothing is known of what has ended the process.
+	// Hands is the journal of running handlers. If it is nil, crashes cannot be
+	// attributed to a message.
 	Hands InFlightJournal
 	// Metrics may be nil.
 	Metrics Metrics
@@ -206,8 +210,8 @@ func (c *Config) window(def *entity.Definition) time.Duration {
 // forgotten.
 func (c *Config) skew() time.Duration { return c.bounded(c.Skew) }
 
-// ahead is how far issued_at may lie ahead of the leader's clock. The clock that is
-// wrong may be the leader's, so it is as much as does no harm.
+// ahead is how far issued_at may be ahead of the leader's clock. The leader's
+// clock may be the wrong one, so this is the largest safe value.
 func (c *Config) ahead() time.Duration { return c.bounded(math.MaxInt64) }
 
 // bounded keeps a tolerance well below the shortest window: else a command issued
@@ -221,7 +225,7 @@ func (c *Config) bounded(d time.Duration) time.Duration {
 
 func (c *Config) shedding() bool { return c.Shed != nil && c.Shed() }
 
-// tick is the pace of the shard actors' housekeeping.
+// tick is the interval of the shard actors' housekeeping.
 func (c *Config) tick() time.Duration {
 	if c.Tick > 0 {
 		return c.Tick

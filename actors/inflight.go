@@ -10,28 +10,31 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// InFlightJournal remembers what handlers have in hand beyond the end of the process, so
-// that what ends it is found. Its methods may be called from any goroutine.
+// InFlightJournal records which messages are being handled, in a way that
+// survives a crash, so that a message that crashes the process can be
+// identified. Its methods may be called from any goroutine.
 type InFlightJournal interface {
-	// Take notes that a handler has begun. The function notes that it has ended.
+	// Take records that a handler has started. The returned function records
+	// that it has finished.
 	Take(what string) (leave func())
-	// Crashes is how often a process, of this node or of another that this one has
-	// heard of, has ended with this in hand since it was last done.
+	// Crashes returns how often a process crashed while handling this message,
+	// since it was last handled successfully. It includes the crashes on other
+	// nodes that this node knows of.
 	Crashes(what string) int
-	// Count is true once for every such time on this node: the caller counts it
-	// through the log.
+	// Count returns true once for each such crash on this node. The caller then
+	// records the attempt in the Raft log.
 	Count(what string) bool
 }
 
-// commandPrefix begins the names of commands that are in hand.
+// commandPrefix starts the journal entry of a command.
 const commandPrefix = "command "
 
-// queryPrefix begins the names of queries that are in hand.
+// queryPrefix starts the journal entry of a query.
 const queryPrefix = "query "
 
-// ClientsCall reports whether what is in hand is a client's command or query: it is
-// refused after too many crashes. An event's lane is parked then, and so is the
-// timer whose command it is.
+// ClientsCall reports whether a journal entry is a client's command or query,
+// which is refused after too many crashes. For an event or a timer's command,
+// the lane or the timer is parked instead.
 func ClientsCall(what string) bool {
 	return strings.HasPrefix(what, queryPrefix) || strings.HasPrefix(what, commandPrefix) && !strings.HasPrefix(what, commandPrefix+timerCommands)
 }
@@ -46,7 +49,7 @@ func (noJournal) Take(string) func() { return func() {} }
 func (noJournal) Crashes(string) int { return 0 }
 func (noJournal) Count(string) bool  { return false }
 
-// crashed begins the reason of what has ended the process before.
+// crashed starts the reason given for a message that has crashed the process.
 const crashed = "the process of node "
 
 // crashReason says why something is not run now.
@@ -54,7 +57,7 @@ func (a *activation) crashReason() string {
 	return crashed + a.rt.cfg.Node + " ended while the handler ran"
 }
 
-// commandEntry names a command that is in hand, by its key.
+// commandEntry returns the journal entry of a command, identified by its key.
 func commandEntry(ref entity.Ref, commandType, key string) string {
 	b := append(make([]byte, 0, 256), commandPrefix...)
 	b = append(b, commandType...)
@@ -63,14 +66,15 @@ func commandEntry(ref entity.Ref, commandType, key string) string {
 	return string(appendEntity(append(b, " of "...), ref))
 }
 
-// callEntry names a query, or a command without a key, by what it asks.
+// callEntry returns the journal entry of a query or of a command without a key,
+// identified by its content.
 func callEntry(hand string, ref entity.Ref, name string, fingerprint []byte) string {
 	b := append(append(make([]byte, 0, 256), hand...), name...)
 	b = hex.AppendEncode(append(b, ' '), fingerprint)
 	return string(appendEntity(append(b, " of "...), ref))
 }
 
-// eventEntry names a row that is in hand.
+// eventEntry returns the journal entry of an event.
 func eventEntry(ref entity.Ref, row *recordv1.Row) string {
 	b := appendEntity(append(make([]byte, 0, 256), "event "...), protoref.Entity(row.GetSource()))
 	b = strconv.AppendUint(append(b, '#'), row.GetEpoch(), 10)

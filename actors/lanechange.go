@@ -53,11 +53,11 @@ func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv
 	return err
 }
 
-// skipThere has the destination of a lane mark the lane's first row as applied and
-// skipped. It comes before the lane's own record: copies of the row may be on their
-// way, in a mailbox or on a wire, and whichever of them comes first decides. taken
-// is false if there is nothing to mark: what the lane's record says then, Apply
-// refuses or finds done.
+// skipThere makes the destination of a lane mark the lane's first row as
+// applied and skipped. This precedes the lane's own record because copies of
+// the row may be in a mailbox or on the network, and whichever arrives first
+// decides. taken is false if there is nothing to mark; Apply then refuses the
+// lane's record or finds it already done.
 func (r *Runtime) skipThere(ctx context.Context, number uint32, source, destination entity.Ref, sequence uint64) (taken bool, err error) {
 	s := r.shard(number)
 	if s == nil {
@@ -114,7 +114,8 @@ func (a *activation) laneChanged(change *laneChange) {
 	}
 }
 
-// changed takes in the commit result of an operator's change, and begins the lane again.
+// changed handles the commit result of an operator's change, and restarts the
+// lane.
 func (r *relay) changed(l *lane, err error) {
 	change := shift(&l.changes)
 	change.err = err

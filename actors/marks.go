@@ -10,9 +10,10 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// What a relay writes about its lanes: how far they are confirmed, refused attempts,
-// their parking, and operators' changes. All of it goes through the log under the
-// leadership, after the send that it tells of and before the next one that depends on it.
+// This file holds the records that a relay writes about its lanes:
+// acknowledgements, refused attempts, parking, and operators' changes. The
+// leader commits each of them after the send that it reports and before the
+// next send that depends on it.
 
 // written is the commit result of a lane's record.
 type written struct {
@@ -38,8 +39,9 @@ func (r *relay) write(l *lane) {
 	}
 }
 
-// confirm has rows removed that the destination has applied. A lane that flows is
-// confirmed once in an interval, unless its rows would fill memory or the outbox.
+// confirm removes the rows that the destination has applied. A busy lane is
+// acknowledged once per interval, unless its rows would fill memory or the
+// outbox.
 func (r *relay) confirm(l *lane) {
 	now := time.Now()
 	wait := r.rt.cfg.ConfirmInterval - now.Sub(l.confirmedAt)
@@ -99,13 +101,13 @@ func (r *relay) propose(l *lane, u *recordv1.LaneUpdate) {
 		r.leadership.Propose(rec, then)
 		return
 	}
-	// A confirmation rides in an entry that is written anyway. If it is lost, the rows
-	// are sent again and confirmed without effect.
+	// An acknowledgement is batched into an entry that is written anyway. If it
+	// is lost, the rows are resent and acknowledged again, without effect.
 	r.leadership.ProposeWithin(ackBatchDelay, rec, then)
 }
 
-// flushNow has records that may wait go now: a barrier calls for an entry, which takes
-// along what is queued.
+// flushNow commits delayed records now: a barrier triggers an entry, which
+// includes everything queued.
 func (r *relay) flushNow() { r.leadership.Barrier(func(error) {}) }
 
 // written acts on the commit result of a lane's record.

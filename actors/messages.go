@@ -8,7 +8,7 @@ import (
 
 // Messages to a shard actor, beside *call and the actor system's own.
 type (
-	// lead brings a leadership, leadershipEnded tells that it has ended.
+	// lead delivers a new Leadership; leadershipEnded reports that it was lost.
 	lead            struct{ leadership Leadership }
 	leadershipEnded struct{ leadership Leadership }
 
@@ -19,7 +19,7 @@ type (
 	broken struct{ entry *entry }
 	// busy: the answer to a retire that came while there is something to do.
 	busy struct{ entry *entry }
-	// bounced brings work back that an ending activation has not begun.
+	// bounced returns work that a stopping activation has not started.
 	bounced struct {
 		entry *entry
 		call  *call
@@ -54,7 +54,7 @@ type (
 type (
 	// retire: end if idle. withEvents: also if events are still to be sent.
 	retire struct{ withEvents bool }
-	// revoke: the leadership has ended. now: do not wait for what is in flight.
+	// revoke: leadership was lost. now: do not wait for records in flight.
 	revoke struct{ now bool }
 )
 

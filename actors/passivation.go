@@ -9,12 +9,12 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// How an activation ends without losing work. The shard actor says retire and holds new
-// work back; what it had sent before stands in the mailbox in front of it. The
-// activation answers busy, and gets what was held, or finished, and is stopped.
-// An activation that breaks says broken first, bounces what stands before retire,
-// and finishes when all its records have their commit result. The next one starts only
-// after Terminated.
+// An activation stops without losing work as follows. The shard actor sends
+// retire and holds back new work; earlier work is ahead of retire in the
+// mailbox. The activation answers either busy, and receives the held work, or
+// finished, and is stopped. An activation that fails first sends broken,
+// bounces the work that precedes retire, and finishes when all its records have
+// their results. The next activation starts only after Terminated.
 
 const (
 	// probationSize is the number of entities per shard that stay in memory after a single use.
@@ -198,6 +198,7 @@ func (g *shardActor) expire() {
 	}
 	g.expiring = true
 	rec := &recordv1.Record{Body: &recordv1.Record_Expire{Expire: &recordv1.Expire{ThroughGeneration: through}}}
-	// Its commit result does not matter: what was not forgotten now is found again.
+	// The result does not matter: keys that are not expired now are found again
+	// later.
 	leadership.Propose(rec, func(error) { g.rt.send(g.shard.shardActor, &expired{leadership}) })
 }

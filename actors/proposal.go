@@ -8,8 +8,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// proposal is one thing that an activation waits for: a commit or a barrier.
-// An activation's proposals form a queue; they get their commit results in order.
+// proposal is one thing that an activation waits for: a commit or a barrier. An
+// activation's proposals form a queue; their results arrive in order.
 type proposal struct {
 	commit *recordv1.Commit // nil for a barrier
 	after  snapshot         // what a commit leads to
@@ -58,7 +58,7 @@ func (a *activation) propose(p *proposal) {
 	a.handOver(p)
 }
 
-// handOver gives the leadership a commit that stands in the queue.
+// handOver proposes a commit that is in the queue.
 func (a *activation) handOver(p *proposal) {
 	if mutant.Off(mutant.OutputGate) {
 		for _, then := range p.then {
@@ -69,7 +69,8 @@ func (a *activation) handOver(p *proposal) {
 	a.schedulePurge(p.commit)
 	rec := &recordv1.Record{Body: &recordv1.Record_Commit{Commit: p.commit}}
 	if len(p.commit.GetApplied()) > 0 {
-		// No client waits for a handled event; a command behind it takes it along.
+		// No client waits for a handled event, so it can be batched with a
+		// later command.
 		a.leadership.ProposeWithin(eventBatchDelay, rec, a.commitResult(p))
 		return
 	}
@@ -84,8 +85,8 @@ const (
 	ackBatchDelay   = 100 * time.Millisecond
 )
 
-// barrier calls then when everything proposed so far has its commit result and the
-// leadership is known to have held at a moment after the call.
+// barrier calls then once all earlier proposals have their results and
+// leadership has been confirmed after the call.
 func (a *activation) barrier(then func(error)) {
 	if mutant.Off(mutant.ReadBarrier) {
 		then(nil)
@@ -97,7 +98,7 @@ func (a *activation) barrier(then func(error)) {
 	a.leadership.Barrier(a.commitResult(p))
 }
 
-// settled calls then when everything proposed so far has its commit result.
+// settled calls then once all earlier proposals have their results.
 func (a *activation) settled(then func(error)) {
 	if a.queue.empty() {
 		then(nil)
@@ -114,7 +115,8 @@ func (a *activation) commitResult(p *proposal) func(error) {
 	}
 }
 
-// settle notes a commit result and concludes, in order, all proposals that have theirs.
+// settle records a commit result and concludes, in order, all proposals that
+// have one.
 func (a *activation) settle(p *proposal) {
 	p.settled = true
 	for {
@@ -130,8 +132,8 @@ func (a *activation) settle(p *proposal) {
 	}
 }
 
-// conclude acts on a commit result: a commit becomes the committed state, a failed one
-// takes everything behind it down.
+// conclude acts on a commit result. A successful commit becomes the committed
+// state; a failed one also fails all later proposals.
 func (a *activation) conclude(p *proposal) {
 	err := p.err
 	switch {
@@ -156,7 +158,7 @@ func (a *activation) conclude(p *proposal) {
 	}
 }
 
-// failed is the answer to a commit that failed, or that stood behind one.
+// failed is the response to a commit that failed, or that was queued after one.
 func (a *activation) failed(err error) error {
 	if a.failure == nil {
 		a.failure = err
@@ -168,14 +170,15 @@ func (a *activation) failed(err error) error {
 	return err
 }
 
-// errEarlier is the answer to work that has no record of its own and that rests
-// on one that has failed.
+// errEarlier is the answer to work that has no record of its own and that
+// depends on one that has failed.
 func errEarlier() *entity.Error {
 	return entity.Errorf(entity.NotExecuted, "the answer depends on an earlier write that failed to commit: retry with the same key")
 }
 
-// asNotExecuted turns the commit result of another record, or of a barrier, into the answer
-// to work that has no record: it was not executed, whatever became of the other.
+// asNotExecuted converts the result of another record, or of a barrier, into
+// the response to work that has no record of its own. That work was not
+// executed, whatever happened to the other record.
 func asNotExecuted(err error) error {
 	if err == nil || entity.ReasonOf(err) == entity.NotExecuted {
 		return err

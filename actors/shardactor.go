@@ -91,7 +91,7 @@ func newShardActor(rt *Runtime, s *shard) *shardActor {
 	return &shardActor{rt: rt, shard: s, entries: map[entity.Ref]*entry{}, children: map[string]*entry{}, now: time.Now()}
 }
 
-// Receive takes one message. A shard actor must not die: what goes wrong costs the
+// Receive handles one message. A shard actor must not die: a failure loses the
 // message, never the shard.
 func (g *shardActor) Receive(c actor.Context) {
 	defer func() {
@@ -181,8 +181,9 @@ func notLeading(node string, shard uint32) *entity.Error {
 	return entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d", node, shard)
 }
 
-// begin begins a term. Leases may be handed over late: an older one has ended, and
-// in the place of the newer one it would have all work refused until the next term.
+// begin starts a term. A Leadership may arrive late. An older one has already
+// ended, and if it replaced the newer one, all work would be refused until the
+// next term.
 func (g *shardActor) begin(leadership Leadership) {
 	epoch, term := leadership.Epoch(), leadership.Term()
 	if epoch < g.epoch || epoch == g.epoch && term < g.term {
@@ -193,8 +194,8 @@ func (g *shardActor) begin(leadership Leadership) {
 		return
 	}
 	g.leadership, g.epoch, g.term = leadership, epoch, term
-	// Ends by itself when the leadership ends, as every leadership does; the message finds
-	// a later leadership, or no shard actor, and is then void.
+	// No cleanup is needed, because every Leadership ends. The message is
+	// ignored if it finds a later Leadership or no shard actor.
 	context.AfterFunc(leadership.Context(), func() { g.rt.send(g.shard.shardActor, &leadershipEnded{leadership}) })
 	g.takeover.begin(g)
 	g.timers.begin(g)

@@ -237,8 +237,8 @@ func (a *activation) appendRow(commit *recordv1.Commit, row *recordv1.Row) error
 	return err
 }
 
-// SettleCall commits an operator's commit result on an unknown call, in a shard that this node
-// leads.
+// SettleCall commits an operator's decision on a call whose outcome is unknown,
+// in a shard that this node leads.
 func (r *Runtime) SettleCall(ctx context.Context, number uint32, req *nodev1.SettleCallRequest) error {
 	c := newCall(ctx)
 	c.ref, c.work = protoref.Entity(req.GetEntity()), req

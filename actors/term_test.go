@@ -21,7 +21,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-func TestNoLease(t *testing.T) {
+func TestNoLeadership(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{})
 	e := ref("counter", "a")
@@ -47,7 +47,7 @@ func TestNoLease(t *testing.T) {
 }
 
 // A leadership that is handed over after a newer one does not take its place.
-func TestLateLease(t *testing.T) {
+func TestLateLeadership(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{})
 	e := ref("counter", "a")
@@ -61,7 +61,7 @@ func TestLateLease(t *testing.T) {
 
 // What is in flight when the leadership ends gets its verdict; the next term begins
 // with what is stored, whatever was in memory.
-func TestLeaseEndsInFlight(t *testing.T) {
+func TestLeadershipLostInFlight(t *testing.T) {
 	t.Parallel()
 	for _, commitResult := range []*entity.Error{
 		entity.Errorf(entity.NotExecuted, "never logged"), entity.Errorf(entity.OutcomeUnknown, "leadership lost"),
@@ -121,7 +121,7 @@ func TestReplacedLeaderRefusesNothingForGood(t *testing.T) {
 }
 
 // A handler that outlives the leadership decides nothing.
-func TestHandlerOutlivesLease(t *testing.T) {
+func TestHandlerOutlivesLeadership(t *testing.T) {
 	t.Parallel()
 	begun, free := make(chan struct{}, 1), make(chan struct{})
 	var slowOnce atomic.Bool

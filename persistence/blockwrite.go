@@ -24,8 +24,8 @@ type blockWriter struct {
 	// replaced is called for each stored pair that is overwritten or deleted. May be nil.
 	replaced func(key, value []byte)
 
-	merged, piece blockBuilder
-	key, low      []byte
+	merged, part blockBuilder
+	key, low     []byte
 }
 
 // create gives an empty bucket its last block.
@@ -97,19 +97,19 @@ func (w *blockWriter) split(bound []byte) error {
 		return w.put(&w.merged, bound)
 	}
 	even := size / ((size + maxBlock - 1) / maxBlock)
-	piece := &w.piece
-	piece.begin(w.merged.low)
+	part := &w.part
+	part.begin(w.merged.low)
 	for r := (blockReader{key: append(w.key[:0], w.merged.low...), rest: w.merged.pairs}); r.next(); {
-		if n := len(piece.pairs); n >= even || n > 0 && n+len(r.value) > maxBlock {
-			shortest := r.key[:commonPrefix(piece.last, r.key)+1]
-			if err := w.put(piece, shortest); err != nil {
+		if n := len(part.pairs); n >= even || n > 0 && n+len(r.value) > maxBlock {
+			shortest := r.key[:commonPrefix(part.last, r.key)+1]
+			if err := w.put(part, shortest); err != nil {
 				return err
 			}
-			piece.begin(shortest)
+			part.begin(shortest)
 		}
-		piece.add(r.key, r.value)
+		part.add(r.key, r.value)
 	}
-	return w.put(piece, bound)
+	return w.put(part, bound)
 }
 
 func (w *blockWriter) put(b *blockBuilder, bound []byte) error {

@@ -95,12 +95,12 @@ func (st *Step) allChanged(v *view, kind string, at *ChangePlace, changed Visito
 }
 
 func (st *Step) recentlyChanged(v *view, r *recent, kind []byte, at *ChangePlace, visit Visitor) error {
-	room := true
+	wantsMore := true
 	for number, raw := range r.from(at.Next) {
 		if !bytes.HasPrefix(raw, kind) {
 			continue
 		}
-		if st.More = !room || st.Looked == stepLength; st.More {
+		if st.More = !wantsMore || st.Looked == stepLength; st.More {
 			at.Next = number
 			return nil
 		}
@@ -112,7 +112,7 @@ func (st *Step) recentlyChanged(v *view, r *recent, kind []byte, at *ChangePlace
 			return err
 		}
 		if ok && e.Changed == number { // else its turn comes later
-			room = visit(e)
+			wantsMore = visit(e)
 		}
 	}
 	at.Next = at.Seen + 1

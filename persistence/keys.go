@@ -51,8 +51,8 @@ const (
 	bucketCount = len(buckets)
 	// numberSize is the length of a generation or sequence within a key.
 	numberSize = 8
-	// keyRoom is enough for most keys, which are then put together on the stack.
-	keyRoom = 192
+	// keyCapacity is enough for most keys, which are then put together on the stack.
+	keyCapacity = 192
 	// maxKeySize is bbolt's limit: a longer key is refused by Apply, since the
 	// flush could not write it.
 	maxKeySize = bolt.MaxKeySize
@@ -125,13 +125,13 @@ func number(b string) uint64 {
 
 // stateKey is the key of an entity's record: sub-key "".
 func stateKey(ref entity.Ref) string {
-	return string(appendPart(appendRef(make([]byte, 0, keyRoom), ref), ""))
+	return string(appendPart(appendRef(make([]byte, 0, keyCapacity), ref), ""))
 }
 
 // laneKey is the key of a lane (source, destination) or of an applied mark
 // (destination, source).
 func laneKey(first, second entity.Ref) string {
-	return string(appendRef(appendRef(make([]byte, 0, keyRoom), first), second))
+	return string(appendRef(appendRef(make([]byte, 0, keyCapacity), first), second))
 }
 
 // cutRef takes an entity off the front of a key.

@@ -114,23 +114,23 @@ const (
 // as large as the one before.
 type filter struct {
 	layers []*bloom.BloomFilter
-	room   uint64 // keys that the last layer has room for
+	free   uint64 // keys that the last layer has room for
 	last   uint64 // size of the last layer in keys
 }
 
 // reserve makes room for a number of keys that is known beforehand.
 func (f *filter) reserve(keys uint64) {
 	f.last = max(keys, filterKeysMin)
-	f.room = f.last
+	f.free = f.last
 	bits, _ := bloom.EstimateParameters(uint(f.last), filterRate)
 	f.layers = append(f.layers, bloom.New(bits, filterHashes))
 }
 
 func (f *filter) add(key []byte) {
-	if f.room == 0 {
+	if f.free == 0 {
 		f.reserve(2 * f.last)
 	}
-	f.room--
+	f.free--
 	f.layers[len(f.layers)-1].Add(key)
 }
 

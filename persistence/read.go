@@ -66,7 +66,7 @@ func (s *Store) Applied(destination, source entity.Ref) (*recordv1.Applied, erro
 // Key is what is remembered under an idempotency key of an entity, nil if
 // nothing is.
 func (s *Store) Key(ref entity.Ref, commandType string, key []byte) (*recordv1.KeyRecord, error) {
-	tuple := appendPart(appendPart(appendRef(make([]byte, 0, keyRoom), ref), commandType), key)
+	tuple := appendPart(appendPart(appendRef(make([]byte, 0, keyCapacity), ref), commandType), key)
 	var r *recordv1.KeyRecord
 	err := s.read(func(v *view) error {
 		record := v.findKey(s.generations, tuple)

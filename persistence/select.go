@@ -104,7 +104,7 @@ func (st *Step) byID(v *view, kind string, sel Selection, behind string, visit V
 		from = after(string(appendPart([]byte(kind), behind)))
 	}
 	st.More = c.seek(from)
-	for room := true; st.More && room && st.Looked < stepLength; st.Looked++ {
+	for wantsMore := true; st.More && wantsMore && st.Looked < stepLength; st.Looked++ {
 		id, subkey, err := cutPart(c.key[len(kind):])
 		if err != nil {
 			return err
@@ -127,7 +127,7 @@ func (st *Step) byID(v *view, kind string, sel Selection, behind string, visit V
 			}
 			if ok && (sel.Deleted || !e.Deleted) {
 				st.Count++
-				room = visit == nil || visit(e)
+				wantsMore = visit == nil || visit(e)
 			}
 		}
 		st.More = c.next()
@@ -141,13 +141,13 @@ func (st *Step) byIndex(v *view, kind string, sel Selection, behind Place, visit
 	if behind.ID != "" {
 		from = max(from, after(string(appendPart([]byte(index+valueKey(behind.Value)), behind.ID))))
 	}
-	room := true
+	wantsMore := true
 	for ok := c.seek(from); ok; ok = c.next() {
 		value, rest, _ := strings.Cut(c.key[len(index):], valueEnd)
 		if value = strings.ReplaceAll(value, valueZero, "\x00"); sel.To != "" && value >= sel.To {
 			break
 		}
-		if st.More = !room || st.Looked == stepLength; st.More {
+		if st.More = !wantsMore || st.Looked == stepLength; st.More {
 			break
 		}
 		id, _, err := cutPart(rest)
@@ -163,7 +163,7 @@ func (st *Step) byIndex(v *view, kind string, sel Selection, behind Place, visit
 			if !ok {
 				return cmp.Or(err, errors.New("an index refers to an entity that does not exist"))
 			}
-			room = visit(e)
+			wantsMore = visit(e)
 		}
 	}
 	return nil

@@ -39,8 +39,8 @@ func (s *Store) CopyFile(dir string) (path string, meta *recordv1.ShardMeta, err
 	return path, meta, nil
 }
 
-// copyPiece is how much of a copy is in the page cache at a time.
-const copyPiece = 16 << 20
+// copyChunk is how much of a copy is in the page cache at a time.
+const copyChunk = 16 << 20
 
 func (s *Store) copyFile(dir string) (path string, err error) {
 	f, err := os.CreateTemp(dir, "shard-*.copy")
@@ -61,7 +61,7 @@ func (s *Store) copyFile(dir string) (path string, err error) {
 			if _, err := f.WriteAt(buf, at); err != nil {
 				return err
 			}
-			if at > 0 && at%copyPiece == 0 {
+			if at > 0 && at%copyChunk == 0 {
 				if err := system.SyncAndEvict(f); err != nil {
 					return err
 				}

@@ -20,7 +20,7 @@ func (s *Store) FirstEntry(ref entity.Ref, from, to string) (e *entity.Entry, er
 }
 
 func (v *view) firstEntry(ref entity.Ref, from, to string) (*entity.Entry, error) {
-	prefix := string(appendRef(make([]byte, 0, keyRoom), ref))
+	prefix := string(appendRef(make([]byte, 0, keyCapacity), ref))
 	c := v.cursor(tablesBucket, prefix)
 	if c.end = prefix + to; !c.seek(prefix + from) {
 		return nil, nil
@@ -33,9 +33,9 @@ func (v *view) firstEntry(ref entity.Ref, from, to string) (*entity.Entry, error
 }
 
 // CountEntries counts the entries of an entity's tables, up to most.
-func (s *Store) CountEntries(ref entity.Ref, most int) (n int, err error) {
+func (s *Store) CountEntries(ref entity.Ref, maximum int) (n int, err error) {
 	err = s.inSteps(tablesBucket, string(appendRef(nil, ref)), "", func(_ *view, c *cursor) (string, error) {
-		if n++; n >= most {
+		if n++; n >= maximum {
 			return "", nil
 		}
 		return c.key + "\x00", nil

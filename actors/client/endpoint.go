@@ -89,7 +89,7 @@ func newEndpoint(address string, nth int, cfg Config, fence *epochFence) (*endpo
 // at is a time since the endpoint was made, never 0.
 func (e *endpoint) at(now time.Time) int64 { return 1 + int64(now.Sub(e.born)) }
 
-func (e *endpoint) trouble(now time.Time) { e.avoid.Store(e.at(now.Add(avoidFor))) }
+func (e *endpoint) markFailed(now time.Time) { e.avoid.Store(e.at(now.Add(avoidFor))) }
 
 func (e *endpoint) works() {
 	e.avoid.Store(0)

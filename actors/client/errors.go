@@ -161,54 +161,54 @@ func rejected(st *status.Status, info *errdetails.ErrorInfo) *RejectedError {
 	return r
 }
 
-// commitResult says what to do with a failed attempt.
-type commitResult struct {
+// retryDecision says what to do with a failed attempt.
+type retryDecision struct {
 	again bool
 	// unknown: this attempt may have been executed.
 	unknown bool
-	// link: the node or the way to it is in trouble, ask another one first.
+	// link: the node or the connection to it is failing; try another one first.
 	link bool
 	// lost: the node was there before.
 	lost bool
-	// stranger: what has answered is no node of Writ, and no waiting makes it one.
-	stranger bool
+	// foreign: the server is not a Writ node, so retrying it cannot help.
+	foreign bool
 	// notYet: the entity has asked to wait.
 	notYet bool
 }
 
 // judge decides by reason; and where Writ has not spoken, by code. sent tells
 // whether the attempt may have left this process.
-func judge(a answer, sent bool) commitResult {
+func judge(a answer, sent bool) retryDecision {
 	if a.info {
 		switch a.err.Reason {
 		case ReasonNotYet:
-			return commitResult{again: true, notYet: true}
+			return retryDecision{again: true, notYet: true}
 		case ReasonNotExecuted, ReasonOverloaded:
-			return commitResult{again: true}
+			return retryDecision{again: true}
 		case ReasonOutcomeUnknown:
-			return commitResult{again: true, unknown: true}
+			return retryDecision{again: true, unknown: true}
 		case ReasonExpired, ReasonInFlight:
-			return commitResult{unknown: true}
+			return retryDecision{unknown: true}
 		case ReasonInvalid, ReasonTooLarge, ReasonKeyReused, ReasonVersionMismatch, ReasonCancelled,
 			ReasonUnauthenticated, ReasonDenied, ReasonHandlerPanic:
-			return commitResult{}
+			return retryDecision{}
 		}
 		// A reason of a newer version.
-		return commitResult{again: a.err.Code == codes.Unavailable, unknown: true}
+		return retryDecision{again: a.err.Code == codes.Unavailable, unknown: true}
 	}
 	if v, ok := judgeOther(a.err, sent); ok {
 		return v
 	}
 	switch a.err.Code {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled:
-		return commitResult{again: true, unknown: sent, link: true}
+		return retryDecision{again: true, unknown: sent, link: true}
 	case codes.ResourceExhausted:
-		return commitResult{again: true, unknown: sent}
+		return retryDecision{again: true, unknown: sent}
 	case codes.Internal, codes.Unknown, codes.DataLoss:
 		// On the wire: a broken stream. Not sent: a request that cannot be encoded.
-		return commitResult{again: sent, unknown: sent}
+		return retryDecision{again: sent, unknown: sent}
 	default:
-		return commitResult{unknown: sent && a.err.Code != codes.Unimplemented}
+		return retryDecision{unknown: sent && a.err.Code != codes.Unimplemented}
 	}
 }
 

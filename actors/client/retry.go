@@ -51,13 +51,13 @@ type call struct {
 	// unknown: an attempt may have been executed.
 	unknown  bool
 	attempts int
-	// exhausted counts answers of RESOURCE_EXHAUSTED that Writ did not make, strangers
+	// exhausted counts answers of RESOURCE_EXHAUSTED that Writ did not make, foreignAnswers
 	// the last attempts, one after the other, that met no node of Writ.
-	exhausted int
-	strangers int
-	switches  int
-	backoff   backoff.ExponentialBackOff
-	replayed  bool // flag in the metadata of the last answer
+	exhausted      int
+	foreignAnswers int
+	switches       int
+	backoff        backoff.ExponentialBackOff
+	replayed       bool // flag in the metadata of the last answer
 	// told is the last answer of Writ itself: of a cluster in trouble it says more
 	// than the refused connection of a node that is down.
 	told *Error
@@ -100,7 +100,7 @@ func (k *call) run(ctx context.Context) error {
 		a.err.Address = node.address
 		if v.link {
 			v.lost = v.unknown || node.met.Load()
-			node.trouble(time.Now())
+			node.markFailed(time.Now())
 			k.client.nodes.look(ctx)
 		}
 		if a.info {
@@ -145,7 +145,7 @@ func (k *call) tell(last *Error) {
 }
 
 // once makes one attempt. A nil answer means OK.
-func (k *call) once(ctx context.Context, node *endpoint) (*answer, commitResult) {
+func (k *call) once(ctx context.Context, node *endpoint) (*answer, retryDecision) {
 	ctx, cancel := context.WithTimeout(ctx, max(k.timeout, k.client.cfg.AttemptTimeout))
 	defer cancel()
 	if k.timeout == 0 { // a slow list must not turn commands away from the node
@@ -154,13 +154,13 @@ func (k *call) once(ctx context.Context, node *endpoint) (*answer, commitResult)
 	}
 	sent, err := k.send(ctx, node)
 	if err == nil {
-		return nil, commitResult{}
+		return nil, retryDecision{}
 	}
 	a := read(status.Convert(err))
 	if failure := node.monitor.Failure(); failure != nil && !a.info && a.err.Code == codes.Unavailable {
 		a.err.Message = failure.Error()
 		if failure.Misconfigured() {
-			return &a, commitResult{again: true, unknown: sent, link: true, stranger: true}
+			return &a, retryDecision{again: true, unknown: sent, link: true, foreign: true}
 		}
 	}
 	return &a, judge(a, sent)
@@ -171,7 +171,7 @@ func (k *call) once(ctx context.Context, node *endpoint) (*answer, commitResult)
 func (k *call) send(ctx context.Context, node *endpoint) (bool, error) {
 	shares := k.shares(ctx)
 	if shares {
-		if fate, err := k.onStream(ctx, node); fate == mux.Sent {
+		if sendStatus, err := k.onStream(ctx, node); sendStatus == mux.Sent {
 			return true, err
 		}
 	}
@@ -191,22 +191,22 @@ func (k *call) send(ctx context.Context, node *endpoint) (bool, error) {
 
 // givesUp reports whether going on is no use: something is over a limit, or nobody at
 // any address is a node.
-func (k *call) givesUp(a answer, v commitResult) bool {
+func (k *call) givesUp(a answer, v retryDecision) bool {
 	if a.err.Code == codes.ResourceExhausted && !a.info {
 		k.exhausted++
 	}
-	if v.stranger {
-		k.strangers++
+	if v.foreign {
+		k.foreignAnswers++
 	} else {
-		k.strangers = 0
+		k.foreignAnswers = 0
 	}
-	return k.exhausted >= exhaustedMax || k.strangers >= len(k.client.nodes.all())
+	return k.exhausted >= exhaustedMax || k.foreignAnswers >= len(k.client.nodes.all())
 }
 
 // pause waits before the next attempt. A node that could not be reached costs no
 // pause as long as there is another address to try, and one that was lost just now
 // a short one. It returns false if the call's time ends first.
-func (k *call) pause(ctx context.Context, v commitResult, hint time.Duration) bool {
+func (k *call) pause(ctx context.Context, v retryDecision, hint time.Duration) bool {
 	if ctx.Err() != nil {
 		return false
 	}

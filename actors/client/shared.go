@@ -55,18 +55,18 @@ func (k *call) onStream(ctx context.Context, node *endpoint) (mux.SendStatus, er
 		node.stream.Replace()
 		return mux.Declined, nil
 	}
-	resp, fate, err := node.stream.Call(ctx, k.command)
+	resp, sendStatus, err := node.stream.Call(ctx, k.command)
 	k.command.Tag, k.command.Control = 0, nil // a unary call with them would be refused
-	if fate == mux.Declined || err != nil {
-		return fate, err
+	if sendStatus == mux.Declined || err != nil {
+		return sendStatus, err
 	}
 	if resp.GetRejection() != nil {
 		k.replayed = resp.GetReplayed()
-		return fate, status.ErrorProto(resp.GetRejection())
+		return sendStatus, status.ErrorProto(resp.GetRejection())
 	}
-	if size, most := proto.Size(resp), k.client.cfg.MessageMax; size > most {
-		return fate, status.Errorf(codes.ResourceExhausted, "received message larger than max (%d vs. %d)", size, most)
+	if size, maximum := proto.Size(resp), k.client.cfg.MessageMax; size > maximum {
+		return sendStatus, status.Errorf(codes.ResourceExhausted, "received message larger than max (%d vs. %d)", size, maximum)
 	}
 	k.outcome = resp
-	return fate, nil
+	return sendStatus, nil
 }

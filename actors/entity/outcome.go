@@ -129,26 +129,26 @@ func CheckLimit(name string, value int64) error {
 // OverLimit returns the error for something that exceeds a size limit. All such
 // errors are created here so that they have the same details: "limit" (the name
 // in docs/limits.md), "max" and "size".
-func OverLimit(what, limit string, size, most int) *Error {
-	return overLimit("the %s has %d bytes, limit %s is %d", what, limit, size, most)
+func OverLimit(what, limit string, size, maximum int) *Error {
+	return overLimit("the %s has %d bytes, limit %s is %d", what, limit, size, maximum)
 }
 
 // TooMany is [OverLimit] for a limit on a count.
-func TooMany(what, limit string, number, most int) *Error {
-	return overLimit("too many %s: %d, limit %s is %d", what, limit, number, most)
+func TooMany(what, limit string, number, maximum int) *Error {
+	return overLimit("too many %s: %d, limit %s is %d", what, limit, number, maximum)
 }
 
-func overLimit(format, what, limit string, size, most int) *Error {
-	return Errorf(TooLarge, format, what, size, limit, most).
-		With("limit", limit).With("max", strconv.Itoa(most)).With("size", strconv.Itoa(size))
+func overLimit(format, what, limit string, size, maximum int) *Error {
+	return Errorf(TooLarge, format, what, size, limit, maximum).
+		With("limit", limit).With("max", strconv.Itoa(maximum)).With("size", strconv.Itoa(size))
 }
 
 // Overload returns the error for work that is refused because a capacity limit
 // is currently reached. Its details are "limit" (the name in docs/limits.md)
 // and "max".
-func Overload(limit string, most int64, format string, args ...any) *Error {
-	return Errorf(Overloaded, format+" (limit %s is %d): retry later with the same key", append(args, limit, most)...).
-		With("limit", limit).With("max", strconv.FormatInt(most, 10))
+func Overload(limit string, maximum int64, format string, args ...any) *Error {
+	return Errorf(Overloaded, format+" (limit %s is %d): retry later with the same key", append(args, limit, maximum)...).
+		With("limit", limit).With("max", strconv.FormatInt(maximum, 10))
 }
 
 // With returns e with one more detail.

@@ -117,16 +117,16 @@ func (w *World) apply(l *leadership, rec *recordv1.Record) error {
 		rec.Term = l.Term()
 	}
 	entry, err := proto.Marshal(&recordv1.Entry{Format: format.Max, LogTime: l.LogTime(), Records: []*recordv1.Record{rec}})
-	var verdicts []error
+	var results []error
 	if err == nil {
-		verdicts, err = w.store.Apply(w.index.Add(1), l.Term(), entry)
+		results, err = w.store.Apply(w.index.Add(1), l.Term(), entry)
 	}
 	if err != nil {
 		w.journal.fault("the store has failed: " + err.Error())
 		return err
 	}
-	if verdicts[0] == nil && rec.GetCommit() != nil {
+	if results[0] == nil && rec.GetCommit() != nil {
 		w.journal.committed(rec)
 	}
-	return verdicts[0]
+	return results[0]
 }

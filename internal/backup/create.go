@@ -227,7 +227,7 @@ func (c *creation) copy(ctx context.Context, shard uint32) error {
 	}
 	file, err := c.archive.put(ctx, c.cut.Backup, fmt.Sprintf("shard-%04d", shard), func(w io.Writer) error {
 		for {
-			piece, err := stream.Recv()
+			chunk, err := stream.Recv()
 			if errors.Is(err, io.EOF) {
 				return nil
 			}
@@ -235,13 +235,13 @@ func (c *creation) copy(ctx context.Context, shard uint32) error {
 				return err
 			}
 			if s := &c.cut.Shards[shard]; s.Index == 0 {
-				s.Index = piece.GetIndex()
+				s.Index = chunk.GetIndex()
 				c.want()
 			}
-			if _, err := w.Write(piece.GetFrame()); err != nil {
+			if _, err := w.Write(chunk.GetFrame()); err != nil {
 				return err
 			}
-			c.Progress(Progress{"copying shards", float64(shard) + float64(piece.GetSent())/float64(piece.GetSize()), len(c.cut.Shards)})
+			c.Progress(Progress{"copying shards", float64(shard) + float64(chunk.GetSent())/float64(chunk.GetSize()), len(c.cut.Shards)})
 			if err := c.keepUp(ctx); err != nil {
 				return err
 			}

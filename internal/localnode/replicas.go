@@ -22,13 +22,14 @@ type Replicas struct {
 	leaderships map[uint32]*replica.Leadership // last one handed over
 }
 
-// NewReplicas returns the replicas of p. The runtime gets each leadership through wrap.
+// NewReplicas returns the replicas of p. The runtime gets each Leadership
+// through wrap.
 func NewReplicas(p *Parts, wrap func(l *replica.Leadership, shard uint32) actors.Leadership) *Replicas {
 	return &Replicas{parts: p, wrap: wrap, leaderships: map[uint32]*replica.Leadership{}}
 }
 
-// Lead hands a leadership to the shard actor, each one once. A leadership that comes before its
-// shard actor is open is handed over by Open.
+// Lead passes each Leadership to the shard actor once. If the shard actor is
+// not open yet, Open passes it on later.
 func (r *Replicas) Lead(shard uint32, leadership *replica.Leadership) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -180,8 +181,8 @@ func ServerNodes(servers []replica.Server) []string {
 	return names
 }
 
-// ShedLeaderships has leaderships handed over at once, while the node goes on: the
-// agent gives each one, then and later, to a node that is better off.
+// ShedLeaderships transfers leaderships at once, while the node keeps running.
+// The agent moves each current and future one to a healthier node.
 func (n *Node) ShedLeaderships() {
 	if p := n.Parts(); p != nil {
 		p.Agent.Poke()

@@ -46,7 +46,7 @@ const (
 	hashWait   = 10 * time.Second
 	// auditThrottle is how many times as long the auditor rests as it has read stores.
 	auditThrottle = 50
-	// auditSoon is when a round begins after a leadership has.
+	// auditSoon is the delay between gaining a leadership and the next round.
 	auditSoon = time.Second
 	// auditAgain is when an unchanged shard is recounted and walked all the same. Both
 	// write into logs, for they need a checkpoint and barriers: an idle cluster should

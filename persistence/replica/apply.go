@@ -74,9 +74,9 @@ func (g *group) applyAll(entries []consensus.Committed) error {
 	return nil
 }
 
-// swapIn installs a snapshot; the core lets nothing else be written meanwhile. After a
-// crash behind the first step the replica is as it was, and behind the second the mark
-// tells its next start to make the third.
+// swapIn installs a snapshot; the core allows no other write meanwhile. After a
+// crash following the first step, the replica is unchanged. After a crash
+// following the second, the marker tells the next start to perform the third.
 func (g *group) swapIn(r *received) error {
 	g.supersede(r.Term)
 	g.log.installing(r.Index, g.machine.floor())
@@ -92,7 +92,8 @@ func (g *group) swapIn(r *received) error {
 	return nil
 }
 
-// supersede ends a leadership before the state machine shows it anything of a later term.
+// supersede ends a Leadership before the state machine applies anything from a
+// later term.
 func (g *group) supersede(term uint64) {
 	if l := g.leadership.Load(); l != nil && term > l.term {
 		l.end(errSuperseded)

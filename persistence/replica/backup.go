@@ -45,7 +45,7 @@ func (r *Replica) Entries(first, last uint64, bytes int) ([]consensus.Entry, err
 // KeepLog keeps the entries from first on for a time, in place of what the holder has asked
 // for before; 0 keeps none.
 func (r *Replica) KeepLog(holder string, first uint64, life time.Duration) {
-	if state, _ := r.standing(); state == Serving {
+	if state, _ := r.currentState(); state == Serving {
 		r.log.keep(holder, first, life)
 	}
 }

@@ -24,8 +24,9 @@ const (
 	// arrives meanwhile goes together into the next one. More, smaller entries
 	// are much slower.
 	batchesInFlight = 2
-	// answerGrace is how long an ended leadership waits for the answers to its entries
-	// in flight before it calls them unknown. They may never come.
+	// answerGrace is how long the batcher waits for the results of in-flight
+	// entries after leadership is lost, before it reports them as unknown. They
+	// may never arrive.
 	answerGrace = 100 * time.Millisecond
 )
 
@@ -45,10 +46,10 @@ type batch struct {
 	round   *round
 }
 
-// batcher packs a leadership's records into log entries and brings the answers back.
-// Two goroutines do it: propose hands entries to the loop, settle waits for the
-// answers and makes all callbacks. They end after the leadership has. The queue has no bound
-// of its own: whoever proposes looks at Lease.Load.
+// batcher packs a leader's records into log entries and returns their results.
+// It has two goroutines: propose passes entries to the loop, and settle waits
+// for the results and makes all callbacks. Both exit after leadership is lost.
+// The queue itself is unbounded: proposers must check [Leadership.Load].
 type batcher struct {
 	leadership *Leadership
 	rounds     *rounds
@@ -81,8 +82,8 @@ func newBatcher(l *Leadership, shared *rounds, submit func(term uint64, entry []
 	return b
 }
 
-// add queues a record, or a barrier if it is nil. With patience it calls for an
-// entry only if none has come by then.
+// add queues a record, or a barrier if it is nil. With a delay, the record
+// triggers a new entry only if none has been written by then.
 func (b *batcher) add(rec *recordv1.Record, done func(error), timeout time.Duration) {
 	it := item{done: done}
 	if rec != nil {
@@ -120,7 +121,7 @@ func (b *batcher) add(rec *recordv1.Record, done func(error), timeout time.Durat
 	}
 }
 
-// callOverdue is called when a patient record has waited long enough.
+// callOverdue is called when a delayed record has waited long enough.
 func (b *batcher) callOverdue() {
 	b.mu.Lock()
 	b.overdue = time.Time{}
@@ -134,8 +135,8 @@ func (b *batcher) load() (records, bytes int) {
 	return b.records, b.bytes
 }
 
-// close waits until everything queued before the call is answered. The leadership must
-// have ended.
+// close waits until everything queued before the call is answered. Call it only
+// after leadership is lost.
 func (b *batcher) close() {
 	<-b.drained
 	b.mu.Lock()
@@ -146,7 +147,7 @@ func (b *batcher) close() {
 	}
 }
 
-// propose runs until the leadership ends.
+// propose runs until leadership is lost.
 func (b *batcher) propose() {
 	defer close(b.proposed)
 	for {
@@ -224,13 +225,14 @@ func (b *batcher) encode(next *batch) []byte {
 		}
 	}
 	if format.Max >= format.Note && active >= format.Note {
-		// Behind the items' records: deliver counts so.
+		// This must follow the items' records, because deliver matches results
+		// by position.
 		out = b.append(out, &recordv1.Record{Body: &recordv1.Record_Note{Note: &recordv1.Note{}}})
 	}
 	return out
 }
 
-// append adds a record of the leadership's own to an entry.
+// append adds one of the leader's own records to an entry.
 func (b *batcher) append(out []byte, rec *recordv1.Record) []byte {
 	rec.Epoch, rec.Term = b.leadership.epoch, b.leadership.term
 	encoded, _ := proto.Marshal(rec) // it has no text that could be invalid
@@ -282,8 +284,8 @@ func (b *batcher) deliverQueued() bool {
 	return true
 }
 
-// wait returns the results of a batch's records, or sets its error. An answer that
-// speaks of lost leadership ends the leadership.
+// wait returns the results of a batch's records, or sets its error. A result
+// that indicates lost leadership ends the Leadership.
 func (b *batcher) wait(next *batch) []error {
 	r := next.request
 	if r == nil {
@@ -328,8 +330,8 @@ func (b *batcher) deliver(next *batch, results []error) {
 	}
 }
 
-// result is the state machine's answer to one record. A refusal for its term means
-// that the leadership is over.
+// result converts the state machine's answer to one record. A refusal because
+// of the term means that leadership is lost.
 func (b *batcher) result(results []error, i int) error {
 	if i >= len(results) {
 		return entity.Errorf(entity.OutcomeUnknown, "the state machine gave no answer to record %d", i)

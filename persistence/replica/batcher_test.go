@@ -164,7 +164,7 @@ func TestBarriersRideWithRecords(t *testing.T) {
 	})
 }
 
-func TestFailedEntriesAndTheLease(t *testing.T) {
+func TestFailedEntriesAndLeadership(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name string
@@ -202,7 +202,7 @@ func TestFailedEntriesAndTheLease(t *testing.T) {
 	}
 }
 
-func TestEndedLeaseAnswersEverythingOnce(t *testing.T) {
+func TestLostLeadershipAnswersEverythingOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
@@ -222,7 +222,7 @@ func TestEndedLeaseAnswersEverythingOnce(t *testing.T) {
 	})
 }
 
-func TestRefusedTermEndsTheLease(t *testing.T) {
+func TestRefusedTermEndsLeadership(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)

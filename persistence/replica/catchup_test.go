@@ -345,7 +345,7 @@ func TestSilentSenderOfAFileIsGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit, pieces = 5 * time.Second, 20
 		from, to := net.Pipe()
-		r := patientConn{from, limit}
+		r := idleTimeoutConn{from, limit}
 		go func() {
 			for range pieces {
 				<-time.After(limit - time.Millisecond)

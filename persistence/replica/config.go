@@ -40,10 +40,9 @@ type Config struct {
 	// LogRetention is the age at which entries leave the log at the latest, unless a follower or a
 	// backup needs them. DefaultLogRetention if 0.
 	LogRetention time.Duration
-	// CheckSpace is asked before a shard file is copied or received: an error says why the
-	// disk should not take so many bytes more, and the file travels later. The bytes
-	// are those of all files on their way that are not written yet. Nil: there is
-	// always room.
+	// CheckSpace is called before a shard file is copied or received, with the
+	// unwritten bytes of all transfers in progress. If it returns an error, the
+	// transfer is postponed. If it is nil, space is not checked.
 	CheckSpace func(bytes int64) error
 	// OnLeadership is given every new leadership of a shard. The one before has ended and
 	// answered everything. OnLeader is told which node a replica believes to lead,

@@ -12,7 +12,8 @@ import (
 const (
 	// acceptPause is the pause after the listener has given an error.
 	acceptPause = 50 * time.Millisecond
-	// warnPause is the pause between two warnings of the same trouble with one node.
+	// warnPause is the minimum interval between two warnings of the same
+	// failure with one node.
 	warnPause = 10 * time.Second
 )
 
@@ -42,15 +43,15 @@ func (h *Host) serve(conn net.Conn) {
 	case err != nil:
 		h.logger.Debug("connection refused", slog.String("remote", conn.RemoteAddr().String()), slog.String("from", said.from.Node), slog.Any("error", err))
 	case said.purpose == forSnapshot:
-		patient := patientConn{conn, h.config.Timing.RPC}
-		err := h.receiveSnapshot(patient)
-		h.warn("a snapshot was not received", said.from.Node, errors.Join(err, writeAnswer(patient, err)))
+		timed := idleTimeoutConn{conn, h.config.Timing.RPC}
+		err := h.receiveSnapshot(timed)
+		h.warn("a snapshot was not received", said.from.Node, errors.Join(err, writeAnswer(timed, err)))
 	default:
 		h.warn("connection ended", said.from.Node, h.links.receive(ctx, conn, said))
 	}
 }
 
-// welcome says why a connection is not for this node, if so.
+// welcome returns an error if a connection is not meant for this node.
 func (h *Host) welcome(said hello) error {
 	switch {
 	case said.cluster != h.config.ClusterID:
@@ -64,23 +65,23 @@ func (h *Host) welcome(said hello) error {
 }
 
 // dial connects to a server's node. The connection is closed when the context ends.
-func (h *Host) dial(ctx context.Context, to Server, purpose byte) (patientConn, error) {
+func (h *Host) dial(ctx context.Context, to Server, purpose byte) (idleTimeoutConn, error) {
 	addr, ok := h.config.Resolve(to.Node)
 	if !ok {
-		return patientConn{}, errors.New("its address is not known")
+		return idleTimeoutConn{}, errors.New("its address is not known")
 	}
 	deadline := time.Now().Add(h.config.Timing.Dial)
 	dialing, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	conn, err := h.config.Dial(dialing, addr)
 	if err != nil {
-		return patientConn{}, err
+		return idleTimeoutConn{}, err
 	}
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
-	return patientConn{conn, h.config.Timing.RPC}, greet(conn, hello{h.config.ClusterID, h.server(0), to, purpose, h.ActiveFormat()}, deadline)
+	return idleTimeoutConn{conn, h.config.Timing.RPC}, greet(conn, hello{h.config.ClusterID, h.server(0), to, purpose, h.ActiveFormat()}, deadline)
 }
 
-// warn logs trouble with a node, if there is any, but not at every attempt.
+// warn logs a failure with a node, if there is one, at a limited rate.
 func (h *Host) warn(what, node string, err error) {
 	if err == nil || h.ctx.Err() != nil {
 		return
@@ -91,23 +92,24 @@ func (h *Host) warn(what, node string, err error) {
 	}
 }
 
-// patientConn lets its peer be slow, but not silent: each piece has the same time.
-type patientConn struct {
+// idleTimeoutConn lets its peer be slow, but not silent: each read and write
+// gets a new deadline.
+type idleTimeoutConn struct {
 	net.Conn
 	timeout time.Duration
 }
 
 // Read implements io.Reader.
-func (c patientConn) Read(b []byte) (int, error) {
+func (c idleTimeoutConn) Read(b []byte) (int, error) {
 	_ = c.SetReadDeadline(time.Now().Add(c.timeout)) // if it fails, so does what follows
 	return c.Conn.Read(b)
 }
 
 // Write implements io.Writer.
-func (c patientConn) Write(b []byte) (n int, err error) {
+func (c idleTimeoutConn) Write(b []byte) (n int, err error) {
 	for written := 0; n < len(b) && err == nil; n += written {
 		_ = c.SetWriteDeadline(time.Now().Add(c.timeout)) // as above
-		written, err = c.Conn.Write(b[n:min(n+pieceBytes, len(b))])
+		written, err = c.Conn.Write(b[n:min(n+chunkBytes, len(b))])
 	}
 	return n, err
 }

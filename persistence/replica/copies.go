@@ -16,22 +16,24 @@ import (
 
 // Times around the sending of a shard file.
 const (
-	// freshenLimit bounds the flush that makes a file younger before it is copied.
+	// freshenLimit bounds the flush that brings a file up to date before it is
+	// copied.
 	freshenLimit = 5 * time.Second
 	// copyLife is how long a copy is given to further followers, or to the same one
 	// again after an attempt that has failed.
 	copyLife = 30 * time.Second
-	// The log behind a copy is kept, for its receiver continues from there: pinWhile
-	// after each piece that was read, and pinAfter after the end, by when the leader knows
-	// the receiver's progress and keeps the log by that (see trim). The log grows
-	// meanwhile, so no longer than about maxPin for one copy, however slowly it goes.
+	// The log after a copy is retained, because the receiver continues from
+	// there. It is pinned for pinWhile after each chunk that is read, and for
+	// pinAfter after the end; by then the leader knows the receiver's progress
+	// and retains the log accordingly (see trim). The log grows meanwhile, so
+	// one copy pins it for at most about maxPin.
 	pinWhile = 10 * time.Minute
 	pinAfter = 30 * time.Second
 	maxPin   = time.Hour
 )
 
-// copies gives out copies of one shard file for sending. A long read of the file
-// itself would hold up its writer and make it grow.
+// copies provides copies of one shard file for sending. A long read of the file
+// itself would block its writer and make the file grow.
 type copies struct {
 	replica *Replica
 	dir     string
@@ -45,8 +47,8 @@ type copies struct {
 	older  map[*fileCopy]struct{} // still being read
 }
 
-// fileCopy is a copy and those who read it. It is deleted when nobody does and a
-// later one has taken its place, or it has grown old.
+// fileCopy is a reference-counted copy. It is deleted when it has no readers
+// and is either superseded or old.
 type fileCopy struct {
 	path    string
 	head    snapshotHead
@@ -56,7 +58,7 @@ type fileCopy struct {
 	slow    bool      // it was read for too long
 }
 
-// open gives the latest copy, or makes one, of the file as fresh as it can be had.
+// open returns the latest copy, or makes one that is as current as possible.
 func (c *copies) open() (snapshotHead, io.ReadCloser, error) {
 	c.making.Lock()
 	defer c.making.Unlock()
@@ -94,13 +96,14 @@ func (c *copies) make() (*fileCopy, error) {
 	if c.isClosed() {
 		return nil, ErrClosed
 	}
-	// Without room, attempt after attempt must cost no flush.
-	promised, err := c.promise()
+	// Check the space first, so that repeated attempts on a full disk cause no
+	// flushes.
+	reserved, err := c.reserve()
 	if err != nil {
 		c.short.note(c.replica.logger, err)
 		return nil, err
 	}
-	promised.end()
+	reserved.end()
 	store := c.replica.store
 	ctx, cancel := context.WithTimeout(c.replica.ctx, freshenLimit)
 	defer cancel()
@@ -142,17 +145,17 @@ func (c *copies) isClosed() bool {
 	return c.closed
 }
 
-// promise sets room for a copy aside. A copy is never larger than the file.
-func (c *copies) promise() (*promise, error) {
+// reserve reserves space for a copy. A copy is never larger than the file.
+func (c *copies) reserve() (*reservation, error) {
 	info, err := os.Stat(c.replica.path())
 	if err != nil {
 		return nil, err
 	}
-	return c.replica.host.room.promise(info.Size())
+	return c.replica.host.diskSpace.reserve(info.Size())
 }
 
-// copyFile copies the file when no other shard's is being copied: it takes what the
-// disk gives, and commands need it too.
+// copyFile copies the file, one shard at a time: copying uses all available
+// disk bandwidth, which commands need too.
 func (c *copies) copyFile() (path string, head *recordv1.ShardMeta, err error) {
 	slot := c.replica.host.copySlot
 	select {
@@ -161,13 +164,14 @@ func (c *copies) copyFile() (path string, head *recordv1.ShardMeta, err error) {
 		return "", nil, c.replica.ctx.Err()
 	}
 	defer func() { <-slot }()
-	// Those that wait for the slot must not take room from what is written now.
-	promised, err := c.promise()
+	// Reserve only now, so that waiting copies do not take space from the one
+	// being written.
+	reserved, err := c.reserve()
 	c.short.note(c.replica.logger, err)
 	if err != nil {
 		return "", nil, err
 	}
-	defer promised.end()
+	defer reserved.end()
 	index, _ := c.replica.store.FlushedIndex()
 	c.mu.Lock()
 	c.pin(index)
@@ -175,14 +179,14 @@ func (c *copies) copyFile() (path string, head *recordv1.ShardMeta, err error) {
 	return c.replica.store.CopyFile(c.dir)
 }
 
-// keep keeps the log behind a copy that is being read. The caller holds mu.
+// keep keeps the log after a copy that is being read. The caller holds mu.
 func (c *copies) keep(copied *fileCopy) {
 	copied.until = time.Now().Add(pinWhile)
 	c.pin(copied.head.Index)
 }
 
-// pin keeps the log from an index on, and what those need who read older copies. The
-// caller holds mu.
+// pin retains the log from an index on, and what the readers of older copies
+// need. The caller holds mu.
 func (c *copies) pin(index uint64) {
 	now := time.Now()
 	if c.latest != nil && c.latest.readers > 0 && now.Before(c.latest.until) {
@@ -196,8 +200,8 @@ func (c *copies) pin(index uint64) {
 	c.replica.log.pin(index, now.Add(pinWhile))
 }
 
-// renew is called when a piece of a copy was read. Without the log behind the copy its
-// receiver would need the next one, and so on for ever.
+// renew is called when a chunk of a copy has been read. Without the log after
+// the copy, its receiver would need another copy, and might never catch up.
 func (c *copies) renew(copied *fileCopy) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -264,8 +268,8 @@ func (c *copies) remove(copied *fileCopy) {
 	}
 }
 
-// sentFile is a copy on its way to a follower. It does not embed its file, which has
-// ways to be read past Read.
+// sentFile is a copy being sent to a follower. It does not embed its file,
+// whose other methods would bypass Read.
 type sentFile struct {
 	file   *os.File
 	copies *copies

@@ -15,15 +15,16 @@ import (
 	"writ/sharding"
 )
 
-// LogCorruptionError says that a node can no longer know what it has voted and what it has
-// acknowledged: its shared log, or its replica of the meta group, is damaged. It
-// must never vote again under its incarnation. Trouble that may pass (rights, a
-// full or failing disk, another process, a newer program) is not reported so: what
-// it hides may be sound.
+// LogCorruptionError reports that a node has lost its record of its votes and
+// acknowledged entries, because its shared log or its replica of the meta group
+// is damaged. The node must never vote again under its incarnation. Possibly
+// transient failures (permissions, a full or failing disk, another process, a
+// newer binary) are not reported this way, because the data may be intact.
 type LogCorruptionError struct {
 	Reason string
-	// InUse: the log store was open when it met the damage, and goroutines inside it
-	// may go on writing to its directory for as long as this process lives.
+	// InUse is set if the log store was open when the damage was found. Its
+	// goroutines may then keep writing to its directory until the process
+	// exits.
 	InUse bool
 }
 
@@ -34,8 +35,8 @@ func (l *LogCorruptionError) Error() string {
 // errDamaged marks damage that pebble does not mark.
 var errDamaged = errors.New("damaged")
 
-// panicked is a panic that was caught in pebble or a core, which panic on data that makes
-// no sense.
+// panicked is a panic that was caught in pebble or a core, which panic on
+// invalid data.
 type panicked struct{ cause any }
 
 func (p *panicked) Error() string { return fmt.Sprintf("panic: %v", p.cause) }
@@ -46,19 +47,19 @@ func (p *panicked) Unwrap() error {
 	return err
 }
 
-// corrupt reports whether an error of the log store means that what it read is not
-// what was written. What is not surely so is not: a sound log that is taken for a
-// damaged one costs a replica of every shard.
+// corrupt reports whether an error of the log store means that it read
+// something other than what was written. If in doubt it returns false, because
+// mistaking a healthy log for a damaged one costs a replica of every shard.
 func corrupt(err error) bool {
-	if _, trouble := errors.AsType[syscall.Errno](err); trouble || errors.Is(err, os.ErrNotExist) {
+	if _, transient := errors.AsType[syscall.Errno](err); transient || errors.Is(err, os.ErrNotExist) {
 		return false // the system cannot read it now, or the directory was moved away
 	}
 	return pebble.IsCorruptionError(err) || errors.Is(err, errDamaged) || errors.Is(err, errEntry)
 }
 
-// damaged is corrupt for what happens while log and meta group are opened, in a
-// directory that is there. Then it is damage, too, if a part is missing, or all that
-// tells which parts there are, and if the content makes the libraries panic.
+// damaged is like corrupt, for errors from opening the log and the meta group
+// in an existing directory. There, a missing file, a missing manifest and a
+// panic in the libraries also count as damage.
 func damaged(err error) bool {
 	if err == nil || errors.Is(err, errLocked) || isNewer(err) {
 		return false
@@ -66,7 +67,7 @@ func damaged(err error) bool {
 	if errors.Is(err, os.ErrNotExist) {
 		return true
 	}
-	if _, trouble := errors.AsType[syscall.Errno](err); trouble {
+	if _, transient := errors.AsType[syscall.Errno](err); transient {
 		return false
 	}
 	_, odd := quarantined(err)
@@ -75,8 +76,9 @@ func damaged(err error) bool {
 		strings.Contains(err.Error(), "object size mismatch") // pebble has no name for a table that is cut off
 }
 
-// asLogCorruption is the loss that an error of the log or of the meta group stands for, or
-// the error itself if it stands for none.
+// asLogCorruption converts an error of the log or the meta group to a
+// *LogCorruptionError if it indicates corruption, and otherwise returns it
+// unchanged.
 func asLogCorruption(err error) error {
 	if _, known := errors.AsType[*LogCorruptionError](err); known || !damaged(err) {
 		return err
@@ -84,8 +86,9 @@ func asLogCorruption(err error) error {
 	return &LogCorruptionError{Reason: strings.ReplaceAll(err.Error(), "\n", "; "), InUse: errors.Is(err, errEnded)}
 }
 
-// openLog opens the shared log and looks whether it is this node's and as long as
-// it was. A *LogCorruptionError leaves the host standing, with its replicas in quarantine.
+// openLog opens the shared log and checks that it belongs to this node and is
+// not truncated. After a *LogCorruptionError the host keeps running, with its
+// replicas quarantined.
 func (h *Host) openLog() error {
 	dir := filepath.Join(h.config.Dir, logDir)
 	log, err := openNodeLog(dir, h.config.fs, h.logger)
@@ -116,11 +119,12 @@ func (h *Host) openLog() error {
 	return nil
 }
 
-// checkEnd looks, before anything votes, for shard files that are ahead of the log:
-// the log has then lost its end, be it by a cut that pebble takes for the torn end
-// of a crash, or because it is an older copy. What that end held of other groups,
-// the meta group among them, nobody can know. A damaged file is no witness; it is
-// found when its replica is opened.
+// checkEnd looks for shard files that are ahead of the log, before any replica
+// votes. Such a file shows that the log has lost its end, either by a
+// truncation that pebble mistakes for a torn write or because it is an older
+// copy. The lost entries may have belonged to any group, including the meta
+// group. Damaged files are ignored here; they are detected when their replica
+// is opened.
 func (h *Host) checkEnd(log *nodeLog) error {
 	dir := filepath.Join(h.config.Dir, shardsDir)
 	entries, err := os.ReadDir(dir)
@@ -152,7 +156,7 @@ func (h *Host) checkEnd(log *nodeLog) error {
 	return nil
 }
 
-// behind says how the log lacks what its replica's file knows, "" if it does not.
+// behind describes how the log is behind its replica's file, or returns "".
 func (l *groupLog) behind(index, term uint64) string {
 	_, last := l.bounds()
 	current := l.number(stableTerm)
@@ -167,9 +171,10 @@ func (l *groupLog) behind(index, term uint64) string {
 	return ""
 }
 
-// AwaitLogCorruption waits until the shared log turns out to be damaged while it is in use,
-// and returns the *LogCorruptionError. It returns nil when the context ends, and for a log
-// that has failed for another reason: a new process may find it sound.
+// AwaitLogCorruption waits until the shared log turns out to be damaged while
+// it is in use, and returns the *LogCorruptionError. It returns nil when the
+// context ends, and for a log that has failed for another reason: a new process
+// may find it intact.
 func (h *Host) AwaitLogCorruption(ctx context.Context) error {
 	if h.log == nil {
 		return nil

@@ -102,7 +102,7 @@ func flip(path string) error {
 
 // Whatever is damaged in the log or in the meta replica, the node knows that it has
 // lost its memory before it votes, and says so as that.
-func TestDamageToLogOrMetaIsALossOfMemory(t *testing.T) {
+func TestDamageToLogOrMetaIsLogCorruption(t *testing.T) {
 	t.Parallel()
 	c := grown(t)
 	healthy := c.dirs["a"]
@@ -168,7 +168,7 @@ func TestDamageToLogOrMetaIsALossOfMemory(t *testing.T) {
 }
 
 // A meta directory with nothing in it may be a disk that is not mounted.
-func TestMissingMetaFolderIsRefused(t *testing.T) {
+func TestMissingMetaDirectoryIsRefused(t *testing.T) {
 	t.Parallel()
 	for _, gone := range []string{"meta", "meta/*"} {
 		c := grown(t)
@@ -314,13 +314,13 @@ func TestDamageThatIsFoundLater(t *testing.T) {
 func TestTroubleWithTheLogIsRefused(t *testing.T) {
 	t.Parallel()
 	c := grown(t)
-	for _, trouble := range []syscall.Errno{syscall.EIO, syscall.EACCES, syscall.EMFILE} {
+	for _, transient := range []syscall.Errno{syscall.EIO, syscall.EACCES, syscall.EMFILE} {
 		for _, suffix := range []string{".sst", ".log", "MANIFEST-"} {
 			c.change = func(config *Config) {
 				config.HeldLog = true
 				config.fs = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
 					if slices.Contains([]errorfs.OpKind{errorfs.OpOpen, errorfs.OpStat, errorfs.OpFileRead}, op.Kind) && strings.Contains(op.Path, suffix) {
-						return &fs.PathError{Op: "read", Path: op.Path, Err: trouble}
+						return &fs.PathError{Op: "read", Path: op.Path, Err: transient}
 					}
 					return nil
 				}))
@@ -328,11 +328,11 @@ func TestTroubleWithTheLogIsRefused(t *testing.T) {
 			h, err := NewHost(c.config("a"))
 			if err == nil {
 				_ = h.Close(t.Context())
-				t.Errorf("%s, %v: it is opened; lost: %v", suffix, trouble, h.lost)
+				t.Errorf("%s, %v: it is opened; lost: %v", suffix, transient, h.lost)
 				continue
 			}
-			if loss := new(LogCorruptionError); errors.As(err, &loss) || !errors.Is(err, trouble) {
-				t.Errorf("%s: %v, want %v", suffix, err, trouble)
+			if loss := new(LogCorruptionError); errors.As(err, &loss) || !errors.Is(err, transient) {
+				t.Errorf("%s: %v, want %v", suffix, err, transient)
 			}
 		}
 	}
@@ -385,7 +385,7 @@ func TestForeignMetaReplicaIsRefusedByName(t *testing.T) {
 
 // A directory that is sound in itself but older than what its node has acknowledged is found
 // out by the leader that remembers.
-func TestOlderCopyOfAFolderIsALossOfMemory(t *testing.T) {
+func TestOlderCopyOfADirectoryIsLogCorruption(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 2, nil)
 	c.start("a")

@@ -430,7 +430,7 @@ func TestHangingFlushMovesLeadershipAndComesBack(t *testing.T) {
 
 // Without its log, and without the files that would tell of it, a replica looks as
 // if it had never lived: it would vote and acknowledge again.
-func TestFolderThatLostItsLogIsRefused(t *testing.T) {
+func TestDirectoryThatLostItsLogIsRefused(t *testing.T) {
 	t.Parallel()
 	for _, loss := range []struct {
 		name string
@@ -469,7 +469,7 @@ func TestFolderThatLostItsLogIsRefused(t *testing.T) {
 	}
 }
 
-func TestFolderWithItsLogIsTaken(t *testing.T) {
+func TestDirectoryWithItsLogIsAccepted(t *testing.T) {
 	t.Parallel()
 	held := false
 	c := newCluster(t, 1, func(config *Config) { config.HeldLog = held })

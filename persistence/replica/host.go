@@ -37,7 +37,7 @@ type Host struct {
 	purges           chan func()     // see expireLogs
 	compactSlot      chan struct{}   // one is compacted
 	openedBefore     sync.Map        // of groupKey; see quickOpen
-	room             *room           // for files on their way
+	diskSpace        *diskSpace      // for files on their way
 	ctx              context.Context //nolint:containedctx // the host's life
 	cancel           context.CancelFunc
 	goroutine        sync.WaitGroup
@@ -53,10 +53,10 @@ type Host struct {
 	kept     []groupKey // on disk since before this start
 }
 
-// NewHost opens the node's log and begins to listen. If the log is damaged the
-// host stands nevertheless, every replica opened on it is quarantined with that
-// reason, and OpenMeta returns the *LogCorruptionError. A log that is another node's, that
-// another process has open or that the system does not let it read is an error.
+// NewHost opens the node's log and starts listening. If the log is damaged,
+// NewHost still succeeds: every replica opened on the host is quarantined with
+// that reason, and OpenMeta returns the *LogCorruptionError. It fails if the
+// log belongs to another node, is open in another process, or cannot be read.
 func NewHost(c Config) (*Host, error) {
 	c = c.withDefaults()
 	if err := c.Validate(); err != nil {
@@ -68,7 +68,7 @@ func NewHost(c Config) (*Host, error) {
 		flushSlot:   make(chan struct{}, c.Store.Flushes),
 		copySlot:    make(chan struct{}, 1),
 		compactSlot: make(chan struct{}, 1),
-		room:        &room{ask: c.CheckSpace},
+		diskSpace:   &diskSpace{ask: c.CheckSpace},
 		replicas:    map[uint32]*Replica{},
 	}
 	if err := h.checkHeld(); err != nil {
@@ -99,11 +99,12 @@ func NewHost(c Config) (*Host, error) {
 	return h, nil
 }
 
-// orClear is the way out if what is missing in a data directory does not come back.
+// orClear is the advice for when the missing part of a data directory cannot be
+// brought back.
 const orClear = "or clear the whole data directory (never in a cluster of one node) so that the node rejoins and replicates from the others"
 
-// checkHeld refuses a directory that has lost its log, before anything is made again
-// in it: who brings the log back needs its place empty.
+// checkHeld refuses a directory that has lost its log. It runs before anything
+// is recreated there, so that an operator can put the log back.
 func (h *Host) checkHeld() error {
 	dir := filepath.Join(h.config.Dir, logDir)
 	if !h.config.HeldLog || logExists(dir, h.config.fs) || hasLogFiles(dir) {
@@ -128,10 +129,10 @@ func (h *Host) prepareDir() error {
 func (h *Host) tempDir() string { return filepath.Join(h.config.Dir, tmpDir) }
 
 // Open opens a replica of a shard, or creates it if it has never existed. A
-// replica whose memory is damaged stands as quarantined, and one that a newer
-// program has written as failed, with the reason in its status, and Open returns
-// nil; everything else that prevents opening is an error, and it may be tried
-// again.
+// replica with damaged data is quarantined, and one written by a newer binary
+// is marked failed; in both cases Open returns nil and the reason is in the
+// replica's status. Any other failure is returned as an error, and Open can be
+// retried.
 func (h *Host) Open(c ShardConfig) error {
 	if err := c.validate(h.server(c.Generation)); err != nil {
 		return fmt.Errorf("open shard %d: %w", c.Shard, err)
@@ -155,7 +156,8 @@ func (h *Host) Open(c ShardConfig) error {
 	}
 	err = errors.Join(err, r.close())
 	if newer, ok := errors.AsType[*format.NewerError](err); ok {
-		// Nothing is damaged: the replica waits for the program that can read it.
+		// Nothing is damaged: the replica waits for the binary that can read
+		// it.
 		r.failure.Store(&err)
 		r.stand(Failed, newer.Error())
 		logger.Error("replica not opened", slog.Any("error", newer))
@@ -170,15 +172,15 @@ func (h *Host) Open(c ShardConfig) error {
 	return fmt.Errorf("open shard %d: %w", c.Shard, err)
 }
 
-// Reopenable reports whether a replica has failed and may be well if it is opened
-// again. A failed shared log takes a new process, and what a newer program has
-// written a newer program.
+// Reopenable reports whether a replica has failed and may recover if it is
+// reopened. A failed shared log needs a restart instead, and data from a newer
+// binary needs that binary.
 func (h *Host) Reopenable(shard uint32) bool {
 	r := h.Replica(shard)
 	if r == nil || h.log == nil || h.log.failure.Load() != nil {
 		return false
 	}
-	state, _ := r.standing()
+	state, _ := r.currentState()
 	failure := r.failure.Load()
 	return state == Failed && (failure == nil || !isNewer(*failure))
 }
@@ -190,7 +192,8 @@ func (h *Host) Reopen(c ShardConfig) error {
 	if !h.Reopenable(c.Shard) {
 		return nil
 	}
-	// Its error is the failure that is known; it may take for ever on a bad disk.
+	// Ignore the error, which repeats the known failure. Closing may hang on a
+	// bad disk.
 	_ = within(closeLimit, r.close)
 	if !r.closed.Load() || !r.ended.Load() {
 		return fmt.Errorf("reopen shard %d: the failed replica has not stopped (its disk may be hanging): retrying; if that does not help, restart the process", c.Shard)
@@ -269,7 +272,7 @@ func (h *Host) groups() (running []*group) {
 		running = append(running, h.meta.group)
 	}
 	for _, r := range h.replicas {
-		if state, _ := r.standing(); state == Serving {
+		if state, _ := r.currentState(); state == Serving {
 			running = append(running, r.group)
 		}
 	}
@@ -280,9 +283,9 @@ func (h *Host) server(generation uint64) Server {
 	return Server{Node: h.config.Node, Incarnation: h.config.Incarnation, Generation: generation}
 }
 
-// Kept is the newest generation of a shard's replica under an epoch that the log
-// has remembered since before this start and that has not been dropped since, 0
-// for none. It may be a voter that its group needs.
+// Kept returns the newest generation of a shard's replica in an epoch that was
+// in the log before this start and has not been dropped since, or 0. It may be
+// a voter that its group needs.
 func (h *Host) Kept(shard uint32, epoch uint64) (generation uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Why leaderships end: the causes of their contexts.
+// Reasons for losing leadership, used as the cause of a Leadership's context.
 var (
 	errLost       = errors.New("leadership is lost")
 	errSuperseded = errors.New("a later term has begun")
@@ -23,9 +23,10 @@ var (
 	errSuspended  = errors.New("this replica is suspended: its disk does not respond")
 )
 
-// Leadership is the right to lead a shard under one (epoch, term). It begins when a
-// TermStart record has been applied and ends with the first sign that it may no
-// longer hold; it never comes back. It is safe for concurrent use.
+// Leadership represents this replica's leadership of a shard for one (epoch,
+// term). It begins when a TermStart record has been applied, and ends
+// permanently at the first sign that it may no longer hold. It is safe for
+// concurrent use.
 type Leadership struct {
 	shard       uint32
 	epoch, term uint64
@@ -45,7 +46,7 @@ func newLeadership(ctx context.Context, shared *rounds, shard uint32, epoch, ter
 	return l
 }
 
-// Context ends when the leadership ends; its cause says why.
+// Context is cancelled when leadership is lost; its cause says why.
 func (l *Leadership) Context() context.Context { return l.ctx }
 
 // Epoch and Term are the fencing token of everything done under the leadership.
@@ -71,19 +72,20 @@ func (l *Leadership) Propose(rec *recordv1.Record, done func(error)) {
 	l.batcher.add(rec, done, 0)
 }
 
-// ProposeWithin is Propose for a record that can wait: it rides with the shard's
-// next entry, and gets one of its own only if none comes within the given time.
+// ProposeWithin is Propose for a record that can wait. The record is batched
+// into the shard's next entry, and gets an entry of its own only if there is
+// none within the given time.
 func (l *Leadership) ProposeWithin(timeout time.Duration, rec *recordv1.Record, done func(error)) {
 	rec.Epoch = l.epoch
 	rec.Term = l.term
 	l.batcher.add(rec, done, timeout)
 }
 
-// Barrier calls done, in order with Propose, once everything that was committed
-// before the call is applied here and the leadership is proven to have held after it:
-// what is then read from the store is linearizable. It writes nothing: the proof
-// is the entry of records that wait with it, or else a round of heartbeats.
-// The errors are those of Propose.
+// Barrier calls done, in order with Propose, once everything committed before
+// the call is applied on this replica and leadership has been confirmed after
+// the call. A read from the store is then linearizable. Barrier writes nothing:
+// leadership is confirmed by the entry of the records batched with it, or by a
+// round of heartbeats. The errors are those of Propose.
 func (l *Leadership) Barrier(done func(error)) { l.batcher.add(nil, done, 0) }
 
 // Checkpoint makes every replica remember its state hash at one index under the
@@ -100,15 +102,15 @@ func (l *Leadership) Checkpoint(ctx context.Context, audit string) error {
 	}
 }
 
-// Load is the number of records, and their bytes, in the queue and in flight: what
-// admission looks at.
+// Load returns the number and size of the records that are queued or in flight,
+// for admission control.
 func (l *Leadership) Load() (records, bytes int) { return l.batcher.load() }
 
 // retryTermStart is the pause before a TermStart is proposed again.
 const retryTermStart = 50 * time.Millisecond
 
-// runLeaderships hands out one leadership after the other until the replica stops. The next begins
-// only when every callback of the one before has been called.
+// runLeaderships creates one Leadership after another until the replica stops.
+// The next begins only when every callback of the previous one has been called.
 func (r *Replica) runLeaderships() {
 	for {
 		role, ok := r.awaitRole(r.ctx, func(now consensus.Role) bool { return now.Leads && !now.HandsOver })
@@ -161,7 +163,8 @@ func (r *Replica) startTerm(term uint64) error {
 	return wrap("term start was refused", errors.Join(start.results...))
 }
 
-// answerTo classes what became of a proposed entry, and whether leadership is gone.
+// answerTo classifies the result of a proposed entry, and reports whether
+// leadership is lost.
 func answerTo(err error) (e *entity.Error, lost bool) {
 	switch {
 	case errors.Is(err, consensus.ErrNotLeader):

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// pieceBytes is what a peer must take within Timing.RPC.
-	pieceBytes = 64 << 10
+	// chunkBytes is what a peer must take within Timing.RPC.
+	chunkBytes = 64 << 10
 	// redialPause follows a connection that could not be made. It does not grow: a node
 	// that returns may be needed for a majority at once.
 	redialPause = 20 * time.Millisecond
@@ -122,12 +122,12 @@ func (l *links) carry(to route, q *queue[envelope]) {
 		_, _ = io.Copy(io.Discard, conn) // until the peer closes, or its pulse stops
 		cancel()
 	}()
-	kept := make([]byte, 0, 2*pieceBytes)
+	kept := make([]byte, 0, 2*chunkBytes)
 	var said stampsSaid
 	for messages := range q.batches(ctx) {
 		b := l.host.rollbackDetector.tell(kept, to, &said)
 		for i, m := range messages {
-			if b = appendPacket(b, m.encode); len(b) >= pieceBytes || i == len(messages)-1 {
+			if b = appendPacket(b, m.encode); len(b) >= chunkBytes || i == len(messages)-1 {
 				if _, err := conn.Write(b); err != nil {
 					return
 				}
@@ -154,7 +154,7 @@ func (l *links) receive(ctx context.Context, conn net.Conn, said hello) error {
 			_, _ = conn.Write([]byte{0}) // if it fails, so does the reading
 		}
 	}()
-	r := bufio.NewReaderSize(conn, pieceBytes)
+	r := bufio.NewReaderSize(conn, chunkBytes)
 	var packet bytes.Buffer
 	for {
 		var messages []envelope

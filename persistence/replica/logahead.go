@@ -12,7 +12,7 @@ import (
 const (
 	aheadStep  = 1 << 20
 	aheadLeast = aheadStep / 2 // with less than this ahead the next step begins
-	aheadPiece = 64 << 10      // written at once: no append waits for more than this
+	aheadChunk = 64 << 10      // written at once: no append waits for more than this
 )
 
 // aheadFS fills the write-ahead logs that it creates with zeros ahead of their end.
@@ -102,8 +102,8 @@ func (f *aheadFile) fill() {
 	if file == nil {
 		return
 	}
-	zeros := make([]byte, aheadPiece)
-	for range aheadStep / aheadPiece {
+	zeros := make([]byte, aheadChunk)
+	for range aheadStep / aheadChunk {
 		if !f.fillPiece(file, zeros) {
 			_ = file.Close()
 			return

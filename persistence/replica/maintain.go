@@ -39,7 +39,7 @@ func (h *Host) quickOpen(key groupKey) int64 {
 func (h *Host) runMaintenance() {
 	for pause(h.ctx, h.config.Store.maintainInterval) {
 		for _, r := range h.Replicas() {
-			if state, _ := r.standing(); state == Serving && r.Store() != nil {
+			if state, _ := r.currentState(); state == Serving && r.Store() != nil {
 				r.maintain(r.Store())
 			}
 		}
@@ -84,11 +84,11 @@ func (r *Replica) Compact(ctx context.Context) error {
 		return ctx.Err()
 	}
 	before, live := store.FileBytes()
-	promised, err := r.host.room.promise(live)
+	reserved, err := r.host.diskSpace.reserve(live)
 	if err != nil {
 		return err
 	}
-	defer promised.end()
+	defer reserved.end()
 	if err := store.Compact(ctx, throttled(ctx, compactThrottle)); err != nil {
 		return err
 	}

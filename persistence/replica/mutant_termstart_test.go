@@ -10,7 +10,7 @@ import (
 // A leadership begins when everything that was committed before it is applied, and its
 // own TermStart too: what an activation reads then is complete. The log is
 // replayed here after a crash that lost all that was not flushed.
-func TestALeaseBeginsBehindWhatWasCommitted(t *testing.T) {
+func TestLeadershipBeginsAfterCommittedEntries(t *testing.T) {
 	t.Parallel()
 	const writes = 300
 	type seen struct {

@@ -21,7 +21,7 @@ import (
 //
 // If b and c went by the configuration that they know to be committed, they would elect
 // each other and lose "last".
-func TestFoldersOfTheFirstProtocolAreTakenOver(t *testing.T) {
+func TestDirectoriesOfTheFirstProtocolAreConverted(t *testing.T) {
 	t.Parallel()
 	archive, err := zip.OpenReader("testdata/protocol1.zip")
 	if err != nil {

@@ -116,7 +116,7 @@ type Status struct {
 // Status is this replica's view of itself and its group.
 func (r *Replica) Status() Status {
 	s := Status{Epoch: r.config.Epoch, Generation: r.config.Generation}
-	s.State, s.Reason = r.standing()
+	s.State, s.Reason = r.currentState()
 	if s.State != Serving {
 		return s
 	}
@@ -159,13 +159,13 @@ func (r *Replica) Leadership() *Leadership {
 	return nil
 }
 
-// Ready reports whether the replica does its part: it knows a leader, has a vote in
-// the committed configuration and has applied what its leader had committed when it
-// was first heard after the start. If not, it says why. A learner is not ready, even when it
-// has caught up: whoever restarts nodes one by one would take the next voter away
-// while this one does not count yet.
+// Ready reports whether the replica knows a leader, is a voter in the committed
+// configuration, and has applied what its leader had committed at their first
+// contact after the start. If not, it says why. A learner is not ready even
+// when it has caught up, because a rolling restart would then stop the next
+// voter while this one does not count yet.
 func (r *Replica) Ready() (ok bool, reason string) {
-	if state, reason := r.standing(); state != Serving {
+	if state, reason := r.currentState(); state != Serving {
 		return false, string(state) + ": " + reason
 	}
 	if why := r.hangs(); why != "" {
@@ -223,8 +223,8 @@ func (r *Replica) fail(err error) {
 	r.group.fail(err)
 }
 
-// stand changes the state, unless it is final: one that has failed may still be found
-// to be damaged.
+// stand changes the state, unless it is final. A failed replica can still turn
+// out to be damaged.
 func (r *Replica) stand(s State, reason string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -233,7 +233,7 @@ func (r *Replica) stand(s State, reason string) {
 	}
 }
 
-func (r *Replica) standing() (State, string) {
+func (r *Replica) currentState() (State, string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.state, r.reason

@@ -71,7 +71,7 @@ func TestRestartsKeepTheContent(t *testing.T) {
 	}
 }
 
-func TestTakeoverAfterTheLeadersDeathFencesTheOldLease(t *testing.T) {
+func TestTakeoverFencesTheDeadLeader(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
 	c.startAll(1)
@@ -123,7 +123,7 @@ func TestOldTermIsRefusedByTheStateMachine(t *testing.T) {
 	}
 }
 
-func TestLeaseRestartsWhenItsTermIsRefused(t *testing.T) {
+func TestLeadershipRestartsWhenItsTermIsRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, nil)
 	c.startAll(1)

@@ -62,7 +62,7 @@ func (h *Host) expireLogs() {
 // eachServing calls do for one replica after another, and keeps each from closing meanwhile.
 func (h *Host) eachServing(do func(*Replica)) {
 	for _, r := range h.Replicas() {
-		if state, _ := r.standing(); state == Serving && r.enter() {
+		if state, _ := r.currentState(); state == Serving && r.enter() {
 			_ = aside(func() error { // a failed log ends the goroutine, and is reported elsewhere
 				do(r)
 				return nil

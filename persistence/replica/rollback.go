@@ -13,15 +13,18 @@ import (
 	"writ/persistence/consensus"
 )
 
-// rollbackDetector finds out that a data directory is an older copy of itself.
+// rollbackDetector detects that a data directory has been replaced by an older
+// copy.
 //
-// A node stamps its log as it writes, and tells its peers of a stamp once that is synced, so
-// no crash takes back what they have heard. They keep it in their own logs, and say it back
-// at the head of every connection. A node that is told a stamp which it has not made stops
-// before it reads a request for its vote, or anything else, from that peer.
+// A node stamps its log as it writes, and sends each stamp to its peers once it
+// is synced, so a crash cannot lose a stamp that they have seen. They store it
+// in their own logs, and send it back at the start of every connection. A node
+// that receives a stamp that it has no record of stops before it reads a vote
+// request, or anything else, from that peer.
 //
-// Stamps are times, so that a copy which runs for a while does not make the forgotten ones
-// again. They rise whatever the clock does: a wrong clock raises no false alarm.
+// Stamps are timestamps, so that a copy that runs for a while does not
+// reproduce the lost ones. They always increase, so a wrong clock causes no
+// false alarm.
 type rollbackDetector struct {
 	host *Host
 
@@ -51,7 +54,7 @@ const (
 	// stampShard marks an envelope that has the sender's and the receiver's stamp in the
 	// place of their generations.
 	stampShard = metaShard - 1
-	// stampEvery lies between two stamps, unless the node votes.
+	// stampEvery is the interval between two stamps, unless the node votes.
 	stampEvery = 100 * time.Millisecond
 	breaksKept = 16
 )

@@ -8,7 +8,7 @@ import (
 )
 
 // A copy that has run for a while has newer stamps than the one that it has forgotten.
-func TestWitnessKnowsItsOwnStamps(t *testing.T) {
+func TestRollbackDetectorKnowsItsOwnStamps(t *testing.T) {
 	t.Parallel()
 	ahead := uint64(time.Now().Add(time.Hour).UnixMilli())
 	for name, c := range map[string]struct {

@@ -108,7 +108,7 @@ func (g *group) sendSnapshot(to Server, term uint64, refused int64) (int64, erro
 	return 0, nil
 }
 
-func (c patientConn) sendOffer(o offer) error {
+func (c idleTimeoutConn) sendOffer(o offer) error {
 	encoded, err := json.Marshal(o)
 	if err != nil {
 		return err
@@ -119,7 +119,7 @@ func (c patientConn) sendOffer(o offer) error {
 	return readAnswer(c)
 }
 
-func (c patientConn) sendFile(o offer, content io.Reader) error {
+func (c idleTimeoutConn) sendFile(o offer, content io.Reader) error {
 	if err := c.sendOffer(o); err != nil {
 		return err
 	}
@@ -131,7 +131,7 @@ func (c patientConn) sendFile(o offer, content io.Reader) error {
 }
 
 // receiveSnapshot serves a connection that brings one. The error is the last answer.
-func (h *Host) receiveSnapshot(conn patientConn) error {
+func (h *Host) receiveSnapshot(conn idleTimeoutConn) error {
 	var packet bytes.Buffer
 	var o offer
 	if err := cmp.Or(readPacket(conn, &packet), json.Unmarshal(packet.Bytes(), &o)); err != nil {
@@ -157,14 +157,14 @@ func (h *Host) receiveSnapshot(conn patientConn) error {
 
 // receive stores a snapshot, checks it and offers it to the core. The replica goes on
 // voting while it comes in.
-func (g *group) receive(conn patientConn, o offer) (err error) {
+func (g *group) receive(conn idleTimeoutConn, o offer) (err error) {
 	on := &reception{size: o.Head.Size}
 	if g.key.shard != metaShard { // that one is small, and a node with a full disk needs it too
-		on.promised, err = g.host.room.promise(on.size)
+		on.reserved, err = g.host.diskSpace.reserve(on.size)
 		if g.short.note(g.logger, err); err != nil {
 			return err
 		}
-		defer on.promised.end()
+		defer on.reserved.end()
 	}
 	if o.DryRun {
 		return nil
@@ -200,7 +200,7 @@ func (g *group) receive(conn patientConn, o offer) (err error) {
 // reception is a snapshot that is coming in.
 type reception struct {
 	file     *os.File
-	promised *promise // nil in the meta group
+	reserved *reservation // nil in the meta group
 	size     int64
 	got      atomic.Int64
 }
@@ -208,8 +208,8 @@ type reception struct {
 // Write implements io.Writer.
 func (r *reception) Write(b []byte) (int, error) {
 	r.got.Add(int64(len(b)))
-	if r.promised != nil {
-		r.promised.use(int64(len(b)))
+	if r.reserved != nil {
+		r.reserved.use(int64(len(b)))
 		if err := fault.Point(fault.Receive); err != nil {
 			return 0, err
 		}

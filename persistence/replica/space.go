@@ -7,58 +7,60 @@ import (
 	"sync/atomic"
 )
 
-// room is what was promised to files on their way, copied or received, and is not
-// written yet: the disk does not know of it, and when a node returns, all its shards
-// may need files at once. It is safe for concurrent use.
-type room struct {
-	ask func(bytes int64) error // Config.Room
+// diskSpace tracks the space that is reserved for shard files being copied or
+// received, and not written yet. The file system does not know of it, and when
+// a node returns, all its shards may need files at once. It is safe for
+// concurrent use.
+type diskSpace struct {
+	ask func(bytes int64) error // Config.CheckSpace
 
 	mu       sync.Mutex
-	promised int64
+	reserved int64
 }
 
-// promise sets room for a file aside, or says why there is none.
-func (r *room) promise(bytes int64) (*promise, error) {
+// reserve reserves space for a file, or returns why there is not enough.
+func (r *diskSpace) reserve(bytes int64) (*reservation, error) {
 	r.mu.Lock()
-	r.promised += bytes
-	all := r.promised
+	r.reserved += bytes
+	all := r.reserved
 	r.mu.Unlock()
 	if err := r.ask(all); err != nil {
 		r.give(bytes)
 		return nil, fmt.Errorf("not enough disk space for a shard file: %w", err)
 	}
-	return &promise{room: r, left: bytes}, nil
+	return &reservation{diskSpace: r, left: bytes}, nil
 }
 
-func (r *room) give(bytes int64) {
+func (r *diskSpace) give(bytes int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.promised -= bytes
+	r.reserved -= bytes
 }
 
-// promise is the room for the rest of one file. It has one user.
-type promise struct {
-	room *room
-	left int64
+// reservation is the space reserved for the rest of one file. It is not safe
+// for concurrent use.
+type reservation struct {
+	diskSpace *diskSpace
+	left      int64
 }
 
-// use takes what is about to be written off the promise.
-func (p *promise) use(bytes int64) {
+// use deducts bytes that are about to be written from the reservation.
+func (p *reservation) use(bytes int64) {
 	p.left -= bytes
-	p.room.give(bytes)
+	p.diskSpace.give(bytes)
 }
 
-// end gives back what was not used.
-func (p *promise) end() {
-	p.room.give(p.left)
+// end releases the unused space.
+func (p *reservation) end() {
+	p.diskSpace.give(p.left)
 	p.left = 0
 }
 
-// shortage is why there is no room for a replica's file. The log says so once, the leader
-// tries again and again.
+// shortage records why there is no space for a replica's file, so that it is
+// logged once although the leader keeps retrying.
 type shortage struct{ reason atomic.Pointer[string] }
 
-// note takes the answer to an attempt.
+// note records the result of an attempt.
 func (s *shortage) note(logger *slog.Logger, err error) {
 	if err == nil {
 		if s.reason.Swap(nil) != nil {

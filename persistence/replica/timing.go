@@ -13,8 +13,8 @@ type Timing struct {
 	// it stands for election; the wait is drawn from 1 to 1.4 times
 	// this value. Leaders send ten heartbeats in this time, and two or three at rest.
 	ElectionTimeout time.Duration
-	// RPC is how long a peer may be silent, or take for a piece of what it is sent,
-	// before its connection is given up.
+	// RPC is how long a peer may be silent, or take to receive one chunk,
+	// before its connection is closed.
 	RPC time.Duration
 	// Dial bounds connection and handshake.
 	Dial time.Duration

@@ -26,8 +26,9 @@ func (h *Host) watchLog() {
 	}
 }
 
-// watchGroups looks at all writes. If the watchdog itself has slept far too long, so
-// have they, through no fault of the disk: they get a moment to end.
+// watchGroups checks all writes in progress. If the watchdog itself woke up far
+// too late, the process was paused and the disk is not at fault, so the writes
+// get a moment to finish.
 func (h *Host) watchGroups(slept time.Duration) {
 	if stall := h.config.Timing.Stall; slept > stall/2 {
 		h.logger.Warn("the process was paused: it was stopped by a signal, or got no CPU time", slog.Duration("for", slept.Round(time.Millisecond)))
@@ -67,14 +68,15 @@ func (h *Host) failAll(err error) {
 	}
 }
 
-// watch suspends the group while a write has taken longer than its limit: a leader
-// whose disk is frozen would go on sending heartbeats, and nobody would take over.
-// It resumes when the write has ended.
+// watch suspends the group while a write exceeds its time limit, and resumes it
+// when the write finishes. Otherwise a leader with a frozen disk would keep
+// sending heartbeats, and no other replica would take over.
 //
-// A write to the log suspends every replica of the node: none of them could
-// acknowledge anything. A flush suspends only a leader: a follower has what it
-// acknowledges in its log, and a majority may hang on it. With stuck, flushes hang
-// in all slots of the node: a flush that waits for one hangs as well.
+// A hung log write suspends every replica of the node, because none of them
+// could acknowledge anything. A hung flush suspends only a leader: a follower
+// has what it acknowledges in its log, and the majority may depend on it. stuck
+// means that all flush slots of the node hang, so a flush that waits for a slot
+// counts as hung too.
 func (g *group) watch(log time.Duration, stuck bool) {
 	why, leave, suspended := "", false, g.suspended.Load()
 	if log > g.timing.Stall {
@@ -124,8 +126,9 @@ func (g *group) hangs() string {
 	return ""
 }
 
-// flushWatch is when the flush of a replica's file on its way began: to wait for its
-// slot, and to write. Numbers are nanoseconds since born, 0 for what is not.
+// flushWatch records when the current flush of a replica's file started waiting
+// for its slot, and when it started writing. Times are nanoseconds since born,
+// or 0 if not applicable.
 type flushWatch struct {
 	born             time.Time
 	waiting, writing atomic.Int64

@@ -49,7 +49,7 @@ func TestIdentityKeepsTheClusterName(t *testing.T) {
 	}
 }
 
-func TestIdentityStaysWithItsFolder(t *testing.T) {
+func TestIdentityStaysWithItsDirectory(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "new", "folder")
 	id := openIdentity(t, dir, "n1")
@@ -107,7 +107,7 @@ func TestIdentityIsBoundOnce(t *testing.T) {
 }
 
 // An empty directory may be a disk of its own, mounted for the log before the first start.
-func TestIdentityInAFolderWithDisksOfTheirOwn(t *testing.T) {
+func TestIdentityInADirectoryWithSeparateDisks(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for _, name := range []string{"log", "shards/lost+found", "meta"} {
@@ -184,7 +184,7 @@ func TestIdentityRefusals(t *testing.T) {
 	}
 }
 
-func TestFolderErrorsSayWhatHelps(t *testing.T) {
+func TestDirectoryErrorsSayWhatHelps(t *testing.T) {
 	t.Parallel()
 	for cause, words := range map[error][]string{
 		&fs.PathError{Op: "open", Path: "/data/n1/lock", Err: syscall.EACCES}: {"/data/n1", "user id", "chown"},
@@ -250,7 +250,7 @@ func TestIdentityRemembersThatItHeldData(t *testing.T) {
 	}
 }
 
-func TestIdentityNoticesThatItsFolderIsGone(t *testing.T) {
+func TestIdentityNoticesThatItsDirectoryIsGone(t *testing.T) {
 	t.Parallel()
 	for name, x := range map[string]struct {
 		do   func(dir string) error

@@ -150,7 +150,7 @@ func TestLossCrashAtEveryStep(t *testing.T) {
 
 // What is a disk of its own, or a link to one, stays where it is. The node starts
 // as soon as a person has emptied it, wherever it has stopped.
-func TestLossWhereAFolderCannotBeMoved(t *testing.T) {
+func TestLossWhereADirectoryCannotBeMoved(t *testing.T) {
 	t.Parallel()
 	for kind, put := range map[string]func(t *testing.T, path string){"mount": mountTemp, "link": linkTemp} {
 		for _, name := range memoryDirs() {
@@ -323,7 +323,7 @@ func (c *citizen) lose(t *testing.T) {
 	c.configured = false
 }
 
-func TestNodeThatLostItsMemoryIsTakenInAnew(t *testing.T) {
+func TestNodeThatLostItsRaftStateRejoins(t *testing.T) {
 	t.Parallel()
 	for _, name := range three {
 		t.Run(name, func(t *testing.T) {
@@ -349,7 +349,7 @@ func TestNodeThatLostItsMemoryIsTakenInAnew(t *testing.T) {
 
 // Where there is nobody left who knows, nothing is formed again, nobody is helped to
 // form anything, and each says what is the matter.
-func TestNothingIsFormedWithoutMemory(t *testing.T) {
+func TestNothingIsFormedWithoutRaftState(t *testing.T) {
 	t.Parallel()
 	w := threeNodes(t)
 	for _, c := range w.nodes {

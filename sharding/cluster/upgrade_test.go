@@ -114,7 +114,7 @@ func TestANewClusterBeginsWithTheNewestFormat(t *testing.T) {
 	})
 }
 
-func TestAFolderOfANewerFormatIsRefused(t *testing.T) {
+func TestADirectoryOfANewerFormatIsRefused(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "n1")
 	id := openIdentity(t, dir, "n1")

@@ -55,7 +55,7 @@ func TestIdentityWithoutItsDataIsRefused(t *testing.T) {
 }
 
 // A node whose directory is gone would acknowledge what no later start can find.
-func TestNodeEndsWhenItsFolderIsDeleted(t *testing.T) {
+func TestNodeExitsWhenItsDirectoryIsDeleted(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
 	if err := os.Rename(filepath.Join(c.dir, "n2"), filepath.Join(c.dir, "away")); err != nil {

@@ -72,7 +72,7 @@ func TestUnpaidOrderKeepsItsStockForAWhile(t *testing.T) {
 	})
 }
 
-func TestMendedOrderKeepsItsKey(t *testing.T) {
+func TestCorrectedOrderKeepsItsKey(t *testing.T) {
 	t.Parallel()
 	entitytest.Run(t, shop.Kinds, func(t *testing.T, w *entitytest.World) {
 		_, _, err := client.Call(t.Context(), w.Client(), kinds.Place, "o1", "key", basket("", "tea", "tea"))

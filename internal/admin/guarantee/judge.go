@@ -19,16 +19,16 @@ import (
 type Judge struct {
 	node  string
 	log   *slog.Logger
-	stand map[string]standing
+	stand map[string]conditionState
 }
 
 // NewJudge makes a judge that logs when a precondition changes.
 func NewJudge(node string, log *slog.Logger) *Judge {
-	return &Judge{node: node, log: log, stand: map[string]standing{}}
+	return &Judge{node: node, log: log, stand: map[string]conditionState{}}
 }
 
-// standing is since when a precondition has been as it is.
-type standing struct {
+// conditionState is the state of a precondition, and when it last changed.
+type conditionState struct {
 	reason string
 	since  time.Time
 }

@@ -89,21 +89,21 @@ func (s *backupService) ReadLog(ctx context.Context, req *nodev1.ReadLogRequest)
 
 // CopyShard implements BackupService.
 func (s *backupService) CopyShard(req *nodev1.CopyShardRequest, out grpc.ServerStreamingServer[nodev1.CopyShardResponse]) error {
-	send := func(piece *nodev1.CopyShardResponse) error {
+	send := func(chunk *nodev1.CopyShardResponse) error {
 		if s.node.Stopping() { // its stop would wait for the copy
 			return gateway.ToStatus(entity.Errorf(entity.NotExecuted, "node %s is stopping", s.node.ID))
 		}
-		return out.Send(piece)
+		return out.Send(chunk)
 	}
 	_, err := atLeader(out.Context(), s, req.GetOf(), req,
 		func(c nodev1.BackupServiceClient, ctx context.Context, req *nodev1.CopyShardRequest, _ ...grpc.CallOption) (*struct{}, error) {
 			in, err := c.CopyShard(ctx, req)
 			for err == nil {
-				var piece *nodev1.CopyShardResponse
-				if piece, err = in.Recv(); errors.Is(err, io.EOF) {
+				var chunk *nodev1.CopyShardResponse
+				if chunk, err = in.Recv(); errors.Is(err, io.EOF) {
 					return nil, nil
 				} else if err == nil {
-					err = send(piece)
+					err = send(chunk)
 				}
 			}
 			return nil, err

@@ -99,8 +99,8 @@ func newListAdmission(what string, limits Limits, credentials *Credentials) *adm
 func newStreamAdmission(what string, limits Limits, credentials *Credentials) *admission {
 	a := newListAdmission(what, limits, credentials)
 	a.streams = true
-	if most := max(1, limits.ConnectionStreams/4*3); most < a.callsMax {
-		a.callsMax, a.limit, a.limitValue = most, "gateway.ConnectionStreams", limits.ConnectionStreams
+	if maximum := max(1, limits.ConnectionStreams/4*3); maximum < a.callsMax {
+		a.callsMax, a.limit, a.limitValue = maximum, "gateway.ConnectionStreams", limits.ConnectionStreams
 	}
 	return a
 }
@@ -198,12 +198,12 @@ func (a *admission) checkTotal(c charge) error {
 // checkTenant applies the tenant's own limits and its fair share. The rate comes last,
 // because a call that passes it has been paid for.
 func (a *admission) checkTenant(t *tenantLoad, c charge) error {
-	name, most := "tenant.in_flight", t.limits.InFlight
+	name, maximum := "tenant.in_flight", t.limits.InFlight
 	if a.streams {
-		name, most = "tenant.streams", t.limits.Streams
+		name, maximum = "tenant.streams", t.limits.Streams
 	}
-	if most > 0 && t.calls >= most {
-		return entity.Overload(name, int64(most), "tenant %q has %d %s in progress on this node", c.tenant, t.calls, a.what)
+	if maximum > 0 && t.calls >= maximum {
+		return entity.Overload(name, int64(maximum), "tenant %q has %d %s in progress on this node", c.tenant, t.calls, a.what)
 	}
 	if a.credentials.shared(c.tenant) {
 		switch {

@@ -39,7 +39,7 @@ func (p *Peers) Forward(ctx context.Context, node string, req *nodev1.ForwardReq
 		return nil, err
 	}
 	defer p.pool.release(l)
-	if resp, fate, err := l.stream.Call(ctx, req); fate == mux.Sent {
+	if resp, sendStatus, err := l.stream.Call(ctx, req); sendStatus == mux.Sent {
 		if resp.GetError() != nil {
 			err = status.ErrorProto(resp.GetError())
 		}

@@ -23,8 +23,8 @@ type TenantLimits struct {
 }
 
 func (l TenantLimits) check() error {
-	const most = 1_000_000_000
-	if l == (TenantLimits{}) || min(l.Rate, l.InFlight, l.Streams) < 0 || max(l.Rate, l.InFlight, l.Streams) > most {
+	const maximum = 1_000_000_000
+	if l == (TenantLimits{}) || min(l.Rate, l.InFlight, l.Streams) < 0 || max(l.Rate, l.InFlight, l.Streams) > maximum {
 		return errors.New(`"limits" must set "rate", "in_flight" or "streams" to a positive whole number, at most 1000000000`)
 	}
 	return nil
@@ -58,8 +58,8 @@ func overShare[N int | int64](held, free N, factor float64) bool {
 	return held > 0 && float64(held) >= factor*float64(free)
 }
 
-func errShare(limit string, most int64, tenant, what string) error {
-	return entity.Overload(limit, most, "tenant %q has used up its fair share of the %s on this node", tenant, what).With("share", "tenant")
+func errShare(limit string, maximum int64, tenant, what string) error {
+	return entity.Overload(limit, maximum, "tenant %q has used up its fair share of the %s on this node", tenant, what).With("share", "tenant")
 }
 
 // shared reports whether a tenant must leave capacity for others. A node's only tenant

@@ -115,19 +115,19 @@ func (o *options) set(name, text string) (err error) {
 }
 
 // readBody reads up to a limit. The Content-Type does not matter: curl -d calls JSON a form.
-func readBody(r *http.Request, limit string, most int) ([]byte, error) {
+func readBody(r *http.Request, limit string, maximum int) ([]byte, error) {
 	if packed := r.Header.Get("Content-Encoding"); packed != "" && packed != "identity" {
 		return nil, invalid(http.StatusUnsupportedMediaType, "the body has the Content-Encoding %.32q: send it uncompressed", packed)
 	}
-	if r.ContentLength > int64(most) {
-		return nil, entity.OverLimit("body", limit, int(r.ContentLength), most)
+	if r.ContentLength > int64(maximum) {
+		return nil, entity.OverLimit("body", limit, int(r.ContentLength), maximum)
 	}
-	body, err := io.ReadAll(io.LimitReader(r.Body, int64(most)+1))
+	body, err := io.ReadAll(io.LimitReader(r.Body, int64(maximum)+1))
 	if err != nil {
 		return nil, entity.Errorf(entity.NotExecuted, "the body was not received completely: retry with the same key")
 	}
-	if len(body) > most {
-		return nil, entity.OverLimit("beginning of the body", limit, len(body), most)
+	if len(body) > maximum {
+		return nil, entity.OverLimit("beginning of the body", limit, len(body), maximum)
 	}
 	return body, nil
 }

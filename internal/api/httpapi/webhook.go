@@ -19,10 +19,10 @@ func (a *API) webhook(w http.ResponseWriter, r *http.Request, receive Receiver, 
 		return invalid(http.StatusMethodNotAllowed, "webhooks go to POST /in/{source}")
 	}
 	// Anybody can send this much: a signature is checked only at the end of its body.
-	const most = 1 << 20
-	body, err := readBody(r, "", most)
+	const maxBytes = 1 << 20
+	body, err := readBody(r, "", maxBytes)
 	if entity.ReasonOf(err) == entity.TooLarge {
-		err = entity.Errorf(entity.TooLarge, "a webhook has at most %d bytes", most)
+		err = entity.Errorf(entity.TooLarge, "a webhook has at most %d bytes", maxBytes)
 	}
 	if err != nil {
 		return err

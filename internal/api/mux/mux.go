@@ -84,7 +84,7 @@ func (c *Client[Req, Resp]) Call(ctx context.Context, req Req) (resp Resp, sendS
 	if s == nil || ctx.Err() != nil || size > RequestMax {
 		return resp, Declined, nil
 	}
-	if s.room.Add(-int64(size+framingBytes)) < 0 {
+	if s.budget.Add(-int64(size+framingBytes)) < 0 {
 		c.replace(s)
 		return resp, Declined, nil
 	}

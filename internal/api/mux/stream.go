@@ -19,10 +19,10 @@ import (
 // connection, so a node that does not read keeps none of them beyond its deadline; and
 // the reader never waits for a caller.
 type stream[Req proto.Message, Resp Response] struct {
-	cfg  *Config[Req, Resp]
-	wire grpc.ClientStream
-	tags atomic.Uint64
-	room atomic.Int64 // bytes that may still be sent
+	cfg    *Config[Req, Resp]
+	wire   grpc.ClientStream
+	tags   atomic.Uint64
+	budget atomic.Int64 // bytes that may still be sent
 
 	mu   sync.Mutex
 	work sync.Cond // wakes the writer
@@ -95,10 +95,10 @@ func (s *stream[Req, Resp]) greet(ctx context.Context) bool {
 	if s.wire.SendMsg(s.control(0, &writv1.StreamControl{Hello: true})) != nil || s.wire.RecvMsg(resp) != nil {
 		return false
 	}
-	s.room.Store(math.MaxInt64)
+	s.budget.Store(math.MaxInt64)
 	// Proxies add these headers, and a node sends none of them.
 	if header, _ := s.wire.Header(); len(header["server"])+len(header["date"])+len(header["via"]) > 0 {
-		s.room.Store(proxyBytes)
+		s.budget.Store(proxyBytes)
 	}
 	s.note(resp.GetNotice())
 	s.window = int(resp.GetNotice().GetWindow())

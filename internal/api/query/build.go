@@ -172,13 +172,13 @@ func (b *builder) propose(ctx context.Context, records []*recordv1.Record) error
 			return err
 		}
 	}
-	verdicts := make(chan error, len(records))
+	results := make(chan error, len(records))
 	for _, rec := range records {
-		b.Leadership.Propose(rec, func(err error) { verdicts <- err })
+		b.Leadership.Propose(rec, func(err error) { results <- err })
 	}
 	for range records {
 		select {
-		case err := <-verdicts:
+		case err := <-results:
 			if err != nil && persistence.Refused(err) != "version" {
 				return err
 			}
@@ -200,8 +200,8 @@ type walk struct {
 }
 
 // next makes records for those of the next entities whose stored values are not the right ones.
-func (w *walk) next(store *persistence.Store, most int) (records []*recordv1.Record, err error) {
-	p := partialResult{most: most, maxBytes: 1 << 20, states: true}
+func (w *walk) next(store *persistence.Store, maximum int) (records []*recordv1.Record, err error) {
+	p := partialResult{maximum: maximum, maxBytes: 1 << 20, states: true}
 	var stored []persistence.Selected
 	w.step, err = store.Select(persistence.Selection{Tenant: w.tenant, Kind: w.def.Name()}, w.step.Last, func(e persistence.Selected) bool {
 		stored = append(stored, persistence.Selected{Changed: e.Changed, Indexed: bytes.Clone(e.Indexed)})

@@ -21,8 +21,8 @@ const (
 
 // partialResult is what a replica collects for one answer.
 type partialResult struct {
-	most, maxBytes int
-	states         bool
+	maximum, maxBytes int
+	states            bool
 	// further: it is not the first of its list.
 	further bool
 
@@ -32,7 +32,7 @@ type partialResult struct {
 }
 
 func (p *partialResult) hasSpace() bool {
-	return p.looked < maxLook && (len(p.entities) == 0 || len(p.entities) < p.most && p.bytes < p.maxBytes)
+	return p.looked < maxLook && (len(p.entities) == 0 || len(p.entities) < p.maximum && p.bytes < p.maxBytes)
 }
 
 // take is a persistence.Visitor. States pass without being decoded.
@@ -61,8 +61,8 @@ const (
 	lookCost   = 150 * time.Nanosecond
 	entityCost = 1500 * time.Nanosecond
 	byteCost   = 3 * time.Nanosecond
-	// pieceCost is that of the call between nodes, and of confirming the leader.
-	pieceCost = time.Millisecond
+	// partialCost is that of the call between nodes, and of confirming the leader.
+	partialCost = time.Millisecond
 	// freeCost is about that of a read. A first page so small does not queue behind long lists.
 	freeCost = 50 * time.Microsecond
 )
@@ -72,7 +72,7 @@ func (c *Service) rest(ctx context.Context, p *partialResult) error {
 	if cost <= freeCost && !p.further {
 		return nil
 	}
-	return c.reading.Throttle(ctx, cost+pieceCost)
+	return c.reading.Throttle(ctx, cost+partialCost)
 }
 
 // upgraded replaces states of an earlier message. What cannot be upgraded goes out as it is

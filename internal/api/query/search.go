@@ -71,10 +71,10 @@ func (c *Service) refusal(ctx context.Context, shard uint32, err error) error {
 
 // confirm waits for the verdict on something that has no effect for the caller.
 func confirm(ctx context.Context, start func(done func(error))) error {
-	verdict := make(chan error, 1)
-	start(func(err error) { verdict <- err })
+	result := make(chan error, 1)
+	start(func(err error) { result <- err })
 	select {
-	case err := <-verdict:
+	case err := <-result:
 		if err != nil {
 			return entity.Errorf(entity.NotExecuted, "the shard's leader is not confirmed: %v", err)
 		}
@@ -93,9 +93,9 @@ func (c *Service) searchList(ctx context.Context, store *persistence.Store, tena
 	if value := asked.GetValue(); value != "" {
 		sel.From, sel.To = value, value+"\x00"
 	}
-	p := partialResult{most: int(min(req.GetLimit(), maxPage)), maxBytes: int(req.GetBytes()), states: req.GetStates(), further: req.GetAfter().GetId() != ""}
+	p := partialResult{maximum: int(min(req.GetLimit(), maxPage)), maxBytes: int(req.GetBytes()), states: req.GetStates(), further: req.GetAfter().GetId() != ""}
 	var visit persistence.Visitor
-	if p.most > 0 {
+	if p.maximum > 0 {
 		visit = p.take
 	}
 	res, step := &nodev1.SearchResponse{}, persistence.Step{More: true, Last: placeOf(req.GetAfter())}
@@ -141,7 +141,7 @@ func protoPlace(at persistence.ChangePlace) *nodev1.ChangePlace {
 func (c *Service) searchChanges(ctx context.Context, store *persistence.Store, tenant string, req *nodev1.SearchChanges) (*nodev1.SearchResponse, error) {
 	of, from := entity.Ref{Tenant: tenant, Kind: req.GetKind(), ID: req.GetId()}, req.GetPlace()
 	at := persistence.ChangePlace{Epoch: from.GetEpoch(), Next: from.GetNext(), ID: from.GetId(), Then: from.GetThen(), Seen: from.GetSeen()}
-	p := partialResult{most: maxPage, maxBytes: c.bytes / 16, states: true}
+	p := partialResult{maximum: maxPage, maxBytes: c.bytes / 16, states: true}
 	more := true
 	for wait := req.GetWait(); more && p.hasSpace(); {
 		step, err := store.Changes(of, &at, p.take)

@@ -121,17 +121,17 @@ func (w *watch) changes(ctx context.Context, nth uint32, question *nodev1.Search
 
 // follow asks one shard again and again. It is at most one answer ahead of the receiver.
 func (w *watch) follow(ctx context.Context, nth uint32, place *nodev1.ChangePlace, opening bool) error {
-	var troubled time.Time
+	var failingSince time.Time
 	for wait := false; ctx.Err() == nil; {
 		res, err := w.changes(ctx, nth, &nodev1.SearchChanges{Place: place, Wait: wait, Opening: opening})
 		switch {
 		case err == nil:
-			troubled, opening = time.Time{}, false
+			failingSince, opening = time.Time{}, false
 		case entity.ReasonOf(err) != entity.NotExecuted:
 			return err
-		case troubled.IsZero():
-			troubled = time.Now()
-		case time.Since(troubled) > maxOutage:
+		case failingSince.IsZero():
+			failingSince = time.Now()
+		case time.Since(failingSince) > maxOutage:
 			return err
 		}
 		if err != nil {

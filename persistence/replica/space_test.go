@@ -12,43 +12,43 @@ import (
 )
 
 // What is promised and not written yet counts, and nothing else.
-func TestRoomIsPromisedOnce(t *testing.T) {
+func TestDiskSpaceIsReservedOnce(t *testing.T) {
 	t.Parallel()
 	free := int64(100)
-	r := &room{ask: func(bytes int64) error {
+	r := &diskSpace{ask: func(bytes int64) error {
 		if bytes > free {
 			return errors.New("full")
 		}
 		return nil
 	}}
-	promise := func(bytes int64) *promise {
+	promise := func(bytes int64) *reservation {
 		t.Helper()
-		p, err := r.promise(bytes)
+		p, err := r.reserve(bytes)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return p
 	}
 	first := promise(60)
-	if _, err := r.promise(50); err == nil || err.Error() != "not enough disk space for a shard file: full" {
+	if _, err := r.reserve(50); err == nil || err.Error() != "not enough disk space for a shard file: full" {
 		t.Errorf("the same room was promised twice: %v", err)
 	}
 	second := promise(40)
 	first.use(50)
 	second.end()
 	second.end()
-	if r.promised != 10 {
-		t.Errorf("%d bytes are promised, want 10", r.promised)
+	if r.reserved != 10 {
+		t.Errorf("%d bytes are promised, want 10", r.reserved)
 	}
 	first.end()
-	if r.promised != 0 {
-		t.Errorf("%d bytes stay promised", r.promised)
+	if r.reserved != 0 {
+		t.Errorf("%d bytes stay promised", r.reserved)
 	}
 }
 
 // Without room neither the leader copies its file nor the learner takes it, and nothing
 // is left half-done. Both say why, and go on by themselves when room was made.
-func TestFilesTravelWhenThereIsRoom(t *testing.T) {
+func TestFilesAreSentWhenThereIsSpace(t *testing.T) {
 	t.Parallel()
 	var full [2]atomic.Bool // of the leader and the learner
 	var asked, attempts [2]atomic.Int64
@@ -119,15 +119,15 @@ func TestFilesTravelWhenThereIsRoom(t *testing.T) {
 	})
 	for node, name := range c.nodes {
 		h := c.host(name)
-		h.room.mu.Lock()
-		if h.room.promised != 0 || asked[node].Load() < 64<<10 {
-			t.Errorf("%s: asked for %d bytes, %d stay promised", name, asked[node].Load(), h.room.promised)
+		h.diskSpace.mu.Lock()
+		if h.diskSpace.reserved != 0 || asked[node].Load() < 64<<10 {
+			t.Errorf("%s: asked for %d bytes, %d stay promised", name, asked[node].Load(), h.diskSpace.reserved)
 		}
-		h.room.mu.Unlock()
+		h.diskSpace.mu.Unlock()
 	}
 }
 
-func TestNoRoomForACopyCostsNoFlush(t *testing.T) {
+func TestNoSpaceForACopyCostsNoFlush(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, func(config *Config) {
 		config.Store.FlushInterval = time.Hour
