@@ -135,6 +135,7 @@ func TestPurgeUnderLateCopies(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) {
+				t.Helper()
 				w := newWorld(t, worldConfig{shards: 3, kinds: purgeKinds(entity.PurgeDeleted()), generation: purgeWindow / 24, change: func(c *actors.Config) {
 					c.Window = func(string) time.Duration { return purgeWindow }
 				}})
@@ -180,6 +181,7 @@ func TestPurgeUnderLateCopies(t *testing.T) {
 
 func TestPurgeWaitsForTheWindowAndTheEvents(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
+		t.Helper()
 		w := newWorld(t, worldConfig{kinds: purgeKinds(entity.PurgeDeleted())})
 		order := ref("order", "1")
 		w.must(order, "first", &num{Value: 1})
@@ -209,6 +211,7 @@ func TestPurgeWaitsForTheWindowAndTheEvents(t *testing.T) {
 
 func TestDeletedEntitiesStayWithoutTheOption(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
+		t.Helper()
 		w := newWorld(t, worldConfig{kinds: purgeKinds()})
 		w.must(ref("order", "1"), "k", &num{Value: 1})
 		pause(10 * purgeWindow)
@@ -220,6 +223,7 @@ func TestDeletedEntitiesStayWithoutTheOption(t *testing.T) {
 
 func TestIdleEntitiesExpire(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
+		t.Helper()
 		const idle = time.Minute
 		w := newWorld(t, worldConfig{kinds: purgeKinds(entity.ExpireIdle(idle))})
 		unused, used, waiting := ref("order", "unused"), ref("order", "used"), ref("order", "waiting")

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -38,12 +37,4 @@ func CountCalls(ctx context.Context, store *persistence.Store, sinks *sink.Set) 
 		}
 	}
 	return nil, ctx.Err()
-}
-
-func ledgerIn(store *persistence.Store, ref entity.Ref) (*sinkv1.Ledger, error) {
-	rec, err := store.Entity(ref)
-	if err != nil {
-		return nil, err
-	}
-	return sink.LedgerOf(rec)
 }
