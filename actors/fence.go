@@ -14,7 +14,7 @@ import (
 // does that in its place: one stamp per source shard, at the destination's shard.
 //
 // Every delivery has a stamp: the epoch and term of the sending leadership, and a tick of its node.
-// A lane's fence is a tick taken before the lane was seen drained, so every copy of its events has
+// A lane's fence is a tick taken after the lane was seen drained, so every copy of its events has
 // a lower stamp. A delivery below the fence cannot begin a lane. If it was no late copy, its relay
 // sends it again with a new stamp. A lane that begins again from 1 keeps its first stamp in its
 // mark, which holds off both the old lane's events and a late request to remove the mark.

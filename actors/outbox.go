@@ -83,8 +83,12 @@ func (a *activation) number(rows []*recordv1.Row) {
 
 // committedRows takes in rows that are there to be sent now.
 func (a *activation) committedRows(commit *recordv1.Commit) {
+	kept := lanesKept
+	if a.outCalls != nil {
+		kept = 0 // a purge outdates a number, and a sink's refused record loses the result of a call
+	}
 	for _, row := range commit.GetRows() {
-		if to := protoref.Entity(row.GetDestination()); a.out.numbered.len() > lanesKept && a.out.numbered.get(to) == row.GetLaneSequence() {
+		if to := protoref.Entity(row.GetDestination()); a.out.numbered.len() > kept && a.out.numbered.get(to) == row.GetLaneSequence() {
 			a.out.numbered.delete(to)
 		}
 	}

@@ -101,10 +101,11 @@ type purgePass struct {
 }
 
 func (p *purgePass) run(ctx context.Context) error {
-	fence := stampOf(p.leadership, p.rt.ticks.Add(1))
 	if err := p.plan(); err != nil {
 		return err
 	}
+	// After the plan: whatever it has seen confirmed was sent with a lower stamp.
+	fence := stampOf(p.leadership, p.rt.ticks.Add(1))
 	p.expire(ctx)
 	_, asked := p.send(ctx, p.requests)
 	closed := p.closeLanes(ctx, fence)
@@ -122,8 +123,13 @@ func (p *purgePass) plan() error {
 	if p.more = queued == purgePage; !p.more {
 		p.behind = laneName{}
 	}
-	due, unread := store.DueEntities(p.leadership.LogTime(), purgePage)
-	if err = errors.Join(err, unread); err != nil {
+	var due []entity.Ref
+	// After a restore nothing expires before the waiting events have arrived. Queued lanes go on:
+	// a closed one would keep its source from taking those events.
+	if err == nil && !p.rt.cfg.timersHeld() {
+		due, err = store.DueEntities(p.leadership.LogTime(), purgePage)
+	}
+	if err != nil {
 		return err
 	}
 	p.more = p.more || len(due) == purgePage
@@ -158,8 +164,9 @@ func (p *purgePass) planEntity(ref entity.Ref) error {
 	switch {
 	case err != nil:
 		return err
-	case def == nil && ledger != nil && (len(sources) > 0 || len(ledger.GetPending()) > 0):
+	case def == nil && ledger != nil && len(sources) > 0:
 		step.Due = 0 // a sink's entity is due again when its next mark is removed
+	case def == nil && len(ledger.GetPending()) > 0: // it waits for its calls
 	case def == nil && ledger != nil, rec.GetState() == nil && def != nil && def.PurgesDeleted():
 		step.Step = recordv1.Purge_REMOVE_ENTITY
 		for _, to := range destinations {

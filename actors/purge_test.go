@@ -3,17 +3,21 @@ package actors_test
 import (
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"writ/actors"
 	"writ/actors/entity"
+	"writ/internal/protoref"
 	"writ/internal/wait"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
@@ -244,9 +248,28 @@ func TestIdleEntitiesExpire(t *testing.T) {
 	})
 }
 
-// The sink's entity goes too, and a lane to it can begin again.
-func TestPurgeOfALaneToASink(t *testing.T) {
-	t.Parallel()
+func TestNothingExpiresWhileARestoreHoldsTimers(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		var held atomic.Bool
+		held.Store(true)
+		w := newWorld(t, worldConfig{kinds: purgeKinds(entity.ExpireIdle(time.Minute)), change: func(c *actors.Config) {
+			c.Restore = func() *nodev1.Restore { return &nodev1.Restore{Epoch: 1, CutAt: 1, TimersHeld: held.Load()} }
+		}})
+		order := ref("order", "1")
+		w.must(order, "k", &num{Value: 2})
+		for _, want := range []bool{false, true} {
+			pause(2 * time.Minute)
+			if _, rec := w.stored(order); rec.GetDeleted() != want {
+				t.Errorf("held: %t, and the record is %v", held.Load(), rec)
+			}
+			held.Store(false)
+		}
+	})
+}
+
+// newBuyerWorld has buyers, which call the sink and are purged afterwards.
+func newBuyerWorld(t *testing.T) *sinkWorld {
+	t.Helper()
 	payer := entity.NewKind[*num]("buyer", entity.PurgeDeleted())
 	entity.Handle(payer, func(c *entity.Context, s, n *num) (*num, error) {
 		c.Emit(entity.To(outlet.Kind, outlet.ID), n)
@@ -257,19 +280,151 @@ func TestPurgeOfALaneToASink(t *testing.T) {
 		c.Delete()
 		return nil
 	})
-	w := newSinkWorld(t, keyedSink, func(int, http.ResponseWriter, *http.Request) int { return http.StatusCreated }, func(c *actors.Config) {
+	return newSinkWorld(t, keyedSink, func(int, http.ResponseWriter, *http.Request) int { return http.StatusCreated }, func(c *actors.Config) {
 		c.Tick, c.Window = 10*time.Millisecond, func(string) time.Duration { return time.Second }
 		var err error
 		if c.Registry, err = entity.NewRegistry(payer); err != nil {
 			t.Fatal(err)
 		}
 	})
+}
+
+// The sink's entity goes too, and a lane to it can begin again.
+func TestPurgeOfALaneToASink(t *testing.T) {
+	t.Parallel()
+	w := newBuyerWorld(t)
 	for round := 1; round <= 2; round++ {
 		w.insist(ref("buyer", "1"), fmt.Sprint(round), 1)
 		wait.Until(t, "the purge", func() bool {
 			w.leaderships[0].jump.Add(int64(100 * time.Millisecond))
 			entities, lanes, marks := w.leftovers()
 			return entities+lanes+marks == 0
+		})
+		w.wantRequests(round, round)
+	}
+}
+
+// slowPlan calls a function when a purge pass has found entities that are due.
+type slowPlan struct {
+	actors.Store
+
+	found func()
+}
+
+func (s slowPlan) DueEntities(logTime int64, limit int) ([]entity.Ref, error) {
+	refs, err := s.Store.DueEntities(logTime, limit)
+	if len(refs) > 0 {
+		s.found()
+	}
+	return refs, err
+}
+
+// The fence also covers an event that is delivered after its lane's pass has begun.
+func TestPurgeFencesADeliveryDuringThePass(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		var up atomic.Bool
+		var delivered atomic.Pointer[nodev1.DeliverRequest]
+		w := newWorld(t, worldConfig{kinds: purgeKinds(entity.PurgeDeleted()), wrap: func(s actors.Store) actors.Store {
+			return slowPlan{s, func() {
+				up.Store(true)
+				pause(time.Second)
+			}}
+		}})
+		w.courier.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+			if !up.Load() {
+				return nil, errors.New("down")
+			}
+			delivered.CompareAndSwap(nil, req)
+			return deliver()
+		})
+		w.must(ref("order", "1"), "k", &num{Value: 1})
+		pause(10 * purgeWindow)
+		if entities, lanes, marks := w.leftovers(); entities != 1 || lanes+marks != 0 {
+			t.Fatalf("%d entities, %d lanes and %d marks are left; want the ledger alone", entities, lanes, marks)
+		}
+		_, _ = w.rt.Deliver(t.Context(), delivered.Load())
+		if got, _ := w.read(ref("ledger", "all")); got != 1 {
+			t.Errorf("after a late copy the ledger has %d, want 1", got)
+		}
+	})
+}
+
+// The source has seen the old lane, and begins the new one with more rows than the old one had.
+func TestPurgedLaneBeginsAgainWithSeveralRows(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		shop, order := ref("shop", "1"), ref("order", "1")
+		shops := entity.NewKind[*num](shop.Kind)
+		entity.Handle(shops, func(c *entity.Context, s, n *num) (*num, error) {
+			for range n.GetValue() {
+				c.Emit(entity.To(order.Kind, order.ID), &num{Value: 1})
+			}
+			return s, nil
+		})
+		w := newWorld(t, worldConfig{kinds: append(purgeKinds(entity.PurgeDeleted()), shops)})
+		w.courier.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+			if req.GetPurge().GetStep() == recordv1.Purge_REMOVE_MARK {
+				return nil, errors.New("down")
+			}
+			return deliver()
+		})
+		w.must(shop, "first", &num{Value: 1})
+		pause(5 * purgeWindow)
+		w.leaderships[0].end(nil)
+		w.lead(0)
+		if _, err := w.submit(submitted{ref: shop, key: "second", command: &num{Value: 2}}); err == nil {
+			t.Fatal("a closed lane has taken rows")
+		}
+		w.courier.set(nil)
+		w.insist(shop, "second", 2)
+		pause(10 * purgeWindow)
+		if got, _ := w.read(ref("ledger", "all")); got != 3 {
+			t.Errorf("the ledger has %d, want 3; the lane is %v", got, w.lane(shop, order))
+		}
+	})
+}
+
+// A pass saw a mark of a sink's entity, which is removed before the pass commits its step.
+func TestSinkEntityStaysDueAfterItsLastMark(t *testing.T) {
+	t.Parallel()
+	w := newSinkWorld(t, keyedSink, func(int, http.ResponseWriter, *http.Request) int { return http.StatusCreated })
+	w.must(teller, "k", &text{Value: "out/1"})
+	w.drained(teller, outlet, 1)
+	before, _ := w.stores[0].Entity(outlet)
+	for _, step := range []*recordv1.Purge{
+		{Step: recordv1.Purge_REMOVE_MARK, Other: protoref.Of(teller), Number: 1, Fence: []byte{1}, Due: math.MaxInt64},
+		{Step: recordv1.Purge_RESCHEDULE, Number: before.GetVersion()},
+	} {
+		step.Entity = protoref.Of(outlet)
+		done := make(chan error, 1)
+		w.leaderships[0].Propose(&recordv1.Record{Body: &recordv1.Record_Purge{Purge: step}}, func(err error) { done <- err })
+		if err := <-done; err != nil {
+			t.Fatal(err)
+		}
+	}
+	if rec, err := w.stores[0].Entity(outlet); rec.GetDue() == 0 {
+		t.Errorf("the entity has left the queue, and would stay forever: %v, %v", rec, err)
+	}
+}
+
+// A sink's entity that stays active records a call whose answer begins a purged lane again.
+func TestBusySinkAnswersAPurgedEmitter(t *testing.T) {
+	t.Parallel()
+	w := newBuyerWorld(t)
+	buyer, unreachable := ref("buyer", "1"), ref("buyer", "2")
+	w.courier.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+		if protoref.Entity(req.GetRows()[0].GetDestination()) == unreachable {
+			return nil, errors.New("down")
+		}
+		return deliver()
+	})
+	w.insist(unreachable, "k", 1)
+	w.awaitRequests(1)
+	for round := 2; round <= 3; round++ {
+		w.insist(buyer, fmt.Sprint(round), 1)
+		wait.Until(t, "the purge", func() bool {
+			w.leaderships[0].jump.Add(int64(100 * time.Millisecond))
+			rec, err := w.stores[0].Entity(buyer)
+			return err == nil && rec == nil && w.lane(outlet, buyer) == nil
 		})
 		w.wantRequests(round, round)
 	}

@@ -181,14 +181,16 @@ func (r *relay) reload(l *lane) {
 
 // grow takes in the rows of a commit.
 func (r *relay) grow(rows []*recordv1.Row) {
-	// Backwards, so that a lane is known in its whole length before it is sent.
-	for _, row := range slices.Backward(rows) {
-		l := r.lane(protoref.Entity(row.GetDestination()))
-		if l.state.numbered >= row.GetLaneSequence() && l.quiescent() {
+	for _, row := range rows {
+		if l := r.lanes.get(protoref.Entity(row.GetDestination())); l != nil && l.state.numbered >= row.GetLaneSequence() && l.quiescent() {
 			// The row was delivered already, or the lane was purged and begins again.
 			l.state, _ = r.read(l.to)
 			l.acked = l.state.confirmed
 		}
+	}
+	// Backwards, so that a lane is known in its whole length before it is sent.
+	for _, row := range slices.Backward(rows) {
+		l := r.lane(protoref.Entity(row.GetDestination()))
 		l.state.numbered = max(l.state.numbered, row.GetLaneSequence())
 		r.step(l, row)
 	}

@@ -28,8 +28,8 @@ const (
 	purgeTotals = "t"
 )
 
-// ledgerType is the state of a sink's entity.
-const ledgerType = "writ.sink.v1.Ledger"
+// isLedger reports whether this is a sink's entity.
+func (v entityValue) isLedger() bool { return string(bytesField(v.state, 1)) == "writ.sink.v1.Ledger" }
 
 // purge is a Purge.
 type purge struct {
@@ -161,6 +161,9 @@ func (s *Store) purge(r *purge) error {
 			return nil
 		}
 		v := p.value
+		if r.due == 0 && v.isLedger() && !s.apply.view.cursor(appliedBucket, string(p.name)).first() {
+			return nil // its last mark has gone since the leader looked, so nothing would queue it again
+		}
 		v.due = r.due
 		s.putEntity(v)
 		return nil
@@ -202,7 +205,7 @@ func (s *Store) removeMark(key string, r *purge) error {
 		s.setPurge(fence, clone(r.fence))
 	}
 	s.countPurged(func(t *purged) { t.Applied += mark.sequence })
-	if v := s.apply.plan.value; string(bytesField(v.state, 1)) == ledgerType { // a sink's entity goes after its last mark
+	if v := s.apply.plan.value; v.isLedger() { // a sink's entity goes after its last mark
 		v.closed, v.due = v.closed+mark.sequence, r.due
 		s.putEntity(v)
 	}

@@ -19,7 +19,7 @@
 /* The source's shard, and its leader. */
 byte emitted, numbered, confirmed, first; /* row n of the lane is event first + n */
 bool closing;
-byte tick, fence, seen; /* a pass takes a tick as its fence, and then reads what is confirmed */
+byte tick, fence, seen; /* a pass reads what is confirmed, and then takes a tick as its fence */
 bool removed;           /* the destination has answered this pass */
 
 /* The network: row[e] is the lane sequence of event e, and sent[e] has a bit for each stamp that
