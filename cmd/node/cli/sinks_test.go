@@ -97,7 +97,7 @@ func TestSinks(t *testing.T) {
 	id := <-keys
 	wantMetric(`writ_sink_parked_lanes{cause="unknown",sink="texts"} 1`)
 	want("sinks settle texts", id, "account/alice", "500")
-	want("explain --entity account/alice --key a", id+" outside: UNKNOWN", "writ sinks settle texts")
+	want("explain --entity account/alice --key a", id+": UNKNOWN", "writ sinks settle texts")
 	want("sinks settle texts "+id, "exit 2")
 	want("sinks remove texts", "exit 1", "would be removed", "Waiting now: 2 events", "--yes")
 	want("sinks settle texts --happened "+id, "exit 0")
