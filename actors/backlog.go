@@ -11,7 +11,8 @@ const (
 	sendingBytes = 4096
 	// minBacklog is the number of entities per shard that retry even when memory is exhausted.
 	minBacklog = 128
-	// turnTicks is how long an entity may try before it has to make room.
+	// turnTicks is how long an entity may try before it has to yield to
+	// another.
 	turnTicks = 3
 )
 

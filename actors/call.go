@@ -16,9 +16,9 @@ import (
 	"writ/sharding"
 )
 
-// call is one piece of work on its way: at the entry point, then with the shard actor,
-// then with an activation. Only the one who has it touches it; whoever has it
-// answers it, once.
+// call is one unit of work. It passes from the entry point to the shard actor
+// and then to an activation. Only its current owner touches it, and it is
+// answered exactly once.
 type call struct {
 	ref  entity.Ref
 	work any // *submit, *read, *outcome, *delivery, *laneChange, *firing
@@ -117,8 +117,8 @@ func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 	return finish(value)
 }
 
-// enter hands a call to the shard actor and waits for its answer. Once the shard actor has it,
-// its fate does not depend on ctx.
+// enter hands a call to the shard actor and waits for its answer. Once the
+// shard actor has it, its outcome does not depend on ctx.
 func (r *Runtime) enter(ctx context.Context, number uint32, c *call) (any, error) {
 	c.metrics, c.reply = r.cfg.Metrics, make(chan answer, 1)
 	s, err := r.hand(number, c)
@@ -184,7 +184,8 @@ func (r *Runtime) errNoReplica(number uint32) error {
 	return entity.Errorf(entity.NotExecuted, "node %s has no replica of shard %d", r.cfg.Node, number)
 }
 
-// countIn counts a call in one of its shard's gauges, if there is room.
+// countIn counts a call in one of its shard's gauges, unless that is at its
+// limit.
 func (r *Runtime) countIn(s *shard, g *gauge, c *call) error {
 	if full := g.enter(c.size, bound{"ShardCalls", int64(r.cfg.Limits.ShardCalls)}, bound{"ShardBytes", r.cfg.Limits.ShardBytes}); full != nil {
 		return overloaded(*full, "shard %d has too much work in progress", s.number)

@@ -7,19 +7,21 @@ import (
 	"writ/actors/entity"
 )
 
-// crowded holds the entities of a shard that had no room for another call when the
-// shard actor last looked. The entry point (Forward) refuses calls to them, so that excess
-// calls to one entity do not take up the shard actor, which works for all entities.
+// crowded holds the entities of a shard that were at their limit of calls when
+// the shard actor last looked. The entry point (Forward) refuses calls to them,
+// so that excess calls to one entity do not take up the shard actor, which
+// works for all entities.
 //
-// The shard actor counts and decides; the entry point only reads the shard actor's counts, and
-// the shard actor counts again what the entry point lets pass. Only the shard actor writes, and it
-// always stores a new map of the entities that are full at that moment: there are at
-// most ShardCalls/EntityCalls of these.
+// The shard actor counts and decides; the entry point only reads the shard
+// actor's counts, and the shard actor counts again what the entry point lets
+// pass. Only the shard actor writes, and it always stores a new map of the
+// entities that are full at that moment: there are at most
+// ShardCalls/EntityCalls of these.
 type crowded struct {
 	entries atomic.Pointer[map[entity.Ref]*entry] // nil: none
 }
 
-// full reports whether an entity is known to have no room.
+// full reports whether an entity is known to be at its limit.
 func (c *crowded) full(ref entity.Ref, most int) bool {
 	entries := c.entries.Load()
 	if entries == nil {
@@ -29,7 +31,7 @@ func (c *crowded) full(ref entity.Ref, most int) bool {
 	return e != nil && e.calls.items.Load() >= int64(most)
 }
 
-// add notes an entity, and forgets those that have room again.
+// add notes an entity, and forgets those that are below their limit again.
 func (c *crowded) add(e *entry, most int) {
 	old := c.entries.Load()
 	if old != nil && (*old)[e.ref] == e {
@@ -38,7 +40,7 @@ func (c *crowded) add(e *entry, most int) {
 	c.store(stillFull(old, most, e))
 }
 
-// tidy forgets the entities that have room again.
+// tidy forgets the entities that are below their limit again.
 func (c *crowded) tidy(most int) {
 	if old := c.entries.Load(); old != nil {
 		c.store(stillFull(old, most))

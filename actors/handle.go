@@ -63,9 +63,9 @@ const (
 
 func (f *handlerError) Error() string { return f.text }
 
-// run calls a handler on a clone of the current state; hand names what is in hand
-// meanwhile. The error is a *entity.Rejection that may be stored, a *handlerError, or
-// an *entity.Error for the caller.
+// run calls a handler on a clone of the current state; the given journal entry
+// identifies the message while it runs. The error is a *entity.Rejection that
+// may be stored, a *handlerError, or an *entity.Error for the caller.
 func (a *activation) run(h *entity.Handler, ctx *entity.Context, message proto.Message, hand string) (*decision, error) {
 	d := &decision{state: proto.Clone(a.current.state), now: ctx.Time()}
 	a.handles = string(message.ProtoReflect().Descriptor().FullName())

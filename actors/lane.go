@@ -223,7 +223,7 @@ func (r *relay) backOff(l *lane, least time.Duration) *pause {
 	return p
 }
 
-// recover forgets a lane's troubles.
+// recover resets a lane's failure state.
 func (r *relay) recover(l *lane) {
 	if l.retry != nil {
 		r.shard.transientErrors.forget(r, l)

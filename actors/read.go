@@ -88,9 +88,9 @@ func (q *query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 	}}, nil
 }
 
-// run calls the query's handler, which is in hand meanwhile: a query can end the
-// process as well as a command, and its caller retries it at the next node. The
-// error is the caller's to see.
+// run calls the query's handler and records it in the in-flight journal: a
+// query can crash the process just like a command, and its caller would retry
+// it on the next node. The error is meant for the caller.
 func (q *query) run(state proto.Message, tables entity.Entries) (result proto.Message, err error) {
 	cfg, name := q.rt.cfg, string(q.message.ProtoReflect().Descriptor().FullName())
 	hand := callEntry(queryPrefix, q.ref, name, entity.Fingerprint(q.message))

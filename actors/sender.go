@@ -25,15 +25,16 @@ const (
 	batchLanes = 256
 	batchBytes = 1 << 20
 	laneRows   = 512
-	// laneBytesFew is what a lane may take of memory that is scarce: while it is queued,
-	// and on a route whose unanswered rows have used up half of their room.
+	// laneBytesFew is what a lane may take of memory that is scarce: while it
+	// is queued, and on a route whose unanswered rows have used up half of
+	// their budget.
 	laneBytesFew = 2 << 10
 )
 
 // The pace of batches on one route.
 const (
-	// batchDelay is the least that a row waits. Until then the processors are free for
-	// the callers that have just been answered.
+	// batchDelay is the minimum time that a row waits. It leaves the CPUs free
+	// for the callers that have just been answered.
 	batchDelay = time.Millisecond
 	// Between two batches lies rowInterval for each row of the first, within these bounds.
 	// Rows that travel together share a call, a record and a sync, which they would
@@ -107,8 +108,8 @@ type unanswered struct {
 	bytes int64
 }
 
-// route is what is sent to one shard. It takes half of the room that the shard has for
-// deliveries, and a quarter of an entity's.
+// route is what is sent to one shard. It takes half of the capacity that the
+// shard has for deliveries, and a quarter of an entity's.
 type route struct {
 	unanswered
 	timeout    time.Duration             // of a batch
@@ -321,7 +322,7 @@ func compareRefs(a, b *entity.Ref) int {
 	return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Tenant, b.Tenant))
 }
 
-// finish frees a job's room and hands it back to its relay.
+// finish frees a job's capacity and hands it back to its relay.
 func (s *sender) finish(r *route, j *job, answer *nodev1.DeliverResponse, err error) {
 	if j.err = err; err == nil {
 		j.answer = answer

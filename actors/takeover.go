@@ -93,7 +93,7 @@ func (t *takeover) pump(g *shardActor, c actor.Context) {
 	}
 }
 
-// started makes room for the next one.
+// started frees a slot for the next one.
 func (g *shardActor) started(c actor.Context, e *entry) {
 	if !e.starting {
 		return

@@ -29,8 +29,8 @@ type Audit struct {
 	KeysLive uint64
 	// KeysExpired is from the counters: expired keys are gone.
 	KeysExpired uint64
-	// Effects is the sum of the entities' decided commands. In a sound shard it is
-	// KeysLive + KeysExpired.
+	// Effects is the sum of the entities' decided commands. In a consistent
+	// shard it is KeysLive + KeysExpired.
 	Effects uint64
 	// Of all lanes: rows given a number, confirmed, skipped, and rows in the outbox.
 	Numbered  uint64
@@ -41,7 +41,7 @@ type Audit struct {
 	Parked uint64
 	// Applied is the sum of the applied lane sequences.
 	Applied uint64
-	// Findings are contradictions in words; empty if the shard is sound.
+	// Findings describe the inconsistencies; empty if there are none.
 	Findings []string
 	// Differences from replicas that became leaders, as they were noticed since the
 	// store was opened. Such a replica may have been fixed since.

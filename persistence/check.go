@@ -38,11 +38,12 @@ func newReading(length int64) *reading {
 }
 
 // checkFile reads a whole shard file and checks that it is one, undamaged and
-// the wanted shard's: every page is where and what it should be, the heads match
-// their checksums, and the state hash computed from scratch is the one in the
-// head. It builds the filters of a plain file on the way. If want.QuickOpen applies, it
-// reads the heads and the list of free pages only. The error is a *Damage, unless the file
-// could not be read at all or is a newer program's.
+// the wanted shard's: every page is where and what it should be, the heads
+// match their checksums, and the state hash computed from scratch is the one in
+// the head. It builds the filters of a plain file on the way. If want.QuickOpen
+// applies, it reads the heads and the list of free pages only. The error is a
+// *Damage, unless the file could not be read at all or was written by a newer
+// binary.
 func checkFile(f *os.File, path string, want Config, sameReplica bool) (*content, error) {
 	info, err := f.Stat()
 	if err != nil {

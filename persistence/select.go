@@ -53,8 +53,9 @@ func (e Selected) State() (message, data []byte) {
 	return bytesField(e.state, 1), bytesField(e.state, 3)
 }
 
-// Visitor takes an entity and says whether it has room for another. Apply waits meanwhile,
-// and the bytes are the store's: it copies what it needs and does no more.
+// Visitor receives an entity and returns whether it wants another. Apply waits
+// meanwhile, and the bytes are the store's: it copies what it needs and does no
+// more.
 type Visitor func(Selected) bool
 
 // selected reads an entity's record. It is false for one that has never had a state.

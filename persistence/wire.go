@@ -77,7 +77,7 @@ func (s *scanner) item() []byte {
 	return s.data
 }
 
-// unknown refuses the field in hand.
+// unknown refuses the current field.
 func (s *scanner) unknown() { s.fail(fmt.Errorf("field %d is not known", s.number)) }
 
 func (s *scanner) want(wire protowire.Type) {

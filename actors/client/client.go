@@ -63,9 +63,9 @@ func (c *Client) first(ctx context.Context, ref *writv1.EntityRef) uint64 {
 	return c.next.Add(1) - 1
 }
 
-// pick is the node at a place in the turn, or the next one that is not thought
-// to be in trouble. If all are, it is the node itself. It returns the place after
-// the node, for the next attempt.
+// pick returns the node at a position in the rotation, or the next one that has
+// not failed recently. If all have, it returns the node at that position. It
+// also returns the following position, for the next attempt.
 func (c *Client) pick(at uint64) (node *endpoint, next uint64) {
 	now := time.Now()
 	all := c.nodes.all()
@@ -90,7 +90,7 @@ func (c *Config) authorize(ctx context.Context) context.Context {
 
 // Outcome is the result of an executed command.
 type Outcome struct {
-	// Reply is the handler's answer. If its type is not linked into the program
+	// Reply is the handler's answer. If its type is not linked into the binary
 	// it is the *anypb.Any that holds it; nil if there is none.
 	Reply proto.Message
 	// Replayed is set if an earlier call with the same key executed the

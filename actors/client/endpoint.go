@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// avoidFor is how long a node in trouble is asked only if all nodes are in trouble.
+	// avoidFor is how long a node that has failed is skipped, unless all nodes
+	// have failed.
 	avoidFor = time.Second
 	// silentFor is how long a node may answer nothing at all, while an attempt waits,
 	// before the next calls go to other nodes first: a lost machine never answers. A
@@ -48,7 +49,7 @@ type endpoint struct {
 	// born is where the times of this struct begin, nanoseconds by the monotonic
 	// clock: a step of the wall clock must not make a node look silent.
 	born time.Time
-	// avoid: until then the node is thought to be in trouble.
+	// avoid is the time until which the node is skipped.
 	avoid atomic.Int64
 	// asked is when the first attempt began since one has last ended; 0: none has.
 	asked atomic.Int64

@@ -12,9 +12,9 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// nodes are the endpoints that calls go to: one for an address, and for a host name
-// that stands for several nodes one each, so that a node in trouble is passed over
-// however it is named.
+// nodes are the endpoints that calls go to: one for an address, and for a host
+// name that stands for several nodes one each, so that a failing node is
+// skipped however it is named.
 type nodes struct {
 	cfg     Config
 	current atomic.Pointer[[]*endpoint]
@@ -69,7 +69,8 @@ func (n *nodes) grow(address string, to int) error {
 
 func (n *nodes) begin(ctx context.Context) { n.first.Do(func() { n.look(ctx) }) }
 
-// look resolves the names, again when a node is in trouble: there may be more nodes now.
+// look resolves the names, again when a node fails: there may be more nodes
+// now.
 func (n *nodes) look(ctx context.Context) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -30,7 +30,7 @@ type ReadOptions struct {
 // State is the answer to a Read.
 type State struct {
 	// State, or the answer to the query. If its type is not linked into the
-	// program it is the *anypb.Any that holds it; nil if there is none.
+	// binary it is the *anypb.Any that holds it; nil if there is none.
 	State   proto.Message
 	Version uint64
 	// LogIndex and Age say how fresh a stale read is.

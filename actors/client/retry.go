@@ -38,7 +38,8 @@ type attempt func(ctx context.Context, service writv1.EntityServiceClient, opts 
 type call struct {
 	client *Client
 	try    attempt
-	// search stands for try in a call of the catalog, whose attempts have at least patience.
+	// search stands for try in a call of the catalog, whose attempts have a
+	// longer minimum timeout.
 	search  func(context.Context, writv1.CatalogServiceClient) error
 	timeout time.Duration
 	// entity is set if the call is best sent to this entity's leader.
@@ -46,7 +47,7 @@ type call struct {
 	// command and its outcome are set in a call of Submit.
 	command *writv1.SubmitRequest
 	outcome *writv1.SubmitResponse
-	// effect: the call can change something, so its fate may be unknown.
+	// effect: the call can change something, so its outcome may be unknown.
 	effect bool
 	// unknown: an attempt may have been executed.
 	unknown  bool
@@ -58,8 +59,8 @@ type call struct {
 	switches       int
 	backoff        backoff.ExponentialBackOff
 	replayed       bool // flag in the metadata of the last answer
-	// told is the last answer of Writ itself: of a cluster in trouble it says more
-	// than the refused connection of a node that is down.
+	// told is the last response from Writ itself. It says more about a failing
+	// cluster than a refused connection to a node that is down.
 	told *Error
 }
 

@@ -34,7 +34,8 @@ func (l *leadership) take() (round []*proposal) {
 	return round
 }
 
-// end leaves the fate of a round unknown, and of whatever is proposed because of that.
+// end leaves the outcome of a round unknown, and of whatever is proposed
+// because of that.
 func (l *leadership) end(round []*proposal) {
 	l.Cancel()
 	for {
@@ -81,8 +82,8 @@ func (w *World) commit() bool {
 			return true
 		}
 	}
-	// Each actor hears its verdicts in order. Relays hear first, so that theirs do not race
-	// with what their entities tell them.
+	// Each actor gets its commit results in order. Relays get theirs first, so
+	// that theirs do not race with what their entities tell them.
 	for _, relays := range []bool{true, false} {
 		for _, p := range round {
 			if (p.Record.GetLane() != nil) == relays {

@@ -20,7 +20,7 @@ import (
 
 // Place says where the backups of one cluster are.
 type Place struct {
-	// URL is a directory, or s3://BUCKET/FOLDER with AWS's usual variables.
+	// URL is a directory, or s3://BUCKET/PATH with AWS's usual variables.
 	URL string
 	// KeyFile has keys as [NewKey] writes them; "": no encryption.
 	KeyFile string

@@ -115,9 +115,10 @@ func wait(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// insist repeats a step that has met passing trouble of the cluster. Its patience begins with
-// the first failure, which may come hours into a copy, and again after an attempt that has
-// outlasted all time-outs: that one was at work, and has met other trouble.
+// insist retries a step after a transient failure of the cluster. Its retry
+// timeout starts at the first failure, which may come hours into a copy. It
+// restarts after an attempt that outlasted all timeouts, because that attempt
+// made progress and then met a new failure.
 func (o Options) insist(ctx context.Context, step func() error) error {
 	pauses := backoff.ExponentialBackOff{InitialInterval: 50 * time.Millisecond, Multiplier: 2, MaxInterval: time.Second}
 	var since time.Time

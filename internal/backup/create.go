@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// shareDefault leaves room, within a tenth of two processors, for the log and for the
-	// receiver of the copies.
+	// shareDefault keeps the copy, the log and the receiver of the copies
+	// together within a tenth of two CPUs.
 	shareDefault = 10
 	// fetchEvery is how much log gathers on the nodes while files are copied.
 	fetchEvery = 15 * time.Second
@@ -36,7 +36,8 @@ type Options struct {
 	// Retention is how backups will be pruned. A shard is copied again once its file has
 	// outlived these rules, or deleted data would stay in the archive for good.
 	Retention Retention
-	// Share is the percentage of one processor that copying takes on a busy node; 10 if 0.
+	// Share is the percentage of one CPU that copying takes on a busy node; 10
+	// if 0.
 	Share uint32
 	// Progress is called often; Remark with what an operator should know, from any goroutine.
 	Progress func(Progress)

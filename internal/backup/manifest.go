@@ -28,8 +28,8 @@ type Cut struct {
 	Backup  string `json:"backup"`
 	After   string `json:"after,omitempty"`
 	Cluster string `json:"cluster"`
-	// It holds every command that was answered before Time, and none that was sent after
-	// Until, by the clock of the program that took it.
+	// It holds every command that was answered before Time, and none that was
+	// sent after Until, by the clock of the backup process.
 	Time  time.Time `json:"time"`
 	Until time.Time `json:"until"`
 	// Key is the public half of the key that it is encrypted with.
@@ -133,7 +133,7 @@ func seal(c *Cut) ([]byte, error) {
 	return json.Marshal(sealed{fmt.Sprintf("%x", sha256.Sum256(text)), text})
 }
 
-// errDamaged is wrapped by what reading again does not mend.
+// errDamaged is wrapped by errors that reading again does not fix.
 var errDamaged = errors.New("it is damaged")
 
 func unseal(text []byte) (*Cut, error) {

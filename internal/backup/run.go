@@ -86,9 +86,10 @@ type Plan struct {
 	Made func(*Cut)
 }
 
-// Run makes backups and archives the log between them, until the context ends. The schedule
-// counts from the archive's newest backup, so a restart neither loses one nor adds one. It fails
-// if the start does, or the cluster refuses it; other trouble is remarked on and outlasted.
+// Run makes backups and archives the log between them, until the context ends.
+// The schedule counts from the archive's newest backup, so a restart neither
+// loses one nor adds one. It fails if the start does, or the cluster refuses
+// it; other failures are reported and retried.
 func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 	o = o.withDefaults()
 	meta, err := o.readMeta(ctx, 0)
@@ -138,7 +139,8 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 	}
 }
 
-// refused reports what waiting does not mend: it takes a start with another token or place.
+// refused reports whether an error is permanent, and needs a restart with
+// another token or location.
 func refused(err error) bool {
 	code := status.Code(err)
 	return code == codes.Unauthenticated || code == codes.PermissionDenied || code == codes.InvalidArgument

@@ -53,8 +53,8 @@ func remote(path, version string) source {
 	return s
 }
 
-// ownSource is the release that Go has fetched this program from, or else the clone that
-// the user or the program is in.
+// ownSource is the release that Go has fetched this binary from, or else the
+// clone that the user or the binary is in.
 func ownSource() (source, error) {
 	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Path == ownModule() && info.Main.Sum != "" {
 		return remote(info.Main.Path, info.Main.Version), nil

@@ -16,8 +16,8 @@ type guaranteeCollector struct {
 	meter *meter
 }
 
-// guaranteeDescs are the descriptions of its metrics. Labels are kinds of the
-// program and words of closed lists.
+// guaranteeDescs are the descriptions of its metrics. Labels are the binary's
+// kinds and values from fixed lists.
 type guaranteeDescs struct {
 	ttl, horizon, precondition, oldestPending, findings, leaderless, metaLeads, diskFree, diskTotal, build *prometheus.Desc
 }

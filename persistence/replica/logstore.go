@@ -264,8 +264,8 @@ func (l *nodeLog) closeNow() error {
 	return errors.Join(*l.failure.Load(), within(closeLimit, shut))
 }
 
-// failedPause is for pebble, which tries at once, and for ever, what has failed for
-// damage: a store that is given up would take a processor.
+// failedPause slows down pebble, which retries at once and forever after
+// damage. An abandoned store would otherwise use a whole CPU.
 const failedPause = 100 * time.Millisecond
 
 func (l *nodeLog) events() *pebble.EventListener {

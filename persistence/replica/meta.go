@@ -115,9 +115,10 @@ func (m *Meta) openDir(dir string) error {
 	return durable.MkdirAll(m.dir, 0o750)
 }
 
-// missing is what to say of a replica's directory that is not there though the log
-// remembers the replica. If there is nothing beside it either, it is not damage: the
-// directory above may be a disk that is not mounted, and its content sound.
+// missing is what to say of a replica's directory that is not there though the
+// log remembers the replica. If there is nothing beside it either, it is not
+// damage: the directory above may be a disk that is not mounted, and its
+// content intact.
 func missing(dir string) error {
 	above := filepath.Dir(dir)
 	beside, err := os.ReadDir(above)

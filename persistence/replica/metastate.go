@@ -176,9 +176,10 @@ func (m *Meta) listSnapshots() (dirs []string, err error) {
 	return slices.SortedFunc(maps.Keys(indexes), func(a, b string) int { return cmp.Compare(indexes[b], indexes[a]) }), err
 }
 
-// newestSnapshot is the newest that is whole, or the empty state. A damaged one does no
-// harm if the log reaches back to the one before, which the start finds out. One that
-// cannot be read for another reason is not passed over: it may be sound.
+// newestSnapshot is the newest that is whole, or the empty state. A damaged one
+// does no harm if the log reaches back to the one before, which the start finds
+// out. One that cannot be read for another reason is not passed over: it may be
+// intact.
 func (m *Meta) newestSnapshot() (*metaState, error) {
 	dirs, err := m.listSnapshots()
 	for _, dir := range dirs {

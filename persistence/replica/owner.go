@@ -15,7 +15,7 @@ const (
 	// owner that is not its own, refuses the directory and prints this. It is a disk format:
 	// if one word changes, the data directories of earlier releases no longer open.
 	takenOver = " under a newer version of the program (replication protocol 2: start that version, or restore the copies of all data folders from before the upgrade)"
-	// takeOverBytes is the room that a log needs for the first elections.
+	// takeOverBytes is the disk space that a log needs for the first elections.
 	takeOverBytes = logMemTableBytes
 )
 

@@ -60,7 +60,8 @@ type Uncommitted struct {
 func Salvage(ctx context.Context, dir, work, clusterID string, metaGeneration uint64) (r *Remains, err error) {
 	r = &Remains{}
 	h := idleHost(Config{Dir: dir, ClusterID: clusterID})
-	// Only damage is passed over. What a full disk or a lack of rights hides may be sound.
+	// Only damage is skipped. Data that is unreadable because of a full disk or
+	// missing permissions may be intact.
 	note := func(what string, err error) error {
 		if damaged(err) {
 			r.Damage, err = append(r.Damage, fmt.Sprintf("%s: %v", what, err)), nil

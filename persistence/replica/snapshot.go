@@ -16,9 +16,10 @@ import (
 	"writ/persistence/consensus"
 )
 
-// A snapshot travels on a connection of its own. After the handshake the sender writes an
-// offer; the receiver answers whether it has room; the content follows; and the receiver
-// answers again when it has installed it or does not need it. This is a wire format.
+// A snapshot travels on a connection of its own. After the handshake the sender
+// writes an offer; the receiver answers whether it has the disk space; the
+// content follows; and the receiver answers again when it has installed it or
+// does not need it. This is a wire format.
 
 // verifyBytes is how much of a file its receiver must check and install per Timing.RPC.
 const verifyBytes = 4 << 20

@@ -71,7 +71,7 @@ func Only(from, to *recordv1.Ref) *nodev1.LaneFilter {
 	return &nodev1.LaneFilter{Tenant: from.GetTenant(), SourceKind: from.GetKind(), SourceId: from.GetId(), DestinationKind: to.GetKind(), DestinationId: to.GetId()}
 }
 
-// Flags is a filter as a person types it.
+// Flags is a filter as an operator types it.
 func Flags(f *nodev1.LaneFilter) string {
 	var words []string
 	add := func(flag, value string) {

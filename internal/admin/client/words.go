@@ -26,7 +26,7 @@ func wait(n uint64) string {
 	return " wait"
 }
 
-// ShellWord quotes an argument of a command that a person is told to type.
+// ShellWord quotes an argument of a command that an operator is told to type.
 func ShellWord(text string) string {
 	plain := func(r rune) bool {
 		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("@%+=:,./_-", r)

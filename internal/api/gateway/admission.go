@@ -49,7 +49,8 @@ type tenantLoad struct {
 	admitted, refused uint64
 	limits            TenantLimits
 	limitsOf          *tokenTable // the table that limits come from
-	// paidUntil is when the calls admitted so far will have been earned at the tenant's rate.
+	// paidUntil is the theoretical arrival time of GCRA: when the tenant's rate
+	// will have covered all calls admitted so far.
 	paidUntil time.Time
 }
 
@@ -94,8 +95,9 @@ func newListAdmission(what string, limits Limits, credentials *Credentials) *adm
 	return a
 }
 
-// newStreamAdmission is for calls that may stay for good. They cannot fill a connection, or
-// the commands that they wait for would wait for them.
+// newStreamAdmission is for calls that may stay open indefinitely. They must
+// not fill a connection, or they would block the commands that they are waiting
+// for.
 func newStreamAdmission(what string, limits Limits, credentials *Credentials) *admission {
 	a := newListAdmission(what, limits, credentials)
 	a.streams = true

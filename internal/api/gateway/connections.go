@@ -29,13 +29,14 @@ const (
 	greeting = 24 + 9
 )
 
-// Connections bounds the open connections of one protocol so that no caller can lock out
-// another. It is safe for concurrent use.
+// Connections bounds the open connections of one protocol so that no caller can
+// lock out another. It is safe for concurrent use.
 //
-// A connection is anonymous until a call on it shows a credential. Anonymous connections have
-// spare places of their own, and the oldest is closed for each newcomer beyond these. Nodes'
-// connections are never closed or refused. Clients share the limit fairly by tenant, and at the
-// limit an idle connection gives way.
+// A connection is anonymous until a call on it shows a credential. Anonymous
+// connections have spare slots of their own, and the oldest is closed for each
+// newcomer beyond these. Nodes' connections are never closed or refused.
+// Clients share the limit fairly by tenant, and at the limit an idle connection
+// is closed to make space.
 type Connections struct {
 	max, spare  int
 	credentials *Credentials

@@ -51,7 +51,7 @@ type tokenTable struct {
 }
 
 // OpenCredentials give every caller all permissions until they get a table: for
-// development, or where the network itself keeps strangers out.
+// development, or on a trusted network.
 func OpenCredentials() *Credentials {
 	return &Credentials{anybody: Identity{Name: "anybody", Tenant: DefaultTenant, own: DefaultTenant, Permissions: adminPermissions(), Tenants: []string{allTenants}}}
 }
@@ -260,8 +260,8 @@ func (c *Credentials) bearer(ctx context.Context) (Identity, error) {
 	return id, nil
 }
 
-// awaitLoss returns the refusal as soon as the caller's token expires or loses a permission,
-// and nil when the context ends.
+// awaitLoss returns a refusal as soon as the caller's token expires or loses a
+// permission, or nil when the context ends.
 func (c *Credentials) awaitLoss(ctx context.Context, permission Permission) error {
 	for {
 		table := c.table.Load()

@@ -13,10 +13,11 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Answered takes the answer for the lane at one index of a batch, or the trouble that
-// this lane met. It is called by one goroutine at a time, and not after the batch's call
-// has returned; the error of that call stands for the lanes without an answer. Of a
-// batch that is tried at several nodes a lane may get several answers, each of them true.
+// Answered takes the answer for the lane at one index of a batch, or that
+// lane's transient error. It is called by one goroutine at a time, and not
+// after the batch's call has returned; the error of that call stands for the
+// lanes without an answer. Of a batch that is tried at several nodes a lane may
+// get several answers, each of them true.
 type Answered = func(lane int, answer *nodev1.DeliverResponse, err error)
 
 // DeliverBatch carries rows of many lanes to the leader of their destinations' shard. It
@@ -90,8 +91,9 @@ func (s *NodeService) deliver(ctx context.Context, req *nodev1.DeliverBatchReque
 	if err != nil {
 		return err
 	}
-	// By its first answer the host counts each lane itself. One that hangs must not keep
-	// the room of the whole batch, which forwarded commands need too.
+	// By its first answer the host counts each lane itself. One that hangs must
+	// not hold the admission capacity of the whole batch, which forwarded
+	// commands need too.
 	left := sync.OnceFunc(leave)
 	defer left()
 	return s.cfg.Host.DeliverBatch(ctx, req, func(lane int, answer *nodev1.DeliverResponse, err error) {

@@ -8,10 +8,10 @@ import (
 	"writ/actors/entity"
 )
 
-// DefaultSupersededGrace is how long an answer is still awaited from a node after
-// another one has taken over the shard. In a planned transfer the old leader finishes
-// what it has in hand; a frozen one never answers while its connection seems alive,
-// and nobody should wait for that.
+// DefaultSupersededGrace is how long to keep waiting for a node's response
+// after another node has taken over the shard. In a planned transfer, the old
+// leader finishes its calls in progress. A frozen one never responds, although
+// its connection seems alive.
 const DefaultSupersededGrace = 250 * time.Millisecond
 
 // flight is a call in progress at another node.

@@ -38,8 +38,8 @@ type Orders interface {
 	Refused(who, from, method string, request proto.Message, reason string)
 }
 
-// guard stands before every handler: it admits callers by the table of permissions, records
-// admin operations, and answers for handlers that panic.
+// guard intercepts every call: it checks the permission table, records admin
+// operations, and recovers from panics in handlers.
 type guard struct {
 	credentials *Credentials
 	secret      *NodeSecret

@@ -23,17 +23,17 @@ const (
 	allTenants  = "*"
 )
 
-// Identity is who calls. Its lists must not be changed.
+// Identity is an authenticated caller. Its lists must not be modified.
 type Identity struct {
 	// Name stands for the token in the audit log.
 	Name string `json:"name"`
 	// Tenant is that of the call: the token's own, or the one that the caller has named.
 	Tenant string `json:"tenant"`
-	// Permissions has also those that others include.
+	// Permissions includes the implied ones.
 	Permissions []Permission `json:"may"`
-	// Kinds are all that it may call; nil: every one.
+	// Kinds are the kinds that it may call; nil means all.
 	Kinds []string `json:"kinds"`
-	// Tenants are those that it may name besides its own.
+	// Tenants are the tenants that it may act for besides its own.
 	Tenants []string `json:"tenants"`
 
 	own     string    // the token's tenant
@@ -161,7 +161,7 @@ func withIncluded(given []Permission) ([]Permission, error) {
 	}), nil
 }
 
-// check refuses an entry that seems to limit its token and would not.
+// check refuses an entry that appears to restrict its token but would not.
 func (id Identity) check() error {
 	switch {
 	case len(id.Name) > tenantBytes:

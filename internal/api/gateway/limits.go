@@ -8,11 +8,11 @@ import (
 	"writ/actors/entity"
 )
 
-// envelopeBytes is the room that a message between nodes has beside the payload
-// it carries: names, key, trace, numbers.
+// envelopeBytes is the allowance for what a message between nodes carries
+// besides its payload: names, key, trace and numbers.
 const envelopeBytes = 64 << 10
 
-// Limits bound what a node takes in. One limit, Message, holds for requests,
+// Limits bound what a node accepts. One limit, Message, applies to requests,
 // answers and messages between nodes; a command of the largest size, and an
 // event or state of that size, fit into it.
 type Limits struct {
@@ -51,8 +51,9 @@ func DefaultLimits() Limits {
 	}
 }
 
-// NameLimits are those of the entities' limits that the gateway checks, too: what is
-// longer is refused before it is routed. The runtime has the last word.
+// NameLimits are the entity limits that the gateway also checks, so that an
+// oversized name is refused before it is routed. The runtime's check is
+// authoritative.
 type NameLimits struct {
 	// Name bounds an entity's id, Key an idempotency key, bytes.
 	Name, Key int

@@ -10,9 +10,9 @@ import (
 	"writ/sharding"
 )
 
-// Control answers the calls by which nodes form and tend a cluster. Promise and
-// Register may come before either side knows the cluster's id, so the control
-// checks it in them; in the others it has been checked.
+// Control answers the calls by which nodes form and manage a cluster. Promise
+// and Register may come before either side knows the cluster's id, so the
+// control checks it in them; in the others it has been checked.
 type Control interface {
 	Promise(ctx context.Context, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error)
 	Register(ctx context.Context, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error)
@@ -36,8 +36,8 @@ type NodeConfig struct {
 	Logger  *slog.Logger
 }
 
-// NodeService is the door for other nodes. What it is given goes to the local
-// host and never further: one hop. It is safe for concurrent use.
+// NodeService is the API for other nodes. It passes calls to the local host and
+// never forwards them again. It is safe for concurrent use.
 type NodeService struct {
 	nodev1.UnimplementedNodeServiceServer
 	cfg       NodeConfig
@@ -85,7 +85,7 @@ func (s *NodeService) Register(ctx context.Context, req *nodev1.RegisterRequest)
 	return resp, s.status(err)
 }
 
-// ReplicaStatus tells how far this node's replica is.
+// ReplicaStatus reports the progress of this node's replica.
 func (s *NodeService) ReplicaStatus(ctx context.Context, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
 	return inCluster(ctx, s, req, s.cfg.Control.ReplicaStatus)
 }
@@ -100,7 +100,7 @@ func (s *NodeService) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRe
 	return inCluster(ctx, s, req, s.cfg.Control.LookupLanes)
 }
 
-// NoteCrashes takes what has ended another node's processes.
+// NoteCrashes records the messages that crashed another node.
 func (s *NodeService) NoteCrashes(ctx context.Context, req *nodev1.NoteCrashesRequest) (*nodev1.NoteCrashesResponse, error) {
 	return inCluster(ctx, s, req, s.cfg.Control.NoteCrashes)
 }
@@ -138,8 +138,9 @@ func (s *NodeService) check(clusterID string, shard uint32, ref entity.Ref) erro
 	return nil
 }
 
-// checkCluster answers NOT_EXECUTED to strangers. It is no refusal: an address
-// may have passed from one cluster to another, and the caller will learn so.
+// checkCluster answers NOT_EXECUTED to a node of another cluster. The error is
+// retryable because an address may have moved from one cluster to another,
+// which the caller will find out.
 func (s *NodeService) checkCluster(id string) error {
 	own := s.cfg.ClusterID()
 	if own == "" {

@@ -16,7 +16,7 @@ import (
 	"writ/actors/entity"
 )
 
-// Domain stands in the ErrorInfo of every status that Writ makes.
+// Domain is the domain in the ErrorInfo of every status that Writ creates.
 const Domain = "writ"
 
 // An answer without an outcome, on the wire.
@@ -28,8 +28,8 @@ type outcome struct {
 	retry time.Duration
 }
 
-// outcomes is the table. A reason stands in one row only; many rows share a
-// code, so the way back goes by reason, never by code.
+// outcomes maps reasons to gRPC codes. Each reason appears once, but many share
+// a code, so the reverse mapping must use the reason, never the code.
 func outcomes() []outcome {
 	return []outcome{
 		// Not executed; fix the call.
@@ -47,7 +47,7 @@ func outcomes() []outcome {
 		{entity.NotYet, codes.Unavailable, time.Second},
 		// Not decided yet: ask Outcome.
 		{entity.InFlight, codes.Aborted, 100 * time.Millisecond},
-		// Fate unknown: the same key, or a person.
+		// The outcome is unknown: retry with the same key, or check manually.
 		{entity.OutcomeUnknown, codes.Unavailable, 50 * time.Millisecond},
 		{entity.Expired, codes.FailedPrecondition, 0},
 	}
@@ -131,8 +131,8 @@ func FromStatus(ctx context.Context, err error, sent bool) error {
 	return entity.Errorf(entity.NotExecuted, "the node could not be reached: %s", text)
 }
 
-// decode reads a status that Writ made; nil if another party made it. A reason
-// that this version does not know decides nothing, so the outcome is unknown.
+// decode reads a status that Writ created, and returns nil for any other. A
+// reason that this version does not recognize counts as an unknown outcome.
 func decode(st *status.Status) *entity.Error {
 	var info *errdetails.ErrorInfo
 	var retry time.Duration

@@ -25,10 +25,10 @@ type Addresses interface {
 	Address(node string) (grpc string, ok bool)
 }
 
-// Timing of connections between nodes. Pings find a peer that has vanished
-// without a word within pingEvery + pingTimeout; a broken connection is found at
-// once. A server allows pings every pingMin, the client never sends them faster
-// than every 10 s (a rule of gRPC).
+// Timing of connections between nodes. Pings find a dead peer within pingEvery
+// + pingTimeout; a broken connection is found at once. A server allows pings
+// every pingMin, the client never sends them faster than every 10 s (a rule of
+// gRPC).
 const (
 	pingEvery    = 10 * time.Second
 	pingTimeout  = 3 * time.Second
@@ -158,8 +158,8 @@ func (p *Pool) Close() error {
 	return errors.Join(errs...)
 }
 
-// Renew has further calls make new connections, which show the present certificate and secret.
-// Calls in progress end on the old ones.
+// Renew makes later calls use new connections, which present the current
+// certificate and secret. Calls in progress finish on the old ones.
 func (p *Pool) Renew() { p.retire(func(*link) bool { return true }, false) }
 
 // retire replaces some links for further calls. With abort, their calls in progress fail at
@@ -232,15 +232,16 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 	return l, old, nil
 }
 
-// Connect prepares a connection that its caller closes; it dials at the first call, without
-// a resolver. An operator's call is passed on over one of its own: nobody repeats that call,
-// and a kept connection to a node that has just come back fails until it is dialled again.
+// Connect prepares a connection that its caller must close; it dials at the
+// first call, without a resolver. A forwarded admin call gets its own
+// connection because it is not retried, and a pooled connection to a node that
+// has just returned fails until it is redialled.
 func (p *Pool) Connect(address string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+address, slices.Concat(p.options, more)...)
 }
 
-// Pings ends calls to a machine that has vanished without a word. With idle, a connection
-// is watched between calls too.
+// Pings enables keepalive pings, which end calls to a dead machine. With idle,
+// the connection is also checked between calls.
 func Pings(idle bool) grpc.DialOption {
 	return grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingEvery, Timeout: pingTimeout, PermitWithoutStream: idle})
 }

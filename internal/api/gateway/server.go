@@ -31,9 +31,9 @@ const (
 	// Clients that have vanished are noticed within clientPing + clientPingTimeout.
 	clientPing        = 30 * time.Second
 	clientPingTimeout = 10 * time.Second
-	// Windows of fixed size, bytes. gRPC's own, which grow, measure the way with a
-	// ping for almost every call that has the connection to itself: two messages
-	// and two wake-ups more on each side.
+	// Fixed flow-control windows, in bytes. gRPC's dynamic windows send a ping
+	// for almost every call on an otherwise idle connection, which costs two
+	// more messages and wake-ups on each side.
 	streamWindow     = 1 << 20
 	connectionWindow = 4 << 20
 )

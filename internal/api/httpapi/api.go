@@ -31,7 +31,7 @@ type Config struct {
 	Browsers Browsers
 	// Console serves / and /console/; it may be nil.
 	Console http.Handler
-	// Version is the program's.
+	// Version is the binary's version.
 	Version string
 }
 

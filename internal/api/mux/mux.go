@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// RequestMax is the largest request that a stream takes, bytes. A larger one would hold
-	// up those behind it, and one over the node's limit, which is never below 64 KiB,
-	// would make gRPC end the stream for all.
+	// RequestMax is the largest request that a stream takes, bytes. A larger
+	// one would delay those after it, and one over the node's limit, which is
+	// never below 64 KiB, would make gRPC end the stream for all.
 	RequestMax = 60 << 10
 	// lifetime is for how long a stream takes commands. Proxies cut calls that last long
 	// (Envoy after 15 s), which would leave the outcomes of all commands on them unknown.
@@ -67,7 +67,7 @@ func New[Req proto.Message, Resp Response](cfg Config[Req, Resp]) *Client[Req, R
 	return &Client[Req, Resp]{cfg: cfg, delays: backoff.ExponentialBackOff{InitialInterval: pauseMin, Multiplier: 2, MaxInterval: pauseMax}}
 }
 
-// SendStatus says how far a request has come.
+// SendStatus says whether a request may have been sent.
 type SendStatus int
 
 const (

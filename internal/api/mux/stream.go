@@ -197,8 +197,8 @@ func (s *stream[Req, Resp]) endIfDrained() {
 	}
 }
 
-// fail ends all calls. The stream's own status is about none of them: passed on, it could
-// say "not executed" of a command that was.
+// fail ends all calls. It does not pass on the stream's own status, which could
+// claim "not executed" for a command that was executed.
 func (s *stream[Req, Resp]) fail(cause error) (orderly bool) {
 	err := status.Error(codes.Unavailable, "the stream ended before the answer: "+status.Convert(cause).Message())
 	s.mu.Lock()

@@ -19,8 +19,8 @@ import (
 const (
 	lookEvery  = time.Minute
 	buildAgain = time.Second
-	// keepRemoved is how long a leader keeps an index that its program lacks: during a
-	// deployment it is the program that is out of date.
+	// keepRemoved is how long a leader keeps an index that its binary lacks:
+	// during a deployment it is the binary that is out of date.
 	keepRemoved = 10 * time.Minute
 	// sampleSize is how many entities of a kind a new leader tries its functions on.
 	sampleSize = 32
@@ -37,8 +37,9 @@ func (c *Service) Poke() {
 	}
 }
 
-// Run brings the indexes of the shards led here in line with the program, until the context
-// ends. It keeps no progress: the census tells every leader what is left to do.
+// Run brings the indexes of the shards led here in line with the binary, until
+// the context ends. It keeps no progress: the index statistics tell every
+// leader what is left to do.
 func (c *Service) Run(ctx context.Context) {
 	builders := map[uint32]*builder{}
 	for ctx.Err() == nil {

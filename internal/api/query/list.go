@@ -97,7 +97,7 @@ func (c *Service) gather(ctx context.Context, tenant string, shards uint32, cons
 	return parts, all, nil
 }
 
-// part is one shard's answer. For a count it takes as many pieces as there are.
+// part is one shard's answer. For a count it fetches all partial results.
 func (c *Service) part(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
 	var before *nodev1.SearchResponse
 	for {

@@ -15,7 +15,8 @@ import (
 
 const (
 	typePrefix = "type.googleapis.com/"
-	// maxLook bounds the entities that one piece looks at, however few it finds.
+	// maxLook bounds the entities that one partial result scans, however few it
+	// finds.
 	maxLook = 8192
 )
 
@@ -55,8 +56,9 @@ func sizeOf(e *writv1.Entity) int {
 	return 20 + len(e.GetId()) + len(e.GetIndexValue()) + len(e.GetState().GetTypeUrl()) + len(e.GetState().GetValue())
 }
 
-// What reading costs is reckoned, not measured: most of it arises later, in encoding, merging
-// and collecting garbage, and on a busy node a clock measures the wait for a processor.
+// The cost of reading is estimated, not measured. Most of it arises later, in
+// encoding, merging and garbage collection, and on a busy node a clock would
+// measure the wait for a CPU.
 const (
 	lookCost   = 150 * time.Nanosecond
 	entityCost = 1500 * time.Nanosecond

@@ -69,7 +69,8 @@ func (c *Service) refusal(ctx context.Context, shard uint32, err error) error {
 	return entity.Errorf(entity.NotExecuted, "shard %d cannot be read: see the nodes' logs", shard)
 }
 
-// confirm waits for the verdict on something that has no effect for the caller.
+// confirm waits for the commit result of something that has no effect for the
+// caller.
 func confirm(ctx context.Context, start func(done func(error))) error {
 	result := make(chan error, 1)
 	start(func(err error) { result <- err })

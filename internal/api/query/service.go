@@ -67,7 +67,8 @@ type Service struct {
 	stop              context.CancelFunc
 }
 
-// The shares of a busy node's processors that long reads get, and the building of indexes.
+// The shares of a busy node's CPU time that long reads get, and the building of
+// indexes.
 const (
 	readingShare  = 0.01
 	buildingShare = 0.03

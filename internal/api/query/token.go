@@ -10,9 +10,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// scope is the question that a page token or a cursor belongs to. A token ends in a checksum
-// over itself and its scope: one that was cut short, or is of another question, would skip
-// entities without a word. It is no secret and gives no rights.
+// scope is the request that a page token or a cursor belongs to. A token ends
+// in a checksum over itself and its scope, because one that is truncated or
+// belongs to another request would silently skip entities. It is not a secret
+// and grants no permissions.
 type scope uint32
 
 func scopeOf(parts ...string) scope { return scope(crc32.ChecksumIEEE(fmt.Appendf(nil, "%q", parts))) }

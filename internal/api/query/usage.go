@@ -14,8 +14,8 @@ import (
 // entryLooks is the cost of one step of the walk, a separate read of the store, relative to a list's.
 const entryLooks = 8
 
-// Usage tells what each tenant stores. It reads every entity on some replica, in short
-// pieces that give way to commands, so the figures are not of a single moment.
+// Usage tells what each tenant stores. It reads every entity on some replica,
+// in short steps that yield to commands, so the figures are not a snapshot.
 func (c *Service) Usage(ctx context.Context) (map[string]*nodev1.TenantStorage, error) {
 	shards, err := c.shards()
 	if err != nil {
@@ -54,7 +54,7 @@ func storageOf(all map[string]*nodev1.TenantStorage, tenant string) *nodev1.Tena
 	return all[tenant]
 }
 
-// usageScan is one piece of the walk through a shard.
+// usageScan is one step of the scan of a shard.
 type usageScan struct {
 	store *persistence.Store
 	// at is the last entity counted. Unless entry is "", its tables are counted up to that key.
@@ -98,7 +98,7 @@ func (s *usageScan) kindsLeft() (kinds []entity.Ref) {
 	return kinds
 }
 
-// kind counts the rest of the current kind, or as much as fits into the piece.
+// kind counts the rest of the current kind, or as much as fits into the step.
 func (s *usageScan) kind() (done bool, err error) {
 	type counted struct {
 		id      string
