@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -124,7 +125,7 @@ func TestOutbox(t *testing.T) {
 	for name, test := range map[string]func(*outbox){
 		"late commits": lateCommits, "row lock": rowLock, "contended row": contendedRow, "start": startAndSeek, "earlier release": earlierRelease,
 		"unfit table": unfitTable, "restored dump": restoredDump, "row security": rowSecurity, "pgbouncer": behindPgBouncer,
-		"failover": failover, "restored server": restoredServer, "replaced server": replacedServer,
+		"failover": failover, "restored server": restoredServer, "replaced server": replacedServer, "caught up": caughtUp,
 	} {
 		t.Run(name, func(t *testing.T) {
 			if testing.Short() && (name == "failover" || strings.HasSuffix(name, " server")) {
@@ -355,5 +356,27 @@ func replacedServer(o *outbox) {
 	o.add(60, "1")
 	for _, o.byTxid = range []bool{false, true} {
 		o.expectError(true, "database is not the one")
+	}
+}
+
+// A new row arrives before every page, so the reader is never idle.
+func caughtUp(o *outbox) {
+	const backlog = 2*pollRows + 10
+	o.run(fmt.Sprintf("insert into TABLE (payload) select '1' from generate_series(1, %d)", backlog))
+	ctx, stop := context.WithCancel(o.t.Context())
+	defer stop()
+	read, readWhenTold := 0, 0
+	_ = o.reader().Read(connectors.WithCaughtUp(ctx, func() {
+		readWhenTold = read
+		stop()
+	}), o.positions, func(records []connectors.Record) error {
+		if read += len(records); read > 2*backlog {
+			stop()
+		}
+		o.add(1, "2")
+		return nil
+	})
+	if readWhenTold < backlog {
+		o.t.Errorf("it has caught up after %d of %d rows", readWhenTold, backlog)
 	}
 }

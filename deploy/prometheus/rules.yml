@@ -250,6 +250,12 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: The cluster has no backup from the last 26 hours
+      - alert: WritTimersHeld
+        expr: max(writ_restore_timers_held) == 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: The timers of a restored cluster have been held for 15 minutes
       - alert: WritBackupLogBehind
         expr: time() - max(writ_backup_log_timestamp_seconds > 0) > 300
         labels: {severity: ticket}

@@ -386,6 +386,18 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1, shard: "0"}
             exp_annotations: {summary: The file of shard 0 on n1 is overdue for its check for damage}
+  - name: a restored cluster does not catch up
+    interval: 1m
+    input_series:
+      - {series: 'writ_restore_timers_held{instance="n1"}', values: 1x20 0x5}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: WritTimersHeld}
+      - eval_time: 16m
+        alertname: WritTimersHeld
+        exp_alerts:
+          - exp_labels: {severity: ticket}
+            exp_annotations: {summary: The timers of a restored cluster have been held for 15 minutes}
+      - {eval_time: 22m, alertname: WritTimersHeld}
   - name: backups have stopped
     interval: 1m
     input_series:
