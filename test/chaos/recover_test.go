@@ -13,9 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/actors/entity"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/sharding"
 )
 
 // One node of three is left, killed with commands that only its log has.
@@ -62,7 +60,7 @@ func TestProcessForcedRecovery(t *testing.T) {
 
 	old.process.SetArgs("n2", "--join", r.cluster.Addrs("a").Gossip)
 	old.endsWith("n2", "a forced recovery has replaced")
-	old.process.SetArgs("n2") // out of reach of the new cluster
+	old.process.SetArgs("n2", "--initial-nodes", "n1,n2,n3") // out of reach of the new cluster
 	old.endsWith("n2", "a forced recovery has replaced")
 	must(t, AwaitReady(ctx, r.cluster, r.running()...))
 }
@@ -170,22 +168,22 @@ func TestProcessRecoveryOfAnUncommittedEntry(t *testing.T) {
 	ctx, in := within(t, 5*time.Minute), newInbox(t)
 	old := in.original(t, 3)
 	old.awaitPreferred(ctx)
-	old.deposit(ctx, "x", "first", 1)
+	shard := old.deposits(ctx, "x", 1)["x0"]
 	old.audit()
 	status, err := old.links.Admin("old-0").Status(ctx, &nodev1.StatusRequest{})
 	must(t, err)
-	leader := status.GetShards()[sharding.Locate(4, entity.Ref{Tenant: "default", Kind: "account", ID: "x"})].GetLeader()
+	leader := status.GetShards()[shard].GetLeader()
 	others := slices.DeleteFunc(slices.Clone(old.cluster.Nodes()), func(name string) bool { return name == leader })
 	for _, name := range others {
 		must(t, old.cluster.Pause(name))
 	}
-	if a := call(within(t, 5*time.Second), old.links.Entity(leader), Op{Action: Deposit, Account: "x", Key: "cut-off", Amount: 111}); a.Reason == "NOT_EXECUTED" {
+	if a := call(within(t, 5*time.Second), old.links.Entity(leader), Op{Action: Deposit, Account: "x0", Key: "cut-off", Amount: 111}); a.Reason == "NOT_EXECUTED" {
 		t.Skipf("the leader stepped down before it got the command: %+v", a)
 	}
 	old.kill(old.cluster.Nodes()...)
 	old.up(others...)
-	old.succeeds("cancel", "--addr", old.addr(), "--kind", "account", "--id", "x", "--key", "cut-off", "--command", "writ.account.v1.Deposit")
-	old.deposit(ctx, "x", "second", 999)
+	old.succeeds("cancel", "--addr", old.addr(), "--kind", "account", "--id", "x0", "--key", "cut-off", "--command", "writ.account.v1.Deposit")
+	old.deposit(ctx, "x0", "second", 999)
 	must(t, eventually(ctx, "the second event", func(context.Context) error {
 		if sent, _, _ := in.compare("old", 0); sent < 2 {
 			return errors.New("the receiver lacks it")
@@ -196,7 +194,7 @@ func TestProcessRecoveryOfAnUncommittedEntry(t *testing.T) {
 
 	r := in.cluster(t, "new", 1)
 	report := r.fillFolder("new-0", "cluster", "recover", old.process.Dir(leader), "--yes")
-	if !slices.Contains(report.Uncommitted, struct{ Entity, Key string }{"account/x", "cut-off"}) {
+	if !slices.Contains(report.Uncommitted, struct{ Entity, Key string }{"account/x0", "cut-off"}) {
 		t.Fatalf("the command is not listed: %+v", report)
 	}
 	r.up("new-0")
