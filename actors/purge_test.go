@@ -249,7 +249,7 @@ func TestIdleEntitiesExpire(t *testing.T) {
 }
 
 func TestNothingExpiresWhileARestoreHoldsTimers(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		var held atomic.Bool
 		held.Store(true)
 		w := newWorld(t, worldConfig{kinds: purgeKinds(entity.ExpireIdle(time.Minute)), change: func(c *actors.Config) {
@@ -321,7 +321,7 @@ func (s slowPlan) DueEntities(logTime int64, limit int) ([]entity.Ref, error) {
 
 // The fence also covers an event that is delivered after its lane's pass has begun.
 func TestPurgeFencesADeliveryDuringThePass(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		var up atomic.Bool
 		var delivered atomic.Pointer[nodev1.DeliverRequest]
 		w := newWorld(t, worldConfig{kinds: purgeKinds(entity.PurgeDeleted()), wrap: func(s actors.Store) actors.Store {
@@ -351,7 +351,7 @@ func TestPurgeFencesADeliveryDuringThePass(t *testing.T) {
 
 // The source has seen the old lane, and begins the new one with more rows than the old one had.
 func TestPurgedLaneBeginsAgainWithSeveralRows(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		shop, order := ref("shop", "1"), ref("order", "1")
 		shops := entity.NewKind[*num](shop.Kind)
 		entity.Handle(shops, func(c *entity.Context, s, n *num) (*num, error) {
