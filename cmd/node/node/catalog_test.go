@@ -143,7 +143,7 @@ func TestCatalogFindsWhatThereIs(t *testing.T) {
 		{"GET /v1/memo?index=txet", "", "", 400, "it has: text"},
 		{"GET /v1/memo?value=open", "", "", 400, "name one"},
 		{"GET /v1/memo?index=text&from=9&to=10", "", "", 400, "leading zeros"},
-		{"GET /v1/memo?prefx=m", "", "", 400, "not known"},
+		{"GET /v1/memo?prefx=m", "", "", 400, "not a known parameter"},
 		{"GET /v1/memo?prefix=%ff", "", "", 400, "UTF-8"},
 		{"GET /v1/memo:show", "", "", 400, "id"},
 		{"GET /v1/memo:watch?id=", "", "", 400, "empty"},

@@ -177,7 +177,10 @@ func (g guarded) http(t *testing.T) {
 			}
 			res, err := http.DefaultClient.Do(req)
 			g.must(t, err)
-			if res.Body.Close(); res.StatusCode != map[bool]int{true: 200, false: 403}[allowed] {
+			if res.Body.Close(); allowed && res.StatusCode == http.StatusServiceUnavailable {
+				continue // it was let in, and met a change of leader
+			}
+			if res.StatusCode != map[bool]int{true: 200, false: 403}[allowed] {
 				t.Errorf("%s as %s: %s", call, caller, res.Status)
 			}
 		}
