@@ -32,6 +32,10 @@ const (
 	Blocks uint32 = 4
 	// Causes is the first format in which events and timers carry their causes, and events a named key.
 	Causes uint32 = 4
+	// Calendars is the first format with timers that repeat by a cron expression or by months.
+	Calendars uint32 = 4
+	// CallBodies is the first format in which a sink's pending call keeps its body.
+	CallBodies uint32 = 4
 
 	// current is the format of this version.
 	current uint32 = 4

@@ -104,6 +104,7 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	nodev1.AdminService_ForgetCrashes_FullMethodName:     OrderCrashes,
 	nodev1.AdminService_ChangeDefinitions_FullMethodName: OrderDefinitions,
 	nodev1.AdminService_ChangeLane_FullMethodName:        OrderLanes,
+	nodev1.AdminService_ChangeTimer_FullMethodName:       OrderLanes,
 	nodev1.AdminService_PauseDestination_FullMethodName:  OrderLanes,
 	nodev1.AdminService_SettleCall_FullMethodName:        OrderLanes,
 

@@ -215,6 +215,60 @@ func (ChangeLaneRequest_Verb) EnumDescriptor() ([]byte, []int) {
 	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44, 0}
 }
 
+type ChangeTimerRequest_Action int32
+
+const (
+	ChangeTimerRequest_ACTION_UNSPECIFIED ChangeTimerRequest_Action = 0
+	// Try a parked or failing timer again now.
+	ChangeTimerRequest_RETRY ChangeTimerRequest_Action = 1
+	// Fire the pending occurrence now, even if it is not due.
+	ChangeTimerRequest_FIRE   ChangeTimerRequest_Action = 2
+	ChangeTimerRequest_CANCEL ChangeTimerRequest_Action = 3
+)
+
+// Enum value maps for ChangeTimerRequest_Action.
+var (
+	ChangeTimerRequest_Action_name = map[int32]string{
+		0: "ACTION_UNSPECIFIED",
+		1: "RETRY",
+		2: "FIRE",
+		3: "CANCEL",
+	}
+	ChangeTimerRequest_Action_value = map[string]int32{
+		"ACTION_UNSPECIFIED": 0,
+		"RETRY":              1,
+		"FIRE":               2,
+		"CANCEL":             3,
+	}
+)
+
+func (x ChangeTimerRequest_Action) Enum() *ChangeTimerRequest_Action {
+	p := new(ChangeTimerRequest_Action)
+	*p = x
+	return p
+}
+
+func (x ChangeTimerRequest_Action) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ChangeTimerRequest_Action) Descriptor() protoreflect.EnumDescriptor {
+	return file_writ_node_v1_node_proto_enumTypes[3].Descriptor()
+}
+
+func (ChangeTimerRequest_Action) Type() protoreflect.EnumType {
+	return &file_writ_node_v1_node_proto_enumTypes[3]
+}
+
+func (x ChangeTimerRequest_Action) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ChangeTimerRequest_Action.Descriptor instead.
+func (ChangeTimerRequest_Action) EnumDescriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49, 0}
+}
+
 // ForwardRequest is one client call, checked by the gateway that accepted it.
 type ForwardRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -225,6 +279,9 @@ type ForwardRequest struct {
 	Tenant   string `protobuf:"bytes,5,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// W3C traceparent of the client's call.
 	Trace string `protobuf:"bytes,6,opt,name=trace,proto3" json:"trace,omitempty"`
+	// Who sends a command: the name of a client's token, or that of a webhook's source.
+	Client string `protobuf:"bytes,11,opt,name=client,proto3" json:"client,omitempty"`
+	Source string `protobuf:"bytes,12,opt,name=source,proto3" json:"source,omitempty"`
 	// Types that are valid to be assigned to Call:
 	//
 	//	*ForwardRequest_Submit
@@ -297,6 +354,20 @@ func (x *ForwardRequest) GetTenant() string {
 func (x *ForwardRequest) GetTrace() string {
 	if x != nil {
 		return x.Trace
+	}
+	return ""
+}
+
+func (x *ForwardRequest) GetClient() string {
+	if x != nil {
+		return x.Client
+	}
+	return ""
+}
+
+func (x *ForwardRequest) GetSource() string {
+	if x != nil {
+		return x.Source
 	}
 	return ""
 }
@@ -4049,7 +4120,9 @@ type ListTimersRequest struct {
 	// Only those whose time has passed.
 	LateOnly bool `protobuf:"varint,6,opt,name=late_only,json=lateOnly,proto3" json:"late_only,omitempty"`
 	// At most this many; 1000 if 0.
-	Limit         uint32 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
+	// With parked_only: also the other timers that have a problem.
+	AllProblems   bool `protobuf:"varint,8,opt,name=all_problems,json=allProblems,proto3" json:"all_problems,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4133,6 +4206,119 @@ func (x *ListTimersRequest) GetLimit() uint32 {
 	return 0
 }
 
+func (x *ListTimersRequest) GetAllProblems() bool {
+	if x != nil {
+		return x.AllProblems
+	}
+	return false
+}
+
+type ChangeTimerRequest struct {
+	state  protoimpl.MessageState    `protogen:"open.v1"`
+	Entity *v11.Ref                  `protobuf:"bytes,1,opt,name=entity,proto3" json:"entity,omitempty"`
+	Name   string                    `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Action ChangeTimerRequest_Action `protobuf:"varint,3,opt,name=action,proto3,enum=writ.node.v1.ChangeTimerRequest_Action" json:"action,omitempty"`
+	// The timer's "set", as listed. The request is refused if the timer has fired or was set
+	// again since, so repeating it cannot fire a second occurrence.
+	Set           uint64 `protobuf:"varint,4,opt,name=set,proto3" json:"set,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeTimerRequest) Reset() {
+	*x = ChangeTimerRequest{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeTimerRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeTimerRequest) ProtoMessage() {}
+
+func (x *ChangeTimerRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeTimerRequest.ProtoReflect.Descriptor instead.
+func (*ChangeTimerRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
+}
+
+func (x *ChangeTimerRequest) GetEntity() *v11.Ref {
+	if x != nil {
+		return x.Entity
+	}
+	return nil
+}
+
+func (x *ChangeTimerRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ChangeTimerRequest) GetAction() ChangeTimerRequest_Action {
+	if x != nil {
+		return x.Action
+	}
+	return ChangeTimerRequest_ACTION_UNSPECIFIED
+}
+
+func (x *ChangeTimerRequest) GetSet() uint64 {
+	if x != nil {
+		return x.Set
+	}
+	return 0
+}
+
+type ChangeTimerResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeTimerResponse) Reset() {
+	*x = ChangeTimerResponse{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeTimerResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeTimerResponse) ProtoMessage() {}
+
+func (x *ChangeTimerResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeTimerResponse.ProtoReflect.Descriptor instead.
+func (*ChangeTimerResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
+}
+
 // TimerInfo is a timer with its name.
 type TimerInfo struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -4142,14 +4328,16 @@ type TimerInfo struct {
 	Timer *v11.Timer `protobuf:"bytes,3,opt,name=timer,proto3" json:"timer,omitempty"`
 	Bytes uint64     `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// For how long it has been due, by the leader's clock, nanoseconds; 0: it is not.
-	Late          int64 `protobuf:"varint,5,opt,name=late,proto3" json:"late,omitempty"`
+	Late int64 `protobuf:"varint,5,opt,name=late,proto3" json:"late,omitempty"`
+	// "parked", "late" or "rejected"; empty if the timer has no problem.
+	Problem       string `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TimerInfo) Reset() {
 	*x = TimerInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4161,7 +4349,7 @@ func (x *TimerInfo) String() string {
 func (*TimerInfo) ProtoMessage() {}
 
 func (x *TimerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4174,7 +4362,7 @@ func (x *TimerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimerInfo.ProtoReflect.Descriptor instead.
 func (*TimerInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *TimerInfo) GetEntity() *v11.Ref {
@@ -4212,6 +4400,13 @@ func (x *TimerInfo) GetLate() int64 {
 	return 0
 }
 
+func (x *TimerInfo) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
 type ListCrashesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Whose; empty: the node that is asked.
@@ -4222,7 +4417,7 @@ type ListCrashesRequest struct {
 
 func (x *ListCrashesRequest) Reset() {
 	*x = ListCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4234,7 +4429,7 @@ func (x *ListCrashesRequest) String() string {
 func (*ListCrashesRequest) ProtoMessage() {}
 
 func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4247,7 +4442,7 @@ func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ListCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListCrashesRequest) GetNode() string {
@@ -4274,7 +4469,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4286,7 +4481,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4299,7 +4494,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Crash) GetWhat() string {
@@ -4347,7 +4542,7 @@ type ListCrashesResponse struct {
 
 func (x *ListCrashesResponse) Reset() {
 	*x = ListCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4359,7 +4554,7 @@ func (x *ListCrashesResponse) String() string {
 func (*ListCrashesResponse) ProtoMessage() {}
 
 func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4372,7 +4567,7 @@ func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ListCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListCrashesResponse) GetNode() string {
@@ -4401,7 +4596,7 @@ type ForgetCrashesRequest struct {
 
 func (x *ForgetCrashesRequest) Reset() {
 	*x = ForgetCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4413,7 +4608,7 @@ func (x *ForgetCrashesRequest) String() string {
 func (*ForgetCrashesRequest) ProtoMessage() {}
 
 func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4426,7 +4621,7 @@ func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ForgetCrashesRequest) GetNode() string {
@@ -4454,7 +4649,7 @@ type ForgetCrashesResponse struct {
 
 func (x *ForgetCrashesResponse) Reset() {
 	*x = ForgetCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4466,7 +4661,7 @@ func (x *ForgetCrashesResponse) String() string {
 func (*ForgetCrashesResponse) ProtoMessage() {}
 
 func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4479,7 +4674,7 @@ func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ForgetCrashesResponse) GetNode() string {
@@ -4506,7 +4701,7 @@ type SetNodeStateRequest struct {
 
 func (x *SetNodeStateRequest) Reset() {
 	*x = SetNodeStateRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4518,7 +4713,7 @@ func (x *SetNodeStateRequest) String() string {
 func (*SetNodeStateRequest) ProtoMessage() {}
 
 func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4531,7 +4726,7 @@ func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeStateRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SetNodeStateRequest) GetNode() string {
@@ -4558,7 +4753,7 @@ type SetNodeStateResponse struct {
 
 func (x *SetNodeStateResponse) Reset() {
 	*x = SetNodeStateResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4570,7 +4765,7 @@ func (x *SetNodeStateResponse) String() string {
 func (*SetNodeStateResponse) ProtoMessage() {}
 
 func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4583,7 +4778,7 @@ func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateResponse.ProtoReflect.Descriptor instead.
 func (*SetNodeStateResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SetNodeStateResponse) GetVersion() uint64 {
@@ -4606,7 +4801,7 @@ type MoveShardRequest struct {
 
 func (x *MoveShardRequest) Reset() {
 	*x = MoveShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4618,7 +4813,7 @@ func (x *MoveShardRequest) String() string {
 func (*MoveShardRequest) ProtoMessage() {}
 
 func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4631,7 +4826,7 @@ func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardRequest.ProtoReflect.Descriptor instead.
 func (*MoveShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *MoveShardRequest) GetShard() uint32 {
@@ -4665,7 +4860,7 @@ type MoveShardResponse struct {
 
 func (x *MoveShardResponse) Reset() {
 	*x = MoveShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4677,7 +4872,7 @@ func (x *MoveShardResponse) String() string {
 func (*MoveShardResponse) ProtoMessage() {}
 
 func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4690,7 +4885,7 @@ func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardResponse.ProtoReflect.Descriptor instead.
 func (*MoveShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *MoveShardResponse) GetVersion() uint64 {
@@ -4708,7 +4903,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4720,7 +4915,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4733,7 +4928,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 // UpgradeResponse tells the active format before and after.
@@ -4747,7 +4942,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4759,7 +4954,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4772,7 +4967,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *UpgradeResponse) GetFrom() uint32 {
@@ -4803,7 +4998,7 @@ type SetContractRequest struct {
 
 func (x *SetContractRequest) Reset() {
 	*x = SetContractRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4815,7 +5010,7 @@ func (x *SetContractRequest) String() string {
 func (*SetContractRequest) ProtoMessage() {}
 
 func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4828,7 +5023,7 @@ func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractRequest.ProtoReflect.Descriptor instead.
 func (*SetContractRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SetContractRequest) GetWindow() int64 {
@@ -4862,7 +5057,7 @@ type SetContractResponse struct {
 
 func (x *SetContractResponse) Reset() {
 	*x = SetContractResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4874,7 +5069,7 @@ func (x *SetContractResponse) String() string {
 func (*SetContractResponse) ProtoMessage() {}
 
 func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4887,7 +5082,7 @@ func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractResponse.ProtoReflect.Descriptor instead.
 func (*SetContractResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SetContractResponse) GetContract() *Contract {
@@ -4908,7 +5103,7 @@ type PauseDestinationRequest struct {
 
 func (x *PauseDestinationRequest) Reset() {
 	*x = PauseDestinationRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4920,7 +5115,7 @@ func (x *PauseDestinationRequest) String() string {
 func (*PauseDestinationRequest) ProtoMessage() {}
 
 func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4933,7 +5128,7 @@ func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationRequest.ProtoReflect.Descriptor instead.
 func (*PauseDestinationRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *PauseDestinationRequest) GetDestination() *PausedDestination {
@@ -4960,7 +5155,7 @@ type PauseDestinationResponse struct {
 
 func (x *PauseDestinationResponse) Reset() {
 	*x = PauseDestinationResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4972,7 +5167,7 @@ func (x *PauseDestinationResponse) String() string {
 func (*PauseDestinationResponse) ProtoMessage() {}
 
 func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4985,7 +5180,7 @@ func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationResponse.ProtoReflect.Descriptor instead.
 func (*PauseDestinationResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *PauseDestinationResponse) GetPaused() []*PausedDestination {
@@ -5006,7 +5201,7 @@ type LaneName struct {
 
 func (x *LaneName) Reset() {
 	*x = LaneName{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5018,7 +5213,7 @@ func (x *LaneName) String() string {
 func (*LaneName) ProtoMessage() {}
 
 func (x *LaneName) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5031,7 +5226,7 @@ func (x *LaneName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneName.ProtoReflect.Descriptor instead.
 func (*LaneName) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *LaneName) GetSource() *v11.Ref {
@@ -5061,7 +5256,7 @@ type LookupLanesRequest struct {
 
 func (x *LookupLanesRequest) Reset() {
 	*x = LookupLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5073,7 +5268,7 @@ func (x *LookupLanesRequest) String() string {
 func (*LookupLanesRequest) ProtoMessage() {}
 
 func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5086,7 +5281,7 @@ func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesRequest.ProtoReflect.Descriptor instead.
 func (*LookupLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *LookupLanesRequest) GetClusterId() string {
@@ -5127,7 +5322,7 @@ type LookupLanesResponse struct {
 
 func (x *LookupLanesResponse) Reset() {
 	*x = LookupLanesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5139,7 +5334,7 @@ func (x *LookupLanesResponse) String() string {
 func (*LookupLanesResponse) ProtoMessage() {}
 
 func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5152,7 +5347,7 @@ func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesResponse.ProtoReflect.Descriptor instead.
 func (*LookupLanesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *LookupLanesResponse) GetLanes() []*AuditLane {
@@ -5175,7 +5370,7 @@ type NoteCrashesRequest struct {
 
 func (x *NoteCrashesRequest) Reset() {
 	*x = NoteCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5187,7 +5382,7 @@ func (x *NoteCrashesRequest) String() string {
 func (*NoteCrashesRequest) ProtoMessage() {}
 
 func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5200,7 +5395,7 @@ func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesRequest.ProtoReflect.Descriptor instead.
 func (*NoteCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *NoteCrashesRequest) GetClusterId() string {
@@ -5234,7 +5429,7 @@ type NoteCrashesResponse struct {
 
 func (x *NoteCrashesResponse) Reset() {
 	*x = NoteCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5246,7 +5441,7 @@ func (x *NoteCrashesResponse) String() string {
 func (*NoteCrashesResponse) ProtoMessage() {}
 
 func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5259,7 +5454,7 @@ func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesResponse.ProtoReflect.Descriptor instead.
 func (*NoteCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *NoteCrashesResponse) GetVersion() uint64 {
@@ -5278,7 +5473,7 @@ type GuaranteeRequest struct {
 
 func (x *GuaranteeRequest) Reset() {
 	*x = GuaranteeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5290,7 +5485,7 @@ func (x *GuaranteeRequest) String() string {
 func (*GuaranteeRequest) ProtoMessage() {}
 
 func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5303,7 +5498,7 @@ func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeRequest.ProtoReflect.Descriptor instead.
 func (*GuaranteeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *GuaranteeRequest) GetClusterId() string {
@@ -5323,7 +5518,7 @@ type GuaranteeResponse struct {
 
 func (x *GuaranteeResponse) Reset() {
 	*x = GuaranteeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5335,7 +5530,7 @@ func (x *GuaranteeResponse) String() string {
 func (*GuaranteeResponse) ProtoMessage() {}
 
 func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5348,7 +5543,7 @@ func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeResponse.ProtoReflect.Descriptor instead.
 func (*GuaranteeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *GuaranteeResponse) GetGuarantee() *v1.Guarantee {
@@ -5367,7 +5562,7 @@ type AuditFindingsRequest struct {
 
 func (x *AuditFindingsRequest) Reset() {
 	*x = AuditFindingsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5379,7 +5574,7 @@ func (x *AuditFindingsRequest) String() string {
 func (*AuditFindingsRequest) ProtoMessage() {}
 
 func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5392,7 +5587,7 @@ func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsRequest.ProtoReflect.Descriptor instead.
 func (*AuditFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *AuditFindingsRequest) GetShard() uint32 {
@@ -5421,7 +5616,7 @@ type AuditFindingsResponse struct {
 
 func (x *AuditFindingsResponse) Reset() {
 	*x = AuditFindingsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5433,7 +5628,7 @@ func (x *AuditFindingsResponse) String() string {
 func (*AuditFindingsResponse) ProtoMessage() {}
 
 func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5446,7 +5641,7 @@ func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsResponse.ProtoReflect.Descriptor instead.
 func (*AuditFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *AuditFindingsResponse) GetShard() uint32 {
@@ -5519,7 +5714,7 @@ type InspectRequest struct {
 
 func (x *InspectRequest) Reset() {
 	*x = InspectRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5531,7 +5726,7 @@ func (x *InspectRequest) String() string {
 func (*InspectRequest) ProtoMessage() {}
 
 func (x *InspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5544,7 +5739,7 @@ func (x *InspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectRequest.ProtoReflect.Descriptor instead.
 func (*InspectRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *InspectRequest) GetEntity() *v11.Ref {
@@ -5609,7 +5804,7 @@ type InspectResponse struct {
 
 func (x *InspectResponse) Reset() {
 	*x = InspectResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5621,7 +5816,7 @@ func (x *InspectResponse) String() string {
 func (*InspectResponse) ProtoMessage() {}
 
 func (x *InspectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5634,7 +5829,7 @@ func (x *InspectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectResponse.ProtoReflect.Descriptor instead.
 func (*InspectResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *InspectResponse) GetShard() uint32 {
@@ -5747,7 +5942,7 @@ type InspectedLane struct {
 
 func (x *InspectedLane) Reset() {
 	*x = InspectedLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5759,7 +5954,7 @@ func (x *InspectedLane) String() string {
 func (*InspectedLane) ProtoMessage() {}
 
 func (x *InspectedLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5772,7 +5967,7 @@ func (x *InspectedLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedLane.ProtoReflect.Descriptor instead.
 func (*InspectedLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *InspectedLane) GetDestination() *v11.Ref {
@@ -5805,7 +6000,7 @@ type PurgeLogRequest struct {
 
 func (x *PurgeLogRequest) Reset() {
 	*x = PurgeLogRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5817,7 +6012,7 @@ func (x *PurgeLogRequest) String() string {
 func (*PurgeLogRequest) ProtoMessage() {}
 
 func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5830,7 +6025,7 @@ func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogRequest.ProtoReflect.Descriptor instead.
 func (*PurgeLogRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *PurgeLogRequest) GetNode() string {
@@ -5848,7 +6043,7 @@ type PurgeLogResponse struct {
 
 func (x *PurgeLogResponse) Reset() {
 	*x = PurgeLogResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5860,7 +6055,7 @@ func (x *PurgeLogResponse) String() string {
 func (*PurgeLogResponse) ProtoMessage() {}
 
 func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5873,21 +6068,23 @@ func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogResponse.ProtoReflect.Descriptor instead.
 func (*PurgeLogResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 var File_writ_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x17google/rpc/status.proto\x1a\x1awrit/node/v1/catalog.proto\x1a\x1ewrit/node/v1/definitions.proto\x1a\x17writ/node/v1/mesh.proto\x1a\x1awrit/node/v1/restore.proto\x1a\x1bwrit/node/v1/security.proto\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\xee\x02\n" +
+	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x17google/rpc/status.proto\x1a\x1awrit/node/v1/catalog.proto\x1a\x1ewrit/node/v1/definitions.proto\x1a\x17writ/node/v1/mesh.proto\x1a\x1awrit/node/v1/restore.proto\x1a\x1bwrit/node/v1/security.proto\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\x9e\x03\n" +
 	"\x0eForwardRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x1b\n" +
 	"\tterm_hint\x18\x03 \x01(\x04R\btermHint\x12\x16\n" +
 	"\x06tenant\x18\x05 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05trace\x18\x06 \x01(\tR\x05trace\x120\n" +
+	"\x05trace\x18\x06 \x01(\tR\x05trace\x12\x16\n" +
+	"\x06client\x18\v \x01(\tR\x06client\x12\x16\n" +
+	"\x06source\x18\f \x01(\tR\x06source\x120\n" +
 	"\x06submit\x18\a \x01(\v2\x16.writ.v1.SubmitRequestH\x00R\x06submit\x12*\n" +
 	"\x04read\x18\b \x01(\v2\x14.writ.v1.ReadRequestH\x00R\x04read\x123\n" +
 	"\aoutcome\x18\t \x01(\v2\x17.writ.v1.OutcomeRequestH\x00R\aoutcome\x121\n" +
@@ -6251,7 +6448,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\tOutboxRow\x12%\n" +
 	"\x03row\x18\x01 \x01(\v2\x13.writ.record.v1.RowR\x03row\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x123\n" +
-	"\x06status\x18\x03 \x01(\x0e2\x1b.writ.record.v1.Lane.StatusR\x06status\"\xb9\x01\n" +
+	"\x06status\x18\x03 \x01(\x0e2\x1b.writ.record.v1.Lane.StatusR\x06status\"\xdc\x01\n" +
 	"\x11ListTimersRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x12\n" +
@@ -6260,13 +6457,27 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\vparked_only\x18\x05 \x01(\bR\n" +
 	"parkedOnly\x12\x1b\n" +
 	"\tlate_only\x18\x06 \x01(\bR\blateOnly\x12\x14\n" +
-	"\x05limit\x18\a \x01(\rR\x05limit\"\xa3\x01\n" +
+	"\x05limit\x18\a \x01(\rR\x05limit\x12!\n" +
+	"\fall_problems\x18\b \x01(\bR\vallProblems\"\xeb\x01\n" +
+	"\x12ChangeTimerRequest\x12+\n" +
+	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12?\n" +
+	"\x06action\x18\x03 \x01(\x0e2'.writ.node.v1.ChangeTimerRequest.ActionR\x06action\x12\x10\n" +
+	"\x03set\x18\x04 \x01(\x04R\x03set\"A\n" +
+	"\x06Action\x12\x16\n" +
+	"\x12ACTION_UNSPECIFIED\x10\x00\x12\t\n" +
+	"\x05RETRY\x10\x01\x12\b\n" +
+	"\x04FIRE\x10\x02\x12\n" +
+	"\n" +
+	"\x06CANCEL\x10\x03\"\x15\n" +
+	"\x13ChangeTimerResponse\"\xbd\x01\n" +
 	"\tTimerInfo\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
 	"\x05timer\x18\x03 \x01(\v2\x15.writ.record.v1.TimerR\x05timer\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x12\n" +
-	"\x04late\x18\x05 \x01(\x03R\x04late\"(\n" +
+	"\x04late\x18\x05 \x01(\x03R\x04late\x12\x18\n" +
+	"\aproblem\x18\x06 \x01(\tR\aproblem\"(\n" +
 	"\x12ListCrashesRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\"}\n" +
 	"\x05Crash\x12\x12\n" +
@@ -6389,7 +6600,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\vLookupLanes\x12 .writ.node.v1.LookupLanesRequest\x1a!.writ.node.v1.LookupLanesResponse\x12R\n" +
 	"\vNoteCrashes\x12 .writ.node.v1.NoteCrashesRequest\x1a!.writ.node.v1.NoteCrashesResponse\x12L\n" +
 	"\tGuarantee\x12\x1e.writ.node.v1.GuaranteeRequest\x1a\x1f.writ.node.v1.GuaranteeResponse\x12C\n" +
-	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xfc\x0f\n" +
+	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xd0\x10\n" +
 	"\fAdminService\x12C\n" +
 	"\x06Status\x12\x1b.writ.node.v1.StatusRequest\x1a\x1c.writ.node.v1.StatusResponse\x12O\n" +
 	"\n" +
@@ -6412,6 +6623,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x10PauseDestination\x12%.writ.node.v1.PauseDestinationRequest\x1a&.writ.node.v1.PauseDestinationResponse\x12H\n" +
 	"\n" +
 	"ListTimers\x12\x1f.writ.node.v1.ListTimersRequest\x1a\x17.writ.node.v1.TimerInfo0\x01\x12R\n" +
+	"\vChangeTimer\x12 .writ.node.v1.ChangeTimerRequest\x1a!.writ.node.v1.ChangeTimerResponse\x12R\n" +
 	"\vListCrashes\x12 .writ.node.v1.ListCrashesRequest\x1a!.writ.node.v1.ListCrashesResponse\x12X\n" +
 	"\rForgetCrashes\x12\".writ.node.v1.ForgetCrashesRequest\x1a#.writ.node.v1.ForgetCrashesResponse\x12H\n" +
 	"\n" +
@@ -6436,288 +6648,295 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 	return file_writ_node_v1_node_proto_rawDescData
 }
 
-var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
+var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 88)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                 // 0: writ.node.v1.Refusal.Kind
 	(NodeEntry_State)(0),              // 1: writ.node.v1.NodeEntry.State
 	(ChangeLaneRequest_Verb)(0),       // 2: writ.node.v1.ChangeLaneRequest.Verb
-	(*ForwardRequest)(nil),            // 3: writ.node.v1.ForwardRequest
-	(*ForwardResponse)(nil),           // 4: writ.node.v1.ForwardResponse
-	(*DeliverRequest)(nil),            // 5: writ.node.v1.DeliverRequest
-	(*DeliverResponse)(nil),           // 6: writ.node.v1.DeliverResponse
-	(*DeliverBatchRequest)(nil),       // 7: writ.node.v1.DeliverBatchRequest
-	(*DeliverBatchResponse)(nil),      // 8: writ.node.v1.DeliverBatchResponse
-	(*LaneAnswer)(nil),                // 9: writ.node.v1.LaneAnswer
-	(*Refusal)(nil),                   // 10: writ.node.v1.Refusal
-	(*PromiseRequest)(nil),            // 11: writ.node.v1.PromiseRequest
-	(*PromiseResponse)(nil),           // 12: writ.node.v1.PromiseResponse
-	(*RegisterRequest)(nil),           // 13: writ.node.v1.RegisterRequest
-	(*RegisterResponse)(nil),          // 14: writ.node.v1.RegisterResponse
-	(*ReplicaStatusRequest)(nil),      // 15: writ.node.v1.ReplicaStatusRequest
-	(*ReplicaStatusResponse)(nil),     // 16: writ.node.v1.ReplicaStatusResponse
-	(*ReportRequest)(nil),             // 17: writ.node.v1.ReportRequest
-	(*ReportResponse)(nil),            // 18: writ.node.v1.ReportResponse
-	(*MetaState)(nil),                 // 19: writ.node.v1.MetaState
-	(*CrashCount)(nil),                // 20: writ.node.v1.CrashCount
-	(*BackupTimes)(nil),               // 21: writ.node.v1.BackupTimes
-	(*PausedDestination)(nil),         // 22: writ.node.v1.PausedDestination
-	(*NodeEntry)(nil),                 // 23: writ.node.v1.NodeEntry
-	(*ShardPlacement)(nil),            // 24: writ.node.v1.ShardPlacement
-	(*ReplicaPlacement)(nil),          // 25: writ.node.v1.ReplicaPlacement
-	(*Contract)(nil),                  // 26: writ.node.v1.Contract
-	(*MetaCommand)(nil),               // 27: writ.node.v1.MetaCommand
-	(*StatusRequest)(nil),             // 28: writ.node.v1.StatusRequest
-	(*StatusResponse)(nil),            // 29: writ.node.v1.StatusResponse
-	(*ShardStatus)(nil),               // 30: writ.node.v1.ShardStatus
-	(*MemberStatus)(nil),              // 31: writ.node.v1.MemberStatus
-	(*AuditShardRequest)(nil),         // 32: writ.node.v1.AuditShardRequest
-	(*AuditShardResponse)(nil),        // 33: writ.node.v1.AuditShardResponse
-	(*LaneComparison)(nil),            // 34: writ.node.v1.LaneComparison
-	(*ReplicaHash)(nil),               // 35: writ.node.v1.ReplicaHash
-	(*AuditLanesRequest)(nil),         // 36: writ.node.v1.AuditLanesRequest
-	(*AuditLane)(nil),                 // 37: writ.node.v1.AuditLane
-	(*DiskProbeRequest)(nil),          // 38: writ.node.v1.DiskProbeRequest
-	(*CompactReplicaRequest)(nil),     // 39: writ.node.v1.CompactReplicaRequest
-	(*CompactReplicaResponse)(nil),    // 40: writ.node.v1.CompactReplicaResponse
-	(*DiskProbeResponse)(nil),         // 41: writ.node.v1.DiskProbeResponse
-	(*ListLanesRequest)(nil),          // 42: writ.node.v1.ListLanesRequest
-	(*LaneFilter)(nil),                // 43: writ.node.v1.LaneFilter
-	(*LaneInfo)(nil),                  // 44: writ.node.v1.LaneInfo
-	(*ShowLaneRequest)(nil),           // 45: writ.node.v1.ShowLaneRequest
-	(*ShowLaneResponse)(nil),          // 46: writ.node.v1.ShowLaneResponse
-	(*ChangeLaneRequest)(nil),         // 47: writ.node.v1.ChangeLaneRequest
-	(*ChangeLaneResponse)(nil),        // 48: writ.node.v1.ChangeLaneResponse
-	(*ListOutboxRequest)(nil),         // 49: writ.node.v1.ListOutboxRequest
-	(*OutboxRow)(nil),                 // 50: writ.node.v1.OutboxRow
-	(*ListTimersRequest)(nil),         // 51: writ.node.v1.ListTimersRequest
-	(*TimerInfo)(nil),                 // 52: writ.node.v1.TimerInfo
-	(*ListCrashesRequest)(nil),        // 53: writ.node.v1.ListCrashesRequest
-	(*Crash)(nil),                     // 54: writ.node.v1.Crash
-	(*ListCrashesResponse)(nil),       // 55: writ.node.v1.ListCrashesResponse
-	(*ForgetCrashesRequest)(nil),      // 56: writ.node.v1.ForgetCrashesRequest
-	(*ForgetCrashesResponse)(nil),     // 57: writ.node.v1.ForgetCrashesResponse
-	(*SetNodeStateRequest)(nil),       // 58: writ.node.v1.SetNodeStateRequest
-	(*SetNodeStateResponse)(nil),      // 59: writ.node.v1.SetNodeStateResponse
-	(*MoveShardRequest)(nil),          // 60: writ.node.v1.MoveShardRequest
-	(*MoveShardResponse)(nil),         // 61: writ.node.v1.MoveShardResponse
-	(*UpgradeRequest)(nil),            // 62: writ.node.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),           // 63: writ.node.v1.UpgradeResponse
-	(*SetContractRequest)(nil),        // 64: writ.node.v1.SetContractRequest
-	(*SetContractResponse)(nil),       // 65: writ.node.v1.SetContractResponse
-	(*PauseDestinationRequest)(nil),   // 66: writ.node.v1.PauseDestinationRequest
-	(*PauseDestinationResponse)(nil),  // 67: writ.node.v1.PauseDestinationResponse
-	(*LaneName)(nil),                  // 68: writ.node.v1.LaneName
-	(*LookupLanesRequest)(nil),        // 69: writ.node.v1.LookupLanesRequest
-	(*LookupLanesResponse)(nil),       // 70: writ.node.v1.LookupLanesResponse
-	(*NoteCrashesRequest)(nil),        // 71: writ.node.v1.NoteCrashesRequest
-	(*NoteCrashesResponse)(nil),       // 72: writ.node.v1.NoteCrashesResponse
-	(*GuaranteeRequest)(nil),          // 73: writ.node.v1.GuaranteeRequest
-	(*GuaranteeResponse)(nil),         // 74: writ.node.v1.GuaranteeResponse
-	(*AuditFindingsRequest)(nil),      // 75: writ.node.v1.AuditFindingsRequest
-	(*AuditFindingsResponse)(nil),     // 76: writ.node.v1.AuditFindingsResponse
-	(*InspectRequest)(nil),            // 77: writ.node.v1.InspectRequest
-	(*InspectResponse)(nil),           // 78: writ.node.v1.InspectResponse
-	(*InspectedLane)(nil),             // 79: writ.node.v1.InspectedLane
-	(*PurgeLogRequest)(nil),           // 80: writ.node.v1.PurgeLogRequest
-	(*PurgeLogResponse)(nil),          // 81: writ.node.v1.PurgeLogResponse
-	nil,                               // 82: writ.node.v1.MetaState.NodesEntry
-	nil,                               // 83: writ.node.v1.MetaState.SinksEntry
-	nil,                               // 84: writ.node.v1.MetaState.SourcesEntry
-	nil,                               // 85: writ.node.v1.Contract.WindowByKindEntry
-	nil,                               // 86: writ.node.v1.LaneComparison.MarkedEntry
-	nil,                               // 87: writ.node.v1.LaneComparison.SkippedEntry
-	nil,                               // 88: writ.node.v1.SetContractRequest.WindowByKindEntry
-	(*v1.SubmitRequest)(nil),          // 89: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),            // 90: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),         // 91: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),         // 92: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),           // 93: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),        // 94: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                   // 95: writ.record.v1.Row
-	(*v11.Purge)(nil),                 // 96: writ.record.v1.Purge
-	(*status.Status)(nil),             // 97: google.rpc.Status
-	(*Link)(nil),                      // 98: writ.node.v1.Link
-	(*Restore)(nil),                   // 99: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 100: writ.node.v1.AuditLog
-	(*v11.Ref)(nil),                   // 101: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 102: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 103: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 104: writ.record.v1.Timer
-	(*v1.Guarantee)(nil),              // 105: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 106: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 107: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 108: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 109: writ.node.v1.Definition
-	(*SearchRequest)(nil),             // 110: writ.node.v1.SearchRequest
-	(*ResumeRequest)(nil),             // 111: writ.node.v1.ResumeRequest
-	(*ListDefinitionsRequest)(nil),    // 112: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 113: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 114: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 115: writ.node.v1.CountCallsRequest
-	(*SearchResponse)(nil),            // 116: writ.node.v1.SearchResponse
-	(*ResumeResponse)(nil),            // 117: writ.node.v1.ResumeResponse
-	(*ListDefinitionsResponse)(nil),   // 118: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 119: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 120: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 121: writ.node.v1.CountCallsResponse
+	(ChangeTimerRequest_Action)(0),    // 3: writ.node.v1.ChangeTimerRequest.Action
+	(*ForwardRequest)(nil),            // 4: writ.node.v1.ForwardRequest
+	(*ForwardResponse)(nil),           // 5: writ.node.v1.ForwardResponse
+	(*DeliverRequest)(nil),            // 6: writ.node.v1.DeliverRequest
+	(*DeliverResponse)(nil),           // 7: writ.node.v1.DeliverResponse
+	(*DeliverBatchRequest)(nil),       // 8: writ.node.v1.DeliverBatchRequest
+	(*DeliverBatchResponse)(nil),      // 9: writ.node.v1.DeliverBatchResponse
+	(*LaneAnswer)(nil),                // 10: writ.node.v1.LaneAnswer
+	(*Refusal)(nil),                   // 11: writ.node.v1.Refusal
+	(*PromiseRequest)(nil),            // 12: writ.node.v1.PromiseRequest
+	(*PromiseResponse)(nil),           // 13: writ.node.v1.PromiseResponse
+	(*RegisterRequest)(nil),           // 14: writ.node.v1.RegisterRequest
+	(*RegisterResponse)(nil),          // 15: writ.node.v1.RegisterResponse
+	(*ReplicaStatusRequest)(nil),      // 16: writ.node.v1.ReplicaStatusRequest
+	(*ReplicaStatusResponse)(nil),     // 17: writ.node.v1.ReplicaStatusResponse
+	(*ReportRequest)(nil),             // 18: writ.node.v1.ReportRequest
+	(*ReportResponse)(nil),            // 19: writ.node.v1.ReportResponse
+	(*MetaState)(nil),                 // 20: writ.node.v1.MetaState
+	(*CrashCount)(nil),                // 21: writ.node.v1.CrashCount
+	(*BackupTimes)(nil),               // 22: writ.node.v1.BackupTimes
+	(*PausedDestination)(nil),         // 23: writ.node.v1.PausedDestination
+	(*NodeEntry)(nil),                 // 24: writ.node.v1.NodeEntry
+	(*ShardPlacement)(nil),            // 25: writ.node.v1.ShardPlacement
+	(*ReplicaPlacement)(nil),          // 26: writ.node.v1.ReplicaPlacement
+	(*Contract)(nil),                  // 27: writ.node.v1.Contract
+	(*MetaCommand)(nil),               // 28: writ.node.v1.MetaCommand
+	(*StatusRequest)(nil),             // 29: writ.node.v1.StatusRequest
+	(*StatusResponse)(nil),            // 30: writ.node.v1.StatusResponse
+	(*ShardStatus)(nil),               // 31: writ.node.v1.ShardStatus
+	(*MemberStatus)(nil),              // 32: writ.node.v1.MemberStatus
+	(*AuditShardRequest)(nil),         // 33: writ.node.v1.AuditShardRequest
+	(*AuditShardResponse)(nil),        // 34: writ.node.v1.AuditShardResponse
+	(*LaneComparison)(nil),            // 35: writ.node.v1.LaneComparison
+	(*ReplicaHash)(nil),               // 36: writ.node.v1.ReplicaHash
+	(*AuditLanesRequest)(nil),         // 37: writ.node.v1.AuditLanesRequest
+	(*AuditLane)(nil),                 // 38: writ.node.v1.AuditLane
+	(*DiskProbeRequest)(nil),          // 39: writ.node.v1.DiskProbeRequest
+	(*CompactReplicaRequest)(nil),     // 40: writ.node.v1.CompactReplicaRequest
+	(*CompactReplicaResponse)(nil),    // 41: writ.node.v1.CompactReplicaResponse
+	(*DiskProbeResponse)(nil),         // 42: writ.node.v1.DiskProbeResponse
+	(*ListLanesRequest)(nil),          // 43: writ.node.v1.ListLanesRequest
+	(*LaneFilter)(nil),                // 44: writ.node.v1.LaneFilter
+	(*LaneInfo)(nil),                  // 45: writ.node.v1.LaneInfo
+	(*ShowLaneRequest)(nil),           // 46: writ.node.v1.ShowLaneRequest
+	(*ShowLaneResponse)(nil),          // 47: writ.node.v1.ShowLaneResponse
+	(*ChangeLaneRequest)(nil),         // 48: writ.node.v1.ChangeLaneRequest
+	(*ChangeLaneResponse)(nil),        // 49: writ.node.v1.ChangeLaneResponse
+	(*ListOutboxRequest)(nil),         // 50: writ.node.v1.ListOutboxRequest
+	(*OutboxRow)(nil),                 // 51: writ.node.v1.OutboxRow
+	(*ListTimersRequest)(nil),         // 52: writ.node.v1.ListTimersRequest
+	(*ChangeTimerRequest)(nil),        // 53: writ.node.v1.ChangeTimerRequest
+	(*ChangeTimerResponse)(nil),       // 54: writ.node.v1.ChangeTimerResponse
+	(*TimerInfo)(nil),                 // 55: writ.node.v1.TimerInfo
+	(*ListCrashesRequest)(nil),        // 56: writ.node.v1.ListCrashesRequest
+	(*Crash)(nil),                     // 57: writ.node.v1.Crash
+	(*ListCrashesResponse)(nil),       // 58: writ.node.v1.ListCrashesResponse
+	(*ForgetCrashesRequest)(nil),      // 59: writ.node.v1.ForgetCrashesRequest
+	(*ForgetCrashesResponse)(nil),     // 60: writ.node.v1.ForgetCrashesResponse
+	(*SetNodeStateRequest)(nil),       // 61: writ.node.v1.SetNodeStateRequest
+	(*SetNodeStateResponse)(nil),      // 62: writ.node.v1.SetNodeStateResponse
+	(*MoveShardRequest)(nil),          // 63: writ.node.v1.MoveShardRequest
+	(*MoveShardResponse)(nil),         // 64: writ.node.v1.MoveShardResponse
+	(*UpgradeRequest)(nil),            // 65: writ.node.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),           // 66: writ.node.v1.UpgradeResponse
+	(*SetContractRequest)(nil),        // 67: writ.node.v1.SetContractRequest
+	(*SetContractResponse)(nil),       // 68: writ.node.v1.SetContractResponse
+	(*PauseDestinationRequest)(nil),   // 69: writ.node.v1.PauseDestinationRequest
+	(*PauseDestinationResponse)(nil),  // 70: writ.node.v1.PauseDestinationResponse
+	(*LaneName)(nil),                  // 71: writ.node.v1.LaneName
+	(*LookupLanesRequest)(nil),        // 72: writ.node.v1.LookupLanesRequest
+	(*LookupLanesResponse)(nil),       // 73: writ.node.v1.LookupLanesResponse
+	(*NoteCrashesRequest)(nil),        // 74: writ.node.v1.NoteCrashesRequest
+	(*NoteCrashesResponse)(nil),       // 75: writ.node.v1.NoteCrashesResponse
+	(*GuaranteeRequest)(nil),          // 76: writ.node.v1.GuaranteeRequest
+	(*GuaranteeResponse)(nil),         // 77: writ.node.v1.GuaranteeResponse
+	(*AuditFindingsRequest)(nil),      // 78: writ.node.v1.AuditFindingsRequest
+	(*AuditFindingsResponse)(nil),     // 79: writ.node.v1.AuditFindingsResponse
+	(*InspectRequest)(nil),            // 80: writ.node.v1.InspectRequest
+	(*InspectResponse)(nil),           // 81: writ.node.v1.InspectResponse
+	(*InspectedLane)(nil),             // 82: writ.node.v1.InspectedLane
+	(*PurgeLogRequest)(nil),           // 83: writ.node.v1.PurgeLogRequest
+	(*PurgeLogResponse)(nil),          // 84: writ.node.v1.PurgeLogResponse
+	nil,                               // 85: writ.node.v1.MetaState.NodesEntry
+	nil,                               // 86: writ.node.v1.MetaState.SinksEntry
+	nil,                               // 87: writ.node.v1.MetaState.SourcesEntry
+	nil,                               // 88: writ.node.v1.Contract.WindowByKindEntry
+	nil,                               // 89: writ.node.v1.LaneComparison.MarkedEntry
+	nil,                               // 90: writ.node.v1.LaneComparison.SkippedEntry
+	nil,                               // 91: writ.node.v1.SetContractRequest.WindowByKindEntry
+	(*v1.SubmitRequest)(nil),          // 92: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),            // 93: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),         // 94: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),         // 95: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),           // 96: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),        // 97: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                   // 98: writ.record.v1.Row
+	(*v11.Purge)(nil),                 // 99: writ.record.v1.Purge
+	(*status.Status)(nil),             // 100: google.rpc.Status
+	(*Link)(nil),                      // 101: writ.node.v1.Link
+	(*Restore)(nil),                   // 102: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 103: writ.node.v1.AuditLog
+	(*v11.Ref)(nil),                   // 104: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 105: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 106: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 107: writ.record.v1.Timer
+	(*v1.Guarantee)(nil),              // 108: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 109: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 110: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 111: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 112: writ.node.v1.Definition
+	(*SearchRequest)(nil),             // 113: writ.node.v1.SearchRequest
+	(*ResumeRequest)(nil),             // 114: writ.node.v1.ResumeRequest
+	(*ListDefinitionsRequest)(nil),    // 115: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 116: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 117: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 118: writ.node.v1.CountCallsRequest
+	(*SearchResponse)(nil),            // 119: writ.node.v1.SearchResponse
+	(*ResumeResponse)(nil),            // 120: writ.node.v1.ResumeResponse
+	(*ListDefinitionsResponse)(nil),   // 121: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 122: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 123: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 124: writ.node.v1.CountCallsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
-	89,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	90,  // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	91,  // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	91,  // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	92,  // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	93,  // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	94,  // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
-	95,  // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
-	96,  // 8: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
-	10,  // 9: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
-	5,   // 10: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
-	9,   // 11: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
-	6,   // 12: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	97,  // 13: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	92,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	93,  // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	94,  // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	94,  // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	95,  // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	96,  // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	97,  // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	98,  // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	99,  // 8: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
+	11,  // 9: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
+	6,   // 10: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
+	10,  // 11: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
+	7,   // 12: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
+	100, // 13: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
 	0,   // 14: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
-	30,  // 15: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	98,  // 16: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	82,  // 17: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
-	24,  // 18: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
-	26,  // 19: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
-	22,  // 20: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
-	21,  // 21: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	99,  // 22: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	83,  // 23: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	84,  // 24: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
-	20,  // 25: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	100, // 26: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	31,  // 15: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
+	101, // 16: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	85,  // 17: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	25,  // 18: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
+	27,  // 19: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
+	23,  // 20: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
+	22,  // 21: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
+	102, // 22: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	86,  // 23: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	87,  // 24: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	21,  // 25: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
+	103, // 26: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
 	1,   // 27: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
-	25,  // 28: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	85,  // 29: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
-	19,  // 30: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
-	19,  // 31: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	30,  // 32: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	31,  // 33: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	35,  // 34: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	34,  // 35: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	86,  // 36: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	87,  // 37: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	101, // 38: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	101, // 39: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	43,  // 40: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	101, // 41: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	101, // 42: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	102, // 43: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	68,  // 44: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	44,  // 45: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	95,  // 46: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	68,  // 47: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	26,  // 28: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
+	88,  // 29: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	20,  // 30: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
+	20,  // 31: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
+	31,  // 32: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	32,  // 33: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	36,  // 34: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	35,  // 35: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	89,  // 36: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	90,  // 37: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	104, // 38: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	104, // 39: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	44,  // 40: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	104, // 41: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	104, // 42: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	105, // 43: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	71,  // 44: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	45,  // 45: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	98,  // 46: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	71,  // 47: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
 	2,   // 48: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	44,  // 49: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	43,  // 50: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	95,  // 51: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	103, // 52: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	101, // 53: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	104, // 54: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	54,  // 55: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	1,   // 56: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	88,  // 57: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	26,  // 58: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	22,  // 59: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	22,  // 60: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	101, // 61: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	101, // 62: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	68,  // 63: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	37,  // 64: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	20,  // 65: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	105, // 66: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	101, // 67: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	101, // 68: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	106, // 69: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	107, // 70: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	79,  // 71: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	37,  // 72: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	108, // 73: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	101, // 74: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	102, // 75: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	95,  // 76: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	23,  // 77: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	109, // 78: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	109, // 79: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	3,   // 80: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	7,   // 81: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	11,  // 82: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	13,  // 83: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	15,  // 84: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	17,  // 85: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	69,  // 86: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	71,  // 87: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	73,  // 88: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	110, // 89: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	28,  // 90: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	32,  // 91: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	36,  // 92: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	38,  // 93: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	42,  // 94: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	58,  // 95: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	60,  // 96: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	39,  // 97: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	80,  // 98: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	62,  // 99: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	111, // 100: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	64,  // 101: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	75,  // 102: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	45,  // 103: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	47,  // 104: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	66,  // 105: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	51,  // 106: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	53,  // 107: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	56,  // 108: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	49,  // 109: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	77,  // 110: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	112, // 111: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	113, // 112: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	114, // 113: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	115, // 114: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	4,   // 115: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	8,   // 116: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	12,  // 117: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	14,  // 118: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	16,  // 119: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	18,  // 120: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	70,  // 121: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	72,  // 122: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	74,  // 123: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	116, // 124: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	29,  // 125: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	33,  // 126: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	37,  // 127: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	41,  // 128: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	44,  // 129: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	59,  // 130: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	61,  // 131: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	40,  // 132: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	81,  // 133: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	63,  // 134: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	117, // 135: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	65,  // 136: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	76,  // 137: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	46,  // 138: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	48,  // 139: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	67,  // 140: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	52,  // 141: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	55,  // 142: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	57,  // 143: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	50,  // 144: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	78,  // 145: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	118, // 146: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	119, // 147: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	120, // 148: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	121, // 149: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	115, // [115:150] is the sub-list for method output_type
-	80,  // [80:115] is the sub-list for method input_type
-	80,  // [80:80] is the sub-list for extension type_name
-	80,  // [80:80] is the sub-list for extension extendee
-	0,   // [0:80] is the sub-list for field type_name
+	45,  // 49: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	44,  // 50: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	98,  // 51: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	106, // 52: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	104, // 53: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	3,   // 54: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
+	104, // 55: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	107, // 56: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	57,  // 57: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	1,   // 58: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	91,  // 59: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	27,  // 60: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	23,  // 61: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	23,  // 62: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	104, // 63: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	104, // 64: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	71,  // 65: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	38,  // 66: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	21,  // 67: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	108, // 68: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	104, // 69: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	104, // 70: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	109, // 71: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	110, // 72: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	82,  // 73: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	38,  // 74: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	111, // 75: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	104, // 76: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	105, // 77: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	98,  // 78: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	24,  // 79: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	112, // 80: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	112, // 81: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	4,   // 82: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	8,   // 83: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	12,  // 84: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	14,  // 85: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	16,  // 86: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	18,  // 87: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	72,  // 88: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	74,  // 89: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	76,  // 90: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	113, // 91: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	29,  // 92: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	33,  // 93: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	37,  // 94: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	39,  // 95: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	43,  // 96: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	61,  // 97: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	63,  // 98: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	40,  // 99: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	83,  // 100: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	65,  // 101: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	114, // 102: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	67,  // 103: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	78,  // 104: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	46,  // 105: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	48,  // 106: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	69,  // 107: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	52,  // 108: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	53,  // 109: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	56,  // 110: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	59,  // 111: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	50,  // 112: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	80,  // 113: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	115, // 114: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	116, // 115: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	117, // 116: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	118, // 117: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	5,   // 118: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	9,   // 119: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	13,  // 120: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	15,  // 121: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	17,  // 122: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	19,  // 123: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	73,  // 124: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	75,  // 125: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	77,  // 126: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	119, // 127: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	30,  // 128: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	34,  // 129: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	38,  // 130: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	42,  // 131: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	45,  // 132: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	62,  // 133: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	64,  // 134: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	41,  // 135: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	84,  // 136: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	66,  // 137: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	120, // 138: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	68,  // 139: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	79,  // 140: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	47,  // 141: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	49,  // 142: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	70,  // 143: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	55,  // 144: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	54,  // 145: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	58,  // 146: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	60,  // 147: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	51,  // 148: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	81,  // 149: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	121, // 150: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	122, // 151: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	123, // 152: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	124, // 153: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	118, // [118:154] is the sub-list for method output_type
+	82,  // [82:118] is the sub-list for method input_type
+	82,  // [82:82] is the sub-list for extension type_name
+	82,  // [82:82] is the sub-list for extension extendee
+	0,   // [0:82] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
@@ -6743,14 +6962,14 @@ func file_writ_node_v1_node_proto_init() {
 	}
 	file_writ_node_v1_node_proto_msgTypes[12].OneofWrappers = []any{}
 	file_writ_node_v1_node_proto_msgTypes[43].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[61].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[63].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
-			NumEnums:      3,
-			NumMessages:   86,
+			NumEnums:      4,
+			NumMessages:   88,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

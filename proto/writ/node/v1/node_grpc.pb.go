@@ -521,6 +521,7 @@ const (
 	AdminService_ChangeLane_FullMethodName        = "/writ.node.v1.AdminService/ChangeLane"
 	AdminService_PauseDestination_FullMethodName  = "/writ.node.v1.AdminService/PauseDestination"
 	AdminService_ListTimers_FullMethodName        = "/writ.node.v1.AdminService/ListTimers"
+	AdminService_ChangeTimer_FullMethodName       = "/writ.node.v1.AdminService/ChangeTimer"
 	AdminService_ListCrashes_FullMethodName       = "/writ.node.v1.AdminService/ListCrashes"
 	AdminService_ForgetCrashes_FullMethodName     = "/writ.node.v1.AdminService/ForgetCrashes"
 	AdminService_ListOutbox_FullMethodName        = "/writ.node.v1.AdminService/ListOutbox"
@@ -577,6 +578,8 @@ type AdminServiceClient interface {
 	// ListTimers lists timers of a shard in the order of their time; those of one
 	// entity, and parked ones, in the order of entity and name.
 	ListTimers(ctx context.Context, in *ListTimersRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TimerInfo], error)
+	// ChangeTimer retries, fires or cancels one timer. It answers when the change is committed.
+	ChangeTimer(ctx context.Context, in *ChangeTimerRequest, opts ...grpc.CallOption) (*ChangeTimerResponse, error)
 	// ListCrashes lists what handlers of one node were working on when a process ended.
 	ListCrashes(ctx context.Context, in *ListCrashesRequest, opts ...grpc.CallOption) (*ListCrashesResponse, error)
 	// ForgetCrashes has one node run again what it refuses because of them. It
@@ -803,6 +806,16 @@ func (c *adminServiceClient) ListTimers(ctx context.Context, in *ListTimersReque
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type AdminService_ListTimersClient = grpc.ServerStreamingClient[TimerInfo]
 
+func (c *adminServiceClient) ChangeTimer(ctx context.Context, in *ChangeTimerRequest, opts ...grpc.CallOption) (*ChangeTimerResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ChangeTimerResponse)
+	err := c.cc.Invoke(ctx, AdminService_ChangeTimer_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminServiceClient) ListCrashes(ctx context.Context, in *ListCrashesRequest, opts ...grpc.CallOption) (*ListCrashesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListCrashesResponse)
@@ -938,6 +951,8 @@ type AdminServiceServer interface {
 	// ListTimers lists timers of a shard in the order of their time; those of one
 	// entity, and parked ones, in the order of entity and name.
 	ListTimers(*ListTimersRequest, grpc.ServerStreamingServer[TimerInfo]) error
+	// ChangeTimer retries, fires or cancels one timer. It answers when the change is committed.
+	ChangeTimer(context.Context, *ChangeTimerRequest) (*ChangeTimerResponse, error)
 	// ListCrashes lists what handlers of one node were working on when a process ended.
 	ListCrashes(context.Context, *ListCrashesRequest) (*ListCrashesResponse, error)
 	// ForgetCrashes has one node run again what it refuses because of them. It
@@ -1017,6 +1032,9 @@ func (UnimplementedAdminServiceServer) PauseDestination(context.Context, *PauseD
 }
 func (UnimplementedAdminServiceServer) ListTimers(*ListTimersRequest, grpc.ServerStreamingServer[TimerInfo]) error {
 	return status.Error(codes.Unimplemented, "method ListTimers not implemented")
+}
+func (UnimplementedAdminServiceServer) ChangeTimer(context.Context, *ChangeTimerRequest) (*ChangeTimerResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ChangeTimer not implemented")
 }
 func (UnimplementedAdminServiceServer) ListCrashes(context.Context, *ListCrashesRequest) (*ListCrashesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListCrashes not implemented")
@@ -1348,6 +1366,24 @@ func _AdminService_ListTimers_Handler(srv interface{}, stream grpc.ServerStream)
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type AdminService_ListTimersServer = grpc.ServerStreamingServer[TimerInfo]
 
+func _AdminService_ChangeTimer_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ChangeTimerRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).ChangeTimer(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_ChangeTimer_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).ChangeTimer(ctx, req.(*ChangeTimerRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AdminService_ListCrashes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListCrashesRequest)
 	if err := dec(in); err != nil {
@@ -1547,6 +1583,10 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PauseDestination",
 			Handler:    _AdminService_PauseDestination_Handler,
+		},
+		{
+			MethodName: "ChangeTimer",
+			Handler:    _AdminService_ChangeTimer_Handler,
 		},
 		{
 			MethodName: "ListCrashes",

@@ -2758,7 +2758,9 @@ type Timer struct {
 	// Set with cause: due less anchor tells the timer's occurrences apart.
 	Anchor int64 `protobuf:"varint,21,opt,name=anchor,proto3" json:"anchor,omitempty"`
 	// By how many nanoseconds the former cluster may have set it earlier, before a restore.
-	SetLate       int64 `protobuf:"varint,22,opt,name=set_late,json=setLate,proto3" json:"set_late,omitempty"`
+	SetLate int64 `protobuf:"varint,22,opt,name=set_late,json=setLate,proto3" json:"set_late,omitempty"`
+	// From format 4 on, in the place of every.
+	Calendar      *Timer_Calendar `protobuf:"bytes,12,opt,name=calendar,proto3" json:"calendar,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2889,6 +2891,13 @@ func (x *Timer) GetSetLate() int64 {
 		return x.SetLate
 	}
 	return 0
+}
+
+func (x *Timer) GetCalendar() *Timer_Calendar {
+	if x != nil {
+		return x.Calendar
+	}
+	return nil
 }
 
 // ShardMeta is the head of a shard file.
@@ -3361,6 +3370,77 @@ func (x *KindStats) GetIndexes() []*KindStats_Index {
 	return nil
 }
 
+// Calendar repeats a timer by a cron expression or by months.
+type Timer_Calendar struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Cron   string                 `protobuf:"bytes,1,opt,name=cron,proto3" json:"cron,omitempty"`
+	Months uint32                 `protobuf:"varint,2,opt,name=months,proto3" json:"months,omitempty"`
+	// IANA name; empty: UTC.
+	Zone string `protobuf:"bytes,3,opt,name=zone,proto3" json:"zone,omitempty"`
+	// With months: the occurrence from which they are counted, Unix nanoseconds.
+	Start         int64 `protobuf:"varint,4,opt,name=start,proto3" json:"start,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Timer_Calendar) Reset() {
+	*x = Timer_Calendar{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Timer_Calendar) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Timer_Calendar) ProtoMessage() {}
+
+func (x *Timer_Calendar) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Timer_Calendar.ProtoReflect.Descriptor instead.
+func (*Timer_Calendar) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28, 0}
+}
+
+func (x *Timer_Calendar) GetCron() string {
+	if x != nil {
+		return x.Cron
+	}
+	return ""
+}
+
+func (x *Timer_Calendar) GetMonths() uint32 {
+	if x != nil {
+		return x.Months
+	}
+	return 0
+}
+
+func (x *Timer_Calendar) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+func (x *Timer_Calendar) GetStart() int64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
 // Index counts the entities for which an index function has returned a value, or failed.
 type KindStats_Index struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3374,7 +3454,7 @@ type KindStats_Index struct {
 
 func (x *KindStats_Index) Reset() {
 	*x = KindStats_Index{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3386,7 +3466,7 @@ func (x *KindStats_Index) String() string {
 func (*KindStats_Index) ProtoMessage() {}
 
 func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3644,7 +3724,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"\x06PARKED\x10\x01\x12\n" +
 	"\n" +
-	"\x06PAUSED\x10\x02\"\xc8\x03\n" +
+	"\x06PAUSED\x10\x02\"\xe6\x04\n" +
 	"\x05Timer\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\x04R\x03set\x12\x10\n" +
 	"\x03due\x18\x02 \x01(\x03R\x03due\x12\x12\n" +
@@ -3660,7 +3740,13 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x05trace\x18\v \x01(\tR\x05trace\x12\x14\n" +
 	"\x05cause\x18\x14 \x01(\fR\x05cause\x12\x16\n" +
 	"\x06anchor\x18\x15 \x01(\x03R\x06anchor\x12\x19\n" +
-	"\bset_late\x18\x16 \x01(\x03R\asetLate\"&\n" +
+	"\bset_late\x18\x16 \x01(\x03R\asetLate\x12:\n" +
+	"\bcalendar\x18\f \x01(\v2\x1e.writ.record.v1.Timer.CalendarR\bcalendar\x1a`\n" +
+	"\bCalendar\x12\x12\n" +
+	"\x04cron\x18\x01 \x01(\tR\x04cron\x12\x16\n" +
+	"\x06months\x18\x02 \x01(\rR\x06months\x12\x12\n" +
+	"\x04zone\x18\x03 \x01(\tR\x04zone\x12\x14\n" +
+	"\x05start\x18\x04 \x01(\x03R\x05start\"&\n" +
 	"\aCatchUp\x12\b\n" +
 	"\x04ONCE\x10\x00\x12\b\n" +
 	"\x04SKIP\x10\x01\x12\a\n" +
@@ -3749,7 +3835,7 @@ func file_writ_record_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_writ_record_v1_record_proto_goTypes = []any{
 	(Bucket)(0),             // 0: writ.record.v1.Bucket
 	(Row_Salvaged)(0),       // 1: writ.record.v1.Row.Salvaged
@@ -3790,7 +3876,8 @@ var file_writ_record_v1_record_proto_goTypes = []any{
 	(*Counters)(nil),        // 36: writ.record.v1.Counters
 	(*Generation)(nil),      // 37: writ.record.v1.Generation
 	(*KindStats)(nil),       // 38: writ.record.v1.KindStats
-	(*KindStats_Index)(nil), // 39: writ.record.v1.KindStats.Index
+	(*Timer_Calendar)(nil),  // 39: writ.record.v1.Timer.Calendar
+	(*KindStats_Index)(nil), // 40: writ.record.v1.KindStats.Index
 }
 var file_writ_record_v1_record_proto_depIdxs = []int32{
 	6,  // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
@@ -3838,13 +3925,14 @@ var file_writ_record_v1_record_proto_depIdxs = []int32{
 	7,  // 42: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
 	6,  // 43: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
 	5,  // 44: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
-	36, // 45: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
-	39, // 46: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
-	47, // [47:47] is the sub-list for method output_type
-	47, // [47:47] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	39, // 45: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
+	36, // 46: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
+	40, // 47: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
+	48, // [48:48] is the sub-list for method output_type
+	48, // [48:48] is the sub-list for method input_type
+	48, // [48:48] is the sub-list for extension type_name
+	48, // [48:48] is the sub-list for extension extendee
+	0,  // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_writ_record_v1_record_proto_init() }
@@ -3876,7 +3964,7 @@ func file_writ_record_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_record_v1_record_proto_rawDesc), len(file_writ_record_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   34,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -455,8 +455,11 @@ type Call struct {
 	UnknownAttempts uint32 `protobuf:"varint,18,opt,name=unknown_attempts,json=unknownAttempts,proto3" json:"unknown_attempts,omitempty"`
 	// As in Answer.
 	IdempotencyKey string `protobuf:"bytes,19,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// From format 4 on, while the call is pending: the JSON body of its first attempt, which
+	// later attempts repeat even if the event's fields are renamed or removed.
+	Body          []byte `protobuf:"bytes,30,opt,name=body,proto3" json:"body,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Call) Reset() {
@@ -622,6 +625,13 @@ func (x *Call) GetIdempotencyKey() string {
 	return ""
 }
 
+func (x *Call) GetBody() []byte {
+	if x != nil {
+		return x.Body
+	}
+	return nil
+}
+
 var File_writ_sink_v1_sink_proto protoreflect.FileDescriptor
 
 const file_writ_sink_v1_sink_proto_rawDesc = "" +
@@ -659,7 +669,7 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\x05taken\x18\x01 \x01(\x04R\x05taken\x12\x1a\n" +
 	"\bdeclined\x18\x02 \x01(\x04R\bdeclined\x12\x1c\n" +
 	"\tdiscarded\x18\x03 \x01(\x04R\tdiscarded\x12\x18\n" +
-	"\askipped\x18\x04 \x01(\x04R\askipped\"\xb3\x05\n" +
+	"\askipped\x18\x04 \x01(\x04R\askipped\"\xc7\x05\n" +
 	"\x04Call\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.writ.sink.v1.Call.StateR\x05state\x12\x1f\n" +
 	"\vsource_kind\x18\x02 \x01(\tR\n" +
@@ -682,7 +692,8 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\asettled\x18\x10 \x01(\bR\asettled\x12\x1a\n" +
 	"\brestored\x18\x11 \x01(\x04R\brestored\x12)\n" +
 	"\x10unknown_attempts\x18\x12 \x01(\rR\x0funknownAttempts\x12'\n" +
-	"\x0fidempotency_key\x18\x13 \x01(\tR\x0eidempotencyKey\"Z\n" +
+	"\x0fidempotency_key\x18\x13 \x01(\tR\x0eidempotencyKey\x12\x12\n" +
+	"\x04body\x18\x1e \x01(\fR\x04body\"Z\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04OPEN\x10\x01\x12\t\n" +
