@@ -240,6 +240,8 @@ func (a *activation) take(c *call) {
 		a.fire(c, work)
 	case *laneChange:
 		a.changeLane(c, work)
+	case *nodev1.ChangeTimerRequest:
+		a.changeTimer(c, work)
 	case *nodev1.SettleCallRequest:
 		a.settleCall(c, work)
 	default:

@@ -38,6 +38,7 @@ type submit struct {
 	noWait      bool
 	tag         uint64
 	trace       string
+	caller      entity.Caller
 }
 
 // keyID names an idempotency key within its entity.
@@ -61,6 +62,10 @@ func (r *Runtime) openSubmit(c *call, req *nodev1.ForwardRequest, body *writv1.S
 	s := &submit{
 		id: keyID{name, requestKey(body)}, handler: h, size: len(body.GetCommand().GetValue()),
 		ifVersion: body.IfVersion, noWait: body.GetNoWait(), tag: body.GetTag(), trace: traceparent(req.GetTrace()),
+	}
+	s.caller = entity.Caller{Client: req.GetClient(), Source: req.GetSource()}
+	if h.Admit(s.caller) != nil { // an older node does not say which source it forwards for, so this is not final
+		return entity.Errorf(entity.NotExecuted, "command %s is private, and came through a node that runs another version: send it again after the deploy", name)
 	}
 	if !h.AtLeastOnce && (s.id.key == "" || len(s.id.key) > r.cfg.Limits.Key) {
 		return r.badKey(s.id.key)
@@ -303,6 +308,7 @@ func (a *activation) decide(c *call, s *submit) {
 	}
 	span := a.commitSpan(s)
 	ctx := entity.NewContext(a.ref, entity.Ref{}, now.UTC())
+	ctx.SetCaller(s.caller)
 	d, commit, result, err := a.execute(s.handler, ctx, s.command, hand, nil, origin{acceptedAt: accepted, trace: traceAfter(span, s.trace), hops: 1, command: s})
 	if err != nil {
 		a.undecided(c, err, span)

@@ -302,9 +302,9 @@ func (a *activation) openEvent(row *recordv1.Row, hand string) (*entity.Handler,
 	if err := proto.Unmarshal(row.GetEvent().GetData(), event); err != nil {
 		return nil, nil, refusal(nodev1.Refusal_REJECTED, "the event's bytes are not a %s", name)
 	}
-	if path, found := entity.UnknownField(event); found {
+	if path, found := entity.DropReserved(event); found {
 		// Written by a newer node. To drop it would lose what was meant.
-		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s", name, a.rt.cfg.Node, truncate.UTF8(path, 256))
+		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s%s", name, a.rt.cfg.Node, truncate.UTF8(path, 256), reserveHint)
 	}
 	if a.rt.cfg.Hands.Count(hand) { // the source counts it before it sends the row again
 		return nil, nil, refusal(nodev1.Refusal_CRASHED, "%s", a.crashReason())

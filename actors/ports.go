@@ -109,11 +109,12 @@ const (
 	PurgeSteps      Counter = "purge_steps"
 	PurgeFailures   Counter = "purge_failures"
 
-	TimersFired   Counter = "timers_fired"
-	TimersSkipped Counter = "timers_skipped"
-	TimersFailed  Counter = "timers_failed"
-	TimersParked  Counter = "timers_parked"
-	TimerLateness Counter = "timer_lateness_milliseconds"
+	TimersFired    Counter = "timers_fired"
+	TimersSkipped  Counter = "timers_skipped"
+	TimersFailed   Counter = "timers_failed"
+	TimersParked   Counter = "timers_parked"
+	TimersRejected Counter = "timers_rejected"
+	TimerLateness  Counter = "timer_lateness_milliseconds"
 )
 
 type noMetrics struct{}

@@ -26,6 +26,8 @@ type Runtime struct {
 	// handlings are the handlers that run now.
 	handlings handlings
 	sender    *sender
+	// unsetSchedules are the timerIDs of declared schedules whose failure has been logged.
+	unsetSchedules sync.Map
 
 	quit chan struct{}
 	wg   sync.WaitGroup

@@ -1,6 +1,7 @@
 package actors
 
 import (
+	"log/slog"
 	"strings"
 	"time"
 
@@ -49,6 +50,9 @@ func (a *activation) reschedule(c *call, name string, stored *recordv1.Timer) bo
 	want, err := a.declared(name, stored)
 	switch {
 	case err != nil:
+		if _, logged := a.rt.unsetSchedules.LoadOrStore(timerID{a.ref, name}, true); !logged {
+			a.rt.log.Warn("a schedule cannot be set, and does not fire", a.attr(), slog.String("timer", name), errAttr(err))
+		}
 		c.refuse(err)
 	case want == nil && stored == nil, want != nil && stored.GetNext() != 0 && sameSchedule(want, stored):
 		return false
@@ -59,7 +63,8 @@ func (a *activation) reschedule(c *call, name string, stored *recordv1.Timer) bo
 }
 
 func sameSchedule(a, b *recordv1.Timer) bool {
-	return a.GetDue() == b.GetDue() && a.GetEvery() == b.GetEvery() && a.GetCatchUp() == b.GetCatchUp() && proto.Equal(a.GetMessage(), b.GetMessage())
+	return a.GetDue() == b.GetDue() && a.GetEvery() == b.GetEvery() && a.GetCatchUp() == b.GetCatchUp() &&
+		proto.Equal(a.GetCalendar(), b.GetCalendar()) && proto.Equal(a.GetMessage(), b.GetMessage())
 }
 
 // declared is the timer that the program wants in the place of the stored one; nil: none.

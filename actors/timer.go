@@ -27,7 +27,12 @@ const (
 	timerCommands = "timer "
 	// maxTimers bounds the timers of an entity that is deleted.
 	maxTimers = 100_000
+	// reserveHint ends the reason of a stored message with an unknown field.
+	reserveHint = " (if the field was removed, reserve its number)"
 )
+
+// LogTimerRejected is the message of the warning that a node logs when a timer's command is rejected.
+const LogTimerRejected = "a timer's command was rejected"
 
 // timerKey names one setting of a timer: however often it is tried, its command is
 // decided once.
@@ -82,7 +87,7 @@ func (a *activation) timer(name string) (*recordv1.Timer, error) {
 func (a *activation) composeTimers(commit *recordv1.Commit, d *decision, from origin) error {
 	changes := &timerChanges{}
 	if d.fired != nil {
-		changes.put(d.fired.name, a.rearmed(d.fired.timer, d.now, commit))
+		changes.put(d.fired.name, a.rearmed(d.fired, commit))
 	}
 	for _, change := range d.timers {
 		if !validName(change.Name, timerName) || isSchedule(change.Name) {
@@ -152,6 +157,9 @@ func (a *activation) changed(changes *timerChanges, change entity.TimerChange, n
 	moveTimerCause(timer, dueAt(change.MoveTo))
 	timer.Due, timer.Attempts, timer.Reason = dueAt(change.MoveTo), 0, ""
 	timer.Next = timer.GetDue()
+	if timer.GetCalendar().GetMonths() > 0 { // the series moves along, as with Every
+		timer.Calendar.Start = timer.GetDue()
+	}
 	return timer, nil
 }
 
@@ -187,13 +195,12 @@ func (a *activation) newTimer(set *entity.Timer, now time.Time, from origin) (*r
 	if size, most := len(payload.GetData()), a.rt.cfg.Limits.Event; size > most {
 		return nil, tooLarge("timer's message", "Event", size, most)
 	}
-	at := set.At
-	if at.IsZero() {
-		at = now.Add(set.After)
+	due, calendar, err := a.firstDue(set, now)
+	if err != nil {
+		return nil, err
 	}
-	timer := &recordv1.Timer{Due: dueAt(at), Message: payload, Every: int64(set.Every), Trace: from.trace}
-	timer.Next = timer.GetDue()
-	a.setTimerCause(timer, set.Every != 0 && !set.At.IsZero(), now, from)
+	timer := &recordv1.Timer{Due: due, Next: due, Message: payload, Every: int64(set.Every), Calendar: calendar, Trace: from.trace}
+	a.setTimerCause(timer, set.Cron != "" || repeats(timer) && !set.At.IsZero(), now, from)
 	if set.Event != nil {
 		timer.Destination = &recordv1.Ref{Tenant: a.ref.Tenant, Kind: set.To.Kind, Id: set.To.ID}
 	}
@@ -208,17 +215,12 @@ func (a *activation) newTimer(set *entity.Timer, now time.Time, from origin) (*r
 }
 
 // rearmed is a timer after it has fired: nil, or its next time.
-func (a *activation) rearmed(fired *recordv1.Timer, now time.Time, commit *recordv1.Commit) *recordv1.Timer {
-	every := fired.GetEvery()
-	if every == 0 {
+func (a *activation) rearmed(fired *firedTimer, commit *recordv1.Commit) *recordv1.Timer {
+	if fired.following == 0 {
 		return nil
 	}
-	timer := proto.CloneOf(fired)
-	timer.Due = later(timer.GetDue(), time.Duration(every))
-	if late := now.UnixNano() - timer.GetDue(); late >= 0 && timer.GetCatchUp() != recordv1.Timer_ALL {
-		timer.Due = later(timer.GetDue()+late/every*every, time.Duration(every))
-	}
-	timer.Next, timer.Attempts, timer.Reason = timer.GetDue(), 0, ""
+	timer := proto.CloneOf(fired.timer)
+	timer.Due, timer.Next, timer.Attempts, timer.Reason = fired.following, fired.following, 0, fired.rejection
 	timer.Set, timer.Term = commit.GetBaseVersion()+1, a.leadership.Term()
 	return timer
 }
@@ -284,6 +286,22 @@ type firedTimer struct {
 	name  string
 	timer *recordv1.Timer
 	span  trace.Span // nil: not traced
+	// following is the occurrence to set it to afterwards; 0 if it does not repeat.
+	following int64
+	rejection string // the reason, if its command was rejected
+}
+
+// plan finds the following occurrence, and reports whether this one is to be skipped.
+func (f *firedTimer) plan(now int64) (skip bool, err error) {
+	if !repeats(f.timer) {
+		return false, nil
+	}
+	f.following, err = occurrenceAfter(f.timer, f.timer.GetDue())
+	if err != nil || f.following > now || f.timer.GetCatchUp() == recordv1.Timer_ALL {
+		return false, err
+	}
+	f.following, err = occurrenceAfter(f.timer, now)
+	return f.timer.GetCatchUp() == recordv1.Timer_SKIP, err
 }
 
 // fire does what a timer says, unless it was moved, cancelled or done meanwhile.
@@ -305,14 +323,20 @@ func (a *activation) fire(c *call, f *firing) {
 		c.refuse(entity.Errorf(entity.NotExecuted, "the timer is not due yet"))
 		return
 	}
-	if err := a.admitTimer(); err != nil {
+	if err := a.room(); err != nil {
 		c.refuse(err)
 		return
 	}
 	fired := &firedTimer{name: f.name, timer: timer}
-	late := now.UnixNano() - timer.GetDue()
-	switch {
-	case timer.GetEvery() > 0 && timer.GetCatchUp() == recordv1.Timer_SKIP && late >= timer.GetEvery():
+	late := max(0, now.UnixNano()-timer.GetDue()) // an operator can fire it early
+	switch skip, err := fired.plan(now.UnixNano()); {
+	case a.outboxIsFull() && late > int64(lateAfter):
+		a.timerWaits(c, fired, "the entity's outbox is full")
+	case a.outboxIsFull():
+		c.refuse(a.outboxFull())
+	case err != nil:
+		a.unknownTimer(c, fired, now, late, err.Error())
+	case skip:
 		d := &decision{state: a.current.state, now: now, fired: fired}
 		a.concludeTimer(c, d, a.emptyCommit(), late, TimersSkipped)
 	case timer.GetDestination() != nil:
@@ -336,12 +360,15 @@ func effective(timer *recordv1.Timer, term uint64, skew time.Duration) int64 {
 	return later(timer.GetNext(), skew)
 }
 
-// admitTimer: a timer waits where a command would be refused.
-func (a *activation) admitTimer() error {
-	if a.outboxIsFull() {
-		return a.outboxFull()
+// timerWaits leaves a timer to be tried again, and stores the reason once, for operators.
+func (a *activation) timerWaits(c *call, fired *firedTimer, reason string) {
+	if reason = truncate.UTF8(reason, a.rt.cfg.Limits.Text); fired.timer.GetReason() == reason {
+		c.refuse(entity.Errorf(entity.NotExecuted, "%s", reason))
+		return
 	}
-	return a.room()
+	timer := proto.CloneOf(fired.timer)
+	timer.Reason = reason
+	a.replaceTimer(c, fired.name, timer, nil)
 }
 
 // fireEvent writes the row of a delayed event and gives it its numbers.
@@ -386,8 +413,8 @@ func (a *activation) fireCommand(c *call, fired *firedTimer, now time.Time, late
 		a.failTimer(c, fired, now, "the command's bytes are not a "+name, true)
 		return
 	}
-	if path, found := entity.UnknownField(command); found {
-		a.unknownTimer(c, fired, now, late, "command "+name+" has a field that the node does not know: "+truncate.UTF8(path, 256))
+	if path, found := entity.DropReserved(command); found {
+		a.unknownTimer(c, fired, now, late, "command "+name+" has a field that the node does not know: "+truncate.UTF8(path, 256)+reserveHint)
 		return
 	}
 	id := timerKey(name, fired.name, timer.GetSet())
@@ -398,12 +425,21 @@ func (a *activation) fireCommand(c *call, fired *firedTimer, now time.Time, late
 	}
 	ctx := entity.NewContext(a.ref, entity.Ref{}, now.UTC())
 	ctx.SetDue(time.Unix(0, timer.GetDue()).UTC())
+	ctx.SetCaller(entity.Caller{Timer: fired.name})
 	fired.span = a.fireSpan(fired.name, timer)
 	d, commit, result, err := a.execute(h, ctx, command, hand, fired, a.firingOrigin(fired, now))
 	if err != nil {
 		endSpan(fired.span, err)
 		a.unfired(c, fired, now, err)
 		return
+	}
+	if result.GetDecision() == recordv1.Outcome_REJECTED {
+		fired.rejection = truncate.UTF8(rejectedPrefix+result.GetReason()+": "+result.GetMessage(), a.rt.cfg.Limits.Text)
+		if h.Private() && !repeats(timer) { // no outcome is stored, so a retry runs the handler again
+			endSpan(fired.span, nil)
+			a.failTimer(c, fired, now, fired.rejection, true)
+			return
+		}
 	}
 	result.Trace = traceAfter(fired.span, "")
 	commit.Key = &recordv1.Key{
@@ -430,7 +466,12 @@ func (a *activation) unfired(c *call, fired *firedTimer, now time.Time, err erro
 		return
 	}
 	if mustWait(err) {
-		c.refuse(err)
+		// The first reason stays: the text may differ at each try, and each change is a commit.
+		if reason := fired.timer.GetReason(); now.UnixNano()-fired.timer.GetDue() > int64(lateAfter) && (reason == "" || strings.HasPrefix(reason, rejectedPrefix)) {
+			a.timerWaits(c, fired, err.Error())
+		} else {
+			c.refuse(err)
+		}
 		return
 	}
 	if _, failed := errors.AsType[*handlerError](err); failed {
@@ -444,7 +485,7 @@ func (a *activation) unfired(c *call, fired *firedTimer, now time.Time, err erro
 // only when it is late by more than that takes.
 func (a *activation) unknownTimer(c *call, fired *firedTimer, now time.Time, late int64, reason string) {
 	if late < int64(a.rt.cfg.UpgradePatience) {
-		c.refuse(entity.Errorf(entity.NotExecuted, "%s", reason))
+		a.timerWaits(c, fired, reason)
 		return
 	}
 	a.failTimer(c, fired, now, reason, true)
@@ -471,6 +512,10 @@ func (a *activation) concludeTimer(c *call, d *decision, commit *recordv1.Commit
 			a.rt.cfg.Metrics.Add(as, lateness(late), 1)
 			a.rt.cfg.Metrics.Add(TimerLateness, "", int(late/int64(time.Millisecond)))
 		}
+		if err == nil && d.fired.rejection != "" {
+			a.rt.cfg.Metrics.Add(TimersRejected, "", 1)
+			a.rt.log.Warn(LogTimerRejected, a.attr(), slog.String("timer", d.fired.name), slog.String("reason", d.fired.rejection))
+		}
 		c.answer(nil, err)
 	})
 	if key := commit.GetKey(); key != nil {
@@ -493,7 +538,7 @@ func lateness(late int64) string {
 }
 
 // failTimer counts a failure through the log. The timer is tried again later; after
-// too many it is parked, until a handler moves, sets or cancels it.
+// too many it is parked, until an operator retries it, or a handler moves, sets or cancels it.
 func (a *activation) failTimer(c *call, fired *firedTimer, now time.Time, reason string, park bool) {
 	timer := proto.CloneOf(fired.timer)
 	timer.Attempts++

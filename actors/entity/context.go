@@ -14,6 +14,7 @@ import (
 type Context struct {
 	self    Ref
 	source  Ref
+	caller  Caller
 	now     time.Time
 	due     time.Time
 	emitted []Emission

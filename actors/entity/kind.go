@@ -116,6 +116,8 @@ type Handler struct {
 	// Reply is nil for an event, and where the handler chooses the type.
 	Reply       protoreflect.MessageType
 	AtLeastOnce bool
+	private     bool
+	sources     []string // that may send a private command
 	call        func(*Context, proto.Message, proto.Message) (proto.Message, error)
 }
 
@@ -187,6 +189,12 @@ func (d *Definition) Event(name string) *Handler {
 
 // Commands are the full names of the messages of all commands, in order.
 func (d *Definition) Commands() []string { return namesOf(d.commands) }
+
+// Events are the full names of the messages of all events, in order.
+func (d *Definition) Events() []string { return namesOf(d.events) }
+
+// FormerStates are the full names of the state messages that [Upgrade] converts, in order.
+func (d *Definition) FormerStates() []string { return namesOf(d.upgrades) }
 
 // Queries are the full names of the messages of all queries, in order.
 func (d *Definition) Queries() []string { return namesOf(d.queries) }

@@ -15,8 +15,8 @@ import (
 // tenants, or in "default" if none is given. An entity can have several
 // schedules with different names.
 //
-// The timer must set Command and Every. It is due at each multiple of Every,
-// plus After, counted from 1970 UTC or from At if that is set. For example,
+// The timer must set Command, and Cron or Every. With Every, it is due at each
+// multiple of Every, plus After, counted from 1970 UTC or from At if that is set. For example,
 // Every 24 hours with After 3 hours is 03:00 UTC. Restarts therefore do not
 // shift the schedule. At only aligns the times; it does not delay the first
 // one.
@@ -26,8 +26,7 @@ import (
 // parked schedule resumes under the next leader. Handlers cannot change a
 // schedule, and it survives [Context.Delete].
 //
-// Clients can also send the command. To forbid that, reject it if [Context.Due]
-// is zero.
+// Clients can also send the command. To forbid that, make it [Private].
 func Singleton[S proto.Message](k *Kind[S], id, name string, t Timer, tenants ...string) {
 	if k.def.registered.Load() {
 		panic(fmt.Sprintf("entity: schedule %q is defined after kind %q was registered: define all of a kind before NewRegistry", name, k.def.name))
@@ -61,6 +60,9 @@ type Schedule struct {
 
 // Next is the first of the schedule's times that is not before from.
 func (s *Schedule) Next(from time.Time) time.Time {
+	if calendar, _ := s.Timer.Calendar(from); calendar != nil { // the registry has checked it
+		return calendar.After(from.Add(-1))
+	}
 	anchor, every := s.Timer.At, s.Timer.Every
 	if anchor.IsZero() {
 		anchor = time.Unix(0, 0)
@@ -99,12 +101,17 @@ func (s *Schedule) check(d *Definition) error {
 	switch t := s.Timer; {
 	case !named(s.Entity.Tenant) || !named(s.Entity.ID):
 		return errors.New("tenant and id must be texts of 1 to 255 bytes")
-	case t.Every < time.Millisecond:
+	case t.Months != 0 || t.Cron != "" && (!t.At.IsZero() || t.After != 0):
+		return errors.New(`give a schedule by the calendar as Cron, such as "0 3 1 * *", without Months, At or After`)
+	case t.Cron == "" && t.Every < time.Millisecond:
 		return errors.New("its Every must be at least a millisecond")
 	case t.Command == nil || t.Event != nil || !t.Command.ProtoReflect().IsValid():
 		return errors.New("it must have a Command and no Event")
 	case d.commands[proto.MessageName(t.Command)] == nil:
 		return fmt.Errorf("the kind does not handle command %s", proto.MessageName(t.Command))
+	}
+	if _, err := s.Timer.Calendar(time.Time{}); err != nil {
+		return err
 	}
 	_, err := proto.Marshal(s.Timer.Command)
 	return err

@@ -24,9 +24,20 @@ type Timer struct {
 	// To is where an Event goes.
 	To Address
 	// Every makes the timer repeat at this interval, which must be at least a
-	// millisecond.
+	// millisecond. Set at most one of Every, Cron and Months. A firing that is
+	// rejected does not end the series.
 	Every time.Duration
-	// CatchUp selects how missed occurrences are handled if Every is set.
+	// Cron makes the timer fire at the times of a five-field cron expression,
+	// such as "0 3 * * MON", starting at At or After from now.
+	Cron string
+	// Months makes the timer repeat after this many calendar months, on the same
+	// day and at the same time; in a month without that day, on its last day.
+	// Without At and After, it is first due this many months from now.
+	Months int
+	// Zone is the IANA time zone of Cron or Months, such as "Europe/Berlin".
+	// Empty means UTC.
+	Zone string
+	// CatchUp selects how a repeating timer handles missed occurrences.
 	CatchUp CatchUp
 }
 

@@ -21,6 +21,7 @@
 // handler, and a timer that fails. A node tries an event eight times before it
 // parks the lane; a world parks it at once. When the test returns, the world
 // quiesces, delivers everything again and audits its store.
+// After [World.Strict], a timer whose command is rejected is a fault too.
 //
 // # Time
 //

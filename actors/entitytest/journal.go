@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"writ/actors"
 	"writ/internal/protoref"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -28,6 +29,7 @@ type journal struct {
 	rows     []*recordv1.Row
 	events   map[persistence.LaneName][]string // their types, in the lane's order
 	logged   []string
+	strict   bool
 	expected map[string]bool // true: it has come
 	reported map[string]bool
 }
@@ -43,6 +45,14 @@ func (w *World) ExpectFault(text string) {
 	w.journal.mu.Lock()
 	defer w.journal.mu.Unlock()
 	w.journal.expected[text] = false
+}
+
+// Strict turns on checks that older tests were not written for. From now on it is a fault if a
+// timer's command is rejected. Later releases may add checks.
+func (w *World) Strict() {
+	w.journal.mu.Lock()
+	defer w.journal.mu.Unlock()
+	w.journal.strict = true
 }
 
 // Logged are the lines that handlers have written by c.Log, as "LEVEL message name=value …".
@@ -87,11 +97,23 @@ func (j *journal) note(step string) {
 
 func (j *journal) committed(rec *recordv1.Record) {
 	j.note(j.describe(rec))
+	j.checkTimer(rec.GetCommit())
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, row := range rec.GetCommit().GetRows() {
 		j.rows = append(j.rows, row)
 		j.events[laneOf(row)] = append(j.events[laneOf(row)][:row.GetLaneSequence()-1], row.GetEvent().GetType())
+	}
+}
+
+// checkTimer looks at the commit rather than the log, whose line a crash can lose.
+func (j *journal) checkTimer(commit *recordv1.Commit) {
+	j.mu.Lock()
+	strict := j.strict
+	j.mu.Unlock()
+	command, byTimer := strings.CutPrefix(commit.GetKey().GetCommandType(), "timer ")
+	if outcome := commit.GetOutcome(); strict && byTimer && outcome.GetDecision() == recordv1.Outcome_REJECTED {
+		j.fault(fmt.Sprintf("%s: %s of %v: %s: %s", actors.LogTimerRejected, command, protoref.Entity(commit.GetEntity()), outcome.GetReason(), outcome.GetMessage()))
 	}
 }
 
@@ -167,7 +189,7 @@ func (h logHandler) Handle(_ context.Context, r slog.Record) error {
 		h.journal.mu.Lock()
 		defer h.journal.mu.Unlock()
 		h.journal.logged = append(h.journal.logged, r.Level.String()+" "+line)
-	case r.Level >= slog.LevelWarn:
+	case r.Level >= slog.LevelWarn && r.Message != actors.LogTimerRejected: // see checkTimer
 		h.journal.fault(line)
 	}
 	return nil

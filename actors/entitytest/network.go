@@ -26,6 +26,7 @@ import (
 type network struct {
 	world    *World
 	server   *grpc.Server
+	entities *gateway.EntityService
 	listener atomic.Pointer[bufconn.Listener]
 
 	mu sync.Mutex
@@ -57,7 +58,7 @@ func (n *network) serve() error {
 	listener := bufconn.Listen(32 << 10)
 	n.listener.Store(listener)
 	n.close()
-	n.server = server
+	n.server, n.entities = server, entities
 	go func() { _ = server.Serve(listener) }() // ends at close
 	return nil
 }

@@ -40,6 +40,7 @@ type World struct {
 	client    *client.Client
 	watchdog  *time.Timer
 	releases  []func()
+	sent      int // by SendFrom
 	node      atomic.Pointer[node]
 	index     atomic.Uint64 // of the last log entry
 

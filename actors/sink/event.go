@@ -81,8 +81,8 @@ func appendTexts(b []byte, texts ...string) []byte {
 	return b
 }
 
-// event is a row as a connector takes it.
-func (k *sink) event(row *recordv1.Row) (connectors.Event, error) {
+// envelope is a row's event without its content.
+func (k *sink) envelope(row *recordv1.Row) connectors.Event {
 	source, own := row.GetSource(), lineage.Of(k.lineage)
 	cluster, epoch := birthplace(k.lineage, row)
 	e := connectors.Event{
@@ -94,6 +94,12 @@ func (k *sink) event(row *recordv1.Row) (connectors.Event, error) {
 	if mutant.Off(mutant.StableID) {
 		e.ID, e.IdempotencyKey = eventID(rand.Text(), epoch, row), ""
 	}
+	return e
+}
+
+// event is a row as a connector takes it.
+func (k *sink) event(row *recordv1.Row) (connectors.Event, error) {
+	e := k.envelope(row)
 	t, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName(e.Type))
 	if err != nil {
 		return e, err
@@ -102,7 +108,7 @@ func (k *sink) event(row *recordv1.Row) (connectors.Event, error) {
 	if err := proto.Unmarshal(row.GetEvent().GetData(), message); err != nil {
 		return e, err
 	}
-	if path, found := entity.UnknownField(message); found { // JSON would drop it without a word
+	if path, found := entity.DropReserved(message); found { // JSON would drop it without a word
 		return e, fmt.Errorf("field %.200s: %w", path, protoregistry.NotFound)
 	}
 	if r, ok := message.(*sinkv1.Request); ok {

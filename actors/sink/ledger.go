@@ -20,7 +20,8 @@ const (
 	endedMax   = 4
 )
 
-// LedgerOf is the ledger in an entity's record, nil if its state is none.
+// LedgerOf is the ledger in an entity's record, nil if its state is none. It is for operators' views,
+// which show no payloads, so it lacks the calls' bodies.
 func LedgerOf(rec *recordv1.EntityRecord) (*sinkv1.Ledger, error) {
 	l := &sinkv1.Ledger{}
 	if rec.GetState().GetType() != string(proto.MessageName(l)) {
@@ -28,6 +29,9 @@ func LedgerOf(rec *recordv1.EntityRecord) (*sinkv1.Ledger, error) {
 	}
 	if err := proto.Unmarshal(rec.GetState().GetData(), l); err != nil {
 		return nil, fmt.Errorf("decode ledger: %w", err)
+	}
+	for _, call := range l.GetPending() {
+		call.Body = nil
 	}
 	return l, nil
 }
@@ -121,7 +125,7 @@ func (d draft) keep(call *sinkv1.Call) bool {
 
 func (d draft) end(call *sinkv1.Call, state sinkv1.Call_State) {
 	d.drop(call)
-	call.State, call.NotBefore, call.Revision = state, 0, 0
+	call.State, call.NotBefore, call.Revision, call.Body = state, 0, 0, nil
 	d.Ended = append(d.Ended[max(0, len(d.Ended)+1-endedMax):], call)
 }
 
@@ -152,7 +156,7 @@ func Settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, er
 	// A call that is over stays guarded until its mark, so that the verdict is not forgotten.
 	call.State, call.Settled, call.NotBefore, call.Reason = state, true, 0, ""
 	if state == sinkv1.Call_OPEN {
-		call.InDoubt, call.FirstAt, call.LastAt, call.UnknownAttempts = false, 0, 0, 0
+		call.InDoubt, call.FirstAt, call.LastAt, call.UnknownAttempts, call.Body = false, 0, 0, 0, nil
 	}
 	d := edit(l)
 	d.keep(call)

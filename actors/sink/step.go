@@ -12,6 +12,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/connectors"
+	"writ/internal/format"
 	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -90,7 +91,7 @@ func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
 	if err := k.unready(); err != nil {
 		return Step{Trouble: k.trouble(0, "%v", err)}
 	}
-	return k.begin(d, call, k.batch(rows))
+	return k.begin(d, call, k.batch(rows), v.state.GetActiveFormat() >= format.CallBodies)
 }
 
 // batch is the first rows that one record can mark. A salvaged row needs a decision of its own.
@@ -115,8 +116,8 @@ func (k *sink) dropAll(d draft, rows []*recordv1.Row) Step {
 }
 
 // begin prepares an attempt, if one may be made now.
-func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row) Step {
-	first, err := k.event(rows[0])
+func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody bool) Step {
+	first, err := k.eventOf(call, rows[0])
 	if errors.Is(err, protoregistry.NotFound) { // the lane waits for this node's upgrade
 		return Step{Refusal: refusal(nodev1.Refusal_UNKNOWN_KIND, "node %s does not know event %s: %v", k.cfg.Node, first.Type, err)}
 	} else if err != nil {
@@ -164,6 +165,9 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row) Step {
 	}
 	if call.GetFirstAt() == 0 || call.GetState() == sinkv1.Call_REFUSED && !guarded(call) {
 		call.FirstAt = now
+	}
+	if keepBody {
+		d.keepBody(call, &first)
 	}
 	call.Attempts++
 	call.State, call.LastAt, call.Revision, call.Settled, call.RequestSha256 = sinkv1.Call_OPEN, now, k.stored.GetRevision(), false, nil

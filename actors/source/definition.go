@@ -137,6 +137,9 @@ func (d *definition) addRoutes(recordType string, text []byte, key []location, r
 		return errors.New(`write one type exactly, or "*" for all others`)
 	}
 	for _, r := range routes {
+		if registry.Kind(r.Kind).Command(r.Command).Admit(entity.Caller{Source: d.intake.ID}) != nil {
+			return fmt.Errorf(`"command": %s is private: to let this source send it, declare it with entity.Private(%q)`, r.Command, d.intake.ID)
+		}
 		if r.Key == nil {
 			r.Key = key
 		}

@@ -25,9 +25,14 @@ func execute(def *entity.Definition, c *entity.Context, state, event proto.Messa
 	if h == nil || err != nil {
 		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node does not know the command %s", name)
 	}
-	if path, found := entity.UnknownField(command); found {
+	if path, found := entity.DropReserved(command); found {
 		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node does not know the field %s of %s", path, name)
 	}
+	from := entity.Caller{Source: c.Source().ID}
+	if err := h.Admit(from); err != nil {
+		return c.Reject(entity.PermissionDenied, "PRIVATE_COMMAND", "source %s may not send the private command %s", from.Source, name)
+	}
+	c.SetCaller(from)
 	err = c.Try(h, state, command)
 	intake := entity.To(intakeKind, c.Source().ID)
 	switch rejection, isRejection := errors.AsType[*entity.Rejection](err); {

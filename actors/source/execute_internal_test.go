@@ -55,3 +55,30 @@ func TestInvalidCommandIsListedAndAnEarlyOneWaits(t *testing.T) {
 		t.Error(e, err)
 	}
 }
+
+func TestPrivateCommandIsForItsSource(t *testing.T) {
+	t.Parallel()
+	var caller entity.Caller
+	k := entity.NewKind[*accountv1.Balance]("account")
+	entity.Handle(k, func(c *entity.Context, s *accountv1.Balance, _ *accountv1.Deposit) (*accountv1.Balance, error) {
+		caller = c.Caller()
+		return s, nil
+	}, entity.Private("in"))
+	registry, err := NewRegistry(k)
+	if err != nil {
+		t.Fatal(err)
+	}
+	command, _ := anypb.New(&accountv1.Deposit{})
+	for name, allowed := range map[string]bool{"in": true, "other": false} {
+		intake := entity.Ref{Kind: intakeKind, ID: name}
+		d := &definition{intake: intake, routes: map[string][]*route{}}
+		defined := d.addRoutes(anyType, []byte("{"+deposit+"}"), nil, registry)
+		executed := execute(k.Definition(), entity.NewContext(entity.Ref{}, intake, time.Now()), &accountv1.Balance{}, &sourcev1.Command{Command: command})
+		if (defined == nil) != allowed || (executed == nil) != allowed {
+			t.Errorf("source %s: defined with %v, executed with %v", name, defined, executed)
+		}
+	}
+	if caller != (entity.Caller{Source: "in"}) {
+		t.Errorf("the caller is %+v", caller)
+	}
+}

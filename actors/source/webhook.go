@@ -135,7 +135,7 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 	if err == nil {
 		h.command = t.carried(record.Name)
 		h.command.Original = original
-		h.answer, err = s.send(ctx, d.intake.Tenant, key, h.command)
+		h.answer, err = s.send(ctx, d.intake, key, h.command)
 	}
 	if err != nil && !unreadable(err) {
 		return nil, err
@@ -191,8 +191,8 @@ func webhookKey(source, id, key string) string {
 	return source + "/" + key
 }
 
-func (s *Sources) send(ctx context.Context, tenant, key string, c *sourcev1.Command) (*writv1.SubmitResponse, error) {
-	res, err := s.cfg.Service.SubmitAs(ctx, tenant, &writv1.SubmitRequest{
+func (s *Sources) send(ctx context.Context, intake entity.Ref, key string, c *sourcev1.Command) (*writv1.SubmitResponse, error) {
+	res, err := s.cfg.Service.SubmitAs(ctx, intake.Tenant, entity.Caller{Source: intake.ID}, &writv1.SubmitRequest{
 		Entity: &writv1.EntityRef{Kind: c.GetKind(), Id: c.GetId()}, IdempotencyKey: key, Command: c.GetCommand(),
 	})
 	if entity.ReasonOf(err) == entity.Cancelled { // its status, 410, would make the sender stop for good

@@ -40,10 +40,11 @@ func counterHelp() map[actors.Counter]struct{ help, label string } {
 		actors.PurgeSteps:      {"Steps in the removal of deleted entities and their lanes, by step.", "step"},
 		actors.PurgeFailures:   {"Passes of a purge that left work undone, for example because a shard had no leader.", ""},
 
-		actors.TimersFired:   {"Timers fired, by how late they were.", "late"},
-		actors.TimersSkipped: {"Missed times of repeated timers that were skipped, by how late they were found.", "late"},
-		actors.TimersFailed:  {"Failures of timers' commands.", ""},
-		actors.TimersParked:  {"Timers parked after too many failures.", ""},
+		actors.TimersFired:    {"Timers fired, by how late they were.", "late"},
+		actors.TimersSkipped:  {"Missed times of repeated timers that were skipped, by how late they were found.", "late"},
+		actors.TimersFailed:   {"Failures of timers' commands.", ""},
+		actors.TimersRejected: {"Firings of timers whose command was rejected, and that were not parked for it.", ""},
+		actors.TimersParked:   {"Timers parked after too many failures.", ""},
 	}
 }
 

@@ -33,12 +33,13 @@ type commands struct {
 	Explain explainCommand `cmd:"" group:"Events and timers" help:"Trace a key, an event or an entity, and show what it is waiting for."`
 	Lanes   lanesCommand   `cmd:"" group:"Events and timers" help:"Inspect and repair lanes, the ordered event streams between entities."`
 	Outbox  outboxCommand  `cmd:"" group:"Events and timers" help:"List events that have not been acknowledged yet."`
-	Timers  timersCommand  `cmd:"" group:"Events and timers" help:"List timers."`
+	Timers  timersCommand  `cmd:"" group:"Events and timers" help:"List, retry, fire and cancel timers."`
 
 	Sinks   sinksCommand   `cmd:"" group:"Connectors" help:"Manage sinks, which send events to external systems."`
 	Sources sourcesCommand `cmd:"" group:"Connectors" help:"Manage sources, which turn webhooks, topics and tables into commands."`
 
 	Serve    serveCommand    `cmd:"" group:"Run a cluster" help:"Run one node."`
+	Check    checkCommand    `cmd:"" group:"Run a cluster" help:"Before a deploy, compare this binary's kinds with a running cluster. Exits with 1 if something would break."`
 	Health   healthCommand   `cmd:"" group:"Run a cluster" help:"Check whether a node is ready. Exits with 1 and prints the reason if it is not."`
 	Cluster  clusterCommand  `cmd:"" group:"Run a cluster" help:"Inspect and manage nodes and shards."`
 	Backup   backupCommand   `cmd:"" group:"Run a cluster" help:"Create, list, verify and restore backups."`

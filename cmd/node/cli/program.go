@@ -41,7 +41,7 @@ func (e embedder) addFlags(root *commands) error {
 	if v := reflect.ValueOf(e.flags); v.Kind() != reflect.Pointer || v.Elem().Kind() != reflect.Struct {
 		return fmt.Errorf("the flags given to cli.MainWith are a %T: pass a pointer to a struct", e.flags)
 	}
-	root.Dev.Plugins, root.Serve.Plugins = kong.Plugins{e.flags}, kong.Plugins{e.flags}
+	root.Dev.Plugins, root.Serve.Plugins, root.Check.Plugins = kong.Plugins{e.flags}, kong.Plugins{e.flags}, kong.Plugins{e.flags}
 	return nil
 }
 

@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	adminclient "writ/internal/admin/client"
@@ -10,26 +12,30 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// timersCommand looks at timers.
+// timersCommand lists and changes timers.
 type timersCommand struct {
-	List timersListCommand `cmd:"" default:"withargs" help:"List timers with their due time, action and delay."`
+	List   timersListCommand   `cmd:"" default:"withargs" help:"List timers with their due time, action and delay."`
+	Retry  timersRetryCommand  `cmd:"" help:"Try parked timers again, after their cause is fixed."`
+	Fire   timersFireCommand   `cmd:"" help:"Fire a timer now instead of at its due time. A repeating timer then continues with its following occurrence."`
+	Cancel timersCancelCommand `cmd:"" help:"Remove a timer without firing it. Its entity is not told."`
 }
 
 // timersListCommand lists timers.
 type timersListCommand struct {
-	target `embed:""`
-	Tenant string  `help:"Only timers of this tenant. Default: all tenants, but with --entity the token's own."`
-	Entity string  `placeholder:"KIND/ID" help:"Only timers of this entity, parked ones included."`
-	Kind   string  `help:"Only timers of entities of this kind."`
-	Shard  *uint32 `help:"Only timers of this shard."`
-	Late   bool    `help:"Only overdue timers."`
-	Parked bool    `help:"Only parked timers: those that have failed too often."`
-	Limit  uint32  `default:"1000" help:"Print at most this many timers per shard."`
-	JSON   bool    `name:"json" help:"Print one JSON object per line."`
+	target   `embed:""`
+	Tenant   string  `help:"Only timers of this tenant. Default: all tenants, but with --entity the token's own."`
+	Entity   string  `placeholder:"KIND/ID" help:"Only timers of this entity, parked ones included."`
+	Kind     string  `help:"Only timers of entities of this kind."`
+	Shard    *uint32 `help:"Only timers of this shard."`
+	Late     bool    `help:"Only overdue timers."`
+	Parked   bool    `help:"Only parked timers: those that have failed too often."`
+	Problems bool    `help:"Only timers that are parked, over a minute late, or whose last firing was rejected."`
+	Limit    uint32  `default:"1000" help:"Print at most this many timers per shard."`
+	JSON     bool    `name:"json" help:"Print one JSON object per line."`
 }
 
 func (c *timersListCommand) request() (*nodev1.ListTimersRequest, error) {
-	req := &nodev1.ListTimersRequest{Tenant: c.Tenant, Kind: c.Kind, LateOnly: c.Late, ParkedOnly: c.Parked, Limit: c.Limit}
+	req := &nodev1.ListTimersRequest{Tenant: c.Tenant, Kind: c.Kind, LateOnly: c.Late, ParkedOnly: c.Parked || c.Problems, AllProblems: c.Problems && !c.Parked, Limit: c.Limit}
 	if c.Entity != "" {
 		ref, err := parseEntity(c.Tenant, c.Kind, c.Entity)
 		if err != nil {
@@ -82,16 +88,13 @@ func (c *timersListCommand) Run(ctx context.Context, std streams, admin nodev1.A
 // timerColumns are the columns after a timer's name.
 func timerColumns(t *nodev1.TimerInfo) []any {
 	timer := t.GetTimer()
-	late, every := "-", "-"
+	late, every := "-", cmp.Or(adminclient.TimerRepeats(timer), "-")
 	if t.GetLate() > 0 {
 		late = time.Duration(t.GetLate()).Round(time.Millisecond).String()
 	}
-	if timer.GetEvery() > 0 {
-		every = time.Duration(timer.GetEvery()).String()
-	}
 	return []any{
 		time.Unix(0, timer.GetDue()).UTC().Format("2006-01-02T15:04:05.000Z"), late, timerDoes(timer), every,
-		timerStatus(timer), timer.GetAttempts(), timer.GetReason(),
+		timerStatus(t), timer.GetAttempts(), adminclient.TimerReason(t),
 	}
 }
 
@@ -102,11 +105,11 @@ func timerDoes(timer *recordv1.Timer) string {
 	return "command " + timer.GetMessage().GetType()
 }
 
-func timerStatus(timer *recordv1.Timer) string {
-	switch {
-	case timer.GetNext() == 0:
-		return "PARKED"
-	case timer.GetAttempts() > 0:
+func timerStatus(t *nodev1.TimerInfo) string {
+	switch problem := adminclient.TimerProblem(t); {
+	case problem != "":
+		return strings.ToUpper(problem)
+	case t.GetTimer().GetAttempts() > 0:
 		return "RETRIED"
 	default:
 		return "WAITING"

@@ -252,6 +252,7 @@ func (x *explainer) entity(ctx context.Context, ref *recordv1.Ref, seen *nodev1.
 		x.say(0, "It is deleted; its version and counters are kept.")
 	}
 	x.ledger(seen.GetLedger())
+	x.timers(ctx, ref, seen.GetShard())
 	for _, l := range seen.GetIncoming() {
 		x.say(0, "Incoming from %s: %s applied.", NameOf(l.GetSource()), events(l.GetApplied()))
 	}

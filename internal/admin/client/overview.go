@@ -161,21 +161,3 @@ func (o *Overview) definitions(ctx context.Context, admin nodev1.AdminServiceCli
 		o.Definitions = append(o.Definitions, Definition{noun, info.GetName(), info.GetType(), info.GetTarget(), DefinitionState(info, lanes)})
 	}
 }
-
-func (o *Overview) timers(ctx context.Context, admin nodev1.AdminServiceClient, cluster *nodev1.StatusResponse) {
-	parked, missed := gather(ctx, cluster, func(ctx context.Context, shard uint32) (list []*nodev1.TimerInfo, err error) {
-		stream, err := admin.ListTimers(ctx, &nodev1.ListTimersRequest{Shard: shard, ParkedOnly: true, Limit: 1})
-		err = Drain(stream, err, func(t *nodev1.TimerInfo) error { list = append(list, t); return nil })
-		return list, err
-	})
-	if len(missed) > 0 {
-		o.add(Warning{Title: "Not all timers could be looked at", Text: missed[0]})
-	}
-	if len(parked) > 0 {
-		t := parked[0]
-		o.add(Warning{
-			Urgent: true, Entity: t.GetEntity(), Title: "Timers are parked",
-			Text: fmt.Sprintf(`%s of %s: %s. "writ timers list --parked" lists them all.`, t.GetName(), NameOf(t.GetEntity()), t.GetTimer().GetReason()),
-		})
-	}
-}

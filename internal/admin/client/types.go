@@ -46,6 +46,11 @@ func (m *Types) FindMessageByName(name protoreflect.FullName) (protoreflect.Mess
 	if mt, err := protoregistry.GlobalTypes.FindMessageByName(name); err == nil {
 		return mt, nil
 	}
+	return m.remote(name)
+}
+
+// remote is a message type as a node's binary defines it.
+func (m *Types) remote(name protoreflect.FullName) (protoreflect.MessageType, error) {
 	if mt, err := m.described.FindMessageByName(name); err == nil {
 		return mt, nil
 	}

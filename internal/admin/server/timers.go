@@ -1,11 +1,16 @@
 package server
 
 import (
+	"context"
+
+	"writ/actors"
 	"writ/actors/entity"
+	"writ/internal/api/gateway"
 	"writ/internal/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
 )
 
 // timersShown is how many timers an operator gets unless more are asked for;
@@ -86,11 +91,31 @@ func timerMatches(req *nodev1.ListTimersRequest, t timerAt, now int64) bool {
 			return false
 		}
 	}
-	return (!req.GetParkedOnly() || t.timer.GetNext() == 0) && (!req.GetLateOnly() || t.timer.GetDue() <= now)
+	return (!req.GetParkedOnly() || t.timer.GetNext() == 0 || req.GetAllProblems() && actors.TimerProblem(t.timer, now) != "") && (!req.GetLateOnly() || t.timer.GetDue() <= now)
 }
 
 func timerInfo(t timerAt, now int64) *nodev1.TimerInfo {
 	return &nodev1.TimerInfo{
 		Entity: protoref.Of(t.ref), Name: t.name, Timer: t.timer, Bytes: t.bytes, Late: max(0, now-t.timer.GetDue()),
+		Problem: actors.TimerProblem(t.timer, now),
 	}
+}
+
+// ChangeTimer implements AdminService.
+func (a *admin) ChangeTimer(ctx context.Context, req *nodev1.ChangeTimerRequest) (*nodev1.ChangeTimerResponse, error) {
+	if a.node.Table.Shards() == 0 {
+		return nil, gateway.ToStatus(a.node.ErrNotFormed())
+	}
+	shard := sharding.Locate(a.node.Table.Shards(), protoref.Entity(req.GetEntity()))
+	p, leadership, err := a.leading(shard)
+	if err != nil {
+		return nil, gateway.ToStatus(err)
+	}
+	if leadership == nil {
+		return forwardUnary(ctx, a, shard, req, nodev1.AdminServiceClient.ChangeTimer)
+	}
+	if err := p.Runtime.ChangeTimer(ctx, shard, req); err != nil {
+		return nil, gateway.ToStatus(err)
+	}
+	return &nodev1.ChangeTimerResponse{}, nil
 }

@@ -45,8 +45,8 @@ func (s *EntityService) AdmitAs(tenant string, bytes int) (leave func(), err err
 
 // SubmitAs sends one command for a caller whose tenant is known. A rejection by rule
 // stands in the answer: see [RejectionOf].
-func (s *EntityService) SubmitAs(ctx context.Context, tenant string, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
-	answer, err := s.submit(ctx, tenant, req)
+func (s *EntityService) SubmitAs(ctx context.Context, tenant string, from entity.Caller, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
+	answer, err := s.submit(ctx, tenant, from, req)
 	if err != nil {
 		return nil, FromStatus(ctx, s.status(err), true)
 	}
@@ -62,3 +62,6 @@ func RejectionOf(answer *writv1.SubmitResponse) *entity.Rejection {
 	info := infoIn(st)
 	return (&entity.Rejection{Code: entity.Code(st.GetCode()), Reason: info.GetReason(), Message: st.GetMessage()}).With(entity.OwnDetails(info.GetMetadata()))
 }
+
+// Caller is how a handler sees the client.
+func (id Identity) Caller() entity.Caller { return entity.Caller{Client: id.Name} }

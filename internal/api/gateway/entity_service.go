@@ -85,7 +85,7 @@ func (s *EntityService) Submit(ctx context.Context, req *writv1.SubmitRequest) (
 	if err != nil {
 		return nil, s.status(err)
 	}
-	answer, err := s.submit(ctx, id.Tenant, req)
+	answer, err := s.submit(ctx, id.Tenant, id.Caller(), req)
 	if err != nil {
 		return nil, s.status(err)
 	}
@@ -112,13 +112,13 @@ func (s *EntityService) sender(ctx context.Context, req *writv1.SubmitRequest) (
 }
 
 // submit is one command, from a call or from a stream.
-func (s *EntityService) submit(ctx context.Context, tenant string, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
+func (s *EntityService) submit(ctx context.Context, tenant string, from entity.Caller, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
 	traceparent := traceOf(ctx)
 	span := s.begin(traceparent, tenant, req)
 	if span == nil {
-		return s.forward(ctx, tenant, traceparent, req)
+		return s.forward(ctx, tenant, traceparent, from, req)
 	}
-	answer, err := s.forward(ctx, tenant, span.Traceparent(), req)
+	answer, err := s.forward(ctx, tenant, span.Traceparent(), from, req)
 	if err == nil {
 		span.Set(slog.Bool("writ.replayed", answer.GetReplayed()), slog.Bool("writ.rejected", answer.GetRejection() != nil))
 	}
@@ -138,18 +138,18 @@ func (s *EntityService) begin(traceparent, tenant string, req *writv1.SubmitRequ
 }
 
 // forward checks a command and carries it to its leader.
-func (s *EntityService) forward(ctx context.Context, tenant, traceparent string, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
+func (s *EntityService) forward(ctx context.Context, tenant, traceparent string, from entity.Caller, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
 	leave, err := s.admission.enterAs(tenant, req)
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
-	checked, err := s.validator.submit(ctx, req)
+	checked, err := s.validator.submit(ctx, from, req)
 	if err != nil {
 		return nil, err
 	}
 	call := &nodev1.ForwardRequest{Tenant: tenant}
-	call.Trace = traceparent
+	call.Trace, call.Client, call.Source = traceparent, from.Client, from.Source
 	call.Call = &nodev1.ForwardRequest_Submit{Submit: checked}
 	resp, err := s.forwarder.Forward(ctx, call)
 	if err != nil {

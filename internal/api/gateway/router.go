@@ -136,6 +136,8 @@ func (r *Router) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*node
 			TermHint:  at.term,
 			Tenant:    req.GetTenant(),
 			Trace:     req.GetTrace(),
+			Client:    req.GetClient(),
+			Source:    req.GetSource(),
 			Call:      req.GetCall(),
 		}
 		if at.node == r.cfg.Node {

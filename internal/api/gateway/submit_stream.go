@@ -53,7 +53,7 @@ func (c submitCalls) answer(ctx context.Context, req *writv1.SubmitRequest) (pro
 		return nil, err
 	}
 	req.Control = nil // it is in ctx now
-	return c.service.submit(ctx, id.Tenant, req)
+	return c.service.submit(ctx, id.Tenant, id.Caller(), req)
 }
 
 func (submitCalls) refusal(err error, tag uint64) proto.Message { return refused(err, tag) }

@@ -53,7 +53,7 @@ func newValidator(registry *entity.Registry, limits Limits, names NameLimits) *v
 func known(find func(name string) *entity.Handler) string {
 	var names []string
 	protoregistry.GlobalTypes.RangeMessages(func(mt protoreflect.MessageType) bool {
-		if name := string(mt.Descriptor().FullName()); find(name) != nil {
+		if name := string(mt.Descriptor().FullName()); find(name) != nil && !find(name).Private() {
 			names = append(names, name)
 		}
 		return true
@@ -71,7 +71,7 @@ func joinNames(names []string) string {
 
 // submit checks a command. The result is a request with the key in its place;
 // the one given is not changed.
-func (f *validator) submit(ctx context.Context, req *writv1.SubmitRequest) (*writv1.SubmitRequest, error) {
+func (f *validator) submit(ctx context.Context, from entity.Caller, req *writv1.SubmitRequest) (*writv1.SubmitRequest, error) {
 	if err := noUnknownAround(req, req.GetEntity(), req.GetCommand(), req.GetIssuedAt()); err != nil {
 		return nil, err
 	}
@@ -87,6 +87,9 @@ func (f *validator) submit(ctx context.Context, req *writv1.SubmitRequest) (*wri
 	}
 	handler, err := f.payload("command", f.commands[def.Name()], def.Command, req.GetCommand())
 	if err != nil {
+		return nil, err
+	}
+	if err := handler.Admit(from); err != nil {
 		return nil, err
 	}
 	key, err := f.key(ctx, req, handler.AtLeastOnce)
@@ -153,6 +156,9 @@ func (f *validator) outcome(ctx context.Context, req *writv1.OutcomeRequest) (*w
 	handler := def.Command(name)
 	if handler == nil {
 		return nil, unknownType("command", name, f.commands[def.Name()])
+	}
+	if err := handler.Admit(entity.Caller{}); err != nil { // else a client could cancel a source's key
+		return nil, err
 	}
 	if handler.AtLeastOnce {
 		return nil, entity.Errorf(entity.Invalid, "command %s is at least once: no key and no outcome of it is kept", name)

@@ -34,7 +34,7 @@ func (a *API) describe() object {
 				if short := commandjson.ShortName(name); clearName(short, name, names) {
 					name = short
 				}
-				if rt.body || !h.AtLeastOnce { // else no outcome is kept
+				if !h.Private() && (rt.body || !h.AtLeastOnce) { // at least once: no outcome is kept
 					add(name, h)
 				}
 			}

@@ -125,6 +125,9 @@ func (a *API) check(r *http.Request, rt route, parts []string) (*call, error) {
 		return nil, invalid(http.StatusNotFound, "%v", err)
 	}
 	if c.handler = find(name); rt.keyed {
+		if err := c.handler.Admit(entity.Caller{}); err != nil {
+			return nil, err
+		}
 		c.key, err = keyOf(r.Header, c.handler.AtLeastOnce)
 	}
 	return c, err
@@ -140,7 +143,7 @@ func (a *API) submit(w http.ResponseWriter, r *http.Request, c *call) error {
 	if err != nil {
 		return err
 	}
-	res, err := a.cfg.Service.SubmitAs(r.Context(), c.caller.Tenant, &writv1.SubmitRequest{
+	res, err := a.cfg.Service.SubmitAs(r.Context(), c.caller.Tenant, c.caller.Caller(), &writv1.SubmitRequest{
 		Entity: c.entity, IdempotencyKey: c.key, Command: command, IssuedAt: c.issuedAt, IfVersion: c.ifVersion, NoWait: c.noWait,
 	})
 	if err != nil {

@@ -412,6 +412,59 @@ func (x *Told) GetText() string {
 	return ""
 }
 
+// Renew is a message from which a field was removed.
+type Renew struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Plan          string                 `protobuf:"bytes,2,opt,name=plan,proto3" json:"plan,omitempty"`
+	AddOns        []*Renew               `protobuf:"bytes,3,rep,name=add_ons,json=addOns,proto3" json:"add_ons,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Renew) Reset() {
+	*x = Renew{}
+	mi := &file_writ_testing_v1_testing_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Renew) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Renew) ProtoMessage() {}
+
+func (x *Renew) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_testing_v1_testing_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Renew.ProtoReflect.Descriptor instead.
+func (*Renew) Descriptor() ([]byte, []int) {
+	return file_writ_testing_v1_testing_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Renew) GetPlan() string {
+	if x != nil {
+		return x.Plan
+	}
+	return ""
+}
+
+func (x *Renew) GetAddOns() []*Renew {
+	if x != nil {
+		return x.AddOns
+	}
+	return nil
+}
+
 var File_writ_testing_v1_testing_proto protoreflect.FileDescriptor
 
 const file_writ_testing_v1_testing_proto_rawDesc = "" +
@@ -452,7 +505,10 @@ const file_writ_testing_v1_testing_proto_rawDesc = "" +
 	"\x04text\x18\a \x01(\tR\x04text\"\a\n" +
 	"\x05Touch\"\x1a\n" +
 	"\x04Told\x12\x12\n" +
-	"\x04text\x18\x01 \x01(\tR\x04textB&Z$writ/proto/writ/testing/v1;testingv1b\x06proto3"
+	"\x04text\x18\x01 \x01(\tR\x04text\"R\n" +
+	"\x05Renew\x12\x12\n" +
+	"\x04plan\x18\x02 \x01(\tR\x04plan\x12/\n" +
+	"\aadd_ons\x18\x03 \x03(\v2\x16.writ.testing.v1.RenewR\x06addOnsJ\x04\b\x01\x10\x02B&Z$writ/proto/writ/testing/v1;testingv1b\x06proto3"
 
 var (
 	file_writ_testing_v1_testing_proto_rawDescOnce sync.Once
@@ -466,7 +522,7 @@ func file_writ_testing_v1_testing_proto_rawDescGZIP() []byte {
 	return file_writ_testing_v1_testing_proto_rawDescData
 }
 
-var file_writ_testing_v1_testing_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_writ_testing_v1_testing_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_writ_testing_v1_testing_proto_goTypes = []any{
 	(*Order)(nil),   // 0: writ.testing.v1.Order
 	(*Address)(nil), // 1: writ.testing.v1.Address
@@ -474,19 +530,21 @@ var file_writ_testing_v1_testing_proto_goTypes = []any{
 	(*Act)(nil),     // 3: writ.testing.v1.Act
 	(*Touch)(nil),   // 4: writ.testing.v1.Touch
 	(*Told)(nil),    // 5: writ.testing.v1.Told
-	nil,             // 6: writ.testing.v1.Order.ItemsEntry
-	nil,             // 7: writ.testing.v1.Order.StopsEntry
+	(*Renew)(nil),   // 6: writ.testing.v1.Renew
+	nil,             // 7: writ.testing.v1.Order.ItemsEntry
+	nil,             // 8: writ.testing.v1.Order.StopsEntry
 }
 var file_writ_testing_v1_testing_proto_depIdxs = []int32{
-	6, // 0: writ.testing.v1.Order.items:type_name -> writ.testing.v1.Order.ItemsEntry
+	7, // 0: writ.testing.v1.Order.items:type_name -> writ.testing.v1.Order.ItemsEntry
 	1, // 1: writ.testing.v1.Order.to:type_name -> writ.testing.v1.Address
-	7, // 2: writ.testing.v1.Order.stops:type_name -> writ.testing.v1.Order.StopsEntry
-	1, // 3: writ.testing.v1.Order.StopsEntry.value:type_name -> writ.testing.v1.Address
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	8, // 2: writ.testing.v1.Order.stops:type_name -> writ.testing.v1.Order.StopsEntry
+	6, // 3: writ.testing.v1.Renew.add_ons:type_name -> writ.testing.v1.Renew
+	1, // 4: writ.testing.v1.Order.StopsEntry.value:type_name -> writ.testing.v1.Address
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_writ_testing_v1_testing_proto_init() }
@@ -502,7 +560,7 @@ func file_writ_testing_v1_testing_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_testing_v1_testing_proto_rawDesc), len(file_writ_testing_v1_testing_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

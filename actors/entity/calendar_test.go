@@ -1,0 +1,59 @@
+package entity_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"writ/actors/entity"
+)
+
+func TestCalendar(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		timer entity.Timer
+		times string // the start, then the occurrences after it
+	}{
+		{entity.Timer{Months: 1}, "2024-01-31T10:00:00Z 2024-02-29T10:00:00Z 2024-03-31T10:00:00Z 2024-04-30T10:00:00Z"},
+		{entity.Timer{Months: 12}, "2024-02-29T00:00:00Z 2025-02-28T00:00:00Z 2026-02-28T00:00:00Z"},
+		{entity.Timer{Months: 1, Zone: "Europe/Berlin"}, "2024-03-01T00:00:00+01:00 2024-04-01T00:00:00+02:00"},
+		{entity.Timer{Cron: "30 2 * * *", Zone: "America/New_York"}, "2024-03-09T02:30:00-05:00 2024-03-10T03:30:00-04:00 2024-03-11T02:30:00-04:00"},
+		{entity.Timer{Cron: "30 2 * * *", Zone: "America/New_York"}, "2024-03-10T03:10:00-04:00 2024-03-10T03:30:00-04:00"},
+		{entity.Timer{Cron: "30 2 * * *", Zone: "Europe/Berlin"}, "2024-10-26T02:30:00+02:00 2024-10-27T02:30:00+02:00 2024-10-28T02:30:00+01:00"},
+		{entity.Timer{Cron: "0 0 29 2 *"}, "2096-02-29T00:00:00Z 2104-02-29T00:00:00Z"},
+		{entity.Timer{Cron: "@monthly"}, "2024-01-15T00:00:00Z 2024-02-01T00:00:00Z"},
+	} {
+		times := strings.Fields(tt.times)
+		at, _ := time.Parse(time.RFC3339, times[0])
+		calendar, err := tt.timer.Calendar(at)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, text := range times[1:] {
+			want, _ := time.Parse(time.RFC3339, text)
+			if at = calendar.After(at); !at.Equal(want) {
+				t.Errorf("%+v: %v, want %v", tt.timer, at, want)
+			}
+		}
+	}
+}
+
+func TestWrongCalendars(t *testing.T) {
+	t.Parallel()
+	for _, timer := range []entity.Timer{
+		{Zone: "UTC"},
+		{Months: -1},
+		{Months: 1, Every: time.Hour},
+		{Months: 1, Cron: "@daily"},
+		{Months: 1, Zone: "Local"},
+		{Months: 1, Zone: "Berlin"},
+		{Cron: "TZ=UTC"},
+		{Cron: "@every 1s"},
+		{Cron: "* * *"},
+		{Cron: "0 0 30 2 *"},
+	} {
+		if _, err := timer.Calendar(time.Time{}); err == nil {
+			t.Errorf("%+v is accepted", timer)
+		}
+	}
+}

@@ -1,0 +1,29 @@
+package entitytest
+
+import (
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"writ/actors/entity"
+	"writ/internal/api/gateway"
+	writv1 "writ/proto/writ/v1"
+)
+
+// SendFrom sends a command as the named source would, under a new key in the default tenant. It
+// is how a test reaches a command that is [entity.Private] to sources. If the handler rejects the
+// command, the error is an *entity.Rejection.
+func (w *World) SendFrom(source string, to entity.Address, command proto.Message) error {
+	w.t.Helper()
+	packed, err := anypb.New(command)
+	w.must(err)
+	w.sent++
+	answer, err := w.network.entities.SubmitAs(w.t.Context(), gateway.DefaultTenant, entity.Caller{Source: source}, &writv1.SubmitRequest{
+		Entity: &writv1.EntityRef{Kind: to.Kind, Id: to.ID}, IdempotencyKey: fmt.Sprint(source, ":", w.sent), Command: packed,
+	})
+	if rejection := gateway.RejectionOf(answer); rejection != nil {
+		return rejection
+	}
+	return err
+}

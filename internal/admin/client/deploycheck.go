@@ -1,0 +1,250 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"writ/actors/entity"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// MaxListed is the most timers, or waiting events, that a node lists of one shard.
+const MaxListed = 100_000
+
+// DeployReport is what would change if a binary were deployed to a cluster.
+type DeployReport struct {
+	// Changes has the breaking ones first.
+	Changes []SchemaChange `json:"changes"`
+	// Partial: a shard holds more timers or events than were read.
+	Partial bool `json:"partial"`
+}
+
+// SchemaChange is one difference between a binary and the cluster.
+type SchemaChange struct {
+	Breaks bool `json:"breaks"`
+	// Subject is a kind or a message.
+	Subject string `json:"subject"`
+	Text    string `json:"text"`
+	// Timers and Events count the stored ones whose type is, or can contain, the subject.
+	Timers int `json:"timers"`
+	Events int `json:"events"`
+}
+
+func (c SchemaChange) String() string {
+	text := c.Subject + ": " + c.Text + "."
+	if c.Timers+c.Events > 0 {
+		text += fmt.Sprintf(" Affects %s and %s.", count(c.Timers, "timer"), count(c.Events, "waiting event"))
+	}
+	return text
+}
+
+// storedType is a message type that waits in the cluster, and who is to handle it.
+type storedType struct {
+	message, kind string
+	command       bool
+}
+
+type tally struct{ timers, events int }
+
+type deployCheck struct {
+	DeployReport
+	registry *entity.Registry
+	// deployed finds a message as the cluster defines it; nil if it does not.
+	deployed func(protoreflect.FullName) (protoreflect.MessageDescriptor, error)
+	kinds    []string // of the cluster
+	stored   map[storedType]tally
+}
+
+// CheckDeploy compares the kinds of this binary with a running cluster. It needs only listings
+// and server reflection, which every release has.
+func CheckDeploy(ctx context.Context, admin nodev1.AdminServiceClient, types *Types, registry *entity.Registry) (*DeployReport, error) {
+	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
+	if err != nil {
+		return nil, err
+	}
+	c := &deployCheck{DeployReport: DeployReport{Changes: []SchemaChange{}}, registry: registry, kinds: status.GetKinds(), stored: map[storedType]tally{}}
+	c.deployed = func(name protoreflect.FullName) (protoreflect.MessageDescriptor, error) {
+		t, err := types.remote(name)
+		if IsUnknownType(err) {
+			return nil, nil
+		} else if err != nil {
+			return nil, err
+		}
+		return t.Descriptor(), nil
+	}
+	if err := EachShard(ctx, admin, func(shard uint32) error { return c.read(ctx, admin, shard) }); err != nil {
+		return nil, err
+	}
+	c.handlers()
+	if err := cmp.Or(c.states(), c.messages()); err != nil {
+		return nil, err
+	}
+	rank := map[bool]int{false: 1}
+	slices.SortFunc(c.Changes, func(a, b SchemaChange) int {
+		return cmp.Or(rank[a.Breaks]-rank[b.Breaks], strings.Compare(a.Subject, b.Subject), strings.Compare(a.Text, b.Text))
+	})
+	return &c.DeployReport, nil
+}
+
+func (c *deployCheck) note(t storedType, timers, events int) {
+	c.stored[t] = tally{c.stored[t].timers + timers, c.stored[t].events + events}
+}
+
+// read counts a shard's timers and waiting events.
+func (c *deployCheck) read(ctx context.Context, admin nodev1.AdminServiceClient, shard uint32) error {
+	for _, parked := range []bool{false, true} { // the listing by time lacks parked timers
+		timers, err := Timers(ctx, admin, &nodev1.ListTimersRequest{Shard: shard, ParkedOnly: parked, Limit: MaxListed})
+		if err != nil {
+			return err
+		}
+		c.Partial = c.Partial || len(timers) == MaxListed
+		for _, t := range timers {
+			if to := t.GetTimer().GetDestination(); !strings.HasPrefix(t.GetName(), entity.SchedulePrefix) { // a deploy replaces schedules
+				c.note(storedType{t.GetTimer().GetMessage().GetType(), cmp.Or(to, t.GetEntity()).GetKind(), to == nil}, 1, 0)
+			}
+		}
+	}
+	rows := 0
+	stream, err := admin.ListOutbox(ctx, &nodev1.ListOutboxRequest{Shard: shard, Limit: MaxListed})
+	err = Drain(stream, err, func(r *nodev1.OutboxRow) error {
+		if rows++; r.GetRow().GetEvent() != nil { // else it is skipped
+			c.note(storedType{message: r.GetRow().GetEvent().GetType(), kind: r.GetRow().GetDestination().GetKind()}, 0, 1)
+		}
+		return nil
+	})
+	c.Partial = c.Partial || rows == MaxListed
+	return err
+}
+
+// carriedCommand is the event in which a source's command travels. Every kind handles it.
+const carriedCommand = "writ.source.v1.Command"
+
+// handlers finds stored messages that this binary could not handle.
+func (c *deployCheck) handlers() {
+	for t, n := range c.stored {
+		change, def := SchemaChange{Breaks: true, Subject: t.message, Timers: n.timers, Events: n.events}, c.registry.Kind(t.kind)
+		switch {
+		case def == nil && slices.Contains(c.kinds, t.kind):
+			change.Text = fmt.Sprintf("its kind %q is not in this binary", t.kind)
+		case def == nil && linkedMessage(protoreflect.FullName(t.message)) == nil:
+			change.Text = fmt.Sprintf("it is on its way to %q, and this binary lacks the message", t.kind)
+		case def != nil && t.command && def.Command(t.message) == nil:
+			change.Text = fmt.Sprintf("kind %q does not handle this command", t.kind)
+		case def != nil && !t.command && def.Event(t.message) == nil && t.message != carriedCommand:
+			change.Text = fmt.Sprintf("kind %q does not handle this event", t.kind)
+		default:
+			continue
+		}
+		c.Changes = append(c.Changes, change)
+	}
+}
+
+// states finds kinds that are gone, or whose stored states cannot be of a type that they accept.
+func (c *deployCheck) states() error {
+	for _, kind := range c.kinds {
+		def := c.registry.Kind(kind)
+		if def == nil {
+			c.Changes = append(c.Changes, SchemaChange{Subject: "kind " + kind, Text: "it is not in this binary; its entities stay stored, but take no commands or events"})
+			continue
+		}
+		state, known := def.NewState().ProtoReflect().Descriptor().FullName(), false
+		for _, name := range append(def.FormerStates(), string(state)) {
+			d, err := c.deployed(protoreflect.FullName(name))
+			if err != nil {
+				return err
+			}
+			known = known || d != nil
+		}
+		if !known {
+			c.Changes = append(c.Changes, SchemaChange{Breaks: true, Subject: "kind " + kind, Text: fmt.Sprintf("its state %s is new; convert the former one with entity.Upgrade", state)})
+		}
+	}
+	return nil
+}
+
+// messages compares every message that the kinds may store or exchange.
+func (c *deployCheck) messages() error {
+	affected := map[protoreflect.FullName]tally{}
+	all := kindMessages(c.registry)
+	for t, n := range c.stored {
+		d, err := c.deployed(protoreflect.FullName(t.message))
+		if err != nil {
+			return err
+		}
+		inside := messageSet{}
+		inside.add(d)
+		for name := range inside {
+			affected[name] = tally{affected[name].timers + n.timers, affected[name].events + n.events}
+			all.add(linkedMessage(name))
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if all[name].IsMapEntry() { // compared as part of its field
+			continue
+		}
+		old, err := c.deployed(name)
+		if err != nil {
+			return err
+		}
+		if old == nil {
+			continue
+		}
+		for _, change := range compareMessage(old, all[name]) {
+			change.Timers, change.Events = affected[name].timers, affected[name].events
+			c.Changes = append(c.Changes, change)
+		}
+	}
+	return nil
+}
+
+func linkedMessage(name protoreflect.FullName) protoreflect.MessageDescriptor {
+	t, err := protoregistry.GlobalTypes.FindMessageByName(name)
+	if err != nil {
+		return nil
+	}
+	return t.Descriptor()
+}
+
+// kindMessages are all messages in the files that define the kinds' states, commands, events,
+// queries and replies. Kinds do not declare their table entries or the events that they send to
+// sinks, but those are usually in the same files.
+func kindMessages(registry *entity.Registry) messageSet {
+	all := messageSet{}
+	addFile := func(d protoreflect.MessageDescriptor) {
+		messages := d.ParentFile().Messages()
+		for i := range messages.Len() {
+			all.add(messages.Get(i))
+		}
+		all.add(d)
+	}
+	for def := range registry.All() {
+		addFile(def.NewState().ProtoReflect().Descriptor())
+		for _, name := range slices.Concat(def.Commands(), def.Events(), def.Queries(), def.FormerStates()) {
+			addFile(linkedMessage(protoreflect.FullName(name))) // the registry has checked that it is linked
+			if h := cmp.Or(def.Command(name), def.Query(name)); h != nil && h.Reply != nil {
+				addFile(h.Reply.Descriptor())
+			}
+		}
+	}
+	return all
+}
+
+type messageSet map[protoreflect.FullName]protoreflect.MessageDescriptor
+
+// add adds a message, which may be nil, and all that it can contain.
+func (s messageSet) add(d protoreflect.MessageDescriptor) {
+	if d == nil || s[d.FullName()] != nil {
+		return
+	}
+	s[d.FullName()] = d
+	for i := range d.Fields().Len() {
+		s.add(d.Fields().Get(i).Message())
+	}
+}

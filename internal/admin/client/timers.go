@@ -1,0 +1,93 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Timers lists the timers of one shard.
+func Timers(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.ListTimersRequest) (list []*nodev1.TimerInfo, err error) {
+	stream, err := admin.ListTimers(ctx, req)
+	err = Drain(stream, err, func(t *nodev1.TimerInfo) error { list = append(list, t); return nil })
+	return list, err
+}
+
+// TimerProblem is "parked", "late", "rejected" or empty. Older nodes do not classify timers.
+func TimerProblem(t *nodev1.TimerInfo) string {
+	if t.GetTimer().GetNext() == 0 {
+		return "parked"
+	}
+	return t.GetProblem()
+}
+
+// TimerReason says why a timer has not fired, or what came of its last firing.
+func TimerReason(t *nodev1.TimerInfo) string {
+	if reason := t.GetTimer().GetReason(); reason != "" || t.GetProblem() == "" {
+		return reason
+	}
+	return "it has not been tried yet: its shard is overloaded, its entity's handler hangs, or timers are paused after a restore"
+}
+
+// TimerRepeats says how a timer repeats, and is empty if it does not.
+func TimerRepeats(timer *recordv1.Timer) string {
+	switch c := timer.GetCalendar(); {
+	case timer.GetEvery() > 0:
+		return time.Duration(timer.GetEvery()).String()
+	case c.GetMonths() > 0:
+		return count(c.GetMonths(), "month") + " in " + cmp.Or(c.GetZone(), "UTC")
+	case c != nil:
+		return fmt.Sprintf("cron %s in %s", c.GetCron(), cmp.Or(c.GetZone(), "UTC"))
+	}
+	return ""
+}
+
+// timersShown bounds the timers that an overview reads of a shard, and an explanation of an entity.
+const timersShown = 100
+
+// timers adds one warning for each kind of problem.
+func (o *Overview) timers(ctx context.Context, admin nodev1.AdminServiceClient, cluster *nodev1.StatusResponse) {
+	found, missed := gather(ctx, cluster, func(ctx context.Context, shard uint32) ([]*nodev1.TimerInfo, error) {
+		return Timers(ctx, admin, &nodev1.ListTimersRequest{Shard: shard, ParkedOnly: true, AllProblems: true, Limit: timersShown})
+	})
+	if len(missed) > 0 {
+		o.add(Warning{Title: "Not all timers could be checked", Text: missed[0]})
+	}
+	for _, problem := range []string{"parked", "late", "rejected"} {
+		if i := slices.IndexFunc(found, func(t *nodev1.TimerInfo) bool { return TimerProblem(t) == problem }); i >= 0 {
+			t := found[i]
+			o.add(Warning{
+				Urgent: problem != "rejected", Entity: t.GetEntity(), Title: "Timers are " + problem,
+				Text: fmt.Sprintf(`%s of %s: %s. "writ timers list --problems" lists them all.`, t.GetName(), NameOf(t.GetEntity()), TimerReason(t)),
+			})
+		}
+	}
+}
+
+// timers explains an entity's timers.
+func (x *explainer) timers(ctx context.Context, ref *recordv1.Ref, shard uint32) {
+	list, err := Timers(ctx, x.admin, &nodev1.ListTimersRequest{Shard: shard, Tenant: ref.GetTenant(), Kind: ref.GetKind(), Id: ref.GetId(), Limit: timersShown})
+	if err != nil {
+		x.say(0, "Its timers could not be listed: %s", Plain(err.Error()))
+	}
+	for _, t := range list {
+		timer := t.GetTimer()
+		x.say(0, "Timer %q sends %s, due %s.", t.GetName(), timer.GetMessage().GetType(), time.Unix(0, timer.GetDue()).UTC().Format(time.RFC3339))
+		switch problem, reason := TimerProblem(t), TimerReason(t); {
+		case problem == "parked":
+			x.say(1, `It is parked: %s. Fix the cause, then run "writ timers retry".`, reason)
+		case problem == "rejected":
+			x.say(1, "Its last firing was %s. The series continues.", reason)
+		case reason != "":
+			x.say(1, "It is %v late: %s.", time.Duration(t.GetLate()).Round(time.Second), reason)
+		}
+	}
+	if len(list) == timersShown {
+		x.say(0, `It may have more timers: see "writ timers list --entity".`)
+	}
+}
