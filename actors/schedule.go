@@ -79,7 +79,8 @@ func (a *activation) declared(name string, stored *recordv1.Timer) (*recordv1.Ti
 	from, due := a.rt.cfg.Clock(), time.Unix(0, stored.GetDue())
 	// With the same times it goes on where it is, so that none comes twice whatever this clock
 	// says. Times that are owed stay so with new ones, too.
-	if stored != nil && (due.Before(from) || stored.GetEvery() == int64(s.Timer.Every) && s.Next(due).Equal(due)) {
+	samePeriod := stored.GetEvery() == int64(s.Timer.Every) && stored.GetCalendar().GetCron() == s.Timer.Cron && stored.GetCalendar().GetZone() == s.Timer.Zone
+	if stored != nil && (due.Before(from) || samePeriod && s.Next(due).Equal(due)) {
 		from = due
 	}
 	set := s.Timer

@@ -91,11 +91,14 @@ func TestMonthlyTimerOutlivesARejection(t *testing.T) {
 
 func TestScheduleByCron(t *testing.T) {
 	t.Parallel()
-	entitytest.Run(t, func() []entity.Definer {
-		kinds := doing(nil)()
-		entity.Singleton(kinds[0].(*entity.Kind[*num]), "a", "weekly", entity.Timer{Cron: "0 9 * * MON", Zone: "Asia/Tokyo", Command: &num{Value: 1}})
-		return kinds
-	}, func(t *testing.T, w *entitytest.World) {
+	at := func(cron string) func() []entity.Definer {
+		return func() []entity.Definer {
+			kinds := doing(nil)()
+			entity.Singleton(kinds[0].(*entity.Kind[*num]), "a", "report", entity.Timer{Cron: cron, Zone: "Asia/Tokyo", Command: &num{Value: 1}})
+			return kinds
+		}
+	}
+	entitytest.Run(t, at("0 9 * * MON"), func(t *testing.T, w *entitytest.World) {
 		w.Advance(2*day - time.Second) // the world starts on a Saturday, and Tokyo is 9 hours ahead
 		want(t, w, "a", 0)
 		w.Crash()
@@ -104,6 +107,9 @@ func TestScheduleByCron(t *testing.T) {
 		w.Outage(22 * day)
 		w.Advance(time.Second)
 		want(t, w, "a", 2)
+		w.Deploy(at("0 9 * * *")) // does not wait for Monday
+		w.Advance(day)
+		want(t, w, "a", 3)
 	})
 }
 

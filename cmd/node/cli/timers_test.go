@@ -49,6 +49,9 @@ func TestOperateTimers(t *testing.T) {
 	writ := func(line string) result { return towards("--addr", n.Addresses().GRPC)(t, strings.Fields(line)...) }
 	await := func(read func() string, texts ...string) {
 		t.Helper()
+		if t.Failed() {
+			t.FailNow()
+		}
 		for _, text := range texts {
 			t.Log("waiting for", text)
 			eventually(t, func() bool { return strings.Contains(read(), text) })
@@ -66,7 +69,8 @@ func TestOperateTimers(t *testing.T) {
 		return res.Status + string(body)
 	}
 
-	writ("submit --entity plan/a --key 1 --command writ.testing.v1.Act --json {}").says(t, 0)
+	writ("submit --kind plan --id a --key 1 --command writ.testing.v1.Act --json {}").says(t, 0)
+	writ("timers retry --entity plan/a --name yearly").says(t, 1, "has no timer")
 	writ("timers retry --entity plan/a --name monthly").says(t, 1, "not due yet")
 	writ("timers fire --entity plan/a --name yearly").says(t, 1, "has no timer")
 	writ("timers fire --entity plan/a --name monthly").says(t, 0, "fires now")

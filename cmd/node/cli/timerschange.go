@@ -49,10 +49,14 @@ func (c *oneTimer) change(ctx context.Context, std streams, admin nodev1.AdminSe
 		return err
 	}
 	if n == 0 {
-		return fmt.Errorf(`%s has no timer %q: see "writ timers list --entity"`, oneLine(c.Entity), c.Name)
+		return errNoTimer(c.Entity, c.Name)
 	}
 	_, err = fmt.Fprintf(std.out, "Timer %q of %s %s.\n", c.Name, oneLine(c.Entity), done)
 	return err
+}
+
+func errNoTimer(entity, name string) error {
+	return fmt.Errorf(`%s has no timer %q: see "writ timers list --entity"`, oneLine(entity), name)
 }
 
 // timersRetryCommand retries one timer, or many parked ones.
@@ -80,6 +84,9 @@ func (c *timersRetryCommand) Run(ctx context.Context, std streams, admin nodev1.
 	}
 	n, err := changeTimers(ctx, admin, req, c.Name, nodev1.ChangeTimerRequest_RETRY)
 	if err == nil && n == 0 {
+		if !list.Parked {
+			return errNoTimer(c.Entity, c.Name)
+		}
 		err = adminclient.CheckKinds(ctx, admin, req.GetKind())
 	}
 	if err == nil || n > 0 {
