@@ -199,7 +199,7 @@ func TestMessagesThatTheProgramLacks(t *testing.T) {
 	call(shop("submit", "--key", "k1", "--command", order, "--json", body)...).says(t, 0, `"amount_minor": "10"`, "replayed")
 	call(shop("submit", "--key", "k2", "--command", order, "--json", `{"amount":5}`)...).says(t, exitcode.Refused, `unknown field "amount"; its fields: amount_minor, `)
 	call(shop("submit", "--key", "k2", "--command", "writ.testing.v1.Ordr")...).says(t, exitcode.Refused, `command "writ.testing.v1.Ordr" is not registered`, order)
-	call(shop("submit", "--key", "k2", "--command", "Order")...).says(t, exitcode.Refused, `command "Order" is not registered`, order)
+	call(shop("submit", "--key", "k2", "--command", "Ordr")...).says(t, exitcode.Refused, `command "Ordr" is not registered`, order)
 	call(shop("submit", "--key", "k3", "--command", act, "--json", `{"what":"reject"}`)...).says(t, exitcode.Rejected, "rejected: NO: not today")
 	if r := call(shop("submit", "--json", "--key", "k3", "--command", act, "--json", `{"what":"reject"}`)...); r.status != exitcode.Rejected || !strings.Contains(r.err, "rejected: NO: not today") ||
 		r.out != call(shop("outcome", "--json", "--key", "k3", "--command", act)...).out || !strings.Contains(r.out, `"reason": "NO"`) {

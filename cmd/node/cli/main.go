@@ -25,7 +25,7 @@ type commands struct {
 	Dev devCommand `cmd:"" group:"Get started" help:"Run a local cluster in this process, for development."`
 
 	Submit   submitCommand   `cmd:"" group:"Commands and queries" help:"Send one command, or a file of commands."`
-	Read     readCommand     `cmd:"" group:"Commands and queries" help:"Read an entity's state."`
+	Read     readCommand     `cmd:"" group:"Commands and queries" help:"Read an entity's state, or ask it a query."`
 	Outcome  outcomeCommand  `cmd:"" group:"Commands and queries" help:"Look up the outcome of an idempotency key."`
 	Cancel   cancelCommand   `cmd:"" group:"Commands and queries" help:"Ensure that a command that has not been executed yet never will be."`
 	Entities entitiesCommand `cmd:"" group:"Commands and queries" help:"List, count, show and watch entities."`

@@ -1,21 +1,29 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
 	"writ/actors/client"
 	adminclient "writ/internal/admin/client"
+	"writ/internal/commandjson"
+	"writ/internal/exitcode"
 )
 
-// readCommand prints an entity's state.
+// readCommand prints an entity's state, or its answer to a query.
 type readCommand struct {
 	tenantTarget   `embed:""`
 	entityFlags    `embed:""`
 	helpOfStatuses `embed:""`
 
+	Query   string        `placeholder:"TYPE" help:"Ask this query, e.g. GetInvoices, and print its answer in the place of the state."`
+	Data    string        `placeholder:"{...}" help:"The query's fields as JSON."`
 	Stale   bool          `help:"Read from any replica instead of the leader. The result may be out of date."`
 	Timeout time.Duration `help:"How long to retry. Default: 60s, or 5s if no node is reachable."`
 	JSON    bool          `name:"json" help:"Print one JSON object: {\"state\",\"version\"}; with --stale also its age."`
@@ -33,7 +41,11 @@ type readResult struct {
 func (c *readCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	res, err := cl.Read(ctx, c.Kind, c.ID, client.ReadOptions{Stale: c.Stale})
+	query, err := c.query(ctx, cl, types)
+	if err != nil {
+		return err
+	}
+	res, err := cl.Read(ctx, c.Kind, c.ID, client.ReadOptions{Query: query, Stale: c.Stale})
 	if err != nil {
 		return err
 	}
@@ -52,4 +64,31 @@ func (c *readCommand) Run(ctx context.Context, std streams, cl *client.Client, t
 		fmt.Fprintf(std.err, "as of log index %d, which was current %v ago\n", res.LogIndex, res.Age)
 	}
 	return nil
+}
+
+// query makes the message of --query and --data; nil if there is none.
+func (c *readCommand) query(ctx context.Context, cl *client.Client, types *adminclient.Types) (proto.Message, error) {
+	if c.Query == "" {
+		if c.Data != "" {
+			return nil, usage("--data requires --query")
+		}
+		return nil, nil
+	}
+	fields, err := commandjson.Parse([]byte(or(c.Data, "{}")))
+	if err != nil {
+		return nil, usage("--data: %w; give the query's fields in single quotation marks", err)
+	}
+	query, err := commandjson.Command(types, c.Query, fields)
+	if adminclient.IsUnknownType(err) { // the node's refusal lists the kind's queries
+		_, refusal := cl.Read(ctx, c.Kind, c.ID, client.ReadOptions{Query: &anypb.Any{TypeUrl: "type.googleapis.com/" + c.Query}, Stale: c.Stale})
+		full, ok := fullName(c.Query, refusal)
+		if !ok {
+			return nil, cmp.Or(refusal, err)
+		}
+		query, err = commandjson.Command(types, full, fields)
+	}
+	if err != nil && !adminclient.Unreachable(err) {
+		err = &exitcode.RefusedError{Err: fmt.Errorf("query %s: %w", c.Query, err)}
+	}
+	return query, err
 }

@@ -25,7 +25,8 @@ type submitCommand struct {
 	Kind    string        `help:"Kind of the entity, e.g. account."`
 	ID      string        `name:"id" help:"ID of the entity."`
 	Key     string        `help:"Idempotency key. Retry with the same one; a new key is a new command."`
-	Command string        `placeholder:"TYPE" help:"Full name of the command's message, e.g. writ.account.v1.Deposit."`
+	Command string        `placeholder:"TYPE" help:"Name of the command's message, e.g. Deposit or writ.account.v1.Deposit."`
+	Data    *string       `placeholder:"{...}" help:"The command's fields as JSON, e.g. --data '{\"amount_minor\":5}'."`
 	Issued  issuedAt      `name:"issued-at" placeholder:"RFC3339" help:"When the command was first sent; give it on a retry. If the key may have been forgotten since then, the command fails with EXPIRED instead of running again. Default: now."`
 	JSON    jsonFlag      `name:"json" placeholder:"[{...}]" help:"With a value: the command's fields, e.g. --json '{\"amount_minor\":5}'. Without a value: print the result, even a rejection, as one JSON object. Give the flag twice to do both."`
 	Timeout time.Duration `default:"60s" help:"How long to retry each command."`
@@ -35,6 +36,12 @@ type submitCommand struct {
 
 // Run implements the subcommand.
 func (c *submitCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, cl *client.Client, types *adminclient.Types) error {
+	if c.Data != nil {
+		if c.JSON.body != "" || c.File != "" || strings.TrimSpace(*c.Data) == "" {
+			return usage("--data takes the command's fields, or '{}' for none, and cannot be used with --file or a value for --json")
+		}
+		c.JSON.body = *c.Data
+	}
 	if c.File != "" {
 		return c.runFile(ctx, std, cluster)
 	}
@@ -52,7 +59,14 @@ func (c *submitCommand) runOne(ctx context.Context, std streams, cl *client.Clie
 	}
 	command, err := c.command(types, std)
 	if err != nil {
-		return c.nameCommands(ctx, cl, err)
+		err = c.nameCommands(ctx, cl, err)
+		if full, ok := fullName(c.Command, err); ok {
+			c.Command = full
+			command, err = c.command(types, std)
+		}
+	}
+	if err != nil {
+		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
@@ -125,7 +139,11 @@ func (f *jsonFlag) IsBool() bool { return true }
 func (c *submitCommand) command(types *adminclient.Types, std streams) (*anypb.Any, error) {
 	fields, err := commandjson.Parse([]byte(or(c.JSON.body, "{}")))
 	if err != nil {
-		return nil, usage("--json: %w; give the command's fields in single quotation marks, e.g. --json '{\"amount_minor\":5}'", err)
+		flag := "--json"
+		if c.Data != nil {
+			flag = "--data"
+		}
+		return nil, usage("%s: %w; give the command's fields in single quotation marks, e.g. %s '{\"amount_minor\":5}'", flag, err, flag)
 	}
 	command, err := commandjson.Command(types, c.Command, fields)
 	if adminclient.IsUnknownType(err) || err != nil && adminclient.Unreachable(err) {

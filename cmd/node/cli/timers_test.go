@@ -45,7 +45,7 @@ func TestOperateTimers(t *testing.T) {
 	var renewals atomic.Int64
 	declined.Store(true)
 	kinds := func() []entity.Definer { return []entity.Definer{planKind(&declined, &renewals)} }
-	n := nodetest.Start(t, 1, kinds, func(*node.Config) {}).Node("n1")
+	n := nodetest.Start(t, 1, kinds, func(c *node.Config) { c.Web.API = "on" }).Node("n1")
 	writ := func(line string) result { return towards("--addr", n.Addresses().GRPC)(t, strings.Fields(line)...) }
 	await := func(read func() string, texts ...string) {
 		t.Helper()

@@ -122,6 +122,9 @@ func (a *API) check(r *http.Request, rt route, parts []string) (*call, error) {
 	names, find := rt.messages(def)
 	name, err := commandjson.FullName(parts[2], names)
 	if err != nil {
+		if query, notOne := commandjson.FullName(parts[2], def.Queries()); notOne == nil {
+			return nil, invalid(http.StatusNotFound, "%v; %s is a query: send it to POST /v1/%s/{id}/%s/query", err, query, def.Name(), parts[2])
+		}
 		return nil, invalid(http.StatusNotFound, "%v", err)
 	}
 	if c.handler = find(name); rt.keyed {
