@@ -53,6 +53,26 @@ groups:
         annotations:
           summary: "Parked lanes of shard {{ $labels.shard }}: {{ $value }}"
           description: A consumer refuses an event. It and all events after it in its lane wait until an operator acts. Run "writ lanes list --parked".
+      - alert: WritTimersParked
+        expr: max by (shard) (writ_timer_problems{problem="parked"}) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Parked timers of shard {{ $labels.shard }}: {{ $value }}"
+          description: They do not fire until an operator retries them. Run "writ timers list --parked".
+      - alert: WritTimersLate
+        expr: max by (shard) (writ_timer_problems{problem="late"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Late timers of shard {{ $labels.shard }}: {{ $value }}"
+          description: Run "writ timers list --problems" for the reasons.
+      - alert: WritTimersRejected
+        expr: sum by (instance) (increase(writ_timers_rejected_total[1h])) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: Commands of timers were rejected on node {{ $labels.instance }}
+          description: The node's log names the entities and the reasons.
       - alert: WritWindowShrunk
         expr: min by (kind) (writ_idempotency_configured_ttl_seconds) < on () group_left () max(writ_idempotency_retry_horizon_seconds)
         labels: {severity: page}

@@ -456,3 +456,34 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: shop, tenant: acme}
             exp_annotations: {summary: Calls of tenant acme keep being refused as overloaded}
+  - name: timers
+    interval: 1m
+    input_series:
+      - {series: 'writ_timer_problems{shard="1", problem="parked"}', values: 2x20}
+      - {series: 'writ_timer_problems{shard="1", problem="late"}', values: 3x20}
+      - {series: 'writ_timer_problems{shard="2", problem="late"}', values: 1 1 0x18}
+      - {series: 'writ_timers_rejected_total{instance="n1"}', values: 0 1x19}
+      - {series: 'writ_timers_rejected_total{instance="n2"}', values: 0x20}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: WritTimersLate}
+      - eval_time: 10m
+        alertname: WritTimersParked
+        exp_alerts:
+          - exp_labels: {severity: ticket, shard: "1"}
+            exp_annotations:
+              summary: "Parked timers of shard 1: 2"
+              description: They do not fire until an operator retries them. Run "writ timers list --parked".
+      - eval_time: 10m
+        alertname: WritTimersLate
+        exp_alerts:
+          - exp_labels: {severity: ticket, shard: "1"}
+            exp_annotations:
+              summary: "Late timers of shard 1: 3"
+              description: Run "writ timers list --problems" for the reasons.
+      - eval_time: 10m
+        alertname: WritTimersRejected
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1}
+            exp_annotations:
+              summary: Commands of timers were rejected on node n1
+              description: The node's log names the entities and the reasons.
