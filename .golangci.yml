@@ -41,7 +41,7 @@ linters:
           files:
             - "**/actors/entity/*.go"
             - "!$test"
-          allow: [$gostd, google.golang.org/protobuf]
+          allow: [$gostd, google.golang.org/protobuf, github.com/robfig/cron/v3]
           deny: [{pkg: net, desc: entity only declares types}]
         proto: # Generated code.
           list-mode: lax
