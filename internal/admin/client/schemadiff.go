@@ -59,7 +59,7 @@ func encoding(f protoreflect.FieldDescriptor) string {
 		return encoding(f.MapKey()) + " to " + encoding(f.MapValue())
 	}
 	name := f.Kind().String()
-	switch f.Kind() { //nolint:exhaustive // the others are compatible only with themselves
+	switch f.Kind() { // the others are compatible only with themselves
 	case protoreflect.StringKind, protoreflect.BytesKind:
 		return "bytes"
 	case protoreflect.MessageKind:
