@@ -415,7 +415,11 @@ linters:
         age-in-backup:
           list-mode: lax
           files: [$all, "!**/internal/backup/*.go"]
-          deny: [{pkg: filippo.io/age, desc: only internal/backup}, {pkg: github.com/robfig/cron, desc: only internal/backup}]
+          deny: [{pkg: filippo.io/age, desc: only internal/backup}]
+        cron-in-backup-and-entity:
+          list-mode: lax
+          files: [$all, "!**/internal/backup/*.go", "!**/actors/entity/calendar.go"]
+          deny: [{pkg: github.com/robfig/cron, desc: only internal/backup and the calendar of actors/entity}]
         no-grpc-in-the-core:
           list-mode: lax
           files: [
