@@ -22,19 +22,19 @@ type runtimeMetrics struct {
 func counterHelp() map[actors.Counter]struct{ help, label string } {
 	return map[actors.Counter]struct{ help, label string }{
 		actors.Executed:     {"Commands executed by shards that this node leads.", ""},
-		actors.Rejected:     {"Commands rejected by rule, decided once and stored.", ""},
-		actors.Replayed:     {"Answers given from a stored outcome.", ""},
-		actors.Attached:     {"Calls that joined an execution in flight.", ""},
+		actors.Rejected:     {"Commands rejected by their handler, excluding replays of a stored rejection.", ""},
+		actors.Replayed:     {"Retries answered from a stored outcome.", ""},
+		actors.Attached:     {"Retries that waited for an execution already in progress with the same key.", ""},
 		actors.Refused:      {"Calls refused without an outcome, by reason.", "reason"},
 		actors.Applied:      {"Events applied by consumers on this node.", ""},
-		actors.RowsSent:     {"Outbox rows sent, repeats included.", ""},
+		actors.RowsSent:     {"Outbox events sent, including retries.", ""},
 		actors.Attempts:     {"Deliveries refused by a consumer, by kind of refusal.", "kind"},
 		actors.Parks:        {"Lanes parked, by kind of refusal.", "kind"},
-		actors.Confirms:     {"Outbox rows confirmed by their destination.", ""},
+		actors.Confirms:     {"Outbox events acknowledged by their destination.", ""},
 		actors.Activations:  {"Entities activated.", ""},
 		actors.Passivations: {"Entities passivated.", ""},
 
-		actors.HandlersHung: {"Handlers that did not come back in time; the log names them.", ""},
+		actors.HandlersHung: {"Handlers that did not return in time; the log names them.", ""},
 
 		actors.EntitiesExpired: {"Idle entities that were deleted.", ""},
 		actors.PurgeSteps:      {"Steps in the removal of deleted entities and their lanes, by step.", "step"},

@@ -68,7 +68,7 @@ var mistakes = [][3]string{
 	{"s3", `{"url": "http://h/b", "access_key": "a", "secret_key": "secret:x", "object": "{key}"}`, "needs {id}"},
 	{"mail", `{"server": "h", "from": "a@h"}`, "host:port"},
 	{"mail", `{"server": "h:465", "from": "a@h"}`, "implicit"},
-	{"mail", `{"server": "h:25", "from": ["a@h"]}`, "a text"},
+	{"mail", `{"server": "h:25", "from": ["a@h"]}`, "write a string"},
 	{"redis", `{"server": "h:1", "stream": "a "}`, "space"},
 	{"redis", `{"server": "h:1", "stream": "${key}"}`, "placeholders"},
 	{"redis", `{"server": "h:1", "stream": "a", "max_length": 1.000}`, "whole number"},
