@@ -156,7 +156,10 @@ func (g tenantCluster) definitions(t *testing.T) {
 		return err
 	}
 	const sink = `"subscribe": {"account": ["writ.account.v1.Posted"]}, "discard": true, "http": {"url": "http://127.0.0.1:1/", "unknown": "park"}}`
-	for class, text := range map[nodev1.Definition_Class]string{nodev1.Definition_SINK: "{" + sink, nodev1.Definition_SOURCE: `{"tenant": null, "routes": {}}`} {
+	const source = `"webhook": {"secret": "secret:s", "retry_horizon": "1h"}, "routes": {"*": {"kind": "account", "command": "Deposit", "id": "/id"}}}`
+	for text, class := range map[string]nodev1.Definition_Class{
+		"{" + sink: nodev1.Definition_SINK, "{" + source: nodev1.Definition_SOURCE, `{"tenant": null, ` + source: nodev1.Definition_SOURCE,
+	} {
 		if err := change("admin", &nodev1.ChangeDefinitionsRequest{Class: class, Set: map[string]string{"out": text}}); !strings.Contains(fmt.Sprint(err), "names no tenant") {
 			t.Errorf("a %v without a tenant: %v", class, err)
 		}

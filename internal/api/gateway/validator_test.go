@@ -48,6 +48,8 @@ func TestSubmitForm(t *testing.T) {
 		"key twice":                     {func(*writv1.SubmitRequest) {}, []string{"k"}, "", nil},
 		"two keys":                      {func(*writv1.SubmitRequest) {}, []string{"other"}, "INVALID", []string{"two idempotency keys"}},
 		"two keys in metadata":          {func(r *writv1.SubmitRequest) { r.IdempotencyKey = "" }, []string{"a", "b"}, "INVALID", []string{"two idempotency keys"}},
+		"joined metadata":               {func(r *writv1.SubmitRequest) { r.IdempotencyKey = "" }, []string{"k, k"}, "INVALID", []string{"repeats a value"}},
+		"commas in the field":           {change: func(r *writv1.SubmitRequest) { r.IdempotencyKey = "k, k" }},
 		"bytes as metadata":             {change: func(r *writv1.SubmitRequest) { r.IdempotencyKey = "" }, header: []string{"-bin \xff\x00\n"}},
 		"bytes as a field":              {change: func(r *writv1.SubmitRequest) { r.IdempotencyKey, r.IdempotencyKeyBytes = "", []byte("\xff\x00\n") }},
 		"bytes too long":                {func(r *writv1.SubmitRequest) { r.IdempotencyKey, r.IdempotencyKeyBytes = "", make([]byte, 256) }, nil, "TOO_LARGE", []string{"has 256", "entities.Key is 255"}},
