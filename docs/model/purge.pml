@@ -12,6 +12,7 @@
  *   LATE_CLOSE  a late request removes the new lane's mark
  *   NO_CLOSING  a closed lane takes rows
  *   LANE_FIRST  the lane is removed before its mark
+ *   FENCE_FIRST the fence is taken before the lane is read
  */
 #define EVENTS 4
 #define TICKS  3
@@ -19,7 +20,7 @@
 /* The source's shard, and its leader. */
 byte emitted, numbered, confirmed, first; /* row n of the lane is event first + n */
 bool closing;
-byte tick, fence, seen; /* a pass reads what is confirmed, and then takes a tick as its fence */
+byte tick, next, fence, seen; /* a pass reads what is confirmed, and then takes a tick as its fence */
 bool removed;           /* the destination has answered this pass */
 
 /* The network: row[e] is the lane sequence of event e, and sent[e] has a bit for each stamp that
@@ -66,14 +67,21 @@ end:	do
 		assert(times[waiting] == 1); /* nothing is confirmed that was not applied */
 		confirmed++
 	}
-	:: d_step { tick < TICKS -> tick++; fence = tick; seen = confirmed; removed = false } /* a pass, or a new leader's */
+	/* A pass begins, perhaps a new leader's. Events flow between its first two steps. */
+#ifdef FENCE_FIRST
+	:: d_step { tick < TICKS -> tick++; next = tick; fence = 0; removed = false }
+	:: d_step { next > 0 -> seen = confirmed; fence = next; next = 0 }
+#else
+	:: d_step { tick < TICKS -> seen = confirmed; next = tick + 1; fence = 0; removed = false }
+	:: d_step { next > 0 -> tick = next; fence = next; next = 0 }
+#endif
 	:: d_step { fence > 0 && numbered > 0 && seen == confirmed && confirmed == numbered -> closing = true }
 	:: d_step { fence > 0 && closing -> request[fence] = confirmed }
 	:: d_step { fence > 0 && request[fence] > 0 && (mark == 0 || newer(fence)) -> removed = true }
 	:: d_step {
 		removable ->
 		assert(confirmed == numbered); /* no event goes with the lane */
-		first = emitted; numbered = 0; confirmed = 0; closing = false; fence = 0; seen = 0; removed = false
+		first = emitted; numbered = 0; confirmed = 0; closing = false; next = 0; fence = 0; seen = 0; removed = false
 	}
 	od
 }
