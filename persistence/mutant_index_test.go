@@ -15,8 +15,10 @@ func TestAFailedFlushLeavesFileAndIndexTogether(t *testing.T) {
 	cfg := config(t)
 	cfg.OnFailure = func(error) {}
 	s := newShard(t, create(t, cfg))
-	s.must(s.command(ref("a"), "before", ref("b")))
-	flush(t, s.Store)
+	for i := range 3 { // so that the file has free pages, enough for its head
+		s.must(s.command(ref("a"), fmt.Sprint("before", i), ref("b")))
+		flush(t, s.Store)
+	}
 	want := s.Dump()
 	s.LimitFile()
 	for i := range 2000 {

@@ -241,7 +241,7 @@ func TestWhatEndsTheProcessIsStopped(t *testing.T) {
 	}
 
 	err := s.submit(ctx, cl, "command", "exit") // the client goes on until it has an answer
-	if e, ok := errors.AsType[*client.Error](err); !ok || e.Reason != string(entity.HandlerPanic) || !strings.Contains(e.Error(), "ended") {
+	if e, ok := errors.AsType[*client.Error](err); !ok || e.Reason != string(entity.HandlerPanic) || !strings.Contains(e.Error(), "have crashed") {
 		t.Errorf("the deadly command: %v", err)
 	}
 	if n := s.deaths.Load(); n != 3 {
@@ -268,7 +268,7 @@ func TestWhatEndsTheProcessIsStopped(t *testing.T) {
 	}
 
 	_, err = cl.Read(ctx, "deadly", "timed", client.ReadOptions{Query: &wrapperspb.StringValue{Value: "exit"}})
-	if e, ok := errors.AsType[*client.Error](err); !ok || e.Reason != string(entity.HandlerPanic) || !strings.Contains(e.Error(), "ended") {
+	if e, ok := errors.AsType[*client.Error](err); !ok || e.Reason != string(entity.HandlerPanic) || !strings.Contains(e.Error(), "have crashed") {
 		t.Errorf("the deadly query: %v", err)
 	}
 	if n := s.deaths.Load(); n != 12 {
