@@ -26,16 +26,22 @@ func Split(n uint32) []Range {
 	}
 	ranges := make([]Range, n)
 	for i := range n {
-		ranges[i] = Range{First: first(i, n), Last: math.MaxUint64}
-		if i+1 < n {
-			ranges[i].Last = first(i+1, n) - 1
-		}
+		ranges[i] = cell(i, n)
 	}
 	return ranges
 }
 
+// cell is range i of n.
+func cell(i, n uint32) Range {
+	if i+1 == n {
+		return Range{First: first(i, n), Last: math.MaxUint64}
+	}
+	return Range{First: first(i, n), Last: first(i+1, n) - 1}
+}
+
 // Locate is the shard that owns an entity where the hash space is split into n
-// ranges: the same answer as a search in Split(n). It is 0 for n = 0.
+// ranges: the same answer as a search in Split(n). It is 0 for n = 0. Once a
+// shard has split, only [Map.Locate] gives the shard's number.
 func Locate(n uint32, ref entity.Ref) uint32 { return locate(n, Hash(ref)) }
 
 // locate is ⌊h · n / 2^64⌋.

@@ -1,0 +1,174 @@
+package sharding
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"math/bits"
+	"slices"
+
+	"writ/actors/entity"
+)
+
+// MaxNumber is the highest shard number. Gossip has 20 bits for one.
+const MaxNumber = 1<<20 - 1
+
+// Tree is the numbering of shards in a cluster that began with this many. The children of
+// shard s are 2s+n and 2s+n+1, and each owns half of its range. A number therefore tells a
+// shard's range and ancestors, whether or not the shard exists. A Tree must not be zero.
+type Tree uint32
+
+// Depth is the number of splits that lead to a shard: 0 for an initial one.
+func (t Tree) Depth(shard uint32) int { return bits.Len32(shard/uint32(t)+1) - 1 }
+
+// Range is the hashes that a shard owns.
+func (t Tree) Range(shard uint32) Range {
+	cells := uint32(t) << t.Depth(shard)
+	return cell(shard+uint32(t)-cells, cells)
+}
+
+// Children are the two shards that replace a shard when it splits.
+func (t Tree) Children(shard uint32) (low, high uint32) {
+	low = 2*shard + uint32(t)
+	return low, low + 1
+}
+
+// CanSplit reports whether there are numbers for a shard's children.
+func (t Tree) CanSplit(shard uint32) bool {
+	_, high := t.Children(shard)
+	return shard <= MaxNumber && high <= MaxNumber
+}
+
+// Parent is the shard whose split made a shard, or false for an initial one.
+func (t Tree) Parent(shard uint32) (uint32, bool) {
+	if shard < uint32(t) {
+		return 0, false
+	}
+	return (shard - uint32(t)) / 2, true
+}
+
+// Covers reports whether shard is ancestor or descends from it.
+func (t Tree) Covers(ancestor, shard uint32) bool {
+	down := t.Depth(shard) - t.Depth(ancestor)
+	return down >= 0 && (shard+uint32(t))>>down == ancestor+uint32(t)
+}
+
+// At is the shard of a depth that owns a hash.
+func (t Tree) At(depth int, hash uint64) uint32 {
+	cells := uint32(t) << depth
+	return cells - uint32(t) + locate(cells, hash)
+}
+
+// Map is the shards of a cluster at one moment: their ranges cover every hash once. It is
+// immutable. The zero Map, which has no shards, stands for a cluster that has not formed.
+//
+// A Map only routes. It may be out of date, so a shard checks each entity against its own range.
+type Map struct {
+	tree Tree
+	// shards is in the order of their ranges, and lasts holds the end of each range.
+	shards []uint32
+	lasts  []uint64
+}
+
+// Unsplit is the map of a cluster whose n shards have never split.
+func Unsplit(n uint32) Map {
+	m := Map{tree: Tree(n), shards: make([]uint32, n), lasts: make([]uint64, n)}
+	for i := range n {
+		m.shards[i], m.lasts[i] = i, cell(i, n).Last
+	}
+	return m
+}
+
+// NewMap is the map of the given shards, in any order, of a cluster that began with initial
+// shards. It fails unless their ranges cover every hash exactly once.
+func NewMap(initial uint32, shards []uint32) (Map, error) {
+	if initial == 0 || len(shards) == 0 {
+		return Map{}, fmt.Errorf("a cluster needs shards, but this one began with %d and has %d", initial, len(shards))
+	}
+	if highest := max(initial-1, slices.Max(shards)); highest > MaxNumber {
+		return Map{}, fmt.Errorf("shard number %d is above the maximum of %d", highest, MaxNumber)
+	}
+	t := Tree(initial)
+	m := Map{tree: t, shards: slices.Clone(shards), lasts: make([]uint64, len(shards))}
+	slices.SortFunc(m.shards, func(a, b uint32) int {
+		return cmp.Or(cmp.Compare(t.Range(a).First, t.Range(b).First), cmp.Compare(a, b))
+	})
+	var next uint64
+	for i, shard := range m.shards {
+		r := t.Range(shard)
+		if i > 0 && r.First <= m.lasts[i-1] {
+			return Map{}, fmt.Errorf("shards %d and %d overlap", m.shards[i-1], shard)
+		}
+		if r.First > next {
+			return Map{}, fmt.Errorf("no shard owns the hashes %s", Range{First: next, Last: r.First - 1})
+		}
+		m.lasts[i], next = r.Last, r.Last+1
+	}
+	if next != 0 {
+		return Map{}, fmt.Errorf("no shard owns the hashes %s", Range{First: next, Last: math.MaxUint64})
+	}
+	return m, nil
+}
+
+// Tree is the numbering of the map's shards, and also the number that the cluster began with.
+func (m Map) Tree() Tree { return m.tree }
+
+// Len is the number of shards.
+func (m Map) Len() int { return len(m.shards) }
+
+// Shards lists the shards in the order of their ranges. The caller must not change the slice.
+func (m Map) Shards() []uint32 { return slices.Clip(m.shards) }
+
+// Index is the position of a shard in Shards, or false if the map does not have it.
+func (m Map) Index(shard uint32) (int, bool) {
+	if m.Len() == 0 || shard > MaxNumber {
+		return 0, false
+	}
+	i := m.position(m.tree.Range(shard).First)
+	return i, m.shards[i] == shard
+}
+
+// Has reports whether a shard is one of the map's.
+func (m Map) Has(shard uint32) bool {
+	_, ok := m.Index(shard)
+	return ok
+}
+
+// Locate is the shard that owns an entity. It is 0 in the zero Map.
+func (m Map) Locate(ref entity.Ref) uint32 { return m.LocateHash(Hash(ref)) }
+
+// LocateHash is the shard that owns a hash. It is 0 in the zero Map.
+func (m Map) LocateHash(hash uint64) uint32 {
+	if m.Len() == 0 {
+		return 0
+	}
+	return m.shards[m.position(hash)]
+}
+
+func (m Map) position(hash uint64) int {
+	i, _ := slices.BinarySearch(m.lasts, hash)
+	return i
+}
+
+// Depth is the depth of the map's most often split shard.
+func (m Map) Depth() int {
+	if m.Len() == 0 {
+		return 0
+	}
+	return m.tree.Depth(slices.Max(m.shards))
+}
+
+// Split is the map in which a shard's children have replaced it. If the map does not have the
+// shard, or the shard cannot split, it is the same map.
+func (m Map) Split(shard uint32) Map {
+	i, ok := m.Index(shard)
+	if !ok || !m.tree.CanSplit(shard) {
+		return m
+	}
+	low, high := m.tree.Children(shard)
+	return Map{
+		tree:   m.tree,
+		shards: slices.Concat(m.shards[:i], []uint32{low, high}, m.shards[i+1:]),
+		lasts:  slices.Concat(m.lasts[:i], []uint64{m.tree.Range(low).Last}, m.lasts[i:]),
+	}
+}
