@@ -13,7 +13,12 @@
  *   NO_CLOSING  a closed lane takes rows
  *   LANE_FIRST  the lane is removed before its mark
  *   FENCE_FIRST the fence is taken before the lane is read
+ * -D SPLIT=1 lets the source's shard split once. Then there is one more:
+ *   BY_SHARD    a fence holds for the shard that took it, not for all that share its hashes
  */
+#ifndef SPLIT
+#define SPLIT 0
+#endif
 #define EVENTS 4
 #define TICKS  3
 
@@ -22,18 +27,26 @@ byte emitted, numbered, confirmed, first; /* row n of the lane is event first + 
 bool closing;
 byte tick, next, fence, seen; /* a pass reads what is confirmed, and then takes a tick as its fence */
 bool removed;           /* the destination has answered this pass */
+byte splitAt;           /* the first stamp of the child, or 0 */
+#define ofChild(s) (splitAt > 0 && (s) >= splitAt)
 
 /* The network: row[e] is the lane sequence of event e, and sent[e] has a bit for each stamp that
    a copy of it has. request[f] is the lane sequence in the request with the fence f. */
 byte row[EVENTS + 1], sent[EVENTS + 1], request[TICKS + 1];
 
 /* The destination's shard. */
-byte mark, opened, shardFence, times[EVENTS + 1];
+byte mark, opened, shardFence[2] /* of the parent and the child */, times[EVENTS + 1];
 
+#define higher(a, b) ((a) > (b) -> (a) : (b))
+#ifdef BY_SHARD
+#define fenceFor(s) shardFence[ofChild(s)]
+#else
+#define fenceFor(s) higher(shardFence[0], shardFence[1])
+#endif
 #ifdef NO_FENCE
 #define begins(s) true
 #else
-#define begins(s) ((s) >= shardFence)
+#define begins(s) ((s) >= fenceFor(s))
 #endif
 #ifdef NO_OPENED
 #define continues(s) true
@@ -67,6 +80,7 @@ end:	do
 		assert(times[waiting] == 1); /* nothing is confirmed that was not applied */
 		confirmed++
 	}
+	:: d_step { SPLIT && splitAt == 0 && tick < TICKS -> tick++; splitAt = tick; next = 0; fence = 0; removed = false }
 	/* A pass begins, perhaps a new leader's. Events flow between its first two steps. */
 #ifdef FENCE_FIRST
 	:: d_step { tick < TICKS -> tick++; next = tick; fence = 0; removed = false }
@@ -95,7 +109,7 @@ end:	do
 		:: (sent[e] >> s) & 1 && admits(s) && row[e] == mark + 1 ->
 			times[e]++;
 			assert(times[e] == 1); /* no event takes effect twice */
-			opened = (mark == 0 && shardFence > 0 -> s : opened);
+			opened = (mark == 0 && fenceFor(s) > 0 -> s : opened);
 			mark++
 		:: else
 		fi;
@@ -107,7 +121,7 @@ end:	do
 		:: request[s] > 0 && mark == request[s] && !newer(s) ->
 			assert(closing); /* an open lane keeps its mark */
 			mark = 0; opened = 0;
-			shardFence = (s > shardFence -> s : shardFence)
+			shardFence[ofChild(s)] = higher(s, shardFence[ofChild(s)])
 		:: else
 		fi;
 		s = 0
