@@ -163,8 +163,7 @@ func (w *world) call(name string, op check.Op) check.Answer {
 	if err != nil {
 		w.fail("%v", err)
 	}
-	to := w.guess(shardOf(op.Account), w.fresh("to "+name))
-	answer, err := w.ask(name, to, shardOf(op.Account), 1500*time.Millisecond, &nodev1.ForwardRequest{Call: &nodev1.ForwardRequest_Submit{Submit: &writv1.SubmitRequest{
+	answer, err := w.forward(name, refOf(account.AccountKind, op.Account), 1500*time.Millisecond, &nodev1.ForwardRequest{Call: &nodev1.ForwardRequest_Submit{Submit: &writv1.SubmitRequest{
 		Entity: &writv1.EntityRef{Kind: account.AccountKind, Id: op.Account}, IdempotencyKey: op.Key, Command: packed,
 	}}})
 	if e, ok := errors.AsType[*entity.Error](err); ok && e.Reason != entity.NotExecuted && e.Reason != entity.OutcomeUnknown && e.Reason != entity.Overloaded {
@@ -191,6 +190,13 @@ func answerOf(res *writv1.SubmitResponse) check.Answer {
 	}
 	a.Balance = check.BalanceOf(b)
 	return a
+}
+
+// forward sends a request once to the node that is believed to lead an entity's shard.
+func (w *world) forward(name string, ref entity.Ref, most time.Duration, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+	dice := w.fresh("to " + name)
+	shard := locate(ref)
+	return w.ask(name, w.guess(shard, dice), shard, most, req)
 }
 
 // ask sends a request once, through any node, to the given one.

@@ -49,7 +49,9 @@ func (c *courier) send(ctx context.Context, lanes []*nodev1.DeliverRequest, answ
 	to := w.guess(shard, dice)
 	lost, late := make([]bool, len(lanes)), make([]time.Duration, len(lanes))
 	for i, lane := range lanes {
-		w.ledgers[locateRef(lane.GetRows()[0].GetSource())].send(w, lane.GetRows())
+		if w.keep(lane); lane.GetPurge() == nil {
+			w.ledgers[locateRef(lane.GetRows()[0].GetSource())].send(w, lane.GetRows())
+		}
 		lost[i], late[i] = w.lucky(dice, 25), 100*time.Microsecond+w.span(dice, time.Millisecond)
 	}
 	if len(lanes) > 1 {

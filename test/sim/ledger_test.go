@@ -19,7 +19,8 @@ import (
 // log time never falls; a key takes effect once, and is not forgotten within its
 // window; an entity's versions, and the numbers of lanes and marks, are dense, also
 // behind its deletion; a timer fires once and not before its time, and dies with its
-// entity; a row is the same whenever it is sent.
+// entity; a row is the same whenever it is sent. Only a purge lets numbers begin again,
+// and never those of events.
 type ledger struct {
 	mu       sync.Mutex
 	facts    map[uint64]fact
@@ -30,6 +31,8 @@ type ledger struct {
 	rows     map[string]uint64 // by lane, the last number
 	marks    map[string]uint64
 	sent     map[string]uint64 // by lane and number, the sum of a row
+	// mayRestart are the entities and marks that a purge may have removed, purged the lanes that one has.
+	mayRestart, purged map[string]bool
 }
 
 // stamp is a key that has taken effect.
@@ -57,6 +60,7 @@ func newLedger() *ledger {
 	return &ledger{
 		facts: map[uint64]fact{}, keys: map[string]stamp{}, versions: map[string]uint64{}, counts: map[string]int64{},
 		timers: map[string]alarm{}, rows: map[string]uint64{}, marks: map[string]uint64{}, sent: map[string]uint64{},
+		mayRestart: map[string]bool{}, purged: map[string]bool{},
 	}
 }
 
@@ -88,7 +92,33 @@ func (l *ledger) applied(p *peer, e consensus.Entry, results []error) {
 		if r.GetExpire() != nil {
 			l.expired(p)
 		}
+		l.purge(p, r.GetPurge())
+		for _, a := range p.world.actions {
+			if a.applied != nil {
+				a.applied(p, r)
+			}
+		}
 	}
+}
+
+// purge notes what a step removes. Apply takes a step that finds nothing to remove, too.
+func (l *ledger) purge(p *peer, step *recordv1.Purge) {
+	own, other := nameOf(step.GetEntity()), nameOf(step.GetOther())
+	switch step.GetStep() { //nolint:exhaustive // the others remove nothing
+	case recordv1.Purge_REMOVE_ENTITY:
+		l.mayRestart[own] = true
+	case recordv1.Purge_REMOVE_MARK:
+		l.mayRestart[other+" to "+own] = true
+	case recordv1.Purge_REMOVE_LANE:
+		l.rows[own+" to "+other], l.purged[own+" to "+other] = 0, true
+		p.world.count("lanes purged")
+	}
+}
+
+// restarts reports whether a number may begin again, which it may once after a purge.
+func (l *ledger) restarts(name string) bool {
+	defer delete(l.mayRestart, name)
+	return l.mayRestart[name]
 }
 
 // expired: what a replica has forgotten just now was accepted at least a window ago.
@@ -142,7 +172,9 @@ func (l *ledger) commit(p *peer, index uint64, c *recordv1.Commit) {
 		return
 	}
 	entityName := nameOf(c.GetEntity())
-	if c.GetBaseVersion() != l.versions[entityName] {
+	if l.restarts(entityName) && c.GetBaseVersion() == 0 {
+		p.world.count("purged entities created again")
+	} else if c.GetBaseVersion() != l.versions[entityName] {
 		p.fail("%s: version %d follows %d at index %d", entityName, c.GetBaseVersion()+1, l.versions[entityName], index)
 	}
 	l.versions[entityName] = c.GetBaseVersion() + 1 + c.GetFurtherVersions()
@@ -183,6 +215,9 @@ func (l *ledger) commit(p *peer, index uint64, c *recordv1.Commit) {
 	}
 	for _, m := range c.GetApplied() {
 		lane := nameOf(m.GetSource()) + " to " + entityName
+		if l.restarts(lane) && m.GetLaneSequence() == 1 {
+			l.marks[lane] = 0
+		}
 		if l.marks[lane]++; m.GetLaneSequence() != l.marks[lane] {
 			p.fail("lane %s: %d is applied behind %d", lane, m.GetLaneSequence(), l.marks[lane]-1)
 		}
@@ -241,13 +276,19 @@ func (l *ledger) send(w *world, rows []*recordv1.Row) {
 		if err != nil {
 			w.fail("%v", err)
 		}
-		at := fmt.Sprint(laneOf(r), " ", r.GetLaneSequence())
-		now := sum(data)
-		if before, again := l.sent[at]; again && before != now {
-			w.fail("row %s is sent again as another one: event %d of epoch %d", at, r.GetSequence(), r.GetEpoch())
-		} else if again {
+		names := []string{fmt.Sprint(laneOf(r), ", event ", r.GetSequence())}
+		if !l.purged[laneOf(r)] {
+			names = append(names, fmt.Sprint(laneOf(r), " ", r.GetLaneSequence()))
+		}
+		if _, again := l.sent[names[0]]; again {
 			w.count("rows sent again")
 		}
-		l.sent[at] = now
+		now := sum(data)
+		for _, at := range names {
+			if before, again := l.sent[at]; again && before != now {
+				w.fail("row %s is sent again as another one: event %d of epoch %d", at, r.GetSequence(), r.GetEpoch())
+			}
+			l.sent[at] = now
+		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/format"
 	"writ/internal/mutant"
 	"writ/persistence"
 	"writ/persistence/consensus"
@@ -454,7 +455,7 @@ func (p *peer) trim() {
 }
 
 func encode(logTime int64, records ...*recordv1.Record) []byte {
-	data, err := proto.Marshal(&recordv1.Entry{Format: 1, LogTime: logTime, Records: records})
+	data, err := proto.Marshal(&recordv1.Entry{Format: format.Max, LogTime: logTime, Records: records})
 	if err != nil {
 		panic(err)
 	}

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -155,7 +156,9 @@ func live(t *testing.T, seed uint64, dir string) (tally map[string]int, trace ui
 		t.Fatal(err)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, seed, dir, faultySettings())
+		s := faultySettings()
+		s.actions = true
+		w := newWorld(t, seed, dir, s)
 		w.load()
 		w.heal()
 		w.finishMoves()
@@ -198,6 +201,9 @@ func (w *world) load() {
 	}
 	for h := range hosts {
 		load.Go(func() { w.host(h) })
+	}
+	for _, a := range w.actions {
+		load.Go(a.load)
 	}
 	load.Wait()
 	close(stop)
@@ -273,6 +279,9 @@ func (w *world) judge() {
 	w.judgeStores()
 	w.judgeMoney(ops)
 	w.judgeGuests()
+	for _, a := range w.actions {
+		a.judge()
+	}
 }
 
 // rest waits until the world has settled.
@@ -290,7 +299,7 @@ func (w *world) rest() bool {
 // settled reports whether all replicas have applied the same, no row is on its way
 // and no timer waits.
 func (w *world) settled() bool {
-	if w.timersLeft() > 0 {
+	if w.timersLeft() > 0 || slices.ContainsFunc(w.actions, func(a action) bool { return a.busy != nil && a.busy() }) {
 		return false
 	}
 	for s := range uint32(shards) {
@@ -363,9 +372,14 @@ func (w *world) judgeMoney(ops []check.Op) {
 	}
 }
 
+// storeOf is a replica that holds an entity, in a world that has come to rest.
+func (w *world) storeOf(ref entity.Ref) *persistence.Store {
+	return w.nodes[0].peer(locate(ref)).store
+}
+
 func (w *world) read(kind, id string, into proto.Message) {
 	ref := refOf(kind, id)
-	rec, err := w.nodes[0].peer(locate(ref)).store.Entity(ref)
+	rec, err := w.storeOf(ref).Entity(ref)
 	if err == nil {
 		err = proto.Unmarshal(rec.GetState().GetData(), into)
 	}

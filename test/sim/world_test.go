@@ -36,6 +36,7 @@ type world struct {
 	nodes    []*node
 	ledgers  [shards]*ledger
 	history  *check.History
+	actions  []action
 	began    time.Time
 	slow     bool           // disks
 	busy     bool           // processors
@@ -52,12 +53,16 @@ type world struct {
 
 	placements [shards]placement
 	network    faultyNetwork
+	// sent are deliveries that [orders] sends again much later.
+	sent []*nodev1.DeliverRequest
 }
 
 // settings are what a world may have otherwise than TestSeeds.
 type settings struct {
 	kinds  []entity.Definer
 	change func(*actors.Config)
+	// actions: the world also runs those of [actions].
+	actions bool
 	// calm: no faults, and disks and processors that are never slow.
 	calm bool
 	// mesh: nodes route around held faults.
@@ -93,6 +98,12 @@ func newWorld(t *testing.T, seed uint64, dir string, s settings) *world {
 	}
 	w.slow = w.lucky(w.dice("disks"), 4)
 	w.busy = w.lucky(w.dice("processors"), 4)
+	if s.actions {
+		w.actions = actions(w)
+	}
+	for _, a := range w.actions {
+		s.kinds = append(s.kinds, a.kinds...)
+	}
 	var err error
 	if w.registry, err = entity.NewRegistry(s.kinds...); err != nil {
 		t.Fatal(err)

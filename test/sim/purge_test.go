@@ -1,0 +1,142 @@
+package sim_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"writ/actors/entity"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+const (
+	orderKind, tillKind = "order", "till"
+	tillID              = "all"
+	orderIDs            = 3
+)
+
+// orders are deleted, purged and created again, while any delivery that was ever sent to or from
+// one may arrive again. An order passes each text that it gets to the till and is deleted. The till
+// passes the texts of its commands to orders, and keeps those that come back.
+func (w *world) orders() action {
+	type text = wrapperspb.StringValue
+	order := entity.NewKind[*text](orderKind, entity.Window(guestWindow), entity.PurgeDeleted())
+	report := func(c *entity.Context, _, m *text) error {
+		c.Emit(entity.To(tillKind, tillID), m)
+		c.Delete()
+		return nil
+	}
+	entity.Handle(order, func(c *entity.Context, s, m *text) (*text, error) { return m, report(c, s, m) })
+	entity.On(order, report)
+	till := entity.NewKind[*text](tillKind, entity.Window(guestWindow))
+	entity.Handle(till, func(c *entity.Context, _, m *text) (*text, error) {
+		id, _, _ := strings.Cut(m.GetValue(), "-")
+		c.Emit(entity.To(orderKind, id), m)
+		return m, nil
+	})
+	entity.On(till, func(_ *entity.Context, s, m *text) error {
+		s.Value += " " + m.GetValue()
+		return nil
+	})
+
+	var mu sync.Mutex
+	var placed []string // a command's text is its key
+	return action{
+		kinds: []entity.Definer{order, till},
+		load:  w.placeOrders,
+		applied: func(_ *peer, r *recordv1.Record) {
+			if c := r.GetCommit(); c.GetKey() != nil && ofOrders(c.GetEntity()) {
+				mu.Lock()
+				defer mu.Unlock()
+				placed = append(placed, string(c.GetKey().GetKey()))
+			}
+		},
+		busy: func() bool {
+			for i := range orderIDs {
+				ref := refOf(orderKind, fmt.Sprint(i))
+				if rec, err := w.storeOf(ref).Entity(ref); rec != nil || err != nil {
+					return true // each must be purged in the end
+				}
+			}
+			return false
+		},
+		judge: func() {
+			w.sendAgain("last")
+			w.rest()
+			kept := &text{}
+			w.read(tillKind, tillID, kept)
+			mu.Lock()
+			defer mu.Unlock()
+			got := strings.Fields(kept.GetValue())
+			slices.Sort(got)
+			if slices.Sort(placed); !slices.Equal(got, placed) {
+				w.fail("the till has %v, placed were %v", got, placed)
+			}
+		},
+	}
+}
+
+func ofOrders(ref *recordv1.Ref) bool { return ref.GetKind() == orderKind || ref.GetKind() == tillKind }
+
+// placeOrders sends bursts of commands, with time for a purge between them. Purges take long, so
+// only one world in three has them.
+func (w *world) placeOrders() {
+	dice := w.dice("orders")
+	if w.roll(dice, 3) > 0 {
+		return
+	}
+	for burst := range 3 {
+		for i := range 3 {
+			id := fmt.Sprint(w.roll(dice, orderIDs))
+			v := visiting{kind: orderKind, id: id, key: fmt.Sprintf("%s-%d-%d", id, burst, i), issued: time.Now()}
+			if v.text = v.key; w.roll(dice, 3) == 0 {
+				v.kind, v.id = tillKind, tillID
+			}
+			w.admit(dice, v)
+		}
+		w.sendAgain(fmt.Sprint(burst))
+		if burst < 2 {
+			pause(guestWindow + w.span(dice, 2*guestWindow))
+		}
+	}
+}
+
+// keep remembers a delivery to or from an order.
+func (w *world) keep(req *nodev1.DeliverRequest) {
+	if ofOrders(req.GetRows()[0].GetSource()) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.sent = append(w.sent, req)
+	}
+}
+
+// sendAgain delivers late copies of all that was kept.
+func (w *world) sendAgain(name string) {
+	w.mu.Lock()
+	sent := w.sent
+	w.mu.Unlock()
+	var copies sync.WaitGroup
+	for _, req := range sent {
+		copies.Go(func() {
+			// Deliveries of one instant are kept in any order, so the dice depend on the content.
+			row := req.GetRows()[0]
+			dice := w.fresh(fmt.Sprint(name, laneOf(row), row.GetSequence(), req.GetStamp(), req.GetPurge().GetFence()))
+			pause(w.span(dice, 100*time.Millisecond))
+			shard := locateRef(row.GetDestination())
+			if rt, _ := w.nodes[w.hinted(shard)].process(); rt != nil {
+				ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+				defer cancel()
+				batch := &nodev1.DeliverBatchRequest{Shard: shard, Lanes: []*nodev1.DeliverRequest{req}}
+				_ = rt.DeliverBatch(ctx, batch, func(int, *nodev1.DeliverResponse, error) {})
+				w.count("late copies")
+			}
+		})
+	}
+	copies.Wait()
+}
