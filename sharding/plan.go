@@ -2,7 +2,8 @@ package sharding
 
 import (
 	"cmp"
-	"maps"
+	"iter"
+	"math"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -50,9 +51,19 @@ const (
 	// Unformed means that there has never been a leader. The replicas bootstrap
 	// the group from the placement, which must therefore stay as it is.
 	Unformed
+	// Splitting means that the shard is being split. Its children start on the nodes
+	// of its placement, so nothing in it changes.
+	Splitting
 )
 
-// View is all that Next looks at.
+// BaseWeight is the weight of a replica, and of a leadership, of a shard that is empty and idle.
+const BaseWeight = 8
+
+// Weight is what a shard weighs beyond [BaseWeight]. Its size counts for every replica.
+// Its load counts for every replica, and for its leadership.
+type Weight struct{ Size, Load uint32 }
+
+// View is all that Next looks at. Shards may have any numbers.
 type View struct {
 	Placements  []Placement
 	Nodes       []Node
@@ -63,6 +74,10 @@ type View struct {
 	Broken map[uint64]bool
 	// MaxMoving bounds the shards in motion; less than 1 counts as 1.
 	MaxMoving int
+	// MaxMovingPerNode bounds the shards in motion that have a replica on one node; 0: no bound.
+	MaxMovingPerNode int
+	// Weights of the shards; a shard that is missing has the base weight alone.
+	Weights map[uint32]Weight
 }
 
 // Change is one step: the new placement of one shard and why.
@@ -80,28 +95,29 @@ func Initial(shards uint32, nodes []Node, replication int, nextGeneration func()
 	if len(p.usable) == 0 || replication < 1 {
 		return nil
 	}
-	for shard := range shards {
-		var replicas []Replica
-		for len(replicas) < replication {
-			n, ok := p.best(shard, replicas, nil)
-			if !ok {
+	for number := range shards {
+		s := &shard{Placement: Placement{Shard: number}, weight: BaseWeight, leadWeight: BaseWeight}
+		for len(s.Replicas) < replication {
+			n := p.best(s, s.members, nil)
+			if n == nil {
 				break
 			}
-			replicas = append(replicas, Replica{Node: n.Name, Incarnation: n.Incarnation})
-			p.load[n.Name]++
+			s.Replicas, s.members = append(s.Replicas, n.replica()), with(s.members, n)
 		}
-		place := Placement{Shard: shard, Replicas: replicas}
-		place.Preferred = p.leader(place)
-		p.leads[place.Preferred]++
-		p.places = append(p.places, place)
+		p.add(s)
+		place := s.Placement
+		place.Preferred = p.leader(s.Shard, s.members).Name
+		p.set(s, place)
 	}
 	p.even()
-	for i := range p.places {
-		for j := range p.places[i].Replicas {
-			p.places[i].Replicas[j].Generation = nextGeneration()
+	places := make([]Placement, shards)
+	for i, s := range p.shards {
+		places[i] = s.Placement
+		for j := range s.Replicas {
+			s.Replicas[j].Generation = nextGeneration()
 		}
 	}
-	return p.places
+	return places
 }
 
 // Next is the next step from the placements in force towards good ones, false
@@ -114,133 +130,246 @@ func Initial(shards uint32, nodes []Node, replication int, nextGeneration func()
 //
 // It changes one replica at a time, never takes a replica away without a
 // substitute unless there is none or one too many, and never touches the
-// replicas of a shard that is leaderless or unformed. Repeated with its own
+// replicas of a shard that is leaderless, unformed or splitting. Repeated with its own
 // answers it comes to an end. The answer depends on the view alone, not on the
 // order of its lists.
 func Next(v View, nextGeneration func() uint64) (Change, bool) {
-	p := newPlanner(v)
-	steps := []func() (Change, bool){p.replaceLost, p.addMissing, p.fixLeader, p.addLeader, p.dropSurplus, p.spreadZones, p.spreadLoad, p.spreadLeaders}
-	for _, step := range steps {
-		change, ok := step()
-		if !ok {
-			continue
-		}
-		for i, r := range change.Placement.Replicas {
-			if r.Generation == 0 {
-				change.Placement.Replicas[i].Generation = nextGeneration()
-			}
-		}
-		return change, true
+	if changes := Steps(v, 1, nextGeneration); len(changes) > 0 {
+		return changes[0], true
 	}
 	return Change{}, false
 }
 
-// planner is a view in a fixed order, with counts.
-type planner struct {
-	View
-	places []Placement // by shard
-	nodes  map[string]Node
-	usable []Node         // may get replicas and lead, by name
-	load   map[string]int // replicas by node
-	leads  map[string]int // preferred leaderships by node
-}
-
-func newPlanner(v View) *planner {
-	p := &planner{View: v, nodes: map[string]Node{}, load: map[string]int{}, leads: map[string]int{}}
-	for _, n := range v.Nodes {
-		p.nodes[n.Name] = n
+// Steps is like [Next], but returns up to limit steps that can be under way together. They
+// must be applied in order.
+func Steps(v View, limit int, nextGeneration func() uint64) (changes []Change) {
+	if limit < 1 {
+		return nil
 	}
-	for _, name := range slices.Sorted(maps.Keys(p.nodes)) {
-		if n := p.nodes[name]; !n.Draining && !n.Dead {
-			p.usable = append(p.usable, n)
-		}
-	}
-	p.places = slices.Clone(v.Placements)
-	slices.SortFunc(p.places, func(a, b Placement) int { return cmp.Compare(a.Shard, b.Shard) })
-	for i := range p.places {
-		p.places[i].Replicas = slices.Clone(p.places[i].Replicas)
-		for _, r := range p.places[i].Replicas {
-			if p.registered(r) {
-				p.load[r.Node]++
+	p := newPlanner(v)
+	for _, stage := range []iter.Seq2[*shard, Change]{p.replaceLost, p.addMissing, p.fixLeader, p.addLeader, p.dropSurplus, p.spreadZones, p.spreadLoad, p.spreadLeaders} {
+		for s, change := range stage {
+			replicas := slices.Clone(change.Placement.Replicas)
+			if !slices.Equal(replicas, s.Replicas) && s.phase != Moving {
+				p.count(s, -1)
+				s.phase = Moving
+				p.count(s, 1)
+			}
+			for i, r := range replicas {
+				if r.Generation == 0 {
+					replicas[i].Generation = nextGeneration()
+				}
+			}
+			change.Placement.Replicas = replicas
+			p.set(s, change.Placement)
+			if changes = append(changes, change); len(changes) == limit {
+				return changes
 			}
 		}
-		if p.mayLead(p.places[i], p.places[i].Preferred) {
-			p.leads[p.places[i].Preferred]++
+	}
+	return changes
+}
+
+// planner is a view in a fixed order, with sums that follow each change. Its stages yield
+// changes, and expect each one to be set before they go on.
+type planner struct {
+	View
+	shards []*shard // by number
+	hosts  map[string]*host
+	usable []*host // by name
+	zones  []int   // that have a usable host
+	moving int     // shards in motion
+	// weighted: some leadership weighs more than another.
+	weighted bool
+}
+
+// host is a node, with what is placed on it.
+type host struct {
+	Node
+	zone            int
+	listed          bool     // in the view
+	usable          bool     // may get replicas and lead
+	shards          []*shard // that have a replica here, by number
+	replicas, leads burden
+	moving          int // shards in motion with a healthy replica here
+}
+
+// burden is a number of replicas or leaderships, and their weight.
+type burden struct{ count, weight int64 }
+
+func (b *burden) add(sign int, weight int64) {
+	b.count += int64(sign)
+	b.weight += int64(sign) * weight
+}
+
+func (h *host) replica() Replica { return Replica{Node: h.Name, Incarnation: h.Incarnation} }
+
+// shard is a placement whose names are looked up.
+type shard struct {
+	Placement
+	phase              Phase
+	weight, leadWeight int64
+	members            []member // one for each replica
+	preferred          *host    // nil if that node cannot lead
+}
+
+// member is a replica on its host.
+type member struct {
+	Replica
+	host       *host
+	registered bool // its incarnation is still a node
+	healthy    bool // it counts for the replication
+}
+
+func (m member) mayLead() bool { return m.healthy && m.host.usable }
+
+func newPlanner(v View) *planner {
+	p := &planner{View: v, hosts: make(map[string]*host, len(v.Nodes)), shards: make([]*shard, 0, len(v.Placements))}
+	zones := map[string]int{"": 0}
+	for _, n := range slices.SortedFunc(slices.Values(v.Nodes), func(a, b Node) int { return cmp.Compare(a.Name, b.Name) }) {
+		if _, known := zones[n.Zone]; !known {
+			zones[n.Zone] = len(zones)
 		}
+		h := &host{Node: n, zone: zones[n.Zone], listed: true, usable: !n.Draining && !n.Dead}
+		if p.hosts[n.Name] = h; h.usable {
+			p.usable = append(p.usable, h)
+			if !slices.Contains(p.zones, h.zone) {
+				p.zones = append(p.zones, h.zone)
+			}
+		}
+	}
+	for _, place := range slices.SortedFunc(slices.Values(v.Placements), func(a, b Placement) int { return cmp.Compare(a.Shard, b.Shard) }) {
+		w := v.Weights[place.Shard]
+		s := &shard{Placement: place, phase: v.Phases[place.Shard], leadWeight: BaseWeight + int64(w.Load)}
+		s.weight = s.leadWeight + int64(w.Size)
+		p.add(s)
+		p.weighted = p.weighted || s.leadWeight != p.shards[0].leadWeight
 	}
 	return p
 }
 
-// registered reports whether the replica's incarnation is still a node.
-func (p *planner) registered(r Replica) bool {
-	n, ok := p.nodes[r.Node]
-	return ok && n.Incarnation == r.Incarnation
+// add takes in a shard whose number is higher than all before.
+func (p *planner) add(s *shard) {
+	p.shards = append(p.shards, s)
+	p.resolve(s)
+	p.count(s, 1)
+	for _, m := range s.members {
+		m.host.shards = append(m.host.shards, s)
+	}
 }
 
-// healthy reports whether the replica counts for the replication.
-func (p *planner) healthy(r Replica) bool {
-	return p.registered(r) && !p.nodes[r.Node].Dead && !p.Broken[r.Generation]
+// set gives a shard another placement.
+func (p *planner) set(s *shard, place Placement) {
+	byNumber := func(a, b *shard) int { return cmp.Compare(a.Shard, b.Shard) }
+	p.count(s, -1)
+	for _, m := range s.members {
+		i, _ := slices.BinarySearchFunc(m.host.shards, s, byNumber)
+		m.host.shards = slices.Delete(m.host.shards, i, i+1)
+	}
+	s.Placement = place
+	p.resolve(s)
+	p.count(s, 1)
+	for _, m := range s.members {
+		i, _ := slices.BinarySearchFunc(m.host.shards, s, byNumber)
+		m.host.shards = slices.Insert(m.host.shards, i, s)
+	}
 }
 
-func (p *planner) mayLead(place Placement, name string) bool {
-	n, ok := p.nodes[name]
-	return ok && !n.Draining && !n.Dead && slices.ContainsFunc(place.Replicas, func(r Replica) bool {
-		return r.Node == name && p.healthy(r)
-	})
-}
-
-// leader is the node that should lead: the one with the fewest leaderships.
-func (p *planner) leader(place Placement) string {
-	best := ""
-	for _, n := range p.usable {
-		if !p.mayLead(place, n.Name) {
-			continue
+func (p *planner) resolve(s *shard) {
+	s.members, s.preferred = make([]member, len(s.Replicas)), nil
+	for i, r := range s.Replicas {
+		h := p.hosts[r.Node]
+		if h == nil {
+			h = &host{Node: Node{Name: r.Node}}
+			p.hosts[r.Node] = h
 		}
-		if best == "" || p.leads[n.Name] < p.leads[best] ||
-			(p.leads[n.Name] == p.leads[best] && score(place.Shard, n.Name) > score(place.Shard, best)) {
-			best = n.Name
+		m := member{Replica: r, host: h, registered: h.listed && h.Incarnation == r.Incarnation}
+		m.healthy = m.registered && !h.Dead && !p.Broken[r.Generation]
+		if s.members[i] = m; r.Node == s.Preferred && m.mayLead() {
+			s.preferred = h
+		}
+	}
+}
+
+// count adds a shard to the sums, or with a negative sign takes it out.
+func (p *planner) count(s *shard, sign int) {
+	if s.phase == Moving {
+		p.moving += sign
+	}
+	if s.preferred != nil {
+		s.preferred.leads.add(sign, s.leadWeight)
+	}
+	for _, m := range s.members {
+		if m.registered {
+			m.host.replicas.add(sign, s.weight)
+		}
+		if m.healthy && s.phase == Moving {
+			m.host.moving += sign
+		}
+	}
+}
+
+// free reports whether a host may take part in one more move.
+func (p *planner) free(h *host) bool {
+	return h.moving < cmp.Or(max(p.MaxMovingPerNode, 0), math.MaxInt)
+}
+
+// mayMove reports whether a shard may be set in motion now.
+func (p *planner) mayMove(s *shard) bool {
+	return s.phase == Settled && p.moving < max(p.MaxMoving, 1) &&
+		!slices.ContainsFunc(s.members, func(m member) bool { return m.healthy && !p.free(m.host) })
+}
+
+// leader is the host that should lead: the one whose leaderships weigh least. It is nil if none may.
+func (p *planner) leader(number uint32, members []member) (best *host) {
+	for _, m := range members {
+		if h := m.host; m.mayLead() && (best == nil || h.leads.weight < best.leads.weight ||
+			h.leads.weight == best.leads.weight && score(number, h.Name) > score(number, best.Name)) {
+			best = h
 		}
 	}
 	return best
 }
 
-// best is the usable node for one more replica of a shard beside those it
-// keeps: the emptiest zone first, then the least load, then the highest score.
-func (p *planner) best(shard uint32, keep []Replica, allow func(Node) bool) (Node, bool) {
-	var best Node
-	found := false
-	for _, n := range p.usable {
-		if holds(keep, n.Name) || (allow != nil && !allow(n)) {
+// best is the usable host for one more replica of a shard beside those it keeps: the emptiest
+// zone first, then a host that is free, then the least weight, then the highest score. It is nil
+// if there is none.
+func (p *planner) best(s *shard, keep []member, allow func(*host) bool) (best *host) {
+	for _, h := range p.usable {
+		if holds(keep, h) || (allow != nil && !allow(h)) {
 			continue
 		}
-		if !found || p.compare(shard, keep, n, best) < 0 {
-			best, found = n, true
+		order := -1
+		if best != nil {
+			order = cmp.Or(
+				cmp.Compare(inZone(keep, h.zone), inZone(keep, best.zone)),
+				compareBool(!p.free(h), !p.free(best)),
+				cmp.Compare(h.replicas.weight, best.replicas.weight),
+			)
+		}
+		if order < 0 || order == 0 && score(s.Shard, h.Name) > score(s.Shard, best.Name) {
+			best = h
 		}
 	}
-	return best, found
+	return best
 }
 
-func (p *planner) compare(shard uint32, keep []Replica, a, b Node) int {
-	return cmp.Or(
-		cmp.Compare(p.inZone(keep, a.Zone), p.inZone(keep, b.Zone)),
-		cmp.Compare(p.load[a.Name], p.load[b.Name]),
-		cmp.Compare(score(shard, b.Name), score(shard, a.Name)),
-		cmp.Compare(a.Name, b.Name),
-	)
-}
-
-func (p *planner) inZone(replicas []Replica, zone string) int {
-	n := 0
-	for _, r := range replicas {
-		if p.nodes[r.Node].Zone == zone {
+func inZone(members []member, zone int) (n int) {
+	for i := range members {
+		if members[i].host.zone == zone {
 			n++
 		}
 	}
 	return n
 }
 
-func holds(replicas []Replica, node string) bool {
-	return slices.ContainsFunc(replicas, func(r Replica) bool { return r.Node == node })
+func holds(members []member, h *host) bool {
+	for i := range members {
+		if members[i].host == h {
+			return true
+		}
+	}
+	return false
 }
 
 // score is the rendezvous weight of a node for a shard: every node computes the

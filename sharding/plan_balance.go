@@ -3,181 +3,196 @@ package sharding
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"slices"
 )
 
-// spreadZones moves a replica into a zone where its shard has fewer.
-func (p *planner) spreadZones() (Change, bool) {
-	if !p.mayRebalance() {
-		return Change{}, false
-	}
-	for _, place := range p.places {
-		if p.phase(place.Shard) != Settled {
-			continue
-		}
-		for _, r := range place.Replicas {
-			keep := without(place.Replicas, r)
-			better := func(n Node) bool {
-				return n.Name != r.Node && p.inZone(keep, n.Zone) < p.inZone(keep, p.nodes[r.Node].Zone)
-			}
-			if n, ok := p.best(place.Shard, keep, better); ok && p.healthy(r) {
-				return p.swapped(place, r, n, fmt.Sprintf("zones: from %s to %s", r.Node, n.Name)), true
-			}
-		}
-	}
-	return Change{}, false
+// tolerance: weights are estimates, so a node may exceed another by this fraction of what size and
+// load add to its own weight. Without weights, counts are evened out exactly.
+const tolerance = 16
+
+// exceeds reports whether moving a weight from b to another burden is worth it. Such a move
+// lowers the sum of the squared weights, so balancing comes to an end.
+func (b burden) exceeds(other burden, weight int64) bool {
+	return b.weight-other.weight > weight+(b.weight-b.count*BaseWeight)/tolerance
 }
 
-// spreadLoad moves a replica from a node that holds at least two more than
-// another. Every move lowers the sum of the squared loads, so it comes to an
-// end, and a node that joins gets its share by the fewest moves there are.
-func (p *planner) spreadLoad() (Change, bool) {
+// spreadZones moves a replica into a zone where its shard has fewer.
+func (p *planner) spreadZones(yield func(*shard, Change) bool) {
 	if !p.mayRebalance() {
-		return Change{}, false
+		return
 	}
-	for _, imbalance := range p.imbalances() {
-		if place, r, ok := p.movable(imbalance.from, imbalance.to); ok {
-			return p.swapped(place, r, imbalance.to, fmt.Sprintf("load: from %s to %s", imbalance.from, imbalance.to.Name)), true
+	for _, s := range p.shards {
+		if !p.mayMove(s) {
+			continue
+		}
+		if from, to := p.betterZone(s); to != nil && p.free(to) && !yield(s, p.swapped(s, from, to, fmt.Sprintf("zones: from %s to %s", from.Node, to.Name))) {
+			return
 		}
 	}
-	return Change{}, false
+}
+
+// betterZone finds a replica that crowds its zone, on the heaviest host, and where it should go.
+func (p *planner) betterZone(s *shard) (from member, to *host) {
+	for _, m := range s.members {
+		others := inZone(s.members, m.host.zone) - 1
+		emptier := func(zone int) bool { return inZone(s.members, zone) < others }
+		if others == 0 || !m.healthy || !slices.ContainsFunc(p.zones, emptier) || to != nil && m.host.replicas.weight <= from.host.replicas.weight {
+			continue
+		}
+		if h := p.best(s, without(s.members, m), func(h *host) bool { return emptier(h.zone) }); h != nil {
+			from, to = m, h
+		}
+	}
+	return from, to
+}
+
+// spreadLoad moves replicas from heavy hosts to light ones, across the widest gaps first, so
+// that a node that joins gets its share by few moves.
+func (p *planner) spreadLoad(yield func(*shard, Change) bool) {
+	if !p.mayRebalance() {
+		return
+	}
+	widest := int64(0) // of the gaps that a move can narrow, now or when its hosts are free
+	for _, pair := range p.imbalances() {
+		from, to := pair.from, pair.to
+		switch free := p.free(from) && p.free(to); {
+		case 2*pair.gap < widest:
+			return // the moves that have to wait may close this gap too
+		case pair.gap != from.replicas.weight-to.replicas.weight, widest > 0 && !free:
+			continue
+		}
+		s, m, possible := p.movable(from, to)
+		if possible {
+			widest = max(widest, pair.gap)
+		}
+		if s != nil && p.free(to) && !yield(s, p.swapped(s, m, to, fmt.Sprintf("load: from %s to %s", from.Name, to.Name))) {
+			return
+		}
+	}
 }
 
 type imbalance struct {
-	from string
-	to   Node
+	from, to *host
+	gap      int64
 }
 
-func (p *planner) imbalances() []imbalance {
-	var found []imbalance
+func (p *planner) imbalances() (found []imbalance) {
 	for _, from := range p.usable {
 		for _, to := range p.usable {
-			if p.load[from.Name]-p.load[to.Name] >= 2 {
-				found = append(found, imbalance{from.Name, to})
+			if from.replicas.exceeds(to.replicas, BaseWeight) {
+				found = append(found, imbalance{from, to, from.replicas.weight - to.replicas.weight})
 			}
 		}
 	}
-	slices.SortStableFunc(found, func(a, b imbalance) int {
-		return cmp.Compare(p.load[b.from]-p.load[b.to.Name], p.load[a.from]-p.load[a.to.Name])
-	})
+	slices.SortStableFunc(found, func(a, b imbalance) int { return cmp.Compare(b.gap, a.gap) })
 	return found
 }
 
-// movable finds the shard whose replica should go from one node to another:
-// none that would crowd a zone, rather not the one that leads, then by score.
-func (p *planner) movable(from string, to Node) (Placement, Replica, bool) {
-	var place Placement
-	var replica Replica
-	found := false
-	for _, candidate := range p.places {
-		if p.phase(candidate.Shard) != Settled || holds(candidate.Replicas, to.Name) {
+// movable finds the shard whose replica should go from one host to another now: none that would
+// crowd a zone, one that halves the gap best, rather not one that leads, then by score.
+// possible also counts the shards that have to wait for other moves.
+func (p *planner) movable(from, to *host) (best *shard, replica member, possible bool) {
+	gap := from.replicas.weight - to.replicas.weight
+	rest := func(s *shard) int64 { return max(gap-2*s.weight, 2*s.weight-gap) }
+	for _, s := range from.shards {
+		if s.phase != Settled || from.zone != to.zone && inZone(s.members, to.zone) >= inZone(s.members, from.zone) ||
+			holds(s.members, to) || !from.replicas.exceeds(to.replicas, s.weight) {
 			continue
 		}
-		i := slices.IndexFunc(candidate.Replicas, func(r Replica) bool { return r.Node == from && p.healthy(r) })
+		i := slices.IndexFunc(s.members, func(m member) bool { return m.host == from && m.healthy })
 		if i < 0 {
 			continue
 		}
-		keep := without(candidate.Replicas, candidate.Replicas[i])
-		if p.inZone(keep, to.Zone) > p.inZone(keep, p.nodes[from].Zone) {
-			continue
-		}
-		if !found || cmp.Or(
-			compareBool(candidate.Preferred == from, place.Preferred == from),
-			cmp.Compare(score(place.Shard, to.Name), score(candidate.Shard, to.Name)),
-		) < 0 {
-			place, replica, found = candidate, candidate.Replicas[i], true
+		if possible = true; p.mayMove(s) && (best == nil || cmp.Or(
+			cmp.Compare(rest(s), rest(best)),
+			compareBool(s.Preferred == from.Name, best.Preferred == from.Name),
+			cmp.Compare(score(best.Shard, to.Name), score(s.Shard, to.Name)),
+		) < 0) {
+			best, replica = s, s.members[i]
 		}
 	}
-	return place, replica, found
+	return best, replica, possible
 }
 
 // mayRebalance: only while every shard has all the replicas it can have, and
 // few enough are in motion.
 func (p *planner) mayRebalance() bool {
-	if p.moving() >= p.maxMoving() {
-		return false
-	}
-	for _, place := range p.places {
-		if phase := p.phase(place.Shard); phase == Leaderless || phase == Unformed {
-			return false
-		}
-		if p.countHealthy(place) < min(p.Replication, p.attainable(place)) {
-			return false
-		}
-	}
-	return true
+	return p.moving < max(p.MaxMoving, 1) && !slices.ContainsFunc(p.shards, func(s *shard) bool {
+		return s.phase == Leaderless || s.phase == Unformed || s.healthy() < p.Replication && s.healthy() < p.attainable(s)
+	})
 }
 
 // attainable counts the nodes that could hold a replica of the shard, the dead
 // ones included.
-func (p *planner) attainable(place Placement) int {
-	n := 0
-	for _, node := range p.nodes {
-		if !node.Draining || holds(place.Replicas, node.Name) {
+func (p *planner) attainable(s *shard) (n int) {
+	for _, h := range p.hosts {
+		if h.listed && (!h.Draining || holds(s.members, h)) {
 			n++
 		}
 	}
 	return n
 }
 
-// spreadLeaders hands one preferred leadership on, from a node with at least
-// two more than another towards that other, if need be by way of nodes between
-// them. It takes the last hop of the shortest way first, so that no node ever
-// gets more than the fullest had.
-func (p *planner) spreadLeaders() (Change, bool) {
-	sources := slices.Clone(p.usable)
-	slices.SortStableFunc(sources, func(a, b Node) int { return cmp.Compare(p.leads[b.Name], p.leads[a.Name]) })
-	for _, source := range sources {
-		if i, to, ok := p.lastHop(source.Name); ok {
-			place := p.places[i]
-			reason := fmt.Sprintf("leaders: from %s to %s", place.Preferred, to)
-			place.Preferred = to
-			return Change{Placement: place, Reason: reason}, true
+// spreadLeaders hands preferred leaderships on from heavy hosts to light ones.
+func (p *planner) spreadLeaders(yield func(*shard, Change) bool) {
+	for {
+		s, to := p.nextHandOver()
+		if s == nil || !yield(s, ledBy(s, to, fmt.Sprintf("leaders: from %s to %s", s.Preferred, to.Name))) {
+			return
 		}
 	}
-	return Change{}, false
 }
 
-// lastHop searches, breadth first, the nearest node that leads at least two
-// shards less than the source, and returns the shard of the last hop to it.
-func (p *planner) lastHop(source string) (shard int, to string, ok bool) {
-	seen := map[string]bool{source: true}
-	for queue := []string{source}; len(queue) > 0; queue = queue[1:] {
-		for i, candidate := range p.places {
-			if candidate.Preferred != queue[0] {
+func (p *planner) nextHandOver() (*shard, *host) {
+	sources := slices.Clone(p.usable)
+	slices.SortStableFunc(sources, func(a, b *host) int { return cmp.Compare(b.leads.weight, a.leads.weight) })
+	seen := map[*host]bool{} // shared: where a heavy source found nothing, a lighter one finds nothing
+	for _, source := range sources {
+		if seen[source] || !source.leads.exceeds(sources[len(sources)-1].leads, BaseWeight) {
+			continue
+		}
+		if s, to := p.lastHop(source, seen); s != nil {
+			return s, to
+		}
+	}
+	return nil, nil
+}
+
+// lastHop searches, breadth first, the nearest host that should take a leadership of the source,
+// if need be by way of hosts between them. The last hop is taken first, so that no host ever
+// gets more than the heaviest had. Leaderships of different weights go only directly: the hops of
+// a longer way would not cancel out.
+func (p *planner) lastHop(source *host, seen map[*host]bool) (*shard, *host) {
+	seen[source] = true
+	for queue := []*host{source}; len(queue) > 0; queue = queue[1:] {
+		for _, s := range queue[0].shards {
+			if s.preferred != queue[0] || s.phase == Splitting {
 				continue
 			}
-			for _, n := range p.usable {
-				if seen[n.Name] || !p.mayLead(candidate, n.Name) {
-					continue
+			if to := p.leader(s.Shard, s.members); source.leads.exceeds(to.leads, s.leadWeight) {
+				return s, to
+			}
+			for _, m := range s.members {
+				if m.mayLead() && !p.weighted && !seen[m.host] {
+					seen[m.host] = true
+					queue = append(queue, m.host)
 				}
-				if p.leads[source]-p.leads[n.Name] >= 2 {
-					return i, n.Name, true
-				}
-				seen[n.Name] = true
-				queue = append(queue, n.Name)
 			}
 		}
 	}
-	return 0, "", false
+	return nil, nil
 }
 
 // even takes all balancing steps at once; for placements that nobody serves yet.
 func (p *planner) even() {
-	for {
-		change, ok := p.spreadZones()
-		if !ok {
-			change, ok = p.spreadLoad()
+	for changed := true; changed; {
+		changed = false
+		for _, stage := range []iter.Seq2[*shard, Change]{p.spreadZones, p.spreadLoad, p.spreadLeaders} {
+			for s, change := range stage {
+				p.set(s, change.Placement)
+				changed = true
+			}
 		}
-		if !ok {
-			change, ok = p.spreadLeaders()
-		}
-		if !ok {
-			return
-		}
-		v := p.View
-		v.Placements = slices.Clone(p.places)
-		v.Placements[change.Placement.Shard] = change.Placement
-		*p = *newPlanner(v)
 	}
 }

@@ -9,183 +9,168 @@ import (
 // replaceLost gives a shard another replica for one that is lost. Without a
 // node to put it on, a replica whose node is dead stays (the node may come
 // back), and one whose node is gone for good is dropped.
-func (p *planner) replaceLost() (Change, bool) {
-	for _, place := range p.byUrgency() {
-		if !p.mayRepair(place.Shard) {
+func (p *planner) replaceLost(yield func(*shard, Change) bool) {
+	for _, s := range p.byUrgency(func(s *shard) bool { return s.healthy() < len(s.members) }) {
+		// A shard that is moving already may change its way.
+		if s.phase != Moving && !p.mayMove(s) {
 			continue
 		}
-		lost := slices.Clone(place.Replicas)
-		lost = slices.DeleteFunc(lost, p.healthy)
-		// Those that will never come back first.
-		slices.SortStableFunc(lost, func(a, b Replica) int {
-			return cmp.Or(compareBool(p.registered(a), p.registered(b)), cmp.Compare(a.Node, b.Node), cmp.Compare(a.Generation, b.Generation))
-		})
-		for _, r := range lost {
-			keep := without(place.Replicas, r)
-			if p.countHealthy(place) >= max(p.Replication, 1) {
-				place.Replicas = keep
-				return p.change(place, "removing a surplus lost replica on "+r.Node), true
-			}
-			if n, ok := p.substitute(place.Shard, keep, r); ok {
-				return p.swapped(place, r, n, fmt.Sprintf("replica on %s is lost: replaced on %s", r.Node, n.Name)), true
-			}
-			if !p.registered(r) && len(keep) > 0 {
-				place.Replicas = keep
-				return p.change(place, fmt.Sprintf("node %s#%s is gone and no other node can take its replica", r.Node, r.Incarnation)), true
-			}
+		if change, ok := p.repair(s); ok && !yield(s, change) {
+			return
+		}
+	}
+}
+
+func (p *planner) repair(s *shard) (Change, bool) {
+	lost := slices.DeleteFunc(slices.Clone(s.members), func(m member) bool { return m.healthy })
+	// Those that will never come back first.
+	slices.SortStableFunc(lost, func(a, b member) int {
+		return cmp.Or(compareBool(a.registered, b.registered), cmp.Compare(a.Node, b.Node), cmp.Compare(a.Generation, b.Generation))
+	})
+	for _, m := range lost {
+		keep := without(s.members, m)
+		if s.healthy() >= max(p.Replication, 1) {
+			return p.change(s, keep, "removing a surplus lost replica on "+m.Node), true
+		}
+		if h := p.substitute(s, keep, m); h != nil {
+			return p.swapped(s, m, h, fmt.Sprintf("replica on %s is lost: replaced on %s", m.Node, h.Name)), p.free(h)
+		}
+		if !m.registered && len(keep) > 0 {
+			return p.change(s, keep, fmt.Sprintf("node %s#%s is gone and no other node can take its replica", m.Node, m.Incarnation)), true
 		}
 	}
 	return Change{}, false
 }
 
-// substitute finds the node for the successor of a lost replica. A broken
+// substitute finds the host for the successor of a lost replica. A broken
 // replica's own node is as good as ever.
-func (p *planner) substitute(shard uint32, keep []Replica, lost Replica) (Node, bool) {
-	if p.registered(lost) {
-		if n, ok := p.best(shard, keep, func(n Node) bool { return n.Name == lost.Node }); ok {
-			return n, true
-		}
+func (p *planner) substitute(s *shard, keep []member, lost member) *host {
+	if lost.registered && lost.host.usable && !holds(keep, lost.host) {
+		return lost.host
 	}
-	return p.best(shard, keep, nil)
+	return p.best(s, keep, nil)
 }
 
 // addMissing raises the number of replicas of a shard by one.
-func (p *planner) addMissing() (Change, bool) {
-	for _, place := range p.byUrgency() {
-		if len(place.Replicas) >= p.Replication || p.phase(place.Shard) != Settled || p.moving() >= p.maxMoving() {
+func (p *planner) addMissing(yield func(*shard, Change) bool) {
+	for _, s := range p.byUrgency(func(s *shard) bool { return len(s.members) < p.Replication }) {
+		if !p.mayMove(s) {
 			continue
 		}
-		if n, ok := p.best(place.Shard, place.Replicas, nil); ok {
-			place.Replicas = append(slices.Clone(place.Replicas), Replica{Node: n.Name, Incarnation: n.Incarnation})
-			return p.change(place, "under-replicated: added "+n.Name), true
+		if h := p.best(s, s.members, nil); h != nil && p.free(h) && !yield(s, p.change(s, with(s.members, h), "under-replicated: added "+h.Name)) {
+			return
 		}
 	}
-	return Change{}, false
 }
 
 // dropSurplus takes away one replica too many.
-func (p *planner) dropSurplus() (Change, bool) {
-	for _, place := range p.places {
-		if len(place.Replicas) <= max(p.Replication, 1) || p.phase(place.Shard) != Settled || p.moving() >= p.maxMoving() {
+func (p *planner) dropSurplus(yield func(*shard, Change) bool) {
+	for _, s := range p.shards {
+		if len(s.members) <= max(p.Replication, 1) || !p.mayMove(s) {
 			continue
 		}
-		drop := slices.MaxFunc(place.Replicas, func(a, b Replica) int {
-			x, y := p.nodes[a.Node], p.nodes[b.Node]
+		drop := slices.MaxFunc(s.members, func(a, b member) int {
 			return cmp.Or(
-				compareBool(!p.healthy(a), !p.healthy(b)),
-				compareBool(x.Draining, y.Draining),
-				cmp.Compare(p.inZone(place.Replicas, x.Zone), p.inZone(place.Replicas, y.Zone)),
-				cmp.Compare(p.load[a.Node], p.load[b.Node]),
-				compareBool(a.Node != place.Preferred, b.Node != place.Preferred),
+				compareBool(!a.healthy, !b.healthy),
+				compareBool(a.host.Draining, b.host.Draining),
+				cmp.Compare(inZone(s.members, a.host.zone), inZone(s.members, b.host.zone)),
+				cmp.Compare(a.host.replicas.weight, b.host.replicas.weight),
+				compareBool(a.Node != s.Preferred, b.Node != s.Preferred),
 				cmp.Compare(a.Node, b.Node),
 			)
 		})
-		place.Replicas = without(place.Replicas, drop)
-		return p.change(place, "over-replicated: dropped "+drop.Node), true
+		if !yield(s, p.change(s, without(s.members, drop), "over-replicated: dropped "+drop.Node)) {
+			return
+		}
 	}
-	return Change{}, false
 }
 
 // fixLeader names another preferred leader where the present one cannot lead.
-func (p *planner) fixLeader() (Change, bool) {
-	for _, place := range p.places {
-		if p.mayLead(place, place.Preferred) {
+func (p *planner) fixLeader(yield func(*shard, Change) bool) {
+	for _, s := range p.shards {
+		if s.preferred != nil || s.phase == Splitting {
 			continue
 		}
-		if to := p.leader(place); to != "" && to != place.Preferred {
-			reason := fmt.Sprintf("%q cannot lead: %s should", place.Preferred, to)
-			place.Preferred = to
-			return Change{Placement: place, Reason: reason}, true
+		if to := p.leader(s.Shard, s.members); to != nil && !yield(s, ledBy(s, to, fmt.Sprintf("%q cannot lead: %s should", s.Preferred, to.Name))) {
+			return
 		}
 	}
-	return Change{}, false
 }
 
 // addLeader moves one replica of a shard whose replicas are all on draining nodes. Otherwise
 // one of those nodes would have to lead it, and its drain would never finish.
-func (p *planner) addLeader() (Change, bool) {
-	for _, place := range p.places {
-		if len(place.Replicas) == 0 || p.phase(place.Shard) != Settled || p.leader(place) != "" || p.moving() >= p.maxMoving() {
+func (p *planner) addLeader(yield func(*shard, Change) bool) {
+	for _, s := range p.shards {
+		if len(s.members) == 0 || slices.ContainsFunc(s.members, member.mayLead) || !p.mayMove(s) {
 			continue
 		}
-		from := slices.MaxFunc(place.Replicas, func(a, b Replica) int {
-			return cmp.Or(compareBool(a.Node != place.Preferred, b.Node != place.Preferred), cmp.Compare(p.load[a.Node], p.load[b.Node]), cmp.Compare(a.Node, b.Node))
+		from := slices.MaxFunc(s.members, func(a, b member) int {
+			return cmp.Or(compareBool(a.Node != s.Preferred, b.Node != s.Preferred), cmp.Compare(a.host.replicas.weight, b.host.replicas.weight), cmp.Compare(a.Node, b.Node))
 		})
-		if n, ok := p.best(place.Shard, without(place.Replicas, from), func(n Node) bool { return !holds(place.Replicas, n.Name) }); ok {
-			return p.swapped(place, from, n, fmt.Sprintf("all replicas are on draining nodes: from %s to %s", from.Node, n.Name)), true
+		h := p.best(s, without(s.members, from), func(h *host) bool { return h != from.host })
+		if h != nil && p.free(h) && !yield(s, p.swapped(s, from, h, fmt.Sprintf("all replicas are on draining nodes: from %s to %s", from.Node, h.Name))) {
+			return
 		}
 	}
-	return Change{}, false
 }
 
-// byUrgency lists the shards with the fewest healthy replicas first.
-func (p *planner) byUrgency() []Placement {
-	places := slices.Clone(p.places)
-	slices.SortStableFunc(places, func(a, b Placement) int {
-		return cmp.Compare(p.countHealthy(a), p.countHealthy(b))
-	})
-	return places
+// byUrgency lists the shards that need something, those with the fewest healthy replicas first.
+func (p *planner) byUrgency(needy func(*shard) bool) (list []*shard) {
+	for _, s := range p.shards {
+		if needy(s) {
+			list = append(list, s)
+		}
+	}
+	slices.SortStableFunc(list, func(a, b *shard) int { return cmp.Compare(a.healthy(), b.healthy()) })
+	return list
 }
 
-func (p *planner) countHealthy(place Placement) int {
-	n := 0
-	for _, r := range place.Replicas {
-		if p.healthy(r) {
+func (s *shard) healthy() (n int) {
+	for i := range s.members {
+		if s.members[i].healthy {
 			n++
 		}
 	}
 	return n
 }
-
-func (p *planner) phase(shard uint32) Phase { return p.Phases[shard] }
-
-// mayRepair: a shard that is moving already may change its way, another one has
-// to wait until few enough are in motion.
-func (p *planner) mayRepair(shard uint32) bool {
-	switch p.phase(shard) {
-	case Moving:
-		return true
-	case Settled:
-		return p.moving() < p.maxMoving()
-	case Leaderless, Unformed:
-		return false
-	}
-	return false
-}
-
-func (p *planner) moving() int {
-	n := 0
-	for _, place := range p.places {
-		if p.phase(place.Shard) == Moving {
-			n++
-		}
-	}
-	return n
-}
-
-func (p *planner) maxMoving() int { return max(p.MaxMoving, 1) }
 
 // swapped puts a new replica in an old one's stead.
-func (p *planner) swapped(place Placement, from Replica, to Node, reason string) Change {
-	place.Replicas = append(without(place.Replicas, from), Replica{Node: to.Name, Incarnation: to.Incarnation})
-	return p.change(place, reason)
+func (p *planner) swapped(s *shard, from member, to *host, reason string) Change {
+	return p.change(s, with(without(s.members, from), to), reason)
 }
 
-// change keeps the preferred leader among the replicas.
-func (p *planner) change(place Placement, reason string) Change {
-	if !p.mayLead(place, place.Preferred) {
-		switch leader := p.leader(place); {
-		case leader != "":
-			place.Preferred = leader
-		case !holds(place.Replicas, place.Preferred):
-			place.Preferred = place.Replicas[0].Node
+// change gives a shard other replicas, and keeps the preferred leader among them.
+func (p *planner) change(s *shard, members []member, reason string) Change {
+	place := Placement{Shard: s.Shard, Preferred: s.Preferred}
+	held, leads := false, false
+	for _, m := range members {
+		place.Replicas = append(place.Replicas, m.Replica)
+		if m.Node == s.Preferred {
+			held, leads = true, leads || m.mayLead()
+		}
+	}
+	if !leads {
+		switch leader := p.leader(s.Shard, members); {
+		case leader != nil:
+			place.Preferred = leader.Name
+		case !held:
+			place.Preferred = members[0].Node
 		}
 	}
 	return Change{Placement: place, Reason: reason}
 }
 
-func without(replicas []Replica, r Replica) []Replica {
-	return slices.DeleteFunc(slices.Clone(replicas), func(x Replica) bool { return x == r })
+func ledBy(s *shard, leader *host, reason string) Change {
+	return Change{Placement: Placement{Shard: s.Shard, Replicas: s.Replicas, Preferred: leader.Name}, Reason: reason}
+}
+
+// with adds a new replica on a usable host.
+func with(members []member, h *host) []member {
+	return append(slices.Clip(members), member{Replica: h.replica(), host: h, registered: true, healthy: true})
+}
+
+func without(members []member, m member) []member {
+	return slices.DeleteFunc(slices.Clone(members), func(x member) bool { return x == m })
 }
 
 // compareBool orders false before true.
