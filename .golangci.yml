@@ -64,6 +64,7 @@ linters:
             - "**/internal/fault/*.go"
             - "**/internal/format/*.go"
             - "**/internal/lineage/*.go"
+            - "**/internal/metachange/*.go"
             - "**/internal/mutant/*.go"
             - "**/internal/platform/**"
             - "**/internal/plural/*.go"
@@ -153,6 +154,7 @@ linters:
             writ/actors/entity$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
             writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
             writ/internal/userjson$, writ/persistence$, writ/persistence/consensus$, writ/proto/, writ/sharding$,
+            writ/internal/metachange$,
           ]
           deny: *other-layers
         connectors: # Calls to outside systems. A connector knows nothing of the cluster.

@@ -26,6 +26,12 @@ const (
 	// SourceProblems is the first format in which a source keeps its problems, with their
 	// records, and its idempotency keys in tables.
 	SourceProblems uint32 = 4
+	// MetaPatches is the first format in which a command of the meta group holds only what it changes.
+	MetaPatches uint32 = 4
+	// Weights is the first format in which placements record what their shards weigh.
+	Weights uint32 = 4
+	// Bundles is the first format in which one call carries events for several shards.
+	Bundles uint32 = 4
 	// Purge is the first format in which entities, lanes and marks can be removed.
 	Purge uint32 = 4
 	// Blocks is the first format whose shard files may hold checksummed blocks and key runs.

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/format"
+	"writ/internal/metachange"
 	"writ/internal/platform/durable"
 	"writ/persistence/consensus"
 	nodev1 "writ/proto/writ/node/v1"
@@ -21,6 +22,10 @@ import (
 
 // metaEpoch is the epoch of the meta group.
 const metaEpoch = 1
+
+// metaLogShare: the meta group's log may have this fraction of the bytes of a shard's. Every
+// node holds it, and replays it at a start.
+const metaLogShare = 8
 
 // MetaConfig says which replica of the meta group a host should open.
 type MetaConfig struct {
@@ -83,7 +88,9 @@ func (h *Host) setMeta(m *Meta) error {
 }
 
 func (m *Meta) open(bootstrap []Server) error {
+	m.timing.LogBytes /= metaLogShare
 	m.log = newGroupLog(m.host.log, m.key)
+	m.log.limit = m.timing.LogBytes
 	if err := m.openDir(filepath.Dir(m.dir)); err != nil {
 		return err
 	}
@@ -192,15 +199,9 @@ func (m *Meta) tryUpdate(ctx context.Context, fn func(*nodev1.MetaState) error) 
 	if err := fn(next); err != nil {
 		return false, err
 	}
-	if proto.Equal(base, next) {
-		return true, nil
-	}
-	next.Version = base.GetVersion() + 1
-	// A command that raises the active format is itself of the one before: whoever
-	// does not read the new one learns from it why it is left out.
-	command, err := proto.Marshal(&nodev1.MetaCommand{BaseVersion: base.GetVersion(), Next: next, Format: ActiveFormat(base)})
-	if err != nil {
-		return false, fmt.Errorf("encode the meta state: %w", err)
+	command, err := metachange.Encode(base, next)
+	if command == nil {
+		return err == nil, wrap("encode the meta state", err)
 	}
 	r := m.submit(v.Term, command)
 	if err := m.await(ctx, r); err != nil {
@@ -210,5 +211,5 @@ func (m *Meta) tryUpdate(ctx context.Context, fn func(*nodev1.MetaState) error) 
 		e, _ := answerTo(err)
 		return false, e
 	}
-	return len(r.results) == 0, nil // else errOutdated
+	return len(r.results) == 0, nil // else metachange.ErrOutdated
 }

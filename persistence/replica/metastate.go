@@ -20,12 +20,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/format"
+	"writ/internal/metachange"
 	"writ/internal/platform/durable"
 	"writ/persistence/consensus"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// The meta group's state machine is the state of the last command whose base version was
+// The meta group's state machine applies each command whose base version is
 // the state's. It lives in memory.
 var _ machine = (*Meta)(nil)
 
@@ -35,21 +36,14 @@ type metaState struct {
 	content *nodev1.MetaState
 }
 
-// errOutdated is the result of a command whose base version is not the state's.
-var errOutdated = errors.New("the meta state was changed concurrently")
-
 func (m *Meta) apply(e consensus.Entry) (results []error, err error) {
 	next := &metaState{consensus.Snapshot{Index: e.Index, Term: e.Term, Configuration: *m.members.Load()}, m.State()}
 	if e.Kind == consensus.KindCommand {
-		command := &nodev1.MetaCommand{}
-		err = proto.Unmarshal(e.Data, command)
-		if command.GetBaseVersion() == next.content.GetVersion() {
-			next.content = cmp.Or(command.GetNext(), &nodev1.MetaState{})
-		} else {
-			results = []error{errOutdated}
+		next.content, err = metachange.Apply(next.content, e.Data)
+		if errors.Is(err, metachange.ErrOutdated) {
+			results, err = []error{err}, nil
 		}
-		// The format stands first: of a newer command nothing else can be judged.
-		if err = cmp.Or(format.Check("the command", command.GetFormat()), err, formatOf(next.content)); err != nil {
+		if err = cmp.Or(err, formatOf(next.content)); err != nil {
 			return nil, fmt.Errorf("entry %d of the meta group: %w", e.Index, err)
 		}
 	}
@@ -70,8 +64,7 @@ func formatOf(s *nodev1.MetaState) error {
 
 func (m *Meta) persist() error { return m.save(m.state.Load()) }
 
-// size is negligible: every entry holds the whole state.
-func (*Meta) size() int64 { return 0 }
+func (m *Meta) size() int64 { return int64(proto.Size(m.State())) }
 
 func (m *Meta) floor() uint64 { return m.saved.Load() }
 

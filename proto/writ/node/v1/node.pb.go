@@ -212,7 +212,7 @@ func (x ChangeLaneRequest_Verb) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeLaneRequest_Verb.Descriptor instead.
 func (ChangeLaneRequest_Verb) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47, 0}
 }
 
 type ChangeTimerRequest_Action int32
@@ -266,7 +266,7 @@ func (x ChangeTimerRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeTimerRequest_Action.Descriptor instead.
 func (ChangeTimerRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52, 0}
 }
 
 // ForwardRequest is one client call, checked by the gateway that accepted it.
@@ -710,7 +710,10 @@ type DeliverBatchRequest struct {
 	Shard     uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
 	TermHint  uint64                 `protobuf:"varint,3,opt,name=term_hint,json=termHint,proto3" json:"term_hint,omitempty"`
 	// Of each only rows, stamp and purge count. Neighbours with one destination share a record.
-	Lanes         []*DeliverRequest `protobuf:"bytes,4,rep,name=lanes,proto3" json:"lanes,omitempty"`
+	Lanes []*DeliverRequest `protobuf:"bytes,4,rep,name=lanes,proto3" json:"lanes,omitempty"`
+	// From format 4 on, in place of all other fields: the batches for several shards that one
+	// node leads. Each succeeds or fails by itself.
+	Bundle        []*DeliverBatchRequest `protobuf:"bytes,80,rep,name=bundle,proto3" json:"bundle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -773,6 +776,13 @@ func (x *DeliverBatchRequest) GetLanes() []*DeliverRequest {
 	return nil
 }
 
+func (x *DeliverBatchRequest) GetBundle() []*DeliverBatchRequest {
+	if x != nil {
+		return x.Bundle
+	}
+	return nil
+}
+
 // DeliverBatchResponse has the answers that were ready together.
 type DeliverBatchResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -825,7 +835,11 @@ type LaneAnswer struct {
 	Lane   uint32           `protobuf:"varint,1,opt,name=lane,proto3" json:"lane,omitempty"`
 	Answer *DeliverResponse `protobuf:"bytes,2,opt,name=answer,proto3" json:"answer,omitempty"`
 	// It says nothing about the rows: they are sent again.
-	Trouble       *status.Status `protobuf:"bytes,3,opt,name=trouble,proto3" json:"trouble,omitempty"`
+	Trouble *status.Status `protobuf:"bytes,3,opt,name=trouble,proto3" json:"trouble,omitempty"`
+	// In a bundle: the place of the lane's batch, from 0.
+	Batch uint32 `protobuf:"varint,80,opt,name=batch,proto3" json:"batch,omitempty"`
+	// In a bundle: this is no lane's answer but the end of the batch, and trouble is its status.
+	End           bool `protobuf:"varint,81,opt,name=end,proto3" json:"end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -879,6 +893,20 @@ func (x *LaneAnswer) GetTrouble() *status.Status {
 		return x.Trouble
 	}
 	return nil
+}
+
+func (x *LaneAnswer) GetBatch() uint32 {
+	if x != nil {
+		return x.Batch
+	}
+	return 0
+}
+
+func (x *LaneAnswer) GetEnd() bool {
+	if x != nil {
+		return x.End
+	}
+	return false
 }
 
 // Refusal says why an event handler did not take a row.
@@ -1534,7 +1562,8 @@ func (x *ReportResponse) GetBrokenLinks() []*Link {
 	return nil
 }
 
-// MetaState is the content of the meta group.
+// MetaState is the content of the meta group. A field must stay unset until the active format
+// is one that has it: a node cannot apply a Patch to a field that it does not know.
 type MetaState struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -1993,7 +2022,10 @@ type ShardPlacement struct {
 	// Name of the node that should lead.
 	Preferred string `protobuf:"bytes,6,opt,name=preferred,proto3" json:"preferred,omitempty"`
 	// The Raft group has had a leader: nobody bootstraps it any more.
-	Formed        bool `protobuf:"varint,7,opt,name=formed,proto3" json:"formed,omitempty"`
+	Formed bool `protobuf:"varint,7,opt,name=formed,proto3" json:"formed,omitempty"`
+	// What the shard's size and load weigh in the placement; 0 before format 4.
+	SizeWeight    uint32 `protobuf:"varint,80,opt,name=size_weight,json=sizeWeight,proto3" json:"size_weight,omitempty"`
+	LoadWeight    uint32 `protobuf:"varint,81,opt,name=load_weight,json=loadWeight,proto3" json:"load_weight,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2075,6 +2107,20 @@ func (x *ShardPlacement) GetFormed() bool {
 		return x.Formed
 	}
 	return false
+}
+
+func (x *ShardPlacement) GetSizeWeight() uint32 {
+	if x != nil {
+		return x.SizeWeight
+	}
+	return 0
+}
+
+func (x *ShardPlacement) GetLoadWeight() uint32 {
+	if x != nil {
+		return x.LoadWeight
+	}
+	return 0
 }
 
 // ReplicaPlacement is one replica: a node's incarnation and a generation.
@@ -2210,7 +2256,9 @@ type MetaCommand struct {
 	Next        *MetaState             `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
 	// The active format of the state that it was based on; 0 stands for 1. What is
 	// newer than the reader stops its meta replica.
-	Format        uint32 `protobuf:"varint,3,opt,name=format,proto3" json:"format,omitempty"`
+	Format uint32 `protobuf:"varint,3,opt,name=format,proto3" json:"format,omitempty"`
+	// From format 4 on, in place of next: how the state differs from that of base_version.
+	Patch         *Patch `protobuf:"bytes,80,opt,name=patch,proto3" json:"patch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2266,6 +2314,201 @@ func (x *MetaCommand) GetFormat() uint32 {
 	return 0
 }
 
+func (x *MetaCommand) GetPatch() *Patch {
+	if x != nil {
+		return x.Patch
+	}
+	return nil
+}
+
+// Patch turns one message into another of the same type.
+type Patch struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Fields        []*FieldPatch          `protobuf:"bytes,1,rep,name=fields,proto3" json:"fields,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Patch) Reset() {
+	*x = Patch{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Patch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Patch) ProtoMessage() {}
+
+func (x *Patch) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Patch.ProtoReflect.Descriptor instead.
+func (*Patch) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Patch) GetFields() []*FieldPatch {
+	if x != nil {
+		return x.Fields
+	}
+	return nil
+}
+
+// FieldPatch changes one field. Without runs or a patch, values replaces it; a map is merged.
+type FieldPatch struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Number int32                  `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	// An encoded message of the patched type in which only this field may be set.
+	Values []byte `protobuf:"bytes,2,opt,name=values,proto3" json:"values,omitempty"`
+	// For a map: the same, with the keys that are removed.
+	Removed []byte `protobuf:"bytes,3,opt,name=removed,proto3" json:"removed,omitempty"`
+	// For a list of messages: the parts of the new list, in order.
+	Runs []*ListRun `protobuf:"bytes,4,rep,name=runs,proto3" json:"runs,omitempty"`
+	// For a message.
+	Patch         *Patch `protobuf:"bytes,5,opt,name=patch,proto3" json:"patch,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FieldPatch) Reset() {
+	*x = FieldPatch{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FieldPatch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FieldPatch) ProtoMessage() {}
+
+func (x *FieldPatch) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FieldPatch.ProtoReflect.Descriptor instead.
+func (*FieldPatch) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *FieldPatch) GetNumber() int32 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *FieldPatch) GetValues() []byte {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *FieldPatch) GetRemoved() []byte {
+	if x != nil {
+		return x.Removed
+	}
+	return nil
+}
+
+func (x *FieldPatch) GetRuns() []*ListRun {
+	if x != nil {
+		return x.Runs
+	}
+	return nil
+}
+
+func (x *FieldPatch) GetPatch() *Patch {
+	if x != nil {
+		return x.Patch
+	}
+	return nil
+}
+
+// ListRun is the next inserted elements of FieldPatch.values, followed by kept elements of the
+// old list, beginning at the index from.
+type ListRun struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inserted      uint32                 `protobuf:"varint,1,opt,name=inserted,proto3" json:"inserted,omitempty"`
+	From          uint32                 `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"`
+	Kept          uint32                 `protobuf:"varint,3,opt,name=kept,proto3" json:"kept,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRun) Reset() {
+	*x = ListRun{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRun) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRun) ProtoMessage() {}
+
+func (x *ListRun) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRun.ProtoReflect.Descriptor instead.
+func (*ListRun) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *ListRun) GetInserted() uint32 {
+	if x != nil {
+		return x.Inserted
+	}
+	return 0
+}
+
+func (x *ListRun) GetFrom() uint32 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *ListRun) GetKept() uint32 {
+	if x != nil {
+		return x.Kept
+	}
+	return 0
+}
+
 type StatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Also ask the other nodes for StatusResponse.broken_links.
@@ -2276,7 +2519,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	mi := &file_writ_node_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2288,7 +2531,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	mi := &file_writ_node_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2301,7 +2544,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StatusRequest) GetLinks() bool {
@@ -2344,7 +2587,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	mi := &file_writ_node_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2356,7 +2599,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	mi := &file_writ_node_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2369,7 +2612,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *StatusResponse) GetNode() string {
@@ -2501,6 +2744,9 @@ type ShardStatus struct {
 	Voters            []string `protobuf:"bytes,11,rep,name=voters,proto3" json:"voters,omitempty"`
 	Learners          []string `protobuf:"bytes,12,rep,name=learners,proto3" json:"learners,omitempty"`
 	FileBytes         int64    `protobuf:"varint,13,opt,name=file_bytes,json=fileBytes,proto3" json:"file_bytes,omitempty"`
+	// Only from the leader: the bytes in use in its file, and the changes of entities so far.
+	LiveBytes int64  `protobuf:"varint,80,opt,name=live_bytes,json=liveBytes,proto3" json:"live_bytes,omitempty"`
+	Changes   uint64 `protobuf:"varint,81,opt,name=changes,proto3" json:"changes,omitempty"`
 	// Newest format of the entries that the local replica has applied.
 	Format uint32 `protobuf:"varint,14,opt,name=format,proto3" json:"format,omitempty"`
 	// Content of the local replica at an index.
@@ -2515,7 +2761,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2527,7 +2773,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2540,7 +2786,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ShardStatus) GetShard() uint32 {
@@ -2634,6 +2880,20 @@ func (x *ShardStatus) GetFileBytes() int64 {
 	return 0
 }
 
+func (x *ShardStatus) GetLiveBytes() int64 {
+	if x != nil {
+		return x.LiveBytes
+	}
+	return 0
+}
+
+func (x *ShardStatus) GetChanges() uint64 {
+	if x != nil {
+		return x.Changes
+	}
+	return 0
+}
+
 func (x *ShardStatus) GetFormat() uint32 {
 	if x != nil {
 		return x.Format
@@ -2679,7 +2939,7 @@ type MemberStatus struct {
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[28]
+	mi := &file_writ_node_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2691,7 +2951,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[28]
+	mi := &file_writ_node_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2704,7 +2964,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *MemberStatus) GetName() string {
@@ -2776,7 +3036,7 @@ type AuditShardRequest struct {
 
 func (x *AuditShardRequest) Reset() {
 	*x = AuditShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[29]
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2788,7 +3048,7 @@ func (x *AuditShardRequest) String() string {
 func (*AuditShardRequest) ProtoMessage() {}
 
 func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[29]
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2801,7 +3061,7 @@ func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardRequest.ProtoReflect.Descriptor instead.
 func (*AuditShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AuditShardRequest) GetShard() uint32 {
@@ -2853,7 +3113,7 @@ type AuditShardResponse struct {
 
 func (x *AuditShardResponse) Reset() {
 	*x = AuditShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2865,7 +3125,7 @@ func (x *AuditShardResponse) String() string {
 func (*AuditShardResponse) ProtoMessage() {}
 
 func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2878,7 +3138,7 @@ func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardResponse.ProtoReflect.Descriptor instead.
 func (*AuditShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AuditShardResponse) GetShard() uint32 {
@@ -3005,7 +3265,7 @@ type LaneComparison struct {
 
 func (x *LaneComparison) Reset() {
 	*x = LaneComparison{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[31]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3017,7 +3277,7 @@ func (x *LaneComparison) String() string {
 func (*LaneComparison) ProtoMessage() {}
 
 func (x *LaneComparison) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[31]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3030,7 +3290,7 @@ func (x *LaneComparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneComparison.ProtoReflect.Descriptor instead.
 func (*LaneComparison) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *LaneComparison) GetPhantoms() uint64 {
@@ -3096,7 +3356,7 @@ type ReplicaHash struct {
 
 func (x *ReplicaHash) Reset() {
 	*x = ReplicaHash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3108,7 +3368,7 @@ func (x *ReplicaHash) String() string {
 func (*ReplicaHash) ProtoMessage() {}
 
 func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3121,7 +3381,7 @@ func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaHash.ProtoReflect.Descriptor instead.
 func (*ReplicaHash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ReplicaHash) GetNode() string {
@@ -3163,7 +3423,7 @@ type AuditLanesRequest struct {
 
 func (x *AuditLanesRequest) Reset() {
 	*x = AuditLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3175,7 +3435,7 @@ func (x *AuditLanesRequest) String() string {
 func (*AuditLanesRequest) ProtoMessage() {}
 
 func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3188,7 +3448,7 @@ func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLanesRequest.ProtoReflect.Descriptor instead.
 func (*AuditLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *AuditLanesRequest) GetShard() uint32 {
@@ -3225,7 +3485,7 @@ type AuditLane struct {
 
 func (x *AuditLane) Reset() {
 	*x = AuditLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3237,7 +3497,7 @@ func (x *AuditLane) String() string {
 func (*AuditLane) ProtoMessage() {}
 
 func (x *AuditLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3250,7 +3510,7 @@ func (x *AuditLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLane.ProtoReflect.Descriptor instead.
 func (*AuditLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *AuditLane) GetSource() *v11.Ref {
@@ -3321,7 +3581,7 @@ type DiskProbeRequest struct {
 
 func (x *DiskProbeRequest) Reset() {
 	*x = DiskProbeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3333,7 +3593,7 @@ func (x *DiskProbeRequest) String() string {
 func (*DiskProbeRequest) ProtoMessage() {}
 
 func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3346,7 +3606,7 @@ func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeRequest.ProtoReflect.Descriptor instead.
 func (*DiskProbeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DiskProbeRequest) GetSamples() uint32 {
@@ -3373,7 +3633,7 @@ type CompactReplicaRequest struct {
 
 func (x *CompactReplicaRequest) Reset() {
 	*x = CompactReplicaRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3385,7 +3645,7 @@ func (x *CompactReplicaRequest) String() string {
 func (*CompactReplicaRequest) ProtoMessage() {}
 
 func (x *CompactReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3398,7 +3658,7 @@ func (x *CompactReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactReplicaRequest.ProtoReflect.Descriptor instead.
 func (*CompactReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CompactReplicaRequest) GetShard() uint32 {
@@ -3426,7 +3686,7 @@ type CompactReplicaResponse struct {
 
 func (x *CompactReplicaResponse) Reset() {
 	*x = CompactReplicaResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3438,7 +3698,7 @@ func (x *CompactReplicaResponse) String() string {
 func (*CompactReplicaResponse) ProtoMessage() {}
 
 func (x *CompactReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3451,7 +3711,7 @@ func (x *CompactReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactReplicaResponse.ProtoReflect.Descriptor instead.
 func (*CompactReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CompactReplicaResponse) GetBytesBefore() int64 {
@@ -3479,7 +3739,7 @@ type DiskProbeResponse struct {
 
 func (x *DiskProbeResponse) Reset() {
 	*x = DiskProbeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3491,7 +3751,7 @@ func (x *DiskProbeResponse) String() string {
 func (*DiskProbeResponse) ProtoMessage() {}
 
 func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3504,7 +3764,7 @@ func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeResponse.ProtoReflect.Descriptor instead.
 func (*DiskProbeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DiskProbeResponse) GetFdatasyncP50() int64 {
@@ -3534,7 +3794,7 @@ type ListLanesRequest struct {
 
 func (x *ListLanesRequest) Reset() {
 	*x = ListLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3546,7 +3806,7 @@ func (x *ListLanesRequest) String() string {
 func (*ListLanesRequest) ProtoMessage() {}
 
 func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3559,7 +3819,7 @@ func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLanesRequest.ProtoReflect.Descriptor instead.
 func (*ListLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ListLanesRequest) GetShard() uint32 {
@@ -3606,7 +3866,7 @@ type LaneFilter struct {
 
 func (x *LaneFilter) Reset() {
 	*x = LaneFilter{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3618,7 +3878,7 @@ func (x *LaneFilter) String() string {
 func (*LaneFilter) ProtoMessage() {}
 
 func (x *LaneFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3631,7 +3891,7 @@ func (x *LaneFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneFilter.ProtoReflect.Descriptor instead.
 func (*LaneFilter) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *LaneFilter) GetTenant() string {
@@ -3691,7 +3951,7 @@ type LaneInfo struct {
 
 func (x *LaneInfo) Reset() {
 	*x = LaneInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3703,7 +3963,7 @@ func (x *LaneInfo) String() string {
 func (*LaneInfo) ProtoMessage() {}
 
 func (x *LaneInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3716,7 +3976,7 @@ func (x *LaneInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneInfo.ProtoReflect.Descriptor instead.
 func (*LaneInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *LaneInfo) GetSource() *v11.Ref {
@@ -3760,7 +4020,7 @@ type ShowLaneRequest struct {
 
 func (x *ShowLaneRequest) Reset() {
 	*x = ShowLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3772,7 +4032,7 @@ func (x *ShowLaneRequest) String() string {
 func (*ShowLaneRequest) ProtoMessage() {}
 
 func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3785,7 +4045,7 @@ func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneRequest.ProtoReflect.Descriptor instead.
 func (*ShowLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ShowLaneRequest) GetLane() *LaneName {
@@ -3822,7 +4082,7 @@ type ShowLaneResponse struct {
 
 func (x *ShowLaneResponse) Reset() {
 	*x = ShowLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3834,7 +4094,7 @@ func (x *ShowLaneResponse) String() string {
 func (*ShowLaneResponse) ProtoMessage() {}
 
 func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3847,7 +4107,7 @@ func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneResponse.ProtoReflect.Descriptor instead.
 func (*ShowLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ShowLaneResponse) GetLane() *LaneInfo {
@@ -3885,7 +4145,7 @@ type ChangeLaneRequest struct {
 
 func (x *ChangeLaneRequest) Reset() {
 	*x = ChangeLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3897,7 +4157,7 @@ func (x *ChangeLaneRequest) String() string {
 func (*ChangeLaneRequest) ProtoMessage() {}
 
 func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3910,7 +4170,7 @@ func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneRequest.ProtoReflect.Descriptor instead.
 func (*ChangeLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ChangeLaneRequest) GetLane() *LaneName {
@@ -3951,7 +4211,7 @@ type ChangeLaneResponse struct {
 
 func (x *ChangeLaneResponse) Reset() {
 	*x = ChangeLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3963,7 +4223,7 @@ func (x *ChangeLaneResponse) String() string {
 func (*ChangeLaneResponse) ProtoMessage() {}
 
 func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3976,7 +4236,7 @@ func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneResponse.ProtoReflect.Descriptor instead.
 func (*ChangeLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ChangeLaneResponse) GetLane() *LaneInfo {
@@ -3998,7 +4258,7 @@ type ListOutboxRequest struct {
 
 func (x *ListOutboxRequest) Reset() {
 	*x = ListOutboxRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4010,7 +4270,7 @@ func (x *ListOutboxRequest) String() string {
 func (*ListOutboxRequest) ProtoMessage() {}
 
 func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4023,7 +4283,7 @@ func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOutboxRequest.ProtoReflect.Descriptor instead.
 func (*ListOutboxRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ListOutboxRequest) GetShard() uint32 {
@@ -4060,7 +4320,7 @@ type OutboxRow struct {
 
 func (x *OutboxRow) Reset() {
 	*x = OutboxRow{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4072,7 +4332,7 @@ func (x *OutboxRow) String() string {
 func (*OutboxRow) ProtoMessage() {}
 
 func (x *OutboxRow) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4085,7 +4345,7 @@ func (x *OutboxRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxRow.ProtoReflect.Descriptor instead.
 func (*OutboxRow) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *OutboxRow) GetRow() *v11.Row {
@@ -4129,7 +4389,7 @@ type ListTimersRequest struct {
 
 func (x *ListTimersRequest) Reset() {
 	*x = ListTimersRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4141,7 +4401,7 @@ func (x *ListTimersRequest) String() string {
 func (*ListTimersRequest) ProtoMessage() {}
 
 func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4154,7 +4414,7 @@ func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTimersRequest.ProtoReflect.Descriptor instead.
 func (*ListTimersRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListTimersRequest) GetShard() uint32 {
@@ -4227,7 +4487,7 @@ type ChangeTimerRequest struct {
 
 func (x *ChangeTimerRequest) Reset() {
 	*x = ChangeTimerRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4239,7 +4499,7 @@ func (x *ChangeTimerRequest) String() string {
 func (*ChangeTimerRequest) ProtoMessage() {}
 
 func (x *ChangeTimerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4252,7 +4512,7 @@ func (x *ChangeTimerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTimerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeTimerRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ChangeTimerRequest) GetEntity() *v11.Ref {
@@ -4291,7 +4551,7 @@ type ChangeTimerResponse struct {
 
 func (x *ChangeTimerResponse) Reset() {
 	*x = ChangeTimerResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4303,7 +4563,7 @@ func (x *ChangeTimerResponse) String() string {
 func (*ChangeTimerResponse) ProtoMessage() {}
 
 func (x *ChangeTimerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4316,7 +4576,7 @@ func (x *ChangeTimerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTimerResponse.ProtoReflect.Descriptor instead.
 func (*ChangeTimerResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 // TimerInfo is a timer with its name.
@@ -4337,7 +4597,7 @@ type TimerInfo struct {
 
 func (x *TimerInfo) Reset() {
 	*x = TimerInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4349,7 +4609,7 @@ func (x *TimerInfo) String() string {
 func (*TimerInfo) ProtoMessage() {}
 
 func (x *TimerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4362,7 +4622,7 @@ func (x *TimerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimerInfo.ProtoReflect.Descriptor instead.
 func (*TimerInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *TimerInfo) GetEntity() *v11.Ref {
@@ -4417,7 +4677,7 @@ type ListCrashesRequest struct {
 
 func (x *ListCrashesRequest) Reset() {
 	*x = ListCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4429,7 +4689,7 @@ func (x *ListCrashesRequest) String() string {
 func (*ListCrashesRequest) ProtoMessage() {}
 
 func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4442,7 +4702,7 @@ func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ListCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListCrashesRequest) GetNode() string {
@@ -4469,7 +4729,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4481,7 +4741,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4494,7 +4754,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Crash) GetWhat() string {
@@ -4542,7 +4802,7 @@ type ListCrashesResponse struct {
 
 func (x *ListCrashesResponse) Reset() {
 	*x = ListCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4554,7 +4814,7 @@ func (x *ListCrashesResponse) String() string {
 func (*ListCrashesResponse) ProtoMessage() {}
 
 func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4567,7 +4827,7 @@ func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ListCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListCrashesResponse) GetNode() string {
@@ -4596,7 +4856,7 @@ type ForgetCrashesRequest struct {
 
 func (x *ForgetCrashesRequest) Reset() {
 	*x = ForgetCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4608,7 +4868,7 @@ func (x *ForgetCrashesRequest) String() string {
 func (*ForgetCrashesRequest) ProtoMessage() {}
 
 func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4621,7 +4881,7 @@ func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ForgetCrashesRequest) GetNode() string {
@@ -4649,7 +4909,7 @@ type ForgetCrashesResponse struct {
 
 func (x *ForgetCrashesResponse) Reset() {
 	*x = ForgetCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4661,7 +4921,7 @@ func (x *ForgetCrashesResponse) String() string {
 func (*ForgetCrashesResponse) ProtoMessage() {}
 
 func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4674,7 +4934,7 @@ func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ForgetCrashesResponse) GetNode() string {
@@ -4701,7 +4961,7 @@ type SetNodeStateRequest struct {
 
 func (x *SetNodeStateRequest) Reset() {
 	*x = SetNodeStateRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4713,7 +4973,7 @@ func (x *SetNodeStateRequest) String() string {
 func (*SetNodeStateRequest) ProtoMessage() {}
 
 func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4726,7 +4986,7 @@ func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeStateRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *SetNodeStateRequest) GetNode() string {
@@ -4753,7 +5013,7 @@ type SetNodeStateResponse struct {
 
 func (x *SetNodeStateResponse) Reset() {
 	*x = SetNodeStateResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4765,7 +5025,7 @@ func (x *SetNodeStateResponse) String() string {
 func (*SetNodeStateResponse) ProtoMessage() {}
 
 func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4778,7 +5038,7 @@ func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateResponse.ProtoReflect.Descriptor instead.
 func (*SetNodeStateResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *SetNodeStateResponse) GetVersion() uint64 {
@@ -4801,7 +5061,7 @@ type MoveShardRequest struct {
 
 func (x *MoveShardRequest) Reset() {
 	*x = MoveShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4813,7 +5073,7 @@ func (x *MoveShardRequest) String() string {
 func (*MoveShardRequest) ProtoMessage() {}
 
 func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4826,7 +5086,7 @@ func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardRequest.ProtoReflect.Descriptor instead.
 func (*MoveShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *MoveShardRequest) GetShard() uint32 {
@@ -4860,7 +5120,7 @@ type MoveShardResponse struct {
 
 func (x *MoveShardResponse) Reset() {
 	*x = MoveShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4872,7 +5132,7 @@ func (x *MoveShardResponse) String() string {
 func (*MoveShardResponse) ProtoMessage() {}
 
 func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4885,7 +5145,7 @@ func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardResponse.ProtoReflect.Descriptor instead.
 func (*MoveShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *MoveShardResponse) GetVersion() uint64 {
@@ -4903,7 +5163,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4915,7 +5175,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4928,7 +5188,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 // UpgradeResponse tells the active format before and after.
@@ -4942,7 +5202,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4954,7 +5214,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4967,7 +5227,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *UpgradeResponse) GetFrom() uint32 {
@@ -4998,7 +5258,7 @@ type SetContractRequest struct {
 
 func (x *SetContractRequest) Reset() {
 	*x = SetContractRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5010,7 +5270,7 @@ func (x *SetContractRequest) String() string {
 func (*SetContractRequest) ProtoMessage() {}
 
 func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5023,7 +5283,7 @@ func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractRequest.ProtoReflect.Descriptor instead.
 func (*SetContractRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SetContractRequest) GetWindow() int64 {
@@ -5057,7 +5317,7 @@ type SetContractResponse struct {
 
 func (x *SetContractResponse) Reset() {
 	*x = SetContractResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5069,7 +5329,7 @@ func (x *SetContractResponse) String() string {
 func (*SetContractResponse) ProtoMessage() {}
 
 func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5082,7 +5342,7 @@ func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractResponse.ProtoReflect.Descriptor instead.
 func (*SetContractResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SetContractResponse) GetContract() *Contract {
@@ -5103,7 +5363,7 @@ type PauseDestinationRequest struct {
 
 func (x *PauseDestinationRequest) Reset() {
 	*x = PauseDestinationRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5115,7 +5375,7 @@ func (x *PauseDestinationRequest) String() string {
 func (*PauseDestinationRequest) ProtoMessage() {}
 
 func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5128,7 +5388,7 @@ func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationRequest.ProtoReflect.Descriptor instead.
 func (*PauseDestinationRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *PauseDestinationRequest) GetDestination() *PausedDestination {
@@ -5155,7 +5415,7 @@ type PauseDestinationResponse struct {
 
 func (x *PauseDestinationResponse) Reset() {
 	*x = PauseDestinationResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5167,7 +5427,7 @@ func (x *PauseDestinationResponse) String() string {
 func (*PauseDestinationResponse) ProtoMessage() {}
 
 func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5180,7 +5440,7 @@ func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationResponse.ProtoReflect.Descriptor instead.
 func (*PauseDestinationResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *PauseDestinationResponse) GetPaused() []*PausedDestination {
@@ -5201,7 +5461,7 @@ type LaneName struct {
 
 func (x *LaneName) Reset() {
 	*x = LaneName{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5213,7 +5473,7 @@ func (x *LaneName) String() string {
 func (*LaneName) ProtoMessage() {}
 
 func (x *LaneName) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5226,7 +5486,7 @@ func (x *LaneName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneName.ProtoReflect.Descriptor instead.
 func (*LaneName) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *LaneName) GetSource() *v11.Ref {
@@ -5256,7 +5516,7 @@ type LookupLanesRequest struct {
 
 func (x *LookupLanesRequest) Reset() {
 	*x = LookupLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5268,7 +5528,7 @@ func (x *LookupLanesRequest) String() string {
 func (*LookupLanesRequest) ProtoMessage() {}
 
 func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5281,7 +5541,7 @@ func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesRequest.ProtoReflect.Descriptor instead.
 func (*LookupLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *LookupLanesRequest) GetClusterId() string {
@@ -5322,7 +5582,7 @@ type LookupLanesResponse struct {
 
 func (x *LookupLanesResponse) Reset() {
 	*x = LookupLanesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5334,7 +5594,7 @@ func (x *LookupLanesResponse) String() string {
 func (*LookupLanesResponse) ProtoMessage() {}
 
 func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5347,7 +5607,7 @@ func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesResponse.ProtoReflect.Descriptor instead.
 func (*LookupLanesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *LookupLanesResponse) GetLanes() []*AuditLane {
@@ -5370,7 +5630,7 @@ type NoteCrashesRequest struct {
 
 func (x *NoteCrashesRequest) Reset() {
 	*x = NoteCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5382,7 +5642,7 @@ func (x *NoteCrashesRequest) String() string {
 func (*NoteCrashesRequest) ProtoMessage() {}
 
 func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5395,7 +5655,7 @@ func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesRequest.ProtoReflect.Descriptor instead.
 func (*NoteCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *NoteCrashesRequest) GetClusterId() string {
@@ -5429,7 +5689,7 @@ type NoteCrashesResponse struct {
 
 func (x *NoteCrashesResponse) Reset() {
 	*x = NoteCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5441,7 +5701,7 @@ func (x *NoteCrashesResponse) String() string {
 func (*NoteCrashesResponse) ProtoMessage() {}
 
 func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5454,7 +5714,7 @@ func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesResponse.ProtoReflect.Descriptor instead.
 func (*NoteCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *NoteCrashesResponse) GetVersion() uint64 {
@@ -5473,7 +5733,7 @@ type GuaranteeRequest struct {
 
 func (x *GuaranteeRequest) Reset() {
 	*x = GuaranteeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5485,7 +5745,7 @@ func (x *GuaranteeRequest) String() string {
 func (*GuaranteeRequest) ProtoMessage() {}
 
 func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5498,7 +5758,7 @@ func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeRequest.ProtoReflect.Descriptor instead.
 func (*GuaranteeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GuaranteeRequest) GetClusterId() string {
@@ -5518,7 +5778,7 @@ type GuaranteeResponse struct {
 
 func (x *GuaranteeResponse) Reset() {
 	*x = GuaranteeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5530,7 +5790,7 @@ func (x *GuaranteeResponse) String() string {
 func (*GuaranteeResponse) ProtoMessage() {}
 
 func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5543,7 +5803,7 @@ func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeResponse.ProtoReflect.Descriptor instead.
 func (*GuaranteeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *GuaranteeResponse) GetGuarantee() *v1.Guarantee {
@@ -5562,7 +5822,7 @@ type AuditFindingsRequest struct {
 
 func (x *AuditFindingsRequest) Reset() {
 	*x = AuditFindingsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5574,7 +5834,7 @@ func (x *AuditFindingsRequest) String() string {
 func (*AuditFindingsRequest) ProtoMessage() {}
 
 func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5587,7 +5847,7 @@ func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsRequest.ProtoReflect.Descriptor instead.
 func (*AuditFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *AuditFindingsRequest) GetShard() uint32 {
@@ -5616,7 +5876,7 @@ type AuditFindingsResponse struct {
 
 func (x *AuditFindingsResponse) Reset() {
 	*x = AuditFindingsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5628,7 +5888,7 @@ func (x *AuditFindingsResponse) String() string {
 func (*AuditFindingsResponse) ProtoMessage() {}
 
 func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5641,7 +5901,7 @@ func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsResponse.ProtoReflect.Descriptor instead.
 func (*AuditFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *AuditFindingsResponse) GetShard() uint32 {
@@ -5714,7 +5974,7 @@ type InspectRequest struct {
 
 func (x *InspectRequest) Reset() {
 	*x = InspectRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5726,7 +5986,7 @@ func (x *InspectRequest) String() string {
 func (*InspectRequest) ProtoMessage() {}
 
 func (x *InspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5739,7 +5999,7 @@ func (x *InspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectRequest.ProtoReflect.Descriptor instead.
 func (*InspectRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *InspectRequest) GetEntity() *v11.Ref {
@@ -5804,7 +6064,7 @@ type InspectResponse struct {
 
 func (x *InspectResponse) Reset() {
 	*x = InspectResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5816,7 +6076,7 @@ func (x *InspectResponse) String() string {
 func (*InspectResponse) ProtoMessage() {}
 
 func (x *InspectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5829,7 +6089,7 @@ func (x *InspectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectResponse.ProtoReflect.Descriptor instead.
 func (*InspectResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *InspectResponse) GetShard() uint32 {
@@ -5942,7 +6202,7 @@ type InspectedLane struct {
 
 func (x *InspectedLane) Reset() {
 	*x = InspectedLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5954,7 +6214,7 @@ func (x *InspectedLane) String() string {
 func (*InspectedLane) ProtoMessage() {}
 
 func (x *InspectedLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5967,7 +6227,7 @@ func (x *InspectedLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedLane.ProtoReflect.Descriptor instead.
 func (*InspectedLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *InspectedLane) GetDestination() *v11.Ref {
@@ -6000,7 +6260,7 @@ type PurgeLogRequest struct {
 
 func (x *PurgeLogRequest) Reset() {
 	*x = PurgeLogRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6012,7 +6272,7 @@ func (x *PurgeLogRequest) String() string {
 func (*PurgeLogRequest) ProtoMessage() {}
 
 func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6025,7 +6285,7 @@ func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogRequest.ProtoReflect.Descriptor instead.
 func (*PurgeLogRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *PurgeLogRequest) GetNode() string {
@@ -6043,7 +6303,7 @@ type PurgeLogResponse struct {
 
 func (x *PurgeLogResponse) Reset() {
 	*x = PurgeLogResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6055,7 +6315,7 @@ func (x *PurgeLogResponse) String() string {
 func (*PurgeLogResponse) ProtoMessage() {}
 
 func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6068,7 +6328,7 @@ func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogResponse.ProtoReflect.Descriptor instead.
 func (*PurgeLogResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 var File_writ_node_v1_node_proto protoreflect.FileDescriptor
@@ -6108,20 +6368,23 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12\x10\n" +
 	"\x03gap\x18\x02 \x01(\bR\x03gap\x12/\n" +
 	"\arefusal\x18\x03 \x01(\v2\x15.writ.node.v1.RefusalR\arefusal\x12\x18\n" +
-	"\askipped\x18\x04 \x01(\x04R\askipped\"\x9b\x01\n" +
+	"\askipped\x18\x04 \x01(\x04R\askipped\"\xd6\x01\n" +
 	"\x13DeliverBatchRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x1b\n" +
 	"\tterm_hint\x18\x03 \x01(\x04R\btermHint\x122\n" +
-	"\x05lanes\x18\x04 \x03(\v2\x1c.writ.node.v1.DeliverRequestR\x05lanes\"J\n" +
+	"\x05lanes\x18\x04 \x03(\v2\x1c.writ.node.v1.DeliverRequestR\x05lanes\x129\n" +
+	"\x06bundle\x18P \x03(\v2!.writ.node.v1.DeliverBatchRequestR\x06bundle\"J\n" +
 	"\x14DeliverBatchResponse\x122\n" +
-	"\aanswers\x18\x01 \x03(\v2\x18.writ.node.v1.LaneAnswerR\aanswers\"\x85\x01\n" +
+	"\aanswers\x18\x01 \x03(\v2\x18.writ.node.v1.LaneAnswerR\aanswers\"\xad\x01\n" +
 	"\n" +
 	"LaneAnswer\x12\x12\n" +
 	"\x04lane\x18\x01 \x01(\rR\x04lane\x125\n" +
 	"\x06answer\x18\x02 \x01(\v2\x1d.writ.node.v1.DeliverResponseR\x06answer\x12,\n" +
-	"\atrouble\x18\x03 \x01(\v2\x12.google.rpc.StatusR\atrouble\"\xf0\x01\n" +
+	"\atrouble\x18\x03 \x01(\v2\x12.google.rpc.StatusR\atrouble\x12\x14\n" +
+	"\x05batch\x18P \x01(\rR\x05batch\x12\x10\n" +
+	"\x03end\x18Q \x01(\bR\x03end\"\xf0\x01\n" +
 	"\aRefusal\x12.\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1a.writ.node.v1.Refusal.KindR\x04kind\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"\x9c\x01\n" +
@@ -6248,7 +6511,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"\x06ACTIVE\x10\x01\x12\f\n" +
 	"\bDRAINING\x10\x02\x12\v\n" +
-	"\aREMOVED\x10\x03\"\xee\x01\n" +
+	"\aREMOVED\x10\x03\"\xb0\x02\n" +
 	"\x0eShardPlacement\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x1f\n" +
 	"\vrange_first\x18\x02 \x01(\x04R\n" +
@@ -6258,7 +6521,11 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\x12:\n" +
 	"\breplicas\x18\x05 \x03(\v2\x1e.writ.node.v1.ReplicaPlacementR\breplicas\x12\x1c\n" +
 	"\tpreferred\x18\x06 \x01(\tR\tpreferred\x12\x16\n" +
-	"\x06formed\x18\a \x01(\bR\x06formed\"h\n" +
+	"\x06formed\x18\a \x01(\bR\x06formed\x12\x1f\n" +
+	"\vsize_weight\x18P \x01(\rR\n" +
+	"sizeWeight\x12\x1f\n" +
+	"\vload_weight\x18Q \x01(\rR\n" +
+	"loadWeight\"h\n" +
 	"\x10ReplicaPlacement\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\tR\vincarnation\x12\x1e\n" +
@@ -6271,11 +6538,25 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\rretry_horizon\x18\x03 \x01(\x03R\fretryHorizon\x1a?\n" +
 	"\x11WindowByKindEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"u\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xa0\x01\n" +
 	"\vMetaCommand\x12!\n" +
 	"\fbase_version\x18\x01 \x01(\x04R\vbaseVersion\x12+\n" +
 	"\x04next\x18\x02 \x01(\v2\x17.writ.node.v1.MetaStateR\x04next\x12\x16\n" +
-	"\x06format\x18\x03 \x01(\rR\x06format\"%\n" +
+	"\x06format\x18\x03 \x01(\rR\x06format\x12)\n" +
+	"\x05patch\x18P \x01(\v2\x13.writ.node.v1.PatchR\x05patch\"9\n" +
+	"\x05Patch\x120\n" +
+	"\x06fields\x18\x01 \x03(\v2\x18.writ.node.v1.FieldPatchR\x06fields\"\xac\x01\n" +
+	"\n" +
+	"FieldPatch\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x05R\x06number\x12\x16\n" +
+	"\x06values\x18\x02 \x01(\fR\x06values\x12\x18\n" +
+	"\aremoved\x18\x03 \x01(\fR\aremoved\x12)\n" +
+	"\x04runs\x18\x04 \x03(\v2\x15.writ.node.v1.ListRunR\x04runs\x12)\n" +
+	"\x05patch\x18\x05 \x01(\v2\x13.writ.node.v1.PatchR\x05patch\"M\n" +
+	"\aListRun\x12\x1a\n" +
+	"\binserted\x18\x01 \x01(\rR\binserted\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\rR\x04from\x12\x12\n" +
+	"\x04kept\x18\x03 \x01(\rR\x04kept\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
 	"\x05links\x18\n" +
 	" \x01(\bR\x05links\"\xa7\x04\n" +
@@ -6300,7 +6581,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\aprocess\x18\x14 \x01(\tR\aprocess\x12'\n" +
 	"\x0fprocessor_nanos\x18\x15 \x01(\x03R\x0eprocessorNanos\x12\x1a\n" +
 	"\bsecurity\x18( \x03(\tR\bsecurity\x12!\n" +
-	"\fbroken_links\x182 \x03(\tR\vbrokenLinks\"\xdb\x03\n" +
+	"\fbroken_links\x182 \x03(\tR\vbrokenLinks\"\x94\x04\n" +
 	"\vShardStatus\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
@@ -6316,7 +6597,10 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06voters\x18\v \x03(\tR\x06voters\x12\x1a\n" +
 	"\blearners\x18\f \x03(\tR\blearners\x12\x1d\n" +
 	"\n" +
-	"file_bytes\x18\r \x01(\x03R\tfileBytes\x12\x16\n" +
+	"file_bytes\x18\r \x01(\x03R\tfileBytes\x12\x1d\n" +
+	"\n" +
+	"live_bytes\x18P \x01(\x03R\tliveBytes\x12\x18\n" +
+	"\achanges\x18Q \x01(\x04R\achanges\x12\x16\n" +
 	"\x06format\x18\x0e \x01(\rR\x06format\x12\x1d\n" +
 	"\n" +
 	"hash_index\x18\x0f \x01(\x04R\thashIndex\x12\x12\n" +
@@ -6649,7 +6933,7 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 88)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                 // 0: writ.node.v1.Refusal.Kind
 	(NodeEntry_State)(0),              // 1: writ.node.v1.NodeEntry.State
@@ -6680,263 +6964,271 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*ReplicaPlacement)(nil),          // 26: writ.node.v1.ReplicaPlacement
 	(*Contract)(nil),                  // 27: writ.node.v1.Contract
 	(*MetaCommand)(nil),               // 28: writ.node.v1.MetaCommand
-	(*StatusRequest)(nil),             // 29: writ.node.v1.StatusRequest
-	(*StatusResponse)(nil),            // 30: writ.node.v1.StatusResponse
-	(*ShardStatus)(nil),               // 31: writ.node.v1.ShardStatus
-	(*MemberStatus)(nil),              // 32: writ.node.v1.MemberStatus
-	(*AuditShardRequest)(nil),         // 33: writ.node.v1.AuditShardRequest
-	(*AuditShardResponse)(nil),        // 34: writ.node.v1.AuditShardResponse
-	(*LaneComparison)(nil),            // 35: writ.node.v1.LaneComparison
-	(*ReplicaHash)(nil),               // 36: writ.node.v1.ReplicaHash
-	(*AuditLanesRequest)(nil),         // 37: writ.node.v1.AuditLanesRequest
-	(*AuditLane)(nil),                 // 38: writ.node.v1.AuditLane
-	(*DiskProbeRequest)(nil),          // 39: writ.node.v1.DiskProbeRequest
-	(*CompactReplicaRequest)(nil),     // 40: writ.node.v1.CompactReplicaRequest
-	(*CompactReplicaResponse)(nil),    // 41: writ.node.v1.CompactReplicaResponse
-	(*DiskProbeResponse)(nil),         // 42: writ.node.v1.DiskProbeResponse
-	(*ListLanesRequest)(nil),          // 43: writ.node.v1.ListLanesRequest
-	(*LaneFilter)(nil),                // 44: writ.node.v1.LaneFilter
-	(*LaneInfo)(nil),                  // 45: writ.node.v1.LaneInfo
-	(*ShowLaneRequest)(nil),           // 46: writ.node.v1.ShowLaneRequest
-	(*ShowLaneResponse)(nil),          // 47: writ.node.v1.ShowLaneResponse
-	(*ChangeLaneRequest)(nil),         // 48: writ.node.v1.ChangeLaneRequest
-	(*ChangeLaneResponse)(nil),        // 49: writ.node.v1.ChangeLaneResponse
-	(*ListOutboxRequest)(nil),         // 50: writ.node.v1.ListOutboxRequest
-	(*OutboxRow)(nil),                 // 51: writ.node.v1.OutboxRow
-	(*ListTimersRequest)(nil),         // 52: writ.node.v1.ListTimersRequest
-	(*ChangeTimerRequest)(nil),        // 53: writ.node.v1.ChangeTimerRequest
-	(*ChangeTimerResponse)(nil),       // 54: writ.node.v1.ChangeTimerResponse
-	(*TimerInfo)(nil),                 // 55: writ.node.v1.TimerInfo
-	(*ListCrashesRequest)(nil),        // 56: writ.node.v1.ListCrashesRequest
-	(*Crash)(nil),                     // 57: writ.node.v1.Crash
-	(*ListCrashesResponse)(nil),       // 58: writ.node.v1.ListCrashesResponse
-	(*ForgetCrashesRequest)(nil),      // 59: writ.node.v1.ForgetCrashesRequest
-	(*ForgetCrashesResponse)(nil),     // 60: writ.node.v1.ForgetCrashesResponse
-	(*SetNodeStateRequest)(nil),       // 61: writ.node.v1.SetNodeStateRequest
-	(*SetNodeStateResponse)(nil),      // 62: writ.node.v1.SetNodeStateResponse
-	(*MoveShardRequest)(nil),          // 63: writ.node.v1.MoveShardRequest
-	(*MoveShardResponse)(nil),         // 64: writ.node.v1.MoveShardResponse
-	(*UpgradeRequest)(nil),            // 65: writ.node.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),           // 66: writ.node.v1.UpgradeResponse
-	(*SetContractRequest)(nil),        // 67: writ.node.v1.SetContractRequest
-	(*SetContractResponse)(nil),       // 68: writ.node.v1.SetContractResponse
-	(*PauseDestinationRequest)(nil),   // 69: writ.node.v1.PauseDestinationRequest
-	(*PauseDestinationResponse)(nil),  // 70: writ.node.v1.PauseDestinationResponse
-	(*LaneName)(nil),                  // 71: writ.node.v1.LaneName
-	(*LookupLanesRequest)(nil),        // 72: writ.node.v1.LookupLanesRequest
-	(*LookupLanesResponse)(nil),       // 73: writ.node.v1.LookupLanesResponse
-	(*NoteCrashesRequest)(nil),        // 74: writ.node.v1.NoteCrashesRequest
-	(*NoteCrashesResponse)(nil),       // 75: writ.node.v1.NoteCrashesResponse
-	(*GuaranteeRequest)(nil),          // 76: writ.node.v1.GuaranteeRequest
-	(*GuaranteeResponse)(nil),         // 77: writ.node.v1.GuaranteeResponse
-	(*AuditFindingsRequest)(nil),      // 78: writ.node.v1.AuditFindingsRequest
-	(*AuditFindingsResponse)(nil),     // 79: writ.node.v1.AuditFindingsResponse
-	(*InspectRequest)(nil),            // 80: writ.node.v1.InspectRequest
-	(*InspectResponse)(nil),           // 81: writ.node.v1.InspectResponse
-	(*InspectedLane)(nil),             // 82: writ.node.v1.InspectedLane
-	(*PurgeLogRequest)(nil),           // 83: writ.node.v1.PurgeLogRequest
-	(*PurgeLogResponse)(nil),          // 84: writ.node.v1.PurgeLogResponse
-	nil,                               // 85: writ.node.v1.MetaState.NodesEntry
-	nil,                               // 86: writ.node.v1.MetaState.SinksEntry
-	nil,                               // 87: writ.node.v1.MetaState.SourcesEntry
-	nil,                               // 88: writ.node.v1.Contract.WindowByKindEntry
-	nil,                               // 89: writ.node.v1.LaneComparison.MarkedEntry
-	nil,                               // 90: writ.node.v1.LaneComparison.SkippedEntry
-	nil,                               // 91: writ.node.v1.SetContractRequest.WindowByKindEntry
-	(*v1.SubmitRequest)(nil),          // 92: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),            // 93: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),         // 94: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),         // 95: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),           // 96: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),        // 97: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                   // 98: writ.record.v1.Row
-	(*v11.Purge)(nil),                 // 99: writ.record.v1.Purge
-	(*status.Status)(nil),             // 100: google.rpc.Status
-	(*Link)(nil),                      // 101: writ.node.v1.Link
-	(*Restore)(nil),                   // 102: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 103: writ.node.v1.AuditLog
-	(*v11.Ref)(nil),                   // 104: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 105: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 106: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 107: writ.record.v1.Timer
-	(*v1.Guarantee)(nil),              // 108: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 109: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 110: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 111: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 112: writ.node.v1.Definition
-	(*SearchRequest)(nil),             // 113: writ.node.v1.SearchRequest
-	(*ResumeRequest)(nil),             // 114: writ.node.v1.ResumeRequest
-	(*ListDefinitionsRequest)(nil),    // 115: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 116: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 117: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 118: writ.node.v1.CountCallsRequest
-	(*SearchResponse)(nil),            // 119: writ.node.v1.SearchResponse
-	(*ResumeResponse)(nil),            // 120: writ.node.v1.ResumeResponse
-	(*ListDefinitionsResponse)(nil),   // 121: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 122: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 123: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 124: writ.node.v1.CountCallsResponse
+	(*Patch)(nil),                     // 29: writ.node.v1.Patch
+	(*FieldPatch)(nil),                // 30: writ.node.v1.FieldPatch
+	(*ListRun)(nil),                   // 31: writ.node.v1.ListRun
+	(*StatusRequest)(nil),             // 32: writ.node.v1.StatusRequest
+	(*StatusResponse)(nil),            // 33: writ.node.v1.StatusResponse
+	(*ShardStatus)(nil),               // 34: writ.node.v1.ShardStatus
+	(*MemberStatus)(nil),              // 35: writ.node.v1.MemberStatus
+	(*AuditShardRequest)(nil),         // 36: writ.node.v1.AuditShardRequest
+	(*AuditShardResponse)(nil),        // 37: writ.node.v1.AuditShardResponse
+	(*LaneComparison)(nil),            // 38: writ.node.v1.LaneComparison
+	(*ReplicaHash)(nil),               // 39: writ.node.v1.ReplicaHash
+	(*AuditLanesRequest)(nil),         // 40: writ.node.v1.AuditLanesRequest
+	(*AuditLane)(nil),                 // 41: writ.node.v1.AuditLane
+	(*DiskProbeRequest)(nil),          // 42: writ.node.v1.DiskProbeRequest
+	(*CompactReplicaRequest)(nil),     // 43: writ.node.v1.CompactReplicaRequest
+	(*CompactReplicaResponse)(nil),    // 44: writ.node.v1.CompactReplicaResponse
+	(*DiskProbeResponse)(nil),         // 45: writ.node.v1.DiskProbeResponse
+	(*ListLanesRequest)(nil),          // 46: writ.node.v1.ListLanesRequest
+	(*LaneFilter)(nil),                // 47: writ.node.v1.LaneFilter
+	(*LaneInfo)(nil),                  // 48: writ.node.v1.LaneInfo
+	(*ShowLaneRequest)(nil),           // 49: writ.node.v1.ShowLaneRequest
+	(*ShowLaneResponse)(nil),          // 50: writ.node.v1.ShowLaneResponse
+	(*ChangeLaneRequest)(nil),         // 51: writ.node.v1.ChangeLaneRequest
+	(*ChangeLaneResponse)(nil),        // 52: writ.node.v1.ChangeLaneResponse
+	(*ListOutboxRequest)(nil),         // 53: writ.node.v1.ListOutboxRequest
+	(*OutboxRow)(nil),                 // 54: writ.node.v1.OutboxRow
+	(*ListTimersRequest)(nil),         // 55: writ.node.v1.ListTimersRequest
+	(*ChangeTimerRequest)(nil),        // 56: writ.node.v1.ChangeTimerRequest
+	(*ChangeTimerResponse)(nil),       // 57: writ.node.v1.ChangeTimerResponse
+	(*TimerInfo)(nil),                 // 58: writ.node.v1.TimerInfo
+	(*ListCrashesRequest)(nil),        // 59: writ.node.v1.ListCrashesRequest
+	(*Crash)(nil),                     // 60: writ.node.v1.Crash
+	(*ListCrashesResponse)(nil),       // 61: writ.node.v1.ListCrashesResponse
+	(*ForgetCrashesRequest)(nil),      // 62: writ.node.v1.ForgetCrashesRequest
+	(*ForgetCrashesResponse)(nil),     // 63: writ.node.v1.ForgetCrashesResponse
+	(*SetNodeStateRequest)(nil),       // 64: writ.node.v1.SetNodeStateRequest
+	(*SetNodeStateResponse)(nil),      // 65: writ.node.v1.SetNodeStateResponse
+	(*MoveShardRequest)(nil),          // 66: writ.node.v1.MoveShardRequest
+	(*MoveShardResponse)(nil),         // 67: writ.node.v1.MoveShardResponse
+	(*UpgradeRequest)(nil),            // 68: writ.node.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),           // 69: writ.node.v1.UpgradeResponse
+	(*SetContractRequest)(nil),        // 70: writ.node.v1.SetContractRequest
+	(*SetContractResponse)(nil),       // 71: writ.node.v1.SetContractResponse
+	(*PauseDestinationRequest)(nil),   // 72: writ.node.v1.PauseDestinationRequest
+	(*PauseDestinationResponse)(nil),  // 73: writ.node.v1.PauseDestinationResponse
+	(*LaneName)(nil),                  // 74: writ.node.v1.LaneName
+	(*LookupLanesRequest)(nil),        // 75: writ.node.v1.LookupLanesRequest
+	(*LookupLanesResponse)(nil),       // 76: writ.node.v1.LookupLanesResponse
+	(*NoteCrashesRequest)(nil),        // 77: writ.node.v1.NoteCrashesRequest
+	(*NoteCrashesResponse)(nil),       // 78: writ.node.v1.NoteCrashesResponse
+	(*GuaranteeRequest)(nil),          // 79: writ.node.v1.GuaranteeRequest
+	(*GuaranteeResponse)(nil),         // 80: writ.node.v1.GuaranteeResponse
+	(*AuditFindingsRequest)(nil),      // 81: writ.node.v1.AuditFindingsRequest
+	(*AuditFindingsResponse)(nil),     // 82: writ.node.v1.AuditFindingsResponse
+	(*InspectRequest)(nil),            // 83: writ.node.v1.InspectRequest
+	(*InspectResponse)(nil),           // 84: writ.node.v1.InspectResponse
+	(*InspectedLane)(nil),             // 85: writ.node.v1.InspectedLane
+	(*PurgeLogRequest)(nil),           // 86: writ.node.v1.PurgeLogRequest
+	(*PurgeLogResponse)(nil),          // 87: writ.node.v1.PurgeLogResponse
+	nil,                               // 88: writ.node.v1.MetaState.NodesEntry
+	nil,                               // 89: writ.node.v1.MetaState.SinksEntry
+	nil,                               // 90: writ.node.v1.MetaState.SourcesEntry
+	nil,                               // 91: writ.node.v1.Contract.WindowByKindEntry
+	nil,                               // 92: writ.node.v1.LaneComparison.MarkedEntry
+	nil,                               // 93: writ.node.v1.LaneComparison.SkippedEntry
+	nil,                               // 94: writ.node.v1.SetContractRequest.WindowByKindEntry
+	(*v1.SubmitRequest)(nil),          // 95: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),            // 96: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),         // 97: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),         // 98: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),           // 99: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),        // 100: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                   // 101: writ.record.v1.Row
+	(*v11.Purge)(nil),                 // 102: writ.record.v1.Purge
+	(*status.Status)(nil),             // 103: google.rpc.Status
+	(*Link)(nil),                      // 104: writ.node.v1.Link
+	(*Restore)(nil),                   // 105: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 106: writ.node.v1.AuditLog
+	(*v11.Ref)(nil),                   // 107: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 108: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 109: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 110: writ.record.v1.Timer
+	(*v1.Guarantee)(nil),              // 111: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 112: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 113: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 114: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 115: writ.node.v1.Definition
+	(*SearchRequest)(nil),             // 116: writ.node.v1.SearchRequest
+	(*ResumeRequest)(nil),             // 117: writ.node.v1.ResumeRequest
+	(*ListDefinitionsRequest)(nil),    // 118: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 119: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 120: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 121: writ.node.v1.CountCallsRequest
+	(*SearchResponse)(nil),            // 122: writ.node.v1.SearchResponse
+	(*ResumeResponse)(nil),            // 123: writ.node.v1.ResumeResponse
+	(*ListDefinitionsResponse)(nil),   // 124: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 125: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 126: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 127: writ.node.v1.CountCallsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
-	92,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	93,  // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	94,  // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	94,  // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	95,  // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	96,  // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	97,  // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
-	98,  // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
-	99,  // 8: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
+	95,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	96,  // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	97,  // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	97,  // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	98,  // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	99,  // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	100, // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	101, // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	102, // 8: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
 	11,  // 9: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
 	6,   // 10: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
-	10,  // 11: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
-	7,   // 12: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	100, // 13: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
-	0,   // 14: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
-	31,  // 15: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	101, // 16: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	85,  // 17: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
-	25,  // 18: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
-	27,  // 19: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
-	23,  // 20: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
-	22,  // 21: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	102, // 22: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	86,  // 23: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	87,  // 24: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
-	21,  // 25: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	103, // 26: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
-	1,   // 27: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
-	26,  // 28: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	88,  // 29: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
-	20,  // 30: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
-	20,  // 31: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	31,  // 32: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	32,  // 33: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	36,  // 34: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	35,  // 35: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	89,  // 36: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	90,  // 37: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	104, // 38: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	104, // 39: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	44,  // 40: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	104, // 41: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	104, // 42: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	105, // 43: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	71,  // 44: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	45,  // 45: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	98,  // 46: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	71,  // 47: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	2,   // 48: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	45,  // 49: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	44,  // 50: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	98,  // 51: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	106, // 52: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	104, // 53: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
-	3,   // 54: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
-	104, // 55: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	107, // 56: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	57,  // 57: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	1,   // 58: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	91,  // 59: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	27,  // 60: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	23,  // 61: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	23,  // 62: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	104, // 63: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	104, // 64: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	71,  // 65: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	38,  // 66: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	21,  // 67: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	108, // 68: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	104, // 69: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	104, // 70: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	109, // 71: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	110, // 72: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	82,  // 73: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	38,  // 74: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	111, // 75: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	104, // 76: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	105, // 77: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	98,  // 78: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	24,  // 79: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	112, // 80: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	112, // 81: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	4,   // 82: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	8,   // 83: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	12,  // 84: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	14,  // 85: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	16,  // 86: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	18,  // 87: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	72,  // 88: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	74,  // 89: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	76,  // 90: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	113, // 91: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	29,  // 92: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	33,  // 93: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	37,  // 94: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	39,  // 95: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	43,  // 96: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	61,  // 97: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	63,  // 98: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	40,  // 99: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	83,  // 100: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	65,  // 101: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	114, // 102: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	67,  // 103: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	78,  // 104: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	46,  // 105: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	48,  // 106: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	69,  // 107: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	52,  // 108: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	53,  // 109: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	56,  // 110: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	59,  // 111: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	50,  // 112: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	80,  // 113: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	115, // 114: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	116, // 115: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	117, // 116: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	118, // 117: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	5,   // 118: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	9,   // 119: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	13,  // 120: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	15,  // 121: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	17,  // 122: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	19,  // 123: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	73,  // 124: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	75,  // 125: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	77,  // 126: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	119, // 127: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	30,  // 128: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	34,  // 129: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	38,  // 130: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	42,  // 131: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	45,  // 132: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	62,  // 133: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	64,  // 134: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	41,  // 135: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	84,  // 136: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	66,  // 137: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	120, // 138: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	68,  // 139: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	79,  // 140: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	47,  // 141: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	49,  // 142: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	70,  // 143: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	55,  // 144: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	54,  // 145: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	58,  // 146: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	60,  // 147: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	51,  // 148: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	81,  // 149: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	121, // 150: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	122, // 151: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	123, // 152: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	124, // 153: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	118, // [118:154] is the sub-list for method output_type
-	82,  // [82:118] is the sub-list for method input_type
-	82,  // [82:82] is the sub-list for extension type_name
-	82,  // [82:82] is the sub-list for extension extendee
-	0,   // [0:82] is the sub-list for field type_name
+	8,   // 11: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
+	10,  // 12: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
+	7,   // 13: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
+	103, // 14: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	0,   // 15: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
+	34,  // 16: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
+	104, // 17: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	88,  // 18: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	25,  // 19: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
+	27,  // 20: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
+	23,  // 21: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
+	22,  // 22: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
+	105, // 23: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	89,  // 24: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	90,  // 25: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	21,  // 26: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
+	106, // 27: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	1,   // 28: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
+	26,  // 29: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
+	91,  // 30: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	20,  // 31: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
+	29,  // 32: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
+	30,  // 33: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
+	31,  // 34: writ.node.v1.FieldPatch.runs:type_name -> writ.node.v1.ListRun
+	29,  // 35: writ.node.v1.FieldPatch.patch:type_name -> writ.node.v1.Patch
+	20,  // 36: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
+	34,  // 37: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	35,  // 38: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	39,  // 39: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	38,  // 40: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	92,  // 41: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	93,  // 42: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	107, // 43: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	107, // 44: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	47,  // 45: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	107, // 46: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	107, // 47: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	108, // 48: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	74,  // 49: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	48,  // 50: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	101, // 51: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	74,  // 52: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	2,   // 53: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	48,  // 54: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	47,  // 55: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	101, // 56: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	109, // 57: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	107, // 58: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	3,   // 59: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
+	107, // 60: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	110, // 61: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	60,  // 62: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	1,   // 63: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	94,  // 64: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	27,  // 65: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	23,  // 66: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	23,  // 67: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	107, // 68: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	107, // 69: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	74,  // 70: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	41,  // 71: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	21,  // 72: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	111, // 73: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	107, // 74: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	107, // 75: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	112, // 76: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	113, // 77: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	85,  // 78: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	41,  // 79: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	114, // 80: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	107, // 81: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	108, // 82: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	101, // 83: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	24,  // 84: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	115, // 85: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	115, // 86: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	4,   // 87: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	8,   // 88: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	12,  // 89: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	14,  // 90: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	16,  // 91: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	18,  // 92: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	75,  // 93: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	77,  // 94: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	79,  // 95: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	116, // 96: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	32,  // 97: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	36,  // 98: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	40,  // 99: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	42,  // 100: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	46,  // 101: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	64,  // 102: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	66,  // 103: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	43,  // 104: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	86,  // 105: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	68,  // 106: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	117, // 107: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	70,  // 108: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	81,  // 109: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	49,  // 110: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	51,  // 111: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	72,  // 112: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	55,  // 113: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	56,  // 114: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	59,  // 115: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	62,  // 116: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	53,  // 117: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	83,  // 118: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	118, // 119: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	119, // 120: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	120, // 121: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	121, // 122: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	5,   // 123: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	9,   // 124: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	13,  // 125: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	15,  // 126: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	17,  // 127: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	19,  // 128: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	76,  // 129: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	78,  // 130: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	80,  // 131: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	122, // 132: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	33,  // 133: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	37,  // 134: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	41,  // 135: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	45,  // 136: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	48,  // 137: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	65,  // 138: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	67,  // 139: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	44,  // 140: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	87,  // 141: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	69,  // 142: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	123, // 143: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	71,  // 144: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	82,  // 145: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	50,  // 146: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	52,  // 147: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	73,  // 148: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	58,  // 149: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	57,  // 150: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	61,  // 151: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	63,  // 152: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	54,  // 153: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	84,  // 154: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	124, // 155: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	125, // 156: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	126, // 157: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	127, // 158: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	123, // [123:159] is the sub-list for method output_type
+	87,  // [87:123] is the sub-list for method input_type
+	87,  // [87:87] is the sub-list for extension type_name
+	87,  // [87:87] is the sub-list for extension extendee
+	0,   // [0:87] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
@@ -6961,15 +7253,15 @@ func file_writ_node_v1_node_proto_init() {
 		(*ForwardResponse_Outcome)(nil),
 	}
 	file_writ_node_v1_node_proto_msgTypes[12].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[43].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[63].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[46].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[66].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   88,
+			NumMessages:   91,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

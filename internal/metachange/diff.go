@@ -1,0 +1,125 @@
+package metachange
+
+import (
+	"bytes"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// diff returns the patch from one message to another, or nil if they differ in unknown fields,
+// which a patch cannot name.
+func diff(from, to protoreflect.Message) (*nodev1.Patch, error) {
+	if !bytes.Equal(from.GetUnknown(), to.GetUnknown()) {
+		return nil, nil
+	}
+	p, fields := &nodev1.Patch{}, from.Descriptor().Fields()
+	for i := range fields.Len() {
+		f, err := diffField(from, to, fields.Get(i))
+		if err != nil {
+			return nil, err
+		}
+		if f != nil {
+			p.Fields = append(p.Fields, f)
+		}
+	}
+	return p, nil
+}
+
+// diffField returns nil if the field is the same in both.
+func diffField(from, to protoreflect.Message, field protoreflect.FieldDescriptor) (_ *nodev1.FieldPatch, err error) {
+	was, is := from.Get(field), to.Get(field)
+	if from.Has(field) == to.Has(field) && equal(field, was, is) {
+		return nil, nil
+	}
+	f := &nodev1.FieldPatch{Number: int32(field.Number())}
+	values, removed := from.New(), from.New()
+	switch {
+	case field.IsMap():
+		diffMap(was.Map(), is.Map(), values.Mutable(field).Map(), removed.Mutable(field).Map())
+	case !to.Has(field):
+	case field.Message() == nil || !from.Has(field):
+		values.Set(field, is)
+	case field.IsList():
+		f.Runs, err = diffList(was.List(), is.List(), values.Mutable(field).List())
+	default:
+		if f.Patch, err = diff(was.Message(), is.Message()); f.Patch == nil {
+			values.Set(field, is)
+		}
+	}
+	if err == nil {
+		f.Values, err = proto.Marshal(values.Interface())
+	}
+	if err == nil {
+		f.Removed, err = proto.Marshal(removed.Interface())
+	}
+	return f, err
+}
+
+// equal is Value.Equal, but several times faster for a list of messages.
+func equal(field protoreflect.FieldDescriptor, a, b protoreflect.Value) bool {
+	if !field.IsList() || field.Message() == nil {
+		return a.Equal(b)
+	}
+	x, y := a.List(), b.List()
+	same := x.Len() == y.Len()
+	for i := 0; same && i < x.Len(); i++ {
+		same = proto.Equal(x.Get(i).Message().Interface(), y.Get(i).Message().Interface())
+	}
+	return same
+}
+
+func diffMap(was, is, changed, removed protoreflect.Map) {
+	for key, value := range is.Range {
+		if !was.Has(key) || !was.Get(key).Equal(value) {
+			changed.Set(key, value)
+		}
+	}
+	for key := range was.Range {
+		if !is.Has(key) {
+			removed.Set(key, removed.NewValue())
+		}
+	}
+}
+
+// diffList finds the elements of the new list in the old one by their encoding, and appends the
+// others to inserted.
+func diffList(was, is, inserted protoreflect.List) ([]*nodev1.ListRun, error) {
+	encode := func(v protoreflect.Value) (string, error) {
+		b, err := proto.MarshalOptions{Deterministic: true}.Marshal(v.Message().Interface())
+		return string(b), err
+	}
+	old, index := make([]string, was.Len()), make(map[string]uint32, was.Len())
+	for i := len(old) - 1; i >= 0; i-- {
+		encoded, err := encode(was.Get(i))
+		if err != nil {
+			return nil, err
+		}
+		old[i], index[encoded] = encoded, uint32(i)
+	}
+	runs := []*nodev1.ListRun{{}}
+	for i := range is.Len() {
+		encoded, err := encode(is.Get(i))
+		if err != nil {
+			return nil, err
+		}
+		run := runs[len(runs)-1]
+		if next := int(run.From + run.Kept); run.Kept > 0 && next < len(old) && old[next] == encoded {
+			run.Kept++
+			continue
+		}
+		if run.Kept > 0 {
+			run = &nodev1.ListRun{}
+			runs = append(runs, run)
+		}
+		if at, found := index[encoded]; found {
+			run.From, run.Kept = at, 1
+		} else {
+			run.Inserted++
+			inserted.Append(is.Get(i))
+		}
+	}
+	return runs, nil
+}

@@ -1,0 +1,59 @@
+// Package metachange encodes and applies the commands of the meta group. A command is a
+// compare-and-set on the state's version. It holds the whole next state, or from
+// format.MetaPatches on only what differs. Patches work on any field, by reflection.
+package metachange
+
+import (
+	"cmp"
+	"errors"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/internal/format"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// ErrOutdated is the result of a command whose base version is not the state's.
+var ErrOutdated = errors.New("the meta state was changed concurrently")
+
+// Encode gives next the version after that of base, and returns the command that leads there.
+// The command is nil if the two states are equal.
+func Encode(base, next *nodev1.MetaState) (_ []byte, err error) {
+	if proto.Equal(base, next) {
+		return nil, nil
+	}
+	next.Version = base.GetVersion() + 1
+	// A command that raises the active format is itself of the one before: whoever
+	// does not read the new one learns from it why it is left out.
+	command := &nodev1.MetaCommand{BaseVersion: base.GetVersion(), Format: max(base.GetActiveFormat(), format.Base)}
+	if command.Format >= format.MetaPatches {
+		if command.Patch, err = diff(base.ProtoReflect(), next.ProtoReflect()); err != nil {
+			return nil, err
+		}
+	}
+	if command.Patch == nil {
+		command.Next = next
+	}
+	return proto.Marshal(command)
+}
+
+// Apply returns the state after a command, which shares all unchanged parts with the given one.
+// With an error it returns the given state.
+func Apply(state *nodev1.MetaState, encoded []byte) (*nodev1.MetaState, error) {
+	command := &nodev1.MetaCommand{}
+	err := proto.Unmarshal(encoded, command)
+	// The format stands first: of a newer command nothing else can be judged.
+	switch err = cmp.Or(format.Check("the command", command.GetFormat()), err); {
+	case err != nil:
+		return state, err
+	case command.GetBaseVersion() != state.GetVersion():
+		return state, ErrOutdated
+	case command.GetPatch() == nil:
+		return cmp.Or(command.GetNext(), &nodev1.MetaState{}), nil
+	}
+	next := &nodev1.MetaState{}
+	if err := patch(next.ProtoReflect(), state.ProtoReflect(), command.GetPatch()); err != nil {
+		return state, err
+	}
+	return next, nil
+}
