@@ -168,6 +168,10 @@ func ReplicaStatus(r *replica.Replica) *nodev1.ShardStatus {
 	}
 	if store := r.Store(); store != nil {
 		view.HashIndex, view.Hash = store.StateHash()
+		if r.Leadership() != nil {
+			_, view.LiveBytes = store.FileBytes()
+			view.Changes = store.Meta().GetCounters().GetChanges()
+		}
 	}
 	return view
 }

@@ -29,7 +29,7 @@ type Agent struct {
 const (
 	agentInterval = time.Second
 	// After calmSteps without work, trouble or a poke, steps are calmIntervals apart: each
-	// asks all nodes about all shards.
+	// step of the controller asks all nodes about their replicas.
 	calmSteps, calmIntervals = 10, 3
 	// A step that may have more to do comes again this soon.
 	agentBusyInterval = 20 * time.Millisecond

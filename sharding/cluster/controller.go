@@ -33,7 +33,7 @@ type ControllerConfig struct {
 	// Grace is how long a node may be out of reach before its replicas are placed
 	// elsewhere. Default 5 min.
 	Grace time.Duration
-	// MovingMax bounds the shards in motion. Default 2.
+	// MovingMax bounds the shards in motion that have a replica on one node. Default 2.
 	MovingMax int
 	Meta      Meta
 	Members   MetaMembers
@@ -69,6 +69,7 @@ type Controller struct {
 	config ControllerConfig
 	notice *notice
 	eyes   *observer
+	rest   *situation // in which the last plan had nothing to do
 }
 
 // NewController makes a controller.
@@ -143,14 +144,7 @@ func (c *Controller) Step(ctx context.Context) (more bool, err error) {
 		more, err = c.placeInitial(ctx, state)
 		return more, errors.Join(memberErr, err)
 	}
-	var why sharding.Change
-	more, err = c.update(ctx, func(s *nodev1.MetaState) (err error) {
-		why, err = c.plan(s, seen)
-		return err
-	})
-	if more && why.Reason != "" {
-		c.config.Logger.Info("placement: "+why.Reason, slog.Int("shard", int(why.Placement.Shard)))
-	}
+	more, err = c.place(ctx, state, seen)
 	return more, errors.Join(memberErr, err)
 }
 
@@ -223,33 +217,6 @@ func (c *Controller) placeInitial(ctx context.Context, state *nodev1.MetaState) 
 		c.config.Logger.Info("shards placed", slog.Int("shards", int(c.config.Shards)), slog.Int("nodes", len(state.GetNodes())))
 	}
 	return more, err
-}
-
-// plan notes which shards have formed and takes one step towards the placement
-// that should be.
-func (c *Controller) plan(s *nodev1.MetaState, seen *observation) (sharding.Change, error) {
-	changed := false
-	for _, p := range s.GetShards() {
-		if !p.GetFormed() && seen.led(p.GetShard()) {
-			p.Formed, changed = true, true
-		}
-	}
-	v := sharding.View{
-		Nodes: planNodes(s, seen), Replication: int(s.GetReplication()), MaxMoving: c.config.MovingMax,
-		Phases: map[uint32]sharding.Phase{}, Broken: seen.broken,
-	}
-	for _, p := range s.GetShards() {
-		v.Placements = append(v.Placements, placementOf(p))
-		v.Phases[p.GetShard()] = seen.phase(p)
-	}
-	change, ok := sharding.Next(v, generations(s))
-	if ok {
-		return change, apply(s, change.Placement)
-	}
-	if !changed {
-		return change, errNothing
-	}
-	return change, nil
 }
 
 func generations(s *nodev1.MetaState) func() uint64 {

@@ -31,8 +31,8 @@
 // # Placement
 //
 // The placement is the desired state; a group's committed configuration is the actual one. The
-// controller changes the placement by one step of sharding.Next, a bounded number of
-// shards at a time. The leader of a shard follows with one change of its group at
+// controller changes the placement by sharding.Steps, with a bounded number of shards in
+// motion on each node. The leader of a shard follows with one change of its group at
 // a time: add a learner, wait until it has caught up, promote it, remove the
 // replica that is not wanted. A node drops a replica only when the leader's
 // committed configuration no longer includes it; until then it opens the replica again at

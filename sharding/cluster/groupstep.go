@@ -36,9 +36,12 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 			return p.r.steady(node) && p.report(node).GetMetaVersion() <= p.state.GetVersion()
 		},
 	}
-	step := v.handOver() // raft cannot be kept from electing a node on a low disk
+	p.meet(voters)
+	var step groupStep
 	if fit && !old {
-		step = nextGroupStep(v)
+		step = nextGroupStep(v) // asks no other node if the group is as it should be
+	} else {
+		step = v.handOver() // raft cannot be kept from electing a node on a low disk
 	}
 	ctx, cancel := context.WithTimeout(p.ctx, changeTimeout)
 	defer cancel()

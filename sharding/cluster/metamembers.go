@@ -127,7 +127,7 @@ func nextMemberStep(v memberView) memberStep {
 	}
 	for _, name := range slices.Sorted(maps.Keys(v.nodes)) {
 		s := Server{Node: name, Incarnation: v.nodes[name].GetIncarnation(), Generation: MetaGeneration}
-		if v.nodes[name].GetState() != nodev1.NodeEntry_REMOVED && v.here(s) && !v.named(name) {
+		if v.nodes[name].GetState() != nodev1.NodeEntry_REMOVED && !v.named(name) && v.here(s) {
 			return memberStep{memberAdd, s}
 		}
 	}
@@ -161,7 +161,8 @@ func (v memberView) deadWeigh() bool {
 
 // named reports whether any incarnation of a node is in the configuration.
 func (v memberView) named(node string) bool {
-	return slices.ContainsFunc(slices.Concat(v.voters, v.learners), func(s Server) bool { return s.Node == node })
+	is := func(s Server) bool { return s.Node == node }
+	return slices.ContainsFunc(v.voters, is) || slices.ContainsFunc(v.learners, is)
 }
 
 // gone reports whether a server has to go: its node has another incarnation, or

@@ -21,6 +21,11 @@ type observation struct {
 	// unreachable are the nodes whose gRPC port no other node reaches. They may win elections,
 	// but commands and events would not get to them.
 	unreachable map[string]bool
+	// replicas and leaders index the reports. A leader is one by its own word, the newest if
+	// there are several.
+	replicas map[site]*nodev1.ShardStatus
+	leaders  map[uint32]*nodev1.ShardStatus
+	usage    map[uint32]usage // of the shards that have a leader
 }
 
 // metaReport is what a node says of its replica of the meta group.
@@ -35,6 +40,7 @@ type observer struct {
 	mu     sync.Mutex
 	seen   map[string]time.Time // by name#incarnation: when last seen
 	broken map[site]damage
+	meters map[uint32]*meter
 }
 
 type site struct {
@@ -51,7 +57,7 @@ type damage struct {
 }
 
 func newObserver() *observer {
-	return &observer{seen: map[string]time.Time{}, broken: map[site]damage{}}
+	return &observer{seen: map[string]time.Time{}, broken: map[site]damage{}, meters: map[uint32]*meter{}}
 }
 
 func (o *observer) forget() {
@@ -59,6 +65,7 @@ func (o *observer) forget() {
 	defer o.mu.Unlock()
 	clear(o.seen)
 	clear(o.broken)
+	clear(o.meters)
 }
 
 // observe asks all nodes about their replicas. A node counts as seen if gossip
@@ -94,7 +101,9 @@ func (o *observer) observe(ctx context.Context, c ControllerConfig, state *nodev
 		other := gossip >= 0 && !alive
 		seen.dead[n.Name] = o.since(n.Name+"#"+n.Incarnation, alive || (answered[i] && !other)) > c.Grace
 	}
+	seen.index()
 	o.findBroken(seen, c.Grace)
+	o.measure(seen)
 	return seen
 }
 
@@ -191,7 +200,29 @@ func (o *observer) note(at site, generation uint64, grace time.Duration) {
 
 // report is a node's report about a shard, nil if there is none.
 func (seen *observation) report(node string, shard uint32) *nodev1.ShardStatus {
-	return reportOf(seen.reports[node], shard)
+	return seen.replicas[site{node, shard}]
+}
+
+func (seen *observation) index() {
+	count := 0
+	for _, list := range seen.reports {
+		count += len(list)
+	}
+	seen.replicas, seen.leaders = make(map[site]*nodev1.ShardStatus, count), map[uint32]*nodev1.ShardStatus{}
+	for node, list := range seen.reports {
+		for _, r := range list {
+			if !r.GetLocal() {
+				continue
+			}
+			seen.replicas[site{node, r.GetShard()}] = r
+			if r.GetLeader() != node || r.GetState() != stateServing {
+				continue
+			}
+			if other := seen.leaders[r.GetShard()]; other == nil || r.GetTerm() > other.GetTerm() {
+				seen.leaders[r.GetShard()] = r
+			}
+		}
+	}
 }
 
 func reportOf(list []*nodev1.ShardStatus, shard uint32) *nodev1.ShardStatus {
@@ -204,16 +235,7 @@ func reportOf(list []*nodev1.ShardStatus, shard uint32) *nodev1.ShardStatus {
 
 // leader is the report of the node that leads a shard by its own word, the
 // newest if there are several, nil if there is none.
-func (seen *observation) leader(shard uint32) *nodev1.ShardStatus {
-	var best *nodev1.ShardStatus
-	for node, list := range seen.reports {
-		r := reportOf(list, shard)
-		if r.GetLeader() == node && r.GetState() == stateServing && (best == nil || r.GetTerm() > best.GetTerm()) {
-			best = r
-		}
-	}
-	return best
-}
+func (seen *observation) leader(shard uint32) *nodev1.ShardStatus { return seen.leaders[shard] }
 
 // led reports whether a shard has had a leader.
 func (seen *observation) led(shard uint32) bool { return seen.leader(shard) != nil }

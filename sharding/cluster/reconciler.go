@@ -49,6 +49,9 @@ const (
 type Reconciler struct {
 	config ReconcilerConfig
 	notice *notice
+	// own are the placements in the state ownOf that concern this node. Both belong to Step.
+	own   []*nodev1.ShardPlacement
+	ownOf *nodev1.MetaState
 
 	mu       sync.Mutex            // guards what follows
 	answers  map[string]time.Time  // by node: since when it has answered without a break
@@ -85,7 +88,7 @@ func NewReconciler(c ReconcilerConfig) *Reconciler {
 // State says what is in the way, "" for nothing.
 func (r *Reconciler) State() string { return r.notice.text() }
 
-// Step takes one step for every shard, and reports whether there may be more to
+// Step takes one step for every shard that concerns this node, and reports whether there may be more to
 // do at once. Errors are trouble on the way: the next Step tries again.
 func (r *Reconciler) Step(ctx context.Context) (more bool, err error) {
 	ready, _ := r.config.Placements.Ready() // first: it says nothing of a state read before
@@ -94,12 +97,9 @@ func (r *Reconciler) Step(ctx context.Context) (more bool, err error) {
 		return false, nil
 	}
 	p := &pass{r: r, ctx: ctx, ready: ready, state: state, local: r.config.Replicas.Statuses(), asked: map[string]func() *nodev1.ReportResponse{}}
-	places := state.GetShards()
+	places := p.own()
 	moved, errs := make([]bool, len(places)), make([]error, len(places))
-	slots := make(chan struct{}, shardsAtOnce)
-	each(len(places), func(i int) {
-		slots <- struct{}{}
-		defer func() { <-slots }()
+	eachOf(len(places), shardsAtOnce, func(i int) {
 		moved[i], errs[i] = p.shard(places[i])
 		if errs[i] != nil {
 			errs[i] = fmt.Errorf("shard %d: %w", places[i].GetShard(), errs[i])
@@ -124,6 +124,40 @@ type pass struct {
 
 	mu    sync.Mutex
 	asked map[string]func() *nodev1.ReportResponse
+}
+
+// own lists the shards that are placed here, open here, or kept on this node's disk. Only a
+// new state can add to them.
+func (p *pass) own() []*nodev1.ShardPlacement {
+	r := p.r
+	if r.ownOf == p.state {
+		return r.own
+	}
+	open := make(map[uint32]bool, len(p.local))
+	for _, here := range p.local {
+		open[here.GetShard()] = true
+	}
+	r.own, r.ownOf = nil, p.state
+	for _, place := range p.state.GetShards() {
+		if open[place.GetShard()] || p.localReplica(place) != nil || r.config.Replicas.Kept(place.GetShard(), place.GetEpoch()) != 0 {
+			r.own = append(r.own, place)
+		}
+	}
+	r.own = slices.Clip(r.own)
+	return r.own
+}
+
+// meet asks the nodes that have never answered, or not the last time, so that they count as
+// steady by the time that one is to lead.
+func (p *pass) meet(servers []Server) {
+	for _, s := range servers {
+		p.r.mu.Lock()
+		_, known := p.r.answers[s.Node]
+		p.r.mu.Unlock()
+		if !known && s.Node != p.r.config.Node {
+			p.report(s.Node)
+		}
+	}
 }
 
 // report asks a node about its replicas; nil if it does not answer.

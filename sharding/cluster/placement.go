@@ -1,0 +1,114 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
+)
+
+// stepsAtOnce bounds the steps in one change of the meta state.
+const stepsAtOnce = 128
+
+// situation is all that a plan depends on.
+type situation struct {
+	state  *nodev1.MetaState
+	nodes  []sharding.Node
+	phases map[uint32]sharding.Phase
+	broken map[uint64]bool
+}
+
+func situationOf(s *nodev1.MetaState, seen *observation) *situation {
+	return &situation{s, planNodes(s, seen), phases(s, seen), seen.broken}
+}
+
+func (s *situation) equal(other *situation) bool {
+	return other != nil && s.state == other.state && slices.Equal(s.nodes, other.nodes) && maps.Equal(s.phases, other.phases) && maps.Equal(s.broken, other.broken)
+}
+
+// phases lists the shards that are not settled.
+func phases(s *nodev1.MetaState, seen *observation) map[uint32]sharding.Phase {
+	all := map[uint32]sharding.Phase{}
+	for _, p := range s.GetShards() {
+		if phase := seen.phase(p); phase != sharding.Settled {
+			all[p.GetShard()] = phase
+		}
+	}
+	return all
+}
+
+// plan is the next steps from one version of the state.
+type plan struct {
+	version    uint64
+	steps      []sharding.Change
+	generation uint64 // the last one given out
+}
+
+func (c *Controller) plan(now *situation) plan {
+	shards := now.state.GetShards()
+	v := sharding.View{
+		Nodes: now.nodes, Phases: now.phases, Broken: now.broken, Replication: int(now.state.GetReplication()),
+		MaxMoving: len(shards), MaxMovingPerNode: c.config.MovingMax,
+		Placements: make([]sharding.Placement, len(shards)), Weights: map[uint32]sharding.Weight{},
+	}
+	for i, p := range shards {
+		if v.Placements[i] = placementOf(p); weightOf(p) != (sharding.Weight{}) {
+			v.Weights[p.GetShard()] = weightOf(p)
+		}
+	}
+	next := plan{version: now.state.GetVersion(), generation: now.state.GetReplicaGeneration()}
+	next.steps = sharding.Steps(v, stepsAtOnce, func() uint64 {
+		next.generation++
+		return next.generation
+	})
+	return next
+}
+
+// place records what was seen of the shards, and takes the next steps towards the placement that
+// should be. It reports whether it changed the state.
+func (c *Controller) place(ctx context.Context, state *nodev1.MetaState, seen *observation) (more bool, err error) {
+	formed := func(p *nodev1.ShardPlacement) bool { return !p.GetFormed() && seen.led(p.GetShard()) }
+	weights := c.eyes.reweigh(state)
+	if len(weights) > 0 || slices.ContainsFunc(state.GetShards(), formed) {
+		return c.update(ctx, func(s *nodev1.MetaState) error {
+			for _, p := range s.GetShards() {
+				p.Formed = p.GetFormed() || formed(p)
+				if w, ok := weights[p.GetShard()]; ok {
+					p.SizeWeight, p.LoadWeight = w.Size, w.Load
+				}
+			}
+			return nil
+		})
+	}
+	now := situationOf(state, seen)
+	if now.equal(c.rest) {
+		return false, nil
+	}
+	next := c.plan(now)
+	if len(next.steps) == 0 {
+		c.rest = now
+		return false, nil
+	}
+	err = c.config.Meta.Update(ctx, func(s *nodev1.MetaState) error {
+		if s.GetVersion() != next.version {
+			next = c.plan(situationOf(s, seen))
+		}
+		s.ReplicaGeneration = next.generation
+		var errs []error
+		for _, step := range next.steps {
+			errs = append(errs, apply(s, step.Placement))
+		}
+		return errors.Join(errs...)
+	})
+	if err != nil {
+		return false, err
+	}
+	for _, step := range next.steps {
+		c.config.Logger.Info("placement: "+step.Reason, slog.Int("shard", int(step.Placement.Shard)))
+	}
+	return true, nil
+}

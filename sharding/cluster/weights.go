@@ -1,0 +1,102 @@
+package cluster
+
+import (
+	"math"
+	"time"
+
+	"writ/internal/format"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
+)
+
+const (
+	// A shard with baseBytes, or with baseLoad changes per second, weighs twice as much as an
+	// empty and idle one.
+	baseBytes = 128 << 20
+	baseLoad  = 500
+	// loadWindow is the time over which load is averaged.
+	loadWindow = time.Minute
+	// A stored weight is replaced when the measured one has differed from it by more than
+	// weightMargin for all of weightPatience. So neither noise nor a burst moves a shard.
+	weightMargin   = 0.25
+	weightPatience = 5 * time.Minute
+)
+
+// usage is a shard's bytes in use, and its changes per second over about loadWindow.
+type usage struct {
+	Bytes int64
+	Load  float64
+}
+
+// meter follows the reports of a shard's leaders.
+type meter struct {
+	usage
+	changes uint64
+	at      time.Time // of the last report
+	differs time.Time // since when the stored weight is off; zero: it is not
+}
+
+// measure updates the meters, and drops those of shards that are no longer reported.
+func (o *observer) measure(seen *observation) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	now := time.Now()
+	seen.usage = make(map[uint32]usage, len(seen.leaders))
+	for shard, r := range seen.leaders {
+		m := o.meters[shard]
+		switch {
+		case r.GetLiveBytes() == 0: // its term has not begun, or its version is older
+			continue
+		case m == nil:
+			m = &meter{}
+			o.meters[shard] = m
+		case now.After(m.at):
+			elapsed := now.Sub(m.at).Seconds()
+			rate := float64(r.GetChanges()-min(m.changes, r.GetChanges())) / elapsed
+			m.Load += (rate - m.Load) * -math.Expm1(-elapsed/loadWindow.Seconds())
+		}
+		m.Bytes, m.changes, m.at = r.GetLiveBytes(), r.GetChanges(), now
+		seen.usage[shard] = m.usage
+	}
+	for shard, m := range o.meters {
+		if now.Sub(m.at) > loadWindow {
+			delete(o.meters, shard)
+		}
+	}
+}
+
+func weightOf(p *nodev1.ShardPlacement) sharding.Weight {
+	return sharding.Weight{Size: p.GetSizeWeight(), Load: p.GetLoadWeight()}
+}
+
+// reweigh returns the weights that should replace stored ones. They are stored so that a new
+// leader of the meta group, which has measured nothing yet, plans as the last one did.
+func (o *observer) reweigh(s *nodev1.MetaState) map[uint32]sharding.Weight {
+	if activeFormat(s) < format.Weights {
+		return nil
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	now, due := time.Now(), map[uint32]sharding.Weight{}
+	for _, p := range s.GetShards() {
+		m := o.meters[p.GetShard()]
+		if m == nil {
+			continue
+		}
+		stored := weightOf(p)
+		measured := sharding.Weight{Size: uint32(m.Bytes * sharding.BaseWeight / baseBytes), Load: uint32(m.Load * sharding.BaseWeight / baseLoad)}
+		switch {
+		case near(stored.Size, measured.Size) && near(stored.Load, measured.Load):
+			m.differs = time.Time{}
+		case m.differs.IsZero():
+			m.differs = now
+		case now.Sub(m.differs) >= weightPatience:
+			due[p.GetShard()] = measured
+		}
+	}
+	return due
+}
+
+func near(stored, measured uint32) bool {
+	return math.Abs(float64(stored)-float64(measured)) <= weightMargin*float64(sharding.BaseWeight+stored)
+}
