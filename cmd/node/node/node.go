@@ -62,8 +62,9 @@ type Node struct {
 	sources  *source.Sources
 	secrets  connectors.Secrets
 
-	healthDue *time.Timer // of syncHealth
-	agreed    atomic.Bool // the contract is one that this node can keep
+	healthDue *time.Timer   // of syncHealth
+	routesDue chan struct{} // of spreadRoutes
+	agreed    atomic.Bool   // the contract is one that this node can keep
 	failed    chan error
 	cancel    context.CancelFunc
 	wg        sync.WaitGroup
@@ -102,7 +103,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.local.MemoryCap = &caps.Cap{Name: "memory-max-mb", Max: cfg.Caps.Memory, Measure: n.local.MeasureMemory}
 	n.local.DiskCap = &caps.Cap{Name: "disk-max-mb", Max: cfg.Caps.Disk, Measure: n.local.StoredBytes}
 	n.admin = adminserver.New(n.local)
-	n.healthDue = time.NewTimer(0)
+	n.healthDue, n.routesDue = time.NewTimer(0), make(chan struct{}, 1)
 	if err := n.open(); err != nil {
 		return nil, errors.Join(err, n.close(context.Background()))
 	}
@@ -116,6 +117,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 		n.wg.Go(func() { n.check(serveHTTP(port.server, n.keys.Network.Listen(bounded, tlsnet.HTTP))) })
 	}
 	n.wg.Go(func() { n.watchGossip(ctx) })
+	n.wg.Go(func() { n.spreadRoutes(ctx) })
 	n.wg.Go(func() { n.local.Mesh.Run(ctx) })
 	n.wg.Go(func() { n.metrics.History().Run(ctx, n.local.Backlog) })
 	n.wg.Go(func() { n.check(n.form(ctx)) })

@@ -23,14 +23,38 @@ func (n *Node) watchGossip(ctx context.Context) {
 	}
 }
 
-// routesChanged wakes whoever waits for a leader.
+// routesChanged wakes whoever waits for a leader: calls at once, and the others through spreadRoutes.
 func (n *Node) routesChanged() {
 	n.router.Wake()
-	n.healthDue.Reset(0)
-	if p := n.local.Parts(); p != nil {
-		p.Runtime.RoutesChanged()
-		n.catalog.Poke()
-		p.Agent.Poke()
+	select {
+	case n.routesDue <- struct{}{}:
+	default:
+	}
+}
+
+// gatherRoutes is the least time between two wake-ups of the parts that walk over their shards.
+// When a node fails, all of its shards get new leaders within moments.
+const gatherRoutes = 20 * time.Millisecond
+
+// spreadRoutes passes the first change on at once, and those that follow it together.
+func (n *Node) spreadRoutes(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-n.routesDue:
+		}
+		n.healthDue.Reset(0)
+		if p := n.local.Parts(); p != nil {
+			p.Runtime.RoutesChanged()
+			n.catalog.Poke()
+			p.Agent.Poke()
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(gatherRoutes):
+		}
 	}
 }
 

@@ -85,3 +85,5 @@ func (forwardService) notice(n *writv1.StreamNotice) proto.Message {
 }
 
 func (forwardService) routes() *writv1.Routes { return nil }
+
+func (forwardService) routesStale() <-chan struct{} { return nil }

@@ -16,8 +16,6 @@ import (
 )
 
 const (
-	// routesEvery is how often a busy shared stream is told who leads.
-	routesEvery = 250 * time.Millisecond
 	// sharedFrom is the least limit of calls on a connection at which streams are shared.
 	// They last, and would leave no room for other calls.
 	sharedFrom = 8
@@ -37,8 +35,7 @@ type streamCalls[Req streamRequest] interface {
 	refusal(err error, tag uint64) proto.Message
 	notice(n *writv1.StreamNotice) proto.Message
 	answered(answer proto.Message, began time.Time)
-	// routes may be nil.
-	routes() *writv1.Routes
+	routeSource
 }
 
 // streamServer answers the commands of one stream, each with its own context. Its workers
@@ -51,7 +48,8 @@ type streamServer[Req streamRequest] struct {
 	// Of the goroutine that receives.
 	window, workers int
 	shared          bool
-	routed          time.Time
+
+	teller routeTeller
 
 	jobs    chan streamJob[Req]
 	running sync.WaitGroup
@@ -105,8 +103,8 @@ func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Re
 }
 
 func (s *streamServer[Req]) share(window int, stopping, ended <-chan struct{}) {
-	s.shared, s.window, s.routed = true, window, time.Now()
-	s.send(s.calls.notice(&writv1.StreamNotice{Window: uint32(window), Routes: s.calls.routes()}))
+	s.shared, s.window = true, window
+	s.send(s.calls.notice(&writv1.StreamNotice{Window: uint32(window), Routes: s.teller.due(s.calls)}))
 	s.running.Go(func() {
 		select {
 		case <-stopping:
@@ -117,11 +115,10 @@ func (s *streamServer[Req]) share(window int, stopping, ended <-chan struct{}) {
 }
 
 func (s *streamServer[Req]) tellRoutes() {
-	if !s.shared || time.Since(s.routed) < routesEvery {
+	if !s.shared {
 		return
 	}
-	s.routed = time.Now()
-	if routes := s.calls.routes(); routes != nil {
+	if routes := s.teller.due(s.calls); routes != nil {
 		s.send(s.calls.notice(&writv1.StreamNotice{Routes: routes}))
 	}
 }
@@ -182,6 +179,7 @@ func (s *streamServer[Req]) answer(ctx context.Context, req Req) (answer proto.M
 	answer, err := s.calls.answer(ctx, req)
 	if err != nil {
 		logUntyped(s.log, err)
+		s.teller.failed(err)
 		return s.calls.refusal(err, req.GetTag())
 	}
 	return answer

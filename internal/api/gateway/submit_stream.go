@@ -56,6 +56,13 @@ func (c submitCalls) answer(ctx context.Context, req *writv1.SubmitRequest) (pro
 	return c.service.submit(ctx, id.Tenant, id.Caller(), req)
 }
 
+func (c submitCalls) routesStale() <-chan struct{} {
+	if router, ok := c.service.forwarder.(*Router); ok {
+		return router.wakeup()
+	}
+	return nil
+}
+
 func (submitCalls) refusal(err error, tag uint64) proto.Message { return refused(err, tag) }
 
 func (submitCalls) notice(n *writv1.StreamNotice) proto.Message {
