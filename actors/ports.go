@@ -73,6 +73,17 @@ type Transport interface {
 	DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(lane int, answer *nodev1.DeliverResponse, err error)) error
 }
 
+// Bundler is a [Transport] that carries the batches for several shards in one call.
+type Bundler interface {
+	// LeaderOf is the node believed to lead a shard, "" if none is known. It must not block.
+	LeaderOf(shard uint32) string
+	// DeliverBundle is DeliverBatch for each of the batches, which name their shards, at the same
+	// time. node is believed to lead them. It calls ended once for each batch, with what
+	// DeliverBatch would return, and returns when all have ended.
+	DeliverBundle(ctx context.Context, node string, batches []*nodev1.DeliverBatchRequest,
+		answered func(batch, lane int, answer *nodev1.DeliverResponse, err error), ended func(batch int, err error))
+}
+
 // Freshness says how far a shard's local store is and how long ago it was known
 // to be so.
 type Freshness func(shard uint32) (logIndex uint64, age time.Duration)

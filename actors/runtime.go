@@ -206,6 +206,7 @@ func (r *Runtime) keepTime() {
 			return
 		case now := <-ticker.C:
 			r.watchHandlers(now)
+			r.sender.tidy(now)
 			r.mu.RLock()
 			for _, s := range r.shards {
 				r.send(s.shardActor, tick{now: now})

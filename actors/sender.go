@@ -31,24 +31,6 @@ const (
 	laneBytesFew = 2 << 10
 )
 
-// The pace of batches on one route.
-const (
-	// batchDelay is the minimum time that a row waits. It leaves the CPUs free
-	// for the callers that have just been answered.
-	batchDelay = time.Millisecond
-	// Between two batches lies rowInterval for each row of the first, within these bounds.
-	// Rows that travel together share a call, a record and a sync, which they would
-	// otherwise take from commands. Few rows gain little by waiting, a backlog nothing.
-	intervalLeast = 4 * time.Millisecond
-	maxInterval   = 12 * time.Millisecond
-	rowInterval   = time.Millisecond
-	// Every open batch beyond batchesOpen adds batchSlowdown to the interval. A batch is
-	// open until its slowest lane is answered, so a fixed bound would let lanes that hang
-	// stop all others; with none they would use up the streams of a connection.
-	batchesOpen   = 32
-	batchSlowdown = 500 * time.Microsecond
-)
-
 var (
 	errRowGone  = errors.New("the event is no longer in the outbox")
 	errNoAnswer = errors.New("the destination's node gave no answer for the lane")
@@ -79,16 +61,18 @@ type job struct {
 }
 
 // sender packs the deliveries of all relays of a node into batches by destination
-// shard. Each lane goes back to its relay as soon as its own answer is there. It is safe
+// shard, and sends the batches for one node together. Each lane goes back to its relay as soon as its own answer is there. It is safe
 // for concurrent use.
 type sender struct {
-	rt     *Runtime
-	life   context.Context //nolint:containedctx // ends the batches in flight at close
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
+	rt      *Runtime
+	bundler Bundler         // nil if the transport is none
+	life    context.Context //nolint:containedctx // ends the batches in flight at close
+	cancel  context.CancelFunc
+	wg      sync.WaitGroup
 
 	mu     sync.Mutex
 	routes map[routeKey]*route
+	shared map[departureKey]*departure
 }
 
 // routeKey keeps apart the lanes that are likely to be slow: however many they are, the
@@ -112,12 +96,13 @@ type unanswered struct {
 // shard has for deliveries, and a quarter of an entity's.
 type route struct {
 	unanswered
+	key        routeKey
 	timeout    time.Duration             // of a batch
 	recipients map[entity.Ref]*recipient // those with jobs, queued or in flight
 	ready      []*recipient              // those with queued jobs and room; they take turns
 	open       int                       // batches in flight
-	next       time.Time                 // the earliest for the next one
-	timer      *time.Timer               // not nil from when a batch is planned until it is packed
+	planned    bool                      // from when it joins a departure until its batch is packed
+	alone      departure                 // for batches that share no call
 }
 
 // recipient is what is sent to one entity.
@@ -129,7 +114,8 @@ type recipient struct {
 
 func newSender(rt *Runtime) *sender {
 	life, cancel := context.WithCancel(context.Background())
-	return &sender{rt: rt, life: life, cancel: cancel, routes: map[routeKey]*route{}}
+	bundler, _ := rt.cfg.Courier.(Bundler)
+	return &sender{rt: rt, bundler: bundler, life: life, cancel: cancel, routes: map[routeKey]*route{}, shared: map[departureKey]*departure{}}
 }
 
 // queue has a job travel with one of the next batches to its shard.
@@ -140,7 +126,7 @@ func (s *sender) queue(j *job) {
 	defer s.mu.Unlock()
 	r := s.routes[key]
 	if r == nil {
-		r = &route{recipients: map[entity.Ref]*recipient{}, timeout: s.rt.cfg.SendTimeout}
+		r = &route{key: key, recipients: map[entity.Ref]*recipient{}, timeout: s.rt.cfg.SendTimeout}
 		if key.outside {
 			r.timeout *= outsideTimeouts
 		}
@@ -169,25 +155,18 @@ func (s *sender) sendable(r *route) bool {
 	return len(r.ready) > 0 && 2*r.lanes < limits.ShardCalls && 2*r.bytes < limits.ShardBytes && s.life.Err() == nil
 }
 
-// plan sets the time of a route's next batch. The caller holds mu.
-func (s *sender) plan(r *route) {
-	if r.timer != nil || !s.sendable(r) {
-		return
-	}
-	slowdown := time.Duration(max(0, r.open-batchesOpen)) * batchSlowdown
-	s.wg.Add(1)
-	r.timer = time.AfterFunc(max(batchDelay, time.Until(r.next)+slowdown), func() {
-		defer s.wg.Done()
-		s.carry(r, s.pack(r))
-	})
+// parcel is one batch of a route.
+type parcel struct {
+	route *route
+	jobs  []*job // those that have an answer are nil
+	rows  int
+	bytes int64
 }
 
-// pack takes the jobs of one batch and reads their rows.
-func (s *sender) pack(r *route) (jobs []*job) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	rows, size := 0, int64(0)
-	for len(jobs) < batchLanes && size < batchBytes && s.sendable(r) {
+// pack takes the jobs of one batch and reads their rows. The caller holds mu.
+func (s *sender) pack(r *route) *parcel {
+	p := &parcel{route: r}
+	for len(p.jobs) < batchLanes && p.bytes < batchBytes && s.sendable(r) {
 		t := shift(&r.ready)
 		j, most := shift(&t.jobs), batchBytes
 		if 4*r.bytes >= s.rt.cfg.Limits.ShardBytes {
@@ -201,26 +180,20 @@ func (s *sender) pack(r *route) (jobs []*job) {
 		}
 		s.mu.Lock()
 		if err == nil {
-			r.bytes, t.bytes, size = r.bytes+j.bytes, t.bytes+j.bytes, size+j.bytes
-			rows += len(j.rows)
-			if size <= batchBytes {
-				jobs = append(jobs, j)
+			r.bytes, t.bytes, p.bytes = r.bytes+j.bytes, t.bytes+j.bytes, p.bytes+j.bytes
+			p.rows += len(j.rows)
+			if p.bytes <= batchBytes {
+				p.jobs = append(p.jobs, j)
 			} else { // together they might be too large for a message
 				r.open++
-				s.wg.Go(func() { s.carry(r, []*job{j}) })
+				s.wg.Go(func() { s.carry("", &parcel{route: r, jobs: []*job{j}}) })
 			}
 		}
 		t.ready = false
 		s.offer(r, t)
 	}
-	interval := intervalLeast
-	if rows < batchLanes && size < batchBytes/2 {
-		interval = min(max(interval, time.Duration(rows)*rowInterval), maxInterval)
-	}
 	r.open++
-	r.timer, r.next = nil, time.Now().Add(interval)
-	s.plan(r)
-	return jobs
+	return p
 }
 
 // shift takes the first of a queue.
@@ -267,30 +240,56 @@ func (j *job) read(bytes int) error {
 	return nil
 }
 
-// carry sends one batch and finishes each of its jobs.
-func (s *sender) carry(r *route, jobs []*job) {
-	if len(jobs) > 0 {
-		err := cmp.Or(s.deliver(r, jobs), errNoAnswer)
-		for _, j := range jobs {
-			switch {
-			case j == nil:
-			case mutant.Off(mutant.AnswerPerLane) && slices.Contains(jobs, nil):
-				s.finish(r, j, &nodev1.DeliverResponse{Applied: j.last}, nil)
-			default:
-				s.finish(r, j, nil, err)
-			}
+// carry sends batches in one call, to the given node if there are several, and finishes each
+// of their jobs.
+func (s *sender) carry(node string, parcels ...*parcel) {
+	if err := fault.Point(fault.BeforeSend); err != nil {
+		for _, p := range parcels {
+			s.end(p, err)
+		}
+		return
+	}
+	batches := make([]*nodev1.DeliverBatchRequest, len(parcels))
+	for i, p := range parcels {
+		batches[i] = s.request(p)
+	}
+	answered := func(batch, lane int, answer *nodev1.DeliverResponse, err error) {
+		if p := parcels[batch]; p.jobs[lane] != nil {
+			j := p.jobs[lane]
+			p.jobs[lane] = nil
+			s.finish(p.route, j, answer, cmp.Or(fault.Point(fault.AfterSend), err))
+		}
+	}
+	ctx, cancel := context.WithTimeout(s.life, parcels[0].route.timeout)
+	defer cancel()
+	if len(parcels) > 1 {
+		s.bundler.DeliverBundle(ctx, node, batches, answered, func(batch int, err error) { s.end(parcels[batch], err) })
+		return
+	}
+	s.end(parcels[0], s.rt.cfg.Courier.DeliverBatch(ctx, batches[0], func(lane int, answer *nodev1.DeliverResponse, err error) {
+		answered(0, lane, answer, err)
+	}))
+}
+
+// end finishes the jobs of a batch that got no answer.
+func (s *sender) end(p *parcel, err error) {
+	for _, j := range p.jobs {
+		switch {
+		case j == nil:
+		case mutant.Off(mutant.AnswerPerLane) && slices.Contains(p.jobs, nil):
+			s.finish(p.route, j, &nodev1.DeliverResponse{Applied: j.last}, nil)
+		default:
+			s.finish(p.route, j, nil, cmp.Or(err, errNoAnswer))
 		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r.open--
+	p.route.open--
 }
 
-// deliver makes the call. Jobs that get an answer are finished and set to nil.
-func (s *sender) deliver(r *route, jobs []*job) error {
-	if err := fault.Point(fault.BeforeSend); err != nil {
-		return err
-	}
+// request puts the jobs of a batch in order, and makes its message.
+func (s *sender) request(p *parcel) *nodev1.DeliverBatchRequest {
+	jobs := p.jobs
 	// Lanes to one entity stand together, and so share its record. Their order does not
 	// depend on which relay ran first, so that a simulation repeats.
 	slices.SortFunc(jobs, func(a, b *job) int {
@@ -299,20 +298,13 @@ func (s *sender) deliver(r *route, jobs []*job) error {
 		}
 		return compareRefs(&a.relay.ref, &b.relay.ref)
 	})
-	req, rows := &nodev1.DeliverBatchRequest{Lanes: make([]*nodev1.DeliverRequest, len(jobs))}, 0
+	req, rows := &nodev1.DeliverBatchRequest{Shard: p.route.key.shard, Lanes: make([]*nodev1.DeliverRequest, len(jobs))}, 0
 	for i, j := range jobs {
 		req.Lanes[i], j.spans = &nodev1.DeliverRequest{Rows: j.rows, Stamp: j.stamp}, s.rt.sendSpans(j, j.rows)
 		rows += len(j.rows)
 	}
 	s.rt.cfg.Metrics.Add(RowsSent, "", rows)
-	ctx, cancel := context.WithTimeout(s.life, r.timeout)
-	defer cancel()
-	return s.rt.cfg.Courier.DeliverBatch(ctx, req, func(lane int, answer *nodev1.DeliverResponse, err error) {
-		if j := jobs[lane]; j != nil {
-			jobs[lane] = nil
-			s.finish(r, j, answer, cmp.Or(fault.Point(fault.AfterSend), err))
-		}
-	})
+	return req
 }
 
 func compareRefs(a, b *entity.Ref) int {
@@ -346,9 +338,10 @@ func (s *sender) close() {
 	s.mu.Lock()
 	s.cancel()
 	for _, r := range s.routes {
-		if r.timer != nil && r.timer.Stop() {
-			s.wg.Done()
-		}
+		s.callOff(&r.alone)
+	}
+	for _, d := range s.shared {
+		s.callOff(d)
 	}
 	s.mu.Unlock()
 	s.wg.Wait()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"writ/actors"
+	"writ/internal/api/gateway"
 	"writ/internal/format"
 	"writ/internal/localnode"
 	"writ/internal/security/tlsnet"
@@ -82,6 +83,8 @@ func onChange(ctx context.Context, changed func() <-chan struct{}, do func() err
 		}
 	}
 }
+
+var _ actors.Bundler = (*gateway.Router)(nil)
 
 func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) {
 	p = n.local.NewParts()

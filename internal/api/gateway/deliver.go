@@ -6,6 +6,7 @@ import (
 	"io"
 	"sync"
 
+	spb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
@@ -23,11 +24,20 @@ type Answered = func(lane int, answer *nodev1.DeliverResponse, err error)
 // DeliverBatch carries rows of many lanes to the leader of their destinations' shard. It
 // does not wait for a leader: the relays do.
 func (r *Router) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered Answered) error {
+	return r.deliverBatch(ctx, req, answered, nil)
+}
+
+// deliverBatch is DeliverBatch for a batch that may already be on its way in a bundle.
+func (r *Router) deliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered Answered, sent *bundled) error {
 	ref, err := batchRef(req)
 	if err != nil {
 		return err
 	}
 	_, err = toLeader(ctx, r, ref, 0, func(ctx context.Context, at candidate) (none struct{}, _ error) {
+		if first := sent; first != nil && first.node == at.node && first.shard == at.shard {
+			sent = nil
+			return none, first.await(ctx, answered)
+		}
 		own := &nodev1.DeliverBatchRequest{ClusterId: r.cfg.ClusterID(), Shard: at.shard, TermHint: at.term, Lanes: req.GetLanes()}
 		if at.node == r.cfg.Node {
 			return none, r.cfg.Host.DeliverBatch(ctx, own, answered)
@@ -39,6 +49,18 @@ func (r *Router) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchReque
 
 // DeliverBatch hands a batch to a node.
 func (p *Peers) DeliverBatch(ctx context.Context, node string, req *nodev1.DeliverBatchRequest, answered Answered) error {
+	return p.deliver(ctx, node, req, func(a *nodev1.LaneAnswer) {
+		if a.GetLane() < uint32(len(req.GetLanes())) {
+			answered(int(a.GetLane()), a.GetAnswer(), troubleOf(ctx, a))
+		}
+	})
+}
+
+func troubleOf(ctx context.Context, a *nodev1.LaneAnswer) error {
+	return FromStatus(ctx, status.ErrorProto(a.GetTrouble()), true)
+}
+
+func (p *Peers) deliver(ctx context.Context, node string, req *nodev1.DeliverBatchRequest, take func(*nodev1.LaneAnswer)) error {
 	_, err := invoke(ctx, p.pool, node, events, req,
 		func(c nodev1.NodeServiceClient, ctx context.Context, req *nodev1.DeliverBatchRequest, _ ...grpc.CallOption) (*struct{}, error) {
 			stream, err := c.DeliverBatch(ctx, req)
@@ -46,9 +68,7 @@ func (p *Peers) DeliverBatch(ctx context.Context, node string, req *nodev1.Deliv
 				var resp *nodev1.DeliverBatchResponse
 				resp, err = stream.Recv()
 				for _, a := range resp.GetAnswers() {
-					if a.GetLane() < uint32(len(req.GetLanes())) {
-						answered(int(a.GetLane()), a.GetAnswer(), FromStatus(ctx, status.ErrorProto(a.GetTrouble()), true))
-					}
+					take(a)
 				}
 			}
 			if errors.Is(err, io.EOF) {
@@ -61,7 +81,11 @@ func (p *Peers) DeliverBatch(ctx context.Context, node string, req *nodev1.Deliv
 
 // DeliverBatch takes rows of many lanes, and sends their answers as they come.
 func (s *NodeService) DeliverBatch(req *nodev1.DeliverBatchRequest, stream grpc.ServerStreamingServer[nodev1.DeliverBatchResponse]) error {
-	answers := make(chan *nodev1.LaneAnswer, len(req.GetLanes()))
+	count := len(req.GetLanes())
+	for _, batch := range req.GetBundle() {
+		count += len(batch.GetLanes()) + 1
+	}
+	answers := make(chan *nodev1.LaneAnswer, count)
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	defer close(answers)
@@ -74,10 +98,16 @@ func (s *NodeService) DeliverBatch(req *nodev1.DeliverBatchRequest, stream grpc.
 			_ = stream.Send(resp) // a failure ends the stream's context, and with it the batch
 		}
 	})
+	if len(req.GetBundle()) > 0 {
+		s.deliverBundle(stream.Context(), req.GetBundle(), answers)
+		return nil
+	}
 	return s.status(s.deliver(stream.Context(), req, func(lane int, answer *nodev1.DeliverResponse, err error) {
-		answers <- &nodev1.LaneAnswer{Lane: uint32(lane), Answer: answer, Trouble: status.Convert(s.status(err)).Proto()}
+		answers <- &nodev1.LaneAnswer{Lane: uint32(lane), Answer: answer, Trouble: s.trouble(err)}
 	}))
 }
+
+func (s *NodeService) trouble(err error) *spb.Status { return status.Convert(s.status(err)).Proto() }
 
 func (s *NodeService) deliver(ctx context.Context, req *nodev1.DeliverBatchRequest, answered Answered) error {
 	ref, err := batchRef(req)
