@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -263,4 +264,33 @@ func TestMetaLogThatEndsBeforeItsSnapshot(t *testing.T) {
 	if got := m.State().GetNodes()["n"].GetZone(); got != "after" {
 		t.Errorf("after an interrupted installation the state is %q", got)
 	}
+}
+
+// The log is trimmed by its bytes long before it has too many entries, and a restart applies the
+// remaining patches to the snapshot.
+func TestMetaLogIsBoundedInBytes(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, nil)
+	metas := startMeta(t, c)
+	put(t, metas, "first", "z")
+	m := metaLeader(t, metas)
+	if err := m.Update(t.Context(), func(s *nodev1.MetaState) error { s.ActiveFormat = format.MetaPatches; return nil }); err != nil {
+		t.Fatal(err)
+	}
+	const entries = 2 * trailingMin
+	for i := range entries {
+		put(t, metas, "large", fmt.Sprint(i, strings.Repeat("z", int(m.log.limit/(entries-8)))))
+	}
+	eventually(t, "a log within its limit", func() bool {
+		m.log.mu.Lock()
+		defer m.log.mu.Unlock()
+		return m.log.first > 1 && m.log.sizes.total <= m.log.limit
+	})
+	put(t, metas, "last", "z")
+	want := m.State()
+	if err := c.stop(c.nodes[0]); err != nil {
+		t.Fatal(err)
+	}
+	m = metaLeader(t, startMeta(t, c))
+	eventually(t, "the state after a restart", func() bool { return proto.Equal(m.State(), want) })
 }

@@ -10,11 +10,13 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/metachange"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -28,6 +30,10 @@ type world struct {
 	meta   *fakeGroup
 	state  *nodev1.MetaState
 	mu     sync.Mutex // the reconciler works on several shards at once
+
+	reads    uint32       // newest format of the nodes that are added
+	commands []int        // sizes of the meta group's commands
+	reports  atomic.Int64 // that were asked for
 }
 
 type fakeNode struct {
@@ -63,6 +69,8 @@ type fakeGroup struct {
 	voters, learners []Server
 	leader           Server
 	term, commit     uint64
+	bytes            int64
+	changes, rate    uint64 // so far, and per tick
 }
 
 func newWorld(t *testing.T) *world {
@@ -78,7 +86,7 @@ func newWorld(t *testing.T) *world {
 
 // add starts a node with an empty disk.
 func (w *world) add(name, zone string, c ControllerConfig) *fakeNode {
-	n := &fakeNode{w: w, name: name, dir: filepath.Join(w.t.TempDir(), name), replicas: map[uint32]*fakeReplica{}, kept: map[uint32]*fakeReplica{}}
+	n := &fakeNode{w: w, name: name, reads: w.reads, dir: filepath.Join(w.t.TempDir(), name), replicas: map[uint32]*fakeReplica{}, kept: map[uint32]*fakeReplica{}}
 	w.nodes[name] = n
 	n.start(zone, c)
 	return n
@@ -137,6 +145,7 @@ func (w *world) tick() {
 			continue
 		}
 		g.commit += 300
+		g.changes += g.rate
 		for _, s := range slices.Concat(g.voters, g.learners) {
 			if r := w.replica(shard, s); r != nil && live(s) {
 				r.applied = min(g.commit, r.applied+max(1000, g.commit/3))
@@ -290,9 +299,12 @@ func (n *fakeNode) Update(_ context.Context, change func(*nodev1.MetaState) erro
 		if err := change(next); err != nil {
 			return err
 		}
-		next.Version++
-		n.w.state = next
-		return nil
+		command, err := metachange.Encode(n.w.state, next)
+		if command != nil {
+			n.w.commands = append(n.w.commands, len(command))
+			n.w.state, err = metachange.Apply(n.w.state, command)
+		}
+		return err
 	})
 }
 
@@ -356,6 +368,7 @@ func (n *fakeNode) Shards(_ context.Context, node string) ([]*nodev1.ShardStatus
 
 // Report implements NodeReporter.
 func (n *fakeNode) Report(ctx context.Context, node string) (*nodev1.ReportResponse, error) {
+	n.w.reports.Add(1)
 	list, err := n.Shards(ctx, node)
 	if err != nil {
 		return nil, err
@@ -449,6 +462,7 @@ func (n *fakeNode) Statuses() []*nodev1.ShardStatus {
 			s.State, s.Reason = stateFailed, "its disk was full"
 		} else if slices.Contains(slices.Concat(g.voters, g.learners), r.server) {
 			s.Leader, s.Term, s.AppliedIndex, s.CommitIndex = g.leader.Node, g.term, r.applied, g.commit
+			s.LiveBytes, s.Changes = g.bytes+1, g.changes
 			for _, v := range g.voters {
 				s.Voters = append(s.Voters, v.Node)
 			}

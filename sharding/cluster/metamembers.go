@@ -17,9 +17,13 @@ func (c *Controller) manageMembers(ctx context.Context, voters, learners []Serve
 	if len(voters) == 0 {
 		return nil // no configuration is committed yet
 	}
+	alive := map[Server]bool{}
+	for _, m := range c.config.Directory.Members() {
+		alive[Server{Node: m.Name, Incarnation: m.Incarnation}] = m.Alive
+	}
 	step := nextMemberStep(memberView{
 		self: c.config.Node, voters: voters, learners: learners, nodes: state.GetNodes(),
-		here: func(s Server) bool { return c.alive(s.Node, s.Incarnation) },
+		here: func(s Server) bool { return alive[Server{Node: s.Node, Incarnation: s.Incarnation}] },
 		dead: func(s Server) bool { return seen.dead[s.Node] },
 		answers: func(node string) bool {
 			_, ok := seen.meta[node]
@@ -118,7 +122,8 @@ type memberView struct {
 // and the vote of a dead node for a living learner. A learner gets its vote when it
 // has followed: gossip may reach a node that Raft does not, and its vote would count
 // against everyone else's. Votes of dead nodes go also without a learner, if the
-// living ones can then lose one node more.
+// living ones can then lose one node more. At last, while all voters are healthy, votes
+// are spread over the zones, so that the loss of one zone leaves a majority.
 func nextMemberStep(v memberView) memberStep {
 	for _, s := range slices.Concat(v.learners, v.voters) {
 		if v.gone(s) && v.mayRemove(s) {
@@ -131,7 +136,7 @@ func nextMemberStep(v memberView) memberStep {
 			return memberStep{memberAdd, s}
 		}
 	}
-	learner := slices.IndexFunc(v.learners, func(s Server) bool { return v.here(s) && !v.gone(s) && v.follows(s) })
+	learner := v.nextVoter()
 	if learner >= 0 && len(v.voters) < MetaVotersMax {
 		return memberStep{memberPromote, v.learners[learner]}
 	}
@@ -143,7 +148,35 @@ func nextMemberStep(v memberView) memberStep {
 			return memberStep{memberRemove, s}
 		}
 	}
+	if learner >= 0 && !slices.ContainsFunc(v.voters, func(s Server) bool { return !v.here(s) || !v.follows(s) }) {
+		for _, s := range v.voters {
+			if s.Node != v.self && v.votesInZoneOf(s) >= v.votesInZoneOf(v.learners[learner])+2 {
+				return memberStep{memberRemove, s} // it returns as a learner
+			}
+		}
+	}
 	return memberStep{}
+}
+
+// nextVoter is the index of the learner that should get a vote, from the zone that has the
+// fewest; -1 if none is ready.
+func (v memberView) nextVoter() int {
+	best := -1
+	for i, s := range v.learners {
+		if v.here(s) && !v.gone(s) && v.follows(s) && (best < 0 || v.votesInZoneOf(s) < v.votesInZoneOf(v.learners[best])) {
+			best = i
+		}
+	}
+	return best
+}
+
+func (v memberView) votesInZoneOf(s Server) (n int) {
+	for _, voter := range v.voters {
+		if v.nodes[voter.Node].GetZone() == v.nodes[s.Node].GetZone() {
+			n++
+		}
+	}
+	return n
 }
 
 // deadWeigh reports whether the living voters alone could lose more of them than they

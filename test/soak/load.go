@@ -46,7 +46,7 @@ func (n *node) load(ctx context.Context, entities int, duration time.Duration) (
 	defer cancel()
 	every := max(time.Second, (duration / 120).Round(time.Second))
 	var out, said bytes.Buffer
-	bench := exec.CommandContext(ctx, n.writ, "bench", "--json", "--addr", n.address(grpcPort),
+	bench := exec.CommandContext(ctx, n.writ, "bench", "--json", "--addr", addresses(n.cluster, grpcPort),
 		"--entities", strconv.Itoa(entities), "--duration", duration.String(), "--every", every.String())
 	bench.Stdout, bench.Stderr = &out, &said
 	if err := bench.Start(); err != nil {

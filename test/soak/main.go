@@ -43,6 +43,8 @@ func rows() []row {
 		{"restart", "2,000,000 remembered keys, -brief of load, SIGKILL and a restart", restart},
 		{"disk", "disk space per remembered command, after -brief of load on 1,000 entities", disk},
 		{"churn", "three rounds in which -churn new entities emit an event and are deleted", churn},
+		{"shards", "three nodes with 8 and with 64 shards, twice in turns, each under a sixth of -brief of load", manyShards},
+		{"idle", "CPU time of three nodes with 256 shards and no clients, over a third of -brief", idle},
 		{"one-node", "the long run of make peers: one node and PostgreSQL", peers("-long", "-only", "one node|PostgreSQL")},
 		{"three-nodes", "the long run of make peers: three nodes, etcd and JetStream", peers("-long", "-only", "three")},
 		{"short", "the 3-second run of make peers: one node and a bare log", peers("-duration", "3s", "-only", "one node$|bare log")},
@@ -60,7 +62,7 @@ func main() {
 	flag.StringVar(&o.peers, "peers", "dist/peers", "the binary of test/peers")
 	flag.StringVar(&o.dir, "dir", "/var/tmp", "a directory on the disk to measure")
 	flag.StringVar(&o.out, "out", "dist/soak-results", "directory for soak.svg and the samples behind it")
-	flag.IntVar(&o.port, "port", 22200, "the first of 4 free ports on loopback")
+	flag.IntVar(&o.port, "port", 22200, "the first of 12 free ports on loopback")
 	flag.IntVar(&o.memoryMB, "memory-mb", 1024, "memory limit of the container; 0 runs the node without Docker")
 	flag.IntVar(&o.entities, "entities", 1_000_000, "accounts that the load chooses from")
 	flag.IntVar(&o.keys, "keys", 50_000_000, "remembered keys that the row keys starts with")

@@ -17,12 +17,14 @@ import (
 	"time"
 )
 
-// node is a cluster of one node with default flags, in a container if there is a memory limit.
+// node is a node with default flags, in a container if there is a memory limit.
 type node struct {
 	options
-	root  string   // holds the data directory and the log
-	env   []string // added to the node's environment; not in a container
-	flags []string
+	root    string   // holds the data directory and the log
+	env     []string // added to the node's environment; not in a container
+	flags   []string
+	id      string
+	cluster []*node // all of its nodes
 
 	cmd    *exec.Cmd
 	exited chan struct{}
@@ -31,7 +33,8 @@ type node struct {
 
 // withNode runs an experiment on a new data directory, and cleans up after it.
 func withNode(ctx context.Context, o options, experiment func(*node) ([]result, error)) (_ []result, err error) {
-	n := &node{options: o}
+	n := &node{options: o, id: "n1"}
+	n.cluster = []*node{n}
 	if n.writ, err = filepath.Abs(o.writ); err != nil {
 		return nil, err
 	}
@@ -79,14 +82,27 @@ const (
 	httpPort
 	gossipPort
 	raftPort
+	nodePorts
 )
 
 func (n *node) address(port int) string { return "127.0.0.1:" + strconv.Itoa(n.port+port) }
 
+func addresses(nodes []*node, port int) string {
+	return list(nodes, func(n *node) string { return n.address(port) })
+}
+
+func list(nodes []*node, of func(*node) string) string {
+	var all []string
+	for _, n := range nodes {
+		all = append(all, of(n))
+	}
+	return strings.Join(all, ",")
+}
+
 // start returns when the node is ready, and says how long that took.
 func (n *node) start(ctx context.Context) (time.Duration, error) {
 	args := append([]string{
-		n.writ, "serve", "--cluster", "soak", "--id", "n1", "--initial-nodes", "n1", "--dir", n.dataDir(),
+		n.writ, "serve", "--cluster", "soak", "--id", n.id, "--initial-nodes", list(n.cluster, func(n *node) string { return n.id }), "--dir", n.dataDir(),
 		"--grpc", n.address(grpcPort), "--http", n.address(httpPort), "--gossip", n.address(gossipPort), "--raft", n.address(raftPort),
 	}, n.flags...)
 	if n.contained() {

@@ -1,0 +1,56 @@
+package gateway
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"writ/actors/entity"
+	writv1 "writ/proto/writ/v1"
+)
+
+type oneLeader struct {
+	name  string
+	stale chan struct{}
+}
+
+func (l *oneLeader) routes() *writv1.Routes       { return &writv1.Routes{Leaders: []string{l.name}} }
+func (l *oneLeader) routesStale() <-chan struct{} { return l.stale }
+
+func (l *oneLeader) set(name string) {
+	close(l.stale)
+	l.name, l.stale = name, make(chan struct{})
+}
+
+func TestRoutesAreToldWhenTheyChange(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		source, teller := &oneLeader{"n1", make(chan struct{})}, &routeTeller{}
+		notices := func(over time.Duration) (n int) {
+			for end := time.Now().Add(over); time.Now().Before(end); <-time.After(routesEvery / 5) {
+				if teller.due(source) != nil {
+					n++
+				}
+			}
+			return n
+		}
+		if n := notices(40 * time.Second); n != 7 {
+			t.Errorf("%d notices in the first 40 s, want one and six repetitions", n)
+		}
+		for _, step := range []struct {
+			what string
+			do   func()
+			want int
+		}{
+			{"a wake-up without a change", func() { source.set("n1") }, 0},
+			{"an invalid command", func() { teller.failed(entity.Errorf(entity.Invalid, "no")) }, 0},
+			{"a failed attempt", func() { teller.failed(entity.Errorf(entity.NotExecuted, "no")) }, 1},
+			{"a new leader", func() { source.set("n2") }, 1},
+		} {
+			step.do()
+			if n := notices(routesEvery); n != step.want {
+				t.Errorf("%d notices after %s, want %d", n, step.what, step.want)
+			}
+		}
+	})
+}
