@@ -215,6 +215,10 @@ func errCancelled() *entity.Error {
 
 // unreadable answers when the store fails.
 func (a *activation) unreadable(c *call, what string, err error) {
+	if e, ok := errors.AsType[*entity.Error](err); ok && e.Details["refused"] == "sealed" {
+		c.refuse(e) // the store is healthy, and the caller goes on to a child
+		return
+	}
 	a.rt.log.Error("cannot read "+what, a.attr(), errAttr(err))
 	c.refuse(entity.Errorf(entity.NotExecuted, "the %s could not be read: retry with the same key; the log of node %s says why", what, a.rt.cfg.Node))
 }

@@ -7,6 +7,7 @@ import (
 	"writ/actors/entity"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
 )
 
 // Leadership is the right to lead a shard for one term.
@@ -54,10 +55,12 @@ type Store interface {
 	DueTimers(behind string, until int64, limit int, yield func(position string, ref entity.Ref, name string, t *recordv1.Timer)) (next int64, err error)
 	Expirable(logTime int64) (throughGeneration uint64, ok bool)
 	ExpiredThrough() int64
+	// Range holds the hashes of the shard's entities.
+	Range() sharding.Range
 
 	// The rest serves purges (purge.go). Without UsesPurge, there is nothing to find.
 	UsesPurge() bool
-	Fence(sourceShard uint32) ([]byte, error)
+	Fence(source entity.Ref) ([]byte, error)
 	SequenceFloor(ref entity.Ref) (uint64, error)
 	DueEntities(logTime int64, limit int) ([]entity.Ref, error)
 	QueuedLanes(behindSource, behindDestination entity.Ref, limit int, yield func(source, destination entity.Ref)) error

@@ -220,13 +220,14 @@ func (p *purgePass) closeLanes(ctx context.Context, fence []byte) error {
 		return err
 	}
 	var requests []*nodev1.DeliverRequest
+	own := p.shard.store.Range()
 	for _, name := range names {
 		lane, err := p.shard.store.Lane(name.source, name.destination)
 		if err != nil {
 			return err
 		}
 		if lane.GetClosing() {
-			step := &recordv1.Purge{Step: recordv1.Purge_REMOVE_MARK, Number: lane.GetConfirmed(), Fence: fence}
+			step := &recordv1.Purge{Step: recordv1.Purge_REMOVE_MARK, Number: lane.GetConfirmed(), Fence: fence, SourceFirst: own.First, SourceLast: own.Last}
 			requests = append(requests, purgeRequest(step, name.destination, name.source))
 		}
 	}
@@ -384,7 +385,8 @@ func (g *shardActor) takePurge(c *call, d *delivery) {
 	switch step.GetStep() { //nolint:exhaustive // a shard takes the others by itself
 	case recordv1.Purge_QUEUE_LANE:
 	case recordv1.Purge_REMOVE_MARK:
-		step.Number, step.Fence, step.SourceShard = d.purge.GetNumber(), d.purge.GetFence(), g.rt.shardOf(d.source)
+		step.Number, step.Fence = d.purge.GetNumber(), d.purge.GetFence()
+		step.SourceFirst, step.SourceLast = d.purge.GetSourceFirst(), d.purge.GetSourceLast()
 		step.Due = g.rt.purgeRetry(g.leadership, nil)
 	default:
 		c.refuse(entity.Errorf(entity.Invalid, "a delivery cannot ask for the step %v", step.GetStep()))

@@ -391,7 +391,7 @@ func TestSinkEntityStaysDueAfterItsLastMark(t *testing.T) {
 	w.drained(teller, outlet, 1)
 	before, _ := w.stores[0].Entity(outlet)
 	for _, step := range []*recordv1.Purge{
-		{Step: recordv1.Purge_REMOVE_MARK, Other: protoref.Of(teller), Number: 1, Fence: []byte{1}, Due: math.MaxInt64},
+		{Step: recordv1.Purge_REMOVE_MARK, Other: protoref.Of(teller), Number: 1, Fence: []byte{1}, SourceLast: math.MaxUint64, Due: math.MaxInt64},
 		{Step: recordv1.Purge_RESCHEDULE, Number: before.GetVersion()},
 	} {
 		step.Entity = protoref.Of(outlet)

@@ -66,7 +66,8 @@ func (s *Store) applyEntry(index, term uint64) []error {
 		a.view.close()
 		a.view.active, a.view.frozen = nil, nil // an idle store must not keep what was flushed
 	}()
-	if a.entry.changes() {
+	sealed := s.meta.Seal != nil
+	if a.entry.changes() && (!sealed || mutant.Off(mutant.SealedTime)) {
 		s.meta.LogTime = max(s.meta.LogTime, a.entry.logTime)
 		if mutant.Off(mutant.MonotonicTime) {
 			s.meta.LogTime = a.entry.logTime
@@ -74,13 +75,15 @@ func (s *Store) applyEntry(index, term uint64) []error {
 	}
 	// The file follows the log: it becomes newer than a reader only through an
 	// entry that this reader has refused.
-	s.meta.Format = max(s.meta.Format, a.entry.format)
+	if !sealed {
+		s.meta.Format = max(s.meta.Format, a.entry.format)
+	}
 	for len(s.meta.Hashes) < len(bucketsOf(s.meta.Format)) {
 		s.meta.Hashes = append(s.meta.Hashes, 0)
 	}
 	results := make([]error, len(a.entry.records))
 	for i := range a.entry.records {
-		results[i] = s.applyRecord(&a.entry.records[i], term)
+		results[i] = s.applyRecord(&a.entry.records[i], index, term)
 	}
 	s.meta.Index, s.meta.Term = index, term
 	s.active.records += len(results)
@@ -102,7 +105,10 @@ func (e *entry) changes() bool {
 	return false
 }
 
-func (s *Store) applyRecord(r *record, term uint64) error {
+func (s *Store) applyRecord(r *record, index, term uint64) error {
+	if s.meta.Seal != nil && !mutant.Off(mutant.SealedRecord) {
+		return s.CheckSeal()
+	}
 	if r.body == bodyTermStart {
 		term = 0 // it opens the term of its entry
 	}
@@ -123,6 +129,8 @@ func (s *Store) applyRecord(r *record, term uint64) error {
 		return s.reindex(&r.reindex)
 	case bodyPurge:
 		return s.purge(&r.purge)
+	case bodySeal:
+		return s.applySeal(r.seal, index, term)
 	case bodyExpire:
 		return s.expire(r.through)
 	case bodyCheckpoint:
@@ -161,7 +169,7 @@ func (s *Store) commit(c *commit) {
 	}
 	v.deleted = c.tombstone || (v.deleted && !statePut)
 	if (statePut || c.tombstone) && s.meta.Format >= format.Catalog {
-		v.changed = n.Changes + 1 + c.further
+		v.changed = changeNumber(s.meta) + 1 + c.further
 		s.recent.add(v.changed, p.key)
 	}
 	v.due = s.dueAfter(c, v)

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"writ/actors/entity"
+	recordv1 "writ/proto/writ/record/v1"
 )
 
 // ChangeNumber is the number of the last change that was applied. It is the same on every
@@ -13,10 +14,13 @@ import (
 func (s *Store) ChangeNumber() uint64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.meta.Counters.Changes
+	return changeNumber(s.meta)
 }
 
-// ChangePlace says how far the changes of a shard are told. It holds on every replica.
+func changeNumber(head *recordv1.ShardMeta) uint64 { return head.Counters.Changes + head.ChangeOffset }
+
+// ChangePlace says how far the changes of a shard are told. It holds on every replica, and in
+// the shard's descendants.
 type ChangePlace struct {
 	Epoch uint64
 	// Next is the first change that is not told. With 0, not even the entities are that
@@ -49,7 +53,7 @@ var (
 func (s *Store) Changes(of entity.Ref, at *ChangePlace, visit Visitor) (step Step, err error) {
 	kind := kindKey(of.Tenant, of.Kind)
 	err = s.read(func(v *view) error {
-		now := s.meta.Counters.Changes
+		now := changeNumber(s.meta)
 		switch {
 		case at.Epoch < s.meta.Epoch:
 			return ErrRestored
@@ -128,7 +132,7 @@ func (s *Store) AwaitChange(ctx context.Context, of entity.Ref, at *ChangePlace)
 		key = stateKey(of)
 	}
 	s.mu.Lock()
-	if s.state.closed || s.recent.mayHave([]byte(key), at.Next) {
+	if s.state.closed || s.meta.Seal != nil || s.recent.mayHave([]byte(key), at.Next) {
 		s.mu.Unlock()
 		return
 	}
@@ -140,7 +144,7 @@ func (s *Store) AwaitChange(ctx context.Context, of entity.Ref, at *ChangePlace)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.recent.leave(key, w) {
-			at.Next = s.meta.Counters.Changes + 1
+			at.Next = changeNumber(s.meta) + 1
 		}
 	}
 	at.Next = max(at.Next, w.number)

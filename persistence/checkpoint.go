@@ -2,6 +2,7 @@ package persistence
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -71,7 +72,7 @@ func (s *Store) compare(t *termStart) {
 func (s *Store) WaitCheckpoint(ctx context.Context, audit string) (index uint64, hash []byte, err error) {
 	for {
 		s.mu.RLock()
-		news, err := s.news, s.usable()
+		news, err := s.news, cmp.Or(s.usable(), s.CheckSeal())
 		for _, c := range s.audits.checkpoints {
 			if c.audit == audit {
 				index, hash = c.index, hashBytes(c.hash)

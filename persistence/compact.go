@@ -13,6 +13,7 @@ import (
 	"writ/internal/fault"
 	"writ/internal/format"
 	"writ/internal/mutant"
+	recordv1 "writ/proto/writ/record/v1"
 )
 
 // compactStep is how many bytes of pairs a compaction copies while flushes wait.
@@ -23,10 +24,12 @@ var ErrOldFormat = fmt.Errorf("the shard does not use format %d yet", format.Blo
 
 // compaction copies the shard file into a new, packed one, in key order and in steps between
 // flushes. Each flush also writes to the target what lies behind the copy's position, so the
-// compaction holds no snapshot of the file and no backlog in memory. It belongs to the flusher.
+// compaction holds no snapshot of the file and no backlog in memory. With two targets it halves
+// the file (halve.go). It belongs to the flusher.
 type compaction struct {
-	path   string
-	target *shardFile
+	targets []*target
+	// middle is the last hash of the first of two targets.
+	middle uint64
 	step   int64
 	// last is the last flush, without its level.
 	last *batch
@@ -39,6 +42,17 @@ type compaction struct {
 	ended bool
 	err   error
 }
+
+// target is a file that a compaction writes.
+type target struct {
+	path string
+	file *shardFile // nil unless it is open
+}
+
+func (c *compaction) halves() bool { return len(c.targets) == 2 }
+
+// copied reports whether the targets hold all that was flushed.
+func (c *compaction) copied() bool { return int(c.bucket) > bucketCount }
 
 // NeedsPacking reports whether the file has the layout of an older format although the shard
 // uses a newer one. [Store.Compact] converts it.
@@ -57,58 +71,96 @@ func (s *Store) Compact(ctx context.Context, pause Pause) error {
 }
 
 func (s *Store) compact(ctx context.Context, step int64, pause Pause) error {
-	c := &compaction{path: s.cfg.Path + tempSuffix, step: step, bucket: buckets[0]}
-	ended := false
-	err := s.inFlusher(func() error { return s.beginCompaction(c) })
-	for err == nil && !ended {
+	c := &compaction{targets: []*target{{path: s.cfg.Path + tempSuffix}}, step: step, bucket: buckets[0]}
+	err := s.inFlusher(func() error {
+		switch {
+		case s.compaction != nil && s.compaction.halves() || s.Seal() != nil:
+			return errSplitting
+		case s.compaction != nil:
+			return errors.New("a compaction is under way")
+		case s.Format() < format.Blocks:
+			return ErrOldFormat
+		}
+		return s.beginCompaction(c)
+	})
+	if err == nil {
+		err = s.copyAll(ctx, c, pause)
+	}
+	if err != nil {
+		s.abort(c, err)
+		return fmt.Errorf("compact shard file: %w", err)
+	}
+	return nil
+}
+
+// copyAll takes the remaining steps of a compaction.
+func (s *Store) copyAll(ctx context.Context, c *compaction, pause Pause) (err error) {
+	for copied := false; err == nil && !copied; {
 		if err = errors.Join(ctx.Err(), pause()); err == nil {
 			err = s.inFlusher(func() error {
 				s.stepCompaction(c)
-				ended = c.ended
+				copied = c.copied()
 				return c.err
 			})
 		}
 	}
-	if err == nil {
-		return nil
-	}
-	_ = s.inFlusher(func() error { // else closing the store ends it
+	return err
+}
+
+// abort ends a compaction, unless it has ended. If the store has failed, closing it does that.
+func (s *Store) abort(c *compaction, cause error) {
+	_ = s.inFlusher(func() error {
 		if s.compaction == c {
-			s.endCompaction(err)
+			s.endCompaction(cause)
 		}
 		return nil
 	})
-	return fmt.Errorf("compact shard file: %w", err)
 }
 
-func (s *Store) beginCompaction(c *compaction) (err error) {
-	switch {
-	case s.compaction != nil:
-		return errors.New("a compaction is under way")
-	case s.Format() < format.Blocks:
-		return ErrOldFormat
+func (s *Store) beginCompaction(c *compaction) error {
+	s.compaction = c
+	for _, t := range c.targets {
+		if err := t.create(s.file.filters, c.halves()); err != nil {
+			s.endCompaction(err)
+			return err
+		}
 	}
-	if err := os.WriteFile(c.path, nil, fileMode); err != nil {
+	if s.flushNow(); c.last == nil && !c.ended {
+		s.endCompaction(ErrFailed)
+	}
+	return c.err
+}
+
+func (t *target) create(filters *filterCache, half bool) error {
+	if err := os.WriteFile(t.path, nil, fileMode); err != nil {
 		return err
 	}
-	if c.target, err = openBolt(c.path, func(*os.File) error { return nil }); err != nil {
-		return errors.Join(err, os.Remove(c.path))
+	file, err := openBolt(t.path, func(*os.File) error { return nil })
+	if err != nil {
+		return errors.Join(err, os.Remove(t.path))
 	}
-	c.target.empty, c.target.filters, c.target.hashes = true, s.file.filters, new([bucketCount + 1]uint64)
-	s.compaction = c
-	s.flushNow()
-	return c.err
+	t.file, file.empty, file.filters, file.tally = file, true, filters, &tally{}
+	if half {
+		file.tally.counters = &recordv1.Counters{}
+	}
+	return nil
 }
 
 // endCompaction gives up the compaction that is under way, if any.
 func (s *Store) endCompaction(err error) {
-	if c := s.compaction; c != nil {
-		s.compaction = nil
-		c.ended, c.err = true, errors.Join(err, guard(c.path, c.target.close), os.Remove(c.path))
+	c := s.compaction
+	if c == nil {
+		return
 	}
+	for _, t := range c.targets {
+		if t.file != nil {
+			err = errors.Join(err, guard(t.path, t.file.close), os.Remove(t.path))
+		}
+	}
+	s.compaction, c.ended, c.err = nil, true, err
 }
 
-// mirror writes a flushed batch to the target of a compaction, as far as the copy has come.
+// mirror writes a flushed batch to the targets of a compaction, as far as the copy has come.
 func (s *Store) mirror(flushed *batch) {
 	c := s.compaction
 	if c == nil {
@@ -138,23 +190,37 @@ func (l *level) add(b bucket, key string, it *item) {
 	}
 }
 
-// write turns a *Damage of the target into a plain error: the store's own file is healthy.
+// write gives each target its part of a batch.
 func (c *compaction) write(b *batch) error {
-	err := guard(c.path, func() error {
-		target, err := c.target.write(b)
+	if !c.halves() {
+		return c.targets[0].write(b)
+	}
+	levels, head := c.divide(b.level), packedHead(b.head)
+	return c.inBoth(func(i int, t *target) error {
+		return t.write(&batch{level: levels[i], head: head, generations: b.generations})
+	})
+}
+
+func (t *target) write(b *batch) error {
+	return t.guard(func() error {
+		file, err := t.file.write(b)
 		if err == nil {
-			c.target = target
+			t.file = file
 		}
 		return err
 	})
-	if err != nil {
+}
+
+// guard turns a *Damage of the target into a plain error: the store's own file is healthy.
+func (t *target) guard(access func() error) error {
+	if err := guard(t.path, access); err != nil {
 		return errors.New(err.Error())
 	}
 	return nil
 }
 
 func (s *Store) stepCompaction(c *compaction) {
-	if c.ended {
+	if c.ended || c.copied() {
 		return
 	}
 	err := guard(s.cfg.Path, func() error {
@@ -164,20 +230,24 @@ func (s *Store) stepCompaction(c *compaction) {
 		b.level = c.read(from)
 		return c.write(&b)
 	})
-	if err == nil {
+	switch {
+	case err != nil:
+	case c.halves():
+		err = fault.Point(fault.Halve)
+	default:
 		err = fault.Point(fault.Compacting)
 	}
-	copied := int(c.bucket) > bucketCount
-	if err == nil && copied && !c.matches() {
-		err = &Damage{Path: s.cfg.Path, What: "has content that does not match its hashes"}
+	if err == nil && c.copied() {
+		err = s.checkCopy(c, c.last.head)
 	}
 	switch {
 	case err != nil:
 		s.endCompaction(s.noticed(err))
-	case copied:
+	case c.copied() && !c.halves():
 		s.compaction, c.ended = nil, true
-		c.target.hashes, c.target.written = nil, s.file.written
-		c.err = s.swap(c.path, c.target, func() { _ = fault.Point(fault.Compacted) }, func() { s.useFile(c.target) })
+		t := c.targets[0]
+		t.file.tally, t.file.written = nil, s.file.written
+		c.err = s.swap(t.path, t.file, func() { _ = fault.Point(fault.Compacted) }, func() { s.useFile(t.file) })
 		s.file.filters.recount(s.file.keys)
 		if errors.Is(c.err, ErrFailed) {
 			s.cfg.OnFailure(c.err)
@@ -185,13 +255,29 @@ func (s *Store) stepCompaction(c *compaction) {
 	}
 }
 
-// matches compares what was written with the head of the last flush.
-func (c *compaction) matches() bool {
-	hashes := *c.target.hashes
-	for _, x := range c.target.keys {
-		hashes[idemBucket] += x.hash
+// checkCopy verifies that what was written to the targets adds up to the hashes of a head.
+func (s *Store) checkCopy(c *compaction, head *recordv1.ShardMeta) error {
+	for _, b := range buckets {
+		sum := uint64(0)
+		for _, t := range c.targets {
+			sum += t.file.writtenHash(b)
+		}
+		if sum != hashOf(head, b) {
+			return &Damage{Path: s.cfg.Path, What: "has content that does not match its hashes"}
+		}
 	}
-	return !slices.ContainsFunc(buckets[:], func(b bucket) bool { return hashes[b] != hashOf(c.last.head, b) })
+	return nil
+}
+
+// writtenHash is the hash of what a bucket of a target holds.
+func (f *shardFile) writtenHash(b bucket) (sum uint64) {
+	if b != idemBucket {
+		return f.tally.hashes[b]
+	}
+	for _, x := range f.keys {
+		sum += x.hash
+	}
+	return sum
 }
 
 // read collects the pairs of one step, and moves the position.

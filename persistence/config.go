@@ -54,6 +54,8 @@ type Config struct {
 
 	// anyIdentity skips the comparison of the identity.
 	anyIdentity bool
+	// orphan lets a sealed store be read: see [Orphan].
+	orphan bool
 }
 
 // withDefaults fills what was left open.

@@ -22,6 +22,7 @@ const (
 	bodyReindex    body = 10
 	bodyPurge      body = 11
 	bodyNote       body = 15
+	bodySeal       body = 50
 )
 
 // rowEvent is the number of Row.event.
@@ -45,6 +46,7 @@ type record struct {
 	purge       purge
 	through     uint64 // of an Expire
 	audit       []byte // of a Checkpoint
+	seal        []byte // an encoded Seal
 }
 
 type termStart struct {
@@ -177,7 +179,7 @@ func (r *record) decode(b []byte) error {
 			r.epoch = s.uint()
 		case 2:
 			r.term = s.uint()
-		case 3, 4, 5, 6, 7, 10, 11, 15:
+		case 3, 4, 5, 6, 7, 10, 11, 15, 50:
 			if r.body != 0 {
 				return errTwice
 			}
@@ -207,6 +209,9 @@ func (r *record) decodeBody(b []byte) error {
 		return r.reindex.decode(b)
 	case bodyPurge:
 		return r.purge.decode(b)
+	case bodySeal:
+		r.seal = b
+		return nil
 	case bodyExpire, bodyCheckpoint, bodyNote: // one field each
 	}
 	s := scanner{rest: b}

@@ -60,8 +60,8 @@ type shardFile struct {
 	filters *filterCache
 	// written is the size of the pages that the last flush wrote.
 	written int64
-	// hashes are counted from what is written, in the target of a compaction only.
-	hashes *[bucketCount + 1]uint64
+	// tally counts what is written, in the target of a compaction only.
+	tally *tally
 }
 
 func (f *shardFile) close() error {

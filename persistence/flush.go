@@ -170,9 +170,9 @@ func (s *Store) dirty() bool {
 }
 
 // takeSlot waits for the node's flush slot. A store that is being closed does
-// not wait.
+// not wait, nor does one that is about to split: its commands would wait with it.
 func (s *Store) takeSlot() (release func()) {
-	if s.cfg.FlushSlot == nil {
+	if s.cfg.FlushSlot == nil || s.compaction != nil && s.compaction.copied() {
 		return func() {}
 	}
 	select {

@@ -45,6 +45,9 @@ func contentHash(m *recordv1.ShardMeta) uint64 {
 	for _, h := range m.Hashes {
 		b = binary.LittleEndian.AppendUint64(b, h)
 	}
+	if m.ChangeOffset != 0 || m.Seal != nil { // others hash as they do in older versions
+		b = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(b, m.ChangeOffset), m.Seal.GetIndex())
+	}
 	return xxhash.Sum64(b)
 }
 

@@ -9,6 +9,7 @@ import (
 	"writ/internal/format"
 	"writ/internal/mutant"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
 )
 
 // The bucket purge holds the work that is left to remove deleted entities, and the little that
@@ -18,8 +19,8 @@ const (
 	purgeDue = "d"
 	// purgeLane and a lane's key: the lane is closing, or its destination has asked for that.
 	purgeLane = "l"
-	// purgeFence and a source shard's number: the stamp below which a delivery from that shard may
-	// be a late copy for a mark that was removed.
+	// purgeFence and a hash: the stamp below which a delivery may be a late copy for a mark that
+	// was removed. See fences.go.
 	purgeFence = "f"
 	// purgeFloor, a tenant and a kind: the highest event sequence of a removed entity. New
 	// entities continue from there, so that an id that is used again does not repeat event ids.
@@ -38,7 +39,7 @@ type purge struct {
 	number        uint64
 	due           int64
 	fence         []byte
-	sourceShard   uint32
+	sources       sharding.Range
 }
 
 func (p *purge) decode(b []byte) (err error) {
@@ -57,8 +58,10 @@ func (p *purge) decode(b []byte) (err error) {
 			p.due = int64(s.uint())
 		case 6:
 			p.fence = s.bytes()
-		case 7:
-			p.sourceShard = uint32(s.uint())
+		case 50:
+			p.sources.First = s.uint()
+		case 51:
+			p.sources.Last = s.uint()
 		default:
 			s.unknown()
 		}
@@ -80,8 +83,12 @@ func (v *view) purged() (totals purged) {
 func (s *Store) countPurged(add func(*purged)) {
 	totals := s.apply.view.purged()
 	add(&totals)
-	value, _ := binary.Append(nil, binary.BigEndian, totals) // its size is fixed
-	s.setPurge(purgeTotals, value)
+	s.setPurge(purgeTotals, totals.encode())
+}
+
+func (p purged) encode() []byte {
+	value, _ := binary.Append(nil, binary.BigEndian, p) // its size is fixed
+	return value
 }
 
 // setPurge writes a pair of the bucket purge; nil deletes it.
@@ -96,8 +103,6 @@ func (s *Store) setPurge(key string, value []byte) {
 func purgeDueKey(due int64, stateKey string) string {
 	return string(appendNumber([]byte(purgeDue), uint64(due))) + stateKey
 }
-
-func fenceKey(shard uint32) string { return string(appendNumber([]byte(purgeFence), uint64(shard))) }
 
 func (v *view) sequenceFloor(stateKey string) uint64 {
 	kind, _ := cutKind(stateKey)
@@ -199,11 +204,11 @@ func (s *Store) removeMark(key string, r *purge) error {
 		return nil // a late copy of this request: the mark is that of a newer lane
 	case mark.sequence != r.number:
 		return refuse("applied", "the lane has confirmed %d events, applied are %d", r.number, mark.sequence)
+	case !r.sources.Contains(sharding.Hash(r.other.ref())):
+		return refuse("record", "the fence for %v does not cover %v", r.sources, r.other.ref())
 	}
 	s.delete(appliedBucket, key, old)
-	if fence := fenceKey(r.sourceShard); bytes.Compare(r.fence, s.apply.view.get(purgeBucket, fence).value) > 0 {
-		s.setPurge(fence, clone(r.fence))
-	}
+	s.raiseFence(r.sources, r.fence)
 	s.countPurged(func(t *purged) { t.Applied += mark.sequence })
 	if v := s.apply.plan.value; v.isLedger() { // a sink's entity goes after its last mark
 		v.closed, v.due = v.closed+mark.sequence, r.due
@@ -264,15 +269,6 @@ func (s *Store) UsesPurge() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return hashOf(s.meta, purgeBucket) != 0
-}
-
-// Fence is the stamp below which a delivery from a shard must not begin a lane; nil if there is none.
-func (s *Store) Fence(sourceShard uint32) (fence []byte, err error) {
-	err = s.readPurge(func(v *view) error {
-		fence = bytes.Clone(v.get(purgeBucket, fenceKey(sourceShard)).value)
-		return nil
-	})
-	return fence, err
 }
 
 // SequenceFloor is the event sequence from which an entity without a record continues.

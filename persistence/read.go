@@ -17,6 +17,9 @@ func (s *Store) access(access func(*view) error) error {
 	if s.state.closed {
 		return ErrClosed
 	}
+	if err := s.checkReadable(); err != nil {
+		return err
+	}
 	return guard(s.cfg.Path, func() error {
 		v, _ := s.views.Get().(*view)
 		if v == nil {

@@ -6,11 +6,11 @@ import (
 
 	"writ/actors/entity"
 	recordv1 "writ/proto/writ/record/v1"
-	"writ/sharding"
 )
 
 // Orphan is a shard file that belongs to no replica, on its way into a new cluster. Only
-// such a store may change other than through a log. It belongs to one goroutine.
+// such a store may change other than through a log, and be read although it is sealed.
+// It belongs to one goroutine.
 type Orphan struct{ *Store }
 
 // OpenOrphan opens a shard file, whosever it was.
@@ -22,7 +22,7 @@ func OpenOrphan(path string) (Orphan, error) {
 	}
 	s, err := Open(Config{
 		Path: path, ClusterID: head.ClusterId, Shard: head.Shard, Epoch: head.Epoch, Generation: head.ReplicaGeneration,
-		Range: sharding.Range{First: head.RangeFirst, Last: head.RangeLast},
+		Range: RangeOf(head), orphan: true,
 	})
 	return Orphan{s}, err
 }
@@ -54,6 +54,8 @@ func (o Orphan) Rehome(clusterID string, epoch, generation uint64, configuration
 		m.ClusterId, m.Epoch, m.ReplicaGeneration = clusterID, epoch, generation
 		m.Index, m.Term = m.Index+1, m.Term+1
 		m.ConfigurationIndex, m.Configuration = m.Index, configuration
+		m.Seal = nil // the new cluster has no children of it
+		o.seal.Store(nil)
 		return nil
 	})
 	return o.Meta(), err

@@ -135,6 +135,9 @@ func (s *Store) walk(b bucket, prefix string, first, second entity.Ref, limit in
 // are active, Unix nanoseconds; 0 if no row waits. It reads one row per lane and
 // blocks nobody.
 func (s *Store) OldestRow(ctx context.Context) (acceptedAt int64, err error) {
+	if err := s.checkReadable(); err != nil {
+		return 0, err
+	}
 	err = s.scanned(ctx, func(c *scan) error {
 		rows := c.cursor(outboxBucket, "")
 		for ok := rows.first(); ok; {

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/proto"
@@ -34,6 +35,8 @@ type Store struct {
 	cfg Config
 	// scans is held by each long read, so that the file can be closed without waiting under mu.
 	scans sync.RWMutex
+	// seal is meta.Seal, for those who do not hold mu.
+	seal atomic.Pointer[recordv1.Seal]
 
 	mu          sync.RWMutex // guards what follows, down to the blank line
 	file        *shardFile   // only the flusher replaces it
@@ -138,7 +141,8 @@ func (s *Store) adopt(file *shardFile, c *content) {
 	s.file, s.meta, s.generations = file, c.head, c.generations
 	s.state.verified = c.verified
 	s.indexStats = c.indexStats
-	s.recent.reset(c.head.Counters.Changes)
+	s.seal.Store(c.head.Seal)
+	s.recent.reset(changeNumber(c.head))
 	if s.active == nil || !mutant.Off(mutant.DropAtRestore) {
 		s.active, s.frozen = newLevel(), nil
 	}

@@ -52,6 +52,10 @@ func (s *Store) PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.Entity
 	if err != nil {
 		return nil, nil, s.noticed(err)
 	}
+	if err := s.checkReadable(); err != nil {
+		c.close()
+		return nil, nil, err
+	}
 	p := &pinnedEntity{store: s, ref: ref, scan: c}
 	context.AfterFunc(ctx, func() {
 		p.mu.Lock()

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/cespare/xxhash/v2"
 	"github.com/tidwall/btree"
 	bolt "go.etcd.io/bbolt"
 
@@ -23,6 +22,8 @@ type batch struct {
 	// stats are the changes of the bucket stats.
 	stats    *btree.Map[string, *item]
 	position position
+	// last runs after the pairs are written and before the head is. May be nil.
+	last func(*bolt.Tx, *shardFile) error
 }
 
 // transaction writes one batch.
@@ -56,6 +57,9 @@ func (f *shardFile) write(b *batch) (*shardFile, error) {
 	}
 	if next.packed && !f.packed {
 		steps = slices.Insert(steps, 0, t.beginPacked)
+	}
+	if b.last != nil {
+		steps = append(steps, func() error { return b.last(tx, &next) })
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
@@ -101,12 +105,11 @@ func (t transaction) writeBuckets() error {
 			continue
 		}
 		w.to, w.seed = t.tx.Bucket([]byte(bucketNames[b])), uint32(b)
-		if hashes := t.file.hashes; hashes != nil {
+		if counted := t.file.tally; counted != nil {
 			w.to.FillPercent = ascendingFill
-			var digest xxhash.Digest
-			w.replaced = func(key, value []byte) { hashes[b] -= pairHash(&digest, b, string(key), value) }
-			t.level.trees[b].Scan(func(_ string, it *item) bool {
-				hashes[b] += it.hash
+			w.replaced = func(key, value []byte) { counted.remove(b, string(key), value) }
+			t.level.trees[b].Scan(func(key string, it *item) bool {
+				counted.add(b, key, it)
 				return true
 			})
 		}

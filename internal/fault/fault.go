@@ -64,6 +64,22 @@ const (
 	RemoveReplica  Name = "remove-replica"
 	// LeaseLoss: leadership is lost, the leadership has not ended yet.
 	LeaseLoss Name = "lease-loss"
+	// Halve: a part of a splitting shard's file has been copied into its halves.
+	Halve Name = "halve"
+	// BeforeSeal: the leader's halves are ready, and the seal is not proposed.
+	BeforeSeal Name = "before-seal"
+	// AfterSeal: this replica has applied the seal, and has started no child.
+	AfterSeal Name = "after-seal"
+	// ChildSeeded: a child's log is written, and its file is not in place.
+	ChildSeeded Name = "child-seeded"
+	// ChildRenamed: its file is in place, and the directory is not synced.
+	ChildRenamed Name = "child-renamed"
+	// BetweenChildren: the first child runs, and the second does not exist here.
+	BetweenChildren Name = "between-children"
+	// BeforeFinish: the children serve, and the meta state still lists their parent.
+	BeforeFinish Name = "before-finish"
+	// DropParent: the replica of a shard that has split is about to be deleted.
+	DropParent Name = "drop-parent"
 )
 
 // All are all points.
@@ -72,6 +88,7 @@ func All() []Name {
 		BeforePropose, BeforeAppend, AfterAppend, AfterCommit, BeforeFlush, AfterFlush, BeforeSend, AfterSend, ConsumerBeforeCommit,
 		ConsumerAfterCommit, MidBatch, Snapshot, Receive, Restore, Restored, Expiry, Move, AddReplica, PromoteReplica,
 		RemoveReplica, LeaseLoss, BeforeCall, AfterCall, MergeRuns, Compacting, Compacted, LaneClosed, MarkRemoved,
+		Halve, BeforeSeal, AfterSeal, ChildSeeded, ChildRenamed, BetweenChildren, BeforeFinish, DropParent,
 	}
 }
 

@@ -42,6 +42,8 @@ const (
 	Calendars uint32 = 4
 	// CallBodies is the first format in which a sink's pending call keeps its body.
 	CallBodies uint32 = 4
+	// Splits is the first format in which a shard can be sealed and split in two.
+	Splits uint32 = 4
 
 	// current is the format of this version.
 	current uint32 = 4

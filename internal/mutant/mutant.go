@@ -78,6 +78,24 @@ const (
 	BackupFailover Safeguard = "backup failover"
 	// The cut of a backup takes in the causes of all that it holds.
 	CutCauses Safeguard = "causes in a cut"
+	// Apply refuses every record behind a seal.
+	SealedRecord Safeguard = "record behind the seal"
+	// A barrier behind a seal fails.
+	SealedBarrier Safeguard = "barrier behind the seal"
+	// A sealed store refuses reads.
+	SealedRead Safeguard = "read of a sealed store"
+	// Log time stops at a seal.
+	SealedTime Safeguard = "log time stops at the seal"
+	// Idempotency keys follow their entities in a split.
+	SplitKeys Safeguard = "keys follow a split"
+	// Applied marks follow their entities in a split.
+	SplitMarks Safeguard = "marks follow a split"
+	// Both children inherit their parent's fences and sequence floors.
+	SplitFences Safeguard = "fences in both children"
+	// Both children inherit the time through which their parent has forgotten keys.
+	SplitExpiry Safeguard = "expired_through inherited"
+	// A child is never created over a file or a vote.
+	BornOnce Safeguard = "birth over a file or vote"
 	// A flush also reaches the part of a compacted file that is copied already.
 	Mirror Safeguard = "flush reaches a compaction"
 	// A block of the shard file is verified whenever it is read.
@@ -97,6 +115,7 @@ const (
 // All are all safeguards.
 func All() []Safeguard {
 	return []Safeguard{
+		SealedRecord, SealedBarrier, SealedRead, SealedTime, SplitKeys, SplitMarks, SplitFences, SplitExpiry, BornOnce,
 		ElectionBackoff, FollowerLog, Tunnel, DrainToAny, BackupFailover,
 		StableKey, DoubtByCause, HeldTimers, Uncommitted, Replaced,
 		Term, Version, Lane, Applied, Key, SendBeforeMark, OutputGate, TermStart, ReadBarrier, IndexWithContent,

@@ -179,6 +179,9 @@ func (c *Core) Output() (out Output) {
 	return out
 }
 
+// BeEager sets Config.Eager from now on.
+func (c *Core) BeEager() { c.eager = true }
+
 // Status is the replica's state now.
 func (c *Core) Status() Status { return c.status }
 

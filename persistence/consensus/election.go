@@ -112,6 +112,14 @@ func (c *Core) Campaign() {
 	}
 }
 
+// Urge is Campaign for a new group whose other members may not exist yet, and so miss requests.
+// It can be repeated at any pace: it does nothing once an election is under way or decided.
+func (c *Core) Urge() {
+	if c.status.Leader.Node == "" && c.vote.For.Node == "" {
+		c.Campaign()
+	}
+}
+
 // Lost says that a node's connections have ended. If it is the leader's, the first
 // surviving voter stands at once. A false alarm costs nothing unless a majority has it.
 func (c *Core) Lost(node string) {

@@ -325,6 +325,9 @@ func (b *batcher) deliver(next *batch, results []error) {
 		case err == nil && it.record != nil:
 			err = b.result(results, at)
 			at++
+		case err == nil && !mutant.Off(mutant.SealedBarrier):
+			// Raft still confirms the leader of a sealed shard, but a child may be ahead of it.
+			err = b.leadership.checkSeal()
 		}
 		it.done(err)
 	}
@@ -343,6 +346,9 @@ func (b *batcher) result(results []error, i int) error {
 }
 
 func (b *batcher) ended() error {
+	if err := b.leadership.checkSeal(); err != nil {
+		return err
+	}
 	return entity.Errorf(entity.NotExecuted, "leadership of shard %d was lost: %v", b.leadership.shard, context.Cause(b.leadership.ctx))
 }
 

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"writ/internal/fault"
 )
 
 // Config describes a node's host of Raft groups.
@@ -50,9 +52,19 @@ type Config struct {
 	// time, and must return soon.
 	OnLeadership func(shard uint32, leadership *Leadership)
 	OnLeader     func(shard uint32, node string, epoch, term uint64)
-	Logger       *slog.Logger
+	// BeforeSeal is called on a leader that is about to seal its shard, and may delay that briefly.
+	// What it returns is called after the attempt, whatever came of it.
+	BeforeSeal func(ctx context.Context, shard uint32) (release func())
+	// OnChild is given each child of a split that the host has opened by itself, possibly after
+	// its first OnLeadership. OnSplitChange is told that a [SplitStatus] has a new phase, and must
+	// not block.
+	OnChild       func(ShardConfig)
+	OnSplitChange func(parent uint32)
+	Logger        *slog.Logger
 
 	fs vfs.FS // of the shared log; tests break it
+	// splitPoint is fault.Point in a split. Tests replace it to stop one host only.
+	splitPoint func(fault.Name) error
 }
 
 // StoreConfig is what all shard files of the node have in common.
@@ -109,6 +121,18 @@ func (c Config) withDefaults() Config {
 	}
 	if c.OnLeader == nil {
 		c.OnLeader = func(uint32, string, uint64, uint64) {}
+	}
+	if c.BeforeSeal == nil {
+		c.BeforeSeal = func(context.Context, uint32) func() { return func() {} }
+	}
+	if c.OnChild == nil {
+		c.OnChild = func(ShardConfig) {}
+	}
+	if c.OnSplitChange == nil {
+		c.OnSplitChange = func(uint32) {}
+	}
+	if c.splitPoint == nil {
+		c.splitPoint = fault.Point
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)

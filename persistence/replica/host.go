@@ -12,6 +12,7 @@ import (
 
 	"writ/internal/format"
 	"writ/internal/platform/durable"
+	"writ/internal/platform/pace"
 )
 
 // Directories under Config.Dir, and the pattern of half-received files.
@@ -26,6 +27,9 @@ const (
 // ErrClosed is returned by a closed host.
 var ErrClosed = errors.New("the host is closed")
 
+// ErrHeld says that a replica of the shard is open already.
+var ErrHeld = errors.New("this node holds a replica of the shard already")
+
 // Host runs the Raft groups of one node. It is safe for concurrent use.
 type Host struct {
 	config           Config
@@ -37,6 +41,7 @@ type Host struct {
 	purges           chan func()     // see expireLogs
 	compactSlot      chan struct{}   // one is compacted
 	openedBefore     sync.Map        // of groupKey; see quickOpen
+	halving          *pace.Pacer     // of all splits
 	diskSpace        *diskSpace      // for files on their way
 	ctx              context.Context //nolint:containedctx // the host's life
 	cancel           context.CancelFunc
@@ -71,6 +76,7 @@ func NewHost(c Config) (*Host, error) {
 		diskSpace:   &diskSpace{ask: c.CheckSpace},
 		replicas:    map[uint32]*Replica{},
 	}
+	h.halving = pace.New(halvingShare, h.changes)
 	if err := h.checkHeld(); err != nil {
 		return nil, fmt.Errorf("replica host: %w", err)
 	}
@@ -133,14 +139,18 @@ func (h *Host) tempDir() string { return filepath.Join(h.config.Dir, tmpDir) }
 // is marked failed; in both cases Open returns nil and the reason is in the
 // replica's status. Any other failure is returned as an error, and Open can be
 // retried.
-func (h *Host) Open(c ShardConfig) error {
+func (h *Host) Open(c ShardConfig) error { return h.open(c, nil) }
+
+// open is Open. With a half, a replica that has never existed begins with that file.
+func (h *Host) open(c ShardConfig, from *half) error {
 	if err := c.validate(h.server(c.Generation)); err != nil {
 		return fmt.Errorf("open shard %d: %w", c.Shard, err)
 	}
 	logger := h.logger.With(slog.Any("shard", c.Shard), slog.Uint64("generation", c.Generation))
 	key := groupKey{shard: c.Shard, epoch: c.Epoch, generation: c.Generation}
-	r := &Replica{config: c, state: Opening}
+	r := &Replica{config: c, state: Opening, half: from}
 	r.group = h.newGroup(key, r, logger)
+	r.splitter = newSplitter(r)
 	r.copies = &copies{replica: r, dir: h.tempDir(), older: map[*fileCopy]struct{}{}}
 	r.closing = sync.OnceValue(r.closeNow)
 	if err := h.add(r); err != nil {
@@ -219,7 +229,7 @@ func (h *Host) add(r *Replica) error {
 		return ErrClosed
 	}
 	if old := h.replicas[r.config.Shard]; old != nil {
-		return fmt.Errorf("this node holds its replica %s already", old.self)
+		return fmt.Errorf("%w: %s", ErrHeld, old.self)
 	}
 	h.replicas[r.config.Shard] = r
 	return nil

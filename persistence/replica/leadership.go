@@ -20,6 +20,7 @@ var (
 	errSuperseded = errors.New("a later term has begun")
 	errStopped    = errors.New("the replica stops")
 	errFailed     = errors.New("the replica has failed")
+	errSealed     = errors.New("the shard has been split")
 	errSuspended  = errors.New("this replica is suspended: its disk does not respond")
 )
 
@@ -35,12 +36,13 @@ type Leadership struct {
 	ctx         context.Context //nolint:containedctx // it is the leadership: see Context
 	end         context.CancelCauseFunc
 	format      func() uint32 // active format: what entries are written in
+	checkSeal   func() error  // persistence.Store.CheckSeal
 	batcher     *batcher
 }
 
 // newLeadership begins a leadership and the goroutines that carry its proposals.
 func newLeadership(ctx context.Context, shared *rounds, shard uint32, epoch, term uint64, logTime int64, active func() uint32, submit func(term uint64, entry []byte) *request) *Leadership {
-	l := &Leadership{shard: shard, epoch: epoch, term: term, logTime: logTime, format: active, began: time.Now()}
+	l := &Leadership{shard: shard, epoch: epoch, term: term, logTime: logTime, format: active, began: time.Now(), checkSeal: func() error { return nil }}
 	l.ctx, l.end = context.WithCancelCause(ctx)
 	l.batcher = newBatcher(l, shared, submit)
 	return l
@@ -109,12 +111,12 @@ func (l *Leadership) Load() (records, bytes int) { return l.batcher.load() }
 // retryTermStart is the pause before a TermStart is proposed again.
 const retryTermStart = 50 * time.Millisecond
 
-// runLeaderships creates one Leadership after another until the replica stops.
-// The next begins only when every callback of the previous one has been called.
+// runLeaderships creates one Leadership after another until the replica stops or is
+// sealed. The next begins only when every callback of the previous one has been called.
 func (r *Replica) runLeaderships() {
 	for {
 		role, ok := r.awaitRole(r.ctx, func(now consensus.Role) bool { return now.Leads && !now.HandsOver })
-		if !ok {
+		if !ok || r.store.Seal() != nil {
 			return
 		}
 		if err := r.startTerm(role.Term); err != nil {
@@ -129,6 +131,7 @@ func (r *Replica) runLeaderships() {
 // lead is the life of one leadership.
 func (r *Replica) lead(term uint64) {
 	l := newLeadership(r.ctx, &r.host.loop.rounds, r.key.shard, r.key.epoch, term, r.store.Meta().GetLogTime(), r.host.ActiveFormat, r.submit)
+	l.checkSeal = r.store.CheckSeal
 	defer l.batcher.close()
 	defer l.end(errLost)
 	deposed := func(now consensus.Role) bool { return !now.Leads || now.Term != term }

@@ -71,6 +71,7 @@ func (r *Replica) open() error {
 		r.checked.Store(time.Now().UnixNano())
 	}
 	r.opened.Store(r.store) // before anybody is told of a leadership
+	r.splitter.noticeSeal()
 	r.spawn(r.runLeaderships)
 	r.spawn(func() {
 		r.watchLeader(func(now consensus.Role) { r.host.config.OnLeader(r.key.shard, now.Leader.Node, r.key.epoch, now.Term) })
@@ -84,7 +85,11 @@ func (r *Replica) open() error {
 }
 
 // openStore opens the shard file, or creates it for a replica that has no history.
-func (r *Replica) openStore() (err error) {
+func (r *Replica) openStore() error {
+	newborn, err := r.moveIn()
+	if err != nil {
+		return err
+	}
 	config := r.storeConfig()
 	_, statErr := os.Stat(config.Path)
 	exists := !errors.Is(statErr, os.ErrNotExist)
@@ -93,12 +98,14 @@ func (r *Replica) openStore() (err error) {
 	switch {
 	case dropped != nil:
 		return ErrDropped
-	case !exists && !r.log.pristine():
+	case !exists && !r.log.pristine() && !r.log.onlySeeded():
 		return quarantineErrorf("shard file %s is missing, though its log is there", config.Path)
 	case exists && born == nil:
 		return quarantineErrorf("the log of shard file %s is missing, so this replica's votes are lost", config.Path)
 	case exists:
-		config.QuickOpen = r.host.quickOpen(r.key)
+		if config.QuickOpen = r.host.quickOpen(r.key); newborn {
+			config.QuickOpen = 1 // commands are waiting, and the halving has verified it
+		}
 		r.store, err = persistence.Open(config)
 		return wrap("open", err)
 	}

@@ -83,6 +83,8 @@ type Replica struct {
 	store      *persistence.Store // of open and of the group's goroutines
 	opened     atomic.Pointer[persistence.Store]
 	copies     *copies
+	splitter   *splitter
+	half       *half        // what it is born from, if it is a child; else nil
 	checked    atomic.Int64 // see Checked
 	packFailed time.Time    // of the host's maintenance
 	closing    func() error // once

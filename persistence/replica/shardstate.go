@@ -17,6 +17,7 @@ func (r *Replica) apply(e consensus.Entry) (results []error, err error) {
 	switch e.Kind {
 	case consensus.KindCommand:
 		results, err = r.store.Apply(e.Index, e.Term, e.Data)
+		r.splitter.noticeSeal()
 	case consensus.KindConfiguration:
 		r.store.SetConfiguration(e.Index, e.Data)
 	case consensus.KindEmpty:
@@ -55,7 +56,10 @@ func (r *Replica) verify(path string, announced snapshotHead) error {
 	return err
 }
 
-func (r *Replica) install(path string, _ consensus.Snapshot) error { return r.store.Replace(path) }
+func (r *Replica) install(path string, _ consensus.Snapshot) error {
+	defer r.splitter.noticeSeal()
+	return r.store.Replace(path)
+}
 
 // snapshotOf says what a shard file stands for.
 func snapshotOf(meta *recordv1.ShardMeta) (consensus.Snapshot, error) {

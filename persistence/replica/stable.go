@@ -29,6 +29,8 @@ const (
 	stableEmptied = "writ/emptied"
 	// stableCommitted is the commit index as of the last append. Only Salvage reads it.
 	stableCommitted = "writ/committed"
+	// stableSeeded is the term with which a split has begun the log of a child.
+	stableSeeded = "writ/seeded"
 	// stableDropped stays for ever when a replica has been deleted.
 	stableDropped = "writ/dropped"
 )

@@ -218,7 +218,7 @@ func (x Purge_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Purge_Step.Descriptor instead.
 func (Purge_Step) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{14, 0}
 }
 
 type Outcome_Decision int32
@@ -270,7 +270,7 @@ func (x Outcome_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome_Decision.Descriptor instead.
 func (Outcome_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17, 0}
 }
 
 type Lane_Status int32
@@ -319,7 +319,7 @@ func (x Lane_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Lane_Status.Descriptor instead.
 func (Lane_Status) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28, 0}
 }
 
 // CatchUp says what becomes of the times that a timer has missed.
@@ -370,7 +370,7 @@ func (x Timer_CatchUp) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Timer_CatchUp.Descriptor instead.
 func (Timer_CatchUp) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29, 0}
 }
 
 // Ref names an entity. The tenant is part of the identity everywhere.
@@ -807,6 +807,7 @@ type Record struct {
 	//	*Record_Checkpoint
 	//	*Record_Reindex
 	//	*Record_Purge
+	//	*Record_Seal
 	//	*Record_Note
 	Body          isRecord_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
@@ -927,6 +928,15 @@ func (x *Record) GetPurge() *Purge {
 	return nil
 }
 
+func (x *Record) GetSeal() *Seal {
+	if x != nil {
+		if x, ok := x.Body.(*Record_Seal); ok {
+			return x.Seal
+		}
+	}
+	return nil
+}
+
 func (x *Record) GetNote() *Note {
 	if x != nil {
 		if x, ok := x.Body.(*Record_Note); ok {
@@ -968,6 +978,10 @@ type Record_Purge struct {
 	Purge *Purge `protobuf:"bytes,11,opt,name=purge,proto3,oneof"`
 }
 
+type Record_Seal struct {
+	Seal *Seal `protobuf:"bytes,50,opt,name=seal,proto3,oneof"`
+}
+
 type Record_Note struct {
 	// Far from the others: no release writes it.
 	Note *Note `protobuf:"bytes,15,opt,name=note,proto3,oneof"`
@@ -986,6 +1000,8 @@ func (*Record_Checkpoint) isRecord_Body() {}
 func (*Record_Reindex) isRecord_Body() {}
 
 func (*Record_Purge) isRecord_Body() {}
+
+func (*Record_Seal) isRecord_Body() {}
 
 func (*Record_Note) isRecord_Body() {}
 
@@ -1098,6 +1114,70 @@ func (x *Checkpoint) GetAudit() string {
 	return ""
 }
 
+// Seal ends a shard, from format 4 on. Every later record is refused, and two children take over
+// its entities.
+type Seal struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Two, in the order of their ranges, which together are the shard's.
+	Children []*Seal_Child `protobuf:"bytes,1,rep,name=children,proto3" json:"children,omitempty"`
+	// In a head: the log entry that carried the record.
+	Index         uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	Term          uint64 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Seal) Reset() {
+	*x = Seal{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Seal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Seal) ProtoMessage() {}
+
+func (x *Seal) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Seal.ProtoReflect.Descriptor instead.
+func (*Seal) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Seal) GetChildren() []*Seal_Child {
+	if x != nil {
+		return x.Children
+	}
+	return nil
+}
+
+func (x *Seal) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *Seal) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
 // Note has no effect. It stands for what the next format will bring: only a
 // program built with the tag "next" writes it, and only in a format that no
 // release has, so that rolling upgrades are tested before there is one.
@@ -1110,7 +1190,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[8]
+	mi := &file_writ_record_v1_record_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1122,7 +1202,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[8]
+	mi := &file_writ_record_v1_record_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1135,7 +1215,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{8}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Note) GetText() string {
@@ -1164,7 +1244,7 @@ type Mutation struct {
 
 func (x *Mutation) Reset() {
 	*x = Mutation{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[9]
+	mi := &file_writ_record_v1_record_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1176,7 +1256,7 @@ func (x *Mutation) String() string {
 func (*Mutation) ProtoMessage() {}
 
 func (x *Mutation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[9]
+	mi := &file_writ_record_v1_record_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1189,7 +1269,7 @@ func (x *Mutation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mutation.ProtoReflect.Descriptor instead.
 func (*Mutation) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{9}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Mutation) GetBucket() Bucket {
@@ -1244,7 +1324,7 @@ type Indexed struct {
 
 func (x *Indexed) Reset() {
 	*x = Indexed{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[10]
+	mi := &file_writ_record_v1_record_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1256,7 +1336,7 @@ func (x *Indexed) String() string {
 func (*Indexed) ProtoMessage() {}
 
 func (x *Indexed) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[10]
+	mi := &file_writ_record_v1_record_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1269,7 +1349,7 @@ func (x *Indexed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Indexed.ProtoReflect.Descriptor instead.
 func (*Indexed) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{10}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Indexed) GetValues() []*IndexValue {
@@ -1294,7 +1374,7 @@ type IndexValue struct {
 
 func (x *IndexValue) Reset() {
 	*x = IndexValue{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[11]
+	mi := &file_writ_record_v1_record_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1306,7 +1386,7 @@ func (x *IndexValue) String() string {
 func (*IndexValue) ProtoMessage() {}
 
 func (x *IndexValue) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[11]
+	mi := &file_writ_record_v1_record_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1319,7 +1399,7 @@ func (x *IndexValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexValue.ProtoReflect.Descriptor instead.
 func (*IndexValue) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{11}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *IndexValue) GetName() string {
@@ -1365,7 +1445,7 @@ type Reindex struct {
 
 func (x *Reindex) Reset() {
 	*x = Reindex{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[12]
+	mi := &file_writ_record_v1_record_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1377,7 +1457,7 @@ func (x *Reindex) String() string {
 func (*Reindex) ProtoMessage() {}
 
 func (x *Reindex) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[12]
+	mi := &file_writ_record_v1_record_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1390,7 +1470,7 @@ func (x *Reindex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reindex.ProtoReflect.Descriptor instead.
 func (*Reindex) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{12}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Reindex) GetEntity() *Ref {
@@ -1416,21 +1496,23 @@ func (x *Reindex) GetIndexed() []byte {
 
 // Purge is one step in the removal of deleted entities. It raises no version.
 type Purge struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Step          Purge_Step             `protobuf:"varint,1,opt,name=step,proto3,enum=writ.record.v1.Purge_Step" json:"step,omitempty"`
-	Entity        *Ref                   `protobuf:"bytes,2,opt,name=entity,proto3" json:"entity,omitempty"`
-	Other         *Ref                   `protobuf:"bytes,3,opt,name=other,proto3" json:"other,omitempty"`
-	Number        uint64                 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
-	Due           int64                  `protobuf:"varint,5,opt,name=due,proto3" json:"due,omitempty"`
-	Fence         []byte                 `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
-	SourceShard   uint32                 `protobuf:"varint,7,opt,name=source_shard,json=sourceShard,proto3" json:"source_shard,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Step   Purge_Step             `protobuf:"varint,1,opt,name=step,proto3,enum=writ.record.v1.Purge_Step" json:"step,omitempty"`
+	Entity *Ref                   `protobuf:"bytes,2,opt,name=entity,proto3" json:"entity,omitempty"`
+	Other  *Ref                   `protobuf:"bytes,3,opt,name=other,proto3" json:"other,omitempty"`
+	Number uint64                 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
+	Due    int64                  `protobuf:"varint,5,opt,name=due,proto3" json:"due,omitempty"`
+	Fence  []byte                 `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"`
+	// The hash range of the shard that took the fence, both ends included.
+	SourceFirst   uint64 `protobuf:"varint,50,opt,name=source_first,json=sourceFirst,proto3" json:"source_first,omitempty"`
+	SourceLast    uint64 `protobuf:"varint,51,opt,name=source_last,json=sourceLast,proto3" json:"source_last,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[13]
+	mi := &file_writ_record_v1_record_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1442,7 +1524,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[13]
+	mi := &file_writ_record_v1_record_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1455,7 +1537,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Purge) GetStep() Purge_Step {
@@ -1500,9 +1582,16 @@ func (x *Purge) GetFence() []byte {
 	return nil
 }
 
-func (x *Purge) GetSourceShard() uint32 {
+func (x *Purge) GetSourceFirst() uint64 {
 	if x != nil {
-		return x.SourceShard
+		return x.SourceFirst
+	}
+	return 0
+}
+
+func (x *Purge) GetSourceLast() uint64 {
+	if x != nil {
+		return x.SourceLast
 	}
 	return 0
 }
@@ -1537,7 +1626,7 @@ type Commit struct {
 
 func (x *Commit) Reset() {
 	*x = Commit{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[14]
+	mi := &file_writ_record_v1_record_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1549,7 +1638,7 @@ func (x *Commit) String() string {
 func (*Commit) ProtoMessage() {}
 
 func (x *Commit) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[14]
+	mi := &file_writ_record_v1_record_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1562,7 +1651,7 @@ func (x *Commit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Commit.ProtoReflect.Descriptor instead.
 func (*Commit) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{14}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Commit) GetEntity() *Ref {
@@ -1667,7 +1756,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	mi := &file_writ_record_v1_record_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1679,7 +1768,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	mi := &file_writ_record_v1_record_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1692,7 +1781,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Key) GetCommandType() string {
@@ -1762,7 +1851,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[16]
+	mi := &file_writ_record_v1_record_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1774,7 +1863,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[16]
+	mi := &file_writ_record_v1_record_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1787,7 +1876,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Outcome) GetDecision() Outcome_Decision {
@@ -1874,7 +1963,7 @@ type Emitted struct {
 
 func (x *Emitted) Reset() {
 	*x = Emitted{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[17]
+	mi := &file_writ_record_v1_record_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1886,7 +1975,7 @@ func (x *Emitted) String() string {
 func (*Emitted) ProtoMessage() {}
 
 func (x *Emitted) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[17]
+	mi := &file_writ_record_v1_record_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1899,7 +1988,7 @@ func (x *Emitted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Emitted.ProtoReflect.Descriptor instead.
 func (*Emitted) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Emitted) GetKind() string {
@@ -1946,7 +2035,7 @@ type AppliedMark struct {
 
 func (x *AppliedMark) Reset() {
 	*x = AppliedMark{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[18]
+	mi := &file_writ_record_v1_record_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1958,7 +2047,7 @@ func (x *AppliedMark) String() string {
 func (*AppliedMark) ProtoMessage() {}
 
 func (x *AppliedMark) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[18]
+	mi := &file_writ_record_v1_record_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1971,7 +2060,7 @@ func (x *AppliedMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedMark.ProtoReflect.Descriptor instead.
 func (*AppliedMark) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AppliedMark) GetSource() *Ref {
@@ -2030,7 +2119,7 @@ type LaneUpdate struct {
 
 func (x *LaneUpdate) Reset() {
 	*x = LaneUpdate{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[19]
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2042,7 +2131,7 @@ func (x *LaneUpdate) String() string {
 func (*LaneUpdate) ProtoMessage() {}
 
 func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[19]
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2055,7 +2144,7 @@ func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneUpdate.ProtoReflect.Descriptor instead.
 func (*LaneUpdate) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *LaneUpdate) GetSource() *Ref {
@@ -2190,7 +2279,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2202,7 +2291,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2215,7 +2304,7 @@ func (x *Attempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempt.ProtoReflect.Descriptor instead.
 func (*Attempt) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Attempt) GetLaneSequence() uint64 {
@@ -2250,7 +2339,7 @@ type Park struct {
 
 func (x *Park) Reset() {
 	*x = Park{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2262,7 +2351,7 @@ func (x *Park) String() string {
 func (*Park) ProtoMessage() {}
 
 func (x *Park) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2275,7 +2364,7 @@ func (x *Park) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Park.ProtoReflect.Descriptor instead.
 func (*Park) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Park) GetLaneSequence() uint64 {
@@ -2302,7 +2391,7 @@ type Pause struct {
 
 func (x *Pause) Reset() {
 	*x = Pause{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2314,7 +2403,7 @@ func (x *Pause) String() string {
 func (*Pause) ProtoMessage() {}
 
 func (x *Pause) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2327,7 +2416,7 @@ func (x *Pause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pause.ProtoReflect.Descriptor instead.
 func (*Pause) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Pause) GetReason() string {
@@ -2348,7 +2437,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2360,7 +2449,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2373,7 +2462,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Expire) GetThroughGeneration() uint64 {
@@ -2393,7 +2482,7 @@ type EntityRecord struct {
 	Decided uint64   `protobuf:"varint,3,opt,name=decided,proto3" json:"decided,omitempty"`
 	State   *Payload `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
 	Deleted bool     `protobuf:"varint,5,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	// From format 3 on: the shard's change number (Counters.changes) when the state was last
+	// From format 3 on: the shard's change number (see ShardMeta.change_offset) when the state was last
 	// written or deleted, and an encoded Indexed.
 	Changed uint64 `protobuf:"varint,6,opt,name=changed,proto3" json:"changed,omitempty"`
 	Indexed []byte `protobuf:"bytes,7,opt,name=indexed,proto3" json:"indexed,omitempty"`
@@ -2409,7 +2498,7 @@ type EntityRecord struct {
 
 func (x *EntityRecord) Reset() {
 	*x = EntityRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2421,7 +2510,7 @@ func (x *EntityRecord) String() string {
 func (*EntityRecord) ProtoMessage() {}
 
 func (x *EntityRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2434,7 +2523,7 @@ func (x *EntityRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EntityRecord.ProtoReflect.Descriptor instead.
 func (*EntityRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *EntityRecord) GetVersion() uint64 {
@@ -2518,7 +2607,7 @@ type KeyRecord struct {
 
 func (x *KeyRecord) Reset() {
 	*x = KeyRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2530,7 +2619,7 @@ func (x *KeyRecord) String() string {
 func (*KeyRecord) ProtoMessage() {}
 
 func (x *KeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2543,7 +2632,7 @@ func (x *KeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRecord.ProtoReflect.Descriptor instead.
 func (*KeyRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *KeyRecord) GetKey() *Key {
@@ -2575,7 +2664,7 @@ type Applied struct {
 
 func (x *Applied) Reset() {
 	*x = Applied{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2587,7 +2676,7 @@ func (x *Applied) String() string {
 func (*Applied) ProtoMessage() {}
 
 func (x *Applied) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2600,7 +2689,7 @@ func (x *Applied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Applied.ProtoReflect.Descriptor instead.
 func (*Applied) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Applied) GetEpoch() uint64 {
@@ -2652,7 +2741,7 @@ type Lane struct {
 
 func (x *Lane) Reset() {
 	*x = Lane{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2664,7 +2753,7 @@ func (x *Lane) String() string {
 func (*Lane) ProtoMessage() {}
 
 func (x *Lane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2677,7 +2766,7 @@ func (x *Lane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lane.ProtoReflect.Descriptor instead.
 func (*Lane) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Lane) GetNumbered() uint64 {
@@ -2767,7 +2856,7 @@ type Timer struct {
 
 func (x *Timer) Reset() {
 	*x = Timer{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[28]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2779,7 +2868,7 @@ func (x *Timer) String() string {
 func (*Timer) ProtoMessage() {}
 
 func (x *Timer) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[28]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2792,7 +2881,7 @@ func (x *Timer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timer.ProtoReflect.Descriptor instead.
 func (*Timer) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Timer) GetSet() uint64 {
@@ -2929,14 +3018,19 @@ type ShardMeta struct {
 	GenerationWidth int64 `protobuf:"varint,17,opt,name=generation_width,json=generationWidth,proto3" json:"generation_width,omitempty"`
 	// Checksum of the entry. It counts only where it stands in front of all other
 	// fields, over what is behind it; persistence/sum.go says why.
-	Sum           uint64 `protobuf:"fixed64,18,opt,name=sum,proto3" json:"sum,omitempty"`
+	Sum uint64 `protobuf:"fixed64,18,opt,name=sum,proto3" json:"sum,omitempty"`
+	// Set once the shard has split. Only index, term and configuration change afterwards.
+	Seal *Seal `protobuf:"bytes,50,opt,name=seal,proto3" json:"seal,omitempty"`
+	// The shard's change number less counters.changes. A split divides the counters, but both
+	// children continue the parent's change numbers.
+	ChangeOffset  uint64 `protobuf:"varint,51,opt,name=change_offset,json=changeOffset,proto3" json:"change_offset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ShardMeta) Reset() {
 	*x = ShardMeta{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[29]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2948,7 +3042,7 @@ func (x *ShardMeta) String() string {
 func (*ShardMeta) ProtoMessage() {}
 
 func (x *ShardMeta) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[29]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2961,7 +3055,7 @@ func (x *ShardMeta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMeta.ProtoReflect.Descriptor instead.
 func (*ShardMeta) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ShardMeta) GetFormat() uint32 {
@@ -3090,6 +3184,20 @@ func (x *ShardMeta) GetSum() uint64 {
 	return 0
 }
 
+func (x *ShardMeta) GetSeal() *Seal {
+	if x != nil {
+		return x.Seal
+	}
+	return nil
+}
+
+func (x *ShardMeta) GetChangeOffset() uint64 {
+	if x != nil {
+		return x.ChangeOffset
+	}
+	return 0
+}
+
 // Counters are a shard's running totals; all are part of its content.
 type Counters struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3113,7 +3221,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3125,7 +3233,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3138,7 +3246,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Counters) GetChanges() uint64 {
@@ -3232,7 +3340,7 @@ type Generation struct {
 
 func (x *Generation) Reset() {
 	*x = Generation{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3244,7 +3352,7 @@ func (x *Generation) String() string {
 func (*Generation) ProtoMessage() {}
 
 func (x *Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3257,7 +3365,7 @@ func (x *Generation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Generation.ProtoReflect.Descriptor instead.
 func (*Generation) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Generation) GetKeys() uint64 {
@@ -3321,7 +3429,7 @@ type KindStats struct {
 
 func (x *KindStats) Reset() {
 	*x = KindStats{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3333,7 +3441,7 @@ func (x *KindStats) String() string {
 func (*KindStats) ProtoMessage() {}
 
 func (x *KindStats) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3346,7 +3454,7 @@ func (x *KindStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats.ProtoReflect.Descriptor instead.
 func (*KindStats) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *KindStats) GetLive() int64 {
@@ -3370,6 +3478,76 @@ func (x *KindStats) GetIndexes() []*KindStats_Index {
 	return nil
 }
 
+// Child is one of the shards that take over.
+type Seal_Child struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Shard      uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	RangeFirst uint64                 `protobuf:"varint,2,opt,name=range_first,json=rangeFirst,proto3" json:"range_first,omitempty"`
+	RangeLast  uint64                 `protobuf:"varint,3,opt,name=range_last,json=rangeLast,proto3" json:"range_last,omitempty"`
+	// Its first Raft configuration, as in ShardMeta.
+	Configuration []byte `protobuf:"bytes,4,opt,name=configuration,proto3" json:"configuration,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Seal_Child) Reset() {
+	*x = Seal_Child{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Seal_Child) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Seal_Child) ProtoMessage() {}
+
+func (x *Seal_Child) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Seal_Child.ProtoReflect.Descriptor instead.
+func (*Seal_Child) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{8, 0}
+}
+
+func (x *Seal_Child) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *Seal_Child) GetRangeFirst() uint64 {
+	if x != nil {
+		return x.RangeFirst
+	}
+	return 0
+}
+
+func (x *Seal_Child) GetRangeLast() uint64 {
+	if x != nil {
+		return x.RangeLast
+	}
+	return 0
+}
+
+func (x *Seal_Child) GetConfiguration() []byte {
+	if x != nil {
+		return x.Configuration
+	}
+	return nil
+}
+
 // Calendar repeats a timer by a cron expression or by months.
 type Timer_Calendar struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -3385,7 +3563,7 @@ type Timer_Calendar struct {
 
 func (x *Timer_Calendar) Reset() {
 	*x = Timer_Calendar{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3397,7 +3575,7 @@ func (x *Timer_Calendar) String() string {
 func (*Timer_Calendar) ProtoMessage() {}
 
 func (x *Timer_Calendar) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3410,7 +3588,7 @@ func (x *Timer_Calendar) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timer_Calendar.ProtoReflect.Descriptor instead.
 func (*Timer_Calendar) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29, 0}
 }
 
 func (x *Timer_Calendar) GetCron() string {
@@ -3454,7 +3632,7 @@ type KindStats_Index struct {
 
 func (x *KindStats_Index) Reset() {
 	*x = KindStats_Index{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3466,7 +3644,7 @@ func (x *KindStats_Index) String() string {
 func (*KindStats_Index) ProtoMessage() {}
 
 func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3479,7 +3657,7 @@ func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats_Index.ProtoReflect.Descriptor instead.
 func (*KindStats_Index) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33, 0}
 }
 
 func (x *KindStats_Index) GetName() string {
@@ -3553,7 +3731,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x05Entry\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x19\n" +
 	"\blog_time\x18\x02 \x01(\x03R\alogTime\x120\n" +
-	"\arecords\x18\x03 \x03(\v2\x16.writ.record.v1.RecordR\arecords\"\xda\x03\n" +
+	"\arecords\x18\x03 \x03(\v2\x16.writ.record.v1.RecordR\arecords\"\x86\x04\n" +
 	"\x06Record\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12:\n" +
@@ -3568,6 +3746,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\areindex\x18\n" +
 	" \x01(\v2\x17.writ.record.v1.ReindexH\x00R\areindex\x12-\n" +
 	"\x05purge\x18\v \x01(\v2\x15.writ.record.v1.PurgeH\x00R\x05purge\x12*\n" +
+	"\x04seal\x182 \x01(\v2\x14.writ.record.v1.SealH\x00R\x04seal\x12*\n" +
 	"\x04note\x18\x0f \x01(\v2\x14.writ.record.v1.NoteH\x00R\x04noteB\x06\n" +
 	"\x04body\"R\n" +
 	"\tTermStart\x12\x12\n" +
@@ -3577,7 +3756,18 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x04hash\x18\x03 \x01(\fR\x04hash\"\"\n" +
 	"\n" +
 	"Checkpoint\x12\x14\n" +
-	"\x05audit\x18\x01 \x01(\tR\x05audit\"\x1a\n" +
+	"\x05audit\x18\x01 \x01(\tR\x05audit\"\xee\x01\n" +
+	"\x04Seal\x126\n" +
+	"\bchildren\x18\x01 \x03(\v2\x1a.writ.record.v1.Seal.ChildR\bchildren\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
+	"\x04term\x18\x03 \x01(\x04R\x04term\x1a\x83\x01\n" +
+	"\x05Child\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x1f\n" +
+	"\vrange_first\x18\x02 \x01(\x04R\n" +
+	"rangeFirst\x12\x1d\n" +
+	"\n" +
+	"range_last\x18\x03 \x01(\x04R\trangeLast\x12$\n" +
+	"\rconfiguration\x18\x04 \x01(\fR\rconfiguration\"\x1a\n" +
 	"\x04Note\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\"\xe0\x01\n" +
 	"\bMutation\x12.\n" +
@@ -3598,7 +3788,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aReindex\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\x04R\achanged\x12\x18\n" +
-	"\aindexed\x18\x03 \x01(\fR\aindexed\"\xf6\x02\n" +
+	"\aindexed\x18\x03 \x01(\fR\aindexed\"\x9d\x03\n" +
 	"\x05Purge\x12.\n" +
 	"\x04step\x18\x01 \x01(\x0e2\x1a.writ.record.v1.Purge.StepR\x04step\x12+\n" +
 	"\x06entity\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12)\n" +
@@ -3606,7 +3796,9 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x06number\x18\x04 \x01(\x04R\x06number\x12\x10\n" +
 	"\x03due\x18\x05 \x01(\x03R\x03due\x12\x14\n" +
 	"\x05fence\x18\x06 \x01(\fR\x05fence\x12!\n" +
-	"\fsource_shard\x18\a \x01(\rR\vsourceShard\"\x81\x01\n" +
+	"\fsource_first\x182 \x01(\x04R\vsourceFirst\x12\x1f\n" +
+	"\vsource_last\x183 \x01(\x04R\n" +
+	"sourceLast\"\x81\x01\n" +
 	"\x04Step\x12\x14\n" +
 	"\x10STEP_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -3617,7 +3809,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\vREMOVE_LANE\x10\x04\x12\x11\n" +
 	"\rREMOVE_ENTITY\x10\x05\x12\x0e\n" +
 	"\n" +
-	"RESCHEDULE\x10\x06\"\xf2\x03\n" +
+	"RESCHEDULE\x10\x06J\x04\b\a\x10\b\"\xf2\x03\n" +
 	"\x06Commit\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12!\n" +
 	"\fbase_version\x18\x02 \x01(\x04R\vbaseVersion\x126\n" +
@@ -3750,7 +3942,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aCatchUp\x12\b\n" +
 	"\x04ONCE\x10\x00\x12\b\n" +
 	"\x04SKIP\x10\x01\x12\a\n" +
-	"\x03ALL\x10\x02\"\xdc\x04\n" +
+	"\x03ALL\x10\x02\"\xab\x05\n" +
 	"\tShardMeta\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1d\n" +
 	"\n" +
@@ -3773,7 +3965,9 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x0fexpired_through\x18\x0f \x01(\x03R\x0eexpiredThrough\x12-\n" +
 	"\x12expired_generation\x18\x10 \x01(\x04R\x11expiredGeneration\x12)\n" +
 	"\x10generation_width\x18\x11 \x01(\x03R\x0fgenerationWidth\x12\x10\n" +
-	"\x03sum\x18\x12 \x01(\x06R\x03sum\"\xb2\x02\n" +
+	"\x03sum\x18\x12 \x01(\x06R\x03sum\x12(\n" +
+	"\x04seal\x182 \x01(\v2\x14.writ.record.v1.SealR\x04seal\x12#\n" +
+	"\rchange_offset\x183 \x01(\x04R\fchangeOffset\"\xb2\x02\n" +
 	"\bCounters\x12\x18\n" +
 	"\achanges\x18\x01 \x01(\x04R\achanges\x12\x18\n" +
 	"\adecided\x18\x02 \x01(\x04R\adecided\x12\x1b\n" +
@@ -3835,7 +4029,7 @@ func file_writ_record_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_writ_record_v1_record_proto_goTypes = []any{
 	(Bucket)(0),             // 0: writ.record.v1.Bucket
 	(Row_Salvaged)(0),       // 1: writ.record.v1.Row.Salvaged
@@ -3851,33 +4045,35 @@ var file_writ_record_v1_record_proto_goTypes = []any{
 	(*Record)(nil),          // 11: writ.record.v1.Record
 	(*TermStart)(nil),       // 12: writ.record.v1.TermStart
 	(*Checkpoint)(nil),      // 13: writ.record.v1.Checkpoint
-	(*Note)(nil),            // 14: writ.record.v1.Note
-	(*Mutation)(nil),        // 15: writ.record.v1.Mutation
-	(*Indexed)(nil),         // 16: writ.record.v1.Indexed
-	(*IndexValue)(nil),      // 17: writ.record.v1.IndexValue
-	(*Reindex)(nil),         // 18: writ.record.v1.Reindex
-	(*Purge)(nil),           // 19: writ.record.v1.Purge
-	(*Commit)(nil),          // 20: writ.record.v1.Commit
-	(*Key)(nil),             // 21: writ.record.v1.Key
-	(*Outcome)(nil),         // 22: writ.record.v1.Outcome
-	(*Emitted)(nil),         // 23: writ.record.v1.Emitted
-	(*AppliedMark)(nil),     // 24: writ.record.v1.AppliedMark
-	(*LaneUpdate)(nil),      // 25: writ.record.v1.LaneUpdate
-	(*Attempt)(nil),         // 26: writ.record.v1.Attempt
-	(*Park)(nil),            // 27: writ.record.v1.Park
-	(*Pause)(nil),           // 28: writ.record.v1.Pause
-	(*Expire)(nil),          // 29: writ.record.v1.Expire
-	(*EntityRecord)(nil),    // 30: writ.record.v1.EntityRecord
-	(*KeyRecord)(nil),       // 31: writ.record.v1.KeyRecord
-	(*Applied)(nil),         // 32: writ.record.v1.Applied
-	(*Lane)(nil),            // 33: writ.record.v1.Lane
-	(*Timer)(nil),           // 34: writ.record.v1.Timer
-	(*ShardMeta)(nil),       // 35: writ.record.v1.ShardMeta
-	(*Counters)(nil),        // 36: writ.record.v1.Counters
-	(*Generation)(nil),      // 37: writ.record.v1.Generation
-	(*KindStats)(nil),       // 38: writ.record.v1.KindStats
-	(*Timer_Calendar)(nil),  // 39: writ.record.v1.Timer.Calendar
-	(*KindStats_Index)(nil), // 40: writ.record.v1.KindStats.Index
+	(*Seal)(nil),            // 14: writ.record.v1.Seal
+	(*Note)(nil),            // 15: writ.record.v1.Note
+	(*Mutation)(nil),        // 16: writ.record.v1.Mutation
+	(*Indexed)(nil),         // 17: writ.record.v1.Indexed
+	(*IndexValue)(nil),      // 18: writ.record.v1.IndexValue
+	(*Reindex)(nil),         // 19: writ.record.v1.Reindex
+	(*Purge)(nil),           // 20: writ.record.v1.Purge
+	(*Commit)(nil),          // 21: writ.record.v1.Commit
+	(*Key)(nil),             // 22: writ.record.v1.Key
+	(*Outcome)(nil),         // 23: writ.record.v1.Outcome
+	(*Emitted)(nil),         // 24: writ.record.v1.Emitted
+	(*AppliedMark)(nil),     // 25: writ.record.v1.AppliedMark
+	(*LaneUpdate)(nil),      // 26: writ.record.v1.LaneUpdate
+	(*Attempt)(nil),         // 27: writ.record.v1.Attempt
+	(*Park)(nil),            // 28: writ.record.v1.Park
+	(*Pause)(nil),           // 29: writ.record.v1.Pause
+	(*Expire)(nil),          // 30: writ.record.v1.Expire
+	(*EntityRecord)(nil),    // 31: writ.record.v1.EntityRecord
+	(*KeyRecord)(nil),       // 32: writ.record.v1.KeyRecord
+	(*Applied)(nil),         // 33: writ.record.v1.Applied
+	(*Lane)(nil),            // 34: writ.record.v1.Lane
+	(*Timer)(nil),           // 35: writ.record.v1.Timer
+	(*ShardMeta)(nil),       // 36: writ.record.v1.ShardMeta
+	(*Counters)(nil),        // 37: writ.record.v1.Counters
+	(*Generation)(nil),      // 38: writ.record.v1.Generation
+	(*KindStats)(nil),       // 39: writ.record.v1.KindStats
+	(*Seal_Child)(nil),      // 40: writ.record.v1.Seal.Child
+	(*Timer_Calendar)(nil),  // 41: writ.record.v1.Timer.Calendar
+	(*KindStats_Index)(nil), // 42: writ.record.v1.KindStats.Index
 }
 var file_writ_record_v1_record_proto_depIdxs = []int32{
 	6,  // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
@@ -3888,51 +4084,54 @@ var file_writ_record_v1_record_proto_depIdxs = []int32{
 	1,  // 5: writ.record.v1.Row.salvaged:type_name -> writ.record.v1.Row.Salvaged
 	11, // 6: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
 	12, // 7: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
-	20, // 8: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
-	25, // 9: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
-	29, // 10: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
+	21, // 8: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
+	26, // 9: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
+	30, // 10: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
 	13, // 11: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
-	18, // 12: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
-	19, // 13: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
-	14, // 14: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
-	0,  // 15: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
-	6,  // 16: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
-	7,  // 17: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
-	17, // 18: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
-	6,  // 19: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
-	2,  // 20: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
-	6,  // 21: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
-	6,  // 22: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
-	6,  // 23: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
-	15, // 24: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
-	21, // 25: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
-	22, // 26: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
-	9,  // 27: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
-	24, // 28: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
-	3,  // 29: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
-	7,  // 30: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
-	23, // 31: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
-	6,  // 32: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
-	6,  // 33: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
-	6,  // 34: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
-	26, // 35: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
-	27, // 36: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
-	28, // 37: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
-	7,  // 38: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
-	21, // 39: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
-	22, // 40: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
-	4,  // 41: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
-	7,  // 42: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
-	6,  // 43: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
-	5,  // 44: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
-	39, // 45: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
-	36, // 46: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
-	40, // 47: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
-	48, // [48:48] is the sub-list for method output_type
-	48, // [48:48] is the sub-list for method input_type
-	48, // [48:48] is the sub-list for extension type_name
-	48, // [48:48] is the sub-list for extension extendee
-	0,  // [0:48] is the sub-list for field type_name
+	19, // 12: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
+	20, // 13: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
+	14, // 14: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
+	15, // 15: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
+	40, // 16: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
+	0,  // 17: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
+	6,  // 18: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
+	7,  // 19: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
+	18, // 20: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
+	6,  // 21: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
+	2,  // 22: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
+	6,  // 23: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
+	6,  // 24: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
+	6,  // 25: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
+	16, // 26: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
+	22, // 27: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
+	23, // 28: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
+	9,  // 29: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
+	25, // 30: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
+	3,  // 31: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
+	7,  // 32: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
+	24, // 33: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
+	6,  // 34: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
+	6,  // 35: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
+	6,  // 36: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
+	27, // 37: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
+	28, // 38: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
+	29, // 39: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
+	7,  // 40: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
+	22, // 41: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
+	23, // 42: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
+	4,  // 43: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
+	7,  // 44: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
+	6,  // 45: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
+	5,  // 46: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
+	41, // 47: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
+	37, // 48: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
+	14, // 49: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
+	42, // 50: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
+	51, // [51:51] is the sub-list for method output_type
+	51, // [51:51] is the sub-list for method input_type
+	51, // [51:51] is the sub-list for extension type_name
+	51, // [51:51] is the sub-list for extension extendee
+	0,  // [0:51] is the sub-list for field type_name
 }
 
 func init() { file_writ_record_v1_record_proto_init() }
@@ -3948,9 +4147,10 @@ func file_writ_record_v1_record_proto_init() {
 		(*Record_Checkpoint)(nil),
 		(*Record_Reindex)(nil),
 		(*Record_Purge)(nil),
+		(*Record_Seal)(nil),
 		(*Record_Note)(nil),
 	}
-	file_writ_record_v1_record_proto_msgTypes[19].OneofWrappers = []any{
+	file_writ_record_v1_record_proto_msgTypes[20].OneofWrappers = []any{
 		(*LaneUpdate_Confirm)(nil),
 		(*LaneUpdate_Attempt)(nil),
 		(*LaneUpdate_Park)(nil),
@@ -3964,7 +4164,7 @@ func file_writ_record_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_record_v1_record_proto_rawDesc), len(file_writ_record_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   35,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

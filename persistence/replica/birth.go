@@ -1,0 +1,250 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"writ/internal/fault"
+	"writ/internal/mutant"
+	"writ/internal/platform/durable"
+	"writ/persistence"
+	"writ/persistence/consensus"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// The parent's leader asks for votes in a child every urgeInterval, because a node drops the
+// requests that arrive before its own birth. After urgeLimit the usual election timer takes over.
+const (
+	urgeInterval = 5 * time.Millisecond
+	urgeLimit    = time.Second
+)
+
+// half is a finished file in the temporary directory, at an index and term.
+type half struct {
+	path        string
+	index, term uint64
+}
+
+// bear creates and opens this node's replicas of the children that a seal names. Those that exist
+// are only opened, so it can be repeated after a failure or a restart.
+func (s *splitter) bear(seal *recordv1.Seal) error {
+	r, h := s.replica, s.replica.host
+	s.report(func(st *SplitStatus) { st.Phase = SplitSealed })
+	if err := h.config.splitPoint(fault.AfterSeal); err != nil {
+		return err
+	}
+	children := persistence.ChildrenOf(seal)
+	var own []ShardConfig
+	needed := false
+	for i := range children {
+		c := &children[i]
+		members, err := consensus.DecodeConfiguration(seal.Index+1, c.Configuration)
+		if err != nil {
+			return fmt.Errorf("members of shard %d: %w", c.Shard, err)
+		}
+		c.Path = s.halfPath(c.Shard)
+		config, ok := h.childConfig(Child{c.Shard, c.Range, members.Voters}, r.key.epoch)
+		if !ok {
+			continue
+		}
+		c.Generation, own = config.Generation, append(own, config)
+		if err := aside(func() error {
+			needed = needed || h.unborn(newGroupLog(h.log, groupKey{c.Shard, r.key.epoch, c.Generation}))
+			return nil
+		}); err != nil {
+			return err
+		}
+	}
+	if needed {
+		defer func() { _, _ = os.Remove(children[0].Path), os.Remove(children[1].Path) }() // unless they have moved in
+		if err := s.finish(children); err != nil {
+			return err
+		}
+	}
+	s.discard()
+	for i, c := range own {
+		if i > 0 {
+			if err := h.config.splitPoint(fault.BetweenChildren); err != nil {
+				return err
+			}
+		}
+		var from *half
+		if needed {
+			from = &half{s.halfPath(c.Shard), seal.Index + 1, seal.Term + 1}
+		}
+		if err := h.openChild(c, from, r.view().Leads); err != nil {
+			return err
+		}
+	}
+	r.logger.Info("shard split", slog.Any("first_child", children[0].Shard), slog.Any("second_child", children[1].Shard), slog.Uint64("index", seal.Index))
+	s.report(func(st *SplitStatus) { *st = SplitStatus{Phase: SplitBorn, Percent: 100} })
+	return nil
+}
+
+// finish completes the halves, after copying them if they were not prepared.
+func (s *splitter) finish(children [2]persistence.Child) error {
+	if s.halves == nil {
+		if err := s.prepare(children); err != nil {
+			return err
+		}
+	}
+	halves := s.halves
+	s.halves = nil
+	return halves.Finish(children)
+}
+
+// childConfig is this node's first replica of a child. It is false if the node has none, has opened
+// it, or has a later one.
+func (h *Host) childConfig(c Child, epoch uint64) (ShardConfig, bool) {
+	i := slices.IndexFunc(c.Members, func(s Server) bool { return s == h.server(s.Generation) })
+	if i < 0 || h.Replica(c.Shard) != nil || h.Kept(c.Shard, epoch) > c.Members[i].Generation {
+		return ShardConfig{}, false
+	}
+	return ShardConfig{Shard: c.Shard, Range: c.Range, Epoch: epoch, Generation: c.Members[i].Generation}, true
+}
+
+// openChild opens a child unless somebody else has, or it was dropped.
+func (h *Host) openChild(c ShardConfig, from *half, stand bool) error {
+	switch err := h.open(c, from); {
+	case errors.Is(err, ErrHeld) || errors.Is(err, ErrDropped):
+		return nil
+	case err != nil:
+		return err
+	}
+	if child := h.Replica(c.Shard); stand && child != nil && child.Store() != nil {
+		child.spawn(child.urge)
+	}
+	h.config.OnChild(c)
+	return nil
+}
+
+func (g *group) urge() {
+	for until := time.Now().Add(urgeLimit); g.view().Leader.Node == "" && time.Now().Before(until); {
+		if g.do((*consensus.Core).Urge); !pause(g.ctx, urgeInterval) {
+			return
+		}
+	}
+}
+
+// reopenChildren does not wait for the parent, which may need a leader to reach its seal again.
+func (h *Host) reopenChildren(s *Split) error {
+	var errs []error
+	for _, child := range s.Children {
+		if c, ok := h.childConfig(child, s.Epoch); ok && h.hasFile(groupKey{c.Shard, c.Epoch, c.Generation}) {
+			errs = append(errs, h.openChild(c, nil, false))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (h *Host) hasFile(key groupKey) bool {
+	_, err := os.Stat(h.shardPath(key))
+	return !errors.Is(err, os.ErrNotExist)
+}
+
+// unborn reports whether a replica may begin from a half: it has no file, has never voted or
+// acknowledged anything, and was not dropped.
+func (h *Host) unborn(l *groupLog) bool {
+	return !h.hasFile(l.key) && l.value(stableDropped) == nil && (l.pristine() || l.onlySeeded() || mutant.Off(mutant.BornOnce))
+}
+
+// moveIn makes a half the file of an unborn replica. The log comes first: a file without a log
+// means that the node has lost its votes.
+func (r *Replica) moveIn() (newborn bool, err error) {
+	point := r.host.config.splitPoint
+	if newborn = r.half != nil && r.host.unborn(r.log); newborn {
+		r.log.seed(r.half.index, r.half.term)
+		if err := point(fault.ChildSeeded); err != nil {
+			return false, err
+		}
+		if err := os.Rename(r.half.path, r.path()); err != nil {
+			return false, err
+		}
+		if err := point(fault.ChildRenamed); err != nil {
+			return false, err
+		}
+	}
+	if r.log.onlySeeded() { // also after a crash just above: it votes only with a durable file
+		err = durable.SyncDir(filepath.Dir(r.path()))
+	}
+	return newborn, err
+}
+
+// seed begins a log behind a snapshot.
+func (l *groupLog) seed(index, term uint64) {
+	b := l.node.db.NewBatch()
+	l.set(b, stableBorn, []byte{1})
+	l.setVote(b, consensus.Vote{Term: term})
+	l.setNumber(b, stableInstalled, index)
+	l.setNumber(b, stableSeeded, term)
+	l.node.commit(b)
+}
+
+// onlySeeded reports whether nothing has happened since seed. Every vote and every entry belongs
+// to a later term.
+func (l *groupLog) onlySeeded() bool {
+	term := l.number(stableSeeded)
+	return term > 0 && l.vote().Term == term
+}
+
+// Held are the shards of which this node has a replica, open or only on disk, in ascending order.
+func (h *Host) Held() []uint32 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	shards := make([]uint32, 0, len(h.replicas)+len(h.kept))
+	for shard := range h.replicas {
+		shards = append(shards, shard)
+	}
+	for _, key := range h.kept {
+		if key.shard != metaShard {
+			shards = append(shards, key.shard)
+		}
+	}
+	slices.Sort(shards)
+	return slices.Compact(shards)
+}
+
+// Retire deletes this node's replica of a shard whose split is finished, whether it is open or
+// not. While a backup still has to read its log, it does nothing and returns false.
+func (h *Host) Retire(shard uint32) (gone bool, err error) {
+	if r := h.Replica(shard); r != nil && r.Store() != nil {
+		last := uint64(math.MaxUint64)
+		if seal := r.Store().Seal(); seal != nil {
+			last = seal.Index
+		}
+		if r.log.keeps(last) {
+			return false, nil
+		}
+	}
+	if err := h.config.splitPoint(fault.DropParent); err != nil {
+		return false, err
+	}
+	err = h.Drop(shard)
+	h.mu.Lock()
+	kept := slices.Clone(h.kept)
+	h.mu.Unlock()
+	for _, key := range kept {
+		if key.shard == shard && err == nil {
+			err = wrap(fmt.Sprintf("drop shard %d", shard), h.drop(key))
+		}
+	}
+	return err == nil, err
+}
+
+// keeps reports whether a backup still needs an entry up to an index.
+func (l *groupLog) keeps(index uint64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, k := range l.kept {
+		if k.first <= index && time.Now().Before(k.until) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,350 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"writ/internal/fault"
+	"writ/persistence"
+	"writ/persistence/consensus"
+	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
+)
+
+const (
+	// halvingShare is the part of one CPU that halving may use while the node is busy.
+	halvingShare = 0.125
+	// What is not flushed at the seal is written while commands wait. So a replica flushes often
+	// once its halves are ready, and more often when the seal is near.
+	readyFlush   = 250 * time.Millisecond
+	sealingFlush = 25 * time.Millisecond
+	// sealNotice is the time that a leader leaves its followers to learn that the seal is near.
+	sealNotice = 100 * time.Millisecond
+	// A step that has failed is repeated after a pause, which doubles within these bounds.
+	minSplitRetry = 20 * time.Millisecond
+	maxSplitRetry = 5 * time.Second
+)
+
+var errSplitCancelled = errors.New("the split was cancelled")
+
+// Split is a split that the cluster has ordered.
+type Split struct {
+	Parent uint32
+	Epoch  uint64
+	// Children are in the order of their ranges.
+	Children [2]Child
+	// Seal says that the split can no longer be cancelled. The leader seals the shard as soon as
+	// its own halves are ready.
+	Seal bool
+}
+
+// Child is one of the two shards that a split creates.
+type Child struct {
+	Shard uint32
+	Range sharding.Range
+	// Members are its first voters.
+	Members []Server
+}
+
+func (s *Split) children() (children [2]persistence.Child) {
+	for i, c := range s.Children {
+		children[i] = persistence.Child{Shard: c.Shard, Range: c.Range, Configuration: consensus.Members{Voters: c.Members}.Encode()}
+	}
+	return children
+}
+
+// SplitPhase is how far one replica has come in the split of its shard.
+type SplitPhase string
+
+// The phases, in their order. A replica that loses its halves before the seal copies them again.
+const (
+	NotSplitting SplitPhase = ""
+	SplitCopying SplitPhase = "copying"
+	SplitReady   SplitPhase = "ready"
+	SplitSealed  SplitPhase = "sealed"
+	// SplitBorn: this node's replicas of the children exist.
+	SplitBorn SplitPhase = "born"
+)
+
+// SplitStatus describes a replica's part in the split of its shard.
+type SplitStatus struct {
+	Phase SplitPhase
+	// Percent estimates how much of the file is copied.
+	Percent uint32
+	// Problem is why the last attempt has failed, "" if it has not. The replica keeps trying.
+	Problem string
+}
+
+// SplitStatus is this replica's part in the split of its shard.
+func (r *Replica) SplitStatus() SplitStatus {
+	r.splitter.mu.Lock()
+	defer r.splitter.mu.Unlock()
+	return r.splitter.status
+}
+
+// SetSplits tells the host all splits that are ordered and not finished. It can be repeated at any
+// time, and waits for no copy. A split that is no longer listed is cancelled, unless its shard is
+// sealed. SetSplits also opens the children that were born here before a restart; until a split is
+// finished, nobody else may open them.
+func (h *Host) SetSplits(splits []Split) error {
+	var errs []error
+	wanted := make(map[uint32]*Split, len(splits))
+	for _, s := range splits {
+		if err := s.validate(); err != nil {
+			errs = append(errs, fmt.Errorf("split shard %d: %w", s.Parent, err))
+			continue
+		}
+		wanted[s.Parent] = &s
+		errs = append(errs, h.reopenChildren(&s))
+	}
+	for _, r := range h.Replicas() {
+		if s := wanted[r.key.shard]; r.Store() != nil && (s == nil || s.Epoch == r.key.epoch) {
+			r.splitter.want(s)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// validate matters because a seal cannot be taken back: children without members would lose the shard.
+func (s *Split) validate() error {
+	for _, c := range s.Children {
+		if len(c.Members) == 0 {
+			return fmt.Errorf("shard %d has no members", c.Shard)
+		}
+		if err := validateBootstrap(c.Members, c.Members[0]); err != nil {
+			return fmt.Errorf("shard %d: %w", c.Shard, err)
+		}
+	}
+	return nil
+}
+
+// changes counts what the node has applied.
+func (h *Host) changes() (n uint64) {
+	for _, r := range h.Replicas() {
+		if store := r.Store(); store != nil {
+			n += store.ChangeNumber()
+		}
+	}
+	return n
+}
+
+// splitter takes one replica through a split. Its goroutine runs only while there is one. It keeps
+// nothing that a restart would miss: the halves are a cache, and the seal is in the store.
+type splitter struct {
+	replica *Replica
+	wake    chan struct{}
+	// unsealed ends when the store is sealed or the replica stops.
+	unsealed context.Context //nolint:containedctx // a part of the replica's life
+	sealed   context.CancelFunc
+
+	mu      sync.Mutex
+	wanted  *Split
+	sealAt  time.Time // from when a leader may propose the seal
+	running bool
+	status  SplitStatus
+
+	halves *persistence.Halving // of the goroutine; nil unless they are ready
+}
+
+func newSplitter(r *Replica) *splitter {
+	s := &splitter{replica: r, wake: make(chan struct{}, 1)}
+	s.unsealed, s.sealed = context.WithCancel(r.ctx)
+	return s
+}
+
+func (s *splitter) want(split *Split) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	before := s.wanted
+	if s.wanted = split; (before == nil) == (split == nil) && (split == nil || before.Seal == split.Seal) {
+		return
+	}
+	s.sealAt = time.Now().Add(sealNotice)
+	s.start()
+}
+
+// noticeSeal ends the leadership and starts the birth, if the store has just been sealed.
+func (s *splitter) noticeSeal() {
+	r := s.replica
+	if r.store.Seal() == nil || s.unsealed.Err() != nil {
+		return
+	}
+	if l := r.leadership.Load(); l != nil {
+		l.end(errSealed)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.sealed()
+	s.start()
+}
+
+// start has the goroutine look at what is to do. The caller holds mu.
+func (s *splitter) start() {
+	signal(s.wake)
+	if !s.running && s.status.Phase != SplitBorn {
+		s.running = true
+		s.replica.spawn(s.run)
+	}
+}
+
+func (s *splitter) order() (wanted *Split, sealAt time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.wanted, s.sealAt
+}
+
+func (s *splitter) report(change func(*SplitStatus)) {
+	s.mu.Lock()
+	before := s.status.Phase
+	change(&s.status)
+	moved := s.status.Phase != before
+	s.mu.Unlock()
+	if moved {
+		s.replica.host.config.OnSplitChange(s.replica.key.shard)
+	}
+}
+
+func (s *splitter) run() {
+	r := s.replica
+	for retry := minSplitRetry; r.ctx.Err() == nil; {
+		rest, err := s.step()
+		switch {
+		case err == nil:
+			retry = minSplitRetry
+		case errors.Is(err, errSplitCancelled) || r.ctx.Err() != nil:
+		default:
+			if r.SplitStatus().Problem != err.Error() {
+				r.logger.Warn("a step of the split has failed; retrying", slog.Any("error", err))
+			}
+			s.report(func(st *SplitStatus) { st.Problem = err.Error() })
+			rest, retry = retry, min(2*retry, maxSplitRetry)
+		}
+		if s.ends() {
+			return
+		}
+		select {
+		case <-time.After(rest):
+		case <-s.wake:
+		case <-r.ctx.Done():
+		}
+	}
+}
+
+// ends reports whether nothing is left to do. The goroutine must then return.
+func (s *splitter) ends() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.running = s.status.Phase != SplitBorn && (s.status.Phase != NotSplitting || s.wanted != nil || s.unsealed.Err() != nil)
+	return !s.running
+}
+
+// step does the next piece of work, and says how long to rest after it.
+func (s *splitter) step() (rest time.Duration, err error) {
+	wanted, sealAt := s.order()
+	switch seal := s.replica.store.Seal(); {
+	case seal != nil:
+		return 0, s.bear(seal)
+	case wanted == nil:
+		s.discard()
+		s.report(func(st *SplitStatus) { *st = SplitStatus{} })
+		return 0, nil
+	case s.halves == nil:
+		s.report(func(st *SplitStatus) { st.Phase, st.Percent = SplitCopying, 0 })
+		if err := s.prepare(wanted.children()); err != nil {
+			return 0, err
+		}
+		s.report(func(st *SplitStatus) { *st = SplitStatus{Phase: SplitReady, Percent: 100} })
+		return 0, nil
+	case !wanted.Seal:
+		return readyFlush, s.flush()
+	}
+	if l := s.replica.Leadership(); l != nil && !time.Now().Before(sealAt) {
+		return 0, s.seal(l, wanted)
+	}
+	return sealingFlush, s.flush()
+}
+
+func (s *splitter) discard() {
+	if s.halves != nil {
+		s.halves.Abort()
+		s.halves = nil
+	}
+}
+
+// flush brings the halves up to date. They are lost if that fails.
+func (s *splitter) flush() error {
+	err := s.halves.Sync()
+	if err != nil {
+		s.halves = nil
+		s.report(func(st *SplitStatus) { st.Phase, st.Percent = SplitCopying, 0 })
+	}
+	return err
+}
+
+func (s *splitter) halfPath(child uint32) string {
+	return filepath.Join(s.replica.host.tempDir(), fmt.Sprintf("half-%d-%d.db", child, s.replica.key.generation))
+}
+
+// prepare copies the halves. It gives way to commands until the seal, when they wait for it.
+func (s *splitter) prepare(children [2]persistence.Child) error {
+	r := s.replica
+	_, live := r.store.FileBytes()
+	reserved, err := r.host.diskSpace.reserve(live)
+	if err != nil {
+		return err
+	}
+	defer reserved.end()
+	for i := range children {
+		children[i].Path = s.halfPath(children[i].Shard)
+	}
+	halves, err := r.store.BeginHalving(children)
+	if err != nil {
+		return err
+	}
+	resumed := time.Now()
+	if err := halves.Copy(r.ctx, func() error {
+		written := min(halves.Bytes(), live)
+		reserved.use(written - (live - reserved.left))
+		s.report(func(st *SplitStatus) { st.Percent = uint32(99 * written / max(live, 1)) })
+		_ = r.host.halving.Throttle(s.unsealed, time.Since(resumed)) // it fails at the seal
+		resumed = time.Now()
+		if wanted, _ := s.order(); wanted == nil && r.store.Seal() == nil {
+			return errSplitCancelled
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	s.halves = halves
+	return nil
+}
+
+// seal proposes the seal. If leadership is lost meanwhile, Raft decides, and the next leader tries
+// again if it must.
+func (s *splitter) seal(l *Leadership, wanted *Split) error {
+	r := s.replica
+	defer r.host.config.BeforeSeal(l.ctx, r.key.shard)()
+	if err := s.flush(); err != nil {
+		return err
+	}
+	if err := r.host.config.splitPoint(fault.BeforeSeal); err != nil {
+		return err
+	}
+	r.do((*consensus.Core).BeEager) // else followers would hear of the commit with the next heartbeat
+	result := make(chan error, 1)
+	l.Propose(&recordv1.Record{Body: &recordv1.Record_Seal{Seal: persistence.SealOf(wanted.children())}}, func(err error) { result <- err })
+	select {
+	case <-s.unsealed.Done():
+		return nil
+	case err := <-result:
+		if l.ctx.Err() != nil {
+			return nil
+		}
+		return wrap("seal", err)
+	}
+}
