@@ -244,3 +244,8 @@ func (s *Store) OutgrowMap() {
 func KeyHash(ref entity.Ref, commandType, key string) uint64 {
 	return keyHash(appendPart(appendPart(appendRef(nil, ref), commandType), key))
 }
+
+// BeginHalvingInSteps is BeginHalving with steps of so many bytes.
+func (s *Store) BeginHalvingInSteps(children [2]Child, step int64) (*Halving, error) {
+	return s.beginHalving(children, step)
+}

@@ -62,7 +62,8 @@ type Config struct {
 	OnSplitChange func(parent uint32)
 	Logger        *slog.Logger
 
-	fs vfs.FS // of the shared log; tests break it
+	fs     vfs.FS // of the shared log; tests break it
+	format uint32 // active without a meta group; tests raise it
 	// splitPoint is fault.Point in a split. Tests replace it to stop one host only.
 	splitPoint func(fault.Name) error
 }

@@ -250,7 +250,7 @@ func (h *Host) ActiveFormat() uint32 {
 	meta := h.meta
 	h.mu.Unlock()
 	if meta == nil {
-		return format.Base
+		return max(format.Base, h.config.format)
 	}
 	return ActiveFormat(meta.State())
 }

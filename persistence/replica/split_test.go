@@ -1,0 +1,445 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/fault"
+	"writ/internal/format"
+	"writ/persistence"
+	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
+)
+
+// splitting is three nodes whose shard 0 splits into 1 and 2.
+type splitting struct {
+	*cluster
+	order Split
+	// stops has the fault point at which a node gets no further.
+	stops   sync.Map
+	stopped sync.Map
+}
+
+func newSplitting(tb testing.TB, change func(*Config)) *splitting {
+	tb.Helper()
+	s := &splitting{}
+	s.cluster = newCluster(tb, 3, func(c *Config) {
+		c.format = format.Splits
+		c.splitPoint = func(point fault.Name) error {
+			if at, _ := s.stops.Load(c.Node); at != point {
+				return nil
+			}
+			s.stopped.Store(c.Node, true)
+			return fault.ErrInjected
+		}
+		if change != nil {
+			change(c)
+		}
+	})
+	s.order.Epoch = 1
+	for i, r := range sharding.Split(2) {
+		s.order.Children[i] = Child{Shard: uint32(1 + i), Range: r, Members: s.servers(2)}
+	}
+	s.startAll(1)
+	return s
+}
+
+// tell gives nodes the order, as their reconcilers would.
+func (s *splitting) tell(seal bool, nodes ...string) {
+	s.t.Helper()
+	s.order.Seal = seal
+	for _, name := range nodes {
+		if err := s.host(name).SetSplits([]Split{s.order}); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+}
+
+func (s *splitting) await(phase SplitPhase, nodes ...string) {
+	s.t.Helper()
+	for _, name := range nodes {
+		eventually(s.t, fmt.Sprintf("phase %q on %s", phase, name), func() bool { return s.host(name).Replica(0).SplitStatus().Phase == phase })
+	}
+}
+
+func (s *splitting) split(nodes ...string) {
+	s.t.Helper()
+	s.tell(false, nodes...)
+	s.await(SplitReady, nodes...)
+	s.tell(true, nodes...)
+	s.await(SplitBorn, nodes...)
+}
+
+// kill ends a node without a flush, and frees its directory.
+func (s *splitting) kill(name string) {
+	for _, r := range s.host(name).Replicas() {
+		if r.Store() != nil {
+			_, _ = r.Store().Apply(1<<62, 0, nil) // a store that has failed writes nothing more
+		}
+	}
+	_ = s.sever(name).Close(s.t.Context())
+}
+
+func (s *splitting) restart(nodes ...string) {
+	s.t.Helper()
+	for _, name := range nodes {
+		s.stops.Delete(name)
+		s.start(name)
+		s.open(name, shardConfig(0, 1, nil))
+	}
+}
+
+func (s *splitting) childConfig(i int) ShardConfig {
+	return ShardConfig{Shard: s.order.Children[i].Shard, Range: s.order.Children[i].Range, Epoch: 1, Generation: 2}
+}
+
+// leaderOf is the leadership that takes an entity's records, if there is one.
+func (s *splitting) leaderOf(id string) *Leadership {
+	for _, shard := range []uint32{1 + sharding.Locate(2, refOf(id)), 0} {
+		for _, name := range s.nodes {
+			if h := s.host(name); h != nil && h.Replica(shard) != nil {
+				if l := h.Replica(shard).Leadership(); l != nil {
+					return l
+				}
+			}
+		}
+	}
+	return nil
+}
+
+func keyed(id string) *recordv1.Record {
+	r := commitOf(id, 0, strings.Repeat("x", 200))
+	r.GetCommit().Key = &recordv1.Key{CommandType: "do", Key: []byte(id), AcceptedAt: 1, ExpiresAt: int64(24 * time.Hour)}
+	r.GetCommit().Outcome = &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Version: 1}
+	return r
+}
+
+// writers create one entity after another, and repeat each record until its outcome is known.
+type writers struct {
+	done, longest atomic.Int64
+	stop          func()
+}
+
+func (s *splitting) startWriters(n int) *writers {
+	w, all, stopping := &writers{}, &sync.WaitGroup{}, &atomic.Bool{}
+	w.stop = func() { stopping.Store(true); all.Wait() }
+	s.t.Cleanup(w.stop)
+	for i := range n {
+		all.Go(func() {
+			for k := 0; !stopping.Load(); k++ {
+				began := time.Now()
+				if !s.create(fmt.Sprint("e", i, "-", k)) {
+					return
+				}
+				w.done.Add(1)
+				if took := int64(time.Since(began)); took > w.longest.Load() {
+					w.longest.Store(took)
+				}
+				pause(s.t.Context(), 2*time.Millisecond)
+			}
+		})
+	}
+	return w
+}
+
+func (s *splitting) create(id string) bool {
+	for unknown := false; ; {
+		if l := s.leaderOf(id); l != nil {
+			err := propose(l, keyed(id))
+			if taken := persistence.Refused(err) == "version"; err == nil || taken {
+				if taken && !unknown {
+					s.t.Errorf("a refused record of %s has taken effect", id)
+				}
+				return true
+			}
+			unknown = unknown || entity.ReasonOf(err) == entity.OutcomeUnknown
+		}
+		if !pause(s.t.Context(), time.Millisecond) {
+			return false
+		}
+	}
+}
+
+func (w *writers) await(tb testing.TB) {
+	tb.Helper()
+	goal := w.done.Load() + 30
+	eventually(tb, "more writes", func() bool { return w.done.Load() >= goal })
+}
+
+// wantChildren checks that all nodes have equal, healthy children that hold so many entities.
+func (s *splitting) wantChildren(entities int64) {
+	s.t.Helper()
+	var effects, keys uint64
+	for _, child := range s.order.Children {
+		for _, name := range s.nodes {
+			eventually(s.t, fmt.Sprint("shard ", child.Shard, " on ", name), func() bool {
+				ready, _ := s.host(name).Replica(child.Shard).Ready()
+				return ready
+			})
+		}
+		s.wantEqualHashes(child.Shard, "end")
+		a, err := s.host("a").Replica(child.Shard).Store().Audit(s.t.Context())
+		if err != nil || len(a.Findings)+len(a.Differences) > 0 {
+			s.t.Fatalf("audit of shard %d: %+v, %v", child.Shard, a, err)
+		}
+		effects, keys = effects+a.Effects, keys+a.KeysLive
+	}
+	if effects != uint64(entities) || keys != effects {
+		s.t.Errorf("%d effects and %d keys of %d acknowledged records", effects, keys, entities)
+	}
+}
+
+func (s *splitting) wantNoHalves() {
+	s.t.Helper()
+	for _, name := range s.nodes {
+		eventually(s.t, "an empty temporary directory on "+name, func() bool {
+			files, err := os.ReadDir(s.host(name).tempDir())
+			return err == nil && !slices.ContainsFunc(files, func(f os.DirEntry) bool { return strings.HasPrefix(f.Name(), "half") })
+		})
+	}
+}
+
+func TestSplitUnderWrites(t *testing.T) {
+	t.Parallel()
+	var children, held atomic.Int64
+	s := newSplitting(t, func(c *Config) {
+		c.OnChild = func(ShardConfig) { children.Add(1) }
+		c.BeforeSeal = func(context.Context, uint32) func() {
+			held.Add(1)
+			return func() { held.Add(100) }
+		}
+	})
+	w := s.startWriters(4)
+	w.await(t)
+	s.split(s.nodes...)
+	w.await(t)
+	w.stop()
+	s.wantChildren(w.done.Load())
+	s.wantNoHalves()
+	if n := held.Load(); children.Load() != 6 || n == 0 || n%101 != 0 {
+		t.Errorf("told of %d children; holds and releases: %d", children.Load(), n)
+	}
+
+	// A backup reads the parent's log up to the seal from any replica, and delays its end.
+	h := s.host("a")
+	parent := h.Replica(0)
+	seal, path := parent.Store().Seal().GetIndex(), parent.path()
+	parent.KeepLog("backup", seal, time.Hour)
+	if gone, err := h.Retire(0); gone || err != nil {
+		t.Fatalf("retired while a backup keeps the log: %t, %v", gone, err)
+	}
+	if entries, err := parent.Entries(seal, seal, 1); err != nil || len(entries) != 1 || parent.Leadership() != nil {
+		t.Errorf("entries %v, %v; leadership %v", entries, err, parent.Leadership())
+	}
+	parent.KeepLog("backup", seal+1, time.Hour)
+	gone, err := h.Retire(0)
+	if _, left := os.Stat(path); !gone || err != nil || left == nil || !slices.Equal(h.Held(), []uint32{1, 2}) {
+		t.Errorf("retired: %t, %v; file: %v; held: %v", gone, err, left, h.Held())
+	}
+}
+
+func TestBarrierBehindTheSeal(t *testing.T) {
+	t.Parallel()
+	s := newSplitting(t, nil)
+	_, l := s.leadership(0, 0)
+	results := make(chan error, 3)
+	done := func(err error) { results <- err }
+	// The delay keeps the seal in the queue, so that all three share an entry.
+	l.ProposeWithin(time.Hour, &recordv1.Record{Body: &recordv1.Record_Seal{Seal: persistence.SealOf(s.order.children())}}, done)
+	l.ProposeWithin(time.Hour, commitOf("a", 0, "v"), done)
+	l.Barrier(done)
+	attempt(t, func() string {
+		if err := <-results; err != nil {
+			return "the seal has failed: " + err.Error()
+		}
+		return ""
+	})
+	for i, err := range []error{<-results, <-results, barrier(l), propose(l, commitOf("a", 0, "v"))} {
+		if persistence.Refused(err) != "sealed" {
+			t.Errorf("call %d behind the seal: %v", i, err)
+		}
+	}
+	s.await(SplitBorn, s.nodes...) // although nobody has prepared halves
+	s.wantChildren(0)
+}
+
+func TestSplitWaitsForSpaceAndIsCancelled(t *testing.T) {
+	t.Parallel()
+	var full atomic.Bool
+	s := newSplitting(t, func(c *Config) {
+		c.CheckSpace = func(int64) error {
+			if full.Load() {
+				return errors.New("disk full")
+			}
+			return nil
+		}
+	})
+	s.write(0, "a", 0, "v")
+	full.Store(true)
+	s.tell(false, s.nodes...)
+	eventually(t, "the problem", func() bool { return strings.Contains(s.host("a").Replica(0).SplitStatus().Problem, "disk full") })
+	full.Store(false)
+	s.await(SplitReady, s.nodes...)
+	for _, name := range s.nodes {
+		if err := s.host(name).SetSplits(nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s.await(NotSplitting, s.nodes...)
+	s.wantNoHalves()
+	s.write(0, "a", 1, "w")
+	if err := s.host("a").SetSplits([]Split{{Epoch: 1, Seal: true}}); err == nil {
+		t.Error("a split into children without members was accepted")
+	}
+	s.split(s.nodes...)
+}
+
+// Nodes are killed at each stage of a split, under writes. Without WRIT_LONG, each stage is tried
+// with all three nodes, which leaves nobody to copy from.
+func TestSplitSurvivesCrashes(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("restarts three nodes at each stage")
+	}
+	victims := []string{"all"}
+	if os.Getenv("WRIT_LONG") != "" {
+		victims = append(victims, "leader", "follower")
+	}
+	for _, point := range []fault.Name{fault.BeforeSeal, fault.AfterSeal, fault.ChildSeeded, fault.ChildRenamed, fault.BetweenChildren} {
+		for _, who := range victims {
+			t.Run(fmt.Sprint(point, "/", who), func(t *testing.T) {
+				t.Parallel()
+				crashAt(t, point, who)
+			})
+		}
+	}
+}
+
+func crashAt(t *testing.T, point fault.Name, who string) {
+	t.Helper()
+	s := newSplitting(t, nil)
+	w := s.startWriters(2)
+	w.await(t)
+	s.tell(false, s.nodes...)
+	s.await(SplitReady, s.nodes...)
+	leader, _ := s.leadership(0, 0)
+	follower := s.nodes[(slices.Index(s.nodes, leader)+1)%3]
+	victims := map[string][]string{"all": s.nodes, "leader": {leader}, "follower": {follower}}[who]
+	for _, name := range victims {
+		s.stops.Store(name, point)
+	}
+	s.tell(true, s.nodes...)
+	for _, name := range victims {
+		eventually(t, string(point)+" on "+name, func() bool {
+			_, stopped := s.stopped.Load(name)
+			// Only a leader gets to the point before the seal.
+			return stopped || point == fault.BeforeSeal && s.host(name).Replica(0).Leadership() == nil
+		})
+	}
+	for _, name := range victims {
+		s.kill(name)
+	}
+	if who != "all" {
+		w.await(t)
+	}
+	s.restart(victims...)
+	s.tell(true, victims...)
+	s.await(SplitBorn, s.nodes...)
+	w.await(t)
+	w.stop()
+	s.wantChildren(w.done.Load())
+	s.wantNoHalves()
+}
+
+// A follower that has missed the seal, and the log before it, gets a sealed snapshot.
+func TestSealArrivesInASnapshot(t *testing.T) {
+	t.Parallel()
+	s := newSplitting(t, nil)
+	s.moveTo("a")
+	s.kill("c")
+	w := s.startWriters(2)
+	w.await(t)
+	s.split("a", "b")
+	w.stop()
+	for _, name := range []string{"a", "b"} {
+		r := s.host(name).Replica(0)
+		if !r.dropBefore(r.Store().Seal().GetIndex(), timeout) {
+			t.Fatal("the log was not trimmed")
+		}
+	}
+	s.restart("c")
+	s.await(SplitBorn, "c")
+	s.wantChildren(w.done.Load())
+}
+
+// A node that is away until the finish drops the parent unopened, and gets the children from their
+// leaders. That holds even if it has seeded a log.
+func TestNodeMissesASplit(t *testing.T) {
+	t.Parallel()
+	s := newSplitting(t, nil)
+	w := s.startWriters(2)
+	w.await(t)
+	s.stops.Store("c", fault.ChildSeeded)
+	s.tell(true, s.nodes...)
+	s.await(SplitBorn, "a", "b")
+	eventually(t, "a seeded log", func() bool { _, ok := s.stopped.Load("c"); return ok })
+	s.kill("c")
+	w.await(t)
+	w.stop()
+	h := s.start("c")
+	if gone, err := h.Retire(0); !gone || err != nil || h.hasFile(groupKey{0, 1, 1}) {
+		t.Fatalf("retired: %t, %v", gone, err)
+	}
+	s.open("c", s.childConfig(0))
+	s.open("c", s.childConfig(1))
+	s.wantChildren(w.done.Load())
+}
+
+// A sealed parent does not bring back a child that has lost its file after voting, or was dropped.
+func TestChildIsBornOnce(t *testing.T) {
+	t.Parallel()
+	s := newSplitting(t, nil)
+	s.split(s.nodes...)
+	s.wantChildren(0)
+	h := s.host("c")
+	lost := h.Replica(1).path()
+	if err := errors.Join(h.Drop(2), s.stop("c"), os.Remove(lost)); err != nil {
+		t.Fatal(err)
+	}
+	s.restart("c")
+	s.await(SplitBorn, "c")
+	if h = s.host("c"); h.Replica(1).Status().State != Quarantined || h.Replica(2) != nil {
+		t.Errorf("the child without a file: %+v; the dropped one: %v", h.Replica(1).Status(), h.Replica(2))
+	}
+}
+
+// BenchmarkSplitPause reports the longest wait of a write around the seal, as the median and the
+// maximum over b.N splits.
+func BenchmarkSplitPause(b *testing.B) {
+	var pauses []time.Duration
+	for b.Loop() {
+		s := newSplitting(b, nil)
+		w := s.startWriters(16)
+		eventually(b, "a filled shard", func() bool { return w.done.Load() > 2000 })
+		s.tell(false, s.nodes...)
+		s.await(SplitReady, s.nodes...)
+		w.longest.Store(0)
+		s.split(s.nodes...)
+		w.await(b)
+		w.stop()
+		pauses = append(pauses, time.Duration(w.longest.Load()))
+		s.close()
+	}
+	slices.Sort(pauses)
+	b.ReportMetric(pauses[len(pauses)/2].Seconds()*1000, "median-ms")
+	b.ReportMetric(pauses[len(pauses)-1].Seconds()*1000, "max-ms")
+}
