@@ -33,6 +33,12 @@
 // (plain.go). Replicas may differ in layout: hashes cover the content only, and
 // [Store.Compact] converts or shrinks a file while Apply goes on.
 //
+// # Splits
+//
+// A Seal record ends a store (seal.go): it refuses every later record and
+// read, and its content no longer changes. A [Halving] divides the content
+// between the files of two children, mostly before the seal (halve.go).
+//
 // # Invariants
 //
 //   - Content and index change in one transaction, or by one rename.

@@ -19,6 +19,12 @@
 //     still need. A follower that is behind the start of the log gets a copy of the shard
 //     file (copies.go, snapshot.go).
 //
+// # Splits
+//
+// [Host.SetSplits] has each replica of a shard prepare two halves of its file, and the leader
+// seal the shard (split.go). Every replica that applies the seal starts the children from its
+// halves, and [Host.Retire] deletes the parent (birth.go).
+//
 // # Invariants
 //
 //   - Nothing is acknowledged before a majority has it in a synced log. The shard file is

@@ -2656,7 +2656,7 @@ type Applied struct {
 	LaneSequence uint64                 `protobuf:"varint,2,opt,name=lane_sequence,json=laneSequence,proto3" json:"lane_sequence,omitempty"`
 	// Lane sequence of the latest row that was skipped; 0: none.
 	Skipped uint64 `protobuf:"varint,3,opt,name=skipped,proto3" json:"skipped,omitempty"`
-	// If the source's shard had a fence here when the lane began: the stamp of its first delivery.
+	// If the source had a fence here when the lane began: the stamp of its first delivery.
 	Opened        []byte `protobuf:"bytes,4,opt,name=opened,proto3" json:"opened,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
