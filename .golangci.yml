@@ -96,6 +96,12 @@ linters:
             - "!$test"
           allow: [$gostd, writ/actors/entity$, github.com/cespare/xxhash/v2]
           deny: [{pkg: net, desc: placement is arithmetic}, {pkg: math/rand, desc: nodes must agree}]
+        shardmap: # The shard map of a meta state.
+          list-mode: strict
+          files:
+            - "**/internal/shardmap/*.go"
+            - "!$test"
+          allow: [$gostd, writ/actors/entity$, writ/proto/writ/node/v1$, writ/sharding$]
         membership: # Gossip, which decides nothing durable.
           list-mode: lax
           files:
@@ -116,6 +122,7 @@ linters:
             writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
             writ/internal/userjson$, writ/proto/writ/node/v1$, writ/sharding$, github.com/cenkalti/backoff/v5,
             github.com/gofrs/flock, google.golang.org/protobuf,
+            writ/internal/shardmap$,
           ]
           deny: [{pkg: net/http, desc: cmd/node/node provides the network}]
         store: # The state machine of one shard.
@@ -183,6 +190,7 @@ linters:
             writ/actors/entity$, writ/actors/sink$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$, writ/internal/mutant$,
             writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
             writ/internal/userjson$, writ/proto/, writ/sharding$,
+            writ/internal/shardmap$,
           ]
           deny: *other-layers
         transport: # What clients and nodes share to reach a node.
@@ -221,6 +229,7 @@ linters:
             writ/internal/catalogjson$, writ/internal/commandjson$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$,
             writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$, writ/internal/security/tlsnet$,
             writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/proto/, writ/sharding$,
+            writ/internal/shardmap$,
           ]
           deny: *other-layers
         source: # Sources submit commands through the API.
@@ -251,6 +260,7 @@ linters:
             writ/internal/format$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
             writ/internal/awsauth$, writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$,
             writ/internal/verify$, writ/persistence$, writ/persistence/, writ/proto/, writ/sharding$,
+            writ/internal/shardmap$,
           ]
           deny: *other-layers
         restore: # Writes the data directory of a new cluster.
@@ -263,6 +273,7 @@ linters:
             writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
             writ/internal/userjson$, writ/internal/verify$, writ/persistence$, writ/persistence/replica$, writ/proto/,
             writ/sharding$, writ/sharding/cluster$,
+            writ/internal/shardmap$,
           ]
           deny: *other-layers
         localnode: # Joins storage, gossip and the runtime.
@@ -276,6 +287,7 @@ linters:
             writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
             writ/internal/userjson$, writ/persistence$, writ/persistence/replica$, writ/proto/, writ/sharding$,
             writ/sharding/,
+            writ/internal/shardmap$,
           ]
           deny: *other-layers
         node-services: # Admin services and telemetry read all parts of a node.
@@ -292,6 +304,7 @@ linters:
             writ/internal/protoref$, writ/internal/security/, writ/internal/trace$, writ/internal/truncate$,
             writ/internal/userjson$, writ/internal/verify$, writ/persistence$, writ/persistence/replica$, writ/proto/,
             writ/sharding$, writ/sharding/,
+            writ/internal/shardmap$,
           ]
           deny: *other-layers
         clients: # Tools that know a cluster through its gRPC services alone.
@@ -309,6 +322,7 @@ linters:
             writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/commandjson$, writ/internal/fault$,
             writ/internal/format$, writ/internal/lineage$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
             writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/proto/,
+            writ/internal/shardmap$,
           ]
           deny: *other-layers
         entitytest: # The test kit runs the runtime and the store without Raft or gossip.

@@ -40,6 +40,8 @@ type activation struct {
 	entries   *pendingEntries            // of commits in flight; nil: none
 	shared    sharedRecord
 	out       outbox
+	// half is the half of its shard's range that the entity is in.
+	half uint8
 	// outCalls are a sink's calls under way, by emitter. It is nil until the ledger is read.
 	outCalls map[entity.Ref]*outCall
 
@@ -80,7 +82,7 @@ func newActivation(rt *Runtime, s *shard, leadership Leadership, e *entry) *acti
 	return &activation{
 		rt: rt, shard: s, leadership: leadership, entry: e, ref: e.ref, name: protoref.Of(e.ref),
 		def:      rt.cfg.Registry.Kind(e.ref.Kind),
-		announce: e.starting,
+		announce: e.starting, half: rt.halfOf(s.number, e.ref),
 	}
 }
 

@@ -13,7 +13,6 @@ import (
 	"writ/internal/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/sharding"
 )
 
 // call is one unit of work. It passes from the entry point to the shard actor
@@ -174,7 +173,7 @@ func (r *Runtime) hand(number uint32, c *call) (*shard, error) {
 }
 
 func (r *Runtime) checkShard(number uint32, ref entity.Ref) error {
-	if n := r.cfg.Shards(); n > 0 && sharding.Locate(n, ref) != number {
+	if owns, known := r.owns(number, ref); known && !owns {
 		return entity.Errorf(entity.NotExecuted, "entity %s does not belong to shard %d", ref, number)
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	"writ/internal/format"
 	"writ/internal/trace"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
 )
 
 // Config configures a runtime. Registry and Transport have no default.
@@ -22,10 +23,10 @@ type Config struct {
 	Node string
 	// Registry holds the kinds of this node.
 	Registry *entity.Registry
-	// Shards is the cluster's number of shards, 0 while it is not known; nil: never.
-	// A call for an entity of another shard is refused, and sends to one shard do
-	// not wait for those to another.
-	Shards func() uint32
+	// Map is the cluster's shards, empty while they are not known; nil: never. Sends to one shard
+	// do not wait for those to another. It may be out of date: a shard refuses entities by its own
+	// range, which needs only the map's Tree.
+	Map func() sharding.Map
 	// Sinks may be nil: then no event leaves the cluster.
 	Sinks *sink.Set
 	// Limits are DefaultLimits if left zero.
@@ -130,8 +131,8 @@ func (c Config) withDefaults() Config {
 	if c.Limits == (Limits{}) {
 		c.Limits = DefaultLimits()
 	}
-	if c.Shards == nil {
-		c.Shards = func() uint32 { return 0 }
+	if c.Map == nil {
+		c.Map = func() sharding.Map { return sharding.Map{} }
 	}
 	set(&c.Skew, time.Minute)
 	if c.Clock == nil {

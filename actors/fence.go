@@ -7,7 +7,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/mutant"
-	"writ/sharding"
 )
 
 // An applied mark absorbs late copies of its lane's events. When a purge removes the mark, a fence
@@ -32,14 +31,6 @@ func stampOf(leadership Leadership, tick uint64) []byte {
 		stamp = append(append(stamp, byte(size)), b[8-size:]...)
 	}
 	return stamp
-}
-
-// shardOf is 0 for every entity while the number of shards is not known.
-func (r *Runtime) shardOf(ref entity.Ref) uint32 {
-	if n := r.cfg.Shards(); n > 0 {
-		return sharding.Locate(n, ref)
-	}
-	return 0
 }
 
 // laneOf finds the lane of a delivery, or answers the call and returns nil.

@@ -50,6 +50,8 @@ type shard struct {
 	timers      gauge        // timers that fire
 	activations atomic.Int64 // that have not terminated
 	states      atomic.Int64 // encoded bytes of the states in memory
+	sinkCalls   sinkGate
+	commits     halves
 	// crowded is written by the shard actor and read by the entry point.
 	crowded crowded
 	// transientErrors is written by relays and read for operators.

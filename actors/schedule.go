@@ -10,7 +10,6 @@ import (
 
 	"writ/actors/entity"
 	recordv1 "writ/proto/writ/record/v1"
-	"writ/sharding"
 )
 
 // A singleton's schedule is an ordinary timer, which is compared with the program whenever it
@@ -33,10 +32,10 @@ func (r *Runtime) schedules() map[timerID]struct{} {
 // compareSchedules fires the schedules that were not compared in this term.
 func (g *shardActor) compareSchedules(c actor.Context) {
 	for id := range g.timers.uncompared {
-		switch n := g.rt.cfg.Shards(); {
-		case n == 0:
+		switch owns, known := g.rt.owns(g.shard.number, id.ref); {
+		case !known:
 			g.timers.leave(g.rt.cfg.Clock().Add(retryTimer).UnixNano())
-		case sharding.Locate(n, id.ref) == g.shard.number:
+		case owns:
 			g.fire(c, dueTimer{timerID: id})
 		default:
 			delete(g.timers.uncompared, id)

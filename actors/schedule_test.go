@@ -10,6 +10,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	writv1 "writ/proto/writ/v1"
+	"writ/sharding"
 )
 
 // deploy replaces the runtime by one with another kind, on the same stores, after a pause.
@@ -24,7 +25,7 @@ func (w *world) deploy(down time.Duration, k entity.Definer) {
 	}
 	<-time.After(down)
 	if w.rt, err = actors.New(actors.Config{
-		Node: "n1", Registry: registry, Shards: func() uint32 { return w.shards }, Courier: w.courier, Logger: slog.New(slog.DiscardHandler),
+		Node: "n1", Registry: registry, Map: func() sharding.Map { return sharding.Unsplit(w.shards) }, Courier: w.courier, Logger: slog.New(slog.DiscardHandler),
 	}); err != nil {
 		w.t.Fatal(err)
 	}

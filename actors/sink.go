@@ -75,6 +75,11 @@ func (a *activation) sendOut(c *call, d *delivery) {
 		c.refuse(err)
 		return
 	}
+	if !a.shard.sinkCalls.enter() {
+		c.refuse(entity.Errorf(entity.NotExecuted, "shard %d starts no calls to sinks while it is being sealed for a split", a.shard.number))
+		return
+	}
+	defer a.shard.sinkCalls.leave()
 	rows := d.rows[first:min(len(d.rows), first+a.rt.cfg.Limits.Rows)] // each may be answered
 	a.carryOut(d.source, a.rt.cfg.Sinks.Begin(ledger, rows), []*call{c})
 }
@@ -113,6 +118,7 @@ func (a *activation) carryOut(source entity.Ref, step sink.Step, waiting []*call
 func (a *activation) callOut(out *outCall) {
 	ctx, cancel := context.WithCancel(a.leadership.Context())
 	out.cancel, a.outCalls[out.source] = cancel, out
+	a.shard.sinkCalls.open.Add(1)
 	rt, self := a.rt, a.self
 	a.settled(func(err error) {
 		if err != nil || a.failure != nil {
@@ -135,6 +141,7 @@ func (a *activation) returned(out *outCall) {
 	out.cancel()
 	delete(a.outCalls, out.source)
 	a.carryOut(out.source, out.attempt.End(a.current.state.(*sinkv1.Ledger)), out.waiting)
+	a.settled(func(error) { a.shard.sinkCalls.leave() })
 }
 
 // hangUp ends an attempt whose result cannot be committed. The next activation finds what
@@ -145,6 +152,7 @@ func (a *activation) hangUp(out *outCall) {
 	}
 	out.cancel()
 	delete(a.outCalls, out.source)
+	a.shard.sinkCalls.leave()
 	for _, c := range out.waiting {
 		c.refuse(entity.Errorf(entity.OutcomeUnknown, "node %s interrupted a call, probably because the shard changed its leader", a.rt.cfg.Node))
 	}

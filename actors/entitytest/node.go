@@ -13,6 +13,7 @@ import (
 	"writ/connectors"
 	"writ/internal/fakeleader"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
 )
 
 const (
@@ -37,8 +38,9 @@ func (w *World) start() error {
 		Node: nodeName, Registry: registry, Connectors: map[string]connectors.Open{"receiver": w.outside.open},
 		State: w.outside.state.Load, Clock: time.Now, Count: func(string, connectors.Outcome, bool) {},
 	})}
+	shards := sharding.Unsplit(1)
 	n.runtime, err = actors.New(actors.Config{
-		Node: nodeName, Registry: registry, Sinks: n.sinks, Courier: w.network, Shards: func() uint32 { return 1 },
+		Node: nodeName, Registry: registry, Sinks: n.sinks, Courier: w.network, Map: func() sharding.Map { return shards },
 		Logger:    slog.New(logHandler{journal: w.journal}),
 		Freshness: func(uint32) (uint64, time.Duration) { return w.index.Load(), 0 },
 		// Fail at once where a node would retry or wait for an upgrade.

@@ -9,6 +9,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/api/query"
+	"writ/internal/shardmap"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -21,7 +22,7 @@ func (n *Node) Searchable(shard uint32) (none query.Replica) {
 		return none
 	}
 	r := p.Host.Replica(shard)
-	if r == nil {
+	if r == nil || n.Table.Sealed(shard) {
 		return none
 	}
 	if leadership := r.Leadership(); leadership != nil {
@@ -50,6 +51,9 @@ func (h Host) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.
 	}
 	if read := req.GetRead(); read.GetConsistency() == writv1.Consistency_STALE {
 		res, err := p.Runtime.ReadStale(req.GetShard(), req.GetTenant(), read)
+		if h.node.Table.Sealed(req.GetShard()) { // its file will never change again
+			err = shardmap.ErrSealed(req.GetShard())
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -68,12 +72,15 @@ func (h Host) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest,
 	return h.redirected(req.GetShard(), p.Runtime.DeliverBatch(ctx, req, answered))
 }
 
-// redirected names the leader in a refusal, if it is another node: the caller's
-// table may be older than this node's.
+// redirected names the leader in a refusal if it is another node, or says that the shard has split:
+// the caller's table may be older than this node's.
 func (h Host) redirected(shard uint32, err error) error {
 	refused, ok := errors.AsType[*entity.Error](err)
 	if !ok || refused.Reason != entity.NotExecuted {
 		return err
+	}
+	if h.node.Table.Sealed(shard) {
+		return shardmap.ErrSealed(shard)
 	}
 	leader, term := h.node.Table.Leader(shard)
 	if leader == "" || leader == h.node.ID {

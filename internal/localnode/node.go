@@ -12,7 +12,6 @@ import (
 	"writ/internal/platform/heap"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/sharding"
 	"writ/sharding/cluster"
 	"writ/sharding/membership"
 )
@@ -39,7 +38,6 @@ type Node struct {
 	Memory             *heap.Budget
 
 	inner    atomic.Pointer[Parts]
-	placed   atomic.Pointer[placement]
 	stopping atomic.Bool
 	stores   atomic.Int64 // as of the last MeasureMemory
 }
@@ -88,11 +86,11 @@ func (n *Node) Replicas() []*replica.Replica {
 
 // Leads reports whether this node leads the shard of an entity.
 func (n *Node) Leads(ref entity.Ref) bool {
-	p, shards := n.Parts(), n.Table.Shards()
-	if p == nil || shards == 0 {
+	p, shards := n.Parts(), n.Table.Map()
+	if p == nil || shards.Len() == 0 {
 		return false
 	}
-	r := p.Host.Replica(sharding.Locate(shards, ref))
+	r := p.Host.Replica(shards.Locate(ref))
 	return r != nil && r.Leadership() != nil
 }
 

@@ -19,7 +19,7 @@ func (n *Node) AllLed() bool {
 	if p == nil {
 		return false
 	}
-	for shard := range n.Table.Shards() {
+	for _, shard := range n.Table.Map().Shards() {
 		leader, _ := n.Table.Leader(shard)
 		if leader == "" {
 			return false
@@ -131,7 +131,7 @@ func (n *Node) needed(p *Parts) (leaders, voters []string) {
 	if p == nil {
 		return nil, nil
 	}
-	for shard := range n.Table.Shards() {
+	for _, shard := range n.Table.Map().Shards() {
 		leader, _ := n.Table.Leader(shard)
 		leaders = append(leaders, leader)
 	}

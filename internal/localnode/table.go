@@ -3,6 +3,7 @@ package localnode
 import (
 	"log/slog"
 	"sync"
+	"sync/atomic"
 
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/membership"
@@ -12,17 +13,18 @@ import (
 // joins three sources and trusts the newest word on a leader: the local
 // replica's view and gossip's hint, compared by (epoch, term).
 type Table struct {
-	node   string
-	gossip *membership.Gossip
-	shards func() []shardView
+	node       string
+	gossip     *membership.Gossip
+	state      func() *nodev1.MetaState
+	sealedHere func(shard uint32) bool
+	log        *slog.Logger
+
+	routes atomic.Pointer[routes]
+	mapMu  sync.Mutex      // held to replace routes
+	sealed map[uint32]bool // shards that have split, although the meta state still has them
 
 	mu    sync.Mutex
 	local map[uint32]leaderView
-}
-
-// shardView is one line of the placement.
-type shardView struct {
-	nodes []string
 }
 
 // leaderView is what this node's own replica believes.
@@ -32,10 +34,13 @@ type leaderView struct {
 }
 
 // NewTable returns the routing table of a node whose gossip has started.
-func NewTable(n *Node) *Table { return newTable(n.ID, n.Gossip, n.placement) }
-
-func newTable(node string, gossip *membership.Gossip, shards func() []shardView) *Table {
-	return &Table{node: node, gossip: gossip, shards: shards, local: map[uint32]leaderView{}}
+func NewTable(n *Node) *Table {
+	t := &Table{
+		node: n.ID, gossip: n.Gossip, state: n.MetaState, sealedHere: n.sealedHere, log: n.Log,
+		sealed: map[uint32]bool{}, local: map[uint32]leaderView{},
+	}
+	t.routes.Store(&routes{})
+	return t
 }
 
 // Observe records which leader the local replica of a shard knows.
@@ -52,9 +57,6 @@ func (t *Table) forget(shard uint32) {
 	defer t.mu.Unlock()
 	delete(t.local, shard)
 }
-
-// Shards implements gateway.Table.
-func (t *Table) Shards() uint32 { return uint32(len(t.shards())) }
 
 // Leader implements gateway.Table.
 func (t *Table) Leader(shard uint32) (node string, term uint64) {
@@ -76,45 +78,4 @@ func (t *Table) Leader(shard uint32) (node string, term uint64) {
 func (t *Table) Address(node string) (string, bool) {
 	m, ok := t.gossip.Lookup(node)
 	return m.GRPC, ok && m.GRPC != ""
-}
-
-// Replicas implements gateway.Table.
-func (t *Table) Replicas(shard uint32) []string {
-	views := t.shards()
-	if int(shard) >= len(views) {
-		return nil
-	}
-	return views[shard].nodes
-}
-
-// placement is the placement by shard, in order; nil until there is one.
-func (n *Node) placement() []shardView {
-	p := n.Parts()
-	if p == nil {
-		return nil
-	}
-	state := p.Meta.State()
-	if seen := n.placed.Load(); seen != nil && seen.state == state {
-		return seen.views
-	}
-	placed := state.GetShards()
-	views := make([]shardView, len(placed))
-	for _, place := range placed {
-		if int(place.GetShard()) >= len(views) {
-			n.Log.Error("placement has gaps", slog.Uint64("shard", uint64(place.GetShard())), slog.Int("shards", len(views)))
-			return nil
-		}
-		for _, r := range place.GetReplicas() {
-			views[place.GetShard()].nodes = append(views[place.GetShard()].nodes, r.GetNode())
-		}
-	}
-	n.placed.Store(&placement{state, views})
-	return views
-}
-
-// placement is the placement of a state of the meta group, which never changes: every
-// call asks for it.
-type placement struct {
-	state *nodev1.MetaState
-	views []shardView
 }

@@ -22,7 +22,7 @@ func TestDroppedReplicaIsForgotten(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	table := newTable("n1", gossip, func() []shardView { return make([]shardView, 1) })
+	table := NewTable(&Node{ID: "n1", Gossip: gossip})
 	gossip.Announce(membership.LeaderHint{Shard: 0, Epoch: 1, Term: 5, Node: "n2"})
 	table.Observe(0, "", 1, 5)
 	if leader, _ := table.Leader(0); leader != "" {

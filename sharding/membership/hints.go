@@ -44,6 +44,17 @@ func (h LeaderHint) newer(than LeaderHint) bool {
 type hints struct {
 	mu     sync.Mutex
 	newest map[uint32]LeaderHint
+	ended  func(shard uint32) bool // nil: no shard has
+}
+
+// RetireHints forgets the hints of shards that have split, and ignores those that other nodes
+// still spread. Otherwise each would be repeated for ever by the shard's last leader.
+func (g *Gossip) RetireHints(ended func(shard uint32) bool) {
+	t := g.hints
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.ended = ended
+	maps.DeleteFunc(t.newest, func(shard uint32, _ LeaderHint) bool { return ended(shard) })
 }
 
 // merge takes a hint in and reports whether it was news.
@@ -51,7 +62,7 @@ func (t *hints) merge(h LeaderHint) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	old, known := t.newest[h.Shard]
-	if !h.valid() || (known && !h.newer(old)) || (!known && len(t.newest) >= hintsMax) {
+	if !h.valid() || (known && !h.newer(old)) || (!known && (len(t.newest) >= hintsMax || t.ended != nil && t.ended(h.Shard))) {
 		return false
 	}
 	if t.newest == nil {

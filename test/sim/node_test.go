@@ -63,7 +63,7 @@ func (n *node) start() {
 	n.starts++
 	closed := make(chan struct{})
 	cfg := actors.Config{
-		Node: fmt.Sprint("n", n.number), Registry: w.registry, Shards: func() uint32 { return shards }, Courier: &courier{w, n.number},
+		Node: fmt.Sprint("n", n.number), Registry: w.registry, Map: func() sharding.Map { return sharding.Unsplit(shards) }, Courier: &courier{w, n.number},
 		Logger: slog.New(slog.DiscardHandler),
 	}
 	w.settings.change(&cfg)

@@ -252,7 +252,7 @@ func (n *Node) openGateway() (err error) {
 	}
 	n.openCatalog()
 	nodes, err := gateway.NewNodeService(gateway.NodeConfig{
-		ClusterID: n.local.ClusterID, Shards: n.local.Table.Shards, Host: local, Control: n.admin.PeerService(), Search: n.catalog.Search, Limits: limits, Logger: n.log,
+		ClusterID: n.local.ClusterID, Map: n.local.Table.Map, Host: local, Control: n.admin.PeerService(), Search: n.catalog.Search, Limits: limits, Logger: n.log,
 	})
 	if err != nil {
 		return err

@@ -98,8 +98,16 @@ func (n *Node) publishHealth() (ready bool) {
 	n.server.SetServing(healthStart, n.local.Parts() != nil)
 	n.server.SetServing(healthReady, r.Ready)
 	n.server.SetServing(writv1.EntityService_ServiceDesc.ServiceName, r.Ready)
-	for shard := range n.local.Table.Shards() {
-		n.server.SetServing(fmt.Sprintf("shard/%d", shard), r.Shards[shard] == "")
+	// A shard that has split stands for its descendants, so that probes that name it keep working.
+	shards, serving := n.local.Table.Map(), map[uint32]bool{}
+	for _, shard := range shards.Shards() {
+		for at, ok := shard, true; ok; at, ok = shards.Tree().Parent(at) {
+			all, seen := serving[at]
+			serving[at] = (all || !seen) && r.Shards[shard] == ""
+		}
+	}
+	for shard, ok := range serving {
+		n.server.SetServing(fmt.Sprintf("shard/%d", shard), ok)
 	}
 	return r.Ready
 }

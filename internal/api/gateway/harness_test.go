@@ -98,16 +98,33 @@ func submitted(r *writv1.SubmitResponse) *nodev1.ForwardResponse {
 type fakeTable struct {
 	mu        sync.Mutex
 	shards    uint32
+	sealed    []uint32
 	leader    string
 	term      uint64
 	addresses map[string]string
 	replicas  []string
 }
 
-func (f *fakeTable) Shards() uint32 {
+func (f *fakeTable) Map() sharding.Map {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.shards
+	m := sharding.Unsplit(f.shards)
+	for _, shard := range f.sealed {
+		m = m.Split(shard)
+	}
+	return m
+}
+
+func (f *fakeTable) NoteSealed(shard uint32) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.sealed = append(f.sealed, shard)
+}
+
+func (f *fakeTable) Placed(shard uint32) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return shard < f.shards
 }
 
 func (f *fakeTable) Leader(uint32) (string, uint64) {
@@ -238,7 +255,7 @@ func (c *cluster) node(tb testing.TB, node string, host gateway.Host, s setup) {
 	})
 	must(tb, err)
 	nodes, err := gateway.NewNodeService(gateway.NodeConfig{
-		ClusterID: id, Shards: c.table.Shards, Host: host, Control: fakeControl{}, Limits: c.limits, Logger: log,
+		ClusterID: id, Map: c.table.Map, Host: host, Control: fakeControl{}, Limits: c.limits, Logger: log,
 	})
 	must(tb, err)
 	server, err := gateway.NewServer(gateway.ServerConfig{

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 
 	"writ/actors/entity"
+	"writ/internal/shardmap"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 )
@@ -27,8 +28,8 @@ type Control interface {
 type NodeConfig struct {
 	// ClusterID is "" until the cluster has formed.
 	ClusterID func() string
-	// Shards is the cluster's number of shards, 0 until it has formed.
-	Shards  func() uint32
+	// Map is the cluster's shards; it is empty until the cluster has formed.
+	Map     func() sharding.Map
 	Host    Host
 	Control Control
 	Search  Search
@@ -46,8 +47,8 @@ type NodeService struct {
 
 // NewNodeService makes the service; it must be registered with a [Server].
 func NewNodeService(cfg NodeConfig) (*NodeService, error) {
-	if cfg.ClusterID == nil || cfg.Shards == nil || cfg.Host == nil || cfg.Control == nil || cfg.Logger == nil {
-		return nil, errors.New("node service: cluster id, shards, host, control and logger must be set")
+	if cfg.ClusterID == nil || cfg.Map == nil || cfg.Host == nil || cfg.Control == nil || cfg.Logger == nil {
+		return nil, errors.New("node service: cluster id, map, host, control and logger must be set")
 	}
 	if err := cfg.Limits.Validate(); err != nil {
 		return nil, err
@@ -128,12 +129,12 @@ func (s *NodeService) check(clusterID string, shard uint32, ref entity.Ref) erro
 	if err := s.checkCluster(clusterID); err != nil {
 		return err
 	}
-	n := s.cfg.Shards()
-	if n == 0 {
+	shards := s.cfg.Map()
+	if shards.Len() == 0 {
 		return notFormed()
 	}
-	if here := sharding.Locate(n, ref); here != shard {
-		return entity.Errorf(entity.NotExecuted, "the caller puts the entity into shard %d, this node into shard %d of %d", shard, here, n)
+	if !shardmap.Owns(shards.Tree(), shard, ref) { // not Locate: either node may have missed a split
+		return entity.Errorf(entity.NotExecuted, "the caller puts the entity into shard %d, this node into shard %d of %d", shard, shards.Locate(ref), shards.Len())
 	}
 	return nil
 }

@@ -96,6 +96,7 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	nodev1.AdminService_DiskProbe_FullMethodName:         Audit,
 	nodev1.AdminService_SetNodeState_FullMethodName:      OrderCluster,
 	nodev1.AdminService_MoveShard_FullMethodName:         OrderCluster,
+	nodev1.AdminService_Split_FullMethodName:             OrderCluster,
 	nodev1.AdminService_CompactReplica_FullMethodName:    OrderCluster,
 	nodev1.AdminService_PurgeLog_FullMethodName:          OrderCluster,
 	nodev1.AdminService_Upgrade_FullMethodName:           OrderCluster,

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/shardmap"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
@@ -27,8 +28,12 @@ type Host interface {
 
 // Table is what this node knows about shards and nodes. All of it may be old.
 type Table interface {
-	// Shards is the cluster's number of shards, 0 until it has formed.
-	Shards() uint32
+	// Map is the cluster's shards; it is empty until the cluster has formed.
+	Map() sharding.Map
+	// NoteSealed puts a shard's children in its place in the map.
+	NoteSealed(shard uint32)
+	// Placed is false for a child of a split that has not finished.
+	Placed(shard uint32) bool
 	// Leader is who leads a shard, "" if nobody is known to.
 	Leader(shard uint32) (node string, term uint64)
 	Addresses
@@ -56,6 +61,10 @@ const triesMax = 12
 // pause doubles each time and starts over with another leader. A new leader is known
 // some milliseconds before it may serve: an entry of the log has to open its term.
 const againFirst = 10 * time.Millisecond
+
+// againNewborn is the pause before a child of a running split is asked again. It is about to be
+// born and to elect its leader, and every command of its range waits for that.
+const againNewborn = 5 * time.Millisecond
 
 // RouterConfig holds what a [Router] needs. All fields but the
 // durations must be set.
@@ -211,12 +220,34 @@ type sender[Resp any] func(ctx context.Context, at candidate) (Resp, error)
 // toLeader tries, follows one redirect, and as long as nothing was executed
 // waits for the table to name another leader, or a little, and tries again.
 func toLeader[Resp any](ctx context.Context, r *Router, ref entity.Ref, wait time.Duration, send sender[Resp]) (Resp, error) {
-	var none Resp
-	n := r.cfg.Table.Shards()
-	if n == 0 {
-		return none, notFormed()
+	return atOwner(r, ref, func(shard uint32) (Resp, error) { return toLeaderOf(ctx, r, shard, wait, send) })
+}
+
+// atOwner asks the shard that owns an entity, and its child if it has split.
+func atOwner[Resp any](r *Router, ref entity.Ref, ask func(shard uint32) (Resp, error)) (resp Resp, err error) {
+	shards, hash := r.cfg.Table.Map(), sharding.Hash(ref)
+	if shards.Len() == 0 {
+		return resp, notFormed()
 	}
-	return toLeaderOf(ctx, r, sharding.Locate(n, ref), wait, send)
+	for shard := shards.LocateHash(hash); ; {
+		if resp, err = ask(shard); !shardmap.IsSealed(err) {
+			return resp, err
+		}
+		child := r.cfg.Table.Map().LocateHash(hash)
+		if child <= shard {
+			return resp, err
+		}
+		shard = child
+	}
+}
+
+// hasSplit reports whether a refusal, or the table, says that a shard has split. The table remembers it.
+func (r *Router) hasSplit(shard uint32, refusal error) bool {
+	if shardmap.IsSealed(refusal) {
+		r.cfg.Table.NoteSealed(shard)
+		return true
+	}
+	return shardmap.HasSplit(r.cfg.Table.Map(), shard)
 }
 
 func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait time.Duration, send sender[Resp]) (Resp, error) {
@@ -231,8 +262,14 @@ func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait tim
 		if entity.ReasonOf(err) != entity.NotExecuted {
 			return resp, err
 		}
+		if r.hasSplit(shard, err) {
+			return none, shardmap.ErrSealed(shard)
+		}
 		if over == nil {
 			over = time.After(wait)
+		}
+		if !r.cfg.Table.Placed(shard) {
+			try, again = 0, againNewborn
 		}
 		if try == triesMax {
 			return none, r.hint(shard, err)
@@ -261,7 +298,7 @@ func follow[Resp any](ctx context.Context, shard uint32, candidates []candidate,
 		if next, ok := redirect(at, err); ok {
 			return send(ctx, next)
 		}
-		if entity.ReasonOf(err) != entity.NotExecuted {
+		if entity.ReasonOf(err) != entity.NotExecuted || shardmap.IsSealed(err) {
 			break
 		}
 	}
@@ -352,22 +389,38 @@ func (r *Router) located(shard uint32, err error) error {
 // anyReplica tries the local replica, then the leader, then the others, each
 // once, until one answers.
 func anyReplica[Resp any](ctx context.Context, r *Router, ref entity.Ref, send sender[Resp]) (Resp, error) {
-	var resp Resp
-	n := r.cfg.Table.Shards()
-	if n == 0 {
-		return resp, notFormed()
-	}
-	return anyReplicaOf(ctx, r, sharding.Locate(n, ref), send)
+	return atOwner(r, ref, func(shard uint32) (Resp, error) { return anyReplicaOf(ctx, r, shard, send) })
 }
 
+// anyReplicaOf waits for a child of a running split as for a leader.
 func anyReplicaOf[Resp any](ctx context.Context, r *Router, shard uint32, send sender[Resp]) (Resp, error) {
+	for began := time.Now(); ; {
+		resp, err := eachReplica(ctx, r, shard, send)
+		if entity.ReasonOf(err) != entity.NotExecuted {
+			return resp, err
+		}
+		if r.hasSplit(shard, err) {
+			return resp, shardmap.ErrSealed(shard)
+		}
+		if r.cfg.Table.Placed(shard) || time.Since(began) > r.cfg.LeaderWait {
+			return resp, err
+		}
+		select {
+		case <-time.After(againNewborn):
+		case <-ctx.Done():
+			return resp, err
+		}
+	}
+}
+
+func eachReplica[Resp any](ctx context.Context, r *Router, shard uint32, send sender[Resp]) (Resp, error) {
 	var resp Resp
 	leader, _ := r.cfg.Table.Leader(shard)
 	var err error = entity.Errorf(entity.NotExecuted, "no replica of shard %d is known", shard)
 	for _, at := range r.replicas(shard, leader) {
 		resp, err = send(ctx, at)
 		// A read has no effect: one that was lost on the way can be tried elsewhere.
-		if reason := entity.ReasonOf(err); reason != entity.NotExecuted && reason != entity.OutcomeUnknown {
+		if reason := entity.ReasonOf(err); reason != entity.NotExecuted && reason != entity.OutcomeUnknown || shardmap.IsSealed(err) {
 			return resp, err
 		}
 	}

@@ -74,9 +74,16 @@ func (c submitCalls) routes() *writv1.Routes {
 	if !ok {
 		return nil
 	}
-	leaders := make([]string, router.cfg.Table.Shards())
-	for shard := range leaders {
-		leaders[shard], _ = router.cfg.Table.Leader(uint32(shard))
+	// Clients divide the hashes evenly among the entries, so a shard has one for each of the
+	// narrowest ranges that it covers.
+	shards := router.cfg.Table.Map()
+	depth := shards.Depth()
+	leaders := make([]string, 0, int(shards.Tree())<<depth)
+	for _, shard := range shards.Shards() {
+		leader, _ := router.cfg.Table.Leader(shard)
+		for range 1 << (depth - shards.Tree().Depth(shard)) {
+			leaders = append(leaders, leader)
+		}
 	}
 	return &writv1.Routes{Node: router.cfg.Node, Tenant: c.tenant, Leaders: leaders}
 }

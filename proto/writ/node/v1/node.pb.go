@@ -102,6 +102,61 @@ func (Refusal_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{7, 0}
 }
 
+type Split_Phase int32
+
+const (
+	Split_PHASE_UNSPECIFIED Split_Phase = 0
+	// Waits until the shard is healthy and its nodes have no other split.
+	Split_QUEUED Split_Phase = 1
+	// The replicas write the halves. From here on the parent's placement does not change.
+	Split_PREPARING Split_Phase = 2
+	// The leader may seal the parent at any moment, so the split can no longer be cancelled.
+	Split_SEALING Split_Phase = 3
+)
+
+// Enum value maps for Split_Phase.
+var (
+	Split_Phase_name = map[int32]string{
+		0: "PHASE_UNSPECIFIED",
+		1: "QUEUED",
+		2: "PREPARING",
+		3: "SEALING",
+	}
+	Split_Phase_value = map[string]int32{
+		"PHASE_UNSPECIFIED": 0,
+		"QUEUED":            1,
+		"PREPARING":         2,
+		"SEALING":           3,
+	}
+)
+
+func (x Split_Phase) Enum() *Split_Phase {
+	p := new(Split_Phase)
+	*p = x
+	return p
+}
+
+func (x Split_Phase) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Split_Phase) Descriptor() protoreflect.EnumDescriptor {
+	return file_writ_node_v1_node_proto_enumTypes[1].Descriptor()
+}
+
+func (Split_Phase) Type() protoreflect.EnumType {
+	return &file_writ_node_v1_node_proto_enumTypes[1]
+}
+
+func (x Split_Phase) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Split_Phase.Descriptor instead.
+func (Split_Phase) EnumDescriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{17, 0}
+}
+
 type NodeEntry_State int32
 
 const (
@@ -141,11 +196,11 @@ func (x NodeEntry_State) String() string {
 }
 
 func (NodeEntry_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_node_v1_node_proto_enumTypes[1].Descriptor()
+	return file_writ_node_v1_node_proto_enumTypes[2].Descriptor()
 }
 
 func (NodeEntry_State) Type() protoreflect.EnumType {
-	return &file_writ_node_v1_node_proto_enumTypes[1]
+	return &file_writ_node_v1_node_proto_enumTypes[2]
 }
 
 func (x NodeEntry_State) Number() protoreflect.EnumNumber {
@@ -154,7 +209,7 @@ func (x NodeEntry_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeEntry_State.Descriptor instead.
 func (NodeEntry_State) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{21, 0}
 }
 
 type ChangeLaneRequest_Verb int32
@@ -199,11 +254,11 @@ func (x ChangeLaneRequest_Verb) String() string {
 }
 
 func (ChangeLaneRequest_Verb) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_node_v1_node_proto_enumTypes[2].Descriptor()
+	return file_writ_node_v1_node_proto_enumTypes[3].Descriptor()
 }
 
 func (ChangeLaneRequest_Verb) Type() protoreflect.EnumType {
-	return &file_writ_node_v1_node_proto_enumTypes[2]
+	return &file_writ_node_v1_node_proto_enumTypes[3]
 }
 
 func (x ChangeLaneRequest_Verb) Number() protoreflect.EnumNumber {
@@ -212,7 +267,7 @@ func (x ChangeLaneRequest_Verb) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeLaneRequest_Verb.Descriptor instead.
 func (ChangeLaneRequest_Verb) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48, 0}
 }
 
 type ChangeTimerRequest_Action int32
@@ -253,11 +308,11 @@ func (x ChangeTimerRequest_Action) String() string {
 }
 
 func (ChangeTimerRequest_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_node_v1_node_proto_enumTypes[3].Descriptor()
+	return file_writ_node_v1_node_proto_enumTypes[4].Descriptor()
 }
 
 func (ChangeTimerRequest_Action) Type() protoreflect.EnumType {
-	return &file_writ_node_v1_node_proto_enumTypes[3]
+	return &file_writ_node_v1_node_proto_enumTypes[4]
 }
 
 func (x ChangeTimerRequest_Action) Number() protoreflect.EnumNumber {
@@ -266,7 +321,7 @@ func (x ChangeTimerRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeTimerRequest_Action.Descriptor instead.
 func (ChangeTimerRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53, 0}
 }
 
 // ForwardRequest is one client call, checked by the gateway that accepted it.
@@ -1499,7 +1554,9 @@ type ReportResponse struct {
 	MetaLeader  string `protobuf:"bytes,2,opt,name=meta_leader,json=metaLeader,proto3" json:"meta_leader,omitempty"`
 	MetaVersion uint64 `protobuf:"varint,3,opt,name=meta_version,json=metaVersion,proto3" json:"meta_version,omitempty"`
 	// The node's links that are not direct.
-	BrokenLinks   []*Link `protobuf:"bytes,10,rep,name=broken_links,json=brokenLinks,proto3" json:"broken_links,omitempty"`
+	BrokenLinks []*Link `protobuf:"bytes,10,rep,name=broken_links,json=brokenLinks,proto3" json:"broken_links,omitempty"`
+	// CPU cores that the node may use.
+	Cores         uint32 `protobuf:"varint,60,opt,name=cores,proto3" json:"cores,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1562,16 +1619,24 @@ func (x *ReportResponse) GetBrokenLinks() []*Link {
 	return nil
 }
 
+func (x *ReportResponse) GetCores() uint32 {
+	if x != nil {
+		return x.Cores
+	}
+	return 0
+}
+
 // MetaState is the content of the meta group. A field must stay unset until the active format
 // is one that has it: a node cannot apply a Patch to a field that it does not know.
 type MetaState struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// Raised by every change: changes are compare-and-set on it.
-	Version  uint64                `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	Nodes    map[string]*NodeEntry `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Shards   []*ShardPlacement     `protobuf:"bytes,4,rep,name=shards,proto3" json:"shards,omitempty"`
-	Contract *Contract             `protobuf:"bytes,5,opt,name=contract,proto3" json:"contract,omitempty"`
+	Version uint64                `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Nodes   map[string]*NodeEntry `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The shards whose ranges cover all hashes, in the order of their ranges.
+	Shards   []*ShardPlacement `protobuf:"bytes,4,rep,name=shards,proto3" json:"shards,omitempty"`
+	Contract *Contract         `protobuf:"bytes,5,opt,name=contract,proto3" json:"contract,omitempty"`
 	// Last replica generation given out; never reused.
 	ReplicaGeneration uint64 `protobuf:"varint,6,opt,name=replica_generation,json=replicaGeneration,proto3" json:"replica_generation,omitempty"`
 	Replication       uint32 `protobuf:"varint,7,opt,name=replication,proto3" json:"replication,omitempty"`
@@ -1594,7 +1659,14 @@ type MetaState struct {
 	// One for each thing and node, the newest first.
 	Crashes []*CrashCount `protobuf:"bytes,13,rep,name=crashes,proto3" json:"crashes,omitempty"`
 	// Who ordered what; unset before format 3, and in a StatusResponse.
-	AuditLog      *AuditLog `protobuf:"bytes,40,opt,name=audit_log,json=auditLog,proto3" json:"audit_log,omitempty"`
+	AuditLog *AuditLog `protobuf:"bytes,40,opt,name=audit_log,json=auditLog,proto3" json:"audit_log,omitempty"`
+	// The number of shards that the cluster began with. 0: as many as it has.
+	InitialShards uint32   `protobuf:"varint,60,opt,name=initial_shards,json=initialShards,proto3" json:"initial_shards,omitempty"`
+	Splits        []*Split `protobuf:"bytes,61,rep,name=splits,proto3" json:"splits,omitempty"`
+	// An operator wants this many shards; 0 when there are.
+	SplitTarget uint32 `protobuf:"varint,62,opt,name=split_target,json=splitTarget,proto3" json:"split_target,omitempty"`
+	// Unset: off, with the default thresholds.
+	AutoSplit     *AutoSplit `protobuf:"bytes,63,opt,name=auto_split,json=autoSplit,proto3" json:"auto_split,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1741,6 +1813,114 @@ func (x *MetaState) GetAuditLog() *AuditLog {
 	return nil
 }
 
+func (x *MetaState) GetInitialShards() uint32 {
+	if x != nil {
+		return x.InitialShards
+	}
+	return 0
+}
+
+func (x *MetaState) GetSplits() []*Split {
+	if x != nil {
+		return x.Splits
+	}
+	return nil
+}
+
+func (x *MetaState) GetSplitTarget() uint32 {
+	if x != nil {
+		return x.SplitTarget
+	}
+	return 0
+}
+
+func (x *MetaState) GetAutoSplit() *AutoSplit {
+	if x != nil {
+		return x.AutoSplit
+	}
+	return nil
+}
+
+// Split is a shard that is being replaced by two. It stays in MetaState.shards until both have leaders.
+type Split struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Parent uint32                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
+	Phase  Split_Phase            `protobuf:"varint,2,opt,name=phase,proto3,enum=writ.node.v1.Split_Phase" json:"phase,omitempty"`
+	// The lower and the upper half, on the parent's nodes. Empty while queued.
+	Children []*ShardPlacement `protobuf:"bytes,3,rep,name=children,proto3" json:"children,omitempty"`
+	// Why the shard splits, in words.
+	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	// When the phase began, Unix nanoseconds.
+	Since         int64 `protobuf:"varint,5,opt,name=since,proto3" json:"since,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Split) Reset() {
+	*x = Split{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Split) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Split) ProtoMessage() {}
+
+func (x *Split) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Split.ProtoReflect.Descriptor instead.
+func (*Split) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *Split) GetParent() uint32 {
+	if x != nil {
+		return x.Parent
+	}
+	return 0
+}
+
+func (x *Split) GetPhase() Split_Phase {
+	if x != nil {
+		return x.Phase
+	}
+	return Split_PHASE_UNSPECIFIED
+}
+
+func (x *Split) GetChildren() []*ShardPlacement {
+	if x != nil {
+		return x.Children
+	}
+	return nil
+}
+
+func (x *Split) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Split) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
 // CrashCount is how often processes of a node have ended with one thing in hand.
 type CrashCount struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1755,7 +1935,7 @@ type CrashCount struct {
 
 func (x *CrashCount) Reset() {
 	*x = CrashCount{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[17]
+	mi := &file_writ_node_v1_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1767,7 +1947,7 @@ func (x *CrashCount) String() string {
 func (*CrashCount) ProtoMessage() {}
 
 func (x *CrashCount) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[17]
+	mi := &file_writ_node_v1_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1780,7 +1960,7 @@ func (x *CrashCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CrashCount.ProtoReflect.Descriptor instead.
 func (*CrashCount) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{17}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CrashCount) GetWhat() string {
@@ -1823,7 +2003,7 @@ type BackupTimes struct {
 
 func (x *BackupTimes) Reset() {
 	*x = BackupTimes{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	mi := &file_writ_node_v1_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1835,7 +2015,7 @@ func (x *BackupTimes) String() string {
 func (*BackupTimes) ProtoMessage() {}
 
 func (x *BackupTimes) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[18]
+	mi := &file_writ_node_v1_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1848,7 +2028,7 @@ func (x *BackupTimes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupTimes.ProtoReflect.Descriptor instead.
 func (*BackupTimes) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{18}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *BackupTimes) GetBackup() int64 {
@@ -1878,7 +2058,7 @@ type PausedDestination struct {
 
 func (x *PausedDestination) Reset() {
 	*x = PausedDestination{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[19]
+	mi := &file_writ_node_v1_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1890,7 +2070,7 @@ func (x *PausedDestination) String() string {
 func (*PausedDestination) ProtoMessage() {}
 
 func (x *PausedDestination) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[19]
+	mi := &file_writ_node_v1_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1903,7 +2083,7 @@ func (x *PausedDestination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausedDestination.ProtoReflect.Descriptor instead.
 func (*PausedDestination) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{19}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PausedDestination) GetTenant() string {
@@ -1948,7 +2128,7 @@ type NodeEntry struct {
 
 func (x *NodeEntry) Reset() {
 	*x = NodeEntry{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[20]
+	mi := &file_writ_node_v1_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1960,7 +2140,7 @@ func (x *NodeEntry) String() string {
 func (*NodeEntry) ProtoMessage() {}
 
 func (x *NodeEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[20]
+	mi := &file_writ_node_v1_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1973,7 +2153,7 @@ func (x *NodeEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeEntry.ProtoReflect.Descriptor instead.
 func (*NodeEntry) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{20}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *NodeEntry) GetName() string {
@@ -2032,7 +2212,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[21]
+	mi := &file_writ_node_v1_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2044,7 +2224,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[21]
+	mi := &file_writ_node_v1_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2057,7 +2237,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -2135,7 +2315,7 @@ type ReplicaPlacement struct {
 
 func (x *ReplicaPlacement) Reset() {
 	*x = ReplicaPlacement{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[22]
+	mi := &file_writ_node_v1_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2147,7 +2327,7 @@ func (x *ReplicaPlacement) String() string {
 func (*ReplicaPlacement) ProtoMessage() {}
 
 func (x *ReplicaPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[22]
+	mi := &file_writ_node_v1_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2160,7 +2340,7 @@ func (x *ReplicaPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaPlacement.ProtoReflect.Descriptor instead.
 func (*ReplicaPlacement) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReplicaPlacement) GetNode() string {
@@ -2200,7 +2380,7 @@ type Contract struct {
 
 func (x *Contract) Reset() {
 	*x = Contract{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[23]
+	mi := &file_writ_node_v1_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2212,7 +2392,7 @@ func (x *Contract) String() string {
 func (*Contract) ProtoMessage() {}
 
 func (x *Contract) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[23]
+	mi := &file_writ_node_v1_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2225,7 +2405,7 @@ func (x *Contract) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contract.ProtoReflect.Descriptor instead.
 func (*Contract) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Contract) GetWindow() int64 {
@@ -2265,7 +2445,7 @@ type MetaCommand struct {
 
 func (x *MetaCommand) Reset() {
 	*x = MetaCommand{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[24]
+	mi := &file_writ_node_v1_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2277,7 +2457,7 @@ func (x *MetaCommand) String() string {
 func (*MetaCommand) ProtoMessage() {}
 
 func (x *MetaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[24]
+	mi := &file_writ_node_v1_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2290,7 +2470,7 @@ func (x *MetaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetaCommand.ProtoReflect.Descriptor instead.
 func (*MetaCommand) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *MetaCommand) GetBaseVersion() uint64 {
@@ -2331,7 +2511,7 @@ type Patch struct {
 
 func (x *Patch) Reset() {
 	*x = Patch{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	mi := &file_writ_node_v1_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2343,7 +2523,7 @@ func (x *Patch) String() string {
 func (*Patch) ProtoMessage() {}
 
 func (x *Patch) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[25]
+	mi := &file_writ_node_v1_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2356,7 +2536,7 @@ func (x *Patch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Patch.ProtoReflect.Descriptor instead.
 func (*Patch) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Patch) GetFields() []*FieldPatch {
@@ -2384,7 +2564,7 @@ type FieldPatch struct {
 
 func (x *FieldPatch) Reset() {
 	*x = FieldPatch{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	mi := &file_writ_node_v1_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2396,7 +2576,7 @@ func (x *FieldPatch) String() string {
 func (*FieldPatch) ProtoMessage() {}
 
 func (x *FieldPatch) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[26]
+	mi := &file_writ_node_v1_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2409,7 +2589,7 @@ func (x *FieldPatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FieldPatch.ProtoReflect.Descriptor instead.
 func (*FieldPatch) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *FieldPatch) GetNumber() int32 {
@@ -2460,7 +2640,7 @@ type ListRun struct {
 
 func (x *ListRun) Reset() {
 	*x = ListRun{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	mi := &file_writ_node_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2472,7 +2652,7 @@ func (x *ListRun) String() string {
 func (*ListRun) ProtoMessage() {}
 
 func (x *ListRun) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[27]
+	mi := &file_writ_node_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2485,7 +2665,7 @@ func (x *ListRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRun.ProtoReflect.Descriptor instead.
 func (*ListRun) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListRun) GetInserted() uint32 {
@@ -2519,7 +2699,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[28]
+	mi := &file_writ_node_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2531,7 +2711,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[28]
+	mi := &file_writ_node_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2544,7 +2724,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *StatusRequest) GetLinks() bool {
@@ -2580,14 +2760,16 @@ type StatusResponse struct {
 	// What SecurityService.Keys has lately found to be wrong or unfinished.
 	Security []string `protobuf:"bytes,40,rep,name=security,proto3" json:"security,omitempty"`
 	// The links between nodes that are broken, as "node: reason", if they were asked for.
-	BrokenLinks   []string `protobuf:"bytes,50,rep,name=broken_links,json=brokenLinks,proto3" json:"broken_links,omitempty"`
+	BrokenLinks []string `protobuf:"bytes,50,rep,name=broken_links,json=brokenLinks,proto3" json:"broken_links,omitempty"`
+	// One for each of meta.splits, in the same order.
+	Splits        []*SplitStatus `protobuf:"bytes,60,rep,name=splits,proto3" json:"splits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[29]
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2599,7 +2781,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[29]
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2612,7 +2794,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *StatusResponse) GetNode() string {
@@ -2727,6 +2909,13 @@ func (x *StatusResponse) GetBrokenLinks() []string {
 	return nil
 }
 
+func (x *StatusResponse) GetSplits() []*SplitStatus {
+	if x != nil {
+		return x.Splits
+	}
+	return nil
+}
+
 // ShardStatus is this node's view of one shard.
 type ShardStatus struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -2754,14 +2943,20 @@ type ShardStatus struct {
 	Hash      []byte `protobuf:"bytes,16,opt,name=hash,proto3" json:"hash,omitempty"`
 	// Voters and learners are the leader's own word. Else they are those that the local
 	// replica has read of in its log, which may be far behind.
-	ByLeader      bool `protobuf:"varint,17,opt,name=by_leader,json=byLeader,proto3" json:"by_leader,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ByLeader bool `protobuf:"varint,17,opt,name=by_leader,json=byLeader,proto3" json:"by_leader,omitempty"`
+	// Set while the local replica takes part in a split.
+	Split *SplitProgress `protobuf:"bytes,60,opt,name=split,proto3" json:"split,omitempty"`
+	// Set by the leader: the number of entities, and the share of the recent commits, from 0 to 50,
+	// that went to the less busy half of the range.
+	Entities           uint64 `protobuf:"varint,61,opt,name=entities,proto3" json:"entities,omitempty"`
+	QuieterHalfPercent uint32 `protobuf:"varint,62,opt,name=quieter_half_percent,json=quieterHalfPercent,proto3" json:"quieter_half_percent,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2773,7 +2968,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2786,7 +2981,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ShardStatus) GetShard() uint32 {
@@ -2922,6 +3117,27 @@ func (x *ShardStatus) GetByLeader() bool {
 	return false
 }
 
+func (x *ShardStatus) GetSplit() *SplitProgress {
+	if x != nil {
+		return x.Split
+	}
+	return nil
+}
+
+func (x *ShardStatus) GetEntities() uint64 {
+	if x != nil {
+		return x.Entities
+	}
+	return 0
+}
+
+func (x *ShardStatus) GetQuieterHalfPercent() uint32 {
+	if x != nil {
+		return x.QuieterHalfPercent
+	}
+	return 0
+}
+
 // MemberStatus is gossip's view of one node.
 type MemberStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2939,7 +3155,7 @@ type MemberStatus struct {
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[31]
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2951,7 +3167,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[31]
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2964,7 +3180,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *MemberStatus) GetName() string {
@@ -3036,7 +3252,7 @@ type AuditShardRequest struct {
 
 func (x *AuditShardRequest) Reset() {
 	*x = AuditShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3048,7 +3264,7 @@ func (x *AuditShardRequest) String() string {
 func (*AuditShardRequest) ProtoMessage() {}
 
 func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3061,7 +3277,7 @@ func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardRequest.ProtoReflect.Descriptor instead.
 func (*AuditShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AuditShardRequest) GetShard() uint32 {
@@ -3113,7 +3329,7 @@ type AuditShardResponse struct {
 
 func (x *AuditShardResponse) Reset() {
 	*x = AuditShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3125,7 +3341,7 @@ func (x *AuditShardResponse) String() string {
 func (*AuditShardResponse) ProtoMessage() {}
 
 func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3138,7 +3354,7 @@ func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardResponse.ProtoReflect.Descriptor instead.
 func (*AuditShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *AuditShardResponse) GetShard() uint32 {
@@ -3265,7 +3481,7 @@ type LaneComparison struct {
 
 func (x *LaneComparison) Reset() {
 	*x = LaneComparison{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3277,7 +3493,7 @@ func (x *LaneComparison) String() string {
 func (*LaneComparison) ProtoMessage() {}
 
 func (x *LaneComparison) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3290,7 +3506,7 @@ func (x *LaneComparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneComparison.ProtoReflect.Descriptor instead.
 func (*LaneComparison) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *LaneComparison) GetPhantoms() uint64 {
@@ -3356,7 +3572,7 @@ type ReplicaHash struct {
 
 func (x *ReplicaHash) Reset() {
 	*x = ReplicaHash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3368,7 +3584,7 @@ func (x *ReplicaHash) String() string {
 func (*ReplicaHash) ProtoMessage() {}
 
 func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3381,7 +3597,7 @@ func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaHash.ProtoReflect.Descriptor instead.
 func (*ReplicaHash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ReplicaHash) GetNode() string {
@@ -3423,7 +3639,7 @@ type AuditLanesRequest struct {
 
 func (x *AuditLanesRequest) Reset() {
 	*x = AuditLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3435,7 +3651,7 @@ func (x *AuditLanesRequest) String() string {
 func (*AuditLanesRequest) ProtoMessage() {}
 
 func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3448,7 +3664,7 @@ func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLanesRequest.ProtoReflect.Descriptor instead.
 func (*AuditLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *AuditLanesRequest) GetShard() uint32 {
@@ -3485,7 +3701,7 @@ type AuditLane struct {
 
 func (x *AuditLane) Reset() {
 	*x = AuditLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3497,7 +3713,7 @@ func (x *AuditLane) String() string {
 func (*AuditLane) ProtoMessage() {}
 
 func (x *AuditLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3510,7 +3726,7 @@ func (x *AuditLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLane.ProtoReflect.Descriptor instead.
 func (*AuditLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *AuditLane) GetSource() *v11.Ref {
@@ -3581,7 +3797,7 @@ type DiskProbeRequest struct {
 
 func (x *DiskProbeRequest) Reset() {
 	*x = DiskProbeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3593,7 +3809,7 @@ func (x *DiskProbeRequest) String() string {
 func (*DiskProbeRequest) ProtoMessage() {}
 
 func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3606,7 +3822,7 @@ func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeRequest.ProtoReflect.Descriptor instead.
 func (*DiskProbeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DiskProbeRequest) GetSamples() uint32 {
@@ -3633,7 +3849,7 @@ type CompactReplicaRequest struct {
 
 func (x *CompactReplicaRequest) Reset() {
 	*x = CompactReplicaRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3645,7 +3861,7 @@ func (x *CompactReplicaRequest) String() string {
 func (*CompactReplicaRequest) ProtoMessage() {}
 
 func (x *CompactReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3658,7 +3874,7 @@ func (x *CompactReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactReplicaRequest.ProtoReflect.Descriptor instead.
 func (*CompactReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CompactReplicaRequest) GetShard() uint32 {
@@ -3686,7 +3902,7 @@ type CompactReplicaResponse struct {
 
 func (x *CompactReplicaResponse) Reset() {
 	*x = CompactReplicaResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3698,7 +3914,7 @@ func (x *CompactReplicaResponse) String() string {
 func (*CompactReplicaResponse) ProtoMessage() {}
 
 func (x *CompactReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3711,7 +3927,7 @@ func (x *CompactReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactReplicaResponse.ProtoReflect.Descriptor instead.
 func (*CompactReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CompactReplicaResponse) GetBytesBefore() int64 {
@@ -3739,7 +3955,7 @@ type DiskProbeResponse struct {
 
 func (x *DiskProbeResponse) Reset() {
 	*x = DiskProbeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3751,7 +3967,7 @@ func (x *DiskProbeResponse) String() string {
 func (*DiskProbeResponse) ProtoMessage() {}
 
 func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3764,7 +3980,7 @@ func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeResponse.ProtoReflect.Descriptor instead.
 func (*DiskProbeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DiskProbeResponse) GetFdatasyncP50() int64 {
@@ -3794,7 +4010,7 @@ type ListLanesRequest struct {
 
 func (x *ListLanesRequest) Reset() {
 	*x = ListLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3806,7 +4022,7 @@ func (x *ListLanesRequest) String() string {
 func (*ListLanesRequest) ProtoMessage() {}
 
 func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3819,7 +4035,7 @@ func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLanesRequest.ProtoReflect.Descriptor instead.
 func (*ListLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ListLanesRequest) GetShard() uint32 {
@@ -3866,7 +4082,7 @@ type LaneFilter struct {
 
 func (x *LaneFilter) Reset() {
 	*x = LaneFilter{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3878,7 +4094,7 @@ func (x *LaneFilter) String() string {
 func (*LaneFilter) ProtoMessage() {}
 
 func (x *LaneFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3891,7 +4107,7 @@ func (x *LaneFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneFilter.ProtoReflect.Descriptor instead.
 func (*LaneFilter) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *LaneFilter) GetTenant() string {
@@ -3951,7 +4167,7 @@ type LaneInfo struct {
 
 func (x *LaneInfo) Reset() {
 	*x = LaneInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3963,7 +4179,7 @@ func (x *LaneInfo) String() string {
 func (*LaneInfo) ProtoMessage() {}
 
 func (x *LaneInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3976,7 +4192,7 @@ func (x *LaneInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneInfo.ProtoReflect.Descriptor instead.
 func (*LaneInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *LaneInfo) GetSource() *v11.Ref {
@@ -4020,7 +4236,7 @@ type ShowLaneRequest struct {
 
 func (x *ShowLaneRequest) Reset() {
 	*x = ShowLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4032,7 +4248,7 @@ func (x *ShowLaneRequest) String() string {
 func (*ShowLaneRequest) ProtoMessage() {}
 
 func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4045,7 +4261,7 @@ func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneRequest.ProtoReflect.Descriptor instead.
 func (*ShowLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ShowLaneRequest) GetLane() *LaneName {
@@ -4082,7 +4298,7 @@ type ShowLaneResponse struct {
 
 func (x *ShowLaneResponse) Reset() {
 	*x = ShowLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4094,7 +4310,7 @@ func (x *ShowLaneResponse) String() string {
 func (*ShowLaneResponse) ProtoMessage() {}
 
 func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4107,7 +4323,7 @@ func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneResponse.ProtoReflect.Descriptor instead.
 func (*ShowLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ShowLaneResponse) GetLane() *LaneInfo {
@@ -4145,7 +4361,7 @@ type ChangeLaneRequest struct {
 
 func (x *ChangeLaneRequest) Reset() {
 	*x = ChangeLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4157,7 +4373,7 @@ func (x *ChangeLaneRequest) String() string {
 func (*ChangeLaneRequest) ProtoMessage() {}
 
 func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4170,7 +4386,7 @@ func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneRequest.ProtoReflect.Descriptor instead.
 func (*ChangeLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ChangeLaneRequest) GetLane() *LaneName {
@@ -4211,7 +4427,7 @@ type ChangeLaneResponse struct {
 
 func (x *ChangeLaneResponse) Reset() {
 	*x = ChangeLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4223,7 +4439,7 @@ func (x *ChangeLaneResponse) String() string {
 func (*ChangeLaneResponse) ProtoMessage() {}
 
 func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4236,7 +4452,7 @@ func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneResponse.ProtoReflect.Descriptor instead.
 func (*ChangeLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ChangeLaneResponse) GetLane() *LaneInfo {
@@ -4258,7 +4474,7 @@ type ListOutboxRequest struct {
 
 func (x *ListOutboxRequest) Reset() {
 	*x = ListOutboxRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4270,7 +4486,7 @@ func (x *ListOutboxRequest) String() string {
 func (*ListOutboxRequest) ProtoMessage() {}
 
 func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4283,7 +4499,7 @@ func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOutboxRequest.ProtoReflect.Descriptor instead.
 func (*ListOutboxRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListOutboxRequest) GetShard() uint32 {
@@ -4320,7 +4536,7 @@ type OutboxRow struct {
 
 func (x *OutboxRow) Reset() {
 	*x = OutboxRow{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4332,7 +4548,7 @@ func (x *OutboxRow) String() string {
 func (*OutboxRow) ProtoMessage() {}
 
 func (x *OutboxRow) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4345,7 +4561,7 @@ func (x *OutboxRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxRow.ProtoReflect.Descriptor instead.
 func (*OutboxRow) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *OutboxRow) GetRow() *v11.Row {
@@ -4389,7 +4605,7 @@ type ListTimersRequest struct {
 
 func (x *ListTimersRequest) Reset() {
 	*x = ListTimersRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4401,7 +4617,7 @@ func (x *ListTimersRequest) String() string {
 func (*ListTimersRequest) ProtoMessage() {}
 
 func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4414,7 +4630,7 @@ func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTimersRequest.ProtoReflect.Descriptor instead.
 func (*ListTimersRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListTimersRequest) GetShard() uint32 {
@@ -4487,7 +4703,7 @@ type ChangeTimerRequest struct {
 
 func (x *ChangeTimerRequest) Reset() {
 	*x = ChangeTimerRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4499,7 +4715,7 @@ func (x *ChangeTimerRequest) String() string {
 func (*ChangeTimerRequest) ProtoMessage() {}
 
 func (x *ChangeTimerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4512,7 +4728,7 @@ func (x *ChangeTimerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTimerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeTimerRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ChangeTimerRequest) GetEntity() *v11.Ref {
@@ -4551,7 +4767,7 @@ type ChangeTimerResponse struct {
 
 func (x *ChangeTimerResponse) Reset() {
 	*x = ChangeTimerResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4563,7 +4779,7 @@ func (x *ChangeTimerResponse) String() string {
 func (*ChangeTimerResponse) ProtoMessage() {}
 
 func (x *ChangeTimerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4576,7 +4792,7 @@ func (x *ChangeTimerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTimerResponse.ProtoReflect.Descriptor instead.
 func (*ChangeTimerResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 // TimerInfo is a timer with its name.
@@ -4597,7 +4813,7 @@ type TimerInfo struct {
 
 func (x *TimerInfo) Reset() {
 	*x = TimerInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4609,7 +4825,7 @@ func (x *TimerInfo) String() string {
 func (*TimerInfo) ProtoMessage() {}
 
 func (x *TimerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4622,7 +4838,7 @@ func (x *TimerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimerInfo.ProtoReflect.Descriptor instead.
 func (*TimerInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *TimerInfo) GetEntity() *v11.Ref {
@@ -4677,7 +4893,7 @@ type ListCrashesRequest struct {
 
 func (x *ListCrashesRequest) Reset() {
 	*x = ListCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4689,7 +4905,7 @@ func (x *ListCrashesRequest) String() string {
 func (*ListCrashesRequest) ProtoMessage() {}
 
 func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4702,7 +4918,7 @@ func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ListCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ListCrashesRequest) GetNode() string {
@@ -4729,7 +4945,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4741,7 +4957,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4754,7 +4970,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Crash) GetWhat() string {
@@ -4802,7 +5018,7 @@ type ListCrashesResponse struct {
 
 func (x *ListCrashesResponse) Reset() {
 	*x = ListCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4814,7 +5030,7 @@ func (x *ListCrashesResponse) String() string {
 func (*ListCrashesResponse) ProtoMessage() {}
 
 func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4827,7 +5043,7 @@ func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ListCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ListCrashesResponse) GetNode() string {
@@ -4856,7 +5072,7 @@ type ForgetCrashesRequest struct {
 
 func (x *ForgetCrashesRequest) Reset() {
 	*x = ForgetCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4868,7 +5084,7 @@ func (x *ForgetCrashesRequest) String() string {
 func (*ForgetCrashesRequest) ProtoMessage() {}
 
 func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4881,7 +5097,7 @@ func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ForgetCrashesRequest) GetNode() string {
@@ -4909,7 +5125,7 @@ type ForgetCrashesResponse struct {
 
 func (x *ForgetCrashesResponse) Reset() {
 	*x = ForgetCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4921,7 +5137,7 @@ func (x *ForgetCrashesResponse) String() string {
 func (*ForgetCrashesResponse) ProtoMessage() {}
 
 func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4934,7 +5150,7 @@ func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ForgetCrashesResponse) GetNode() string {
@@ -4961,7 +5177,7 @@ type SetNodeStateRequest struct {
 
 func (x *SetNodeStateRequest) Reset() {
 	*x = SetNodeStateRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4973,7 +5189,7 @@ func (x *SetNodeStateRequest) String() string {
 func (*SetNodeStateRequest) ProtoMessage() {}
 
 func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4986,7 +5202,7 @@ func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeStateRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *SetNodeStateRequest) GetNode() string {
@@ -5013,7 +5229,7 @@ type SetNodeStateResponse struct {
 
 func (x *SetNodeStateResponse) Reset() {
 	*x = SetNodeStateResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5025,7 +5241,7 @@ func (x *SetNodeStateResponse) String() string {
 func (*SetNodeStateResponse) ProtoMessage() {}
 
 func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5038,7 +5254,7 @@ func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateResponse.ProtoReflect.Descriptor instead.
 func (*SetNodeStateResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SetNodeStateResponse) GetVersion() uint64 {
@@ -5061,7 +5277,7 @@ type MoveShardRequest struct {
 
 func (x *MoveShardRequest) Reset() {
 	*x = MoveShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5073,7 +5289,7 @@ func (x *MoveShardRequest) String() string {
 func (*MoveShardRequest) ProtoMessage() {}
 
 func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5086,7 +5302,7 @@ func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardRequest.ProtoReflect.Descriptor instead.
 func (*MoveShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *MoveShardRequest) GetShard() uint32 {
@@ -5120,7 +5336,7 @@ type MoveShardResponse struct {
 
 func (x *MoveShardResponse) Reset() {
 	*x = MoveShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5132,7 +5348,7 @@ func (x *MoveShardResponse) String() string {
 func (*MoveShardResponse) ProtoMessage() {}
 
 func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5145,7 +5361,7 @@ func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardResponse.ProtoReflect.Descriptor instead.
 func (*MoveShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *MoveShardResponse) GetVersion() uint64 {
@@ -5163,7 +5379,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5175,7 +5391,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5188,7 +5404,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 // UpgradeResponse tells the active format before and after.
@@ -5202,7 +5418,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5214,7 +5430,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5227,7 +5443,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *UpgradeResponse) GetFrom() uint32 {
@@ -5258,7 +5474,7 @@ type SetContractRequest struct {
 
 func (x *SetContractRequest) Reset() {
 	*x = SetContractRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5270,7 +5486,7 @@ func (x *SetContractRequest) String() string {
 func (*SetContractRequest) ProtoMessage() {}
 
 func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5283,7 +5499,7 @@ func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractRequest.ProtoReflect.Descriptor instead.
 func (*SetContractRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SetContractRequest) GetWindow() int64 {
@@ -5317,7 +5533,7 @@ type SetContractResponse struct {
 
 func (x *SetContractResponse) Reset() {
 	*x = SetContractResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5329,7 +5545,7 @@ func (x *SetContractResponse) String() string {
 func (*SetContractResponse) ProtoMessage() {}
 
 func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5342,7 +5558,7 @@ func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractResponse.ProtoReflect.Descriptor instead.
 func (*SetContractResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SetContractResponse) GetContract() *Contract {
@@ -5363,7 +5579,7 @@ type PauseDestinationRequest struct {
 
 func (x *PauseDestinationRequest) Reset() {
 	*x = PauseDestinationRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5375,7 +5591,7 @@ func (x *PauseDestinationRequest) String() string {
 func (*PauseDestinationRequest) ProtoMessage() {}
 
 func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5388,7 +5604,7 @@ func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationRequest.ProtoReflect.Descriptor instead.
 func (*PauseDestinationRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *PauseDestinationRequest) GetDestination() *PausedDestination {
@@ -5415,7 +5631,7 @@ type PauseDestinationResponse struct {
 
 func (x *PauseDestinationResponse) Reset() {
 	*x = PauseDestinationResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5427,7 +5643,7 @@ func (x *PauseDestinationResponse) String() string {
 func (*PauseDestinationResponse) ProtoMessage() {}
 
 func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5440,7 +5656,7 @@ func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationResponse.ProtoReflect.Descriptor instead.
 func (*PauseDestinationResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *PauseDestinationResponse) GetPaused() []*PausedDestination {
@@ -5461,7 +5677,7 @@ type LaneName struct {
 
 func (x *LaneName) Reset() {
 	*x = LaneName{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5473,7 +5689,7 @@ func (x *LaneName) String() string {
 func (*LaneName) ProtoMessage() {}
 
 func (x *LaneName) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5486,7 +5702,7 @@ func (x *LaneName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneName.ProtoReflect.Descriptor instead.
 func (*LaneName) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *LaneName) GetSource() *v11.Ref {
@@ -5516,7 +5732,7 @@ type LookupLanesRequest struct {
 
 func (x *LookupLanesRequest) Reset() {
 	*x = LookupLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5528,7 +5744,7 @@ func (x *LookupLanesRequest) String() string {
 func (*LookupLanesRequest) ProtoMessage() {}
 
 func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5541,7 +5757,7 @@ func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesRequest.ProtoReflect.Descriptor instead.
 func (*LookupLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *LookupLanesRequest) GetClusterId() string {
@@ -5582,7 +5798,7 @@ type LookupLanesResponse struct {
 
 func (x *LookupLanesResponse) Reset() {
 	*x = LookupLanesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5594,7 +5810,7 @@ func (x *LookupLanesResponse) String() string {
 func (*LookupLanesResponse) ProtoMessage() {}
 
 func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5607,7 +5823,7 @@ func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesResponse.ProtoReflect.Descriptor instead.
 func (*LookupLanesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *LookupLanesResponse) GetLanes() []*AuditLane {
@@ -5630,7 +5846,7 @@ type NoteCrashesRequest struct {
 
 func (x *NoteCrashesRequest) Reset() {
 	*x = NoteCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5642,7 +5858,7 @@ func (x *NoteCrashesRequest) String() string {
 func (*NoteCrashesRequest) ProtoMessage() {}
 
 func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5655,7 +5871,7 @@ func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesRequest.ProtoReflect.Descriptor instead.
 func (*NoteCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *NoteCrashesRequest) GetClusterId() string {
@@ -5689,7 +5905,7 @@ type NoteCrashesResponse struct {
 
 func (x *NoteCrashesResponse) Reset() {
 	*x = NoteCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5701,7 +5917,7 @@ func (x *NoteCrashesResponse) String() string {
 func (*NoteCrashesResponse) ProtoMessage() {}
 
 func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5714,7 +5930,7 @@ func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesResponse.ProtoReflect.Descriptor instead.
 func (*NoteCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *NoteCrashesResponse) GetVersion() uint64 {
@@ -5733,7 +5949,7 @@ type GuaranteeRequest struct {
 
 func (x *GuaranteeRequest) Reset() {
 	*x = GuaranteeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5745,7 +5961,7 @@ func (x *GuaranteeRequest) String() string {
 func (*GuaranteeRequest) ProtoMessage() {}
 
 func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5758,7 +5974,7 @@ func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeRequest.ProtoReflect.Descriptor instead.
 func (*GuaranteeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *GuaranteeRequest) GetClusterId() string {
@@ -5778,7 +5994,7 @@ type GuaranteeResponse struct {
 
 func (x *GuaranteeResponse) Reset() {
 	*x = GuaranteeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5790,7 +6006,7 @@ func (x *GuaranteeResponse) String() string {
 func (*GuaranteeResponse) ProtoMessage() {}
 
 func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5803,7 +6019,7 @@ func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeResponse.ProtoReflect.Descriptor instead.
 func (*GuaranteeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *GuaranteeResponse) GetGuarantee() *v1.Guarantee {
@@ -5822,7 +6038,7 @@ type AuditFindingsRequest struct {
 
 func (x *AuditFindingsRequest) Reset() {
 	*x = AuditFindingsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5834,7 +6050,7 @@ func (x *AuditFindingsRequest) String() string {
 func (*AuditFindingsRequest) ProtoMessage() {}
 
 func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5847,7 +6063,7 @@ func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsRequest.ProtoReflect.Descriptor instead.
 func (*AuditFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *AuditFindingsRequest) GetShard() uint32 {
@@ -5876,7 +6092,7 @@ type AuditFindingsResponse struct {
 
 func (x *AuditFindingsResponse) Reset() {
 	*x = AuditFindingsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5888,7 +6104,7 @@ func (x *AuditFindingsResponse) String() string {
 func (*AuditFindingsResponse) ProtoMessage() {}
 
 func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5901,7 +6117,7 @@ func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsResponse.ProtoReflect.Descriptor instead.
 func (*AuditFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *AuditFindingsResponse) GetShard() uint32 {
@@ -5974,7 +6190,7 @@ type InspectRequest struct {
 
 func (x *InspectRequest) Reset() {
 	*x = InspectRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5986,7 +6202,7 @@ func (x *InspectRequest) String() string {
 func (*InspectRequest) ProtoMessage() {}
 
 func (x *InspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5999,7 +6215,7 @@ func (x *InspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectRequest.ProtoReflect.Descriptor instead.
 func (*InspectRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *InspectRequest) GetEntity() *v11.Ref {
@@ -6064,7 +6280,7 @@ type InspectResponse struct {
 
 func (x *InspectResponse) Reset() {
 	*x = InspectResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6076,7 +6292,7 @@ func (x *InspectResponse) String() string {
 func (*InspectResponse) ProtoMessage() {}
 
 func (x *InspectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6089,7 +6305,7 @@ func (x *InspectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectResponse.ProtoReflect.Descriptor instead.
 func (*InspectResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *InspectResponse) GetShard() uint32 {
@@ -6202,7 +6418,7 @@ type InspectedLane struct {
 
 func (x *InspectedLane) Reset() {
 	*x = InspectedLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[81]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6214,7 +6430,7 @@ func (x *InspectedLane) String() string {
 func (*InspectedLane) ProtoMessage() {}
 
 func (x *InspectedLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[81]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6227,7 +6443,7 @@ func (x *InspectedLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedLane.ProtoReflect.Descriptor instead.
 func (*InspectedLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *InspectedLane) GetDestination() *v11.Ref {
@@ -6260,7 +6476,7 @@ type PurgeLogRequest struct {
 
 func (x *PurgeLogRequest) Reset() {
 	*x = PurgeLogRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[82]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6272,7 +6488,7 @@ func (x *PurgeLogRequest) String() string {
 func (*PurgeLogRequest) ProtoMessage() {}
 
 func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[82]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6285,7 +6501,7 @@ func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogRequest.ProtoReflect.Descriptor instead.
 func (*PurgeLogRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{82}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *PurgeLogRequest) GetNode() string {
@@ -6303,7 +6519,7 @@ type PurgeLogResponse struct {
 
 func (x *PurgeLogResponse) Reset() {
 	*x = PurgeLogResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[83]
+	mi := &file_writ_node_v1_node_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6315,7 +6531,7 @@ func (x *PurgeLogResponse) String() string {
 func (*PurgeLogResponse) ProtoMessage() {}
 
 func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[83]
+	mi := &file_writ_node_v1_node_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6328,14 +6544,14 @@ func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogResponse.ProtoReflect.Descriptor instead.
 func (*PurgeLogResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{84}
 }
 
 var File_writ_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x17google/rpc/status.proto\x1a\x1awrit/node/v1/catalog.proto\x1a\x1ewrit/node/v1/definitions.proto\x1a\x17writ/node/v1/mesh.proto\x1a\x1awrit/node/v1/restore.proto\x1a\x1bwrit/node/v1/security.proto\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\x9e\x03\n" +
+	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x17google/rpc/status.proto\x1a\x1awrit/node/v1/catalog.proto\x1a\x1ewrit/node/v1/definitions.proto\x1a\x17writ/node/v1/mesh.proto\x1a\x1awrit/node/v1/restore.proto\x1a\x1bwrit/node/v1/security.proto\x1a\x18writ/node/v1/split.proto\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\x9e\x03\n" +
 	"\x0eForwardRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -6447,14 +6663,15 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"waitingFor\".\n" +
 	"\rReportRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\xbe\x01\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\xd4\x01\n" +
 	"\x0eReportResponse\x121\n" +
 	"\x06shards\x18\x01 \x03(\v2\x19.writ.node.v1.ShardStatusR\x06shards\x12\x1f\n" +
 	"\vmeta_leader\x18\x02 \x01(\tR\n" +
 	"metaLeader\x12!\n" +
 	"\fmeta_version\x18\x03 \x01(\x04R\vmetaVersion\x125\n" +
 	"\fbroken_links\x18\n" +
-	" \x03(\v2\x12.writ.node.v1.LinkR\vbrokenLinks\"\x8a\b\n" +
+	" \x03(\v2\x12.writ.node.v1.LinkR\vbrokenLinks\x12\x14\n" +
+	"\x05cores\x18< \x01(\rR\x05cores\"\xb9\t\n" +
 	"\tMetaState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -6473,7 +6690,12 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x05sinks\x18\v \x03(\v2\".writ.node.v1.MetaState.SinksEntryR\x05sinks\x12>\n" +
 	"\asources\x18\f \x03(\v2$.writ.node.v1.MetaState.SourcesEntryR\asources\x122\n" +
 	"\acrashes\x18\r \x03(\v2\x18.writ.node.v1.CrashCountR\acrashes\x123\n" +
-	"\taudit_log\x18( \x01(\v2\x16.writ.node.v1.AuditLogR\bauditLog\x1aQ\n" +
+	"\taudit_log\x18( \x01(\v2\x16.writ.node.v1.AuditLogR\bauditLog\x12%\n" +
+	"\x0einitial_shards\x18< \x01(\rR\rinitialShards\x12+\n" +
+	"\x06splits\x18= \x03(\v2\x13.writ.node.v1.SplitR\x06splits\x12!\n" +
+	"\fsplit_target\x18> \x01(\rR\vsplitTarget\x126\n" +
+	"\n" +
+	"auto_split\x18? \x01(\v2\x17.writ.node.v1.AutoSplitR\tautoSplit\x1aQ\n" +
 	"\n" +
 	"NodesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12-\n" +
@@ -6484,7 +6706,19 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.DefinitionR\x05value:\x028\x01\x1aT\n" +
 	"\fSourcesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.DefinitionR\x05value:\x028\x01\"^\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.DefinitionR\x05value:\x028\x01\"\x80\x02\n" +
+	"\x05Split\x12\x16\n" +
+	"\x06parent\x18\x01 \x01(\rR\x06parent\x12/\n" +
+	"\x05phase\x18\x02 \x01(\x0e2\x19.writ.node.v1.Split.PhaseR\x05phase\x128\n" +
+	"\bchildren\x18\x03 \x03(\v2\x1c.writ.node.v1.ShardPlacementR\bchildren\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x14\n" +
+	"\x05since\x18\x05 \x01(\x03R\x05since\"F\n" +
+	"\x05Phase\x12\x15\n" +
+	"\x11PHASE_UNSPECIFIED\x10\x00\x12\n" +
+	"\n" +
+	"\x06QUEUED\x10\x01\x12\r\n" +
+	"\tPREPARING\x10\x02\x12\v\n" +
+	"\aSEALING\x10\x03\"^\n" +
 	"\n" +
 	"CrashCount\x12\x12\n" +
 	"\x04what\x18\x01 \x01(\tR\x04what\x12\x12\n" +
@@ -6559,7 +6793,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x04kept\x18\x03 \x01(\rR\x04kept\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
 	"\x05links\x18\n" +
-	" \x01(\bR\x05links\"\xa7\x04\n" +
+	" \x01(\bR\x05links\"\xda\x04\n" +
 	"\x0eStatusResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1d\n" +
 	"\n" +
@@ -6581,7 +6815,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\aprocess\x18\x14 \x01(\tR\aprocess\x12'\n" +
 	"\x0fprocessor_nanos\x18\x15 \x01(\x03R\x0eprocessorNanos\x12\x1a\n" +
 	"\bsecurity\x18( \x03(\tR\bsecurity\x12!\n" +
-	"\fbroken_links\x182 \x03(\tR\vbrokenLinks\"\x94\x04\n" +
+	"\fbroken_links\x182 \x03(\tR\vbrokenLinks\x121\n" +
+	"\x06splits\x18< \x03(\v2\x19.writ.node.v1.SplitStatusR\x06splits\"\x95\x05\n" +
 	"\vShardStatus\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
@@ -6605,7 +6840,10 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"hash_index\x18\x0f \x01(\x04R\thashIndex\x12\x12\n" +
 	"\x04hash\x18\x10 \x01(\fR\x04hash\x12\x1b\n" +
-	"\tby_leader\x18\x11 \x01(\bR\bbyLeader\"\xc2\x01\n" +
+	"\tby_leader\x18\x11 \x01(\bR\bbyLeader\x121\n" +
+	"\x05split\x18< \x01(\v2\x1b.writ.node.v1.SplitProgressR\x05split\x12\x1a\n" +
+	"\bentities\x18= \x01(\x04R\bentities\x120\n" +
+	"\x14quieter_half_percent\x18> \x01(\rR\x12quieterHalfPercent\"\xc2\x01\n" +
 	"\fMemberStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\tR\vincarnation\x12\x12\n" +
@@ -6884,7 +7122,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\vLookupLanes\x12 .writ.node.v1.LookupLanesRequest\x1a!.writ.node.v1.LookupLanesResponse\x12R\n" +
 	"\vNoteCrashes\x12 .writ.node.v1.NoteCrashesRequest\x1a!.writ.node.v1.NoteCrashesResponse\x12L\n" +
 	"\tGuarantee\x12\x1e.writ.node.v1.GuaranteeRequest\x1a\x1f.writ.node.v1.GuaranteeResponse\x12C\n" +
-	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xd0\x10\n" +
+	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\x92\x11\n" +
 	"\fAdminService\x12C\n" +
 	"\x06Status\x12\x1b.writ.node.v1.StatusRequest\x1a\x1c.writ.node.v1.StatusResponse\x12O\n" +
 	"\n" +
@@ -6894,7 +7132,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\tDiskProbe\x12\x1e.writ.node.v1.DiskProbeRequest\x1a\x1f.writ.node.v1.DiskProbeResponse\x12E\n" +
 	"\tListLanes\x12\x1e.writ.node.v1.ListLanesRequest\x1a\x16.writ.node.v1.LaneInfo0\x01\x12U\n" +
 	"\fSetNodeState\x12!.writ.node.v1.SetNodeStateRequest\x1a\".writ.node.v1.SetNodeStateResponse\x12L\n" +
-	"\tMoveShard\x12\x1e.writ.node.v1.MoveShardRequest\x1a\x1f.writ.node.v1.MoveShardResponse\x12[\n" +
+	"\tMoveShard\x12\x1e.writ.node.v1.MoveShardRequest\x1a\x1f.writ.node.v1.MoveShardResponse\x12@\n" +
+	"\x05Split\x12\x1a.writ.node.v1.SplitRequest\x1a\x1b.writ.node.v1.SplitResponse\x12[\n" +
 	"\x0eCompactReplica\x12#.writ.node.v1.CompactReplicaRequest\x1a$.writ.node.v1.CompactReplicaResponse\x12I\n" +
 	"\bPurgeLog\x12\x1d.writ.node.v1.PurgeLogRequest\x1a\x1e.writ.node.v1.PurgeLogResponse\x12F\n" +
 	"\aUpgrade\x12\x1c.writ.node.v1.UpgradeRequest\x1a\x1d.writ.node.v1.UpgradeResponse\x12C\n" +
@@ -6932,303 +7171,318 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 	return file_writ_node_v1_node_proto_rawDescData
 }
 
-var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
+var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                 // 0: writ.node.v1.Refusal.Kind
-	(NodeEntry_State)(0),              // 1: writ.node.v1.NodeEntry.State
-	(ChangeLaneRequest_Verb)(0),       // 2: writ.node.v1.ChangeLaneRequest.Verb
-	(ChangeTimerRequest_Action)(0),    // 3: writ.node.v1.ChangeTimerRequest.Action
-	(*ForwardRequest)(nil),            // 4: writ.node.v1.ForwardRequest
-	(*ForwardResponse)(nil),           // 5: writ.node.v1.ForwardResponse
-	(*DeliverRequest)(nil),            // 6: writ.node.v1.DeliverRequest
-	(*DeliverResponse)(nil),           // 7: writ.node.v1.DeliverResponse
-	(*DeliverBatchRequest)(nil),       // 8: writ.node.v1.DeliverBatchRequest
-	(*DeliverBatchResponse)(nil),      // 9: writ.node.v1.DeliverBatchResponse
-	(*LaneAnswer)(nil),                // 10: writ.node.v1.LaneAnswer
-	(*Refusal)(nil),                   // 11: writ.node.v1.Refusal
-	(*PromiseRequest)(nil),            // 12: writ.node.v1.PromiseRequest
-	(*PromiseResponse)(nil),           // 13: writ.node.v1.PromiseResponse
-	(*RegisterRequest)(nil),           // 14: writ.node.v1.RegisterRequest
-	(*RegisterResponse)(nil),          // 15: writ.node.v1.RegisterResponse
-	(*ReplicaStatusRequest)(nil),      // 16: writ.node.v1.ReplicaStatusRequest
-	(*ReplicaStatusResponse)(nil),     // 17: writ.node.v1.ReplicaStatusResponse
-	(*ReportRequest)(nil),             // 18: writ.node.v1.ReportRequest
-	(*ReportResponse)(nil),            // 19: writ.node.v1.ReportResponse
-	(*MetaState)(nil),                 // 20: writ.node.v1.MetaState
-	(*CrashCount)(nil),                // 21: writ.node.v1.CrashCount
-	(*BackupTimes)(nil),               // 22: writ.node.v1.BackupTimes
-	(*PausedDestination)(nil),         // 23: writ.node.v1.PausedDestination
-	(*NodeEntry)(nil),                 // 24: writ.node.v1.NodeEntry
-	(*ShardPlacement)(nil),            // 25: writ.node.v1.ShardPlacement
-	(*ReplicaPlacement)(nil),          // 26: writ.node.v1.ReplicaPlacement
-	(*Contract)(nil),                  // 27: writ.node.v1.Contract
-	(*MetaCommand)(nil),               // 28: writ.node.v1.MetaCommand
-	(*Patch)(nil),                     // 29: writ.node.v1.Patch
-	(*FieldPatch)(nil),                // 30: writ.node.v1.FieldPatch
-	(*ListRun)(nil),                   // 31: writ.node.v1.ListRun
-	(*StatusRequest)(nil),             // 32: writ.node.v1.StatusRequest
-	(*StatusResponse)(nil),            // 33: writ.node.v1.StatusResponse
-	(*ShardStatus)(nil),               // 34: writ.node.v1.ShardStatus
-	(*MemberStatus)(nil),              // 35: writ.node.v1.MemberStatus
-	(*AuditShardRequest)(nil),         // 36: writ.node.v1.AuditShardRequest
-	(*AuditShardResponse)(nil),        // 37: writ.node.v1.AuditShardResponse
-	(*LaneComparison)(nil),            // 38: writ.node.v1.LaneComparison
-	(*ReplicaHash)(nil),               // 39: writ.node.v1.ReplicaHash
-	(*AuditLanesRequest)(nil),         // 40: writ.node.v1.AuditLanesRequest
-	(*AuditLane)(nil),                 // 41: writ.node.v1.AuditLane
-	(*DiskProbeRequest)(nil),          // 42: writ.node.v1.DiskProbeRequest
-	(*CompactReplicaRequest)(nil),     // 43: writ.node.v1.CompactReplicaRequest
-	(*CompactReplicaResponse)(nil),    // 44: writ.node.v1.CompactReplicaResponse
-	(*DiskProbeResponse)(nil),         // 45: writ.node.v1.DiskProbeResponse
-	(*ListLanesRequest)(nil),          // 46: writ.node.v1.ListLanesRequest
-	(*LaneFilter)(nil),                // 47: writ.node.v1.LaneFilter
-	(*LaneInfo)(nil),                  // 48: writ.node.v1.LaneInfo
-	(*ShowLaneRequest)(nil),           // 49: writ.node.v1.ShowLaneRequest
-	(*ShowLaneResponse)(nil),          // 50: writ.node.v1.ShowLaneResponse
-	(*ChangeLaneRequest)(nil),         // 51: writ.node.v1.ChangeLaneRequest
-	(*ChangeLaneResponse)(nil),        // 52: writ.node.v1.ChangeLaneResponse
-	(*ListOutboxRequest)(nil),         // 53: writ.node.v1.ListOutboxRequest
-	(*OutboxRow)(nil),                 // 54: writ.node.v1.OutboxRow
-	(*ListTimersRequest)(nil),         // 55: writ.node.v1.ListTimersRequest
-	(*ChangeTimerRequest)(nil),        // 56: writ.node.v1.ChangeTimerRequest
-	(*ChangeTimerResponse)(nil),       // 57: writ.node.v1.ChangeTimerResponse
-	(*TimerInfo)(nil),                 // 58: writ.node.v1.TimerInfo
-	(*ListCrashesRequest)(nil),        // 59: writ.node.v1.ListCrashesRequest
-	(*Crash)(nil),                     // 60: writ.node.v1.Crash
-	(*ListCrashesResponse)(nil),       // 61: writ.node.v1.ListCrashesResponse
-	(*ForgetCrashesRequest)(nil),      // 62: writ.node.v1.ForgetCrashesRequest
-	(*ForgetCrashesResponse)(nil),     // 63: writ.node.v1.ForgetCrashesResponse
-	(*SetNodeStateRequest)(nil),       // 64: writ.node.v1.SetNodeStateRequest
-	(*SetNodeStateResponse)(nil),      // 65: writ.node.v1.SetNodeStateResponse
-	(*MoveShardRequest)(nil),          // 66: writ.node.v1.MoveShardRequest
-	(*MoveShardResponse)(nil),         // 67: writ.node.v1.MoveShardResponse
-	(*UpgradeRequest)(nil),            // 68: writ.node.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),           // 69: writ.node.v1.UpgradeResponse
-	(*SetContractRequest)(nil),        // 70: writ.node.v1.SetContractRequest
-	(*SetContractResponse)(nil),       // 71: writ.node.v1.SetContractResponse
-	(*PauseDestinationRequest)(nil),   // 72: writ.node.v1.PauseDestinationRequest
-	(*PauseDestinationResponse)(nil),  // 73: writ.node.v1.PauseDestinationResponse
-	(*LaneName)(nil),                  // 74: writ.node.v1.LaneName
-	(*LookupLanesRequest)(nil),        // 75: writ.node.v1.LookupLanesRequest
-	(*LookupLanesResponse)(nil),       // 76: writ.node.v1.LookupLanesResponse
-	(*NoteCrashesRequest)(nil),        // 77: writ.node.v1.NoteCrashesRequest
-	(*NoteCrashesResponse)(nil),       // 78: writ.node.v1.NoteCrashesResponse
-	(*GuaranteeRequest)(nil),          // 79: writ.node.v1.GuaranteeRequest
-	(*GuaranteeResponse)(nil),         // 80: writ.node.v1.GuaranteeResponse
-	(*AuditFindingsRequest)(nil),      // 81: writ.node.v1.AuditFindingsRequest
-	(*AuditFindingsResponse)(nil),     // 82: writ.node.v1.AuditFindingsResponse
-	(*InspectRequest)(nil),            // 83: writ.node.v1.InspectRequest
-	(*InspectResponse)(nil),           // 84: writ.node.v1.InspectResponse
-	(*InspectedLane)(nil),             // 85: writ.node.v1.InspectedLane
-	(*PurgeLogRequest)(nil),           // 86: writ.node.v1.PurgeLogRequest
-	(*PurgeLogResponse)(nil),          // 87: writ.node.v1.PurgeLogResponse
-	nil,                               // 88: writ.node.v1.MetaState.NodesEntry
-	nil,                               // 89: writ.node.v1.MetaState.SinksEntry
-	nil,                               // 90: writ.node.v1.MetaState.SourcesEntry
-	nil,                               // 91: writ.node.v1.Contract.WindowByKindEntry
-	nil,                               // 92: writ.node.v1.LaneComparison.MarkedEntry
-	nil,                               // 93: writ.node.v1.LaneComparison.SkippedEntry
-	nil,                               // 94: writ.node.v1.SetContractRequest.WindowByKindEntry
-	(*v1.SubmitRequest)(nil),          // 95: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),            // 96: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),         // 97: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),         // 98: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),           // 99: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),        // 100: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                   // 101: writ.record.v1.Row
-	(*v11.Purge)(nil),                 // 102: writ.record.v1.Purge
-	(*status.Status)(nil),             // 103: google.rpc.Status
-	(*Link)(nil),                      // 104: writ.node.v1.Link
-	(*Restore)(nil),                   // 105: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 106: writ.node.v1.AuditLog
-	(*v11.Ref)(nil),                   // 107: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 108: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 109: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 110: writ.record.v1.Timer
-	(*v1.Guarantee)(nil),              // 111: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 112: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 113: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 114: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 115: writ.node.v1.Definition
-	(*SearchRequest)(nil),             // 116: writ.node.v1.SearchRequest
-	(*ResumeRequest)(nil),             // 117: writ.node.v1.ResumeRequest
-	(*ListDefinitionsRequest)(nil),    // 118: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 119: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 120: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 121: writ.node.v1.CountCallsRequest
-	(*SearchResponse)(nil),            // 122: writ.node.v1.SearchResponse
-	(*ResumeResponse)(nil),            // 123: writ.node.v1.ResumeResponse
-	(*ListDefinitionsResponse)(nil),   // 124: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 125: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 126: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 127: writ.node.v1.CountCallsResponse
+	(Split_Phase)(0),                  // 1: writ.node.v1.Split.Phase
+	(NodeEntry_State)(0),              // 2: writ.node.v1.NodeEntry.State
+	(ChangeLaneRequest_Verb)(0),       // 3: writ.node.v1.ChangeLaneRequest.Verb
+	(ChangeTimerRequest_Action)(0),    // 4: writ.node.v1.ChangeTimerRequest.Action
+	(*ForwardRequest)(nil),            // 5: writ.node.v1.ForwardRequest
+	(*ForwardResponse)(nil),           // 6: writ.node.v1.ForwardResponse
+	(*DeliverRequest)(nil),            // 7: writ.node.v1.DeliverRequest
+	(*DeliverResponse)(nil),           // 8: writ.node.v1.DeliverResponse
+	(*DeliverBatchRequest)(nil),       // 9: writ.node.v1.DeliverBatchRequest
+	(*DeliverBatchResponse)(nil),      // 10: writ.node.v1.DeliverBatchResponse
+	(*LaneAnswer)(nil),                // 11: writ.node.v1.LaneAnswer
+	(*Refusal)(nil),                   // 12: writ.node.v1.Refusal
+	(*PromiseRequest)(nil),            // 13: writ.node.v1.PromiseRequest
+	(*PromiseResponse)(nil),           // 14: writ.node.v1.PromiseResponse
+	(*RegisterRequest)(nil),           // 15: writ.node.v1.RegisterRequest
+	(*RegisterResponse)(nil),          // 16: writ.node.v1.RegisterResponse
+	(*ReplicaStatusRequest)(nil),      // 17: writ.node.v1.ReplicaStatusRequest
+	(*ReplicaStatusResponse)(nil),     // 18: writ.node.v1.ReplicaStatusResponse
+	(*ReportRequest)(nil),             // 19: writ.node.v1.ReportRequest
+	(*ReportResponse)(nil),            // 20: writ.node.v1.ReportResponse
+	(*MetaState)(nil),                 // 21: writ.node.v1.MetaState
+	(*Split)(nil),                     // 22: writ.node.v1.Split
+	(*CrashCount)(nil),                // 23: writ.node.v1.CrashCount
+	(*BackupTimes)(nil),               // 24: writ.node.v1.BackupTimes
+	(*PausedDestination)(nil),         // 25: writ.node.v1.PausedDestination
+	(*NodeEntry)(nil),                 // 26: writ.node.v1.NodeEntry
+	(*ShardPlacement)(nil),            // 27: writ.node.v1.ShardPlacement
+	(*ReplicaPlacement)(nil),          // 28: writ.node.v1.ReplicaPlacement
+	(*Contract)(nil),                  // 29: writ.node.v1.Contract
+	(*MetaCommand)(nil),               // 30: writ.node.v1.MetaCommand
+	(*Patch)(nil),                     // 31: writ.node.v1.Patch
+	(*FieldPatch)(nil),                // 32: writ.node.v1.FieldPatch
+	(*ListRun)(nil),                   // 33: writ.node.v1.ListRun
+	(*StatusRequest)(nil),             // 34: writ.node.v1.StatusRequest
+	(*StatusResponse)(nil),            // 35: writ.node.v1.StatusResponse
+	(*ShardStatus)(nil),               // 36: writ.node.v1.ShardStatus
+	(*MemberStatus)(nil),              // 37: writ.node.v1.MemberStatus
+	(*AuditShardRequest)(nil),         // 38: writ.node.v1.AuditShardRequest
+	(*AuditShardResponse)(nil),        // 39: writ.node.v1.AuditShardResponse
+	(*LaneComparison)(nil),            // 40: writ.node.v1.LaneComparison
+	(*ReplicaHash)(nil),               // 41: writ.node.v1.ReplicaHash
+	(*AuditLanesRequest)(nil),         // 42: writ.node.v1.AuditLanesRequest
+	(*AuditLane)(nil),                 // 43: writ.node.v1.AuditLane
+	(*DiskProbeRequest)(nil),          // 44: writ.node.v1.DiskProbeRequest
+	(*CompactReplicaRequest)(nil),     // 45: writ.node.v1.CompactReplicaRequest
+	(*CompactReplicaResponse)(nil),    // 46: writ.node.v1.CompactReplicaResponse
+	(*DiskProbeResponse)(nil),         // 47: writ.node.v1.DiskProbeResponse
+	(*ListLanesRequest)(nil),          // 48: writ.node.v1.ListLanesRequest
+	(*LaneFilter)(nil),                // 49: writ.node.v1.LaneFilter
+	(*LaneInfo)(nil),                  // 50: writ.node.v1.LaneInfo
+	(*ShowLaneRequest)(nil),           // 51: writ.node.v1.ShowLaneRequest
+	(*ShowLaneResponse)(nil),          // 52: writ.node.v1.ShowLaneResponse
+	(*ChangeLaneRequest)(nil),         // 53: writ.node.v1.ChangeLaneRequest
+	(*ChangeLaneResponse)(nil),        // 54: writ.node.v1.ChangeLaneResponse
+	(*ListOutboxRequest)(nil),         // 55: writ.node.v1.ListOutboxRequest
+	(*OutboxRow)(nil),                 // 56: writ.node.v1.OutboxRow
+	(*ListTimersRequest)(nil),         // 57: writ.node.v1.ListTimersRequest
+	(*ChangeTimerRequest)(nil),        // 58: writ.node.v1.ChangeTimerRequest
+	(*ChangeTimerResponse)(nil),       // 59: writ.node.v1.ChangeTimerResponse
+	(*TimerInfo)(nil),                 // 60: writ.node.v1.TimerInfo
+	(*ListCrashesRequest)(nil),        // 61: writ.node.v1.ListCrashesRequest
+	(*Crash)(nil),                     // 62: writ.node.v1.Crash
+	(*ListCrashesResponse)(nil),       // 63: writ.node.v1.ListCrashesResponse
+	(*ForgetCrashesRequest)(nil),      // 64: writ.node.v1.ForgetCrashesRequest
+	(*ForgetCrashesResponse)(nil),     // 65: writ.node.v1.ForgetCrashesResponse
+	(*SetNodeStateRequest)(nil),       // 66: writ.node.v1.SetNodeStateRequest
+	(*SetNodeStateResponse)(nil),      // 67: writ.node.v1.SetNodeStateResponse
+	(*MoveShardRequest)(nil),          // 68: writ.node.v1.MoveShardRequest
+	(*MoveShardResponse)(nil),         // 69: writ.node.v1.MoveShardResponse
+	(*UpgradeRequest)(nil),            // 70: writ.node.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),           // 71: writ.node.v1.UpgradeResponse
+	(*SetContractRequest)(nil),        // 72: writ.node.v1.SetContractRequest
+	(*SetContractResponse)(nil),       // 73: writ.node.v1.SetContractResponse
+	(*PauseDestinationRequest)(nil),   // 74: writ.node.v1.PauseDestinationRequest
+	(*PauseDestinationResponse)(nil),  // 75: writ.node.v1.PauseDestinationResponse
+	(*LaneName)(nil),                  // 76: writ.node.v1.LaneName
+	(*LookupLanesRequest)(nil),        // 77: writ.node.v1.LookupLanesRequest
+	(*LookupLanesResponse)(nil),       // 78: writ.node.v1.LookupLanesResponse
+	(*NoteCrashesRequest)(nil),        // 79: writ.node.v1.NoteCrashesRequest
+	(*NoteCrashesResponse)(nil),       // 80: writ.node.v1.NoteCrashesResponse
+	(*GuaranteeRequest)(nil),          // 81: writ.node.v1.GuaranteeRequest
+	(*GuaranteeResponse)(nil),         // 82: writ.node.v1.GuaranteeResponse
+	(*AuditFindingsRequest)(nil),      // 83: writ.node.v1.AuditFindingsRequest
+	(*AuditFindingsResponse)(nil),     // 84: writ.node.v1.AuditFindingsResponse
+	(*InspectRequest)(nil),            // 85: writ.node.v1.InspectRequest
+	(*InspectResponse)(nil),           // 86: writ.node.v1.InspectResponse
+	(*InspectedLane)(nil),             // 87: writ.node.v1.InspectedLane
+	(*PurgeLogRequest)(nil),           // 88: writ.node.v1.PurgeLogRequest
+	(*PurgeLogResponse)(nil),          // 89: writ.node.v1.PurgeLogResponse
+	nil,                               // 90: writ.node.v1.MetaState.NodesEntry
+	nil,                               // 91: writ.node.v1.MetaState.SinksEntry
+	nil,                               // 92: writ.node.v1.MetaState.SourcesEntry
+	nil,                               // 93: writ.node.v1.Contract.WindowByKindEntry
+	nil,                               // 94: writ.node.v1.LaneComparison.MarkedEntry
+	nil,                               // 95: writ.node.v1.LaneComparison.SkippedEntry
+	nil,                               // 96: writ.node.v1.SetContractRequest.WindowByKindEntry
+	(*v1.SubmitRequest)(nil),          // 97: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),            // 98: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),         // 99: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),         // 100: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),           // 101: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),        // 102: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                   // 103: writ.record.v1.Row
+	(*v11.Purge)(nil),                 // 104: writ.record.v1.Purge
+	(*status.Status)(nil),             // 105: google.rpc.Status
+	(*Link)(nil),                      // 106: writ.node.v1.Link
+	(*Restore)(nil),                   // 107: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 108: writ.node.v1.AuditLog
+	(*AutoSplit)(nil),                 // 109: writ.node.v1.AutoSplit
+	(*SplitStatus)(nil),               // 110: writ.node.v1.SplitStatus
+	(*SplitProgress)(nil),             // 111: writ.node.v1.SplitProgress
+	(*v11.Ref)(nil),                   // 112: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 113: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 114: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 115: writ.record.v1.Timer
+	(*v1.Guarantee)(nil),              // 116: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 117: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 118: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 119: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 120: writ.node.v1.Definition
+	(*SearchRequest)(nil),             // 121: writ.node.v1.SearchRequest
+	(*SplitRequest)(nil),              // 122: writ.node.v1.SplitRequest
+	(*ResumeRequest)(nil),             // 123: writ.node.v1.ResumeRequest
+	(*ListDefinitionsRequest)(nil),    // 124: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 125: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 126: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 127: writ.node.v1.CountCallsRequest
+	(*SearchResponse)(nil),            // 128: writ.node.v1.SearchResponse
+	(*SplitResponse)(nil),             // 129: writ.node.v1.SplitResponse
+	(*ResumeResponse)(nil),            // 130: writ.node.v1.ResumeResponse
+	(*ListDefinitionsResponse)(nil),   // 131: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 132: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 133: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 134: writ.node.v1.CountCallsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
-	95,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	96,  // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	97,  // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	97,  // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	98,  // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	99,  // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	100, // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
-	101, // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
-	102, // 8: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
-	11,  // 9: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
-	6,   // 10: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
-	8,   // 11: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
-	10,  // 12: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
-	7,   // 13: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	103, // 14: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	97,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	98,  // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	99,  // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	99,  // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	100, // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	101, // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	102, // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	103, // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	104, // 8: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
+	12,  // 9: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
+	7,   // 10: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
+	9,   // 11: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
+	11,  // 12: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
+	8,   // 13: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
+	105, // 14: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
 	0,   // 15: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
-	34,  // 16: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	104, // 17: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	88,  // 18: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
-	25,  // 19: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
-	27,  // 20: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
-	23,  // 21: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
-	22,  // 22: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	105, // 23: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	89,  // 24: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	90,  // 25: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
-	21,  // 26: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	106, // 27: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
-	1,   // 28: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
-	26,  // 29: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	91,  // 30: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
-	20,  // 31: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
-	29,  // 32: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
-	30,  // 33: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
-	31,  // 34: writ.node.v1.FieldPatch.runs:type_name -> writ.node.v1.ListRun
-	29,  // 35: writ.node.v1.FieldPatch.patch:type_name -> writ.node.v1.Patch
-	20,  // 36: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	34,  // 37: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	35,  // 38: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	39,  // 39: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	38,  // 40: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	92,  // 41: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	93,  // 42: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	107, // 43: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	107, // 44: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	47,  // 45: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	107, // 46: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	107, // 47: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	108, // 48: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	74,  // 49: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	48,  // 50: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	101, // 51: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	74,  // 52: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	2,   // 53: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	48,  // 54: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	47,  // 55: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	101, // 56: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	109, // 57: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	107, // 58: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
-	3,   // 59: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
-	107, // 60: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	110, // 61: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	60,  // 62: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	1,   // 63: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	94,  // 64: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	27,  // 65: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	23,  // 66: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	23,  // 67: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	107, // 68: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	107, // 69: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	74,  // 70: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	41,  // 71: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	21,  // 72: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	111, // 73: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	107, // 74: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	107, // 75: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	112, // 76: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	113, // 77: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	85,  // 78: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	41,  // 79: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	114, // 80: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	107, // 81: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	108, // 82: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	101, // 83: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	24,  // 84: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	115, // 85: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	115, // 86: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	4,   // 87: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	8,   // 88: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	12,  // 89: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	14,  // 90: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	16,  // 91: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	18,  // 92: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	75,  // 93: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	77,  // 94: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	79,  // 95: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	116, // 96: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	32,  // 97: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	36,  // 98: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	40,  // 99: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	42,  // 100: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	46,  // 101: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	64,  // 102: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	66,  // 103: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	43,  // 104: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	86,  // 105: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	68,  // 106: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	117, // 107: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	70,  // 108: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	81,  // 109: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	49,  // 110: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	51,  // 111: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	72,  // 112: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	55,  // 113: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	56,  // 114: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	59,  // 115: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	62,  // 116: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	53,  // 117: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	83,  // 118: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	118, // 119: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	119, // 120: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	120, // 121: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	121, // 122: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	5,   // 123: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	9,   // 124: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	13,  // 125: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	15,  // 126: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	17,  // 127: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	19,  // 128: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	76,  // 129: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	78,  // 130: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	80,  // 131: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	122, // 132: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	33,  // 133: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	37,  // 134: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	41,  // 135: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	45,  // 136: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	48,  // 137: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	65,  // 138: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	67,  // 139: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	44,  // 140: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	87,  // 141: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	69,  // 142: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	123, // 143: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	71,  // 144: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	82,  // 145: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	50,  // 146: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	52,  // 147: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	73,  // 148: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	58,  // 149: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	57,  // 150: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	61,  // 151: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	63,  // 152: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	54,  // 153: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	84,  // 154: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	124, // 155: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	125, // 156: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	126, // 157: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	127, // 158: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	123, // [123:159] is the sub-list for method output_type
-	87,  // [87:123] is the sub-list for method input_type
-	87,  // [87:87] is the sub-list for extension type_name
-	87,  // [87:87] is the sub-list for extension extendee
-	0,   // [0:87] is the sub-list for field type_name
+	36,  // 16: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
+	106, // 17: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	90,  // 18: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	27,  // 19: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
+	29,  // 20: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
+	25,  // 21: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
+	24,  // 22: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
+	107, // 23: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	91,  // 24: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	92,  // 25: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	23,  // 26: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
+	108, // 27: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	22,  // 28: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
+	109, // 29: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
+	1,   // 30: writ.node.v1.Split.phase:type_name -> writ.node.v1.Split.Phase
+	27,  // 31: writ.node.v1.Split.children:type_name -> writ.node.v1.ShardPlacement
+	2,   // 32: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
+	28,  // 33: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
+	93,  // 34: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	21,  // 35: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
+	31,  // 36: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
+	32,  // 37: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
+	33,  // 38: writ.node.v1.FieldPatch.runs:type_name -> writ.node.v1.ListRun
+	31,  // 39: writ.node.v1.FieldPatch.patch:type_name -> writ.node.v1.Patch
+	21,  // 40: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
+	36,  // 41: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	37,  // 42: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	110, // 43: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
+	111, // 44: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
+	41,  // 45: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	40,  // 46: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	94,  // 47: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	95,  // 48: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	112, // 49: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	112, // 50: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	49,  // 51: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	112, // 52: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	112, // 53: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	113, // 54: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	76,  // 55: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	50,  // 56: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	103, // 57: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	76,  // 58: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	3,   // 59: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	50,  // 60: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	49,  // 61: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	103, // 62: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	114, // 63: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	112, // 64: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	4,   // 65: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
+	112, // 66: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	115, // 67: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	62,  // 68: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	2,   // 69: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	96,  // 70: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	29,  // 71: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	25,  // 72: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	25,  // 73: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	112, // 74: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	112, // 75: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	76,  // 76: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	43,  // 77: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	23,  // 78: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	116, // 79: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	112, // 80: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	112, // 81: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	117, // 82: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	118, // 83: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	87,  // 84: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	43,  // 85: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	119, // 86: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	112, // 87: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	113, // 88: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	103, // 89: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	26,  // 90: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	120, // 91: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	120, // 92: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	5,   // 93: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	9,   // 94: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	13,  // 95: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	15,  // 96: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	17,  // 97: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	19,  // 98: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	77,  // 99: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	79,  // 100: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	81,  // 101: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	121, // 102: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	34,  // 103: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	38,  // 104: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	42,  // 105: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	44,  // 106: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	48,  // 107: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	66,  // 108: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	68,  // 109: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	122, // 110: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
+	45,  // 111: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	88,  // 112: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	70,  // 113: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	123, // 114: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	72,  // 115: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	83,  // 116: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	51,  // 117: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	53,  // 118: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	74,  // 119: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	57,  // 120: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	58,  // 121: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	61,  // 122: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	64,  // 123: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	55,  // 124: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	85,  // 125: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	124, // 126: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	125, // 127: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	126, // 128: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	127, // 129: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	6,   // 130: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	10,  // 131: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	14,  // 132: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	16,  // 133: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	18,  // 134: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	20,  // 135: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	78,  // 136: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	80,  // 137: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	82,  // 138: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	128, // 139: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	35,  // 140: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	39,  // 141: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	43,  // 142: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	47,  // 143: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	50,  // 144: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	67,  // 145: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	69,  // 146: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	129, // 147: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	46,  // 148: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	89,  // 149: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	71,  // 150: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	130, // 151: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	73,  // 152: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	84,  // 153: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	52,  // 154: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	54,  // 155: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	75,  // 156: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	60,  // 157: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	59,  // 158: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	63,  // 159: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	65,  // 160: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	56,  // 161: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	86,  // 162: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	131, // 163: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	132, // 164: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	133, // 165: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	134, // 166: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	130, // [130:167] is the sub-list for method output_type
+	93,  // [93:130] is the sub-list for method input_type
+	93,  // [93:93] is the sub-list for extension type_name
+	93,  // [93:93] is the sub-list for extension extendee
+	0,   // [0:93] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
@@ -7241,6 +7495,7 @@ func file_writ_node_v1_node_proto_init() {
 	file_writ_node_v1_mesh_proto_init()
 	file_writ_node_v1_restore_proto_init()
 	file_writ_node_v1_security_proto_init()
+	file_writ_node_v1_split_proto_init()
 	file_writ_node_v1_node_proto_msgTypes[0].OneofWrappers = []any{
 		(*ForwardRequest_Submit)(nil),
 		(*ForwardRequest_Read)(nil),
@@ -7253,15 +7508,15 @@ func file_writ_node_v1_node_proto_init() {
 		(*ForwardResponse_Outcome)(nil),
 	}
 	file_writ_node_v1_node_proto_msgTypes[12].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[46].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[66].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[47].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[67].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
-			NumEnums:      4,
-			NumMessages:   91,
+			NumEnums:      5,
+			NumMessages:   92,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

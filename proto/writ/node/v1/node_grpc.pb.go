@@ -511,6 +511,7 @@ const (
 	AdminService_ListLanes_FullMethodName         = "/writ.node.v1.AdminService/ListLanes"
 	AdminService_SetNodeState_FullMethodName      = "/writ.node.v1.AdminService/SetNodeState"
 	AdminService_MoveShard_FullMethodName         = "/writ.node.v1.AdminService/MoveShard"
+	AdminService_Split_FullMethodName             = "/writ.node.v1.AdminService/Split"
 	AdminService_CompactReplica_FullMethodName    = "/writ.node.v1.AdminService/CompactReplica"
 	AdminService_PurgeLog_FullMethodName          = "/writ.node.v1.AdminService/PurgeLog"
 	AdminService_Upgrade_FullMethodName           = "/writ.node.v1.AdminService/Upgrade"
@@ -554,6 +555,9 @@ type AdminServiceClient interface {
 	SetNodeState(ctx context.Context, in *SetNodeStateRequest, opts ...grpc.CallOption) (*SetNodeStateResponse, error)
 	// MoveShard replaces one replica of a shard, or moves its leadership.
 	MoveShard(ctx context.Context, in *MoveShardRequest, opts ...grpc.CallOption) (*MoveShardResponse, error)
+	// Split orders or cancels splits of shards, or changes the settings of automatic ones. It answers
+	// when the order is committed; Status tells the progress.
+	Split(ctx context.Context, in *SplitRequest, opts ...grpc.CallOption) (*SplitResponse, error)
 	// CompactReplica rewrites one replica's shard file, and answers when that is done.
 	CompactReplica(ctx context.Context, in *CompactReplicaRequest, opts ...grpc.CallOption) (*CompactReplicaResponse, error)
 	// PurgeLog removes the applied entries of all shards from one node's Raft log and its files.
@@ -691,6 +695,16 @@ func (c *adminServiceClient) MoveShard(ctx context.Context, in *MoveShardRequest
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(MoveShardResponse)
 	err := c.cc.Invoke(ctx, AdminService_MoveShard_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) Split(ctx context.Context, in *SplitRequest, opts ...grpc.CallOption) (*SplitResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SplitResponse)
+	err := c.cc.Invoke(ctx, AdminService_Split_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -927,6 +941,9 @@ type AdminServiceServer interface {
 	SetNodeState(context.Context, *SetNodeStateRequest) (*SetNodeStateResponse, error)
 	// MoveShard replaces one replica of a shard, or moves its leadership.
 	MoveShard(context.Context, *MoveShardRequest) (*MoveShardResponse, error)
+	// Split orders or cancels splits of shards, or changes the settings of automatic ones. It answers
+	// when the order is committed; Status tells the progress.
+	Split(context.Context, *SplitRequest) (*SplitResponse, error)
 	// CompactReplica rewrites one replica's shard file, and answers when that is done.
 	CompactReplica(context.Context, *CompactReplicaRequest) (*CompactReplicaResponse, error)
 	// PurgeLog removes the applied entries of all shards from one node's Raft log and its files.
@@ -1002,6 +1019,9 @@ func (UnimplementedAdminServiceServer) SetNodeState(context.Context, *SetNodeSta
 }
 func (UnimplementedAdminServiceServer) MoveShard(context.Context, *MoveShardRequest) (*MoveShardResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method MoveShard not implemented")
+}
+func (UnimplementedAdminServiceServer) Split(context.Context, *SplitRequest) (*SplitResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Split not implemented")
 }
 func (UnimplementedAdminServiceServer) CompactReplica(context.Context, *CompactReplicaRequest) (*CompactReplicaResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CompactReplica not implemented")
@@ -1189,6 +1209,24 @@ func _AdminService_MoveShard_Handler(srv interface{}, ctx context.Context, dec f
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServiceServer).MoveShard(ctx, req.(*MoveShardRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_Split_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SplitRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).Split(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_Split_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).Split(ctx, req.(*SplitRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1547,6 +1585,10 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "MoveShard",
 			Handler:    _AdminService_MoveShard_Handler,
+		},
+		{
+			MethodName: "Split",
+			Handler:    _AdminService_Split_Handler,
 		},
 		{
 			MethodName: "CompactReplica",

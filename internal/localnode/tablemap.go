@@ -1,0 +1,110 @@
+package localnode
+
+import (
+	"log/slog"
+	"maps"
+
+	"writ/internal/shardmap"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
+)
+
+// routes is the placement of one meta state, with the seals that this node knows of and the state
+// does not. It never changes: every call asks for it.
+type routes struct {
+	state  *nodev1.MetaState
+	shards sharding.Map
+	nodes  map[uint32][]string // of the shards that the state places
+}
+
+// Map is the shards as this node knows them. It is ahead of the meta state during a split: the
+// children serve as soon as the parent is sealed, without the meta group.
+func (t *Table) Map() sharding.Map { return t.current().shards }
+
+// Shards is the number of shards.
+func (t *Table) Shards() uint32 { return uint32(t.Map().Len()) }
+
+// Placed implements gateway.Table.
+func (t *Table) Placed(shard uint32) bool {
+	_, ok := t.current().nodes[shard]
+	return ok
+}
+
+// Replicas implements gateway.Table. A child is born on its parent's nodes.
+func (t *Table) Replicas(shard uint32) []string {
+	r := t.current()
+	for ok := r.shards.Len() > 0; ok; shard, ok = r.shards.Tree().Parent(shard) {
+		if nodes, placed := r.nodes[shard]; placed {
+			return nodes
+		}
+	}
+	return nil
+}
+
+// NoteSealed implements gateway.Table.
+func (t *Table) NoteSealed(shard uint32) {
+	if shardmap.HasSplit(t.Map(), shard) {
+		return
+	}
+	t.mapMu.Lock()
+	defer t.mapMu.Unlock()
+	t.sealed[shard] = true
+	next := *t.routes.Load()
+	next.shards = withSeal(next.shards, shard)
+	t.routes.Store(&next)
+}
+
+// Sealed reports whether a shard has split, by the map or by the local replica.
+func (t *Table) Sealed(shard uint32) bool {
+	if t.sealedHere(shard) {
+		t.NoteSealed(shard)
+		return true
+	}
+	return shardmap.HasSplit(t.Map(), shard)
+}
+
+func (t *Table) current() *routes {
+	if r := t.routes.Load(); r.state == t.state() {
+		return r
+	}
+	t.mapMu.Lock()
+	defer t.mapMu.Unlock()
+	state := t.state()
+	if r := t.routes.Load(); r.state == state {
+		return r
+	}
+	placed, err := shardmap.Of(state)
+	if err != nil {
+		t.log.Error("the placement is invalid", slog.Any("error", err))
+	}
+	r := &routes{state: state, shards: placed, nodes: make(map[uint32][]string, placed.Len())}
+	for _, place := range state.GetShards() {
+		nodes := make([]string, len(place.GetReplicas()))
+		for i, replica := range place.GetReplicas() {
+			nodes[i] = replica.GetNode()
+		}
+		r.nodes[place.GetShard()] = nodes
+	}
+	maps.DeleteFunc(t.sealed, func(shard uint32, _ bool) bool { return shardmap.HasSplit(placed, shard) })
+	for shard := range t.sealed {
+		r.shards = withSeal(r.shards, shard)
+	}
+	if placed.Depth() > 0 {
+		t.gossip.RetireHints(func(shard uint32) bool { return shardmap.HasSplit(placed, shard) })
+	}
+	t.routes.Store(r)
+	return r
+}
+
+// withSeal splits a shard, and first those of its ancestors that the map still has.
+func withSeal(m sharding.Map, shard uint32) sharding.Map {
+	for m.Len() > 0 && m.Tree().CanSplit(shard) && !shardmap.HasSplit(m, shard) {
+		m = m.Split(m.LocateHash(m.Tree().Range(shard).First))
+	}
+	return m
+}
+
+// sealedHere reports whether the local replica of a shard has applied its seal.
+func (n *Node) sealedHere(shard uint32) bool {
+	return false
+}

@@ -1,0 +1,61 @@
+// Package shardmap reads the shard map from the meta state, and defines the error with which a
+// shard that has split refuses every call.
+package shardmap
+
+import (
+	"cmp"
+	"errors"
+	"strconv"
+
+	"writ/actors/entity"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
+)
+
+// Tree is the numbering of a cluster's shards. It is zero until shards are placed.
+func Tree(s *nodev1.MetaState) sharding.Tree {
+	return sharding.Tree(cmp.Or(s.GetInitialShards(), uint32(len(s.GetShards()))))
+}
+
+// Of is the map of a state's shards, or the zero Map until they are placed. It has the parent of a
+// running split, even if that is sealed already.
+func Of(s *nodev1.MetaState) (sharding.Map, error) {
+	if len(s.GetShards()) == 0 {
+		return sharding.Map{}, nil
+	}
+	shards := make([]uint32, len(s.GetShards()))
+	for i, p := range s.GetShards() {
+		shards[i] = p.GetShard()
+	}
+	return sharding.NewMap(uint32(Tree(s)), shards)
+}
+
+// HasSplit reports whether a map has descendants of a shard in its place.
+func HasSplit(m sharding.Map, shard uint32) bool {
+	if m.Len() == 0 || shard > sharding.MaxNumber {
+		return false
+	}
+	// Of two shards that share a hash, the descendant has the higher number.
+	return m.LocateHash(m.Tree().Range(shard).First) > shard
+}
+
+// Owns reports whether an entity is in a shard's range. That depends on the shard's number alone,
+// so it is right however old the map is that the tree came from.
+func Owns(t sharding.Tree, shard uint32, ref entity.Ref) bool {
+	return shard <= sharding.MaxNumber && t.At(t.Depth(shard), sharding.Hash(ref)) == shard
+}
+
+const refusedDetail, sealed = "refused", "sealed"
+
+// ErrSealed is the answer of a shard that has split: the caller must ask its children.
+func ErrSealed(shard uint32) *entity.Error {
+	return entity.Errorf(entity.NotExecuted, "shard %d has split: see \"writ cluster shards\"", shard).
+		With(refusedDetail, sealed).With("shard", strconv.FormatUint(uint64(shard), 10))
+}
+
+// IsSealed reports whether the shard that was asked has split. The error may be [ErrSealed], or
+// the store's refusal of a record behind the seal.
+func IsSealed(err error) bool {
+	e, ok := errors.AsType[*entity.Error](err)
+	return ok && e.Reason == entity.NotExecuted && e.Details[refusedDetail] == sealed
+}
