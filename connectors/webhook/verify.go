@@ -82,20 +82,20 @@ func (v *Verifier) Check() error {
 }
 
 // keys are that of the secret and, while it is being replaced, that of NAME.old.
-func (v *Verifier) keys() (keys [][]byte, err error) {
+func (v *Verifier) keys() (keys []key, err error) {
 	for _, name := range []connectors.Secret{v.Secret, v.Secret + ".old"} {
 		secret, err := name.Read(v.secrets)
 		if name != v.Secret && errors.Is(err, fs.ErrNotExist) {
 			break
 		}
-		key := []byte(strings.TrimSpace(secret))
-		if err == nil && (v.Signature == "standard" || len(key) == 0) {
-			key, err = Key(secret)
+		k := key{shared: []byte(strings.TrimSpace(secret))}
+		if err == nil && (v.Signature == "standard" || len(k.shared) == 0) {
+			k, err = standardKey(secret)
 		}
 		if err != nil {
 			return nil, err
 		}
-		keys = append(keys, key)
+		keys = append(keys, k)
 	}
 	return keys, nil
 }
@@ -120,13 +120,18 @@ func (v *Verifier) Verify(h http.Header, body []byte, now time.Time) (id string,
 	case timed && now.Sub(time.Unix(seconds, 0)).Abs() > Tolerance:
 		return "", fmt.Errorf("%w: its time, in seconds since 1970, is more than %v from the node's", ErrUnsigned, Tolerance)
 	}
-	for _, key := range keys {
-		want := []byte(c.sign(key))
-		if slices.ContainsFunc(c.signatures, func(s string) bool { return hmac.Equal([]byte(s), want) }) {
-			return c.id, nil
-		}
+	if slices.ContainsFunc(keys, func(k key) bool { return k.accepts(c, body) }) {
+		return c.id, nil
 	}
 	return "", fmt.Errorf("%w: the secrets differ, or the body was changed on its way", ErrUnsigned)
+}
+
+func (k key) accepts(c claim, body []byte) bool {
+	if k.public != nil {
+		return k.verifyV1a(c, body)
+	}
+	want := []byte(c.sign(k.shared))
+	return slices.ContainsFunc(c.signatures, func(s string) bool { return hmac.Equal([]byte(s), want) })
 }
 
 // claim is what a request says of itself.

@@ -1,0 +1,65 @@
+package webhook
+
+import (
+	"crypto/ed25519"
+	"encoding/base64"
+	"errors"
+	"strings"
+)
+
+// Standard Webhooks marks the keys of its asymmetric scheme, and the signatures made with them.
+const (
+	publicPrefix  = "whpk_"
+	privatePrefix = "whsk_"
+	v1a           = "v1a,"
+)
+
+// maxV1a bounds the signatures that are tried: anybody can send them, and each hashes the whole body.
+const maxV1a = 4
+
+// key is an HMAC key, or an ed25519 key. It is never both: anybody could make an HMAC with a public key.
+type key struct {
+	shared  []byte
+	public  ed25519.PublicKey
+	private ed25519.PrivateKey // nil unless the secret is the sender's own
+}
+
+// standardKey reads a secret of Standard Webhooks.
+func standardKey(secret string) (k key, err error) {
+	secret = strings.TrimSpace(secret)
+	public := strings.HasPrefix(secret, publicPrefix)
+	if !public && !strings.HasPrefix(secret, privatePrefix) {
+		k.shared, err = Key(secret)
+		return k, err
+	}
+	raw, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(secret[len(publicPrefix):], "="))
+	switch {
+	case err == nil && public && len(raw) == ed25519.PublicKeySize:
+		return key{public: raw}, nil
+	case err == nil && !public && (len(raw) == ed25519.SeedSize || len(raw) == ed25519.PrivateKeySize):
+		private := ed25519.NewKeyFromSeed(raw[:ed25519.SeedSize])
+		return key{public: private.Public().(ed25519.PublicKey), private: private}, nil
+	}
+	return k, errors.New(`an ed25519 key is "whpk_" and 32 bytes in base64, or "whsk_" and 32 or 64 bytes`)
+}
+
+func signedContent(id, timestamp string, body []byte) []byte {
+	return append([]byte(id+"."+timestamp+"."), body...)
+}
+
+func (k key) verifyV1a(c claim, body []byte) bool {
+	content, tried := signedContent(c.id, c.timestamp, body), 0
+	for _, text := range c.signatures {
+		text, ok := strings.CutPrefix(text, v1a)
+		if !ok {
+			continue
+		}
+		if signature, err := base64.StdEncoding.DecodeString(text); err == nil && ed25519.Verify(k.public, content, signature) {
+			return true
+		}
+		if tried++; tried == maxV1a {
+			break
+		}
+	}
+	return false
+}

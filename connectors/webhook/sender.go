@@ -1,0 +1,42 @@
+package webhook
+
+import (
+	"crypto/ed25519"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"net/http"
+	"strconv"
+	"time"
+)
+
+// Sign makes the headers that [Verifier.Verify] accepts for a body, to stand in for the sender in
+// tests and trials. Schemes that have no header for the id ignore it.
+func (v *Verifier) Sign(id string, body []byte, now time.Time) (http.Header, error) {
+	keys, err := v.keys()
+	if err != nil {
+		return nil, err
+	}
+	k, h, timestamp := keys[0], http.Header{}, strconv.FormatInt(now.Unix(), 10)
+	switch {
+	case v.Signature == "stripe":
+		h.Set("Stripe-Signature", "t="+timestamp)
+		h.Set("Stripe-Signature", "t="+timestamp+","+stripeClaim(h, body).sign(k.shared))
+		return h, nil
+	case v.Header != "":
+		h.Set(v.Header, hex.EncodeToString([]byte(v.plainClaim(h, body).sign(k.shared))))
+		if v.IDHeader != "" {
+			h.Set(v.IDHeader, id)
+		}
+		return h, nil
+	case k.public == nil:
+		h.Set("webhook-signature", Sign(k.shared, id, timestamp, body))
+	case k.private != nil:
+		h.Set("webhook-signature", v1a+base64.StdEncoding.EncodeToString(ed25519.Sign(k.private, signedContent(id, timestamp, body))))
+	default:
+		return nil, errors.New(`the secret is a public key, which cannot sign: use the private one, "whsk_…"`)
+	}
+	h.Set("webhook-id", id)
+	h.Set("webhook-timestamp", timestamp)
+	return h, nil
+}
