@@ -2,12 +2,15 @@ package scaffold
 
 import (
 	"cmp"
+	"context"
 	"embed"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -87,4 +90,14 @@ func (p *Project) Write() error {
 		}
 	}
 	return nil
+}
+
+// RunTidy runs "go mod tidy" in the written project, with its output going to log. It must come
+// before the .proto file is replaced: tidy needs the generated code, and the generator needs tidy.
+func (p *Project) RunTidy(ctx context.Context, log io.Writer) error {
+	tidy := exec.CommandContext(ctx, "go", "mod", "tidy")
+	tidy.Dir, tidy.Stdout, tidy.Stderr = p.Dir, log, log
+	err := tidy.Run()
+	p.Tidy = err != nil
+	return err
 }

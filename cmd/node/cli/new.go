@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 
 	"writ/internal/exitcode"
@@ -12,17 +13,24 @@ type newCommand struct {
 	Name   string `arg:"" type:"path" help:"Directory for the project, new or empty. Its last element is the project's name."`
 	Module string `type:"word" placeholder:"PATH" help:"Path of the Go module. Default: example.com/NAME."`
 	Writ   string `type:"word" placeholder:"SOURCE" help:"Where the project imports Writ from: the directory of a clone, or HOST/PATH@VERSION. Default: the release that this binary was installed from, or the clone that contains it or the current directory."`
+	NoTidy bool   `help:"Do not run \"go mod tidy\". It is needed only if Writ comes from a host, and downloads the project's dependencies."`
 	JSON   bool   `name:"json" help:"Print one JSON object."`
 }
 
 // Run implements the subcommand.
-func (c *newCommand) Run(std streams) error {
+func (c *newCommand) Run(ctx context.Context, std streams) error {
 	project, err := scaffold.Plan(c.Name, c.Module, c.Writ)
 	if err != nil {
 		return &exitcode.UsageError{Err: err}
 	}
 	if err := project.Write(); err != nil {
 		return err
+	}
+	if project.Tidy && !c.NoTidy {
+		fmt.Fprintln(std.err, "running go mod tidy")
+		if err := project.RunTidy(ctx, std.err); err != nil { // the project is complete, and the user can repeat this step
+			fmt.Fprintf(std.err, "warning: go mod tidy failed (%v); run it yourself before you edit the project\n", err)
+		}
 	}
 	if c.JSON {
 		return printJSON(std.out, project)
