@@ -41,7 +41,7 @@ linters:
           files:
             - "**/actors/entity/*.go"
             - "!$test"
-          allow: [$gostd, google.golang.org/protobuf, github.com/robfig/cron/v3]
+          allow: [$gostd, google.golang.org/protobuf, github.com/robfig/cron/v3, writ/proto/writ/sink/v1$]
           deny: [{pkg: net, desc: entity only declares types}]
         proto: # Generated code.
           list-mode: lax
@@ -319,7 +319,7 @@ linters:
           allow: [
             writ/internal/bulk$, writ/internal/exitcode$, writ/internal/plural$,
             writ/actors/client$, writ/actors/entity$, writ/actors/sink$, writ/internal/admin/client$,
-            writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/commandjson$, writ/internal/fault$,
+            writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/catalogjson$, writ/internal/commandjson$, writ/internal/fault$,
             writ/internal/format$, writ/internal/lineage$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
             writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/proto/,
             writ/internal/shardmap$,
@@ -332,7 +332,7 @@ linters:
             - "!$test"
           allow: [
             writ/actors$, writ/actors/client$, writ/actors/entity$, writ/actors/sink$, writ/actors/source$,
-            writ/connectors$, writ/internal/api/gateway$, writ/internal/api/query$, writ/internal/fakeleader$,
+            writ/connectors$, writ/internal/api/gateway$, writ/internal/api/query$, writ/internal/definitions$, writ/internal/fakeleader$,
             writ/internal/fault$, writ/internal/format$, writ/internal/mutant$, writ/internal/platform/,
             writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$,
             writ/persistence$, writ/proto/, writ/sharding$,

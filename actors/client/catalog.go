@@ -165,6 +165,8 @@ type ShowOptions struct {
 	Limit uint32
 	// Stale lets any replica answer.
 	Stale bool
+	// Table also returns that table's entries, from the key From on. It needs the permission view.
+	Table, From string
 }
 
 // Show returns an entity with its latest commands, its lanes and its timers.
@@ -174,7 +176,9 @@ func (c *Client) Show(ctx context.Context, kind, id string, opts ...ShowOptions)
 	}
 	o := lastOf(opts)
 	err = c.search(ctx, pageTimeout, func(ctx context.Context, s writv1.CatalogServiceClient) (err error) {
-		res, err = s.Show(ctx, &writv1.ShowRequest{Entity: &writv1.EntityRef{Kind: kind, Id: id}, Limit: o.Limit, Consistency: consistency(o.Stale)})
+		res, err = s.Show(ctx, &writv1.ShowRequest{
+			Entity: &writv1.EntityRef{Kind: kind, Id: id}, Limit: o.Limit, Consistency: consistency(o.Stale), Table: o.Table, TableFrom: []byte(o.From),
+		})
 		return err
 	})
 	return res, err

@@ -45,6 +45,9 @@ type History struct {
 	Outgoing []lane            `json:"outgoing"`
 	Incoming []lane            `json:"incoming"`
 	Timers   []timer           `json:"timers"`
+	Tables   []string          `json:"tables,omitempty"`
+	Entries  []Entry           `json:"entries,omitempty"`
+	NextKey  string            `json:"next_key,omitempty"`
 	More     []string          `json:"more,omitempty"`
 	Sampled  bool              `json:"commands_sampled,omitempty"`
 	Age      float64           `json:"age_seconds"`
@@ -78,13 +81,18 @@ type timer struct {
 	Parked bool      `json:"parked,omitempty"`
 }
 
-// HistoryOf takes the state from its caller, who knows the types.
+// HistoryOf takes the state from its caller, who knows the types, and leaves the entries to it.
 func HistoryOf(res *writv1.ShowResponse, state any) History {
 	e := res.GetEntity()
 	laneOf := func(l *writv1.ShowResponse_Lane) lane {
 		return lane{l.GetEntity().GetKind(), l.GetEntity().GetId(), l.GetEvents(), l.GetWaiting(), l.GetNextType(), l.GetStatus()}
 	}
+	next := ""
+	if key := res.GetNextKey(); len(key) > 0 {
+		next = KeyText(key)
+	}
 	return History{
+		Tables: res.GetTables(), NextKey: next,
 		Entity:  Entity{ID: e.GetId(), Version: e.GetVersion(), Deleted: e.GetDeleted(), State: state},
 		Indexes: res.GetIndexes(), More: res.GetMore(), Sampled: res.GetCommandsSampled(), Age: res.GetAge().AsDuration().Seconds(),
 		Outgoing: each(res.GetOutgoing(), laneOf), Incoming: each(res.GetIncoming(), laneOf),

@@ -23,6 +23,10 @@ const (
 	SinkSettings uint32 = 4
 	// SafeDefaults is the first format in which a definition records the format it was created in.
 	SafeDefaults uint32 = 4
+	// Declarations is the first format in which a definition may leave out what the binary declares.
+	Declarations uint32 = 4
+	// ShownTables is the first format whose nodes all answer a request for the entries of a table.
+	ShownTables uint32 = 4
 	// SourceProblems is the first format in which a source keeps its problems, with their
 	// records, and its idempotency keys in tables.
 	SourceProblems uint32 = 4

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/types/known/anypb"
+
 	"writ/actors/client"
 	adminclient "writ/internal/admin/client"
 	"writ/internal/catalogjson"
@@ -19,6 +21,8 @@ type entitiesShowCommand struct {
 	tenantTarget `embed:""`
 	entityFlags  `embed:""`
 
+	Table   string        `placeholder:"NAME" help:"Show the entries of this table in the place of the history. The token needs the permission view."`
+	From    string        `placeholder:"KEY" help:"With --table: the first key to show."`
 	Limit   uint32        `default:"20" help:"Maximum length of each list, up to 1000."`
 	Stale   bool          `help:"Read from any replica instead of the leader. The result may be out of date."`
 	Timeout time.Duration `help:"How long to retry. Default: 60s, or 5s if no node is reachable."`
@@ -27,9 +31,12 @@ type entitiesShowCommand struct {
 
 // Run implements the subcommand.
 func (c *entitiesShowCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
+	if c.From != "" && c.Table == "" {
+		return usage("--from requires --table")
+	}
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	res, err := cl.Show(ctx, c.Kind, c.ID, client.ShowOptions{Limit: c.Limit, Stale: c.Stale})
+	res, err := cl.Show(ctx, c.Kind, c.ID, client.ShowOptions{Limit: c.Limit, Stale: c.Stale, Table: c.Table, From: string(catalogjson.ParseKey(c.From))})
 	if err != nil {
 		return err
 	}
@@ -37,8 +44,13 @@ func (c *entitiesShowCommand) Run(ctx context.Context, std streams, cl *client.C
 	if state := res.GetEntity().GetState(); state != nil {
 		h.State = types.JSON(state)
 	}
+	h.Entries = catalogjson.EntriesOf(res, func(value *anypb.Any) any { return types.JSON(value) })
 	if c.JSON {
 		return printJSON(std.out, h)
+	}
+	if c.Table != "" {
+		caveats(std.err, c.Stale, res.GetAge().AsDuration(), 0)
+		return c.printEntries(std, h)
 	}
 	err = printHistory(std.out, c.Kind, h)
 	if h.Version == 0 {
@@ -51,6 +63,22 @@ func (c *entitiesShowCommand) Run(ctx context.Context, std streams, cl *client.C
 		fmt.Fprintln(std.err, "the entity has too many keys to scan: later commands may be missing")
 	}
 	caveats(std.err, c.Stale, res.GetAge().AsDuration(), 0)
+	return err
+}
+
+func (c *entitiesShowCommand) printEntries(std streams, h catalogjson.History) (err error) {
+	if len(h.Entries) == 0 {
+		fmt.Fprintf(std.err, "no entries; the tables that have some: %s\n", or(strings.Join(h.Tables, ", "), "none"))
+		return nil
+	}
+	table := newTable(std.out)
+	fmt.Fprintln(table, "KEY\tVALUE")
+	for _, e := range h.Entries {
+		err = cmp.Or(err, row(table, e.Key, compactJSON(e.Value)))
+	}
+	if err = cmp.Or(err, table.Flush()); h.NextKey != "" {
+		fmt.Fprintf(std.err, "there are more: continue with --from %s\n", h.NextKey)
+	}
 	return err
 }
 
@@ -68,6 +96,9 @@ func printHistory(out io.Writer, kind string, h catalogjson.History) (err error)
 	line("state", stateText(h.Entity))
 	for _, name := range slices.Sorted(maps.Keys(h.Indexes)) {
 		line("index "+name, h.Indexes[name])
+	}
+	if len(h.Tables) > 0 {
+		line("tables", strings.Join(h.Tables, ", "))
 	}
 	for i, c := range h.Commands {
 		heading(i, "VERSION", "ACCEPTED", "COMMAND", "KEY", "EVENTS", "OUTCOME")

@@ -33,6 +33,8 @@ func TestShortNamesAndQueries(t *testing.T) {
 	writ(`submit --key 1 --command writ.testing.v1.Order --json {"amount_minor":3}`).says(t, 0, "replayed")
 	writ(`submit --key 2 --command Order --data {} --json {}`).says(t, exitcode.Usage, "--data")
 	writ(`read --query Told --data {"text":"ab"}`).says(t, 0, "ababab")
+	writ(`submit --key 3 --command Told --data {}`).says(t, exitcode.Refused, "is a query", "writ read --query")
+	writ(`submit --key 3 --command writ.testing.v1.Told --data {}`).says(t, exitcode.Refused, "is a query")
 	writ(`read --query Tolt`).says(t, exitcode.Refused, "registered: writ.testing.v1.Told")
 	writ(`read --query Told --data {"txt":"ab"}`).says(t, exitcode.Refused, "txt")
 

@@ -15,11 +15,11 @@ import (
 // caller tells the page whom it serves, and what there is to choose from.
 func (c *console) caller(ctx context.Context, _ url.Values) (any, error) {
 	who, err := c.security.WhoAmI(ctx, &nodev1.WhoAmIRequest{})
-	indexes := map[string][]string{}
+	indexes, queries := map[string][]string{}, map[string][]string{}
 	for _, kind := range c.kinds(who) {
-		indexes[kind] = c.Registry.Kind(kind).Indexes()
+		indexes[kind], queries[kind] = c.Registry.Kind(kind).Indexes(), c.Registry.Kind(kind).Queries()
 	}
-	return object{"who": message{who}, "kinds": indexes, "node": c.Node, "cluster": c.Cluster, "version": c.Version}, err
+	return object{"who": message{who}, "kinds": indexes, "queries": queries, "node": c.Node, "cluster": c.Cluster, "version": c.Version}, err
 }
 
 // kinds are those that a caller may read.

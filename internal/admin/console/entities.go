@@ -7,9 +7,11 @@ import (
 	"strings"
 
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/types/known/anypb"
 
 	adminclient "writ/internal/admin/client"
 	"writ/internal/api/gateway"
+	"writ/internal/catalogjson"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -71,12 +73,18 @@ func (c *console) entity(ctx context.Context, q url.Values) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	res, err := c.catalog.Show(ofTenant(ctx, q), &writv1.ShowRequest{Entity: &writv1.EntityRef{Kind: ref.GetKind(), Id: ref.GetId()}, Limit: historyShown})
+	res, err := c.catalog.Show(ofTenant(ctx, q), &writv1.ShowRequest{
+		Entity: &writv1.EntityRef{Kind: ref.GetKind(), Id: ref.GetId()}, Limit: historyShown, Table: q.Get("table"), TableFrom: catalogjson.ParseKey(q.Get("from")),
+	})
 	if err != nil {
 		return nil, err
 	}
 	answer := entityJSON(res.GetEntity(), wholeBytes)
-	res.Entity, answer["history"] = nil, message{res}
+	answer["entries"] = catalogjson.EntriesOf(res, func(value *anypb.Any) any { return payload(value.GetTypeUrl(), value.GetValue(), shortBytes) })
+	if key := res.GetNextKey(); len(key) > 0 {
+		answer["next"] = catalogjson.KeyText(key)
+	}
+	res.Entity, res.Entries, answer["history"] = nil, nil, message{res}
 	return answer, nil
 }
 

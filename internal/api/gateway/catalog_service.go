@@ -51,7 +51,8 @@ func (s *CatalogService) Count(ctx context.Context, req *writv1.CountRequest) (*
 }
 
 // Show returns one entity with its history. Lanes name other entities, so it leaves out those
-// of kinds that the caller may not read.
+// of kinds that the caller may not read. Tables are for operators: a kind decides by its queries
+// what clients see of them.
 func (s *CatalogService) Show(ctx context.Context, req *writv1.ShowRequest) (*writv1.ShowResponse, error) {
 	res, err := find(ctx, s, "Show", req, req.GetEntity(), s.catalog.Show)
 	if err != nil {
@@ -60,6 +61,12 @@ func (s *CatalogService) Show(ctx context.Context, req *writv1.ShowRequest) (*wr
 	id, err := s.api.credentials.Authenticate(ctx)
 	if err != nil {
 		return nil, s.api.status(err)
+	}
+	if !id.May(View) {
+		if req.GetTable() != "" {
+			return nil, s.api.status(entity.Errorf(entity.Denied, "reading a table needs the permission view; clients read tables through the kind's queries"))
+		}
+		res.Tables, res.More = nil, slices.DeleteFunc(res.GetMore(), func(list string) bool { return list == "tables" })
 	}
 	hidden := func(lane *writv1.ShowResponse_Lane) bool {
 		return s.api.permit(id, Read, lane.GetEntity().GetKind()) != nil

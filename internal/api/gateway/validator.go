@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
+	"writ/internal/commandjson"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -87,7 +88,7 @@ func (f *validator) submit(ctx context.Context, from entity.Caller, req *writv1.
 	}
 	handler, err := f.payload("command", f.commands[def.Name()], def.Command, req.GetCommand())
 	if err != nil {
-		return nil, err
+		return nil, f.hintAtQuery(def, req.GetCommand().GetTypeUrl(), err)
 	}
 	if err := handler.Admit(from); err != nil {
 		return nil, err
@@ -155,7 +156,7 @@ func (f *validator) outcome(ctx context.Context, req *writv1.OutcomeRequest) (*w
 	name := req.GetCommandType()
 	handler := def.Command(name)
 	if handler == nil {
-		return nil, unknownType("command", name, f.commands[def.Name()])
+		return nil, f.hintAtQuery(def, name, unknownType("command", name, f.commands[def.Name()]))
 	}
 	if err := handler.Admit(entity.Caller{}); err != nil { // else a client could cancel a source's key
 		return nil, err
@@ -274,7 +275,17 @@ func errInternal(def *entity.Definition) error {
 	return entity.Errorf(entity.Denied, "kind %s is a part of Writ: clients may only read it", def.Name())
 }
 
-func unknownType(what, name, registered string) error {
+// hintAtQuery adds to the refusal of a command, by its short or full name, that the kind has it as a query.
+func (f *validator) hintAtQuery(def *entity.Definition, url string, refusal error) error {
+	name := url[strings.LastIndexByte(url, '/')+1:]
+	query, err := commandjson.FullName(name, def.Queries())
+	if _, notCommand := commandjson.FullName(name, def.Commands()); err != nil || notCommand == nil {
+		return refusal
+	}
+	return entity.Errorf(entity.Invalid, `%s is a query, so ask it with Read or "writ read --query": %s`, query, unknownType("command", name, f.commands[def.Name()]).Message)
+}
+
+func unknownType(what, name, registered string) *entity.Error {
 	return entity.Errorf(entity.Invalid, "%s %q is not registered for this kind; registered: %s", what, short(name, 128), registered)
 }
 

@@ -28,7 +28,7 @@ func kindRoutes() []kindRoute {
 	return []kindRoute{
 		{"list", "", "List entities, one page at a time", slices.Concat(selection, []string{"states", "page_size", "page_token"}), (*API).list},
 		{"count", ":count", "Count entities", selection, (*API).countEntities},
-		{"show", ":show", "Show an entity and its recent history", []string{"id", "limit", "stale"}, (*API).show},
+		{"show", ":show", "Show an entity and its recent history", []string{"id", "limit", "stale", "table", "table_from"}, (*API).show},
 		{"watch", ":watch", "Follow changes, as server-sent events", []string{"id", "cursor", "existing"}, (*API).watch},
 	}
 }
@@ -49,6 +49,8 @@ func kindParameter(name string) (typ, text string) {
 		"page_token": {"string", "The next_page_token of the previous page; the last page has none."},
 		"id":         {"string", "The id of one entity."},
 		"limit":      {"integer", "Maximum length of each list: 20 by default, at most 1,000."},
+		"table":      {"string", "Also return the entries of this table. It needs the permission view."},
+		"table_from": {"string", "The first key to return, such as the next_key of the previous page."},
 		"cursor":     {"string", "Resume after the event with this cursor. The Last-Event-ID header takes precedence."},
 		"existing":   {"boolean", "Without a cursor: start with all existing entities."},
 	}[name]
@@ -147,8 +149,11 @@ func (a *API) countEntities(w http.ResponseWriter, r *http.Request, s search) er
 func (a *API) show(w http.ResponseWriter, r *http.Request, s search) error {
 	res, err := a.cfg.Catalog.Show(r.Context(), &writv1.ShowRequest{
 		Entity: &writv1.EntityRef{Kind: s.kind, Id: s.Get("id")}, Consistency: s.consistency(), Limit: s.number("limit"),
+		Table: s.Get("table"), TableFrom: catalogjson.ParseKey(s.Get("table_from")),
 	})
-	return found(w, r, err, catalogjson.HistoryOf(res, messageJSON(res.GetEntity().GetState())))
+	h := catalogjson.HistoryOf(res, messageJSON(res.GetEntity().GetState()))
+	h.Entries = catalogjson.EntriesOf(res, messageJSON)
+	return found(w, r, err, h)
 }
 
 func found(w http.ResponseWriter, r *http.Request, err error, answer any) error {

@@ -38,7 +38,8 @@ func schemaOf(t reflect.Type, state object) object {
 	if plain, ok := map[string]object{
 		"string": typed("string"), "bool": typed("boolean"), "float64": typed("number"), "uint64": formatted("integer", "int64"),
 		"[]uint8": formatted("string", "byte"), "time.Time": formatted("string", "date-time"), "interface {}": state,
-		"map[string]string": {"type": "object", "additionalProperties": typed("string")},
+		"catalogjson.Message": typed("object"),
+		"map[string]string":   {"type": "object", "additionalProperties": typed("string")},
 	}[t.String()]; ok {
 		return plain
 	}

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
+	"writ/internal/format"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -34,6 +35,9 @@ func (c *Service) Show(ctx context.Context, tenant string, req *writv1.ShowReque
 	shards, err := c.shards()
 	if err != nil {
 		return nil, err
+	}
+	if req.GetTable() != "" && c.cfg.Format() < format.ShownTables { // an older node would answer with no entries
+		return nil, entity.Errorf(entity.Invalid, `showing a table needs format %d: run this version on all nodes, then "writ cluster upgrade"`, format.ShownTables)
 	}
 	res, err := c.ask(ctx, &nodev1.SearchRequest{
 		Shard: sharding.Locate(shards, refOf(tenant, req.GetEntity())), Tenant: tenant,
@@ -62,7 +66,7 @@ type history struct {
 
 func (c *Service) searchShow(ctx context.Context, store *persistence.Store, tenant string, req *writv1.ShowRequest) (*nodev1.SearchResponse, error) {
 	h := history{ShowResponse: &writv1.ShowResponse{}, store: store, ref: refOf(tenant, req.GetEntity()), limit: int(min(cmp.Or(req.GetLimit(), showDefault), maxShow))}
-	if err := errors.Join(h.record(), h.commands(), h.outgoing(), h.incoming(), h.timers()); err != nil {
+	if err := errors.Join(h.record(), h.commands(), h.outgoing(), h.incoming(), h.timers(), h.tables(), h.entries(req.GetTable(), req.GetTableFrom())); err != nil {
 		return nil, err
 	}
 	c.upgraded(h.ref.Kind, []*writv1.Entity{h.GetEntity()})

@@ -487,7 +487,11 @@ type ShowRequest struct {
 	Entity      *EntityRef             `protobuf:"bytes,1,opt,name=entity,proto3" json:"entity,omitempty"`
 	Consistency Consistency            `protobuf:"varint,2,opt,name=consistency,proto3,enum=writ.v1.Consistency" json:"consistency,omitempty"`
 	// The length of each list: 20 if 0, and never more than 1,000.
-	Limit         uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	// Also return the entries of this table, from the key table_from on. It needs
+	// the permission view, and format 4.
+	Table         string `protobuf:"bytes,90,opt,name=table,proto3" json:"table,omitempty"`
+	TableFrom     []byte `protobuf:"bytes,91,opt,name=table_from,json=tableFrom,proto3" json:"table_from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -543,6 +547,20 @@ func (x *ShowRequest) GetLimit() uint32 {
 	return 0
 }
 
+func (x *ShowRequest) GetTable() string {
+	if x != nil {
+		return x.Table
+	}
+	return ""
+}
+
+func (x *ShowRequest) GetTableFrom() []byte {
+	if x != nil {
+		return x.TableFrom
+	}
+	return nil
+}
+
 // ShowResponse is an entity with its history.
 type ShowResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -560,8 +578,14 @@ type ShowResponse struct {
 	// ones.
 	CommandsSampled bool                 `protobuf:"varint,8,opt,name=commands_sampled,json=commandsSampled,proto3" json:"commands_sampled,omitempty"`
 	Age             *durationpb.Duration `protobuf:"bytes,9,opt,name=age,proto3" json:"age,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The tables that have entries. Empty for callers without the permission view.
+	Tables []string `protobuf:"bytes,90,rep,name=tables,proto3" json:"tables,omitempty"`
+	// A page of the table that was asked for. If more names "entries", next_key
+	// is the table_from of the next page.
+	Entries       []*ShowResponse_Entry `protobuf:"bytes,91,rep,name=entries,proto3" json:"entries,omitempty"`
+	NextKey       []byte                `protobuf:"bytes,92,opt,name=next_key,json=nextKey,proto3" json:"next_key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ShowResponse) Reset() {
@@ -653,6 +677,27 @@ func (x *ShowResponse) GetCommandsSampled() bool {
 func (x *ShowResponse) GetAge() *durationpb.Duration {
 	if x != nil {
 		return x.Age
+	}
+	return nil
+}
+
+func (x *ShowResponse) GetTables() []string {
+	if x != nil {
+		return x.Tables
+	}
+	return nil
+}
+
+func (x *ShowResponse) GetEntries() []*ShowResponse_Entry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *ShowResponse) GetNextKey() []byte {
+	if x != nil {
+		return x.NextKey
 	}
 	return nil
 }
@@ -796,6 +841,59 @@ func (x *WatchResponse) GetCaughtUp() bool {
 	return false
 }
 
+// Entry is an entry of a table.
+type ShowResponse_Entry struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Value         *anypb.Any             `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShowResponse_Entry) Reset() {
+	*x = ShowResponse_Entry{}
+	mi := &file_writ_v1_catalog_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShowResponse_Entry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShowResponse_Entry) ProtoMessage() {}
+
+func (x *ShowResponse_Entry) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_v1_catalog_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShowResponse_Entry.ProtoReflect.Descriptor instead.
+func (*ShowResponse_Entry) Descriptor() ([]byte, []int) {
+	return file_writ_v1_catalog_proto_rawDescGZIP(), []int{7, 1}
+}
+
+func (x *ShowResponse_Entry) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *ShowResponse_Entry) GetValue() *anypb.Any {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
 // Command is the stored outcome of an idempotency key.
 type ShowResponse_Command struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -816,7 +914,7 @@ type ShowResponse_Command struct {
 
 func (x *ShowResponse_Command) Reset() {
 	*x = ShowResponse_Command{}
-	mi := &file_writ_v1_catalog_proto_msgTypes[11]
+	mi := &file_writ_v1_catalog_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -828,7 +926,7 @@ func (x *ShowResponse_Command) String() string {
 func (*ShowResponse_Command) ProtoMessage() {}
 
 func (x *ShowResponse_Command) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_v1_catalog_proto_msgTypes[11]
+	mi := &file_writ_v1_catalog_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -841,7 +939,7 @@ func (x *ShowResponse_Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowResponse_Command.ProtoReflect.Descriptor instead.
 func (*ShowResponse_Command) Descriptor() ([]byte, []int) {
-	return file_writ_v1_catalog_proto_rawDescGZIP(), []int{7, 1}
+	return file_writ_v1_catalog_proto_rawDescGZIP(), []int{7, 2}
 }
 
 func (x *ShowResponse_Command) GetVersion() uint64 {
@@ -918,7 +1016,7 @@ type ShowResponse_Lane struct {
 
 func (x *ShowResponse_Lane) Reset() {
 	*x = ShowResponse_Lane{}
-	mi := &file_writ_v1_catalog_proto_msgTypes[12]
+	mi := &file_writ_v1_catalog_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -930,7 +1028,7 @@ func (x *ShowResponse_Lane) String() string {
 func (*ShowResponse_Lane) ProtoMessage() {}
 
 func (x *ShowResponse_Lane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_v1_catalog_proto_msgTypes[12]
+	mi := &file_writ_v1_catalog_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -943,7 +1041,7 @@ func (x *ShowResponse_Lane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowResponse_Lane.ProtoReflect.Descriptor instead.
 func (*ShowResponse_Lane) Descriptor() ([]byte, []int) {
-	return file_writ_v1_catalog_proto_rawDescGZIP(), []int{7, 2}
+	return file_writ_v1_catalog_proto_rawDescGZIP(), []int{7, 3}
 }
 
 func (x *ShowResponse_Lane) GetEntity() *EntityRef {
@@ -995,7 +1093,7 @@ type ShowResponse_Timer struct {
 
 func (x *ShowResponse_Timer) Reset() {
 	*x = ShowResponse_Timer{}
-	mi := &file_writ_v1_catalog_proto_msgTypes[13]
+	mi := &file_writ_v1_catalog_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1007,7 +1105,7 @@ func (x *ShowResponse_Timer) String() string {
 func (*ShowResponse_Timer) ProtoMessage() {}
 
 func (x *ShowResponse_Timer) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_v1_catalog_proto_msgTypes[13]
+	mi := &file_writ_v1_catalog_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1020,7 +1118,7 @@ func (x *ShowResponse_Timer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowResponse_Timer.ProtoReflect.Descriptor instead.
 func (*ShowResponse_Timer) Descriptor() ([]byte, []int) {
-	return file_writ_v1_catalog_proto_rawDescGZIP(), []int{7, 3}
+	return file_writ_v1_catalog_proto_rawDescGZIP(), []int{7, 4}
 }
 
 func (x *ShowResponse_Timer) GetName() string {
@@ -1098,11 +1196,14 @@ const file_writ_v1_catalog_proto_rawDesc = "" +
 	"\rCountResponse\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12+\n" +
 	"\x03age\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x1c\n" +
-	"\tunindexed\x18\x03 \x01(\x04R\tunindexed\"\x87\x01\n" +
+	"\tunindexed\x18\x03 \x01(\x04R\tunindexed\"\xbc\x01\n" +
 	"\vShowRequest\x12*\n" +
 	"\x06entity\x18\x01 \x01(\v2\x12.writ.v1.EntityRefR\x06entity\x126\n" +
 	"\vconsistency\x18\x02 \x01(\x0e2\x14.writ.v1.ConsistencyR\vconsistency\x12\x14\n" +
-	"\x05limit\x18\x03 \x01(\rR\x05limit\"\xce\b\n" +
+	"\x05limit\x18\x03 \x01(\rR\x05limit\x12\x14\n" +
+	"\x05table\x18Z \x01(\tR\x05table\x12\x1d\n" +
+	"\n" +
+	"table_from\x18[ \x01(\fR\ttableFrom\"\xff\t\n" +
 	"\fShowResponse\x12'\n" +
 	"\x06entity\x18\x01 \x01(\v2\x0f.writ.v1.EntityR\x06entity\x12<\n" +
 	"\aindexes\x18\x02 \x03(\v2\".writ.v1.ShowResponse.IndexesEntryR\aindexes\x129\n" +
@@ -1112,10 +1213,16 @@ const file_writ_v1_catalog_proto_rawDesc = "" +
 	"\x06timers\x18\x06 \x03(\v2\x1b.writ.v1.ShowResponse.TimerR\x06timers\x12\x12\n" +
 	"\x04more\x18\a \x03(\tR\x04more\x12)\n" +
 	"\x10commands_sampled\x18\b \x01(\bR\x0fcommandsSampled\x12+\n" +
-	"\x03age\x18\t \x01(\v2\x19.google.protobuf.DurationR\x03age\x1a:\n" +
+	"\x03age\x18\t \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x16\n" +
+	"\x06tables\x18Z \x03(\tR\x06tables\x125\n" +
+	"\aentries\x18[ \x03(\v2\x1b.writ.v1.ShowResponse.EntryR\aentries\x12\x19\n" +
+	"\bnext_key\x18\\ \x01(\fR\anextKey\x1a:\n" +
 	"\fIndexesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a\x89\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aE\n" +
+	"\x05Entry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12*\n" +
+	"\x05value\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\x05value\x1a\x89\x02\n" +
 	"\aCommand\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\x10\n" +
@@ -1165,7 +1272,7 @@ func file_writ_v1_catalog_proto_rawDescGZIP() []byte {
 	return file_writ_v1_catalog_proto_rawDescData
 }
 
-var file_writ_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_writ_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_writ_v1_catalog_proto_goTypes = []any{
 	(*Selection)(nil),             // 0: writ.v1.Selection
 	(*Entity)(nil),                // 1: writ.v1.Entity
@@ -1178,53 +1285,56 @@ var file_writ_v1_catalog_proto_goTypes = []any{
 	(*WatchRequest)(nil),          // 8: writ.v1.WatchRequest
 	(*WatchResponse)(nil),         // 9: writ.v1.WatchResponse
 	nil,                           // 10: writ.v1.ShowResponse.IndexesEntry
-	(*ShowResponse_Command)(nil),  // 11: writ.v1.ShowResponse.Command
-	(*ShowResponse_Lane)(nil),     // 12: writ.v1.ShowResponse.Lane
-	(*ShowResponse_Timer)(nil),    // 13: writ.v1.ShowResponse.Timer
-	(*anypb.Any)(nil),             // 14: google.protobuf.Any
-	(Consistency)(0),              // 15: writ.v1.Consistency
-	(*durationpb.Duration)(nil),   // 16: google.protobuf.Duration
-	(*EntityRef)(nil),             // 17: writ.v1.EntityRef
-	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
-	(OutcomeResponse_State)(0),    // 19: writ.v1.OutcomeResponse.State
+	(*ShowResponse_Entry)(nil),    // 11: writ.v1.ShowResponse.Entry
+	(*ShowResponse_Command)(nil),  // 12: writ.v1.ShowResponse.Command
+	(*ShowResponse_Lane)(nil),     // 13: writ.v1.ShowResponse.Lane
+	(*ShowResponse_Timer)(nil),    // 14: writ.v1.ShowResponse.Timer
+	(*anypb.Any)(nil),             // 15: google.protobuf.Any
+	(Consistency)(0),              // 16: writ.v1.Consistency
+	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
+	(*EntityRef)(nil),             // 18: writ.v1.EntityRef
+	(*timestamppb.Timestamp)(nil), // 19: google.protobuf.Timestamp
+	(OutcomeResponse_State)(0),    // 20: writ.v1.OutcomeResponse.State
 }
 var file_writ_v1_catalog_proto_depIdxs = []int32{
-	14, // 0: writ.v1.Entity.state:type_name -> google.protobuf.Any
+	15, // 0: writ.v1.Entity.state:type_name -> google.protobuf.Any
 	0,  // 1: writ.v1.ListRequest.selection:type_name -> writ.v1.Selection
-	15, // 2: writ.v1.ListRequest.consistency:type_name -> writ.v1.Consistency
+	16, // 2: writ.v1.ListRequest.consistency:type_name -> writ.v1.Consistency
 	1,  // 3: writ.v1.ListResponse.entities:type_name -> writ.v1.Entity
-	16, // 4: writ.v1.ListResponse.age:type_name -> google.protobuf.Duration
+	17, // 4: writ.v1.ListResponse.age:type_name -> google.protobuf.Duration
 	0,  // 5: writ.v1.CountRequest.selection:type_name -> writ.v1.Selection
-	15, // 6: writ.v1.CountRequest.consistency:type_name -> writ.v1.Consistency
-	16, // 7: writ.v1.CountResponse.age:type_name -> google.protobuf.Duration
-	17, // 8: writ.v1.ShowRequest.entity:type_name -> writ.v1.EntityRef
-	15, // 9: writ.v1.ShowRequest.consistency:type_name -> writ.v1.Consistency
+	16, // 6: writ.v1.CountRequest.consistency:type_name -> writ.v1.Consistency
+	17, // 7: writ.v1.CountResponse.age:type_name -> google.protobuf.Duration
+	18, // 8: writ.v1.ShowRequest.entity:type_name -> writ.v1.EntityRef
+	16, // 9: writ.v1.ShowRequest.consistency:type_name -> writ.v1.Consistency
 	1,  // 10: writ.v1.ShowResponse.entity:type_name -> writ.v1.Entity
 	10, // 11: writ.v1.ShowResponse.indexes:type_name -> writ.v1.ShowResponse.IndexesEntry
-	11, // 12: writ.v1.ShowResponse.commands:type_name -> writ.v1.ShowResponse.Command
-	12, // 13: writ.v1.ShowResponse.outgoing:type_name -> writ.v1.ShowResponse.Lane
-	12, // 14: writ.v1.ShowResponse.incoming:type_name -> writ.v1.ShowResponse.Lane
-	13, // 15: writ.v1.ShowResponse.timers:type_name -> writ.v1.ShowResponse.Timer
-	16, // 16: writ.v1.ShowResponse.age:type_name -> google.protobuf.Duration
-	1,  // 17: writ.v1.WatchResponse.entities:type_name -> writ.v1.Entity
-	18, // 18: writ.v1.ShowResponse.Command.accepted_at:type_name -> google.protobuf.Timestamp
-	19, // 19: writ.v1.ShowResponse.Command.state:type_name -> writ.v1.OutcomeResponse.State
-	17, // 20: writ.v1.ShowResponse.Lane.entity:type_name -> writ.v1.EntityRef
-	18, // 21: writ.v1.ShowResponse.Timer.due:type_name -> google.protobuf.Timestamp
-	16, // 22: writ.v1.ShowResponse.Timer.every:type_name -> google.protobuf.Duration
-	2,  // 23: writ.v1.CatalogService.List:input_type -> writ.v1.ListRequest
-	4,  // 24: writ.v1.CatalogService.Count:input_type -> writ.v1.CountRequest
-	6,  // 25: writ.v1.CatalogService.Show:input_type -> writ.v1.ShowRequest
-	8,  // 26: writ.v1.CatalogService.Watch:input_type -> writ.v1.WatchRequest
-	3,  // 27: writ.v1.CatalogService.List:output_type -> writ.v1.ListResponse
-	5,  // 28: writ.v1.CatalogService.Count:output_type -> writ.v1.CountResponse
-	7,  // 29: writ.v1.CatalogService.Show:output_type -> writ.v1.ShowResponse
-	9,  // 30: writ.v1.CatalogService.Watch:output_type -> writ.v1.WatchResponse
-	27, // [27:31] is the sub-list for method output_type
-	23, // [23:27] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	12, // 12: writ.v1.ShowResponse.commands:type_name -> writ.v1.ShowResponse.Command
+	13, // 13: writ.v1.ShowResponse.outgoing:type_name -> writ.v1.ShowResponse.Lane
+	13, // 14: writ.v1.ShowResponse.incoming:type_name -> writ.v1.ShowResponse.Lane
+	14, // 15: writ.v1.ShowResponse.timers:type_name -> writ.v1.ShowResponse.Timer
+	17, // 16: writ.v1.ShowResponse.age:type_name -> google.protobuf.Duration
+	11, // 17: writ.v1.ShowResponse.entries:type_name -> writ.v1.ShowResponse.Entry
+	1,  // 18: writ.v1.WatchResponse.entities:type_name -> writ.v1.Entity
+	15, // 19: writ.v1.ShowResponse.Entry.value:type_name -> google.protobuf.Any
+	19, // 20: writ.v1.ShowResponse.Command.accepted_at:type_name -> google.protobuf.Timestamp
+	20, // 21: writ.v1.ShowResponse.Command.state:type_name -> writ.v1.OutcomeResponse.State
+	18, // 22: writ.v1.ShowResponse.Lane.entity:type_name -> writ.v1.EntityRef
+	19, // 23: writ.v1.ShowResponse.Timer.due:type_name -> google.protobuf.Timestamp
+	17, // 24: writ.v1.ShowResponse.Timer.every:type_name -> google.protobuf.Duration
+	2,  // 25: writ.v1.CatalogService.List:input_type -> writ.v1.ListRequest
+	4,  // 26: writ.v1.CatalogService.Count:input_type -> writ.v1.CountRequest
+	6,  // 27: writ.v1.CatalogService.Show:input_type -> writ.v1.ShowRequest
+	8,  // 28: writ.v1.CatalogService.Watch:input_type -> writ.v1.WatchRequest
+	3,  // 29: writ.v1.CatalogService.List:output_type -> writ.v1.ListResponse
+	5,  // 30: writ.v1.CatalogService.Count:output_type -> writ.v1.CountResponse
+	7,  // 31: writ.v1.CatalogService.Show:output_type -> writ.v1.ShowResponse
+	9,  // 32: writ.v1.CatalogService.Watch:output_type -> writ.v1.WatchResponse
+	29, // [29:33] is the sub-list for method output_type
+	25, // [25:29] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_writ_v1_catalog_proto_init() }
@@ -1240,7 +1350,7 @@ func file_writ_v1_catalog_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_v1_catalog_proto_rawDesc), len(file_writ_v1_catalog_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

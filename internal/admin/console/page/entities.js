@@ -1,6 +1,6 @@
 // The search for entities, and one entity with its history.
 import {caller, get, may} from "./api.js";
-import {badge, choose, empty, entityLink, facts, field, filters, h, heading, link, nameOf, note, section, table, when} from "./parts.js";
+import {badge, choose, empty, entityLink, facts, failure, field, filters, h, heading, link, nameOf, note, section, table, when} from "./parts.js";
 
 export const entities = {
   title: "Entities",
@@ -31,9 +31,19 @@ export const entity = {
   under: "entities",
   ofTenant: true,
   live: true,
-  top: (params) => heading(params.entity, [`Tenant ${params.tenant}`, may("view") && [" · ", link("explain", params, "Explain this entity")]]),
-  async body({tenant, entity}) {
-    const {version, deleted, state, history} = await get("entity", {tenant, entity});
+  top(params) {
+    const {tenant, entity = ""} = params, queries = caller.queries[entity.split("/")[0]];
+    return [
+      heading(entity, [`Tenant ${tenant}`, may("view") && [" · ", link("explain", {tenant, entity}, "Explain this entity")]]),
+      Array.isArray(queries) && queries.length > 0 && filters("entity", "Ask",
+        Object.entries({tenant, entity}).map(([name, value]) => h("input", {type: "hidden", name, value})),
+        choose("Query", "query", params, "None", queries), field("Its fields as JSON", "data", params, {placeholder: "{}"})),
+    ];
+  },
+  async body({tenant, entity, query, data, table: opened, from}) {
+    const {version, deleted, state, history, entries, next} = await get("entity", {tenant, entity, table: opened, from});
+    const answer = query && await get("query", {tenant, entity, query, data}).then(
+      (a) => section(`Answer at version ${a.version}`, h("div.card", h("pre", a.answer))), (error) => failure(error.message));
     if (!version && !history.commands.length) return empty("This entity has not received a command or an event yet. Check the ID and the tenant.");
     const forOperators = (view, params, text) => may("view") && link(view, {tenant, ...params}, text);
     const list = (title, name, columns, row) => history[name].length > 0 &&
@@ -42,7 +52,11 @@ export const entity = {
     return [
       history.outgoing.filter((l) => l.status !== "ACTIVE").slice(0, 3).map((l) =>
         note(`Its lane to ${nameOf(l.entity)} is ${laneState(l)}. `, forOperators("lane", {from: entity, to: nameOf(l.entity)}, "See why"))),
+      answer,
       section(`State at version ${version}`, h("div.card", deleted ? badge("deleted") : h("pre", state), facts(history.indexes))),
+      list("Tables", "tables", ["Table"], (name) => [link("entity", {tenant, entity, table: name}, name)]),
+      opened && section(`Table ${opened}`, table(["Key", "Value"], entries.map((e) => [e.key, h("code.brief", e.value)]), "It has no entries here."),
+        next && h("p.more", link("entity", {tenant, entity, table: opened, from: next}, "Next page"))),
       list("Commands whose keys are remembered", "commands", ["When", "Command", "Key", "Outcome", "Version", ""], (c) => [
         when(c.accepted_at), c.type, c.key || `${c.key_bytes} (base64)`, [badge(c.state.toLowerCase()), " ", c.reason], c.version,
         c.key && forOperators("explain", {entity, key: c.key, command: c.type}, "Show trace")]),

@@ -38,7 +38,7 @@ export const entityLink = (tenant, entity) => link(entityView(entity), {tenant, 
 
 const tones = {
   good: /^(healthy|active|ready|confirmed|executed|taken|OK)$/,
-  bad: /down|parked|unknown|refused|not ready/,
+  bad: /down|parked|unknown|refused|not ready|missing/,
   warn: /degraded|draining|paused|delayed|rejected|open/,
 };
 export const tone = (state = "") => Object.keys(tones).find((name) => tones[name].test(state)) ?? "plain";

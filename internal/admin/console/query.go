@@ -1,0 +1,46 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"net/url"
+
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"writ/internal/commandjson"
+	writv1 "writ/proto/writ/v1"
+)
+
+// query asks an entity one of its kind's queries, which changes nothing.
+func (c *console) query(ctx context.Context, q url.Values) (any, error) {
+	ref, err := refOf(q, q.Get("entity"))
+	if err != nil {
+		return nil, err
+	}
+	req := &writv1.ReadRequest{Entity: &writv1.EntityRef{Kind: ref.GetKind(), Id: ref.GetId()}}
+	entities := writv1.NewEntityServiceClient(c.Conn)
+	// First, so that only a caller who may read the kind learns about its messages.
+	if _, err := entities.Read(ofTenant(ctx, q), req); err != nil {
+		return nil, err
+	}
+	def, err := c.Registry.Find(ref.GetKind())
+	if err != nil {
+		return nil, invalid("%v", err)
+	}
+	name, err := commandjson.FullName(q.Get("query"), def.Queries())
+	if err != nil {
+		return nil, invalid("query: %v", err)
+	}
+	fields, err := commandjson.Parse([]byte(cmp.Or(q.Get("data"), "{}")))
+	if err == nil {
+		req.Query, err = commandjson.Command(protoregistry.GlobalTypes, name, fields)
+	}
+	if err != nil {
+		return nil, invalid("the fields of %s: %v", name, err)
+	}
+	res, err := entities.Read(ofTenant(ctx, q), req)
+	if err != nil {
+		return nil, err
+	}
+	return object{"version": res.GetVersion(), "answer": payload(res.GetState().GetTypeUrl(), res.GetState().GetValue(), wholeBytes)}, nil
+}

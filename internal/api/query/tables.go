@@ -1,0 +1,51 @@
+package query
+
+import (
+	"strings"
+
+	"google.golang.org/protobuf/types/known/anypb"
+
+	writv1 "writ/proto/writ/v1"
+)
+
+const (
+	// ownTables is where the names of Writ's own tables begin. Those of kinds sort before it.
+	ownTables = "~"
+	// entriesBytes ends a page of entries, which has at least one.
+	entriesBytes = 512 << 10
+)
+
+// tables names the tables that have entries.
+func (h *history) tables() error {
+	for from := ""; len(h.Tables) <= h.limit; {
+		e, err := h.store.FirstEntry(h.ref, from, ownTables)
+		if err != nil || e == nil {
+			return err
+		}
+		name, _, _ := strings.Cut(e.Key, "\x00")
+		h.Tables, from = append(h.Tables, name), name+"\x01"
+	}
+	h.Tables = limited(h, "tables", h.GetTables())
+	return nil
+}
+
+// entries reads one page of a table. Each entry is read by itself, so commits may come between them.
+func (h *history) entries(table string, from []byte) error {
+	if table == "" || strings.Contains(table, "\x00") || table >= ownTables { // no kind has such a table
+		return nil
+	}
+	prefix, size := table+"\x00", 0
+	for at := prefix + string(from); ; h.looked++ {
+		e, err := h.store.FirstEntry(h.ref, at, table+"\x01")
+		if err != nil || e == nil {
+			return err
+		}
+		key := []byte(e.Key[len(prefix):])
+		if size += len(e.Key) + len(e.Data); len(h.Entries) == h.limit || len(h.Entries) > 0 && size > entriesBytes {
+			h.NextKey, h.More = key, append(h.More, "entries")
+			return nil
+		}
+		h.Entries = append(h.Entries, &writv1.ShowResponse_Entry{Key: key, Value: &anypb.Any{TypeUrl: typePrefix + e.Type, Value: e.Data}})
+		at = e.Key + "\x00"
+	}
+}
