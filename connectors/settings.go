@@ -38,7 +38,7 @@ func Decode(object []byte, into any) error {
 		value := settings.FieldByIndex(field.Index)
 		if raw, ok := given[name]; ok {
 			if err := decodeValue(raw, value); err != nil {
-				return fmt.Errorf("%q: %w", name, err)
+				return &SettingError{fmt.Errorf("%q: %w", name, err)}
 			}
 		}
 		if what := field.Tag.Get("need"); what != "" && (value.IsZero() || value.Kind() == reflect.Slice && value.Len() == 0) {
@@ -47,10 +47,17 @@ func Decode(object []byte, into any) error {
 		delete(given, name)
 	}
 	if len(given) > 0 { // comes first: what seems to be missing may be misspelled
-		return fmt.Errorf("%q is not a known field; the fields are %s", slices.Sorted(maps.Keys(given))[0], strings.Join(names, ", "))
+		return &SettingError{fmt.Errorf("%q is not a known field; the fields are %s", slices.Sorted(maps.Keys(given))[0], strings.Join(names, ", "))}
 	}
 	return missing
 }
+
+// SettingError is the error of [Decode] for a setting that is unknown or has an invalid value, as
+// opposed to one that is missing.
+type SettingError struct{ err error }
+
+func (e *SettingError) Error() string { return e.err.Error() }
+func (e *SettingError) Unwrap() error { return e.err }
 
 // FormatOf is the value for [Promise.Format]: the highest tag `format:"N"` among the fields of
 // a struct that are set. settings is a pointer, as for [Decode].

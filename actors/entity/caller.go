@@ -7,7 +7,8 @@ import (
 )
 
 // Private keeps clients from sending a command. Only the entity's own timers and the named
-// sources can: the API refuses the command, and the OpenAPI document leaves it out.
+// sources can, and those with a [Source.Route] to it: the API refuses the command, and the OpenAPI
+// document leaves it out.
 //
 // If the handler rejects the command of a timer that does not repeat, the timer is parked, as
 // the lane of a rejected event is: there is no client who would hear of the rejection.
@@ -25,7 +26,7 @@ func (h *Handler) Admit(from Caller) error {
 	}
 	senders := "the entity's timers"
 	if len(h.sources) > 0 {
-		senders += fmt.Sprintf(" and these sources: %s", strings.Join(h.sources, ", "))
+		senders += fmt.Sprintf(" and these sources: %s", strings.Join(slices.Compact(slices.Sorted(slices.Values(h.sources))), ", "))
 	}
 	return Errorf(Denied, "command %s is private; it is accepted only from %s", h.name(), senders)
 }

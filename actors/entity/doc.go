@@ -1,5 +1,5 @@
 // Package entity is the API for writing entity kinds: states, commands, events, handlers and errors. It
-// imports only the standard library and protobuf, so every other package may import it.
+// imports nothing of the runtime, so every other package may import it.
 //
 // A kind is defined from its state message with [NewKind] and the functions
 // [Handle] (commands), [On] (events) and [Read] (queries):
@@ -22,7 +22,8 @@
 //
 // A [Name] with [NewCommand], [NewEvent] and [NewQuery] declares the same with types that
 // callers share. A [Table] holds what is too large for a state, [Upgrade] replaces a state's
-// message, and [Singleton] gives an entity a schedule.
+// message, and [Singleton] gives an entity a schedule. [NewSink] and [NewSource] declare the external
+// systems that a kind calls or hears from.
 //
 // A handler works on a copy of the state. Its changes count if it returns nil, and are dropped if it
 // rejects or panics. Command and event handlers run only on the shard's leader; a query handler also

@@ -118,6 +118,7 @@ type Handler struct {
 	AtLeastOnce bool
 	private     bool
 	sources     []string // that may send a private command
+	routes      []sourceRoute
 	call        func(*Context, proto.Message, proto.Message) (proto.Message, error)
 }
 
@@ -154,6 +155,10 @@ type Definition struct {
 	upgrades  map[protoreflect.FullName]*Handler // by the former state
 	schedules []Schedule
 
+	sinks   []sinkDeclaration
+	calls   map[sinkCall]answerFunc // nil for a request without an answer
+	answers *Handler                // nil unless a request has an answer
+
 	internal bool
 	// carrier handles the one event that every kind takes: see [Registry.Carry].
 	carrier    atomic.Pointer[Handler]
@@ -178,6 +183,9 @@ func (d *Definition) Command(name string) *Handler { return d.commands[protorefl
 
 // Event finds the handler of an event, nil if none.
 func (d *Definition) Event(name string) *Handler {
+	if d.answers != nil && name == answerEvent {
+		return d.answers
+	}
 	if h := d.events[protoreflect.FullName(name)]; h != nil {
 		return h
 	}
@@ -313,7 +321,10 @@ type Definer interface{ Definition() *Definition }
 
 // Registry is the checked set of kinds of a node. It is immutable and safe for
 // concurrent use.
-type Registry struct{ kinds map[string]*Definition }
+type Registry struct {
+	kinds          map[string]*Definition
+	sinks, sources map[string]string
+}
 
 // NewRegistry validates the kinds. Its error lists every problem found.
 func NewRegistry(kinds ...Definer) (*Registry, error) {
@@ -337,6 +348,7 @@ func NewRegistry(kinds ...Definer) (*Registry, error) {
 		}
 		r.kinds[d.name] = d
 	}
+	errs = append(errs, r.declare()...)
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}

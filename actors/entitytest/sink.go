@@ -1,16 +1,17 @@
 package entitytest
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
 
-	"google.golang.org/protobuf/proto"
-
 	"writ/connectors"
+	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -26,6 +27,10 @@ type Receiver struct {
 	results  map[string]connectors.Result
 }
 
+func newReceiver(answer func(connectors.Event) *sinkv1.Answer) *Receiver {
+	return &Receiver{answer: answer, results: map[string]connectors.Result{}}
+}
+
 // Sink defines a sink, which must exist before a handler emits to it. answer is
 // called once for each event, on a goroutine other than the test's. Only Taken,
 // Status, Headers and Body of its result are used. If answer or its result is
@@ -33,17 +38,12 @@ type Receiver struct {
 // receiver, use [World.Hold].
 func (w *World) Sink(name string, answer func(connectors.Event) *sinkv1.Answer) *Receiver {
 	w.t.Helper()
-	state := proto.CloneOf(w.outside.state.Load())
-	if state.GetSinks()[name] != nil || w.node.Load().registry.Kind(name) != nil {
+	r, registry := newReceiver(answer), w.node.Load().registry
+	if _, served := w.outside.receivers.LoadOrStore(name, r); served || registry.Kind(name) != nil {
 		w.t.Fatalf("sink %q: a kind or a sink has this name already", name)
 	}
-	r := &Receiver{answer: answer, results: map[string]connectors.Result{}}
-	number := fmt.Sprint(len(state.GetSinks()))
-	w.outside.receivers.Store(number, r)
-	proto.Merge(state, &nodev1.MetaState{Sinks: map[string]*nodev1.Definition{
-		name: {Revision: 1, Json: `{"tenants": ["*"], "receiver": ` + number + `}`},
-	}})
-	w.outside.state.Store(state)
+	w.outside.sinks[name] = cmp.Or(w.outside.sinks[name], `{"tenants": ["*"]}`)
+	w.outside.publish(registry)
 	return r
 }
 
@@ -80,25 +80,32 @@ func (r *Receiver) receive(e *connectors.Event) connectors.Result {
 	return result
 }
 
-// outside is the sinks of a world, which outlive its nodes.
+// outside is the sinks and sources of a world, which outlive its nodes.
 type outside struct {
 	state     atomic.Pointer[nodev1.MetaState]
-	receivers sync.Map // by their settings
+	receivers sync.Map // by sink
+	declined  sync.Map // by sink: the statuses that it lists as such
+
+	// These belong to the test's goroutine.
+	sinks   map[string]string // as the test has defined them
+	sources *nodev1.MetaState
 }
 
 func newOutside() *outside {
-	o := &outside{}
+	o := &outside{sinks: map[string]string{}, sources: &nodev1.MetaState{ActiveFormat: format.Max}}
 	o.state.Store(&nodev1.MetaState{ClusterId: nodeName})
 	return o
 }
 
 func (o *outside) open(settings []byte, _ connectors.Secrets) (connectors.Connector, error) {
-	r, _ := o.receivers.Load(string(settings))
-	return connector{r.(*Receiver)}, nil
+	c := connector{outside: o}
+	err := json.Unmarshal(settings, &c.sink)
+	return c, err
 }
 
 type connector struct {
-	receiver *Receiver
+	outside *outside
+	sink    string
 }
 
 func (connector) Promise() connectors.Promise { return connectors.Promise{} }
@@ -111,5 +118,9 @@ func (c connector) Send(ctx context.Context, events []connectors.Event) (results
 			results = []connectors.Result{connectors.Unfit(fmt.Errorf("the test's answer panicked: %v", p))}
 		}
 	}()
-	return connectors.OneByOne(ctx, events, c.receiver.receive)
+	r, served := c.outside.receivers.Load(c.sink)
+	if !served {
+		r = newReceiver(nil)
+	}
+	return connectors.OneByOne(ctx, events, r.(*Receiver).receive)
 }

@@ -12,7 +12,9 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/actors/sink"
 	"writ/actors/source"
+	"writ/internal/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -137,6 +139,9 @@ func (w *World) moving() (*persistence.LaneName, error) {
 	lanes, err := w.openLanes()
 	for _, l := range lanes {
 		switch waits := w.network.waits(l.LaneName); {
+		case sink.AwaitsDefinition(l.Destination.Kind, l.Lane) && w.node.Load().sinks.MayBe(l.Destination.Kind):
+			go w.resume(l.LaneName) // the scheduler, which runs this, must commit it
+			return &l.LaneName, nil
 		case l.Lane.GetStatus() != recordv1.Lane_ACTIVE || w.scheduler.holds(l.Destination.Kind):
 		case waits.why == nil:
 			return &l.LaneName, nil
@@ -146,6 +151,13 @@ func (w *World) moving() (*persistence.LaneName, error) {
 		}
 	}
 	return nil, err
+}
+
+// resume does for a parked lane what a node does when its sink is defined. After a failure, Quiesce tries again.
+func (w *World) resume(l persistence.LaneName) {
+	_ = w.node.Load().runtime.UpdateLane(w.t.Context(), 0, &recordv1.LaneUpdate{
+		Source: protoref.Of(l.Source), Destination: protoref.Of(l.Destination), Change: &recordv1.LaneUpdate_Resume{Resume: true},
+	})
 }
 
 // Advance quiesces, moves the clock and quiesces again. Timers fire at their times on the way,
@@ -200,12 +212,13 @@ func (w *World) Outage(d time.Duration) {
 // the states, timers and pending events that the old ones left.
 func (w *World) Deploy(kinds func() []entity.Definer) {
 	w.t.Helper()
-	_, err := source.NewRegistry(kinds()...)
+	registry, err := source.NewRegistry(kinds()...)
 	w.must(err)
 	w.do(func() error {
 		w.journal.note("DEPLOY")
 		w.stop(nil)
 		w.kinds = kinds
+		w.outside.publish(registry)
 		return w.start()
 	})
 	w.do(w.network.serve)

@@ -45,6 +45,19 @@ func includes(list []string, name string) bool {
 // parse reads a definition as far as it can, also if it returns an error: a node that lacks
 // the connector must still copy the events that the sink subscribes to.
 func (s *Set) parse(text string) (definition, error) {
+	d, err := s.parsePart(text)
+	if err == nil && d.connector == "" {
+		err = fmt.Errorf("it needs one connector (%s)", s.connectorNames())
+	}
+	return d, err
+}
+
+func (s *Set) connectorNames() string {
+	return strings.Join(slices.Sorted(maps.Keys(s.cfg.Connectors)), ", ")
+}
+
+// parsePart is parse for a declaration, which may leave the connector to the operator.
+func (s *Set) parsePart(text string) (definition, error) {
 	d := definition{tenants: []string{"default"}}
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal([]byte(text), &fields); err != nil {
@@ -68,19 +81,15 @@ func (s *Set) parse(text string) (definition, error) {
 	if take("concurrency", &d.concurrency, "8, a whole number without quotation marks") && (d.concurrency < 1 || d.concurrency > concurrencyMax) {
 		errs = append(errs, fmt.Errorf(`"concurrency" is the number of calls at a time, from 1 to %d`, concurrencyMax))
 	}
-	known := strings.Join(slices.Sorted(maps.Keys(s.cfg.Connectors)), ", ")
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		switch {
 		case s.cfg.Connectors[name] == nil:
-			errs = append(errs, fmt.Errorf("%.64q is not known: a sink has subscribe, tenants, rate, concurrency, discard and one connector (%s)", name, known))
+			errs = append(errs, fmt.Errorf("%.64q is not known: a sink has subscribe, tenants, rate, concurrency, discard and one connector (%s)", name, s.connectorNames()))
 		case d.connector != "":
 			errs = append(errs, fmt.Errorf("it has two connectors, %s and %s: define a sink for each", d.connector, name))
 		default:
 			d.connector, d.settings = name, string(fields[name])
 		}
-	}
-	if len(fields) == 0 {
-		errs = append(errs, fmt.Errorf("it needs one connector (%s)", known))
 	}
 	return d, errors.Join(errs...)
 }
@@ -168,11 +177,11 @@ func (d definition) info(p connectors.Promise) *nodev1.DefinitionInfo {
 }
 
 // Consequences implements definitions.Class.
-func (s *Set) Consequences(name, old, next string) []string {
+func (s *Set) Consequences(_, old, next string) []string {
 	was, _ := s.parse(old)
 	if next == "" {
-		list := []string{fmt.Sprintf(`Waiting events, and those that handlers emit to it later, stay in their emitters' outboxes, and their lanes park. `+
-			`They are sent if you define the sink again and run "writ lanes replay --destination %s". To drop them, set "discard": true before you remove the sink.`, name)}
+		list := []string{`Waiting events, and those that handlers emit to it later, stay in their emitters' outboxes, and their lanes park. ` +
+			`They are sent as soon as you define the sink again. To drop them, set "discard": true before you remove the sink.`}
 		if len(was.subscribe) > 0 {
 			list = append(list, "Its subscription ends: events from now on are not kept for it.")
 		}
@@ -185,7 +194,7 @@ func (s *Set) Consequences(name, old, next string) []string {
 	}
 	if is.connector != was.connector || is.settings != was.settings {
 		list = append(list, "Waiting events are sent with the new settings and keep their ids. A different receiver cannot know which of them the old one has accepted.")
-		if k := s.view().sinks[name]; k != nil && k.promise.OpenMark {
+		if s.recordsCalls(old) {
 			list = append(list, `A call whose outcome is in doubt is not repeated: its lane parks until "writ sinks settle".`)
 		}
 	}
@@ -196,4 +205,14 @@ func (s *Set) Consequences(name, old, next string) []string {
 		list = append(list, "Waiting events of tenants that it no longer serves are kept, and their lanes park.")
 	}
 	return list
+}
+
+// recordsCalls reports whether the connector of a definition has calls in doubt that only the same settings may repeat.
+func (s *Set) recordsCalls(text string) bool {
+	_, connector, err := s.connect(text)
+	if err != nil {
+		return false
+	}
+	defer connector.Close()
+	return connector.Promise().OpenMark
 }

@@ -137,7 +137,7 @@ func (k *sink) digest(e *connectors.Event) []byte {
 
 const (
 	// echoMax is the size up to which an answer repeats its event.
-	echoMax = 64 << 10
+	echoMax = entity.MaxAnsweredRequest
 	// answersMax is how many answers of the largest size surely fit into one record.
 	answersMax = 16
 )
@@ -146,7 +146,7 @@ const (
 // asked for the copies that an operator subscribes to, and would mistake their answers.
 func (c *Config) answers(row *recordv1.Row) bool {
 	def := c.Registry.Kind(row.GetSource().GetKind())
-	return !row.GetCopy() && def != nil && def.Event("writ.sink.v1.Answer") != nil
+	return !row.GetCopy() && def != nil && def.WantsAnswer(row.GetDestination().GetKind(), row.GetEvent().GetType())
 }
 
 // answer is the event for the emitter of a call that has ended, nil if it wants none.

@@ -54,6 +54,7 @@ type sink struct {
 	cfg      *Config
 	name     string
 	stored   *nodev1.Definition
+	declared bool              // the binary's declaration completes stored
 	lineage  *nodev1.MetaState // for birthplace, which is the same in every state
 	broken   error             // why this node has no connector
 	out      connectors.Connector
@@ -92,7 +93,8 @@ func (s *Set) view() *view {
 			continue // a later program has taken the name; Describe tells the operator
 		}
 		k, stored := old.sinks[name], state.GetSinks()[name]
-		if k == nil || k.stored.GetRevision() != stored.GetRevision() || (k.rate > 0 || k.concurrency > 0) && k.nodes != sharers(state) {
+		if k == nil || k.stored.GetRevision() != stored.GetRevision() || k.declared != s.Declarations().Applies(state, name) ||
+			(k.rate > 0 || k.concurrency > 0) && k.nodes != sharers(state) {
 			k = s.open(name, state)
 		}
 		v.sinks[name] = k
@@ -106,7 +108,8 @@ func (s *Set) view() *view {
 
 func (s *Set) open(name string, state *nodev1.MetaState) *sink {
 	k := &sink{cfg: &s.cfg, name: name, stored: state.GetSinks()[name], lineage: state, nodes: sharers(state)}
-	if k.definition, k.out, k.broken = s.connect(k.stored.GetJson()); k.broken == nil {
+	k.declared = s.Declarations().Applies(state, name)
+	if k.definition, k.out, k.broken = s.connect(s.Declarations().Complete(state, name, k.stored.GetJson())); k.broken == nil {
 		if legacy, ok := k.out.(connectors.Legacy); ok && k.stored.GetCreatedFormat() < format.SafeDefaults {
 			k.warnings = legacy.UseLegacyDefaults()
 		}

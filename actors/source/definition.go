@@ -203,8 +203,9 @@ func (s *Sources) checkWindows(d *definition, contract *nodev1.Contract) error {
 
 // CheckContract refuses a contract whose windows are too short for a source.
 func (s *Sources) CheckContract(contract *nodev1.Contract, sources map[string]*nodev1.Definition) error {
+	state := &nodev1.MetaState{Sources: sources, ActiveFormat: format.Declarations} // declared routes count even before they are in effect
 	for name, stored := range sources {
-		if d, err := s.parse(&nodev1.MetaState{Sources: sources}, name, stored.GetJson()); err == nil {
+		if d, err := s.parse(state, name, s.Declarations().Complete(state, name, stored.GetJson())); err == nil {
 			if err := s.checkWindows(d, contract); err != nil {
 				return fmt.Errorf("source %s: %w", name, err)
 			}

@@ -33,10 +33,11 @@ func NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
 	entity.On(k, event((*intake).takePage))
 	entity.NewQuery[*sourcev1.ListProblems, *sourcev1.Problems](entity.Name[*sourcev1.Intake](intakeKind)).Read(k, listProblems)
 	registry, err := entity.NewRegistry(append(slices.Clip(kinds), k, pageKind(options))...)
-	if err == nil {
-		registry.Carry(&sourcev1.Command{}, execute)
+	if err != nil {
+		return nil, err
 	}
-	return registry, err
+	registry.Carry(&sourcev1.Command{}, execute)
+	return registry, checkDeclarations(registry)
 }
 
 // intake is the entity of a source, for the time of one message.

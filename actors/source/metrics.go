@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"writ/actors/entity"
+	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -75,6 +76,9 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	s, state := c.sources, c.sources.cfg.Meta()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
+	for _, name := range s.Declarations().Missing(state, nodev1.Definition_SOURCE) {
+		out <- prometheus.MustNewConstMetric(c.failing, prometheus.GaugeValue, 1, name)
+	}
 	for name, stored := range state.GetSources() {
 		gauge := func(desc *prometheus.Desc, value float64) {
 			out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, name)

@@ -70,6 +70,7 @@ type Sources struct {
 
 type parsed struct {
 	stored     *nodev1.Definition
+	declared   bool // the binary's declaration completes stored
 	definition *definition
 }
 
@@ -81,14 +82,14 @@ func extended(state *nodev1.MetaState) bool { return state.GetActiveFormat() >= 
 
 // definition is parse for a stored source, cached.
 func (s *Sources) definition(state *nodev1.MetaState, name string) (*definition, error) {
-	stored := state.GetSources()[name]
+	stored, declared := state.GetSources()[name], s.Declarations().Applies(state, name)
 	cached, _ := s.parsed.Load(name)
-	if p, ok := cached.(parsed); ok && p.stored.GetJson() == stored.GetJson() && p.stored.GetCreatedFormat() == stored.GetCreatedFormat() {
+	if p, ok := cached.(parsed); ok && p.stored.GetJson() == stored.GetJson() && p.stored.GetCreatedFormat() == stored.GetCreatedFormat() && p.declared == declared {
 		return p.definition, nil
 	}
-	d, err := s.parse(state, name, stored.GetJson())
+	d, err := s.parse(state, name, s.Declarations().Complete(state, name, stored.GetJson()))
 	if err == nil {
-		s.parsed.Store(name, parsed{stored, d})
+		s.parsed.Store(name, parsed{stored, declared, d})
 	}
 	return d, err
 }

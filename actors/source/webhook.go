@@ -29,6 +29,9 @@ func (s *Sources) Receive(ctx context.Context, name string, header http.Header, 
 		return nil, errStarting()
 	}
 	if state.GetSources()[name] == nil {
+		if s.Declarations()[name] != "" { // its sender must keep retrying
+			return nil, entity.Errorf(entity.NotExecuted, "the source is not defined yet").Retry(time.Minute)
+		}
 		return nil, errNoWebhook(name)
 	}
 	res, err := s.receive(ctx, state, name, header, body)
@@ -46,7 +49,7 @@ func errNoWebhook(name string) error {
 
 func (s *Sources) receive(ctx context.Context, state *nodev1.MetaState, name string, header http.Header, body []byte) (*writv1.SubmitResponse, error) {
 	d, err := s.definition(state, name)
-	if d.verifier == nil {
+	if d.system != "webhook" {
 		return nil, errNoWebhook(name)
 	}
 	var id string

@@ -180,7 +180,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Sink {{ $labels.sink }} is not ready
-          description: Its calls or its check fail, or a node lacks its connector or a secret. Run "writ sinks check {{ $labels.sink }}"; it names the node and the cause.
+          description: Its calls or its check fail, a node lacks its connector or a secret, or it is declared but not defined. Run "writ sinks check {{ $labels.sink }}"; it names the node and the cause.
       - alert: WritSinkPaused
         expr: max by (sink) (writ_sink_paused) == 1
         for: 1h

@@ -99,16 +99,19 @@ func canonical(text string) (string, error) {
 	if err := decode([]byte(text), &value); err != nil {
 		return "", err
 	}
+	text, err := encode(value)
+	if size := len(text) + 1; size > textMax { // with its line end
+		return "", fmt.Errorf("it has %d bytes, and the most is %d", size, textMax)
+	}
+	return text, err
+}
+
+func encode(value any) (string, error) {
 	var out strings.Builder
 	e := json.NewEncoder(&out)
 	e.SetEscapeHTML(false)
-	if err := e.Encode(value); err != nil {
-		return "", err
-	}
-	if out.Len() > textMax {
-		return "", fmt.Errorf("it has %d bytes, and the most is %d", out.Len(), textMax)
-	}
-	return strings.TrimSpace(out.String()), nil
+	err := e.Encode(value)
+	return strings.TrimSpace(out.String()), err
 }
 
 func stored(s *nodev1.MetaState, class nodev1.Definition_Class) *map[string]*nodev1.Definition {
@@ -146,7 +149,8 @@ func Change(s *nodev1.MetaState, class Class, req *nodev1.ChangeDefinitionsReque
 		case old == nil:
 			change.What = "created"
 		case old.GetJson() != text:
-			change.Consequences = class.Consequences(name, old.GetJson(), text)
+			declared := declarationsOf(class)
+			change.Consequences = class.Consequences(name, declared.Complete(s, name, old.GetJson()), declared.Complete(s, name, text))
 			res.Done = res.GetDone() && (req.GetConfirmed() || len(change.GetConsequences()) == 0)
 		}
 		next[name] = &nodev1.Definition{Json: text, Paused: paused, Revision: s.GetVersion() + 1, CreatedFormat: createdFormat(s, old)}
@@ -194,19 +198,23 @@ func accept(s *nodev1.MetaState, class Class, name, text string) (string, error)
 		return "", errors.New("a name has 1 to 64 letters, digits, '-', '_' or '.', and begins with a letter or a digit")
 	}
 	text, err := canonical(text)
-	if err == nil {
-		_, err = class.Describe(name, text, s)
+	if err != nil {
+		return "", err
+	}
+	declared := declarationsOf(class)
+	if _, err = class.Describe(name, declared.Complete(s, name, text), s); err != nil && declared[name] != "" && !declared.Applies(s, name) {
+		err = fmt.Errorf("%w; %s", err, notInEffect)
 	}
 	return text, err
 }
 
 // List describes definitions, in the order of their names, with what keeps them from
-// working on this node.
+// working on this node. It includes those that are declared and missing.
 func List(ctx context.Context, s *nodev1.MetaState, class Class, secrets func(string) (string, error), req *nodev1.ListDefinitionsRequest) ([]*nodev1.DefinitionInfo, error) {
-	all := *stored(s, req.GetClass())
-	names := slices.Sorted(maps.Keys(all))
+	names := slices.AppendSeq(declarationsOf(class).Missing(s, req.GetClass()), maps.Keys(*stored(s, req.GetClass())))
+	slices.Sort(names)
 	if name := req.GetName(); name != "" {
-		if all[name] == nil {
+		if !slices.Contains(names, name) {
 			return nil, errUndefined(s, req.GetClass(), name)
 		}
 		names = []string{name}
@@ -216,11 +224,7 @@ func List(ctx context.Context, s *nodev1.MetaState, class Class, secrets func(st
 	var checks sync.WaitGroup
 	var list []*nodev1.DefinitionInfo
 	for _, name := range names {
-		info, err := class.Describe(name, all[name].GetJson(), s)
-		if err != nil {
-			info = &nodev1.DefinitionInfo{Problems: []string{err.Error()}}
-		}
-		info.Name, info.Definition = name, all[name]
+		info := Describe(s, class, req.GetClass(), name)
 		for _, secret := range info.GetSecrets() {
 			if _, err := secrets(secret); err != nil {
 				info.Problems = append(info.Problems, err.Error())

@@ -61,6 +61,9 @@ func (m *sinkMetrics) Describe(out chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (m *sinkMetrics) Collect(out chan<- prometheus.Metric) {
 	m.node.Sinks.Probe() // a later scrape has the results
+	for _, name := range m.node.Sinks.Missing() {
+		out <- prometheus.MustNewConstMetric(m.ready, prometheus.GaugeValue, 0, name)
+	}
 	sinks := m.node.Sinks.Statuses()
 	if len(sinks) == 0 {
 		return

@@ -196,7 +196,7 @@ func (c *definitionAction[C]) list(ctx context.Context, std streams, admin nodev
 		table, lanes := newTable(std.out), c.lanes(ctx, admin)
 		fmt.Fprintln(table, "NAME\tTYPE\tSTATE\tTARGET")
 		for _, info := range list {
-			err = errors.Join(err, row(table, info.GetName(), info.GetType(), adminclient.DefinitionState(info, lanes), info.GetTarget()))
+			err = errors.Join(err, row(table, info.GetName(), or(info.GetType(), "-"), adminclient.DefinitionState(info, lanes), or(info.GetTarget(), "-")))
 		}
 		err = errors.Join(err, table.Flush())
 		printProblems(std.out, list)
@@ -220,11 +220,18 @@ func (c *definitionsShow[C]) Run(ctx context.Context, std streams, admin nodev1.
 	if c.JSON {
 		return printMessage(std.out, info)
 	}
+	if info.GetMissing() {
+		printProblems(std.out, list)
+		return nil
+	}
 	file := json.NewEncoder(std.out)
 	file.SetEscapeHTML(false)
 	file.SetIndent("", "  ")
 	if err := file.Encode(map[string]json.RawMessage{c.Name: json.RawMessage(info.GetDefinition().GetJson())}); err != nil {
 		return err
+	}
+	if text := info.GetEffectiveJson(); text != "" {
+		fmt.Fprintln(std.out, "with the binary's declaration:", text)
 	}
 	fmt.Fprintf(std.out, "state: %s\npromise: %s\n", adminclient.DefinitionState(info, c.lanes(ctx, admin)), oneLine(info.GetPromise()))
 	printProblems(std.out, list)

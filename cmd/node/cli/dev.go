@@ -28,11 +28,12 @@ import (
 
 // devCommand runs a whole cluster in one process.
 type devCommand struct {
-	Dir          string `default:"data/dev" type:"path" help:"Data directory. Each node uses a subdirectory."`
-	Nodes        int    `default:"3" help:"Number of nodes: 1, 3 or 5."`
-	BasePort     int    `default:"7400" help:"First port. The first node uses it for gRPC, and the next three for HTTP, gossip and Raft. Each further node's ports are 10 higher."`
-	Public       bool   `help:"Listen for gRPC and HTTP on all interfaces, not only on loopback. Needed to publish ports from a container."`
-	ReadyFile    string `type:"path" help:"Write the nodes' addresses to this JSON file once all shards are ready."`
+	Dir          string         `default:"data/dev" type:"path" help:"Data directory. Each node uses a subdirectory."`
+	Nodes        int            `default:"3" help:"Number of nodes: 1, 3 or 5."`
+	BasePort     int            `default:"7400" help:"First port. The first node uses it for gRPC, and the next three for HTTP, gossip and Raft. Each further node's ports are 10 higher."`
+	Public       bool           `help:"Listen for gRPC and HTTP on all interfaces, not only on loopback. Needed to publish ports from a container."`
+	ReadyFile    string         `type:"path" help:"Write the nodes' addresses to this JSON file once all shards are ready."`
+	Definitions  devDefinitions `embed:""`
 	browserFlags `embed:""`
 	clusterFlags `embed:""`
 	logFlags     `embed:""`
@@ -64,6 +65,10 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	if err := c.checkDir(); err != nil {
 		return err
 	}
+	wanted, err := c.Definitions.read()
+	if err != nil {
+		return err
+	}
 	if c.Cluster == "" {
 		c.Cluster = "dev"
 	}
@@ -85,7 +90,7 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 		return err
 	}
 	defer onHangUp(nodes...)()
-	if err := c.awaitUse(ctx, nodes, ready, std); err != nil {
+	if err := c.awaitUse(ctx, nodes, ready, wanted, std); err != nil {
 		if ctx.Err() != nil {
 			return nil // interrupted: to stop early is no failure
 		}
@@ -110,11 +115,17 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	}
 }
 
-// awaitUse waits until all shards serve, says so in the ready file, and waits until
-// the cluster has settled.
-func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, ready readyFile, std streams) error {
+// awaitUse waits until all shards serve, sets the definitions, says so in the ready file,
+// and waits until the cluster has settled.
+func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, ready readyFile, wanted []*nodev1.ChangeDefinitionsRequest, std streams) error {
 	if err := awaitReady(ctx, nodes, std.err); err != nil {
 		return err
+	}
+	// Without a token, even a look at the definitions would be logged as a refused call.
+	if c.Tokens == "" || c.Definitions != (devDefinitions{}) {
+		if err := define(ctx, std, ready.Nodes[0].GRPC, wanted); err != nil {
+			return err
+		}
 	}
 	if err := c.writeReadyFile(ready); err != nil {
 		return err

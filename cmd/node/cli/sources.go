@@ -24,6 +24,7 @@ type sourcesCommand struct {
 	Status sourceStatusCommand           `cmd:"" help:"Show a source's progress, and its problems: records that were unreadable or rejected."`
 	Retry  sourceRetryCommand            `cmd:"" help:"Pass the records of open problems through the current routes again. Exits with 1 if any is still unresolved."`
 	Forget sourceForgetCommand           `cmd:"" help:"Delete problems and their stored records. Also works after the source was removed."`
+	Send   sourceSendCommand             `cmd:"" help:"Sign a webhook with the source's secret and post it, as its sender would. Exits with 1 unless the status is 200."`
 	Seek   sourceSeekCommand             `cmd:"" help:"Choose where a stopped or paused source continues in its topic or table."`
 }
 

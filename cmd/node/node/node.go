@@ -61,6 +61,8 @@ type Node struct {
 	sinks    *sink.Set
 	sources  *source.Sources
 	secrets  connectors.Secrets
+	// metaChanged wakes resumeLanes.
+	metaChanged chan struct{}
 
 	healthDue *time.Timer   // of syncHealth
 	routesDue chan struct{} // of spreadRoutes
@@ -91,6 +93,9 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	cfg.Limits.fitOpenFiles(cfg.Logger)
 	cfg.Limits.fitMemory(cfg.Caps.Memory, cfg.Logger)
 	registry, err := source.NewRegistry(cfg.Kinds...)
+	if err == nil {
+		err = sink.CheckDeclarations(registry, cfg.connectors())
+	}
 	if err != nil {
 		return nil, fmt.Errorf("kinds: %w", err)
 	}
@@ -102,7 +107,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	}
 	n.local.MemoryCap = &caps.Cap{Name: "memory-max-mb", Max: cfg.Caps.Memory, Measure: n.local.MeasureMemory}
 	n.local.DiskCap = &caps.Cap{Name: "disk-max-mb", Max: cfg.Caps.Disk, Measure: n.local.StoredBytes}
-	n.admin = adminserver.New(n.local)
+	n.admin, n.metaChanged = adminserver.New(n.local), make(chan struct{}, 1)
 	n.healthDue, n.routesDue = time.NewTimer(0), make(chan struct{}, 1)
 	if err := n.open(); err != nil {
 		return nil, errors.Join(err, n.close(context.Background()))

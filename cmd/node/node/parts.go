@@ -39,6 +39,8 @@ func (n *Node) form(ctx context.Context) error {
 	n.local.SetParts(p)
 	n.wg.Go(func() { n.check(n.recordCorruption(p.Host.AwaitLogCorruption(ctx))) })
 	n.wg.Go(func() { n.watchMeta(ctx, p) })
+	n.wg.Go(func() { n.reportMissing(ctx) })
+	n.wg.Go(func() { n.resumeLanes(ctx, p) })
 	n.wg.Go(func() { n.journal.Run(ctx) })
 	n.wg.Go(func() { n.admin.ReleaseTimers(ctx, p) })
 	p.Agent.Run(ctx)
@@ -49,6 +51,10 @@ func (n *Node) form(ctx context.Context) error {
 func (n *Node) watchMeta(ctx context.Context, p *localnode.Parts) {
 	onChange(ctx, p.Meta.Changed, func() error {
 		n.checkStart()
+		select {
+		case n.metaChanged <- struct{}{}:
+		default:
+		}
 		n.routesChanged() // a destination may take events again
 		if err := n.local.AnnounceResumed(); err != nil {
 			n.log.Warn("cannot tell the old cluster's nodes that they are replaced", slog.Any("error", err))

@@ -2,13 +2,11 @@ package node
 
 import (
 	"log/slog"
-	"maps"
 
 	"google.golang.org/grpc"
 
 	"writ/actors/sink"
 	"writ/actors/source"
-	"writ/connectors/all"
 	"writ/internal/admin/auditlog"
 	"writ/internal/admin/guarantee"
 	adminserver "writ/internal/admin/server"
@@ -30,10 +28,8 @@ func (n *Node) openCatalog() {
 }
 
 func (n *Node) openSinks() {
-	known := all.Connectors()
-	maps.Copy(known, n.cfg.Connectors)
 	n.sinks = sink.NewSet(sink.Config{
-		Node: n.cfg.ID, Registry: n.local.Registry, Connectors: known, Secrets: n.secrets,
+		Node: n.cfg.ID, Registry: n.local.Registry, Connectors: n.cfg.connectors(), Secrets: n.secrets,
 		State: n.local.CurrentMeta, Clock: n.cfg.Clock, Count: n.metrics.CountSinkCall,
 	})
 }

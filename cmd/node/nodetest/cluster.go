@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -22,6 +23,7 @@ type Cluster struct {
 	tb      testing.TB
 	name    string
 	dir     string
+	secrets string // the nodes' directory of them
 	names   []string
 	members map[string]*member
 	kinds   func() []entity.Definer
@@ -44,6 +46,7 @@ func Start(tb testing.TB, size int, kinds func() []entity.Definer, changes ...fu
 	}
 	// A name of its own: the port of a killed node may go to another test's.
 	c := &Cluster{tb: tb, name: "test-" + client.NewKey(), dir: tb.TempDir(), members: map[string]*member{}, kinds: kinds, changes: changes}
+	c.secrets = filepath.Join(c.dir, "secrets")
 	for i := range size {
 		name := fmt.Sprint("n", i+1)
 		c.names, c.members[name] = append(c.names, name), &member{log: testnode.Logger(tb, name)}
@@ -128,13 +131,14 @@ func (c *Cluster) Restart(names ...string) {
 	for _, name := range names {
 		m := c.member(name, false)
 		cfg := testnode.Config(c.dir, c.name, name, c.names)
-		cfg.Kinds, cfg.Logger = c.kinds(), m.log
+		cfg.Kinds, cfg.Logger, cfg.Secrets = c.kinds(), m.log, c.secrets
 		for _, other := range c.running() {
 			cfg.Join = append(cfg.Join, c.Addresses(other).Gossip)
 		}
 		for _, change := range c.changes {
 			change(&cfg)
 		}
+		c.secrets = cfg.Secrets
 		m.running.Store(testnode.Start(c.tb, cfg))
 	}
 	for _, name := range names {

@@ -42,6 +42,9 @@ func Definitions(ctx context.Context, admin nodev1.AdminServiceClient, class nod
 			for _, seen := range views[i].GetDefinitions() {
 				if seen.GetName() == info.GetName() {
 					info.Warnings = append(info.Warnings, seen.GetWarnings()...)
+					if seen.GetEffectiveJson() != info.GetEffectiveJson() && seen.GetDefinition().GetRevision() == info.GetDefinition().GetRevision() {
+						info.Warnings = append(info.Warnings, "the nodes' binaries declare different settings for it: finish the deploy")
+					}
 				}
 			}
 		}
@@ -66,14 +69,25 @@ func problemsIn(view *nodev1.ListDefinitionsResponse, of *nodev1.DefinitionInfo)
 			return info.GetProblems()
 		}
 	}
+	if of.GetMissing() { // that node's binary does not declare it
+		return nil
+	}
 	return []string{"another revision of the definition is in use"}
+}
+
+// EffectiveJSON is the definition that the nodes use, with what their binary declares. It is empty
+// for one that is missing.
+func EffectiveJSON(info *nodev1.DefinitionInfo) string {
+	return cmp.Or(info.GetEffectiveJson(), info.GetDefinition().GetJson())
 }
 
 // DefinitionState says how a sink or a source is. lanes is empty for sources. A sink that
 // could send is not called ready while events for it stand still.
 func DefinitionState(info *nodev1.DefinitionInfo, lanes Survey) string {
 	var words []string
-	if info.GetDefinition().GetPaused() {
+	if info.GetMissing() {
+		words = append(words, "missing")
+	} else if info.GetDefinition().GetPaused() {
 		words = append(words, "paused")
 	} else if len(info.GetProblems()) > 0 {
 		words = append(words, "not ready")

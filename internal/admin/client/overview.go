@@ -153,7 +153,8 @@ func (o *Overview) definitions(ctx context.Context, admin nodev1.AdminServiceCli
 		// A node that is down is one concern, not one for each sink.
 		info.Problems = slices.DeleteFunc(info.GetProblems(), func(p string) bool { return strings.HasSuffix(p, noAnswer) })
 		if len(info.GetProblems()) > 0 {
-			o.add(Warning{Urgent: true, Title: fmt.Sprintf("The %s %s is not ready", noun, info.GetName()), Text: strings.Join(info.GetProblems(), "; ")})
+			state := map[bool]string{false: "not ready", true: "missing"}[info.GetMissing()]
+			o.add(Warning{Urgent: true, Title: fmt.Sprintf("The %s %s is %s", noun, info.GetName(), state), Text: strings.Join(info.GetProblems(), "; ")})
 		}
 		if len(info.GetWarnings()) > 0 {
 			o.add(Warning{Title: fmt.Sprintf("The %s %s needs attention", noun, info.GetName()), Text: strings.Join(info.GetWarnings(), "; ")})

@@ -121,5 +121,5 @@ func (s *Server) reachesAHandler(p *localnode.Parts, row *recordv1.Row) bool {
 		return true
 	}
 	sink, emitter := p.Meta.State().GetSinks()[row.GetDestination().GetKind()], s.Registry.Kind(row.GetSource().GetKind())
-	return sink != nil && !sink.GetPaused() && !row.GetCopy() && emitter != nil && emitter.Event("writ.sink.v1.Answer") != nil
+	return sink != nil && !sink.GetPaused() && !row.GetCopy() && emitter != nil && emitter.WantsAnswer(row.GetDestination().GetKind(), row.GetEvent().GetType())
 }

@@ -162,7 +162,11 @@ type DefinitionInfo struct {
 	// Why it does not work.
 	Problems []string `protobuf:"bytes,7,rep,name=problems,proto3" json:"problems,omitempty"`
 	// What needs attention although it works, such as an unsafe default of an earlier release.
-	Warnings      []string `protobuf:"bytes,8,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,8,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The node's binary declares it, but no operator has defined it. definition is unset.
+	Missing bool `protobuf:"varint,90,opt,name=missing,proto3" json:"missing,omitempty"`
+	// The definition laid over the binary's declaration. Empty if no declaration is in effect.
+	EffectiveJson string `protobuf:"bytes,91,opt,name=effective_json,json=effectiveJson,proto3" json:"effective_json,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -251,6 +255,20 @@ func (x *DefinitionInfo) GetWarnings() []string {
 		return x.Warnings
 	}
 	return nil
+}
+
+func (x *DefinitionInfo) GetMissing() bool {
+	if x != nil {
+		return x.Missing
+	}
+	return false
+}
+
+func (x *DefinitionInfo) GetEffectiveJson() string {
+	if x != nil {
+		return x.EffectiveJson
+	}
+	return ""
 }
 
 type ListDefinitionsRequest struct {
@@ -811,7 +829,7 @@ const file_writ_node_v1_definitions_proto_rawDesc = "" +
 	"\x11CLASS_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04SINK\x10\x01\x12\n" +
 	"\n" +
-	"\x06SOURCE\x10\x02\"\xf6\x01\n" +
+	"\x06SOURCE\x10\x02\"\xb7\x02\n" +
 	"\x0eDefinitionInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\n" +
@@ -822,7 +840,9 @@ const file_writ_node_v1_definitions_proto_rawDesc = "" +
 	"\apromise\x18\x05 \x01(\tR\apromise\x12\x18\n" +
 	"\asecrets\x18\x06 \x03(\tR\asecrets\x12\x1a\n" +
 	"\bproblems\x18\a \x03(\tR\bproblems\x12\x1a\n" +
-	"\bwarnings\x18\b \x03(\tR\bwarnings\"\x8c\x01\n" +
+	"\bwarnings\x18\b \x03(\tR\bwarnings\x12\x18\n" +
+	"\amissing\x18Z \x01(\bR\amissing\x12%\n" +
+	"\x0eeffective_json\x18[ \x01(\tR\reffectiveJson\"\x8c\x01\n" +
 	"\x16ListDefinitionsRequest\x124\n" +
 	"\x05class\x18\x01 \x01(\x0e2\x1e.writ.node.v1.Definition.ClassR\x05class\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +

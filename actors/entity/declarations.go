@@ -1,0 +1,143 @@
+package entity
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// declaration is the program's part of the definition of a sink or a source.
+type declaration struct{ name, settings string }
+
+// jsonObject holds what encoding/json decodes.
+type jsonObject = map[string]any
+
+// Sinks is for the runtime: the settings of the declared sinks, as JSON objects by name. The caller
+// must not change the map.
+func (r *Registry) Sinks() map[string]string { return r.sinks }
+
+// Sources is [Registry.Sinks] for sources. Their settings include their routes.
+func (r *Registry) Sources() map[string]string { return r.sources }
+
+// declare gathers the sinks and sources of all kinds.
+func (r *Registry) declare() (errs []error) {
+	sinks, sources := declarations{}, declarations{}
+	routes := map[[2]string][]jsonObject{} // by source and type of record
+	for _, kind := range slices.Sorted(maps.Keys(r.kinds)) {
+		def := r.kinds[kind]
+		for _, d := range def.sinks {
+			err := sinks.add(d.declaration)
+			if r.kinds[d.name] != nil {
+				err = errors.New("a kind has this name: give the sink another one")
+			}
+			if err != nil {
+				errs = append(errs, fmt.Errorf("kind %q: sink %q: %w", kind, d.name, err))
+			}
+		}
+		for _, command := range def.Commands() {
+			for _, declared := range def.Command(command).routes {
+				route, err := declared.to(kind, command)
+				if err = cmp.Or(sources.add(declared.source), err); err != nil {
+					errs = append(errs, fmt.Errorf("kind %q: source %q: %w", kind, declared.source.name, err))
+					continue
+				}
+				at := [2]string{declared.source.name, declared.recordType}
+				routes[at] = append(routes[at], route)
+			}
+		}
+	}
+	for at, list := range routes {
+		if err := addRoutes(sources[at[0]], at[1], list); err != nil {
+			errs = append(errs, fmt.Errorf("source %q: %w", at[0], err))
+		}
+	}
+	r.sinks, r.sources = sinks.texts(), sources.texts()
+	return errs
+}
+
+// declarations are settings by name.
+type declarations map[string]jsonObject
+
+func (all declarations) add(d declaration) error {
+	if !validKindName(d.name) || strings.ContainsAny(d.name[:1], "-_.") {
+		return errors.New("the name must be 1 to 64 letters, digits, '-', '_' or '.', and begin with a letter or a digit")
+	}
+	settings, err := parseObject(d.settings)
+	switch known := all[d.name]; {
+	case err != nil:
+		return fmt.Errorf("its settings: %w", err)
+	case len(known) == 0:
+		all[d.name] = settings
+	case len(settings) > 0 && !reflect.DeepEqual(known, settings):
+		return errors.New("it is declared twice with different settings: make them equal, or leave one empty")
+	}
+	return nil
+}
+
+func (all declarations) texts() map[string]string {
+	texts := make(map[string]string, len(all))
+	for name, settings := range all {
+		text, _ := json.Marshal(settings) // it was decoded from JSON
+		texts[name] = string(text)
+	}
+	return texts
+}
+
+func parseObject(text string) (object jsonObject, err error) {
+	text = cmp.Or(strings.TrimSpace(text), "{}")
+	if err := json.Unmarshal([]byte(text), new(json.RawMessage)); err != nil {
+		return nil, fmt.Errorf("not valid JSON: %w", err)
+	}
+	d := json.NewDecoder(strings.NewReader(text))
+	d.UseNumber()
+	if d.Decode(&object) != nil || object == nil {
+		return nil, errors.New("write a JSON object, {…}")
+	}
+	return object, nil
+}
+
+func (r sourceRoute) to(kind, command string) (jsonObject, error) {
+	route, err := parseObject(r.text)
+	if err == nil && (route["kind"] != nil || route["command"] != nil) {
+		err = errors.New(`leave out "kind" and "command": they are those of the handler`)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("route %q: %w", r.recordType, err)
+	}
+	route["kind"], route["command"] = kind, command
+	return route, nil
+}
+
+func addRoutes(settings jsonObject, recordType string, list []jsonObject) error {
+	if settings["routes"] == nil {
+		settings["routes"] = jsonObject{}
+	}
+	routes, ok := settings["routes"].(jsonObject)
+	switch {
+	case !ok:
+		return errors.New(`"routes" in its settings must be a JSON object`)
+	case routes[recordType] != nil:
+		return fmt.Errorf("type %q has a route both in its settings and at a handler: keep one", recordType)
+	case len(list) == 1:
+		routes[recordType] = list[0]
+		return nil
+	}
+	var conditional, others []jsonObject
+	for _, route := range list {
+		if route["when"] != nil {
+			conditional = append(conditional, route)
+		} else {
+			others = append(others, route)
+		}
+	}
+	if len(others) > 1 {
+		return fmt.Errorf(`type %q has %d routes without "when", and only one could apply`, recordType, len(others))
+	}
+	routes[recordType] = append(conditional, others...)
+	return nil
+}

@@ -1,0 +1,217 @@
+package entity
+
+import (
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// Sink declares that a kind with state S sends requests Q to an external system, which replies
+// with A. The kind's definition must call [Sink.OnAnswer] or [Sink.WithoutAnswer].
+type Sink[S, Q, A proto.Message] struct {
+	declared[S]
+	name, settings string
+	use            *sinkUse
+}
+
+// sinkUse is shared by the copies of a Sink.
+type sinkUse struct{ attached, answered atomic.Bool }
+
+// NewSink declares a sink, for the kind that sends to it. settings is the part of the sink's JSON
+// definition that is the same in every cluster, and may be empty. The operator's definition adds
+// the rest, usually an address and a secret.
+//
+//	var Charges = entity.NewSink[*v1.Charge, *v1.Receipt](Subscriptions, "processor",
+//		`{"http": {"key_window": "24h", "declined": [402]}}`)
+//
+// To send several types of request to one sink, or from several kinds, declare it for each. Their
+// settings must be equal or empty. If the reply is not JSON or is of no interest, let A be a message
+// without fields, such as *emptypb.Empty.
+func NewSink[Q, A, S proto.Message](kind Name[S], name, settings string) Sink[S, Q, A] {
+	return Sink[S, Q, A]{declared[S]{kind}, name, settings, &sinkUse{}}
+}
+
+// Name is the name under which the operator defines the sink.
+func (d Sink[S, Q, A]) Name() string { return d.name }
+
+// MaxAnsweredRequest is the size in bytes up to which a sink's answer repeats its request.
+const MaxAnsweredRequest = 64 << 10
+
+// Emit sends a request, as [Context.Emit] does. Requests with the same id, which is usually that of
+// the emitter, are sent in order.
+func (d Sink[S, Q, A]) Emit(c *Context, id string, request Q) {
+	d.admit(c, request)
+	c.Emit(To(d.name, id), request)
+}
+
+// EmitWithKey is Emit with the idempotency key of [Context.EmitWithKey].
+func (d Sink[S, Q, A]) EmitWithKey(c *Context, id string, request Q, key string) {
+	d.admit(c, request)
+	c.EmitWithKey(To(d.name, id), request, key)
+}
+
+// admit aborts a handler whose request would be sent without its settings, or lose its answer.
+func (d Sink[S, Q, A]) admit(c *Context, request Q) {
+	switch {
+	case c.self.Kind != d.Kind():
+		c.fail(fmt.Errorf("sink %s is declared for kind %q: declare it for %q too", d.name, d.kind, c.self.Kind))
+	case !d.use.attached.Load():
+		c.fail(fmt.Errorf("kind %q emits to sink %s, but its definition calls neither OnAnswer nor WithoutAnswer", d.kind, d.name))
+	case d.use.answered.Load() && proto.Size(request) > MaxAnsweredRequest:
+		c.fail(OverLimit("request to sink "+d.name, "of a request that is answered", proto.Size(request), MaxAnsweredRequest))
+	}
+}
+
+// Answer is the outcome of one request to a sink.
+type Answer[Q, A proto.Message] struct {
+	Request Q
+	// Reply is the receiver's JSON body, without the fields that A lacks. It is never nil. It is
+	// empty if there is no body, or if the body of a declined request is not an A.
+	Reply A
+	// Declined is nil if the receiver took the request. Otherwise the request had no effect, will
+	// not be repeated, and Declined says why.
+	Declined error
+	// Settled means that the reply was lost, and an operator decided the outcome. There is no body.
+	Settled bool
+	// ID is the id or the idempotency key under which the receiver knows the request.
+	ID string
+	// The reply as it came. The names of headers are in lower case.
+	Status  int
+	Headers map[string]string
+	Body    []byte
+}
+
+// OnAnswer defines the handler that gets exactly one answer for each request. It is an event
+// handler. Temporary failures and broken setups do not reach it: the sink retries, or parks the request.
+//
+// If the receiver took a request but its body is not an A, the answer is parked until a deploy can read it.
+func (d Sink[S, Q, A]) OnAnswer(k *Kind[S], fn func(*Context, S, Answer[Q, A]) error) {
+	if fn == nil {
+		k.def.wrong("the answer handler of sink %s is nil", d.name)
+	}
+	d.use.answered.Store(true)
+	d.attach(k, func(c *Context, s proto.Message, raw *sinkv1.Answer) error {
+		answer, err := decodeAnswer[Q, A](raw)
+		if err != nil {
+			return c.Reject(FailedPrecondition, "UNREADABLE_ANSWER", "the answer of sink %s to call %s cannot be read: %v", d.name, raw.GetEventId(), err)
+		}
+		return fn(c, s.(S), answer)
+	})
+}
+
+// WithoutAnswer takes the place of OnAnswer if the kind need not hear the outcome. A request that
+// the receiver declines then parks its lane.
+func (d Sink[S, Q, A]) WithoutAnswer(k *Kind[S]) { d.attach(k, nil) }
+
+func (d Sink[S, Q, A]) attach(k *Kind[S], answer answerFunc) {
+	var request Q
+	var reply A
+	def := k.def
+	if def.registered.Load() {
+		panic(fmt.Sprintf("entity: sink %s is attached after kind %q was registered: define all of a kind before NewRegistry", d.name, def.name))
+	}
+	d.belongs(k, request)
+	if !linked(messageType(request)) || !linked(messageType(reply)) {
+		def.wrong("the request and the reply of sink %s must be generated messages that are linked into the program", d.name)
+		return
+	}
+	call := sinkCall{d.name, proto.MessageName(request)}
+	if _, twice := def.calls[call]; twice {
+		def.wrong("request %s to sink %s is defined twice", call.request, d.name)
+	}
+	if def.calls == nil {
+		def.calls = map[sinkCall]answerFunc{}
+	}
+	def.calls[call], def.sinks = answer, append(def.sinks, sinkDeclaration{declaration{d.name, d.settings}, call.request, proto.MessageName(reply)})
+	if answer != nil {
+		def.answers = &Handler{Type: messageType((*sinkv1.Answer)(nil)), call: def.answer}
+	}
+	d.use.attached.Store(true)
+}
+
+type sinkDeclaration struct {
+	declaration
+	request, reply protoreflect.FullName
+}
+
+// SinkMessages are the full names of the requests and replies of the kind's declared sinks.
+func (d *Definition) SinkMessages() (names []string) {
+	for _, s := range d.sinks {
+		names = append(names, string(s.request), string(s.reply))
+	}
+	return names
+}
+
+// sinkCall is one type of request to one sink.
+type sinkCall struct {
+	sink    string
+	request protoreflect.FullName
+}
+
+type answerFunc func(c *Context, state proto.Message, raw *sinkv1.Answer) error
+
+const answerEvent = "writ.sink.v1.Answer"
+
+// WantsAnswer is for the runtime: it reports whether the kind is told the outcome of a request.
+func (d *Definition) WantsAnswer(sink, request string) bool {
+	if answer, declared := d.calls[sinkCall{sink, protoreflect.FullName(request)}]; declared {
+		return answer != nil
+	}
+	return d.events[answerEvent] != nil
+}
+
+// answer passes an answer to the handler of its request, or else to that of all answers.
+func (d *Definition) answer(c *Context, state, event proto.Message) (proto.Message, error) {
+	raw := event.(*sinkv1.Answer)
+	call := sinkCall{c.source.Kind, raw.GetEvent().MessageName()}
+	if answer := d.calls[call]; answer != nil {
+		return nil, answer(c, state, raw)
+	}
+	if h := d.events[answerEvent]; h != nil {
+		return h.call(c, state, event)
+	}
+	return nil, c.Reject(NotFound, "UNKNOWN_ANSWER", "kind %q does not handle the answers of sink %s to %s", d.name, call.sink, call.request)
+}
+
+func decodeAnswer[Q, A proto.Message](raw *sinkv1.Answer) (a Answer[Q, A], err error) {
+	a = Answer[Q, A]{
+		Request: messageType(a.Request).New().Interface().(Q), Reply: messageType(a.Reply).New().Interface().(A),
+		Declined: whyDeclined(raw), Settled: raw.GetSettled(), ID: raw.GetEventId(),
+		Status: int(raw.GetStatus()), Headers: raw.GetHeaders(), Body: raw.GetBody(),
+	}
+	if raw.GetCut() && len(raw.GetBody())+len(raw.GetEvent().GetValue()) == 0 {
+		return a, errors.New("its request and its reply did not fit into a record")
+	}
+	if err := proto.Unmarshal(raw.GetEvent().GetValue(), a.Request); err != nil {
+		return a, fmt.Errorf("its request is not a %s: %w", proto.MessageName(a.Request), err)
+	}
+	DropReserved(a.Request)
+	if len(a.Body) == 0 || a.Reply.ProtoReflect().Descriptor().Fields().Len() == 0 {
+		return a, nil
+	}
+	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(a.Body, a.Reply); err != nil {
+		if a.Declined == nil {
+			return a, fmt.Errorf("the call took effect, but its body is not a %s (%w): deploy a reply type that fits, or one without fields, and replay the lane", proto.MessageName(a.Reply), err)
+		}
+		proto.Reset(a.Reply)
+	}
+	return a, nil
+}
+
+func whyDeclined(raw *sinkv1.Answer) error {
+	switch {
+	case raw.GetTaken():
+		return nil
+	case raw.GetSettled():
+		return errors.New("an operator gave up the call")
+	case raw.GetStatus() != 0:
+		return fmt.Errorf("the receiver declined the call with status %d", raw.GetStatus())
+	}
+	return errors.New("the receiver declined the call, or the sink discarded it")
+}

@@ -1,0 +1,169 @@
+package entitytest
+
+import (
+	"cmp"
+	"encoding/json"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors"
+	"writ/actors/entity"
+	"writ/actors/source"
+	"writ/connectors"
+	"writ/internal/api/gateway"
+	"writ/internal/definitions"
+	"writ/internal/format"
+	nodev1 "writ/proto/writ/node/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// Serve is [World.Sink] for a declared sink. answer returns the receiver's reply, which may be nil,
+// and its HTTP status: 2xx takes the request, and 4xx declines it. If the sink lists its "declined"
+// statuses, any other fails the test, because a node would not pass it to the handler.
+func Serve[S, Q, A proto.Message](w *World, sink entity.Sink[S, Q, A], answer func(Q) (reply A, status int)) *Receiver {
+	w.t.Helper()
+	return w.Sink(sink.Name(), func(e connectors.Event) *sinkv1.Answer {
+		var zero Q
+		request := zero.ProtoReflect().New().Interface().(Q)
+		if raw, ok := any(request).(*sinkv1.Request); ok {
+			raw.Method, raw.Path, raw.Headers, raw.Body = e.Method, e.Path, e.Headers, e.Body
+		} else if e.Type != string(proto.MessageName(zero)) || protojson.Unmarshal(e.Body, request) != nil {
+			w.t.Errorf("sink %s got a %s, not a %s: to serve several types of request, use World.Sink", sink.Name(), e.Type, proto.MessageName(zero))
+			return nil
+		}
+		reply, status := answer(request)
+		if status/100 != 2 && !w.outside.declines(sink.Name(), status) {
+			w.t.Errorf("sink %s does not take status %d as a decision, so a node would retry or park the request; to simulate an outage, use World.Hold", sink.Name(), status)
+		}
+		a := &sinkv1.Answer{Taken: status/100 == 2, Status: uint32(status)}
+		if reply.ProtoReflect().IsValid() {
+			a.Body, _ = protojson.MarshalOptions{UseProtoNames: true}.Marshal(reply) // without a body, the test's own checks fail
+		}
+		return a
+	})
+}
+
+// DefineSinks loads the JSON text of a definition file. Subscriptions, tenants and "discard" take
+// effect. The connectors are neither checked nor used: each sink has a receiver that takes
+// everything, unless [World.Sink] or [Serve] gives it another.
+func (w *World) DefineSinks(file string) {
+	w.t.Helper()
+	texts, err := definitions.Parse([]byte(file))
+	w.must(err)
+	maps.Copy(w.outside.sinks, texts)
+	w.outside.publish(w.node.Load().registry)
+	state := w.outside.state.Load()
+	for _, name := range slices.Sorted(maps.Keys(texts)) {
+		if _, err := w.node.Load().sinks.Describe(name, state.GetSinks()[name].GetJson(), state); err != nil {
+			w.t.Fatalf("sink %q: %v", name, err)
+		}
+	}
+}
+
+// simulated is the part of a sink's definition that a world keeps.
+type simulated struct {
+	Subscribe json.RawMessage `json:"subscribe,omitempty"`
+	Tenants   json.RawMessage `json:"tenants,omitempty"`
+	Discard   json.RawMessage `json:"discard,omitempty"`
+	Receiver  string          `json:"receiver"`
+}
+
+// publish completes the sinks' definitions with the declarations of the kinds that are about to run.
+func (o *outside) publish(registry *entity.Registry) {
+	state := proto.CloneOf(o.state.Load())
+	state.Sinks = map[string]*nodev1.Definition{}
+	for name, text := range o.sinks {
+		complete := []byte(definitions.Declarations(registry.Sinks()).Complete(&nodev1.MetaState{ActiveFormat: format.Max}, name, text))
+		var all struct {
+			simulated
+			HTTP struct{ Declined []int }
+		}
+		_ = json.Unmarshal(complete, &all) // DefineSinks reports what matters
+		o.declined.Store(name, all.HTTP.Declined)
+		all.Receiver = name
+		kept, _ := json.Marshal(all.simulated) // it was decoded from JSON
+		if state.Sinks[name] = o.state.Load().GetSinks()[name]; state.GetSinks()[name].GetJson() != string(kept) {
+			state.Sinks[name] = &nodev1.Definition{Json: string(kept), Revision: state.GetSinks()[name].GetRevision() + 1}
+		}
+	}
+	o.state.Store(state)
+}
+
+func (o *outside) declines(sink string, status int) bool {
+	listed, _ := o.declined.Load(sink)
+	if statuses := listed.([]int); statuses != nil {
+		return slices.Contains(statuses, status)
+	}
+	return status/100 == 4
+}
+
+// DefineSources loads the JSON text of a definition file, and fails the test if a node would refuse
+// it. Only sources of webhooks run in a world. They need no secret files.
+func (w *World) DefineSources(file string) {
+	w.t.Helper()
+	texts, err := definitions.Parse([]byte(file))
+	w.must(err)
+	w.defineSources(texts)
+}
+
+func (w *World) defineSources(texts map[string]string) {
+	w.t.Helper()
+	w.outside.sources.Version++
+	_, err := definitions.Change(w.outside.sources, w.sources(), &nodev1.ChangeDefinitionsRequest{Class: nodev1.Definition_SOURCE, Set: texts, Confirmed: true})
+	w.must(err)
+}
+
+// Webhook signs a webhook and passes it through a source's routes, as a node does. headers are
+// further ones, as "Name: value". A source that is declared in code needs no definition.
+//
+// The error is nil if the webhook is executed, was executed before, or is ignored. It is an
+// *entity.Rejection if the handler rejects the command, and otherwise what the sender would be told.
+func (w *World) Webhook(name, id, body string, headers ...string) error {
+	w.t.Helper()
+	sources, state := w.sources(), w.outside.sources
+	if state.GetSources()[name] == nil {
+		if sources.Declarations()[name] == "" {
+			w.t.Fatalf("source %q is neither declared by a route of a command nor defined by DefineSources", name)
+		}
+		w.defineSources(map[string]string{name: `{"webhook": {"secret": "secret:entitytest"}}`})
+	}
+	header, err := source.Sign(sources.Declarations().Complete(state, name, state.GetSources()[name].GetJson()), anySecret, id, []byte(body), headers)
+	if err != nil {
+		w.t.Fatalf("source %q: %v", name, err)
+	}
+	answer, err := sources.Receive(w.t.Context(), name, header, []byte(body))
+	if rejection := gateway.RejectionOf(answer); rejection != nil {
+		return rejection
+	}
+	return err
+}
+
+func (w *World) sources() *source.Sources {
+	limits := actors.DefaultLimits()
+	return source.New(source.Config{
+		Registry: w.node.Load().registry, Service: w.network.entities, Forwarder: w.network, Secrets: anySecret,
+		Meta: func() *nodev1.MetaState { return w.outside.sources }, Leads: func(entity.Ref) bool { return true },
+		Window: func(_ *nodev1.Contract, def *entity.Definition) time.Duration {
+			return cmp.Or(def.Window(), defaultWindow)
+		},
+		Limits: source.Limits{Message: min(limits.Command, limits.Event), ID: limits.Name, Rows: limits.Rows, Entries: limits.Entries},
+		Logger: slog.New(logHandler{journal: w.journal}),
+	})
+}
+
+const defaultWindow = 24 * time.Hour
+
+// anySecret has the same key for every name, and none that is being rotated.
+func anySecret(name string) (string, error) {
+	if strings.HasSuffix(name, ".old") {
+		return "", fs.ErrNotExist
+	}
+	return "ZW50aXR5dGVzdC1zaWduaW5nLWtleQ==", nil
+}

@@ -1,0 +1,60 @@
+package sink
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"writ/actors/entity"
+	"writ/connectors"
+	"writ/internal/definitions"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Declarations implements definitions.Declarer.
+func (s *Set) Declarations() definitions.Declarations { return s.cfg.Registry.Sinks() }
+
+// Missing are the declared sinks that are not defined.
+func (s *Set) Missing() []string {
+	return s.Declarations().Missing(s.view().state, nodev1.Definition_SINK)
+}
+
+// CheckDeclarations finds the mistakes in declared sinks that no definition could make up for.
+func CheckDeclarations(registry *entity.Registry, known map[string]connectors.Open) error {
+	s := &Set{cfg: Config{Registry: registry, Connectors: known}}
+	var errs []error
+	for _, name := range slices.Sorted(maps.Keys(registry.Sinks())) {
+		if err := s.checkDeclaration(registry.Sinks()[name]); err != nil {
+			errs = append(errs, fmt.Errorf("sink %q: %w", name, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (s *Set) checkDeclaration(text string) error {
+	d, err := s.parsePart(text)
+	if err == nil {
+		err = s.checkNames(d)
+	}
+	if err != nil || d.connector == "" {
+		return err
+	}
+	connector, err := s.cfg.Connectors[d.connector]([]byte(d.settings), definitions.Secrets(""))
+	if err == nil {
+		connector.Close()
+	} else if _, wrong := errors.AsType[*connectors.SettingError](err); wrong {
+		return fmt.Errorf("%s: %w", d.connector, err)
+	}
+	return nil
+}
+
+// AwaitsDefinition reports whether a lane is parked because its destination was neither a kind nor
+// a sink. Lanes store these reasons, so they must stay as they are.
+func AwaitsDefinition(destination string, lane *recordv1.Lane) bool {
+	reason, ok := strings.CutPrefix(lane.GetReason(), nodev1.Refusal_UNKNOWN_KIND.String()+": the ")
+	_, reason, _ = strings.Cut(reason, " ") // "kind" or "sink"
+	return ok && lane.GetStatus() == recordv1.Lane_PARKED && strings.HasPrefix(reason, fmt.Sprintf("%q is not defined on node ", destination))
+}

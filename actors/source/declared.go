@@ -1,0 +1,79 @@
+package source
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"writ/actors/entity"
+	"writ/connectors"
+	"writ/connectors/webhook"
+	"writ/internal/definitions"
+)
+
+// Declarations implements definitions.Declarer.
+func (s *Sources) Declarations() definitions.Declarations { return s.cfg.Registry.Sources() }
+
+// checkDeclarations finds the mistakes in declared sources that no definition could make up for.
+func checkDeclarations(registry *entity.Registry) error {
+	var errs []error
+	for _, name := range slices.Sorted(maps.Keys(registry.Sources())) {
+		if err := checkDeclaration(registry, registry.Sources()[name]); err != nil {
+			errs = append(errs, fmt.Errorf("source %q: %w", name, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func checkDeclaration(registry *entity.Registry, text string) error {
+	var given settings
+	if err := connectors.Decode([]byte(text), &given); err != nil {
+		return err
+	}
+	if d := new(definition); len(given.Webhook)+len(given.Kafka)+len(given.Postgres) > 0 {
+		if err, wrong := errors.AsType[*connectors.SettingError](d.open(given, definitions.Secrets(""))); wrong {
+			return fmt.Errorf("%q: %w", d.system, err)
+		}
+	}
+	var routes map[string]json.RawMessage
+	if err := json.Unmarshal(given.Routes, &routes); err != nil {
+		return err
+	}
+	for _, t := range slices.Sorted(maps.Keys(routes)) {
+		if _, err := parseRoutes(routes[t], registry, false); err != nil {
+			return fmt.Errorf("route %q: %w", t, err)
+		}
+	}
+	return nil
+}
+
+// Sign makes the headers with which the sender of a source would post a webhook now. definition is
+// the source's complete one, and more are further headers, as "Name: value".
+func Sign(definition string, secrets connectors.Secrets, id string, body []byte, more []string) (http.Header, error) {
+	var given settings
+	if err := connectors.Decode([]byte(definition), &given); err != nil || given.Webhook == nil {
+		return nil, errors.New("it is not defined as a source of webhooks")
+	}
+	verifier, err := webhook.OpenVerifier(given.Webhook, secrets)
+	if err != nil {
+		return nil, err
+	}
+	header, err := verifier.Sign(id, body, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	header.Set("Content-Type", "application/json")
+	for _, line := range more {
+		name, value, ok := strings.Cut(line, ":")
+		if !ok {
+			return nil, fmt.Errorf(`header %.64q: write it as "Name: value"`, line)
+		}
+		header.Set(strings.TrimSpace(name), strings.TrimSpace(value))
+	}
+	return header, nil
+}

@@ -1,0 +1,56 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"os"
+
+	adminclient "writ/internal/admin/client"
+	"writ/internal/definitions"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// devDefinitions are the files of definitions that dev loads.
+type devDefinitions struct {
+	SinkFile   string `name:"sinks" type:"path" placeholder:"FILE" help:"Set the sinks in this JSON file at the start, as \"writ sinks set --yes\" does. With --tokens, it uses the token in WRIT_TOKEN."`
+	SourceFile string `name:"sources" type:"path" placeholder:"FILE" help:"Set the sources in this JSON file at the start."`
+}
+
+// read returns a request for sinks and one for sources. Either may set nothing.
+func (d devDefinitions) read() ([]*nodev1.ChangeDefinitionsRequest, error) {
+	requests := []*nodev1.ChangeDefinitionsRequest{{Class: nodev1.Definition_SINK, Confirmed: true}, {Class: nodev1.Definition_SOURCE, Confirmed: true}}
+	for i, path := range []string{d.SinkFile, d.SourceFile} {
+		if path == "" {
+			continue
+		}
+		file, err := os.ReadFile(path)
+		if err == nil {
+			requests[i].Set, err = definitions.Parse(file)
+		}
+		if err != nil {
+			return nil, usage("--%ss %s: %w", definitions.Noun(requests[i].GetClass()), path, err)
+		}
+	}
+	return requests, nil
+}
+
+// define sets the definitions, and says which ones do not work or are still missing.
+func define(ctx context.Context, std streams, address string, requests []*nodev1.ChangeDefinitionsRequest) error {
+	cluster := adminclient.NewCluster(adminclient.Config{Addresses: []string{address}, Token: os.Getenv("WRIT_TOKEN")})
+	defer cluster.Close()
+	for _, req := range requests {
+		noun := definitions.Noun(req.GetClass())
+		if len(req.GetSet()) > 0 {
+			res, err := cluster.Admin().ChangeDefinitions(ctx, req)
+			if err != nil {
+				return fmt.Errorf("--%ss: %w", noun, adminclient.Readable(err))
+			}
+			for _, change := range res.GetChanges() {
+				fmt.Fprintf(std.err, "%s %s is %s\n", noun, change.GetName(), change.GetWhat())
+			}
+		}
+		list, _ := adminclient.Definitions(ctx, cluster.Admin(), req.GetClass(), "", false) // the cluster serves, whatever comes of this
+		printProblems(std.err, list)
+	}
+	return nil
+}

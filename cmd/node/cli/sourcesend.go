@@ -1,0 +1,75 @@
+package cli
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"writ/actors/source"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/definitions"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// sourceSendCommand stands in for the sender of a source's webhooks.
+type sourceSendCommand struct {
+	target  `embed:""`
+	Name    string   `arg:"" help:"Name of the source."`
+	Data    string   `required:"" placeholder:"{...}" help:"The webhook's body. Use @FILE to read it from a file."`
+	Secrets string   `required:"" env:"WRIT_SECRETS" type:"path" placeholder:"DIR" help:"Directory that holds the source's signing secret."`
+	ID      string   `name:"id" help:"The webhook's id. Repeat one to send a retry. Default: a new one."`
+	Header  []string `sep:"none" placeholder:"NAME:VALUE" help:"A further header, such as the one that names the webhook's type."`
+	HTTP    string   `name:"http" default:"127.0.0.1:7401" placeholder:"ADDR" help:"Where a node takes webhooks, as host:port or https://host:port."`
+}
+
+const sendTimeout = time.Minute
+
+// Run implements the subcommand.
+func (c *sourceSendCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	if c.Name == "" {
+		return usage("the name is empty")
+	}
+	if path, ok := strings.CutPrefix(c.Data, "@"); ok {
+		body, err := os.ReadFile(path)
+		if err != nil {
+			return usage("--data: %w", err)
+		}
+		c.Data = string(body)
+	}
+	list, err := admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: nodev1.Definition_SOURCE, Name: c.Name})
+	if err != nil {
+		return err
+	}
+	if !strings.Contains(c.HTTP, "://") {
+		c.HTTP = "http://" + c.HTTP
+	}
+	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, strings.TrimSuffix(c.HTTP, "/")+"/in/"+c.Name, strings.NewReader(c.Data))
+	if err != nil {
+		return usage("--http: %w", err)
+	}
+	id := or(c.ID, "msg_"+rand.Text())
+	if req.Header, err = source.Sign(adminclient.EffectiveJSON(list.GetDefinitions()[0]), definitions.Secrets(c.Secrets), id, []byte(c.Data), c.Header); err != nil {
+		return fmt.Errorf("source %s: %w", c.Name, err)
+	}
+	secure, err := c.config()
+	if err != nil {
+		return err
+	}
+	res, err := (&http.Client{Transport: &http.Transport{TLSClientConfig: secure, DisableKeepAlives: true}}).Do(req)
+	if err != nil {
+		return fmt.Errorf("it is not known whether the webhook was executed; to retry, add --id %s: %w", id, err)
+	}
+	defer res.Body.Close()
+	fmt.Fprintf(std.err, "webhook %s: %s\n", id, res.Status)
+	if _, err := io.Copy(std.out, res.Body); err != nil || res.StatusCode == http.StatusOK {
+		return err
+	}
+	return errSilent
+}

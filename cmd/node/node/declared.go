@@ -1,0 +1,108 @@
+package node
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"writ/actors/sink"
+	"writ/connectors"
+	"writ/connectors/all"
+	"writ/internal/definitions"
+	"writ/internal/localnode"
+	"writ/internal/protoref"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+func (c Config) connectors() map[string]connectors.Open {
+	known := all.Connectors()
+	maps.Copy(known, c.Connectors)
+	return known
+}
+
+// reportMissing logs the declared sinks and sources that are not defined, once the node knows the definitions.
+func (n *Node) reportMissing(ctx context.Context) {
+	state := n.local.CurrentMeta()
+	for ; state == nil && len(n.sinks.Declarations())+len(n.sources.Declarations()) > 0; state = n.local.CurrentMeta() {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(unreadyCheck):
+		}
+	}
+	report := func(class definitions.Class, declared definitions.Declarations, of nodev1.Definition_Class) {
+		for _, name := range declared.Missing(state, of) {
+			n.log.Warn("a declared "+definitions.Noun(of)+" is missing", slog.String("name", name),
+				slog.String("problem", definitions.Describe(state, class, of, name).GetProblems()[0]))
+		}
+	}
+	report(n.sinks, n.sinks.Declarations(), nodev1.Definition_SINK)
+	report(n.sources, n.sources.Declarations(), nodev1.Definition_SOURCE)
+}
+
+const (
+	// resumeRest is how many times longer than a pass the rest after it is: a shard may have very
+	// many lanes that are parked for other reasons.
+	resumeRest = 50
+	// resumedAtOnce is the number of lanes whose records may share a commit.
+	resumedAtOnce = 128
+)
+
+// resumeLanes resumes the lanes that were parked because their sink was not defined. It looks when
+// the names of the sinks change, and now and then for what it missed: a lane that was just being
+// parked, or a shard that had another leader.
+func (n *Node) resumeLanes(ctx context.Context, p *localnode.Parts) {
+	var names []string
+	again := time.NewTimer(retryInterval)
+	defer again.Stop()
+	for {
+		due := false
+		select {
+		case <-ctx.Done():
+			return
+		case <-again.C:
+			due = true
+		case <-n.metaChanged:
+		}
+		before := names
+		if names = slices.Sorted(maps.Keys(n.local.CurrentMeta().GetSinks())); !due && slices.Equal(names, before) {
+			continue
+		}
+		var reading time.Duration
+		for _, r := range n.local.Replicas() {
+			if store := r.Store(); len(names) > 0 && store != nil && r.Leadership() != nil {
+				reading += n.resumeShard(ctx, p, r.Shard(), store)
+			}
+		}
+		again.Reset(max(retryInterval, resumeRest*reading))
+	}
+}
+
+// resumeShard returns the time that it spent reading. What fails is left to the next pass, and
+// stays listed as parked until then.
+func (n *Node) resumeShard(ctx context.Context, p *localnode.Parts, shard uint32, store *persistence.Store) (reading time.Duration) {
+	for at := (persistence.LaneName{}); ctx.Err() == nil; {
+		began := time.Now()
+		page, err := store.LanesOf(persistence.StandingLanes, at, resumedAtOnce)
+		if reading += time.Since(began); err != nil || len(page) == 0 {
+			break
+		}
+		var resuming sync.WaitGroup
+		for _, l := range page {
+			if at = l.LaneName; sink.AwaitsDefinition(l.Destination.Kind, l.Lane) && n.sinks.Find(l.Destination.Kind) == nil {
+				resuming.Go(func() {
+					_ = p.Runtime.UpdateLane(ctx, shard, &recordv1.LaneUpdate{
+						Source: protoref.Of(l.Source), Destination: protoref.Of(l.Destination), Change: &recordv1.LaneUpdate_Resume{Resume: true},
+					})
+				})
+			}
+		}
+		resuming.Wait()
+	}
+	return reading
+}

@@ -1,0 +1,144 @@
+package definitions
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"writ/internal/format"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Declarations are the parts of definitions that a binary supplies, as JSON objects by name. They
+// are never stored: each node lays the stored definition over its own binary's declaration.
+type Declarations map[string]string
+
+// Declarer is a [Class] of which the binary may declare some. The methods of a Class get
+// definitions that are complete.
+type Declarer interface {
+	Declarations() Declarations
+}
+
+func declarationsOf(class Class) Declarations {
+	if d, ok := class.(Declarer); ok {
+		return d.Declarations()
+	}
+	return nil
+}
+
+// Applies reports whether a definition has a declaration that is in effect. Before
+// [format.Declarations], nodes that know no declarations must find each definition complete.
+func (d Declarations) Applies(s *nodev1.MetaState, name string) bool {
+	return d[name] != "" && s.GetActiveFormat() >= format.Declarations
+}
+
+// Complete is the definition that is in effect if an operator has written text. An empty text,
+// which stands for no definition, stays empty.
+func (d Declarations) Complete(s *nodev1.MetaState, name, text string) string {
+	complete, _ := d.complete(s, name, text)
+	return complete
+}
+
+// complete also names the declared settings that text changes.
+func (d Declarations) complete(s *nodev1.MetaState, name, text string) (complete string, overridden []string) {
+	var declared, given map[string]any
+	if !d.Applies(s, name) || decode([]byte(d[name]), &declared) != nil || decode([]byte(text), &given) != nil {
+		return text, nil
+	}
+	overridden = overlay(declared, given, "")
+	complete, _ = encode(declared) // it was decoded from JSON
+	return complete, overridden
+}
+
+// overlay merges two levels: the settings of a connector, or the routes of a source, are taken one
+// by one, and each of those as a whole. A null removes what is declared.
+func overlay(declared, given map[string]any, parent string) (overridden []string) {
+	for _, name := range slices.Sorted(maps.Keys(given)) {
+		old, isDeclared := declared[name]
+		below, _ := old.(map[string]any)
+		if above, ok := given[name].(map[string]any); ok && below != nil && parent == "" {
+			overridden = append(overridden, overlay(below, above, name+".")...)
+			continue
+		}
+		if isDeclared && !reflect.DeepEqual(old, given[name]) {
+			overridden = append(overridden, parent+name)
+		}
+		if declared[name] = given[name]; isDeclared && given[name] == nil {
+			delete(declared, name)
+		}
+	}
+	return overridden
+}
+
+// Missing are the declared names that are not defined, in order. There are none while the state is unknown.
+func (d Declarations) Missing(s *nodev1.MetaState, class nodev1.Definition_Class) []string {
+	if s == nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(d)), func(name string) bool { return (*stored(s, class))[name] != nil })
+}
+
+// Describe is [Class.Describe] for what an operator has written, or for nothing if the name is
+// only declared. It puts an error among the problems.
+func Describe(s *nodev1.MetaState, class Class, of nodev1.Definition_Class, name string) *nodev1.DefinitionInfo {
+	declared, definition := declarationsOf(class), (*stored(s, of))[name]
+	if definition == nil {
+		return describeMissing(s, class, of, name)
+	}
+	text, overridden := declared.complete(s, name, definition.GetJson())
+	info, err := class.Describe(name, text, s)
+	if err != nil {
+		info = &nodev1.DefinitionInfo{Problems: []string{err.Error()}}
+	}
+	info.Name, info.Definition = name, definition
+	if declared.Applies(s, name) {
+		info.EffectiveJson = text
+	} else if declared[name] != "" {
+		info.Warnings = append(info.Warnings, notInEffect)
+	}
+	if len(overridden) > 0 {
+		info.Warnings = append(info.Warnings, fmt.Sprintf("its definition overrides what the binary declares for %s: leave that out of the definition to use the declaration", strings.Join(overridden, ", ")))
+	}
+	return info
+}
+
+const notInEffect = `the settings that the binary declares take effect after "writ cluster upgrade"`
+
+func describeMissing(s *nodev1.MetaState, class Class, of nodev1.Definition_Class, name string) *nodev1.DefinitionInfo {
+	effect := "its events wait"
+	if of == nodev1.Definition_SOURCE {
+		effect = "it takes no records"
+	}
+	problem := fmt.Sprintf(`the binary declares it, but it is not defined, so %s: run "writ %ss set"`, effect, Noun(of))
+	if declared := declarationsOf(class); !declared.Applies(s, name) {
+		problem += "; " + notInEffect
+	} else if _, err := class.Describe(name, declared.Complete(s, name, "{}"), s); err != nil {
+		problem += "; " + err.Error()
+	}
+	return &nodev1.DefinitionInfo{Name: name, Missing: true, Problems: []string{problem}}
+}
+
+// Changed names the settings in which two definitions differ, on the two levels of overlay.
+func Changed(old, next string) (names []string) {
+	flatten := func(text string) map[string]any {
+		var top map[string]any
+		_ = decode([]byte(text), &top) // an invalid one has no settings
+		flat := map[string]any{}
+		for name, value := range top {
+			below, ok := value.(map[string]any)
+			if !ok {
+				flat[name] = value
+			}
+			for inner, value := range below {
+				flat[name+"."+inner] = value
+			}
+		}
+		return flat
+	}
+	was, is := flatten(old), flatten(next)
+	names = slices.AppendSeq(slices.Collect(maps.Keys(was)), maps.Keys(is))
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return reflect.DeepEqual(was[name], is[name]) })
+}
