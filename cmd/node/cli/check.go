@@ -6,7 +6,9 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"writ/actors/entity"
+	"writ/actors/sink"
+	"writ/actors/source"
+	"writ/connectors/all"
 	adminclient "writ/internal/admin/client"
 	"writ/internal/plural"
 	nodev1 "writ/proto/writ/node/v1"
@@ -21,11 +23,17 @@ type checkCommand struct {
 
 // Run implements the subcommand.
 func (c *checkCommand) Run(ctx context.Context, kinds definers, std streams, admin nodev1.AdminServiceClient, types *adminclient.Types) error {
-	registry, err := entity.NewRegistry(kinds...)
+	registry, err := source.NewRegistry(kinds...)
+	if err == nil {
+		err = sink.CheckDeclarations(registry, all.Connectors())
+	}
 	if err != nil {
 		return fmt.Errorf("a node would not start: %w", err)
 	}
 	report, err := adminclient.CheckDeploy(ctx, admin, types, registry)
+	if err == nil {
+		err = checkDefinitions(ctx, admin, registry, report)
+	}
 	if err != nil {
 		return err
 	}

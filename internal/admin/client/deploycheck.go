@@ -29,7 +29,7 @@ type DeployReport struct {
 // SchemaChange is one difference between a binary and the cluster.
 type SchemaChange struct {
 	Breaks bool `json:"breaks"`
-	// Subject is a kind or a message.
+	// Subject is a kind, a message, an enum, a sink or a source.
 	Subject string `json:"subject"`
 	Text    string `json:"text"`
 	// Timers and Events count the stored ones whose type is, or can contain, the subject.
@@ -86,11 +86,19 @@ func CheckDeploy(ctx context.Context, admin nodev1.AdminServiceClient, types *Ty
 	if err := cmp.Or(c.states(), c.messages()); err != nil {
 		return nil, err
 	}
-	rank := map[bool]int{false: 1}
-	slices.SortFunc(c.Changes, func(a, b SchemaChange) int {
-		return cmp.Or(rank[a.Breaks]-rank[b.Breaks], strings.Compare(a.Subject, b.Subject), strings.Compare(a.Text, b.Text))
-	})
+	slices.SortFunc(c.Changes, compareChanges)
 	return &c.DeployReport, nil
+}
+
+func compareChanges(a, b SchemaChange) int {
+	rank := map[bool]int{false: 1}
+	return cmp.Or(rank[a.Breaks]-rank[b.Breaks], strings.Compare(a.Subject, b.Subject), strings.Compare(a.Text, b.Text))
+}
+
+// Add puts a further change in its place.
+func (r *DeployReport) Add(change SchemaChange) {
+	at, _ := slices.BinarySearchFunc(r.Changes, change, compareChanges)
+	r.Changes = slices.Insert(r.Changes, at, change)
 }
 
 func (c *deployCheck) note(t storedType, timers, events int) {
@@ -123,8 +131,10 @@ func (c *deployCheck) read(ctx context.Context, admin nodev1.AdminServiceClient,
 	return err
 }
 
-// carriedCommand is the event in which a source's command travels. Every kind handles it.
-const carriedCommand = "writ.source.v1.Command"
+// ownEvent reports whether Writ itself handles an event for every kind: it carries a source's command, or a journal's entries.
+func ownEvent(name string) bool {
+	return name == "writ.source.v1.Command" || strings.HasPrefix(name, "writ.journal.v1.")
+}
 
 // handlers finds stored messages that this binary could not handle.
 func (c *deployCheck) handlers() {
@@ -137,7 +147,7 @@ func (c *deployCheck) handlers() {
 			change.Text = fmt.Sprintf("it is on its way to %q, and this binary lacks the message", t.kind)
 		case def != nil && t.command && def.Command(t.message) == nil:
 			change.Text = fmt.Sprintf("kind %q does not handle this command", t.kind)
-		case def != nil && !t.command && def.Event(t.message) == nil && t.message != carriedCommand:
+		case def != nil && !t.command && def.Event(t.message) == nil && !ownEvent(t.message):
 			change.Text = fmt.Sprintf("kind %q does not handle this event", t.kind)
 		default:
 			continue
@@ -180,11 +190,12 @@ func (c *deployCheck) messages() error {
 		}
 		inside := messageSet{}
 		inside.add(d)
-		for name := range inside {
+		for name := range inside.withEnums() {
 			affected[name] = tally{affected[name].timers + n.timers, affected[name].events + n.events}
 			all.add(linkedMessage(name))
 		}
 	}
+	walk, files := &schemaWalk{seen: map[[2]protoreflect.FullName]bool{}}, map[string]protoreflect.FileDescriptor{}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if all[name].IsMapEntry() { // compared as part of its field
 			continue
@@ -193,13 +204,18 @@ func (c *deployCheck) messages() error {
 		if err != nil {
 			return err
 		}
-		if old == nil {
-			continue
+		if old != nil {
+			walk.message(old, all[name])
+			files[old.ParentFile().Path()] = old.ParentFile()
 		}
-		for _, change := range compareMessage(old, all[name]) {
-			change.Timers, change.Events = affected[name].timers, affected[name].events
-			c.Changes = append(c.Changes, change)
-		}
+	}
+	for _, file := range files {
+		walk.removed(file.Messages(), walk.compared())
+	}
+	for _, change := range walk.changes {
+		n := affected[protoreflect.FullName(change.Subject)]
+		change.Timers, change.Events = n.timers, n.events
+		c.Changes = append(c.Changes, change)
 	}
 	return nil
 }
@@ -213,20 +229,17 @@ func linkedMessage(name protoreflect.FullName) protoreflect.MessageDescriptor {
 }
 
 // kindMessages are all messages in the files that define the kinds' states, commands, events,
-// queries and replies. Kinds do not declare their table entries or the events that they send to
-// sinks, but those are usually in the same files.
+// queries, replies and calls to sinks. Kinds do not declare their table entries, but those are
+// usually in the same files.
 func kindMessages(registry *entity.Registry) messageSet {
 	all := messageSet{}
-	addFile := func(d protoreflect.MessageDescriptor) {
-		messages := d.ParentFile().Messages()
-		for i := range messages.Len() {
-			all.add(messages.Get(i))
-		}
-		all.add(d)
-	}
+	addFile := func(d protoreflect.MessageDescriptor) { all.addNested(d.ParentFile().Messages()) }
 	for def := range registry.All() {
+		if def.Internal() {
+			continue
+		}
 		addFile(def.NewState().ProtoReflect().Descriptor())
-		for _, name := range slices.Concat(def.Commands(), def.Events(), def.Queries(), def.FormerStates()) {
+		for _, name := range slices.Concat(def.Commands(), def.Events(), def.Queries(), def.FormerStates(), def.SinkMessages()) {
 			addFile(linkedMessage(protoreflect.FullName(name))) // the registry has checked that it is linked
 			if h := cmp.Or(def.Command(name), def.Query(name)); h != nil && h.Reply != nil {
 				addFile(h.Reply.Descriptor())
@@ -247,4 +260,26 @@ func (s messageSet) add(d protoreflect.MessageDescriptor) {
 	for i := range d.Fields().Len() {
 		s.add(d.Fields().Get(i).Message())
 	}
+}
+
+// addNested adds messages with those that are defined inside them.
+func (s messageSet) addNested(messages protoreflect.MessageDescriptors) {
+	for i := range messages.Len() {
+		s.add(messages.Get(i))
+		s.addNested(messages.Get(i).Messages())
+	}
+}
+
+// withEnums are the names of the messages, and of the enums in their fields.
+func (s messageSet) withEnums() map[protoreflect.FullName]bool {
+	names := map[protoreflect.FullName]bool{}
+	for name, d := range s {
+		names[name] = true
+		for i := range d.Fields().Len() {
+			if enum := d.Fields().Get(i).Enum(); enum != nil {
+				names[enum.FullName()] = true
+			}
+		}
+	}
+	return names
 }

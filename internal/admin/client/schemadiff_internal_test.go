@@ -1,6 +1,8 @@
 package client
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -15,8 +17,12 @@ import (
 
 func renewWith(t *testing.T, body string) protoreflect.MessageDescriptor {
 	t.Helper()
+	syntax := "proto3"
+	if strings.Contains(body, "REQUIRED") || strings.Contains(body, "default_value") {
+		syntax = "proto2"
+	}
 	file := &descriptorpb.FileDescriptorProto{}
-	if err := prototext.Unmarshal([]byte(`name: "a" syntax: "proto3" package: "writ.testing.v1" message_type {name: "Renew" `+body+`}`), file); err != nil {
+	if err := prototext.Unmarshal([]byte(`name: "a" syntax: "`+syntax+`" package: "writ.testing.v1" message_type {name: "Renew" `+body+`}`), file); err != nil {
 		t.Fatal(err)
 	}
 	made, err := protodesc.NewFile(file, nil)
@@ -70,5 +76,60 @@ func TestChangesCountStoredMessages(t *testing.T) {
 	}
 	if err := c.states(); err != nil || len(c.Changes) != 2 || !strings.Contains(c.Changes[1].Text, "entity.Upgrade") {
 		t.Fatal(c.Changes, err)
+	}
+}
+
+func TestSchemaWalk(t *testing.T) {
+	t.Parallel()
+	field := func(name string, number int, rest string) string {
+		return fmt.Sprintf(`field {name: %q number: %d type: TYPE_%s} `, name, number, rest)
+	}
+	enum := func(name, values string) string {
+		return field("state", 1, `ENUM type_name: "`+name+`"`) + `enum_type {name: "` + name + `" value {name: "NONE" number: 0} ` + values + `}`
+	}
+	value := func(name string, number int) string { return fmt.Sprintf(`value {name: %q number: %d} `, name, number) }
+	nested := func(name, body string) string {
+		return field("in", 1, `MESSAGE type_name: "`+name+`"`) + `nested_type {name: "` + name + `" ` + body + `}`
+	}
+	const oneof, inOneof = `oneof_decl {name: "pay"} `, "STRING oneof_index: 0"
+	a, b, paid := field("a", 1, "STRING"), field("b", 2, "STRING"), value("PAID", 1)
+	both := oneof + field("a", 1, inOneof) + field("b", 2, inOneof)
+	for _, tt := range []struct {
+		old, next string
+		want      []string // "!" marks what breaks
+	}{
+		{enum("E", paid), enum("E", paid+value("ENDED", 2)), nil},
+		{enum("E", paid), enum("E", ""), []string{"!value 1 (PAID) is removed but not reserved"}},
+		{enum("E", paid), enum("E", `reserved_range {start: 1 end: 1}`), []string{"must still expect it"}},
+		{enum("E", `reserved_range {start: 1 end: 1}`), enum("E", paid), []string{"!reuses a reserved number"}},
+		{enum("E", paid), enum("E", value("SETTLED", 1)), []string{"renamed to SETTLED"}},
+		{enum("E", paid), enum("E", value("DUE", 1)+value("PAID", 2)), []string{"!moves to number 2"}},
+		{enum("E", value("DUE", 1)+value("PAID", 2)), enum("E", paid), []string{"!would be read as PAID", "!moves to number 1"}},
+		{enum("E", paid), enum("F", value("PAID", 2)), []string{"check that stored values", "!Renew.F replaces it, value 1 (PAID) moves"}},
+		{nested("M", a), nested("N", field("a", 1, "INT32")), []string{"check that stored values", "!Renew.N replaces it, field 1 (a) changes from string"}},
+		{a + b, both, []string{"tells zero from unset", "tells zero from unset", "!now shares the oneof pay with field 1"}},
+		{a, both, []string{"tells zero from unset"}},
+		{oneof + field("a", 1, inOneof), both, nil},
+		{both, oneof + field("a", 1, inOneof) + b, []string{"no longer tells", "no longer shares a oneof"}},
+		{a + b, field("b", 1, "STRING") + field("a", 2, "STRING"), []string{"!moves to number 2", "!moves to number 1"}},
+		{a, field("a", 1, `STRING json_name: "x"`), []string{"JSON name from a to x"}},
+		{field("a", 1, "STRING label: LABEL_REPEATED"), a, []string{"!keeps only one"}},
+		{a, field("a", 1, "STRING label: LABEL_REPEATED"), []string{"check that stored values"}},
+		{field("a", 1, "BYTES"), a, []string{"!not UTF-8"}},
+		{"", field("a", 1, "STRING label: LABEL_REQUIRED"), []string{"!becomes required"}},
+		{field("a", 1, `INT32 default_value: "1"`), field("a", 1, `INT32 default_value: "2"`), []string{"!default from 1 to 2"}},
+		{`reserved_range {start: 5 end: 536870912}`, `reserved_range {start: 5 end: 536870912}`, nil},
+		{`reserved_range {start: 5 end: 9}`, `reserved_range {start: 5 end: 7}`, []string{"!number 7 is no longer reserved"}},
+		{`nested_type {name: "Line"}`, "", []string{"not in this binary"}},
+	} {
+		w, old := &schemaWalk{seen: map[[2]protoreflect.FullName]bool{}}, renewWith(t, tt.old)
+		w.message(old, renewWith(t, tt.next))
+		w.removed(old.Messages(), w.compared())
+		if !slices.EqualFunc(w.changes, tt.want, func(got SchemaChange, want string) bool {
+			want, breaks := strings.CutPrefix(want, "!")
+			return got.Breaks == breaks && strings.Contains(got.Text, want)
+		}) {
+			t.Errorf("from %s to %s:\n got %+v\nwant %q", tt.old, tt.next, w.changes, tt.want)
+		}
 	}
 }

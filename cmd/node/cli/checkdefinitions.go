@@ -1,0 +1,83 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"writ/actors/entity"
+	"writ/actors/sink"
+	"writ/actors/source"
+	"writ/connectors/all"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/admin/guarantee"
+	"writ/internal/definitions"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// checkDefinitions finds what a deploy of these kinds would do to the cluster's sinks and sources.
+func checkDefinitions(ctx context.Context, admin nodev1.AdminServiceClient, registry *entity.Registry, report *adminclient.DeployReport) error {
+	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
+	if err != nil {
+		return err
+	}
+	state, noSecrets := status.GetMeta(), definitions.Secrets("")
+	current := func() *nodev1.MetaState { return state }
+	sinks := sink.NewSet(sink.Config{Registry: registry, Connectors: all.Connectors(), Secrets: noSecrets, State: current, Clock: time.Now})
+	defer sinks.Close()
+	sources := source.New(source.Config{Registry: registry, Secrets: noSecrets, Meta: current, Window: guarantee.WindowOf})
+	for _, c := range []definitionsDeploy{
+		{nodev1.Definition_SINK, sinks, sinks.Declarations(), state, report},
+		{nodev1.Definition_SOURCE, sources, sources.Declarations(), state, report},
+	} {
+		deployed, err := admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: c.of})
+		if err != nil {
+			return err
+		}
+		for _, name := range c.declared.Missing(state, c.of) {
+			c.add(false, name, definitions.Describe(state, c.class, c.of, name).GetProblems()[0])
+		}
+		for _, info := range deployed.GetDefinitions() {
+			c.compare(info)
+		}
+	}
+	return nil
+}
+
+// definitionsDeploy compares the sinks, or the sources.
+type definitionsDeploy struct {
+	of       nodev1.Definition_Class
+	class    definitions.Class
+	declared definitions.Declarations
+	state    *nodev1.MetaState
+	report   *adminclient.DeployReport
+}
+
+func (c definitionsDeploy) add(breaks bool, name, text string) {
+	c.report.Add(adminclient.SchemaChange{Breaks: breaks, Subject: definitions.Noun(c.of) + " " + name, Text: strings.TrimSuffix(text, ".")})
+}
+
+func (c definitionsDeploy) compare(deployed *nodev1.DefinitionInfo) {
+	name, old := deployed.GetName(), adminclient.EffectiveJSON(deployed)
+	// A program that starts its nodes itself may give them connectors that the command line lacks.
+	if foreign := c.of == nodev1.Definition_SINK && deployed.GetType() != "" && all.Connectors()[deployed.GetType()] == nil; foreign || deployed.GetMissing() {
+		return
+	}
+	info := definitions.Describe(c.state, c.class, c.of, name)
+	for _, warning := range info.GetWarnings() {
+		c.add(false, name, warning)
+	}
+	if len(info.GetProblems()) > 0 { // without a type, it is invalid in the cluster too
+		c.add(deployed.GetType() != "", name, "its definition is not valid for this binary: "+info.GetProblems()[0])
+		return
+	}
+	next := adminclient.EffectiveJSON(info)
+	if changed := definitions.Changed(old, next); len(changed) > 0 {
+		text := fmt.Sprintf("its declaration changes %s", strings.Join(changed, ", "))
+		if consequences := c.class.Consequences(name, old, next); len(consequences) > 0 {
+			text += ": " + strings.Join(consequences, " ")
+		}
+		c.add(false, name, text)
+	}
+}

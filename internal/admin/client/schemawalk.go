@@ -1,0 +1,68 @@
+package client
+
+import "google.golang.org/protobuf/reflect/protoreflect"
+
+// schemaWalk compares messages, and the messages and enums of their fields. It follows a field by
+// its number, so it also compares a type with the one of another name that takes its place.
+type schemaWalk struct {
+	seen    map[[2]protoreflect.FullName]bool
+	changes []SchemaChange
+}
+
+func (w *schemaWalk) first(old, next protoreflect.Descriptor) bool {
+	pair := [2]protoreflect.FullName{old.FullName(), next.FullName()}
+	seen := w.seen[pair]
+	w.seen[pair] = true
+	return !seen
+}
+
+func (w *schemaWalk) add(old, next protoreflect.Descriptor, changes []SchemaChange) {
+	for _, change := range changes {
+		if old.FullName() != next.FullName() {
+			change.Text = "where " + string(next.FullName()) + " replaces it, " + change.Text
+		}
+		w.changes = append(w.changes, change)
+	}
+}
+
+func (w *schemaWalk) message(old, next protoreflect.MessageDescriptor) {
+	if !w.first(old, next) {
+		return
+	}
+	w.add(old, next, compareMessage(old, next))
+	for i := range old.Fields().Len() {
+		field := next.Fields().ByNumber(old.Fields().Get(i).Number())
+		if field == nil {
+			continue
+		}
+		switch was, is := element(old.Fields().Get(i)), element(field); {
+		case was.Message() != nil && is.Message() != nil:
+			w.message(was.Message(), is.Message())
+		case was.Enum() != nil && is.Enum() != nil && w.first(was.Enum(), is.Enum()):
+			w.add(was.Enum(), is.Enum(), compareEnum(was.Enum(), is.Enum()))
+		}
+	}
+}
+
+// removed reports the messages of a deployed file that this binary lacks, unless another type takes
+// their place in a field.
+func (w *schemaWalk) removed(deployed protoreflect.MessageDescriptors, replaced map[protoreflect.FullName]bool) {
+	for i := range deployed.Len() {
+		m := deployed.Get(i)
+		if !m.IsMapEntry() && !replaced[m.FullName()] && linkedMessage(m.FullName()) == nil {
+			w.changes = append(w.changes, SchemaChange{
+				Subject: string(m.FullName()), Text: "it is not in this binary; table entries and stored replies of this type cannot be read, and clients that still send it are refused",
+			})
+		}
+		w.removed(m.Messages(), replaced)
+	}
+}
+
+// compared are the deployed types that have been compared with one of this binary.
+func (w *schemaWalk) compared() map[protoreflect.FullName]bool {
+	names := map[protoreflect.FullName]bool{}
+	for pair := range w.seen {
+		names[pair[0]] = true
+	}
+	return names
+}
