@@ -330,9 +330,13 @@ up: image ## Three nodes with docker-compose, and wait until they are ready
 	@echo 'clients: --addr 127.0.0.1:7400,127.0.0.1:7410,127.0.0.1:7420'
 	@echo 'console: http://127.0.0.1:7401/console/'
 
+.PHONY: grow
+grow: ## Add a fourth node to the nodes of "make up"
+	WRIT_IMAGE='$(IMAGE)' $(compose) --profile grow up -d --no-recreate n4
+
 .PHONY: down
 down: ## Stop the nodes of "make up"; their volumes stay
-	WRIT_IMAGE='$(IMAGE)' $(compose) down
+	WRIT_IMAGE='$(IMAGE)' $(compose) --profile grow down
 
 .PHONY: clean
 clean: ## Remove build results; tools and data stay

@@ -58,8 +58,19 @@ services:
       - 127.0.0.1:7421:7401
     volumes:
       - n3:/data
+  # Started only by "make grow". It joins the cluster, which then splits and moves shards.
+  n4:
+    profiles: [grow]
+    <<: *node
+    hostname: n4
+    environment:
+      <<: *environment
+      WRIT_ID: n4
+    volumes:
+      - n4:/data
 
 volumes:
   n1:
   n2:
   n3:
+  n4:

@@ -261,6 +261,21 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Webhooks for source {{ $labels.source }} are refused as {{ $labels.outcome }}
+  - name: writ-splits
+    rules:
+      - alert: WritSplitStuck
+        # A shard that is sealing may be unavailable. The minimum ignores a node that has fallen behind.
+        expr: min by (phase) (writ_split_oldest_age_seconds{phase="sealing"}) > 300 or min by (phase) (writ_split_oldest_age_seconds) > 3600
+        labels: {severity: '{{ if eq $labels.phase "sealing" }}page{{ else }}ticket{{ end }}'}
+        annotations:
+          summary: The split of a shard has been {{ $labels.phase }} for too long
+          description: Run "writ cluster status"; it says what the split is waiting for.
+      - alert: WritSplitsWithheld
+        expr: max(writ_splits_withheld) > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: A limit keeps large or busy shards from splitting
   - name: writ-backups
     rules:
       - alert: WritBackupOld

@@ -456,6 +456,26 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: shop, tenant: acme}
             exp_annotations: {summary: Calls of tenant acme keep being refused as overloaded}
+  - name: splits
+    interval: 1m
+    input_series:
+      - {series: 'writ_split_oldest_age_seconds{instance="n1", phase="sealing"}', values: 0+60x70}
+      - {series: 'writ_split_oldest_age_seconds{instance="n1", phase="preparing"}', values: 0+60x70}
+      - {series: 'writ_splits_withheld{instance="n1"}', values: 2x70}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: WritSplitStuck}
+      - eval_time: 10m
+        alertname: WritSplitStuck
+        exp_alerts:
+          - exp_labels: {severity: page, phase: sealing}
+            exp_annotations:
+              summary: The split of a shard has been sealing for too long
+              description: Run "writ cluster status"; it says what the split is waiting for.
+      - eval_time: 65m
+        alertname: WritSplitsWithheld
+        exp_alerts:
+          - exp_labels: {severity: ticket}
+            exp_annotations: {summary: A limit keeps large or busy shards from splitting}
   - name: timers
     interval: 1m
     input_series:

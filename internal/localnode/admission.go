@@ -75,7 +75,7 @@ func (n *Node) StoredBytes(bool) (sum uint64) {
 		return 0
 	}
 	for _, r := range p.Host.Replicas() {
-		if store := r.Store(); store != nil {
+		if store := r.Store(); store != nil && store.Seal() == nil { // its children count
 			_, live := store.FileBytes()
 			sum += uint64(max(0, live+store.UnflushedBytes()))
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"runtime"
 	"sync"
 
 	"writ/actors"
@@ -53,6 +54,9 @@ func (r *Replicas) Open(c cluster.ReplicaConfig) error {
 	if errors.Is(err, replica.ErrDropped) {
 		return cluster.ErrOutOfDate
 	}
+	if errors.Is(err, replica.ErrHeld) {
+		return nil // a split has just opened it
+	}
 	if err != nil {
 		return err
 	}
@@ -65,10 +69,7 @@ func (r *Replicas) Reopen(c cluster.ReplicaConfig) (opened bool, err error) {
 	if !r.parts.Host.Reopenable(c.Shard) {
 		return false, nil
 	}
-	r.mu.Lock()
-	delete(r.leaderships, c.Shard)
-	r.mu.Unlock()
-	r.parts.Runtime.Drop(c.Shard)
+	r.closeActor(c.Shard)
 	if err := r.parts.Host.Reopen(replica.ShardConfig(c)); err != nil {
 		if r.parts.Host.Replica(c.Shard) == nil {
 			r.parts.node.Table.forget(c.Shard) // nobody corrects its last word
@@ -94,15 +95,19 @@ func (r *Replicas) openActor(c cluster.ReplicaConfig) error {
 	return nil
 }
 
+func (r *Replicas) closeActor(shard uint32) {
+	r.mu.Lock()
+	delete(r.leaderships, shard)
+	r.mu.Unlock()
+	r.parts.Runtime.Drop(shard)
+}
+
 // Kept implements cluster.Replicas.
 func (r *Replicas) Kept(shard uint32, epoch uint64) uint64 { return r.parts.Host.Kept(shard, epoch) }
 
 // Drop implements cluster.Replicas.
 func (r *Replicas) Drop(shard uint32) error {
-	r.mu.Lock()
-	delete(r.leaderships, shard)
-	r.mu.Unlock()
-	r.parts.Runtime.Drop(shard)
+	r.closeActor(shard)
 	err := r.parts.Host.Drop(shard)
 	if r.parts.Host.Replica(shard) == nil { // also if its file could not be deleted
 		r.parts.node.Table.forget(shard) // after the last word of the replica
@@ -141,7 +146,10 @@ func (p *Parts) unfitToLead() (state, reason string) {
 
 // Report describes the local replicas, that of the meta group too.
 func (p *Parts) Report() *nodev1.ReportResponse {
-	return &nodev1.ReportResponse{Shards: p.statuses(), MetaLeader: p.Meta.Leader(), MetaVersion: p.Meta.State().GetVersion(), BrokenLinks: p.node.Mesh.Broken()}
+	return &nodev1.ReportResponse{
+		Shards: p.statuses(), MetaLeader: p.Meta.Leader(), MetaVersion: p.Meta.State().GetVersion(), BrokenLinks: p.node.Mesh.Broken(),
+		Cores: uint32(runtime.GOMAXPROCS(0)),
+	}
 }
 
 // statuses describes the local replicas of shards.
@@ -152,6 +160,9 @@ func (p *Parts) statuses() []*nodev1.ShardStatus {
 		view := ReplicaStatus(r)
 		if state != "" && view.GetReason() == "" {
 			view.State, view.Reason = state, reason
+		}
+		if r.Leadership() != nil {
+			view.QuieterHalfPercent = p.Runtime.QuieterHalf(r.Shard())
 		}
 		list = append(list, view)
 	}
@@ -164,7 +175,7 @@ func ReplicaStatus(r *replica.Replica) *nodev1.ShardStatus {
 	view := &nodev1.ShardStatus{
 		Shard: r.Shard(), Leader: st.Leader, Term: st.Term, Epoch: st.Epoch, Local: true, ReplicaGeneration: st.Generation,
 		AppliedIndex: st.AppliedIndex, CommitIndex: st.CommitIndex, State: string(st.State), Reason: st.Reason,
-		Voters: ServerNodes(st.Voters), Learners: ServerNodes(st.Learners), Format: st.Format,
+		Voters: ServerNodes(st.Voters), Learners: ServerNodes(st.Learners), Format: st.Format, Split: splitProgress(r.SplitStatus()),
 	}
 	if store := r.Store(); store != nil {
 		view.HashIndex, view.Hash = store.StateHash()

@@ -103,8 +103,3 @@ func withSeal(m sharding.Map, shard uint32) sharding.Map {
 	}
 	return m
 }
-
-// sealedHere reports whether the local replica of a shard has applied its seal.
-func (n *Node) sealedHere(shard uint32) bool {
-	return false
-}

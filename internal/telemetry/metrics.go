@@ -82,7 +82,7 @@ type Sources struct {
 // Collect registers the metrics that are read from s at each scrape. Call it once.
 func (m *Metrics) Collect(s Sources) {
 	m.sinks.node = s
-	m.Registry.MustRegister(shardCollector{s}, newTimerCollector(s), guaranteeCollector{s, m.meter}, m.sinks)
+	m.Registry.MustRegister(shardCollector{s}, newTimerCollector(s), newSplitCollector(s), guaranteeCollector{s, m.meter}, m.sinks)
 	m.gauge("writ_crashes_in_hand", "Commands, queries and events that handlers were running when this node crashed, in the 24 h before its last start, and that have not succeeded since.", nil,
 		func() float64 { return float64(s.Journal.Known()) })
 	m.gauge("writ_quarantined_folders", "Directories of damaged data that were moved to quarantine in this node's data directory.", nil, func() float64 {

@@ -69,13 +69,14 @@ type Controller struct {
 	config ControllerConfig
 	notice *notice
 	eyes   *observer
+	splits *splitter
 	rest   *situation // in which the last plan had nothing to do
 }
 
 // NewController makes a controller.
 func NewController(c ControllerConfig) *Controller {
 	c = c.withDefaults()
-	return &Controller{config: c, notice: newNotice(c.Logger), eyes: newObserver()}
+	return &Controller{config: c, notice: newNotice(c.Logger), eyes: newObserver(), splits: &splitter{notice: newNotice(c.Logger)}}
 }
 
 // Register takes a node into the registry, or says who can. A new incarnation of
@@ -130,6 +131,7 @@ func (c *Controller) State() string { return c.notice.text() }
 func (c *Controller) Step(ctx context.Context) (more bool, err error) {
 	if !c.config.Meta.IsLeader() {
 		c.eyes.forget()
+		c.splits.forget()
 		c.notice.set("")
 		return false, nil
 	}
@@ -144,8 +146,12 @@ func (c *Controller) Step(ctx context.Context) (more bool, err error) {
 		more, err = c.placeInitial(ctx, state)
 		return more, errors.Join(memberErr, err)
 	}
+	split, soon, splitErr := c.stepSplits(ctx, state, seen)
+	if split {
+		return true, memberErr
+	}
 	more, err = c.place(ctx, state, seen)
-	return more, errors.Join(memberErr, err)
+	return more || soon, errors.Join(memberErr, splitErr, err)
 }
 
 // update changes the state, and reports whether there was anything to change.

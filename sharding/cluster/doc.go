@@ -45,6 +45,15 @@
 // Gossip alone never removes a node: a node counts as dead when gossip has lost
 // it and it has not answered either, for the whole grace time.
 //
+// # Splits
+//
+// A split is an entry of the meta state that goes from QUEUED over PREPARING to SEALING. It
+// starts when its shard is settled and its nodes have no other split, and freezes the shard's
+// placement. The controller writes SEALING when the replicas have their halves; until then a
+// cancel only deletes the entry, and afterwards there is no way back, so no cancel can race the
+// seal. The replicas seal the parent and start the children without the meta group. When both
+// children have leaders, one change puts them in the parent's place, and the nodes drop the parent.
+//
 // # Failures
 //
 // All steps are computed from what is seen at that moment and may be repeated,

@@ -32,6 +32,7 @@ type observation struct {
 type metaReport struct {
 	leader  string
 	version uint64 // of the state
+	cores   int    // of the node
 }
 
 // observer remembers what one look does not show. It starts again with every
@@ -93,7 +94,7 @@ func (o *observer) observe(ctx context.Context, c ControllerConfig, state *nodev
 	for i, n := range nodes {
 		if answered[i] {
 			seen.reports[n.Name] = answers[i].GetShards()
-			seen.meta[n.Name] = metaReport{answers[i].GetMetaLeader(), answers[i].GetMetaVersion()}
+			seen.meta[n.Name] = metaReport{answers[i].GetMetaLeader(), answers[i].GetMetaVersion(), int(answers[i].GetCores())}
 		}
 		gossip := slices.IndexFunc(members, func(m Member) bool { return m.Name == n.Name && m.Alive })
 		alive := gossip >= 0 && members[gossip].Incarnation == n.Incarnation

@@ -38,6 +38,11 @@ func phases(s *nodev1.MetaState, seen *observation) map[uint32]sharding.Phase {
 			all[p.GetShard()] = phase
 		}
 	}
+	for _, split := range s.GetSplits() {
+		if running(split) {
+			all[split.GetParent()] = sharding.Splitting
+		}
+	}
 	return all
 }
 

@@ -21,6 +21,8 @@ type ReconcilerConfig struct {
 	Placements        Placements
 	Replicas          Replicas
 	Reporter          NodeReporter
+	// Splits may be nil: then this node takes no part in them.
+	Splits LocalSplits
 	// Steady is how long a node must have answered without a break before it is
 	// given the leadership that is meant for it. Default 3 s.
 	Steady time.Duration
@@ -49,6 +51,7 @@ const (
 type Reconciler struct {
 	config ReconcilerConfig
 	notice *notice
+	shards sharding.Map // see retireParents
 	// own are the placements in the state ownOf that concern this node. Both belong to Step.
 	own   []*nodev1.ShardPlacement
 	ownOf *nodev1.MetaState
@@ -97,7 +100,8 @@ func (r *Reconciler) Step(ctx context.Context) (more bool, err error) {
 		return false, nil
 	}
 	p := &pass{r: r, ctx: ctx, ready: ready, state: state, local: r.config.Replicas.Statuses(), asked: map[string]func() *nodev1.ReportResponse{}}
-	places := p.own()
+	children, splitErr := p.splits()
+	places := slices.Concat(p.own(), children)
 	moved, errs := make([]bool, len(places)), make([]error, len(places))
 	eachOf(len(places), shardsAtOnce, func(i int) {
 		moved[i], errs[i] = p.shard(places[i])
@@ -105,7 +109,7 @@ func (r *Reconciler) Step(ctx context.Context) (more bool, err error) {
 			errs[i] = fmt.Errorf("shard %d: %w", places[i].GetShard(), errs[i])
 		}
 	})
-	err = errors.Join(errs...)
+	err = errors.Join(append(errs, splitErr)...)
 	if err != nil && ctx.Err() == nil {
 		r.notice.set("replicas: " + err.Error())
 	} else {
@@ -222,7 +226,7 @@ func (p *pass) shard(place *nodev1.ShardPlacement) (bool, error) {
 			p.r.config.Logger.Info("reopening a failed replica", slog.Int("shard", int(place.GetShard())), slog.String("reason", here.GetReason()))
 		}
 		return false, err
-	case here.GetLeader() != p.r.config.Node:
+	case here.GetLeader() != p.r.config.Node, here.GetSplit().GetStage() == nodev1.SplitProgress_SEALED:
 		return false, nil
 	case here.GetState() == stateServing, here.GetState() == StateLowDisk:
 		return p.lead(place, here)

@@ -94,18 +94,15 @@ func anyActiveBut(s *nodev1.MetaState, name string) bool {
 // nodes is never taken for one about the leadership: who waits for the replica to
 // leave would wait for ever.
 func moveShard(s *nodev1.MetaState, req *nodev1.MoveShardRequest) error {
-	var place *nodev1.ShardPlacement
-	for _, p := range s.GetShards() {
-		if p.GetShard() == req.GetShard() {
-			place = p
-		}
-	}
+	place := placeOf(s, req.GetShard())
 	to := s.GetNodes()[req.GetTo()]
 	switch {
 	case len(s.GetShards()) == 0:
 		return entity.Errorf(entity.NotExecuted, "the cluster has no shards yet: wait until it is ready")
 	case place == nil:
-		return entity.Errorf(entity.Invalid, "there is no shard %d; shards are 0 to %d", req.GetShard(), len(s.GetShards())-1)
+		return noSuchShard(s, req.GetShard())
+	case running(splitOf(s, req.GetShard())):
+		return entity.Errorf(entity.Invalid, "shard %d is splitting: move the new shards afterwards, or cancel with \"writ cluster split --cancel\"", req.GetShard())
 	case to == nil:
 		return noSuchNode(s, req.GetTo())
 	case to.GetState() != nodev1.NodeEntry_ACTIVE:

@@ -194,7 +194,7 @@ func (r *reader) block(t *testing.T, b pages.Block) {
 }
 
 // docker finds the blocks that need a Docker engine.
-var docker = regexp.MustCompile(`(?m)\bdocker(-compose)? |^make (up|down|image)\b`)
+var docker = regexp.MustCompile(`(?m)\bdocker(-compose)? |^make (up|grow|down|image)\b`)
 
 // containers looks whether blocks may use Docker, and removes in the end what they leave.
 func (r *reader) containers(t *testing.T) {

@@ -16,10 +16,11 @@ import (
 type clusterCommand struct {
 	Status  clusterStatusCommand  `cmd:"" help:"Show a summary of the cluster, its nodes and its shards."`
 	Nodes   clusterNodesCommand   `cmd:"" help:"List the nodes with their zones and states."`
-	Shards  clusterShardsCommand  `cmd:"" help:"List the shards with their replicas and leaders."`
+	Shards  clusterShardsCommand  `cmd:"" help:"List the shards with their replicas, leaders and hash ranges."`
 	Drain   clusterDrainCommand   `cmd:"" help:"Move all leaderships off a node and place nothing new on it. It keeps its replicas. Not required before stopping a node."`
 	Remove  clusterRemoveCommand  `cmd:"" help:"Permanently remove a node from the cluster."`
 	Move    clusterMoveCommand    `cmd:"" help:"Move a shard's replica, or its leadership, to another node."`
+	Split   clusterSplitCommand   `cmd:"" help:"Split shards while the cluster serves, cancel splits, or set when shards split automatically."`
 	Compact clusterCompactCommand `cmd:"" help:"Rewrite the shard files while the cluster serves, to return free space to the file system."`
 	Recover clusterRecoverCommand `cmd:"" help:"Build a new cluster from the surviving data directories after a majority of nodes is permanently lost."`
 	Resume  clusterResumeCommand  `cmd:"" help:"Resume events, sinks and sources after a restore or a recovery."`
@@ -54,7 +55,9 @@ func (c *clusterStatusCommand) Run(ctx context.Context, std streams, cluster *ad
 	for _, remark := range s.GetSecurity() {
 		fmt.Fprintf(std.out, "security: %s\n", oneLine(remark))
 	}
-	fmt.Fprintf(std.out, "%s\n%s\n", formatLine(s), restoredLine(s.GetMeta()))
+	fmt.Fprintln(std.out, formatLine(s))
+	printSplitStatus(std.out, s)
+	fmt.Fprintln(std.out, restoredLine(s.GetMeta()))
 	if err := printNodes(std.out, s); err != nil {
 		return err
 	}
@@ -144,7 +147,7 @@ func printShards(w io.Writer, s *nodev1.StatusResponse) error {
 		local[sh.GetShard()] = sh
 	}
 	table := newTable(w)
-	fmt.Fprintln(table, "SHARD\tLEADER\tPREFERRED\tTERM\tREPLICAS\tVOTERS\tLEARNERS\tAPPLIED\tSTATE")
+	fmt.Fprintln(table, "SHARD\tLEADER\tPREFERRED\tTERM\tREPLICAS\tVOTERS\tLEARNERS\tAPPLIED\tRANGE\tSTATE")
 	for _, p := range s.GetMeta().GetShards() {
 		placed := make([]string, 0, len(p.GetReplicas()))
 		for _, r := range p.GetReplicas() {
@@ -159,7 +162,8 @@ func printShards(w io.Writer, s *nodev1.StatusResponse) error {
 			state += ": " + sh.GetReason()
 		}
 		if err := row(table, p.GetShard(), or(sh.GetLeader(), "-"), or(p.GetPreferred(), "-"), sh.GetTerm(),
-			strings.Join(placed, ","), or(strings.Join(sh.GetVoters(), ","), "-"), or(strings.Join(sh.GetLearners(), ","), "-"), sh.GetAppliedIndex(), state); err != nil {
+			strings.Join(placed, ","), or(strings.Join(sh.GetVoters(), ","), "-"), or(strings.Join(sh.GetLearners(), ","), "-"), sh.GetAppliedIndex(),
+			fmt.Sprintf("%04x-%04x", p.GetRangeFirst()>>48, p.GetRangeLast()>>48), state); err != nil {
 			return err
 		}
 	}

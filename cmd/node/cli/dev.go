@@ -23,6 +23,7 @@ import (
 	"writ/cmd/node/node"
 	adminclient "writ/internal/admin/client"
 	"writ/internal/platform/durable"
+	"writ/internal/shardmap"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -327,7 +328,7 @@ func (c *devCommand) settle(ctx context.Context, std streams, ready readyFile) e
 	for {
 		s, err := admin.Status(ctx, &nodev1.StatusRequest{})
 		if err == nil && settled(s) {
-			fmt.Fprint(std.err, c.ignored(len(s.GetMeta().GetShards())))
+			fmt.Fprint(std.err, c.ignored(int(shardmap.Tree(s.GetMeta()))))
 			return nil
 		}
 		select {
@@ -344,7 +345,7 @@ func (c *devCommand) ignored(shards int) string {
 	if c.Shards == 0 || int(c.Shards) == shards {
 		return ""
 	}
-	return fmt.Sprintf("the cluster has %s, fixed when it formed; --shards %d is ignored\n", count(shards, "shard"), c.Shards)
+	return fmt.Sprintf("the cluster was formed with %s; --shards %d is ignored: \"writ cluster split\" adds shards\n", count(shards, "shard"), c.Shards)
 }
 
 func settled(s *nodev1.StatusResponse) bool {

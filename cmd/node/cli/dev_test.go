@@ -254,7 +254,7 @@ func TestDevShardsIgnored(t *testing.T) {
 		given uint32
 		has   int
 		want  string
-	}{{0, 8, ""}, {0, 16, ""}, {8, 8, ""}, {16, 8, "the cluster has 8 shards, fixed when it formed; --shards 16 is ignored\n"}, {8, 1, "the cluster has 1 shard, fixed when it formed; --shards 8 is ignored\n"}} {
+	}{{0, 8, ""}, {0, 16, ""}, {8, 8, ""}, {16, 8, "the cluster was formed with 8 shards; --shards 16 is ignored: \"writ cluster split\" adds shards\n"}, {8, 1, "the cluster was formed with 1 shard; --shards 8 is ignored: \"writ cluster split\" adds shards\n"}} {
 		c := devCommand{clusterFlags: clusterFlags{Shards: tt.given}}
 		if got := c.ignored(tt.has); got != tt.want {
 			t.Errorf("--shards %d of %d: %q, want %q", tt.given, tt.has, got, tt.want)

@@ -50,7 +50,7 @@ type clusterFlags struct {
 	GossipKeyFile string        `env:"WRIT_GOSSIP_KEY_FILE" type:"path" placeholder:"FILE" help:"File with one gossip key per line. The first encrypts, and all are accepted. Reloaded when it changes."`
 	Tokens        string        `env:"WRIT_TOKENS" type:"path" help:"JSON file of bearer tokens: {\"TOKEN\": \"TENANT\"} or, for operators, {\"TOKEN\": {\"tenant\": \"TENANT\", \"admin\": true}}. See docs/security.md for other permissions. Reloaded when it changes. Without it, every caller is an operator of the tenant \"default\"."`
 	Secrets       string        `env:"WRIT_SECRETS" type:"path" placeholder:"DIR" help:"Directory of secrets for sinks and sources. In a definition, \"secret:NAME\" refers to the content of the file NAME."`
-	Shards        uint32        `env:"WRIT_SHARDS" help:"Number of shards. It cannot be changed after the cluster has formed. Default: 8."`
+	Shards        uint32        `env:"WRIT_SHARDS" help:"Number of shards that a new cluster starts with. They can split later; see writ cluster split. Default: 8."`
 	Window        time.Duration `env:"WRIT_WINDOW" help:"Minimum time for which idempotency keys are remembered. Default for a new cluster: 24h. To change it later, use \"writ contract set\"."`
 	RetryFor      time.Duration `name:"retry-horizon" env:"WRIT_RETRY_HORIZON" help:"How long clients may retry one key; at most the window. Default for a new cluster: 1m. To change it later, use \"writ contract set\"."`
 

@@ -6,6 +6,7 @@ import (
 
 	"writ/actors/client"
 	"writ/internal/admin/guarantee"
+	"writ/internal/shardmap"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -48,7 +49,7 @@ func (n *Node) checkStart() {
 		p.CaughtUp() // remembers it
 	}
 	state := p.Meta.State()
-	contract, shards := state.GetContract(), uint32(len(state.GetShards()))
+	contract, shards := state.GetContract(), uint32(shardmap.Tree(state))
 	if !ready || contract == nil || shards == 0 || n.agreed.Load() {
 		return
 	}
@@ -61,7 +62,7 @@ func (n *Node) checkStart() {
 	}
 	if n.cfg.Shards != 0 && n.cfg.Shards != shards {
 		n.log.Warn("this node's settings differ from the cluster's; the cluster's settings apply",
-			slog.String("reason", fmt.Sprintf("--shards is %d, but the cluster was formed with %d shards, which cannot be changed: remove the flag", n.cfg.Shards, shards)))
+			slog.String("reason", fmt.Sprintf("--shards is %d, but the cluster was formed with %d shards: remove the flag, and add shards with \"writ cluster split\"", n.cfg.Shards, shards)))
 	}
 	n.agreed.Store(true)
 }

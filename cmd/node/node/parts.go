@@ -116,6 +116,12 @@ func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) 
 			n.local.Table.Observe(shard, node, epoch, term)
 			n.routesChanged()
 		},
+		BeforeSeal: p.BeforeSeal,
+		OnChild:    replicas.OpenChild,
+		OnSplitChange: func(parent uint32) {
+			n.local.Table.Sealed(parent) // remembers a seal
+			n.routesChanged()
+		},
 		LogRetention: n.cfg.LogRetention,
 		UnflushedMax: n.cfg.Limits.maxUnflushed(),
 		CheckSpace:   n.local.Disk.CheckSpace,
@@ -148,7 +154,7 @@ func (n *Node) openAgent(p *localnode.Parts, replicas *localnode.Replicas, clust
 		}),
 		Controller: p.Controller,
 		Reconciler: cluster.NewReconciler(cluster.ReconcilerConfig{
-			Node: n.cfg.ID, Incarnation: n.local.Identity.Incarnation(), Placements: p.Meta, Replicas: replicas, Reporter: reporter, Logger: n.log,
+			Node: n.cfg.ID, Incarnation: n.local.Identity.Incarnation(), Placements: p.Meta, Replicas: replicas, Splits: replicas, Reporter: reporter, Logger: n.log,
 		}),
 		Logger: n.log,
 	})

@@ -60,6 +60,9 @@ func (a *admin) Status(ctx context.Context, req *nodev1.StatusRequest) (*nodev1.
 	if req.GetLinks() {
 		links.Go(func() { res.BrokenLinks = n.brokenLinks(ctx, p) })
 	}
+	if len(res.GetMeta().GetSplits()) > 0 {
+		links.Go(func() { res.Splits = cluster.DescribeSplits(ctx, res.GetMeta(), reporter{n}) })
+	}
 	askLeaders(ctx, reporter{n}, n.ID, res.GetShards())
 	return res, nil
 }

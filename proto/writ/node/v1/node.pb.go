@@ -2946,9 +2946,8 @@ type ShardStatus struct {
 	ByLeader bool `protobuf:"varint,17,opt,name=by_leader,json=byLeader,proto3" json:"by_leader,omitempty"`
 	// Set while the local replica takes part in a split.
 	Split *SplitProgress `protobuf:"bytes,60,opt,name=split,proto3" json:"split,omitempty"`
-	// Set by the leader: the number of entities, and the share of the recent commits, from 0 to 50,
-	// that went to the less busy half of the range.
-	Entities           uint64 `protobuf:"varint,61,opt,name=entities,proto3" json:"entities,omitempty"`
+	// Set by the leader: the share of the recent commits, from 0 to 50, that went to the less busy
+	// half of the range.
 	QuieterHalfPercent uint32 `protobuf:"varint,62,opt,name=quieter_half_percent,json=quieterHalfPercent,proto3" json:"quieter_half_percent,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -3122,13 +3121,6 @@ func (x *ShardStatus) GetSplit() *SplitProgress {
 		return x.Split
 	}
 	return nil
-}
-
-func (x *ShardStatus) GetEntities() uint64 {
-	if x != nil {
-		return x.Entities
-	}
-	return 0
 }
 
 func (x *ShardStatus) GetQuieterHalfPercent() uint32 {
@@ -6816,7 +6808,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x0fprocessor_nanos\x18\x15 \x01(\x03R\x0eprocessorNanos\x12\x1a\n" +
 	"\bsecurity\x18( \x03(\tR\bsecurity\x12!\n" +
 	"\fbroken_links\x182 \x03(\tR\vbrokenLinks\x121\n" +
-	"\x06splits\x18< \x03(\v2\x19.writ.node.v1.SplitStatusR\x06splits\"\x95\x05\n" +
+	"\x06splits\x18< \x03(\v2\x19.writ.node.v1.SplitStatusR\x06splits\"\xf9\x04\n" +
 	"\vShardStatus\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
@@ -6841,8 +6833,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"hash_index\x18\x0f \x01(\x04R\thashIndex\x12\x12\n" +
 	"\x04hash\x18\x10 \x01(\fR\x04hash\x12\x1b\n" +
 	"\tby_leader\x18\x11 \x01(\bR\bbyLeader\x121\n" +
-	"\x05split\x18< \x01(\v2\x1b.writ.node.v1.SplitProgressR\x05split\x12\x1a\n" +
-	"\bentities\x18= \x01(\x04R\bentities\x120\n" +
+	"\x05split\x18< \x01(\v2\x1b.writ.node.v1.SplitProgressR\x05split\x120\n" +
 	"\x14quieter_half_percent\x18> \x01(\rR\x12quieterHalfPercent\"\xc2\x01\n" +
 	"\fMemberStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +

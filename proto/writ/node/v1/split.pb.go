@@ -29,7 +29,7 @@ const (
 	SplitProgress_STAGE_UNSPECIFIED SplitProgress_Stage = 0
 	// It writes the two halves.
 	SplitProgress_COPYING SplitProgress_Stage = 1
-	// The halves follow the log.
+	// The halves are complete, and are kept up to date.
 	SplitProgress_READY SplitProgress_Stage = 2
 	// It has applied the seal, and starts the children.
 	SplitProgress_SEALED SplitProgress_Stage = 3

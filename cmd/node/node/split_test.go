@@ -1,0 +1,290 @@
+package node_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"writ/actors/client"
+	"writ/cmd/node/node"
+	"writ/connectors"
+	"writ/internal/wait"
+	accountv1 "writ/proto/writ/account/v1"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/test/servers"
+)
+
+func (c *testCluster) orderSplit(req *nodev1.SplitRequest) *nodev1.SplitResponse {
+	c.t.Helper()
+	admin := c.admin()
+	return eventually(c.t, func(ctx context.Context) (*nodev1.SplitResponse, error) { return admin.Split(ctx, req) })
+}
+
+func (c *testCluster) splitTo(total uint32) {
+	c.t.Helper()
+	c.orderSplit(&nodev1.SplitRequest{Order: &nodev1.SplitRequest_Total{Total: total}})
+}
+
+// awaitShards waits until every running node knows of this many shards, and has the files of its
+// replicas of them and no others.
+func (c *testCluster) awaitShards(want int) (meta *nodev1.MetaState) {
+	c.t.Helper()
+	for name := range c.nodes {
+		admin := c.adminOf(name)
+		meta = eventually(c.t, func(ctx context.Context) (*nodev1.MetaState, error) {
+			st, err := admin.Status(ctx, &nodev1.StatusRequest{})
+			if err != nil || len(st.GetMeta().GetShards()) != want || len(st.GetMeta().GetSplits()) > 0 {
+				return nil, fmt.Errorf("%s has %d shards, want %d; splits %v: %w", name, len(st.GetMeta().GetShards()), want, st.GetSplits(), err)
+			}
+			local := slices.DeleteFunc(st.GetShards(), func(s *nodev1.ShardStatus) bool { return !s.GetLocal() })
+			if files, _ := filepath.Glob(filepath.Join(c.dir, name, "shards", "*")); len(files) != len(local) {
+				return nil, fmt.Errorf("%s has %d replicas and the files %v", name, len(local), files)
+			}
+			return st.GetMeta(), nil
+		})
+	}
+	return meta
+}
+
+// auditSplit audits the shards, and returns their sum of effects.
+func (c *testCluster) auditSplit(meta *nodev1.MetaState) (effects uint64) {
+	c.t.Helper()
+	admin := c.admin()
+	for _, p := range meta.GetShards() {
+		effects += c.auditShard(admin, p.GetShard()).Effects
+	}
+	return effects
+}
+
+const payerCount = 16
+
+// payers each deposit 2 and pass 1 on to the next one, until they are stopped. They repeat every
+// transfer after the next deposit, so that some are repeated across a seal.
+type payers struct {
+	rounds [payerCount]atomic.Int64
+	stop   func()
+}
+
+func payer(i int) string { return fmt.Sprint("payer", i%payerCount) }
+
+func (c *testCluster) startPayers() *payers {
+	cl, stopped := c.client(), atomic.Bool{}
+	var running sync.WaitGroup
+	p := &payers{stop: func() { stopped.Store(true); running.Wait() }}
+	c.t.Cleanup(p.stop)
+	for i := range payerCount {
+		running.Go(func() {
+			ctx, transfer := context.WithoutCancel(c.t.Context()), &accountv1.Transfer{To: payer(i + 1), AmountMinor: 1, Currency: "EUR"}
+			for round := 0; !stopped.Load(); round++ {
+				ctx, cancel := context.WithTimeout(ctx, wait.Timeout)
+				_, err := cl.Submit(ctx, "account", payer(i), fmt.Sprint("in", round), eur(2), client.SubmitOptions{})
+				for again := max(0, round-1); again <= round && err == nil; again++ {
+					_, err = cl.Submit(ctx, "account", payer(i), fmt.Sprint("out", again), transfer, client.SubmitOptions{})
+				}
+				if cancel(); err != nil {
+					c.t.Errorf("%s, round %d: %v", payer(i), round, err)
+					return
+				}
+				p.rounds[i].Add(1)
+			}
+		})
+	}
+	p.awaitRound(c.t)
+	return p
+}
+
+// awaitRound waits until every payer has been served again.
+func (p *payers) awaitRound(t *testing.T) {
+	t.Helper()
+	for i := range p.rounds {
+		before := p.rounds[i].Load()
+		wait.Until(t, "a round of "+payer(i), func() bool { return p.rounds[i].Load() > before+1 || t.Failed() })
+	}
+}
+
+// check stops the payers, and compares the balances with what they were told. It returns the number
+// of their commands.
+func (p *payers) check(c *testCluster) (commands uint64) {
+	c.t.Helper()
+	p.awaitRound(c.t)
+	p.stop()
+	cl := c.client()
+	for i := range payerCount {
+		own := p.rounds[(i+1)%payerCount].Load()
+		c.awaitBalance(cl, payer(i+1), own+p.rounds[i].Load())
+		commands += 2 * uint64(own)
+	}
+	return commands
+}
+
+func (c *testCluster) awaitBalance(cl *client.Client, id string, want int64) {
+	c.t.Helper()
+	eventually(c.t, func(context.Context) (any, error) {
+		if got := balance(c.t, cl, id); got != want {
+			return nil, fmt.Errorf("%s has %d, want %d", id, got, want)
+		}
+		return nil, nil
+	})
+}
+
+// Shards split twice under retried commands, transfers, timers and a source, and survive a restart.
+func TestSplitUnderLoad(t *testing.T) {
+	t.Parallel()
+	const alarmCount, records = 20, 40
+	k, broker := &alarms{}, servers.Kafka(t, 4, "in")
+	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Kinds, cfg.Shards = k.kinds(), 1 })
+	c.setDefinition(nodev1.Definition_SOURCE, fmt.Sprintf(`{"kafka": {"brokers": [%q], "topic": "in"}, "routes": {"*": {"kind": "account", "command": "Deposit"}}}`, broker.ListenAddrs()[0]))
+	produce := func() {
+		for i := range records {
+			servers.Produce(t, broker, "in", connectors.Record{Key: fmt.Sprint("fed", i%4), Body: []byte(fiveEuros)})
+		}
+	}
+	cl, load := c.client(), c.startPayers()
+	for i := range alarmCount {
+		if _, err := cl.Submit(t.Context(), "alarm", fmt.Sprint(i), "set", &wrapperspb.StringValue{Value: fmt.Sprintf("set %dms", i*75)}, client.SubmitOptions{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.splitTo(4)
+	produce()
+	meta := c.awaitShards(4)
+	produce()
+	load.check(c)
+	for i := range 4 {
+		c.awaitBalance(cl, fmt.Sprint("fed", i), 2*records/4*500)
+	}
+	for i := range alarmCount {
+		eventually(t, func(ctx context.Context) (any, error) {
+			res, err := cl.Read(ctx, "alarm", fmt.Sprint(i), client.ReadOptions{})
+			if err != nil {
+				return nil, err
+			}
+			if n, _ := res.State.(*wrapperspb.Int64Value); n.GetValue() != 10 {
+				return nil, fmt.Errorf("entity %d: %d timers fired, want 10", i, n.GetValue())
+			}
+			return nil, nil
+		})
+	}
+	effects := c.auditSplit(meta)
+	if testing.Short() {
+		return
+	}
+	c.stop()
+	c.start()
+	if after := c.auditSplit(c.awaitShards(4)); after != effects {
+		t.Errorf("%d effects after a restart, %d before", after, effects)
+	}
+}
+
+// A sink that cannot repeat a call has calls in flight all the time. None is interrupted, which
+// would park its lane.
+func TestSplitWaitsForSinkCalls(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	const accounts, deposits = 8, 15
+	var calls sync.Map
+	var taken atomic.Int64
+	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodPost {
+			return
+		}
+		if _, again := calls.LoadOrStore(r.Header.Get("Idempotency-Key"), true); again {
+			t.Errorf("call %s was repeated", r.Header.Get("Idempotency-Key"))
+		}
+		select {
+		case <-time.After(200 * time.Millisecond):
+			taken.Add(1)
+		case <-r.Context().Done():
+			t.Errorf("call %s was interrupted", r.Header.Get("Idempotency-Key"))
+		}
+	}))
+	defer receiver.Close()
+	c := newCluster(t, 1, func(cfg *node.Config) { cfg.Shards = 1 }) // no leadership moves, which would interrupt calls too
+	c.setDefinition(nodev1.Definition_SINK, fmt.Sprintf(`{"http": {"url": %q, "unknown": "park"}, "subscribe": {"account": ["writ.account.v1.Posted"]}}`, receiver.URL))
+	cl := c.client()
+	for i := range accounts * deposits {
+		if _, err := cl.Submit(t.Context(), "account", fmt.Sprint(i%accounts), fmt.Sprint(i), eur(1), client.SubmitOptions{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.splitTo(4)
+	meta := c.awaitShards(4)
+	wait.Until(t, "all calls", func() bool { return taken.Load() == accounts*deposits || t.Failed() })
+	c.auditSplit(meta)
+}
+
+// A split that waits for a node is cancelled. The next one finishes without the node, which then
+// drops the parent and gets the children from the others.
+func TestSplitWhileANodeIsAway(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Shards, cfg.DeadNodeGrace = 1, 25*time.Second }) // it is waited for 5 s
+	load, admin := c.startPayers(), c.admin()
+	if err := c.nodes["n3"].Kill(); err != nil {
+		t.Fatal(err)
+	}
+	delete(c.nodes, "n3")
+	load.awaitRound(t)
+
+	c.splitTo(2)
+	eventually(t, func(ctx context.Context) (any, error) {
+		st, err := admin.Status(ctx, &nodev1.StatusRequest{})
+		if len(st.GetSplits()) == 0 || st.GetSplits()[0].GetReplicas()["n1"].GetStage() != nodev1.SplitProgress_READY {
+			return nil, fmt.Errorf("n1 is not ready: %v: %w", st.GetSplits(), err)
+		}
+		return nil, nil
+	})
+	if res := c.orderSplit(&nodev1.SplitRequest{Order: &nodev1.SplitRequest_Cancel{Cancel: true}}); len(res.GetSealing()) > 0 {
+		t.Fatalf("the cancel came too late: %v", res)
+	}
+	c.awaitShards(1)
+	wait.Until(t, "the halves to be deleted", func() bool {
+		files, _ := filepath.Glob(filepath.Join(c.dir, "*", "tmp", "*"))
+		return len(files) == 0
+	})
+
+	c.splitTo(2)
+	c.awaitShards(2)
+	load.awaitRound(t)
+	c.restart("n3")
+	meta := c.awaitShards(2)
+	if commands, effects := load.check(c), c.auditSplit(meta); effects != commands {
+		t.Errorf("%d effects of %d commands", effects, commands)
+	}
+}
+
+// A node that joins makes shards split, and gets replicas of the children.
+func TestShardsSplitForANewNode(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Shards, cfg.InitialNodes = 3, []string{"n1", "n2", "n3"} })
+	load := c.startPayers()
+	c.orderSplit(&nodev1.SplitRequest{Order: &nodev1.SplitRequest_Auto{Auto: &nodev1.AutoSplitChange{
+		Enabled: new(true), ShardsPerNode: new(uint32(1)), MinBytes: new(int64(0)),
+	}}})
+	c.names = append(c.names, "n4")
+	c.restart("n4")
+	c.awaitShards(4)
+	wait.Until(t, "three replicas on n4", func() bool {
+		files, _ := filepath.Glob(filepath.Join(c.dir, "n4", "shards", "*"))
+		return len(files) == 3
+	})
+	if commands, effects := load.check(c), c.auditSplit(c.awaitShards(4)); effects != commands {
+		t.Errorf("%d effects of %d commands", effects, commands)
+	}
+}

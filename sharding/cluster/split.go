@@ -1,0 +1,201 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/format"
+	"writ/internal/shardmap"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
+)
+
+const (
+	// ShardsMax bounds the shards of a cluster.
+	ShardsMax = 4096
+	// narrowestRange bounds how often one range can split, as a fraction of all hashes. A client's
+	// routes have an entry for each such fraction of the deepest shard.
+	narrowestRange = 1 << 14
+)
+
+// Split carries out an operator's order; on the leader of the meta group only. Step does the rest.
+func (c *Controller) Split(ctx context.Context, req *nodev1.SplitRequest) (res *nodev1.SplitResponse, err error) {
+	err = c.config.Meta.Update(ctx, func(s *nodev1.MetaState) (err error) {
+		res, err = orderSplit(s, req, time.Now())
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	res.Version = c.config.Meta.State().GetVersion()
+	return res, nil
+}
+
+func orderSplit(s *nodev1.MetaState, req *nodev1.SplitRequest, now time.Time) (res *nodev1.SplitResponse, err error) {
+	switch active := activeFormat(s); {
+	case len(s.GetShards()) == 0:
+		return nil, entity.Errorf(entity.NotExecuted, "the cluster has no shards yet: wait until it is ready")
+	case active < format.Splits:
+		return nil, entity.Errorf(entity.Invalid, "splitting shards needs format %d, and the active format is %d: upgrade all nodes, then run \"writ cluster upgrade\"", format.Splits, active)
+	}
+	res = &nodev1.SplitResponse{}
+	switch order := req.GetOrder().(type) {
+	case *nodev1.SplitRequest_Parent:
+		err = queueSplit(s, order.Parent, now)
+	case *nodev1.SplitRequest_Total:
+		err = setSplitTarget(s, order.Total)
+	case *nodev1.SplitRequest_Auto:
+		err = changeAutoSplit(s, order.Auto)
+	default:
+		if !req.GetCancel() {
+			return nil, entity.Errorf(entity.Invalid, "the request must name a shard, a total, a cancellation or a change of the automatic splits")
+		}
+		res.Cancelled, res.Sealing = cancelSplits(s)
+	}
+	res.Auto = AutoSplitOf(s)
+	return res, err
+}
+
+func queueSplit(s *nodev1.MetaState, shard uint32, now time.Time) error {
+	shards, err := shardmap.Of(s)
+	switch {
+	case err != nil:
+		return err
+	case shardmap.HasSplit(shards, shard) || splitOf(s, shard) != nil:
+		return nil // ordered before: its answer may have been lost
+	case !shards.Has(shard):
+		return noSuchShard(s, shard)
+	}
+	if err := checkSplitLimits(s, shard); err != nil {
+		return err
+	}
+	addSplit(s, shard, "an operator asked for it", now)
+	return nil
+}
+
+func addSplit(s *nodev1.MetaState, shard uint32, reason string, now time.Time) *nodev1.Split {
+	split := &nodev1.Split{Parent: shard, Phase: nodev1.Split_QUEUED, Reason: reason, Since: now.UnixNano()}
+	s.Splits = append(s.Splits, split)
+	return split
+}
+
+// plannedShards is the number of shards once the running and queued splits have finished.
+func plannedShards(s *nodev1.MetaState) int { return len(s.GetShards()) + len(s.GetSplits()) }
+
+func checkSplitLimits(s *nodev1.MetaState, shard uint32) error {
+	switch tree := shardmap.Tree(s); {
+	case plannedShards(s) >= ShardsMax:
+		return entity.Errorf(entity.Invalid, "shard %d cannot split: a cluster can have at most %d shards", shard, ShardsMax)
+	case uint64(tree)<<(tree.Depth(shard)+1) > narrowestRange:
+		return entity.Errorf(entity.Invalid, "shard %d cannot split again: a shard must own at least 1/%d of all hashes", shard, narrowestRange)
+	}
+	return nil
+}
+
+func setSplitTarget(s *nodev1.MetaState, total uint32) error {
+	switch planned := plannedShards(s); {
+	case total > ShardsMax:
+		return entity.Errorf(entity.Invalid, "a cluster can have at most %d shards, not %d", ShardsMax, total)
+	case int(total) < len(s.GetShards()):
+		return entity.Errorf(entity.Invalid, "the cluster has %d shards, which is more than %d, and shards cannot be merged", len(s.GetShards()), total)
+	case int(total) < planned:
+		return entity.Errorf(entity.Invalid, "the splits that are under way lead to %d shards, which is more than %d: cancel them first with \"writ cluster split --cancel\"", planned, total)
+	case int(total) == len(s.GetShards()):
+		total = 0
+	}
+	s.SplitTarget = total
+	return nil
+}
+
+func cancelSplits(s *nodev1.MetaState) (cancelled, sealing []uint32) {
+	s.SplitTarget = 0
+	s.Splits = slices.DeleteFunc(s.Splits, func(split *nodev1.Split) bool {
+		if split.GetPhase() == nodev1.Split_SEALING {
+			sealing = append(sealing, split.GetParent())
+			return false
+		}
+		cancelled = append(cancelled, split.GetParent())
+		return true
+	})
+	return cancelled, sealing
+}
+
+func noSuchShard(s *nodev1.MetaState, shard uint32) error {
+	if s.GetInitialShards() == 0 {
+		return entity.Errorf(entity.Invalid, "there is no shard %d; shards are 0 to %d", shard, len(s.GetShards())-1)
+	}
+	return entity.Errorf(entity.Invalid, "there is no shard %d: \"writ cluster shards\" lists them", shard)
+}
+
+// splitOf is the split of a shard, or nil.
+func splitOf(s *nodev1.MetaState, shard uint32) *nodev1.Split {
+	for _, split := range s.GetSplits() {
+		if split.GetParent() == shard {
+			return split
+		}
+	}
+	return nil
+}
+
+// running reports whether a split, which may be nil, has frozen its parent's placement.
+func running(split *nodev1.Split) bool { return len(split.GetChildren()) > 0 }
+
+// placeOf is the placement of a shard, or nil.
+func placeOf(s *nodev1.MetaState, shard uint32) *nodev1.ShardPlacement {
+	for _, p := range s.GetShards() {
+		if p.GetShard() == shard {
+			return p
+		}
+	}
+	return nil
+}
+
+// startSplit places the children on the parent's nodes.
+func startSplit(s *nodev1.MetaState, split *nodev1.Split, parent *nodev1.ShardPlacement, now time.Time) {
+	tree, next := shardmap.Tree(s), generations(s)
+	low, high := tree.Children(parent.GetShard())
+	for _, shard := range []uint32{low, high} {
+		// The epoch stays: event ids contain it.
+		r := tree.Range(shard)
+		child := &nodev1.ShardPlacement{Shard: shard, RangeFirst: r.First, RangeLast: r.Last, Epoch: parent.GetEpoch(), Preferred: parent.GetPreferred()}
+		for _, replica := range parent.GetReplicas() {
+			child.Replicas = append(child.Replicas, &nodev1.ReplicaPlacement{Node: replica.GetNode(), Incarnation: replica.GetIncarnation(), Generation: next()})
+		}
+		split.Children = append(split.Children, child)
+	}
+	split.Phase, split.Since = nodev1.Split_PREPARING, now.UnixNano()
+}
+
+// finishSplit puts the children in their parent's place.
+func finishSplit(s *nodev1.MetaState, split *nodev1.Split) {
+	s.InitialShards = uint32(shardmap.Tree(s)) // first: until now the number of shards told it
+	for _, child := range split.GetChildren() {
+		child.Formed = true
+	}
+	i := slices.Index(s.GetShards(), placeOf(s, split.GetParent()))
+	s.Shards = slices.Replace(s.Shards, i, i+1, split.GetChildren()...)
+	s.Splits = slices.DeleteFunc(s.Splits, func(other *nodev1.Split) bool { return other == split })
+	if len(s.GetShards()) >= int(s.GetSplitTarget()) {
+		s.SplitTarget = 0
+	}
+}
+
+// widest lists the shards that should split next to keep the ranges even.
+func widest(s *nodev1.MetaState) (list []*nodev1.ShardPlacement) {
+	tree, least := shardmap.Tree(s), sharding.MaxNumber
+	for _, p := range s.GetShards() {
+		depth, splits := tree.Depth(p.GetShard()), splitOf(s, p.GetShard()) != nil
+		if splits {
+			depth++
+		}
+		if depth < least {
+			least, list = depth, nil
+		}
+		if depth == least && !splits {
+			list = append(list, p)
+		}
+	}
+	return list
+}

@@ -1,0 +1,205 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/shardmap"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
+)
+
+const (
+	// replicasPerCore bounds automatic splits: an idle replica uses CPU time too.
+	replicasPerCore = 64
+	// A busy shard has busyFactor times the load of the others, and at least quieterHalfMin
+	// percent of it in each half.
+	busyFactor     = 3
+	quieterHalfMin = 25
+	// Hashes spread evenly, so what a shard holds beyond lopsidedFactor times the usual amount
+	// for its range belongs to a few entities, which no split can divide.
+	lopsidedFactor = 2
+
+	maxBytesMin      = 1 << 20
+	shardsPerNodeMax = 256
+)
+
+// AutoSplitOf is a copy of a cluster's settings for automatic splits.
+func AutoSplitOf(s *nodev1.MetaState) *nodev1.AutoSplit {
+	if s.GetAutoSplit() != nil {
+		return proto.CloneOf(s.GetAutoSplit())
+	}
+	return &nodev1.AutoSplit{MaxBytes: 1 << 30, ShardsPerNode: 4, MinBytes: 64 << 20, MaxRate: 2000, BusyFor: int64(5 * time.Minute)}
+}
+
+func changeAutoSplit(s *nodev1.MetaState, change *nodev1.AutoSplitChange) error {
+	a := AutoSplitOf(s)
+	if change != nil {
+		a.Enabled = *cmp.Or(change.Enabled, &a.Enabled)
+		a.MaxBytes, a.MinBytes = *cmp.Or(change.MaxBytes, &a.MaxBytes), *cmp.Or(change.MinBytes, &a.MinBytes)
+		a.ShardsPerNode = *cmp.Or(change.ShardsPerNode, &a.ShardsPerNode)
+		a.MaxRate, a.BusyFor = *cmp.Or(change.MaxRate, &a.MaxRate), *cmp.Or(change.BusyFor, &a.BusyFor)
+	}
+	switch {
+	case a.GetMaxBytes() < maxBytesMin:
+		return entity.Errorf(entity.Invalid, "the maximum size of a shard must be at least 1 MiB")
+	case a.GetMinBytes() < 0 || a.GetMinBytes() > a.GetMaxBytes():
+		return entity.Errorf(entity.Invalid, "the minimum size for a split is %d MiB: it must be between 0 and the maximum size, %d MiB", a.GetMinBytes()>>20, a.GetMaxBytes()>>20)
+	case a.GetShardsPerNode() > shardsPerNodeMax:
+		return entity.Errorf(entity.Invalid, "the number of shards per node must be at most %d", shardsPerNodeMax)
+	case a.GetMaxRate() == 0:
+		return entity.Errorf(entity.Invalid, "the maximum rate of a shard must be at least 1 change per second")
+	case a.GetBusyFor() < 0:
+		return entity.Errorf(entity.Invalid, "the time for which a shard must be busy must not be negative")
+	}
+	s.AutoSplit = a
+	return nil
+}
+
+// SplitsWithheld counts the shards that are over the size or the rate for an automatic split, and
+// that a limit keeps from splitting. It is 0 unless this node leads the meta group.
+func (c *Controller) SplitsWithheld() int { return int(c.splits.withheld.Load()) }
+
+// wantedSplit is a shard that should split automatically.
+type wantedSplit struct {
+	place  *nodev1.ShardPlacement
+	reason string
+}
+
+// wantedSplits lists the shards that should split by size, by load, or to give each node its share.
+func (c *Controller) wantedSplits(s *nodev1.MetaState, seen *observation, now time.Time) (wanted []wantedSplit) {
+	auto := s.GetAutoSplit()
+	if !auto.GetEnabled() {
+		c.splits.busy = nil
+		c.withhold(nil)
+		return nil
+	}
+	u := newShardUsage(s, seen)
+	busy := map[uint32]time.Time{}
+	var withheld []string
+	want := func(place *nodev1.ShardPlacement, reason string) {
+		if why := splitObstacle(s, seen, place); why != "" {
+			withheld = append(withheld, why)
+		} else {
+			wanted = append(wanted, wantedSplit{place, reason})
+		}
+	}
+	for _, place := range s.GetShards() {
+		shard := place.GetShard()
+		usage := seen.usage[shard]
+		if u.busy(shard, auto) {
+			busy[shard] = cmp.Or(c.splits.busy[shard], now)
+		}
+		switch since, isBusy := busy[shard]; {
+		case usage.Bytes > auto.GetMaxBytes() && u.divisibleBytes(shard) > auto.GetMaxBytes():
+			want(place, fmt.Sprintf("it holds %d MiB", usage.Bytes>>20))
+		case isBusy && now.Sub(since) >= time.Duration(auto.GetBusyFor()):
+			want(place, fmt.Sprintf("it has %.0f changes per second", usage.Load))
+		}
+	}
+	c.splits.busy = busy
+	c.withhold(withheld)
+	if nodes := activeNodes(s, seen); len(wanted) == 0 && plannedShards(s) < nodes*int(auto.GetShardsPerNode()) {
+		missing := nodes*int(auto.GetShardsPerNode()) - plannedShards(s)
+		for _, place := range widest(s) {
+			if size := u.divisibleBytes(place.GetShard()); len(wanted) < missing && size > 0 && size >= auto.GetMinBytes() && splitObstacle(s, seen, place) == "" {
+				wanted = append(wanted, wantedSplit{place, fmt.Sprintf("the cluster has fewer than %d shards per node", auto.GetShardsPerNode())})
+			}
+		}
+	}
+	if len(wanted) > 0 && !calm(s, seen) {
+		return nil
+	}
+	return wanted
+}
+
+func (c *Controller) withhold(reasons []string) {
+	c.splits.withheld.Store(int64(len(reasons)))
+	if len(reasons) == 0 {
+		c.splits.notice.set("")
+		return
+	}
+	c.splits.notice.set("automatic splits: " + reasons[0])
+}
+
+func activeNodes(s *nodev1.MetaState, seen *observation) (n int) {
+	for name, e := range s.GetNodes() {
+		if e.GetState() == nodev1.NodeEntry_ACTIVE && !seen.dead[name] {
+			n++
+		}
+	}
+	return n
+}
+
+// calm reports whether every replica serves where it should. Repairs and moves need the disks more.
+func calm(s *nodev1.MetaState, seen *observation) bool {
+	for _, place := range s.GetShards() {
+		if running(splitOf(s, place.GetShard())) {
+			continue
+		}
+		if seen.phase(place) != sharding.Settled || needsRepair(s, seen, place) {
+			return false
+		}
+		for _, r := range place.GetReplicas() {
+			if seen.report(r.GetNode(), place.GetShard()).GetState() != stateServing {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// splitObstacle is the limit that keeps a shard from splitting automatically, "" for none.
+func splitObstacle(s *nodev1.MetaState, seen *observation, place *nodev1.ShardPlacement) string {
+	if err := checkSplitLimits(s, place.GetShard()); err != nil {
+		return err.Error()
+	}
+	for _, r := range place.GetReplicas() {
+		if cores := seen.meta[r.GetNode()].cores; cores > 0 && len(seen.reports[r.GetNode()]) >= replicasPerCore*cores {
+			return fmt.Sprintf("shard %d does not split, because node %s has %d replicas per CPU core: add nodes or cores", place.GetShard(), r.GetNode(), replicasPerCore)
+		}
+	}
+	return ""
+}
+
+// shardUsage compares each shard with the others.
+type shardUsage struct {
+	seen *observation
+	tree sharding.Tree
+	// usualBytes is the median of the shards' sizes, each scaled to the range of an initial shard.
+	usualBytes int64
+	totalLoad  float64
+	shards     int
+}
+
+func newShardUsage(s *nodev1.MetaState, seen *observation) shardUsage {
+	u := shardUsage{seen: seen, tree: shardmap.Tree(s), shards: len(s.GetShards())}
+	sizes := make([]int64, u.shards)
+	for i, place := range s.GetShards() {
+		usage := seen.usage[place.GetShard()]
+		sizes[i] = usage.Bytes << u.tree.Depth(place.GetShard())
+		u.totalLoad += usage.Load
+	}
+	slices.Sort(sizes)
+	u.usualBytes = sizes[(len(sizes)-1)/2]
+	return u
+}
+
+// divisibleBytes is the size of a shard without what a few large entities hold.
+func (u shardUsage) divisibleBytes(shard uint32) int64 {
+	if u.shards == 1 && u.seen.leader(shard).GetQuieterHalfPercent() < quieterHalfMin {
+		return 0 // there is no other shard to compare with, so its writes must tell
+	}
+	return min(u.seen.usage[shard].Bytes, lopsidedFactor*u.usualBytes>>u.tree.Depth(shard))
+}
+
+func (u shardUsage) busy(shard uint32, auto *nodev1.AutoSplit) bool {
+	load := u.seen.usage[shard].Load
+	others := (u.totalLoad - load) / float64(max(1, u.shards-1))
+	return load >= float64(auto.GetMaxRate()) && load >= busyFactor*others && u.seen.leader(shard).GetQuieterHalfPercent() >= quieterHalfMin
+}
