@@ -102,6 +102,15 @@ linters:
             - "**/internal/shardmap/*.go"
             - "!$test"
           allow: [$gostd, writ/actors/entity$, writ/proto/writ/node/v1$, writ/sharding$]
+        shardwalk: # Walks over shards that may be splitting.
+          list-mode: strict
+          files:
+            - "**/internal/shardwalk/*.go"
+            - "!$test"
+          allow: [
+            $gostd, writ/actors/entity$, writ/internal/shardmap$, writ/sharding$, google.golang.org/genproto/googleapis/rpc,
+            google.golang.org/grpc/status,
+          ]
         membership: # Gossip, which decides nothing durable.
           list-mode: lax
           files:
@@ -260,7 +269,7 @@ linters:
             writ/internal/format$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
             writ/internal/awsauth$, writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$,
             writ/internal/verify$, writ/persistence$, writ/persistence/, writ/proto/, writ/sharding$,
-            writ/internal/shardmap$,
+            writ/internal/shardmap$, writ/internal/shardwalk$,
           ]
           deny: *other-layers
         restore: # Writes the data directory of a new cluster.
@@ -304,7 +313,7 @@ linters:
             writ/internal/protoref$, writ/internal/security/, writ/internal/trace$, writ/internal/truncate$,
             writ/internal/userjson$, writ/internal/verify$, writ/persistence$, writ/persistence/replica$, writ/proto/,
             writ/sharding$, writ/sharding/,
-            writ/internal/shardmap$,
+            writ/internal/shardmap$, writ/internal/shardwalk$,
           ]
           deny: *other-layers
         clients: # Tools that know a cluster through its gRPC services alone.
@@ -322,7 +331,7 @@ linters:
             writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/catalogjson$, writ/internal/commandjson$, writ/internal/fault$,
             writ/internal/format$, writ/internal/lineage$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
             writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/proto/,
-            writ/internal/shardmap$,
+            writ/internal/shardmap$, writ/internal/shardwalk$, writ/sharding$,
           ]
           deny: *other-layers
         entitytest: # The test kit runs the runtime and the store without Raft or gossip.

@@ -9,13 +9,14 @@ import (
 	"writ/internal/api/query"
 	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
 )
 
 // newCatalog answers lists and streams of changes.
 func (w *World) newCatalog(registry *entity.Registry) *query.Service {
 	return query.New(query.Config{
 		Registry: registry, Logger: slog.New(logHandler{journal: w.journal}),
-		ClusterID: func() string { return nodeName }, Shards: func() uint32 { return 1 }, Format: func() uint32 { return format.Max },
+		ClusterID: func() string { return nodeName }, Map: func() sharding.Map { return sharding.Unsplit(1) }, Format: func() uint32 { return format.Max },
 		Replica: func(uint32) query.Replica { return query.Replica{Store: w.store, Leadership: w.node.Load().leadership} },
 		Route: func(ctx context.Context, req *nodev1.SearchRequest, local query.Search) (*nodev1.SearchResponse, error) {
 			return reach(ctx, w, fmt.Sprint("search ", req), func(*node) (*nodev1.SearchResponse, error) { return local(ctx, req) })

@@ -15,11 +15,13 @@ import (
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/format"
+	"writ/internal/shardwalk"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -32,6 +34,8 @@ const (
 	maxSetbacks = 5
 	// keepEvery is far below keepFor, and short enough for the nodes to know their load.
 	keepEvery = 2 * time.Second
+	// shardsAtOnce is how many shards are called together.
+	shardsAtOnce = 32
 )
 
 // gapError says that a shard's log does not go on where the archive ends.
@@ -56,21 +60,35 @@ type client struct {
 
 // wanted is what the nodes are to keep.
 type wanted struct {
-	nodes map[string]*nodev1.NodeEntry
-	first []uint64
+	nodes           map[string]*nodev1.NodeEntry
+	first           []uint64
+	firstOfChildren map[uint32]uint64
 }
 
 func (a *Archive) newClient(o Options, from Cut) *client {
-	from.Shards, from.Logs = slices.Clone(from.Shards), slices.Clone(from.Logs)
+	from.Shards, from.Sealed, from.Logs = slices.Clone(from.Shards), slices.Clone(from.Sealed), slices.Clone(from.Logs)
 	t := &client{Options: o, archive: a, cut: &from, holder: rand.Text()}
 	t.want()
 	return t
 }
 
 func (t *client) want() {
-	w := &wanted{nodes: t.cut.Meta.GetNodes()}
+	w := &wanted{t.cut.Meta.GetNodes(), make([]uint64, t.cut.tree()), map[uint32]uint64{}}
+	keep := func(shard uint32, first uint64) {
+		if int(shard) < len(w.first) {
+			w.first[shard] = first
+		} else {
+			w.firstOfChildren[shard] = first
+		}
+	}
+	for _, s := range t.cut.Sealed {
+		keep(s.Shard, 0)
+	}
 	for _, s := range t.cut.Shards {
-		w.first = append(w.first, s.Index)
+		if s.Parent != nil && s.LogBytes == 0 { // a child's log begins after the index that it is born with
+			s.Index++
+		}
+		keep(s.Shard, max(s.Index, 1)) // also before its copy, which a split may follow at once
 	}
 	t.wanted.Store(w)
 }
@@ -84,7 +102,7 @@ func (t *client) keep(ctx context.Context) {
 	for name, node := range w.nodes {
 		if node.GetState() != nodev1.NodeEntry_REMOVED {
 			wg.Go(func() {
-				_, _ = t.Cluster.KeepLog(ctx, &nodev1.KeepLogRequest{Node: name, Holder: t.holder, First: w.first})
+				_, _ = t.Cluster.KeepLog(ctx, &nodev1.KeepLogRequest{Node: name, Holder: t.holder, First: w.first, FirstOfChildren: w.firstOfChildren})
 			})
 		}
 	}
@@ -126,6 +144,8 @@ func (o Options) insist(ctx context.Context, step func() error) error {
 		began := time.Now()
 		err := step()
 		switch code := status.Code(err); {
+		case shardwalk.Sealed(err):
+			return err
 		case code == codes.Unimplemented:
 			return errors.New("a node runs a version without backups: start this version on all nodes first")
 		case code != codes.Unavailable && code != codes.DeadlineExceeded && code != codes.Canceled && !errors.Is(err, errUnproven):
@@ -164,36 +184,52 @@ func (o Options) readMeta(ctx context.Context, version uint64) (meta *nodev1.Met
 }
 
 func (t *client) history(shard uint32) *nodev1.ShardHistory {
-	return &nodev1.ShardHistory{ClusterId: t.cut.Cluster, Shard: shard, Epoch: t.cut.Shards[shard].Epoch}
+	return &nodev1.ShardHistory{ClusterId: t.cut.Cluster, Shard: shard, Epoch: t.cut.shard(shard).Epoch}
 }
 
-// note has all shards note their index.
-func (t *client) note(ctx context.Context) ([]*nodev1.NoteIndexResponse, error) {
+// together calls do for 0 to n-1, shardsAtOnce at a time, until the first error.
+func together(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(shardsAtOnce)
+	for i := range n {
+		group.Go(func() error {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			return do(ctx, i)
+		})
+	}
+	return group.Wait()
+}
+
+// note has all shards note their index, and lists those that have split instead. They are asked
+// at once, because the cut grows with the time that a round takes.
+func (t *client) note(ctx context.Context) (noted []*nodev1.NoteIndexResponse, sealed []uint32, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callFor)
 	defer cancel()
 	noted, errs := make([]*nodev1.NoteIndexResponse, len(t.cut.Shards)), make([]error, len(t.cut.Shards))
 	var wg sync.WaitGroup
-	for i := range noted {
+	for i, s := range t.cut.Shards {
 		wg.Go(func() {
-			noted[i], errs[i] = t.Cluster.NoteIndex(ctx, &nodev1.NoteIndexRequest{Of: t.history(uint32(i))})
+			noted[i], errs[i] = t.Cluster.NoteIndex(ctx, &nodev1.NoteIndexRequest{Of: t.history(s.Shard)})
 		})
 	}
 	wg.Wait()
-	return noted, cmp.Or(errs...)
+	for i, s := range t.cut.Shards {
+		if shardwalk.Sealed(errs[i]) {
+			sealed, errs[i] = append(sealed, s.Shard), nil
+		}
+	}
+	return noted, sealed, cmp.Or(errs...)
 }
 
-// readLog writes the frames of a shard's entries.
+// readLog writes the frames of a shard's entries, each with one call of Write.
 func (t *client) readLog(ctx context.Context, shard uint32, first, last uint64, w io.Writer) (written int64, err error) {
 	for first <= last && err == nil {
 		err = t.insist(ctx, func() error {
-			ctx, cancel := context.WithTimeout(ctx, callFor)
-			defer cancel()
-			res, err := t.Cluster.ReadLog(ctx, &nodev1.ReadLogRequest{Of: t.history(shard), First: first, Last: last})
+			res, err := t.readFrame(ctx, &nodev1.ReadLogRequest{Of: t.history(shard), First: first, Last: last})
 			if err != nil {
 				return err
-			}
-			if res.GetGone() {
-				return &gapError{shard, first}
 			}
 			n, err := w.Write(res.GetFrame())
 			first, written = res.GetLast()+1, written+int64(n)
@@ -201,6 +237,18 @@ func (t *client) readLog(ctx context.Context, shard uint32, first, last uint64, 
 		})
 	}
 	return written, err
+}
+
+// sharedWriter lets the frames of several shards alternate in one file.
+type sharedWriter struct {
+	mu sync.Mutex
+	to io.Writer
+}
+
+func (w *sharedWriter) Write(frame []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.to.Write(frame)
 }
 
 // visit shows a few entries.
@@ -227,31 +275,31 @@ func (t *client) continues(ctx context.Context, s ShardCut) error {
 	})
 }
 
-// fetch archives the entries up to the given indexes, in one file, for all shards whose copy
-// has begun. After an error the cut is as before.
-func (t *client) fetch(ctx context.Context, to []uint64) (err error) {
+// fetch archives the entries up to the given indexes, in one file, for those of the given shards
+// whose copy has begun. After an error the cut is as before.
+func (t *client) fetch(ctx context.Context, to map[uint32]uint64) (err error) {
 	var l Log
+	var behind []*ShardCut
 	shards := slices.Clone(t.cut.Shards)
 	for i, s := range shards {
-		if s.Index > to[i] { // the log has gone back
+		switch last, wanted := to[s.Shard]; {
+		case wanted && s.Index > last: // the log has gone back
 			return &gapError{s.Shard, s.Index}
-		}
-		if s.Index > 0 && s.Index < to[i] {
-			l.Shards = append(l.Shards, s.Shard)
+		case s.Index > 0 && s.Index < last:
+			l.Shards, behind = append(l.Shards, s.Shard), append(behind, &shards[i])
 		}
 	}
-	if len(l.Shards) == 0 {
+	if len(behind) == 0 {
 		return nil
 	}
 	if l.File, err = t.archive.put(ctx, t.cut.Backup, "log", func(w io.Writer) error {
-		for _, i := range l.Shards {
-			n, err := t.readLog(ctx, i, shards[i].Index+1, to[i], w)
-			if err != nil {
-				return err
-			}
-			shards[i].Index, shards[i].LogBytes = to[i], shards[i].LogBytes+n
-		}
-		return nil
+		shared := &sharedWriter{to: w}
+		return together(ctx, len(behind), func(ctx context.Context, i int) error {
+			s := behind[i]
+			n, err := t.readLog(ctx, s.Shard, s.Index+1, to[s.Shard], shared)
+			s.Index, s.LogBytes = to[s.Shard], s.LogBytes+n
+			return err
+		})
 	}); err != nil {
 		return err
 	}
@@ -262,7 +310,7 @@ func (t *client) fetch(ctx context.Context, to []uint64) (err error) {
 
 // advance takes a cut of now, and archives all that it needs but its manifest.
 func (t *client) advance(ctx context.Context) error {
-	var to []uint64
+	var to map[uint32]uint64
 	var version uint64
 	if err := t.insist(ctx, func() (err error) {
 		to, version, err = t.find(ctx)
@@ -288,12 +336,16 @@ func (t *client) advance(ctx context.Context) error {
 	return t.fetch(ctx, to)
 }
 
-// find is one attempt at a cut, as cut.go describes it. It fills in times and checksums.
-func (t *client) find(ctx context.Context) (to []uint64, metaVersion uint64, err error) {
-	noted := make([][notes]uint64, len(t.cut.Shards))
-	t.cut.Time = time.Now().UTC()
-	for n := range notes {
-		all, err := t.note(ctx)
+// takeNotes makes the four rounds of notes. It begins again whenever a shard has split.
+func (t *client) takeNotes(ctx context.Context) (noted [][notes]uint64, metaVersion uint64, err error) {
+	for n := 0; n < notes; n++ {
+		if n == 0 {
+			noted, t.cut.Time = make([][notes]uint64, len(t.cut.Shards)), time.Now().UTC()
+		}
+		all, sealed, err := t.note(ctx)
+		if len(sealed) > 0 {
+			all, n, err = nil, -1, t.followSplits(ctx, sealed)
+		}
 		if err != nil {
 			return nil, 0, err
 		}
@@ -305,18 +357,32 @@ func (t *client) find(ctx context.Context) (to []uint64, metaVersion uint64, err
 		}
 	}
 	t.cut.Until = time.Now().UTC().Truncate(time.Millisecond).Add(time.Millisecond)
-	c, sums := newCauses(), map[position][]byte{}
-	for i, n := range noted {
-		if err := t.visit(ctx, uint32(i), n[noteSettled], n[noteSeen], func(e *nodev1.LogEntry) error {
-			sums[position{e.GetShard(), e.GetIndex()}] = sumOf(e)
-			return c.add(e)
-		}); err != nil {
-			return nil, 0, err
-		}
+	return noted, metaVersion, nil
+}
+
+// find is one attempt at a cut, as cut.go describes it. It fills in times and checksums.
+func (t *client) find(ctx context.Context) (to map[uint32]uint64, metaVersion uint64, err error) {
+	noted, metaVersion, err := t.takeNotes(ctx)
+	if err != nil {
+		return nil, 0, err
 	}
-	to, err = c.cut(noted)
-	for i, index := range to {
-		t.cut.Shards[i].Entry = sums[position{uint32(i), index}]
+	var mu sync.Mutex
+	c, sums := newCauses(), map[position][]byte{}
+	if err := together(ctx, len(noted), func(ctx context.Context, i int) error {
+		return t.visit(ctx, t.cut.Shards[i].Shard, noted[i][noteSettled], noted[i][noteSeen], func(e *nodev1.LogEntry) error {
+			mu.Lock()
+			defer mu.Unlock()
+			sums[position{i, e.GetIndex()}] = sumOf(e)
+			return c.add(i, e)
+		})
+	}); err != nil {
+		return nil, 0, err
+	}
+	indexes, err := c.cut(noted)
+	to = map[uint32]uint64{}
+	for i, index := range indexes {
+		s := &t.cut.Shards[i]
+		to[s.Shard], s.Entry = index, sums[position{i, index}]
 	}
 	return to, metaVersion, err
 }

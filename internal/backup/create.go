@@ -11,6 +11,8 @@ import (
 	"slices"
 	"time"
 
+	"writ/internal/shardmap"
+	"writ/internal/shardwalk"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -81,10 +83,14 @@ func (a *Archive) Create(ctx context.Context, o Options) (*Cut, error) {
 	}
 	from := Cut{ID: id, Backup: id, Cluster: meta.GetClusterId(), Key: a.keys.public, Meta: meta}
 	if before != nil && !o.Full {
-		from.Shards, from.Logs = before.Shards, before.Logs
+		from.InitialShards, from.Shards, from.Sealed, from.Logs = before.InitialShards, before.Shards, before.Sealed, before.Logs
 	} else {
 		for _, s := range meta.GetShards() {
 			from.Shards = append(from.Shards, ShardCut{Shard: s.GetShard(), Epoch: s.GetEpoch()})
+		}
+		sortByNumber(from.Shards)
+		if initial := uint32(shardmap.Tree(meta)); int(initial) != len(from.Shards) {
+			from.InitialShards = initial
 		}
 	}
 	c := &creation{client: a.newClient(o, from), fetched: time.Now(), gaps: map[uint32]int{}}
@@ -169,10 +175,18 @@ func (a *Archive) newest(ctx context.Context, o Options, meta *nodev1.MetaState)
 		return nil, nil, err
 	case len(l.missing(c)) > 0:
 		o.Remark(fmt.Sprintf("all shards are copied again: %s is missing or has the wrong size", l.missing(c)[0]))
-	case c.Key == a.keys.public && slices.EqualFunc(c.Shards, meta.GetShards(), func(s ShardCut, p *nodev1.ShardPlacement) bool { return s.Epoch == p.GetEpoch() }):
+	case c.Key == a.keys.public && c.leadsTo(meta):
 		return l, c, nil
 	}
 	return l, nil, nil
+}
+
+// leadsTo reports whether the shards of a meta state are the cut's or their relatives, in the same epoch.
+func (c *Cut) leadsTo(meta *nodev1.MetaState) bool {
+	shards, err := c.shardMap()
+	return err == nil && shards.Tree() == shardmap.Tree(meta) && !slices.ContainsFunc(meta.GetShards(), func(p *nodev1.ShardPlacement) bool {
+		return c.shard(shards.LocateHash(shards.Tree().Range(p.GetShard()).First)).Epoch != p.GetEpoch()
+	})
 }
 
 // creation is a backup that is being made.
@@ -183,10 +197,15 @@ type creation struct {
 }
 
 // takeOver keeps of the cut before those shards that their logs continue at little cost.
+// The children of a split get files of their own, so that the parent's can be pruned.
 func (c *creation) takeOver(ctx context.Context) error {
+	placed, err := shardmap.Of(c.cut.Meta)
+	if err != nil {
+		return err
+	}
 	spread := len(c.cut.Logs) > maxLogs
 	for _, s := range c.cut.Shards {
-		if s.Index == 0 || s.LogBytes > max(s.File.Bytes, logBytesFew) || spread && s.LogBytes > 0 {
+		if s.File.Name == "" || shardmap.HasSplit(placed, s.Shard) || s.LogBytes > max(s.File.Bytes, logBytesFew) || spread && s.LogBytes > 0 {
 			c.cut.forget(s.Shard)
 			continue
 		}
@@ -204,8 +223,12 @@ func (c *creation) takeOver(ctx context.Context) error {
 // complete copies the shards that have no file, and takes the cut.
 func (c *creation) complete(ctx context.Context) (err error) {
 	for {
-		if i := slices.IndexFunc(c.cut.Shards, func(s ShardCut) bool { return s.File.Name == "" }); i >= 0 {
-			err = c.insist(ctx, func() error { return c.copy(ctx, uint32(i)) })
+		if i := slices.IndexFunc(c.cut.Shards, ShardCut.needsCopy); i >= 0 {
+			shard := c.cut.Shards[i].Shard
+			if err = c.insist(ctx, func() error { return c.copy(ctx, shard) }); shardwalk.Sealed(err) {
+				c.cut.replace(shard, 0)
+				continue
+			}
 		} else if err = c.advance(ctx); err == nil {
 			return nil
 		}
@@ -218,6 +241,8 @@ func (c *creation) complete(ctx context.Context) (err error) {
 		}
 	}
 }
+
+func (s ShardCut) needsCopy() bool { return s.File.Name == "" && s.Parent == nil }
 
 func (c *creation) copy(ctx context.Context, shard uint32) error {
 	ctx, cancel := context.WithCancel(ctx)
@@ -235,15 +260,16 @@ func (c *creation) copy(ctx context.Context, shard uint32) error {
 			if err != nil {
 				return err
 			}
-			if s := &c.cut.Shards[shard]; s.Index == 0 {
+			if s := c.cut.shard(shard); s.Index == 0 {
 				s.Index = chunk.GetIndex()
 				c.want()
 			}
 			if _, err := w.Write(chunk.GetFrame()); err != nil {
 				return err
 			}
-			c.Progress(Progress{"copying shards", float64(shard) + float64(chunk.GetSent())/float64(chunk.GetSize()), len(c.cut.Shards)})
-			if err := c.keepUp(ctx); err != nil {
+			done, _ := slices.BinarySearchFunc(c.cut.Shards, shard, byNumber)
+			c.Progress(Progress{"copying shards", float64(done) + float64(chunk.GetSent())/float64(chunk.GetSize()), len(c.cut.Shards)})
+			if err := c.keepUp(ctx, shard); err != nil {
 				return err
 			}
 		}
@@ -252,22 +278,26 @@ func (c *creation) copy(ctx context.Context, shard uint32) error {
 		c.cut.forget(shard)
 		return err
 	}
-	c.cut.Shards[shard].File = file
+	c.cut.shard(shard).File = file
 	return nil
 }
 
 // keepUp fetches the logs now and then, so that the copies may take any time.
-func (c *creation) keepUp(ctx context.Context) error {
+func (c *creation) keepUp(ctx context.Context, copying uint32) error {
 	if time.Since(c.fetched) < fetchEvery {
 		return nil
 	}
 	defer func() { c.fetched = time.Now() }()
-	noted, _ := c.note(ctx) // a shard without a leader has its turn next time
-	to := make([]uint64, len(noted))
-	for i, res := range noted {
-		to[i] = max(res.GetIndex(), c.cut.Shards[i].Index)
+	noted, sealed, _ := c.note(ctx) // a shard without a leader has its turn next time
+	to := map[uint32]uint64{}
+	for i, s := range c.cut.Shards {
+		to[s.Shard] = max(noted[i].GetIndex(), s.Index)
 	}
-	return c.fetch(ctx, to)
+	if err := c.fetch(ctx, to); err != nil {
+		return err
+	}
+	// The copy of a shard may still fail, so no child can be made from it yet.
+	return c.followSplits(ctx, slices.DeleteFunc(sealed, func(shard uint32) bool { return shard == copying }))
 }
 
 // check looks whether the archive has all of the backup.

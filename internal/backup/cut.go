@@ -53,9 +53,9 @@ type step struct {
 // its mark is removed, and then the lane.
 const purgeSequence = math.MaxUint64
 
-// position names an entry.
+// position names an entry. Here a shard is known by its place among those of the cut.
 type position struct {
-	shard uint32
+	shard int
 	index uint64
 }
 
@@ -68,10 +68,10 @@ type causes struct {
 func newCauses() *causes { return &causes{map[step]position{}, map[position][]step{}} }
 
 // add takes in an entry; those of a shard must come in order.
-func (c *causes) add(e *nodev1.LogEntry) error {
-	at, entry := position{e.GetShard(), e.GetIndex()}, &recordv1.Entry{}
+func (c *causes) add(shard int, e *nodev1.LogEntry) error {
+	at, entry := position{shard, e.GetIndex()}, &recordv1.Entry{}
 	if err := errors.Join(proto.Unmarshal(e.GetData(), entry), format.Check("the log", entry.GetFormat())); err != nil {
-		return fmt.Errorf("entry %d of shard %d: %w", at.index, at.shard, err)
+		return fmt.Errorf("entry %d of shard %d: %w", at.index, e.GetShard(), err)
 	}
 	ref := protoref.Entity
 	need := func(s step) { c.needs[at] = append(c.needs[at], s) }
@@ -125,7 +125,7 @@ func (c *causes) cut(noted [][notes]uint64) ([]uint64, error) {
 	}
 	for shard, n := range noted {
 		cut[shard] = n[noteSettled]
-		extend(position{uint32(shard), n[noteLeast]})
+		extend(position{shard, n[noteLeast]})
 	}
 	for ; len(unread) > 0 && !mutant.Off(mutant.CutCauses); unread = unread[1:] {
 		if unread[0].index > noted[unread[0].shard][maxNote] {

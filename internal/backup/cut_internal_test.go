@@ -99,7 +99,7 @@ func TestCutLacksNoCause(t *testing.T) {
 		for shard, n := range noted {
 			for index := n[noteSettled]; index <= n[noteSeen]; index++ {
 				data, err := proto.Marshal(w.log[shard][index])
-				must(t, errors.Join(err, c.add(&nodev1.LogEntry{Shard: uint32(shard), Index: index, Data: data})))
+				must(t, errors.Join(err, c.add(shard, &nodev1.LogEntry{Shard: uint32(shard), Index: index, Data: data})))
 			}
 		}
 		cut, err := c.cut(noted)

@@ -23,7 +23,7 @@ type failover struct {
 	conns []grpc.ClientConnInterface
 
 	mu sync.Mutex
-	// current is the connection in use. KeepLog has one for each node that it is meant for:
+	// current is the connection in use. A call that names a node has one for that node:
 	// a node that is down must not move the other calls, and one that is cut off must be
 	// told directly. All other calls share the key "".
 	current map[string]int
@@ -48,8 +48,11 @@ func (f *failover) pick(key string) (grpc.ClientConnInterface, func(error) error
 
 // Invoke implements grpc.ClientConnInterface.
 func (f *failover) Invoke(ctx context.Context, method string, req, res any, opts ...grpc.CallOption) error {
-	keep, _ := req.(*nodev1.KeepLogRequest)
-	conn, done := f.pick(keep.GetNode())
+	node := ""
+	if named, ok := req.(interface{ GetNode() string }); ok {
+		node = named.GetNode()
+	}
+	conn, done := f.pick(node)
 	return done(conn.Invoke(ctx, method, req, res, opts...))
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"writ/internal/backup/objectstore"
 	"writ/internal/format"
+	"writ/internal/shardmap"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -33,8 +34,13 @@ type Cut struct {
 	Time  time.Time `json:"time"`
 	Until time.Time `json:"until"`
 	// Key is the public half of the key that it is encrypted with.
-	Key      string     `json:"key,omitempty"`
+	Key string `json:"key,omitempty"`
+	// InitialShards is the number that the cluster began with; 0 if none has split.
+	InitialShards uint32 `json:"initial_shards,omitempty"`
+	// Shards cover every hash once. Sealed are the shards that have split and from which some of
+	// those are made. Both are in the order of their numbers.
 	Shards   []ShardCut `json:"shards"`
+	Sealed   []ShardCut `json:"sealed,omitempty"`
 	Logs     []Log      `json:"logs,omitempty"`
 	MetaFile File       `json:"meta"`
 	// Meta is the content of MetaFile. Create and Materialise set it.
@@ -53,6 +59,8 @@ type ShardCut struct {
 	HashIndex uint64 `json:"hash_index"`
 	Hash      []byte `json:"hash"`
 	File      File   `json:"file,omitzero"`
+	// Parent is set in place of File if the shard begins as a half of that sealed shard.
+	Parent *uint32 `json:"parent,omitempty"`
 	// LogBytes is what its entries behind the file take in the archive.
 	LogBytes int64 `json:"log_bytes"`
 }
@@ -73,7 +81,7 @@ type Log struct {
 // Files are all that the cut names.
 func (c *Cut) Files() []File {
 	files := []File{c.MetaFile}
-	for _, s := range c.Shards {
+	for _, s := range slices.Concat(c.Sealed, c.Shards) {
 		if s.File.Name != "" {
 			files = append(files, s.File)
 		}
@@ -84,12 +92,21 @@ func (c *Cut) Files() []File {
 	return files
 }
 
-// forget takes a shard's file and entries out of the cut.
+// forget takes a shard's file and entries out of the cut, with those of its ancestors that no
+// other shard is made from.
 func (c *Cut) forget(shard uint32) {
-	c.Shards[shard] = ShardCut{Shard: shard, Epoch: c.Shards[shard].Epoch}
+	s := c.shard(shard)
+	*s = ShardCut{Shard: shard, Epoch: s.Epoch}
+	if len(c.Sealed) > 0 {
+		needed := c.withAncestors(c.Shards)
+		c.Sealed = slices.DeleteFunc(c.Sealed, func(s ShardCut) bool {
+			_, ok := slices.BinarySearchFunc(needed, s.Shard, byNumber)
+			return !ok
+		})
+	}
 	var logs []Log
 	for _, l := range c.Logs {
-		if l.Shards = slices.DeleteFunc(slices.Clone(l.Shards), func(s uint32) bool { return s == shard }); len(l.Shards) > 0 {
+		if l.Shards = slices.DeleteFunc(slices.Clone(l.Shards), func(s uint32) bool { return s == shard || c.shard(s) == nil }); len(l.Shards) > 0 {
 			logs = append(logs, l)
 		}
 	}
@@ -148,12 +165,7 @@ func unseal(text []byte) (*Cut, error) {
 		return nil, fmt.Errorf("it is of format %d and this program reads formats up to %d: use a newer version", c.Format, format.Max)
 	}
 	healthy = healthy && (c.After == "" || manifestName.MatchString(manifestOf(c.Backup, c.After)))
-	for i, s := range c.Shards {
-		healthy = healthy && int(s.Shard) == i && (s.File.Name != "" || c.After != "")
-	}
-	for _, l := range c.Logs {
-		healthy = healthy && len(l.Shards) > 0 && int(slices.Max(l.Shards)) < len(c.Shards)
-	}
+	healthy = healthy && c.shardsFit()
 	for _, f := range c.Files() {
 		healthy = healthy && ownName.MatchString(f.Name)
 	}
@@ -161,6 +173,29 @@ func unseal(text []byte) (*Cut, error) {
 		return nil, fmt.Errorf("%w: its content is invalid", errDamaged)
 	}
 	return c, nil
+}
+
+// shardsFit reports whether the shards cover every hash once, and each has something to begin from.
+func (c *Cut) shardsFit() bool {
+	shards, err := c.shardMap()
+	if err != nil {
+		return false
+	}
+	for _, list := range [...][]ShardCut{c.Shards, c.Sealed} {
+		for i, s := range list {
+			parent, isChild := c.tree().Parent(s.Shard)
+			switch {
+			case i > 0 && list[i-1].Shard >= s.Shard,
+				s.Parent == nil && s.File.Name == "" && c.After == "",
+				s.Parent != nil && (!isChild || *s.Parent != parent || c.shard(parent) == nil):
+				return false
+			}
+		}
+	}
+	return !slices.ContainsFunc(c.Sealed, func(s ShardCut) bool { return !shardmap.HasSplit(shards, s.Shard) }) &&
+		!slices.ContainsFunc(c.Logs, func(l Log) bool {
+			return len(l.Shards) == 0 || slices.ContainsFunc(l.Shards, func(shard uint32) bool { return c.shard(shard) == nil })
+		})
 }
 
 func (a *Archive) writeManifest(ctx context.Context, c *Cut) error {
@@ -229,12 +264,13 @@ func (a *Archive) resolve(ctx context.Context, l *Listing, backup, id string) (*
 		if at, err = read(at.After); err != nil {
 			return nil, fmt.Errorf("the archived log before %s has a gap: %w", id, err)
 		}
-		if seen[at.ID] || len(at.Shards) != len(c.Shards) {
+		earlier := slices.Concat(at.Sealed, at.Shards)
+		if seen[at.ID] || at.tree() != c.tree() || slices.ContainsFunc(earlier, func(s ShardCut) bool { return c.shard(s.Shard) == nil }) {
 			return nil, fmt.Errorf("%s: %w: it does not follow %s", id, errDamaged, at.ID)
 		}
 		logs = append(logs, at.Logs)
-		for i, s := range at.Shards {
-			c.Shards[i].File = s.File
+		for _, s := range earlier {
+			c.shard(s.Shard).File = s.File
 		}
 	}
 	slices.Reverse(logs)

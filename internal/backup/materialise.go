@@ -67,9 +67,9 @@ func (a *Archive) unpack(ctx context.Context, p Point, dir string, tell func(Pro
 	if missing := l.missing(c); len(missing) > 0 {
 		return nil, Content{}, damage{fmt.Errorf("backup %s needs files that are missing or of another size: %s", c.ID, strings.Join(missing, ", "))}
 	}
-	r := a.newRebuild(c, c.Shards, tell)
+	r := a.newRebuild(c, c.Shards, dir, tell)
 	if c.Meta, err = a.readMeta(ctx, c); err == nil {
-		err = r.fill(ctx, dir)
+		err = r.fill(ctx)
 	}
 	if err == nil && recount {
 		err = r.check(ctx)
@@ -115,39 +115,50 @@ func (a *Archive) readMeta(ctx context.Context, c *Cut) (*nodev1.MetaState, erro
 type rebuild struct {
 	archive *Archive
 	cut     *Cut
-	shards  []ShardCut
+	shards  []ShardCut // with their ancestors
 	tell    func(Progress)
-	// By shard. The stores of the other shards are nil.
-	stores  []*persistence.Store
-	reached []uint64
+	dir     string
+	// By shard. A sealed shard has a store only until it is halved, and its children from then on.
+	stores  map[uint32]*persistence.Store
+	reached map[uint32]uint64
+	owners  sharding.Map // set by check
 	content Content
 }
 
-func (a *Archive) newRebuild(c *Cut, shards []ShardCut, tell func(Progress)) *rebuild {
-	return &rebuild{archive: a, cut: c, shards: shards, tell: tell, stores: make([]*persistence.Store, len(c.Shards)), reached: make([]uint64, len(c.Shards))}
+func (a *Archive) newRebuild(c *Cut, shards []ShardCut, dir string, tell func(Progress)) *rebuild {
+	return &rebuild{archive: a, cut: c, shards: c.withAncestors(shards), tell: tell, dir: dir, stores: map[uint32]*persistence.Store{}, reached: map[uint32]uint64{}}
 }
 
 func (r *rebuild) close() (err error) {
 	for _, store := range r.stores {
-		if store != nil {
-			err = errors.Join(err, store.Close())
-		}
+		err = errors.Join(err, store.Close())
 	}
 	return err
 }
 
-func (r *rebuild) fill(ctx context.Context, dir string) error {
-	if err := durable.MkdirAll(dir, 0o700); err != nil {
+func (r *rebuild) wants(shard uint32) bool {
+	_, ok := slices.BinarySearchFunc(r.shards, shard, byNumber)
+	return ok
+}
+
+func (r *rebuild) fill(ctx context.Context) error {
+	if err := durable.MkdirAll(r.dir, 0o700); err != nil {
 		return err
 	}
-	for _, s := range r.shards {
-		r.tell(Progress{"reading shards", float64(s.Shard), len(r.cut.Shards)})
-		if err := r.open(ctx, s, ShardPath(dir, s.Shard)); err != nil {
+	for i, s := range r.shards {
+		if s.Parent != nil {
+			continue
+		}
+		r.tell(Progress{"reading shards", float64(i), len(r.shards)})
+		if err := r.download(ctx, s); err != nil {
+			return err
+		}
+		if err := r.open(ctx, s.Shard); err != nil {
 			return err
 		}
 	}
 	for i, l := range r.cut.Logs {
-		wanted := slices.DeleteFunc(slices.Clone(l.Shards), func(shard uint32) bool { return r.stores[shard] == nil })
+		wanted := slices.DeleteFunc(slices.Clone(l.Shards), func(shard uint32) bool { return !r.wants(shard) })
 		if len(wanted) == 0 {
 			continue
 		}
@@ -162,6 +173,9 @@ func (r *rebuild) fill(ctx context.Context, dir string) error {
 		}
 	}
 	for _, s := range r.shards {
+		if _, sealed := slices.BinarySearchFunc(r.cut.Sealed, s.Shard, byNumber); sealed != (r.stores[s.Shard] == nil) {
+			return damage{fmt.Errorf("the archived log of shard %d, which ends at entry %d, and the cut disagree on whether it has split", s.Shard, r.reached[s.Shard])}
+		}
 		if r.reached[s.Shard] != s.Index {
 			return damage{fmt.Errorf("shard %d ends at entry %d, the cut is at %d", s.Shard, r.reached[s.Shard], s.Index)}
 		}
@@ -169,8 +183,8 @@ func (r *rebuild) fill(ctx context.Context, dir string) error {
 	return nil
 }
 
-func (r *rebuild) open(ctx context.Context, s ShardCut, path string) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+func (r *rebuild) download(ctx context.Context, s ShardCut) error {
+	f, err := os.OpenFile(ShardPath(r.dir, s.Shard), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
@@ -179,27 +193,29 @@ func (r *rebuild) open(ctx context.Context, s ShardCut, path string) error {
 		_, err := io.Copy(f, plain)
 		return errors.Join(err, f.Sync())
 	})
-	if err = errors.Join(err, f.Close()); err != nil {
-		return err
-	}
+	return errors.Join(err, f.Close())
+}
+
+func (r *rebuild) open(ctx context.Context, shard uint32) error {
+	path := ShardPath(r.dir, shard)
 	head, err := persistence.Peek(path)
 	if err != nil {
 		return err
 	}
 	store, err := persistence.Open(persistence.Config{
-		Path: path, ClusterID: r.cut.Cluster, Shard: s.Shard, Epoch: s.Epoch,
-		Range: sharding.Range{First: head.GetRangeFirst(), Last: head.GetRangeLast()}, Generation: head.GetReplicaGeneration(),
+		Path: path, ClusterID: r.cut.Cluster, Shard: shard, Epoch: r.cut.shard(shard).Epoch,
+		Range: persistence.RangeOf(head), Generation: head.GetReplicaGeneration(),
 	})
 	if err != nil {
 		return err
 	}
-	r.stores[s.Shard], r.reached[s.Shard] = store, head.GetIndex()
-	return r.compare(s.Shard)
+	r.stores[shard], r.reached[shard] = store, head.GetIndex()
+	return r.arrive(ctx, shard)
 }
 
 func (r *rebuild) apply(ctx context.Context, e *nodev1.LogEntry) error {
 	shard := e.GetShard()
-	if e.GetIndex() != r.reached[shard]+1 {
+	if e.GetIndex() != r.reached[shard]+1 || r.stores[shard] == nil {
 		return damage{fmt.Errorf("shard %d: entry %d follows entry %d", shard, e.GetIndex(), r.reached[shard])}
 	}
 	r.reached[shard]++
@@ -211,12 +227,44 @@ func (r *rebuild) apply(ctx context.Context, e *nodev1.LogEntry) error {
 	if err == nil && store.UnflushedBytes() > int64(maxUnflushed/len(r.stores)) {
 		err = store.WaitFlushed(ctx, e.GetIndex())
 	}
-	return errors.Join(err, ctx.Err(), r.compare(shard))
+	if err = errors.Join(err, ctx.Err()); err != nil {
+		return err
+	}
+	return r.arrive(ctx, shard)
+}
+
+// arrive checks a shard at the index that it has reached, and replaces it by its children if it is sealed.
+func (r *rebuild) arrive(ctx context.Context, shard uint32) error {
+	parent := r.stores[shard]
+	if parent.Seal() == nil {
+		return r.compare(shard)
+	}
+	children := persistence.ChildrenOf(parent.Seal())
+	for i, child := range children {
+		// A child that is not made from this parent must not overwrite its own copy.
+		children[i].Path, children[i].Generation = ShardPath(r.dir, child.Shard)+".half", 1
+	}
+	delete(r.stores, shard)
+	if err := errors.Join(parent.Halve(ctx, children), parent.Close(), os.Remove(ShardPath(r.dir, shard))); err != nil {
+		return fmt.Errorf("split shard %d: %w", shard, err)
+	}
+	for _, child := range children {
+		var err error
+		if !r.wants(child.Shard) || r.cut.shard(child.Shard).Parent == nil {
+			err = os.Remove(child.Path)
+		} else if err = os.Rename(child.Path, ShardPath(r.dir, child.Shard)); err == nil {
+			err = r.open(ctx, child.Shard)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // compare looks whether a shard has what its leader had, if it stands where that was noted.
 func (r *rebuild) compare(shard uint32) error {
-	if s := r.cut.Shards[shard]; r.reached[shard] == s.HashIndex {
+	if s := r.cut.shard(shard); r.reached[shard] == s.HashIndex {
 		if _, hash := r.stores[shard].StateHash(); !bytes.Equal(hash, s.Hash) {
 			return damage{fmt.Errorf("shard %d has the state hash %x at entry %d, its leader had %x", shard, hash, s.HashIndex, s.Hash)}
 		}
@@ -224,15 +272,19 @@ func (r *rebuild) compare(shard uint32) error {
 	return nil
 }
 
-func (r *rebuild) check(ctx context.Context) error {
-	for i, store := range r.stores {
+func (r *rebuild) check(ctx context.Context) (err error) {
+	if r.owners, err = r.cut.shardMap(); err != nil {
+		return err
+	}
+	for i, shard := range r.owners.Shards() {
+		store := r.stores[shard]
 		r.tell(Progress{"checking shards", float64(i), len(r.stores)})
 		found, err := store.Audit(ctx)
 		if err != nil {
 			return err
 		}
 		if len(found.Findings) > 0 {
-			return fmt.Errorf("shard %d: %s", i, strings.Join(found.Findings, "; "))
+			return fmt.Errorf("shard %d: %s", shard, strings.Join(found.Findings, "; "))
 		}
 		r.content.Entities += found.Entities
 		r.content.Keys += found.KeysLive
@@ -247,7 +299,7 @@ func (r *rebuild) check(ctx context.Context) error {
 func (r *rebuild) checkSource(end *nodev1.AuditLane) error {
 	r.content.Lanes++
 	from, to := protoref.Entity(end.GetSource()), protoref.Entity(end.GetDestination())
-	mark, err := r.stores[sharding.Locate(uint32(len(r.stores)), to)].Applied(to, from)
+	mark, err := r.stores[r.owners.Locate(to)].Applied(to, from)
 	if err == nil && end.GetConfirmed() > mark.GetLaneSequence() {
 		err = fmt.Errorf("lane %q → %q is confirmed up to %d, but applied only up to %d", from, to, end.GetConfirmed(), mark.GetLaneSequence())
 	}
@@ -256,7 +308,7 @@ func (r *rebuild) checkSource(end *nodev1.AuditLane) error {
 
 func (r *rebuild) checkDestination(end *nodev1.AuditLane) error {
 	from, to := protoref.Entity(end.GetSource()), protoref.Entity(end.GetDestination())
-	lane, err := r.stores[sharding.Locate(uint32(len(r.stores)), from)].Lane(from, to)
+	lane, err := r.stores[r.owners.Locate(from)].Lane(from, to)
 	if err == nil && end.GetApplied() > lane.GetNumbered() {
 		err = fmt.Errorf("lane %q → %q is applied up to %d, but numbered only up to %d", from, to, end.GetApplied(), lane.GetNumbered())
 	}

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -189,11 +190,17 @@ func (t *client) point(ctx context.Context) error {
 		return err
 	}
 	// Only now: advance may have waited for a cluster that came back with an older directory.
-	for i, s := range t.cut.Shards {
-		if err := t.continues(ctx, s); err != nil {
-			return err
+	if err := together(ctx, len(t.cut.Shards), func(ctx context.Context, i int) error {
+		before := t.cut.Shards[i]
+		if now := next.cut.shard(before.Shard); now.Index == before.Index && bytes.Equal(now.Entry, before.Entry) {
+			return nil // advance has just read that entry
 		}
-		next.cut.Shards[i].File = File{}
+		return t.continues(ctx, before)
+	}); err != nil {
+		return err
+	}
+	for _, s := range slices.Concat(next.cut.Sealed, next.cut.Shards) {
+		next.cut.shard(s.Shard).File = File{}
 	}
 	next.cut.ID = newID(next.cut.Until)
 	if err := t.archive.writeManifest(ctx, next.cut); err != nil {

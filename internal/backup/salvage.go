@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -28,12 +29,19 @@ func IsDamage(err error) bool {
 // Salvaged is what could be read of a cut, completed from older backups.
 type Salvaged struct {
 	Meta *nodev1.MetaState
-	// From names the cut that each shard's file is of, "" if none has an intact copy.
-	From []string
+	// Shards lacks those of which no cut has an intact copy. One from an older backup can be an
+	// ancestor of others.
+	Shards []SalvagedShard
 	// Time is that of the oldest cut that was used.
 	Time time.Time
 	// Damage says what could not be used, and why.
 	Damage []string
+}
+
+// SalvagedShard is a shard file, and the id of the cut that it is from.
+type SalvagedShard struct {
+	Shard      uint32
+	File, From string
 }
 
 // Salvage is [Archive.Materialise] for a cut that may be damaged. It takes a shard, or the meta
@@ -56,10 +64,10 @@ func (a *Archive) Salvage(ctx context.Context, p Point, dir string, tell func(Pr
 	if err := a.checkKey(chosen); err != nil {
 		return nil, err
 	}
-	s.From, s.Time = make([]string, len(chosen.Shards)), chosen.Time
+	s.Time = chosen.Time
 	cuts := []*Cut{chosen}
 	for _, b := range slices.Backward(l.Backups) {
-		if b.ID != chosen.ID && !b.Until.After(chosen.Until) && b.Cluster == chosen.Cluster && b.Shards == len(chosen.Shards) {
+		if b.ID != chosen.ID && !b.Until.After(chosen.Until) && b.Cluster == chosen.Cluster && b.cut.tree() == chosen.tree() {
 			cuts = append(cuts, b.cut)
 		}
 	}
@@ -73,19 +81,36 @@ func (a *Archive) Salvage(ctx context.Context, p Point, dir string, tell func(Pr
 	if from == "" {
 		return nil, fmt.Errorf("no backup has the cluster's placement and contract intact: %s", strings.Join(s.Damage, "; "))
 	}
-	for shard := range s.From {
-		if s.From[shard], err = s.firstIntact(a, cuts, fmt.Sprint("shard ", shard), func(c *Cut) error {
-			r := a.newRebuild(c, c.Shards[shard:shard+1], tell)
-			err := r.fill(ctx, dir)
-			if err = errors.Join(err, r.close()); err != nil {
-				_ = os.Remove(ShardPath(dir, uint32(shard))) // if it stays, the next attempt fails
-			}
-			return err
+	for _, wanted := range chosen.Shards {
+		if _, err := s.firstIntact(a, cuts, fmt.Sprint("shard ", wanted.Shard), func(c *Cut) error {
+			return s.rebuild(ctx, a, c, wanted.Shard, dir, tell)
 		}); err != nil {
 			return nil, err
 		}
 	}
 	return s, nil
+}
+
+// rebuild adds a cut's part of a shard: the shard itself, or the ancestor that had not split yet.
+func (s *Salvaged) rebuild(ctx context.Context, a *Archive, c *Cut, shard uint32, dir string, tell func(Progress)) error {
+	i := slices.IndexFunc(c.Shards, func(s ShardCut) bool { return c.tree().Covers(s.Shard, shard) })
+	if i < 0 {
+		return damage{errors.New("it has split further than in the later backup")}
+	}
+	shard = c.Shards[i].Shard
+	dir = filepath.Join(dir, fmt.Sprint(c.ID, "-", shard))
+	found := SalvagedShard{shard, ShardPath(dir, shard), c.ID}
+	if slices.Contains(s.Shards, found) {
+		return nil
+	}
+	r := a.newRebuild(c, c.Shards[i:i+1], dir, tell)
+	err := r.fill(ctx)
+	if err = errors.Join(err, r.close()); err != nil {
+		_ = os.RemoveAll(dir) // if it stays, the next attempt fails
+		return err
+	}
+	s.Shards = append(s.Shards, found)
+	return nil
 }
 
 // firstIntact reads one part from cut after cut, and names the first in which it is intact.

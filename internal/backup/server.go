@@ -56,11 +56,13 @@ func NewServer(replicas func() []*replica.Replica) *Server {
 // KeepLog keeps the logs of followers too: any of them may lead when the entries are read.
 func (g *Server) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest) {
 	for _, r := range g.replicas() {
-		first := uint64(0)
-		if int(r.Shard()) < len(req.GetFirst()) {
-			first = req.GetFirst()[r.Shard()]
+		if first, named := req.GetFirstOfChildren()[r.Shard()]; named {
+			r.KeepLog(req.GetHolder(), first, keepFor)
+		} else if int(r.Shard()) < len(req.GetFirst()) {
+			r.KeepLog(req.GetHolder(), req.GetFirst()[r.Shard()], keepFor)
+		} else { // the backup has not heard of this split yet
+			r.RenewLog(req.GetHolder(), keepFor)
 		}
-		r.KeepLog(req.GetHolder(), first, keepFor)
 	}
 	_ = g.pacer.Throttle(ctx, 0) // so that it knows the load when this node's turn comes
 }

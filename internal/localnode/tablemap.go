@@ -21,9 +21,6 @@ type routes struct {
 // children serve as soon as the parent is sealed, without the meta group.
 func (t *Table) Map() sharding.Map { return t.current().shards }
 
-// Shards is the number of shards.
-func (t *Table) Shards() uint32 { return uint32(t.Map().Len()) }
-
 // Placed implements gateway.Table.
 func (t *Table) Placed(shard uint32) bool {
 	_, ok := t.current().nodes[shard]

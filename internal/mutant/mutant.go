@@ -96,6 +96,12 @@ const (
 	SplitExpiry Safeguard = "expired_through inherited"
 	// A child is never created over a file or a vote.
 	BornOnce Safeguard = "birth over a file or vote"
+	// A change stream hands its place in a shard that has split to the children.
+	CursorAcrossSplit Safeguard = "cursor across a split"
+	// A backup archives a shard's log up to its seal before it follows the children.
+	ParentTail Safeguard = "parent's log up to the seal"
+	// A recovery takes a shard's children if they exist, and not the shard.
+	ChildBeatsParent Safeguard = "child preferred to its parent"
 	// A flush also reaches the part of a compacted file that is copied already.
 	Mirror Safeguard = "flush reaches a compaction"
 	// A block of the shard file is verified whenever it is read.
@@ -120,7 +126,7 @@ func All() []Safeguard {
 		StableKey, DoubtByCause, HeldTimers, Uncommitted, Replaced,
 		Term, Version, Lane, Applied, Key, SendBeforeMark, OutputGate, TermStart, ReadBarrier, IndexWithContent,
 		DropAtRestore, MonotonicTime, Sync, LogFloor, InFlightKey, AnswerPerLane, OutdatedAnswer, ActiveFormat, Attempt, SkipThere,
-		CallBeforeMark, StableID, KeyWindow, FormerID, DoubtAfterRestore, CutCauses,
+		CallBeforeMark, StableID, KeyWindow, FormerID, DoubtAfterRestore, CutCauses, CursorAcrossSplit, ParentTail, ChildBeatsParent,
 		Mirror, Checksum, WholeKey, Fence, LateClose, MarkBeforeLane, SequenceFloor,
 	}
 }

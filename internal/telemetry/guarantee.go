@@ -81,7 +81,7 @@ func (c guaranteeCollector) Collect(out chan<- prometheus.Metric) {
 	}
 	gauge(d.metaLeads, boolToFloat(p.Meta.IsLeader()))
 	leaderless := 0
-	for shard := range n.Table.Shards() {
+	for _, shard := range n.Table.Map().Shards() {
 		if leader, _ := n.Table.Leader(shard); leader == "" {
 			leaderless++
 		}

@@ -10,10 +10,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/actors/entity"
+	"writ/internal/shardmap"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
 )
 
 // Cluster is what an auditor sees from its node. The node that is asked may be this one.
@@ -21,7 +22,7 @@ type Cluster interface {
 	// Replicas are those on this node.
 	Replicas() []*replica.Replica
 	Alive(node string) bool
-	Locate(entity.Ref) (shard uint32)
+	Map() sharding.Map
 	Shards(ctx context.Context, node string) ([]*nodev1.ShardStatus, error)
 	ReplicaStatus(ctx context.Context, node string, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error)
 	// LookupLanes has the shard's leader call Ends after a read barrier.
@@ -193,7 +194,7 @@ func (a *Auditor) Round(ctx context.Context) (worked time.Duration) {
 		ctx, cancel := context.WithTimeout(ctx, auditTimeout)
 		stop := context.AfterFunc(leadership.Context(), cancel)
 		p := &pass{Auditor: a, replica: r, leadership: leadership}
-		if err := p.inTurn(ctx, func() error { return p.background(ctx, reports) }); err != nil && ctx.Err() == nil {
+		if err := p.inTurn(ctx, func() error { return p.background(ctx, reports) }); err != nil && ctx.Err() == nil && !shardmap.IsSealed(err) {
 			a.log.Warn("audit not finished", slog.Uint64("shard", uint64(r.Shard())), slog.Any("error", err))
 		}
 		worked += p.worked

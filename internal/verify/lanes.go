@@ -8,9 +8,12 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/protoref"
+	"writ/internal/shardmap"
+	"writ/internal/shardwalk"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
 )
 
 // The auditor's walk over lanes. A lane has its two ends in two shards that no
@@ -93,30 +96,26 @@ func (p *pass) compare(ctx context.Context, here map[laneEnd]uint64) (failed err
 		shard uint32
 		class Class
 	}
-	asked := map[question][]persistence.LaneName{}
+	shards, asked := p.cluster.Map(), map[question][]persistence.LaneName{}
 	for end := range here {
-		other := end.Destination
-		if end.class == Phantom {
-			other = end.Source
-		}
-		q := question{p.cluster.Locate(other), end.class}
+		q := question{shards.Locate(end.other()), end.class}
 		asked[q] = append(asked[q], end.LaneName)
 	}
 	for q, all := range asked {
 		for names := range slices.Chunk(all, lookupMax) {
-			there, err := p.Lookup(ctx, q.shard, q.class == Lost, names...)
+			there, err := p.lookUpOwners(ctx, shards.Tree(), q.shard, q.class, names)
 			for began := time.Now(); err != nil && p.ordered != nil && failed == nil && ctx.Err() == nil && time.Since(began) < lookupTimeout; {
 				<-time.After(lookupTimeout / 30)
-				there, err = p.Lookup(ctx, q.shard, q.class == Lost, names...)
+				there, err = p.lookUpOwners(ctx, shards.Tree(), q.shard, q.class, names)
 			}
 			if err != nil {
 				failed = entity.Errorf(entity.NotExecuted, "the lanes of shard %d could not be read: %v", q.shard, err)
 				break
 			}
-			for i, name := range names {
+			for _, name := range names {
 				end := laneEnd{name, q.class}
 				claimed := here[end]
-				if claimed > max(there[i].GetApplied(), there[i].GetNumbered()) {
+				if claimed > max(there[name].GetApplied(), there[name].GetNumbered()) {
 					// A purge may have removed the other end since this one was read.
 					side, err := endOf(p.store, name, q.class == Phantom)
 					if err != nil {
@@ -124,11 +123,37 @@ func (p *pass) compare(ctx context.Context, here map[laneEnd]uint64) (failed err
 					}
 					claimed = min(claimed, Claimed(side))
 				}
-				p.judge(end, claimed, there[i])
+				p.judge(end, claimed, there[name])
 			}
 		}
 	}
 	return failed
+}
+
+// other is the entity at the other end.
+func (e laneEnd) other() entity.Ref {
+	if e.class == Phantom {
+		return e.Source
+	}
+	return e.Destination
+}
+
+// lookUpOwners reads the other ends of lanes from a shard, or from its descendants if it has split.
+func (p *pass) lookUpOwners(ctx context.Context, tree sharding.Tree, shard uint32, class Class, names []persistence.LaneName) (map[persistence.LaneName]*nodev1.AuditLane, error) {
+	ends := make(map[persistence.LaneName]*nodev1.AuditLane, len(names))
+	return ends, shardwalk.Descend(ctx, tree, shard, func(shard uint32) error {
+		own := slices.DeleteFunc(slices.Clone(names), func(name persistence.LaneName) bool {
+			return !shardmap.Owns(tree, shard, laneEnd{name, class}.other())
+		})
+		if len(own) == 0 {
+			return nil
+		}
+		there, err := p.Lookup(ctx, shard, class == Lost, own...)
+		for i := 0; i < len(own) && err == nil; i++ {
+			ends[own[i]] = there[i]
+		}
+		return err
+	})
 }
 
 // Claimed is the number of events that one end of a lane expects the other end to have.

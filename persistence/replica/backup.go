@@ -50,6 +50,29 @@ func (r *Replica) KeepLog(holder string, first uint64, life time.Duration) {
 	}
 }
 
+// RenewLog extends what KeepLog has asked for, here or in the shard's parent.
+func (r *Replica) RenewLog(holder string, life time.Duration) {
+	if state, _ := r.currentState(); state == Serving {
+		r.log.mu.Lock()
+		defer r.log.mu.Unlock()
+		if k, ok := r.log.kept[holder]; ok {
+			r.log.kept[holder] = kept{k.first, time.Now().Add(life)}
+		}
+	}
+}
+
+// keptForChild is what a new child keeps from its first entry on: the backups that follow this
+// log will follow the child's, but have not heard of it yet.
+func (l *groupLog) keptForChild(first uint64) map[string]kept {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	inherited := map[string]kept{}
+	for holder, k := range l.kept {
+		inherited[holder] = kept{first, k.until}
+	}
+	return inherited
+}
+
 func (l *groupLog) keep(holder string, first uint64, life time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

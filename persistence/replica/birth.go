@@ -29,6 +29,7 @@ const (
 type half struct {
 	path        string
 	index, term uint64
+	kept        map[string]kept // the backups that follow the parent's log
 }
 
 // bear creates and opens this node's replicas of the children that a seal names. Those that exist
@@ -76,7 +77,7 @@ func (s *splitter) bear(seal *recordv1.Seal) error {
 		}
 		var from *half
 		if needed {
-			from = &half{s.halfPath(c.Shard), seal.Index + 1, seal.Term + 1}
+			from = &half{s.halfPath(c.Shard), seal.Index + 1, seal.Term + 1, r.log.keptForChild(seal.Index + 2)}
 		}
 		if err := h.openChild(c, from, r.view().Leads); err != nil {
 			return err
@@ -160,6 +161,9 @@ func (r *Replica) moveIn() (newborn bool, err error) {
 	point := r.host.config.splitPoint
 	if newborn = r.half != nil && r.host.unborn(r.log); newborn {
 		r.log.seed(r.half.index, r.half.term)
+		for holder, k := range r.half.kept {
+			r.log.keep(holder, k.first, time.Until(k.until))
+		}
 		if err := point(fault.ChildSeeded); err != nil {
 			return false, err
 		}

@@ -25,7 +25,7 @@ func (h *Host) idleMeta(generation uint64) *Meta {
 
 // Seed makes an empty directory that of the only node of a cluster, as if every group had
 // just installed a snapshot. self is the node's replica of the meta group, and state places
-// every shard on it. The files, by shard, are moved into the directory.
+// every shard on it. The files, in the order of the placement, are moved into the directory.
 func Seed(dir string, self Server, state *nodev1.MetaState, files []string) error {
 	h := idleHost(Config{Dir: dir, Node: self.Node, Incarnation: self.Incarnation, ClusterID: state.GetClusterId()})
 	if err := h.prepareDir(); err != nil {

@@ -32,15 +32,16 @@ func (c *outboxListCommand) Run(ctx context.Context, std streams, admin nodev1.A
 	}
 	found := false
 	err = adminclient.EachShard(ctx, admin, func(shard uint32) error {
-		stream, err := admin.ListOutbox(ctx, &nodev1.ListOutboxRequest{Shard: shard, Filter: filter, Limit: c.Limit})
-		return adminclient.Drain(stream, err, func(r *nodev1.OutboxRow) error {
-			found = true
-			if c.JSON {
-				return printLine(std.out, r)
+		rows, err := adminclient.Outbox(ctx, admin, &nodev1.ListOutboxRequest{Shard: shard, Filter: filter, Limit: c.Limit})
+		for i := 0; i < len(rows) && err == nil; i++ {
+			if r := rows[i]; c.JSON {
+				err = printLine(std.out, r)
+			} else {
+				_, err = fmt.Fprintf(std.out, "%s  %s\n", rowLine(r.GetRow(), r.GetBytes()), r.GetStatus())
 			}
-			_, err := fmt.Fprintf(std.out, "%s  %s\n", rowLine(r.GetRow(), r.GetBytes()), r.GetStatus())
-			return err
-		})
+			found = true
+		}
+		return err
 	})
 	if err != nil || found {
 		return err

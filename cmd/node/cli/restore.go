@@ -75,11 +75,9 @@ func (p *backupPoint) salvage(std streams) restore.Source {
 		if err != nil {
 			return nil, err
 		}
-		m := &restore.Material{Meta: found.Meta, Cut: found.Time, Damage: found.Damage, Shards: make([]restore.Shard, len(found.From))}
-		for shard, id := range found.From {
-			if id != "" {
-				m.Shards[shard] = restore.Shard{File: backup.ShardPath(work, uint32(shard)), From: "backup " + id}
-			}
+		m := &restore.Material{Meta: found.Meta, Cut: found.Time, Damage: found.Damage}
+		for _, s := range found.Shards {
+			m.Shards = append(m.Shards, restore.Shard{Shard: s.Shard, File: s.File, From: "backup " + s.From})
 		}
 		return m, nil
 	}
@@ -97,7 +95,7 @@ func (p *backupPoint) source(std streams) restore.Source {
 		}
 		m := &restore.Material{Meta: cut.Meta, Cut: cut.Time}
 		for _, s := range cut.Shards {
-			m.Shards = append(m.Shards, restore.Shard{File: backup.ShardPath(work, s.Shard), From: "backup " + cut.ID})
+			m.Shards = append(m.Shards, restore.Shard{Shard: s.Shard, File: backup.ShardPath(work, s.Shard), From: "backup " + cut.ID})
 		}
 		return m, nil
 	}

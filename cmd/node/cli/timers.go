@@ -26,7 +26,7 @@ type timersListCommand struct {
 	Tenant   string  `help:"Only timers of this tenant. Default: all tenants, but with --entity the token's own."`
 	Entity   string  `placeholder:"KIND/ID" help:"Only timers of this entity, parked ones included."`
 	Kind     string  `help:"Only timers of entities of this kind."`
-	Shard    *uint32 `help:"Only timers of this shard."`
+	Shard    *uint32 `help:"Only timers of this shard, or of the shards that it has split into."`
 	Late     bool    `help:"Only overdue timers."`
 	Parked   bool    `help:"Only parked timers: those that have failed too often."`
 	Problems bool    `help:"Only timers that are parked, over a minute late, or whose last firing was rejected."`
@@ -56,24 +56,30 @@ func (c *timersListCommand) Run(ctx context.Context, std streams, admin nodev1.A
 	if err != nil {
 		return err
 	}
+	shards, err := adminclient.ShardMap(ctx, admin)
+	if err != nil {
+		return err
+	}
 	table := newTable(std.out)
 	if !c.JSON {
 		fmt.Fprintln(table, "SHARD\tTENANT\tENTITY\tTIMER\tDUE\tLATE\tDOES\tEVERY\tSTATUS\tFAILURES\tREASON")
 	}
 	found := false
 	if err := adminclient.EachShard(ctx, admin, func(shard uint32) error {
-		if c.Shard != nil && *c.Shard != shard {
+		if c.Shard != nil && !shards.Tree().Covers(*c.Shard, shard) {
 			return nil
 		}
 		req.Shard = shard
-		stream, err := admin.ListTimers(ctx, req)
-		return adminclient.Drain(stream, err, func(t *nodev1.TimerInfo) error {
-			found = true
-			if c.JSON {
-				return printLine(std.out, t)
+		timers, err := adminclient.Timers(ctx, admin, req)
+		for i := 0; i < len(timers) && err == nil; i++ {
+			if t := timers[i]; c.JSON {
+				err = printLine(std.out, t)
+			} else {
+				err = row(table, append([]any{shard, t.GetEntity().GetTenant(), nameOf(t.GetEntity()), t.GetName()}, timerColumns(t)...)...)
 			}
-			return row(table, append([]any{shard, t.GetEntity().GetTenant(), nameOf(t.GetEntity()), t.GetName()}, timerColumns(t)...)...)
-		})
+			found = true
+		}
+		return err
 	}); err != nil {
 		return err
 	}

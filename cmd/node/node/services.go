@@ -20,7 +20,8 @@ import (
 
 func (n *Node) openCatalog() {
 	n.catalog = query.New(query.Config{
-		Registry: n.local.Registry, ClusterID: n.local.ClusterID, Shards: n.local.Table.Shards, Format: n.local.ActiveFormat, Replica: n.local.Searchable, Route: n.router.Search,
+		Registry: n.local.Registry, ClusterID: n.local.ClusterID, Map: n.local.Table.Map, Sealed: n.local.Table.Sealed, Format: n.local.ActiveFormat,
+		Replica: n.local.Searchable, Route: n.router.Search,
 		Admit: func(shard uint32) error { return n.local.Parts().Admit(shard) }, Message: n.cfg.Limits.Gateway.Message, Logger: n.log,
 		CaughtUp: func() bool { ok, _ := n.local.Parts().CaughtUp(); return ok },
 	})

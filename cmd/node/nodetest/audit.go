@@ -10,10 +10,10 @@ import (
 	"writ/actors/entity"
 	adminclient "writ/internal/admin/client"
 	"writ/internal/protoref"
+	"writ/internal/shardmap"
 	"writ/internal/wait"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	"writ/sharding"
 )
 
 // Counts are what an audit has counted in all shards.
@@ -48,25 +48,21 @@ func (c *Cluster) Audit() Counts {
 func (c *Cluster) Leader(of entity.Address) (name string) {
 	c.tb.Helper()
 	c.eventually(func(ctx context.Context, admin nodev1.AdminServiceClient) error {
-		shards, err := shardsOf(ctx, admin)
+		status, err := admin.Status(ctx, &nodev1.StatusRequest{})
+		if err = cmp.Or(err, adminclient.KnowsShards(status)); err != nil {
+			return err
+		}
+		shards, err := shardmap.Of(status.GetMeta())
 		if err != nil {
 			return err
 		}
-		name = shards[sharding.Locate(uint32(len(shards)), entity.Ref{Tenant: "default", Kind: of.Kind, ID: of.ID})].GetLeader()
+		name = adminclient.ShardOf(status, shards.Locate(entity.Ref{Tenant: "default", Kind: of.Kind, ID: of.ID})).GetLeader()
 		if !slices.Contains(c.running(), name) {
 			return fmt.Errorf("%s %q has no leader", of.Kind, of.ID)
 		}
 		return nil
 	})
 	return name
-}
-
-func shardsOf(ctx context.Context, admin nodev1.AdminServiceClient) ([]*nodev1.ShardStatus, error) {
-	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
-	if err == nil && len(status.GetShards()) == 0 {
-		err = errors.New("the shards are not known")
-	}
-	return status.GetShards(), err
 }
 
 // quiesced audits until two rounds agree: an idle shard may have sent an event to one that was

@@ -36,14 +36,10 @@ func (b BackgroundAudit) String() string {
 
 // AddBackground adds the findings of each shard's background auditor. Any finding fails the audit.
 func (r *AuditReport) AddBackground(ctx context.Context, admin nodev1.AdminServiceClient) error {
-	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
-	if err != nil {
-		return fmt.Errorf("status: %w", err)
-	}
-	for _, s := range status.GetMeta().GetShards() {
-		res, err := admin.AuditFindings(ctx, &nodev1.AuditFindingsRequest{Shard: s.GetShard()})
+	return EachShard(ctx, admin, func(shard uint32) error {
+		res, err := admin.AuditFindings(ctx, &nodev1.AuditFindingsRequest{Shard: shard})
 		if err != nil {
-			return fmt.Errorf("findings of shard %d: %w", s.GetShard(), err)
+			return fmt.Errorf("read its findings: %w", err)
 		}
 		b := BackgroundAudit{
 			Shard: res.GetShard(), Node: res.GetNode(), Effects: res.GetEffects(), Keys: res.GetKeys(),
@@ -54,6 +50,6 @@ func (r *AuditReport) AddBackground(ctx context.Context, admin nodev1.AdminServi
 		}
 		r.Background = append(r.Background, b)
 		r.OK = r.OK && len(b.Findings) == 0
-	}
-	return nil
+		return nil
+	})
 }

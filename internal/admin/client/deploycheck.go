@@ -107,28 +107,30 @@ func (c *deployCheck) note(t storedType, timers, events int) {
 
 // read counts a shard's timers and waiting events.
 func (c *deployCheck) read(ctx context.Context, admin nodev1.AdminServiceClient, shard uint32) error {
+	var timers []*nodev1.TimerInfo
 	for _, parked := range []bool{false, true} { // the listing by time lacks parked timers
-		timers, err := Timers(ctx, admin, &nodev1.ListTimersRequest{Shard: shard, ParkedOnly: parked, Limit: MaxListed})
+		some, err := Timers(ctx, admin, &nodev1.ListTimersRequest{Shard: shard, ParkedOnly: parked, Limit: MaxListed})
 		if err != nil {
 			return err
 		}
-		c.Partial = c.Partial || len(timers) == MaxListed
-		for _, t := range timers {
-			if to := t.GetTimer().GetDestination(); !strings.HasPrefix(t.GetName(), entity.SchedulePrefix) { // a deploy replaces schedules
-				c.note(storedType{t.GetTimer().GetMessage().GetType(), cmp.Or(to, t.GetEntity()).GetKind(), to == nil}, 1, 0)
-			}
+		c.Partial, timers = c.Partial || len(some) == MaxListed, append(timers, some...)
+	}
+	rows, err := Outbox(ctx, admin, &nodev1.ListOutboxRequest{Shard: shard, Limit: MaxListed})
+	if err != nil {
+		return err
+	}
+	c.Partial = c.Partial || len(rows) == MaxListed
+	for _, t := range timers {
+		if to := t.GetTimer().GetDestination(); !strings.HasPrefix(t.GetName(), entity.SchedulePrefix) { // a deploy replaces schedules
+			c.note(storedType{t.GetTimer().GetMessage().GetType(), cmp.Or(to, t.GetEntity()).GetKind(), to == nil}, 1, 0)
 		}
 	}
-	rows := 0
-	stream, err := admin.ListOutbox(ctx, &nodev1.ListOutboxRequest{Shard: shard, Limit: MaxListed})
-	err = Drain(stream, err, func(r *nodev1.OutboxRow) error {
-		if rows++; r.GetRow().GetEvent() != nil { // else it is skipped
+	for _, r := range rows {
+		if r.GetRow().GetEvent() != nil { // else it is skipped
 			c.note(storedType{message: r.GetRow().GetEvent().GetType(), kind: r.GetRow().GetDestination().GetKind()}, 0, 1)
 		}
-		return nil
-	})
-	c.Partial = c.Partial || rows == MaxListed
-	return err
+	}
+	return nil
 }
 
 // ownEvent reports whether Writ itself handles an event for every kind: it carries a source's command, or a journal's entries.

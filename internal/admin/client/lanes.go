@@ -11,9 +11,13 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
+	"writ/internal/shardmap"
+	"writ/internal/shardwalk"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
 )
 
 // Lane is a lane that passed a filter.
@@ -123,39 +127,67 @@ func CheckKinds(ctx context.Context, admin nodev1.AdminServiceClient, kinds ...s
 	return nil
 }
 
-// EachLane calls visit for every lane that passes the filter of which, shard by
+// EachLane calls visit once for every lane that passes the filter of which, shard by
 // shard.
 func EachLane(ctx context.Context, admin nodev1.AdminServiceClient, which *nodev1.ListLanesRequest, visit func(Lane) error) error {
-	found := false
-	err := EachShard(ctx, admin, func(shard uint32) error {
-		which.Shard = shard
-		stream, err := admin.ListLanes(ctx, which)
+	shards, err := ShardMap(ctx, admin)
+	if err != nil {
+		return err
+	}
+	last := map[uint32]*nodev1.LaneInfo{} // if a shard splits in mid-listing, its children continue from there
+	err = visitShards(ctx, shards, func(shard uint32) error {
+		if parent, ok := shards.Tree().Parent(shard); ok && last[shard] == nil && last[parent] != nil {
+			last[shard] = last[parent]
+		}
+		req := proto.CloneOf(which)
+		if req.Shard = shard; last[shard] != nil {
+			req.After = &nodev1.LaneName{Source: last[shard].GetSource(), Destination: last[shard].GetDestination()}
+		}
+		stream, err := admin.ListLanes(ctx, req)
 		return Drain(stream, err, func(l *nodev1.LaneInfo) error {
-			found = true
+			last[shard] = l
 			return visit(Lane{shard, l})
 		})
 	})
-	if err != nil || found {
+	if err != nil || len(last) > 0 {
 		return err
 	}
 	return CheckKinds(ctx, admin, which.GetFilter().GetSourceKind(), which.GetFilter().GetDestinationKind())
 }
 
-// EachShard visits the shards in order, up to the first error.
-func EachShard(ctx context.Context, admin nodev1.AdminServiceClient, visit func(shard uint32) error) error {
+// ShardMap asks a node for the cluster's shards.
+func ShardMap(ctx context.Context, admin nodev1.AdminServiceClient) (sharding.Map, error) {
 	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
+	if err = cmp.Or(err, KnowsShards(status)); err != nil {
+		return sharding.Map{}, err
+	}
+	return shardmap.Of(status.GetMeta())
+}
+
+// EachShard visits the shards in the order of their ranges, up to the first error. If a shard has
+// split, its children are visited next, so a visit must keep its results only if it succeeds.
+func EachShard(ctx context.Context, admin nodev1.AdminServiceClient, visit func(shard uint32) error) error {
+	shards, err := ShardMap(ctx, admin)
 	if err != nil {
 		return err
 	}
-	if err := KnowsShards(status); err != nil {
-		return err
-	}
-	for _, s := range status.GetMeta().GetShards() {
-		if err := visit(s.GetShard()); err != nil {
-			return fmt.Errorf("shard %d: %w", s.GetShard(), err)
+	return visitShards(ctx, shards, visit)
+}
+
+func visitShards(ctx context.Context, shards sharding.Map, visit func(shard uint32) error) error {
+	return shardwalk.Each(ctx, shards, func(shard uint32) error {
+		if err := visit(shard); err != nil {
+			return fmt.Errorf("shard %d: %w", shard, err)
 		}
-	}
-	return nil
+		return nil
+	})
+}
+
+// Outbox lists the undelivered events of one shard, without their payloads.
+func Outbox(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.ListOutboxRequest) (rows []*nodev1.OutboxRow, err error) {
+	stream, err := admin.ListOutbox(ctx, req)
+	err = Drain(stream, err, func(r *nodev1.OutboxRow) error { rows = append(rows, r); return nil })
+	return rows, err
 }
 
 // Drain visits what a stream yields. err is that of its opening.

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"writ/internal/shardmap"
+	"writ/internal/shardwalk"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -74,7 +76,15 @@ func gather[T any](ctx context.Context, cluster *nodev1.StatusResponse, ask func
 	lists, errs := make([][]T, len(shards)), make([]error, len(shards))
 	var wg sync.WaitGroup
 	for i, s := range shards {
-		wg.Go(func() { lists[i], errs[i] = ask(ctx, s.GetShard()) })
+		wg.Go(func() {
+			errs[i] = shardwalk.Descend(ctx, shardmap.Tree(cluster.GetMeta()), s.GetShard(), func(shard uint32) error {
+				list, err := ask(ctx, shard)
+				if !shardwalk.Sealed(err) {
+					lists[i] = append(lists[i], list...)
+				}
+				return err
+			})
+		})
 	}
 	wg.Wait()
 	for i, err := range errs {

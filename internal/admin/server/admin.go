@@ -12,6 +12,7 @@ import (
 	"writ/internal/localnode"
 	"writ/internal/platform/disk"
 	"writ/internal/platform/system"
+	"writ/internal/shardmap"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -141,17 +142,24 @@ func (a *admin) DiskProbe(ctx context.Context, req *nodev1.DiskProbeRequest) (*n
 	return &nodev1.DiskProbeResponse{FdatasyncP50: int64(p50), FdatasyncP99: int64(p99)}, nil
 }
 
-// leading returns the leadership if this node leads the shard, else nil.
+// leading returns the leadership if this node leads the shard, else nil. A shard that has split
+// is refused as sealed.
 func (a *admin) leading(shard uint32) (*localnode.Parts, *replica.Leadership, error) {
 	p := a.node.Parts()
 	if p == nil {
 		return nil, nil, a.node.ErrNotFormed()
 	}
-	if n := a.node.Table.Shards(); shard >= n {
-		return nil, nil, entity.Errorf(entity.Invalid, "shard %d does not exist: there are %d, numbered from 0", shard, n)
+	if a.node.Table.Sealed(shard) {
+		return nil, nil, shardmap.ErrSealed(shard)
 	}
 	if r := p.Host.Replica(shard); r != nil {
 		return p, r.Leadership(), nil
+	}
+	if shards := a.node.Table.Map(); !shards.Has(shard) {
+		if shards.Depth() == 0 {
+			return nil, nil, entity.Errorf(entity.Invalid, "shard %d does not exist: there are %d, numbered from 0", shard, shards.Len())
+		}
+		return nil, nil, entity.Errorf(entity.Invalid, "shard %d does not exist: see \"writ cluster shards\"", shard)
 	}
 	return p, nil, nil
 }
@@ -165,7 +173,7 @@ func (a *admin) storeIfLeading(ctx context.Context, shard uint32) (*persistence.
 		return nil, err
 	}
 	if err := awaitBarrier(ctx, leadership); err != nil {
-		return nil, err
+		return nil, a.node.noteSeal(shard, err)
 	}
 	return p.Store(shard)
 }

@@ -5,8 +5,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/actors/entity"
 	"writ/internal/api/gateway"
+	"writ/internal/shardmap"
 	"writ/internal/verify"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -16,9 +16,7 @@ import (
 // verifyCluster is the cluster as the auditor sees it: an audit.Cluster.
 type verifyCluster struct{ reporter }
 
-func (a verifyCluster) Locate(ref entity.Ref) uint32 {
-	return sharding.Locate(a.node.Table.Shards(), ref)
-}
+func (a verifyCluster) Map() sharding.Map { return a.node.Table.Map() }
 
 func (a verifyCluster) ReplicaStatus(ctx context.Context, node string, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
 	req.ClusterId = a.node.ClusterID()
@@ -27,8 +25,7 @@ func (a verifyCluster) ReplicaStatus(ctx context.Context, node string, req *node
 
 func (a verifyCluster) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
 	req.ClusterId = a.node.ClusterID()
-	leader, _ := a.node.Table.Leader(req.GetShard())
-	return ask(ctx, a.node, leader, req, control.LookupLanes, a.node.Peers.LookupLanes)
+	return askLeader(ctx, a.node, req.GetShard(), req, control.LookupLanes, a.node.Peers.LookupLanes)
 }
 
 // AuditShard implements AdminService.
@@ -45,6 +42,9 @@ func (a *admin) AuditShard(ctx context.Context, req *nodev1.AuditShardRequest) (
 		return nil, gateway.ToStatus(p.ErrGone(req.GetShard()))
 	}
 	res, err := a.node.Auditor.Order(ctx, r, leadership, req.GetLanes())
+	if a.node.Table.Sealed(req.GetShard()) { // meanwhile: whatever was not compared is compared in its children
+		return nil, gateway.ToStatus(shardmap.ErrSealed(req.GetShard()))
+	}
 	return res, gateway.ToStatus(err)
 }
 

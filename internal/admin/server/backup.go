@@ -12,6 +12,8 @@ import (
 	"writ/internal/api/gateway"
 	"writ/internal/backup"
 	"writ/internal/format"
+	"writ/internal/shardmap"
+	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -46,26 +48,38 @@ func forwardBackup[Req, Resp any](ctx context.Context, s *backupService, node, w
 func atLeader[Req, Resp any](ctx context.Context, s *backupService, of *nodev1.ShardHistory, req *Req,
 	call func(nodev1.BackupServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error), here func(*replica.Replica) (*Resp, error),
 ) (*Resp, error) {
-	if s.node.Table.Shards() == 0 {
+	if s.node.Table.Map().Len() == 0 {
 		return nil, gateway.ToStatus(s.node.ErrNotFormed())
 	}
 	store, err := s.admin.storeIfLeading(ctx, of.GetShard())
+	if entity.ReasonOf(err) == entity.Invalid && of.GetClusterId() == s.node.ClusterID() { // the backup has it from a newer map
+		err = entity.Errorf(entity.NotExecuted, "node %s does not know shard %d yet", s.node.ID, of.GetShard())
+	}
 	if err != nil {
 		return nil, gateway.ToStatus(err)
 	}
 	r := s.node.Parts().Host.Replica(of.GetShard())
 	if store == nil || r == nil || r.Store() != store {
 		leader, _ := s.node.Table.Leader(of.GetShard())
-		return forwardBackup(ctx, s, leader, shardName(of.GetShard()), req, call)
+		res, err := forwardBackup(ctx, s, leader, shardName(of.GetShard()), req, call)
+		if err = s.node.noteSeal(of.GetShard(), err); shardmap.IsSealed(err) {
+			return nil, gateway.ToStatus(err)
+		}
+		return res, err
 	}
+	return fromReplica(s, of, r, store, here)
+}
+
+// fromReplica answers from a local replica, if it has the history that the backup follows.
+func fromReplica[Resp any](s *backupService, of *nodev1.ShardHistory, r *replica.Replica, store *persistence.Store, here func(*replica.Replica) (*Resp, error)) (*Resp, error) {
 	if head := store.Meta(); head.GetClusterId() != of.GetClusterId() || head.GetEpoch() != of.GetEpoch() {
 		return nil, gateway.ToStatus(s.errOtherCluster())
 	}
 	res, err := here(r)
-	if err != nil {
-		return nil, gateway.ToStatus(entity.Errorf(entity.NotExecuted, "shard %d on node %s: %v", of.GetShard(), s.node.ID, err))
+	if err != nil && !shardmap.IsSealed(err) {
+		err = entity.Errorf(entity.NotExecuted, "shard %d on node %s: %v", of.GetShard(), s.node.ID, err)
 	}
-	return res, nil
+	return res, gateway.ToStatus(err)
 }
 
 func (s *backupService) errOtherCluster() error {
@@ -75,14 +89,44 @@ func (s *backupService) errOtherCluster() error {
 // NoteIndex implements BackupService.
 func (s *backupService) NoteIndex(ctx context.Context, req *nodev1.NoteIndexRequest) (*nodev1.NoteIndexResponse, error) {
 	return atLeader(ctx, s, req.GetOf(), req, nodev1.BackupServiceClient.NoteIndex, func(r *replica.Replica) (*nodev1.NoteIndexResponse, error) {
-		index, hash := r.Store().StateHash()
-		return &nodev1.NoteIndexResponse{Index: index, Hash: hash, MetaVersion: s.node.Parts().Meta.State().GetVersion()}, nil
+		store := r.Store()
+		index, hash := store.StateHash()
+		// The seal is checked last, so that no cut ends at or after one.
+		return &nodev1.NoteIndexResponse{Index: index, Hash: hash, MetaVersion: s.node.Parts().Meta.State().GetVersion()}, store.CheckSeal()
 	})
 }
 
 // ReadLog implements BackupService.
 func (s *backupService) ReadLog(ctx context.Context, req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
-	return atLeader(ctx, s, req.GetOf(), req, nodev1.BackupServiceClient.ReadLog, func(r *replica.Replica) (*nodev1.ReadLogResponse, error) {
+	switch req.GetNode() {
+	case "":
+		return atLeader(ctx, s, req.GetOf(), req, nodev1.BackupServiceClient.ReadLog, func(r *replica.Replica) (*nodev1.ReadLogResponse, error) {
+			return s.backupServer.ReadLog(r, req)
+		})
+	case s.node.ID:
+		return s.readSealedLog(req)
+	}
+	return forwardBackup(ctx, s, req.GetNode(), "itself", req, nodev1.BackupServiceClient.ReadLog)
+}
+
+// readSealedLog needs no leader: a replica that has applied the seal has all entries before it.
+func (s *backupService) readSealedLog(req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
+	p, shard := s.node.Parts(), req.GetOf().GetShard()
+	if p == nil {
+		return nil, gateway.ToStatus(s.node.ErrNotFormed())
+	}
+	r := p.Host.Replica(shard)
+	if r == nil {
+		return &nodev1.ReadLogResponse{Gone: true}, nil
+	}
+	store := r.Store()
+	if store == nil || store.Seal() == nil {
+		return nil, gateway.ToStatus(entity.Errorf(entity.NotExecuted, "the replica of shard %d on node %s has not reached its seal", shard, s.node.ID))
+	}
+	return fromReplica(s, req.GetOf(), r, store, func(r *replica.Replica) (*nodev1.ReadLogResponse, error) {
+		if req.GetFirst() > req.GetLast() {
+			return &nodev1.ReadLogResponse{SealIndex: store.Seal().GetIndex()}, nil
+		}
 		return s.backupServer.ReadLog(r, req)
 	})
 }

@@ -10,10 +10,10 @@ import (
 	"writ/actors/entity"
 	"writ/internal/lineage"
 	"writ/internal/localnode"
+	"writ/internal/shardmap"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	"writ/sharding"
 )
 
 const (
@@ -66,10 +66,9 @@ func (s *Server) ReleaseTimers(ctx context.Context, p *localnode.Parts) {
 func (s *Server) clusterWaitsFor(ctx context.Context, through int64) string {
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	for shard := range s.Table.Shards() {
-		leader, _ := s.Table.Leader(shard)
+	for _, shard := range s.Table.Map().Shards() { // after a split, the next pass has the children
 		req := &nodev1.ReplicaStatusRequest{ClusterId: s.ClusterID(), Shard: shard, CaughtUpThrough: &through}
-		res, err := ask(ctx, s, leader, req, control.ReplicaStatus, s.Peers.ReplicaStatus)
+		res, err := askLeader(ctx, s, shard, req, control.ReplicaStatus, s.Peers.ReplicaStatus)
 		if err != nil {
 			return fmt.Sprintf("the leader of shard %d to answer", shard)
 		}
@@ -91,13 +90,13 @@ func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64)
 	if ok, _ := p.CaughtUp(); !ok || p.Restore().GetPaused() { // its sources would seem to be paused
 		return fmt.Sprintf("node %s to learn that the cluster is resumed", s.ID), nil
 	}
-	if name := s.Sources.Behind(func(intake entity.Ref) bool { return sharding.Locate(s.Table.Shards(), intake) == shard }); name != "" {
+	if name := s.Sources.Behind(func(intake entity.Ref) bool { return shardmap.Owns(s.Table.Map().Tree(), shard, intake) }); name != "" {
 		return fmt.Sprintf("source %s to read its backlog", name), nil
 	}
 	if through == 0 {
 		return "", nil
 	}
-	err = a.lanes(shard, store).each(persistence.OpenLanes, nil, func(l persistence.LaneState, info *nodev1.LaneInfo) (bool, error) {
+	err = a.lanes(shard, store).each(persistence.OpenLanes, persistence.LaneName{}, nil, func(l persistence.LaneState, info *nodev1.LaneInfo) (bool, error) {
 		// A handler that says "not yet" may be waiting for a timer.
 		if l.Lane.GetStatus() != recordv1.Lane_ACTIVE || strings.Contains(info.GetTrouble(), string(entity.NotYet)) {
 			return true, ctx.Err()

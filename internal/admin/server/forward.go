@@ -14,6 +14,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/api/gateway"
 	"writ/internal/localnode"
+	"writ/internal/shardmap"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -56,7 +57,11 @@ func forwardUnary[Req, Resp any](ctx context.Context, a *admin, shard uint32, re
 	call func(nodev1.AdminServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error),
 ) (*Resp, error) {
 	leader, _ := a.node.Table.Leader(shard)
-	return forwardTo(ctx, a, leader, shardName(shard), req, call)
+	res, err := forwardTo(ctx, a, leader, shardName(shard), req, call)
+	if err = a.node.noteSeal(shard, err); shardmap.IsSealed(err) {
+		return nil, gateway.ToStatus(err)
+	}
+	return res, err
 }
 
 func forwardToNode[Req, Resp any](ctx context.Context, a *admin, node string, req *Req,
@@ -124,7 +129,9 @@ func forwardStream[Req, Resp any](a *admin, out grpc.ServerStreamingServer[Resp]
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
-		if err != nil {
+		if err = a.node.noteSeal(shard, err); shardmap.IsSealed(err) {
+			return gateway.ToStatus(err)
+		} else if err != nil {
 			return unreachable(leader, shardName(shard), err)
 		}
 		if err := out.Send(m); err != nil {

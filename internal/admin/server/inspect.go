@@ -11,7 +11,6 @@ import (
 	"writ/internal/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/sharding"
 )
 
 // Inspect implements AdminService: all that is stored about one entity.
@@ -20,10 +19,10 @@ func (a *admin) Inspect(ctx context.Context, req *nodev1.InspectRequest) (*nodev
 	if ref.Tenant == "" || ref.Kind == "" || ref.ID == "" {
 		return nil, gateway.ToStatus(entity.Errorf(entity.Invalid, "the entity needs a tenant, kind and id"))
 	}
-	if a.node.Table.Shards() == 0 {
-		return nil, gateway.ToStatus(a.node.ErrNotFormed())
-	}
-	shard := sharding.Locate(a.node.Table.Shards(), ref)
+	return atOwner(ctx, a, ref, func(shard uint32) (*nodev1.InspectResponse, error) { return a.inspect(ctx, shard, ref, req) })
+}
+
+func (a *admin) inspect(ctx context.Context, shard uint32, ref entity.Ref, req *nodev1.InspectRequest) (*nodev1.InspectResponse, error) {
 	p, leadership, err := a.leading(shard)
 	if err != nil {
 		return nil, gateway.ToStatus(err)

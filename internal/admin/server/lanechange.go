@@ -7,47 +7,60 @@ import (
 	"writ/internal/api/gateway"
 	"writ/internal/localnode"
 	"writ/internal/protoref"
+	"writ/internal/shardmap"
+	"writ/internal/shardwalk"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	"writ/sharding"
 )
 
-// laneOf finds the lane that an operator names, on the leader of its source's
-// shard and after a read barrier. leadership is nil on any other node.
-func (a *admin) laneOf(ctx context.Context, name *nodev1.LaneName) (p *localnode.Parts, shard uint32, at persistence.LaneName, lane *recordv1.Lane, err error) {
-	at = persistence.LaneName{Source: protoref.Entity(name.GetSource()), Destination: protoref.Entity(name.GetDestination())}
+// laneName is the lane of a request; without one it is the position before all lanes.
+func laneName(name *nodev1.LaneName) persistence.LaneName {
+	return persistence.LaneName{Source: protoref.Entity(name.GetSource()), Destination: protoref.Entity(name.GetDestination())}
+}
+
+// atSource answers a call about a lane in the shard of its source.
+func atSource[Resp any](ctx context.Context, a *admin, name *nodev1.LaneName, answer func(uint32, persistence.LaneName) (*Resp, error)) (*Resp, error) {
+	at := laneName(name)
 	for _, ref := range []entity.Ref{at.Source, at.Destination} {
 		if ref.Tenant == "" || ref.Kind == "" || ref.ID == "" {
-			return nil, 0, at, nil, entity.Errorf(entity.Invalid, "the lane needs the tenant, kind and id of both its source and its destination")
+			return nil, gateway.ToStatus(entity.Errorf(entity.Invalid, "the lane needs the tenant, kind and id of both its source and its destination"))
 		}
 	}
-	if a.node.Table.Shards() == 0 {
-		return nil, 0, at, nil, a.node.ErrNotFormed()
-	}
-	shard = sharding.Locate(a.node.Table.Shards(), at.Source)
+	return atOwner(ctx, a, at.Source, func(shard uint32) (*Resp, error) { return answer(shard, at) })
+}
+
+// laneOf reads a lane on the leader of its source's shard, after a read barrier. p is nil on any
+// other node.
+func (a *admin) laneOf(ctx context.Context, shard uint32, at persistence.LaneName) (p *localnode.Parts, lane *recordv1.Lane, err error) {
 	p, leadership, err := a.leading(shard)
 	if err != nil || leadership == nil {
-		return nil, shard, at, nil, err
+		return nil, nil, err
 	}
 	if err := awaitBarrier(ctx, leadership); err != nil {
-		return nil, shard, at, nil, err
+		return nil, nil, err
 	}
 	store, err := p.Store(shard)
 	if err != nil {
-		return nil, shard, at, nil, err
+		return nil, nil, err
 	}
 	if lane, err = store.Lane(at.Source, at.Destination); err == nil && lane == nil {
 		if err = a.findKinds(at.Source.Kind, at.Destination.Kind); err == nil {
 			err = entity.Errorf(entity.Invalid, "there is no lane from %v to %v", at.Source, at.Destination)
 		}
 	}
-	return p, shard, at, lane, err
+	return p, lane, err
 }
 
 // ChangeLane implements AdminService.
 func (a *admin) ChangeLane(ctx context.Context, req *nodev1.ChangeLaneRequest) (*nodev1.ChangeLaneResponse, error) {
-	p, shard, at, lane, err := a.laneOf(ctx, req.GetLane())
+	return atSource(ctx, a, req.GetLane(), func(shard uint32, at persistence.LaneName) (*nodev1.ChangeLaneResponse, error) {
+		return a.changeLane(ctx, shard, at, req)
+	})
+}
+
+func (a *admin) changeLane(ctx context.Context, shard uint32, at persistence.LaneName, req *nodev1.ChangeLaneRequest) (*nodev1.ChangeLaneResponse, error) {
+	p, lane, err := a.laneOf(ctx, shard, at)
 	if err != nil {
 		return nil, gateway.ToStatus(err)
 	}
@@ -67,7 +80,9 @@ func (a *admin) ChangeLane(ctx context.Context, req *nodev1.ChangeLaneRequest) (
 		if err := p.Runtime.UpdateLane(ctx, shard, update); err != nil {
 			return nil, gateway.ToStatus(err)
 		}
-		if lane, err = store.Lane(at.Source, at.Destination); err != nil {
+		if lane, err = store.Lane(at.Source, at.Destination); shardmap.IsSealed(err) { // the child must not get the change again
+			return nil, gateway.ToStatus(entity.Errorf(entity.OutcomeUnknown, "the lane was changed, but its shard split before it could be read again: see \"writ lanes show\""))
+		} else if err != nil {
 			return nil, gateway.ToStatus(err)
 		}
 	}
@@ -76,7 +91,9 @@ func (a *admin) ChangeLane(ctx context.Context, req *nodev1.ChangeLaneRequest) (
 
 // appliedThere asks the destination how far it is.
 func (a *admin) appliedThere(ctx context.Context, at persistence.LaneName) (uint64, error) {
-	there, err := a.node.Auditor.Lookup(ctx, sharding.Locate(a.node.Table.Shards(), at.Destination), true, at)
+	there, err := shardwalk.Owner(ctx, a.node.Table.Map(), at.Destination, func(shard uint32) ([]*nodev1.AuditLane, error) {
+		return a.node.Auditor.Lookup(ctx, shard, true, at)
+	})
 	if err != nil {
 		return 0, err
 	}
@@ -85,7 +102,13 @@ func (a *admin) appliedThere(ctx context.Context, at persistence.LaneName) (uint
 
 // ShowLane implements AdminService.
 func (a *admin) ShowLane(ctx context.Context, req *nodev1.ShowLaneRequest) (*nodev1.ShowLaneResponse, error) {
-	p, shard, at, lane, err := a.laneOf(ctx, req.GetLane())
+	return atSource(ctx, a, req.GetLane(), func(shard uint32, at persistence.LaneName) (*nodev1.ShowLaneResponse, error) {
+		return a.showLane(ctx, shard, at, req)
+	})
+}
+
+func (a *admin) showLane(ctx context.Context, shard uint32, at persistence.LaneName, req *nodev1.ShowLaneRequest) (*nodev1.ShowLaneResponse, error) {
+	p, lane, err := a.laneOf(ctx, shard, at)
 	if err != nil {
 		return nil, gateway.ToStatus(err)
 	}

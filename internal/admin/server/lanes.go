@@ -37,13 +37,13 @@ func (s Lanes) List(req *nodev1.ListLanesRequest, send func(*nodev1.LaneInfo) er
 	case req.GetDrained():
 		which = persistence.EveryLane
 	}
-	return s.each(which, req.GetFilter(), func(_ persistence.LaneState, info *nodev1.LaneInfo) (bool, error) { return true, send(info) })
+	return s.each(which, laneName(req.GetAfter()), req.GetFilter(), func(_ persistence.LaneState, info *nodev1.LaneInfo) (bool, error) { return true, send(info) })
 }
 
 // Outbox sends rows that are not confirmed, without their events' bytes.
 func (s Lanes) Outbox(req *nodev1.ListOutboxRequest, send func(*nodev1.OutboxRow) error) error {
 	left := limitOf(req.GetLimit(), outboxRows, rowsMax)
-	return s.each(persistence.OpenLanes, req.GetFilter(), func(l persistence.LaneState, _ *nodev1.LaneInfo) (bool, error) {
+	return s.each(persistence.OpenLanes, persistence.LaneName{}, req.GetFilter(), func(l persistence.LaneState, _ *nodev1.LaneInfo) (bool, error) {
 		err := eachRow(s.Store, l, left, func(row *recordv1.Row, bytes uint64) error {
 			left--
 			return send(&nodev1.OutboxRow{Row: row, Bytes: bytes, Status: l.Lane.GetStatus()})
@@ -72,8 +72,8 @@ func (s Lanes) Info(at persistence.LaneName, lane *recordv1.Lane) *nodev1.LaneIn
 	return info
 }
 
-func (s Lanes) each(which persistence.Which, filter *nodev1.LaneFilter, visit func(persistence.LaneState, *nodev1.LaneInfo) (more bool, err error)) error {
-	for at := (persistence.LaneName{}); ; {
+func (s Lanes) each(which persistence.Which, at persistence.LaneName, filter *nodev1.LaneFilter, visit func(persistence.LaneState, *nodev1.LaneInfo) (more bool, err error)) error {
+	for {
 		lanes, err := s.Store.LanesOf(which, at, pageRows)
 		if err != nil || len(lanes) == 0 {
 			return err

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"writ/actors/entity"
+	"writ/internal/shardmap"
 	"writ/internal/verify"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -20,6 +21,19 @@ func ask[Req, Resp any](ctx context.Context, n *Server, node string, req *Req,
 		return here(control{n}, ctx, req)
 	}
 	return there(ctx, node, req)
+}
+
+// askLeader calls the leader of a shard. If the shard has split, it fails as sealed, and the
+// routing table knows it from then on.
+func askLeader[Req, Resp any](ctx context.Context, n *Server, shard uint32, req *Req,
+	here func(control, context.Context, *Req) (*Resp, error), there func(context.Context, string, *Req) (*Resp, error),
+) (*Resp, error) {
+	if n.Table.Sealed(shard) {
+		return nil, shardmap.ErrSealed(shard)
+	}
+	leader, _ := n.Table.Leader(shard)
+	res, err := ask(ctx, n, leader, req, here, there)
+	return res, n.noteSeal(shard, err)
 }
 
 // control answers other nodes.

@@ -6,15 +6,14 @@ import (
 	"writ/internal/api/gateway"
 	"writ/internal/protoref"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/sharding"
 )
 
 // SettleCall implements AdminService.
 func (a *admin) SettleCall(ctx context.Context, req *nodev1.SettleCallRequest) (*nodev1.SettleCallResponse, error) {
-	if a.node.Table.Shards() == 0 {
-		return nil, gateway.ToStatus(a.node.ErrNotFormed())
-	}
-	shard := sharding.Locate(a.node.Table.Shards(), protoref.Entity(req.GetEntity()))
+	return atOwner(ctx, a, protoref.Entity(req.GetEntity()), func(shard uint32) (*nodev1.SettleCallResponse, error) { return a.settleCall(ctx, shard, req) })
+}
+
+func (a *admin) settleCall(ctx context.Context, shard uint32, req *nodev1.SettleCallRequest) (*nodev1.SettleCallResponse, error) {
 	p, leadership, err := a.leading(shard)
 	if err != nil {
 		return nil, gateway.ToStatus(err)

@@ -10,7 +10,6 @@ import (
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	"writ/sharding"
 )
 
 // timersShown is how many timers an operator gets unless more are asked for;
@@ -103,10 +102,10 @@ func timerInfo(t timerAt, now int64) *nodev1.TimerInfo {
 
 // ChangeTimer implements AdminService.
 func (a *admin) ChangeTimer(ctx context.Context, req *nodev1.ChangeTimerRequest) (*nodev1.ChangeTimerResponse, error) {
-	if a.node.Table.Shards() == 0 {
-		return nil, gateway.ToStatus(a.node.ErrNotFormed())
-	}
-	shard := sharding.Locate(a.node.Table.Shards(), protoref.Entity(req.GetEntity()))
+	return atOwner(ctx, a, protoref.Entity(req.GetEntity()), func(shard uint32) (*nodev1.ChangeTimerResponse, error) { return a.changeTimer(ctx, shard, req) })
+}
+
+func (a *admin) changeTimer(ctx context.Context, shard uint32, req *nodev1.ChangeTimerRequest) (*nodev1.ChangeTimerResponse, error) {
 	p, leadership, err := a.leading(shard)
 	if err != nil {
 		return nil, gateway.ToStatus(err)

@@ -9,7 +9,6 @@ import (
 	"writ/internal/admin/guarantee"
 	"writ/internal/localnode"
 	"writ/persistence/replica"
-	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -118,19 +117,18 @@ func (n *Server) observe() guarantee.Observation {
 		o.Drift, o.Windows = guarantee.Drift(o.Contract, n.Window, n.RetryHorizon), guarantee.Windows(o.Contract, n.Registry)
 	}
 	o.Replicate = guarantee.WantedReplicas(state)
-	for _, placed := range state.GetShards() {
-		o.Shards = append(o.Shards, n.observeShard(p, placed))
+	for _, shard := range n.Table.Map().Shards() {
+		o.Shards = append(o.Shards, n.observeShard(p, shard))
 	}
 	return o
 }
 
-func (n *Server) observeShard(p *localnode.Parts, placed *nodev1.ShardPlacement) guarantee.ObservedShard {
-	shard := placed.GetShard()
+func (n *Server) observeShard(p *localnode.Parts, shard uint32) guarantee.ObservedShard {
 	s := guarantee.ObservedShard{Shard: shard}
 	s.Leader, _ = n.Table.Leader(shard)
-	for _, r := range placed.GetReplicas() {
-		if !n.Alive(r.GetNode()) {
-			s.Dead = append(s.Dead, r.GetNode())
+	for _, node := range n.Table.Replicas(shard) {
+		if !n.Alive(node) {
+			s.Dead = append(s.Dead, node)
 		}
 	}
 	r := p.Host.Replica(shard)

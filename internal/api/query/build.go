@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"time"
 
@@ -44,7 +45,9 @@ func (c *Service) Run(ctx context.Context) {
 	builders := map[uint32]*builder{}
 	for ctx.Err() == nil {
 		next := lookEvery
-		for shard := range c.cfg.Shards() {
+		shards := c.cfg.Map()
+		maps.DeleteFunc(builders, func(shard uint32, _ *builder) bool { return !shards.Has(shard) })
+		for _, shard := range shards.Shards() {
 			r := c.cfg.Replica(shard)
 			if r.Leadership == nil || c.cfg.Format() < format.Catalog {
 				delete(builders, shard)

@@ -86,7 +86,7 @@ func TestLifeOfAnIndex(t *testing.T) {
 			registry, err := entity.NewRegistry(k)
 			must(err)
 			c := New(Config{
-				Registry: registry, ClusterID: func() string { return "c" }, Shards: func() uint32 { return 1 }, Format: leadership.format.Load, Logger: slog.New(slog.DiscardHandler),
+				Registry: registry, ClusterID: func() string { return "c" }, Map: func() sharding.Map { return sharding.Unsplit(1) }, Format: leadership.format.Load, Logger: slog.New(slog.DiscardHandler),
 				Replica: func(uint32) Replica {
 					if deployed.Load() != k {
 						return Replica{Store: store}

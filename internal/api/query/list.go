@@ -12,9 +12,11 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"writ/actors/entity"
+	"writ/internal/shardwalk"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
+	"writ/sharding"
 )
 
 const (
@@ -31,12 +33,7 @@ func (c *Service) List(ctx context.Context, tenant string, req *writv1.ListReque
 		return nil, err
 	}
 	sel, size := req.GetSelection(), min(cmp.Or(req.GetPageSize(), pageDefault), maxPage)
-	// Hashes spread entities evenly: with three deviations to spare, few pages come out short.
-	mean := float64(size) / float64(shards)
-	list := &nodev1.SearchList{
-		Selection: sel, After: &nodev1.ListPlace{}, States: req.GetStates(),
-		Limit: min(size, uint32(mean+3*math.Sqrt(mean))+3), Bytes: uint32(c.bytes) / shards,
-	}
+	list := &nodev1.SearchList{Selection: sel, After: &nodev1.ListPlace{}, States: req.GetStates(), Limit: size, Bytes: uint32(c.bytes)}
 	scope := scopeOf("list", tenant, sel.GetKind(), sel.GetPrefix(), sel.GetIndex(), sel.GetValue(), sel.GetFrom(), sel.GetTo())
 	if token := req.GetPageToken(); token != "" && !scope.read(token, list.GetAfter()) {
 		return nil, entity.Errorf(entity.Invalid, "the page token is invalid or belongs to another list: pass it unchanged, with the same selection")
@@ -64,7 +61,7 @@ func (c *Service) Count(ctx context.Context, tenant string, req *writv1.CountReq
 }
 
 // gather asks all shards, and adds up what they say.
-func (c *Service) gather(ctx context.Context, tenant string, shards uint32, consistency writv1.Consistency, list *nodev1.SearchList) (
+func (c *Service) gather(ctx context.Context, tenant string, shards sharding.Map, consistency writv1.Consistency, list *nodev1.SearchList) (
 	parts []*nodev1.SearchResponse, all *writv1.CountResponse, err error,
 ) {
 	if list.Revision, err = c.checkSelection(list.GetSelection()); err != nil {
@@ -73,12 +70,10 @@ func (c *Service) gather(ctx context.Context, tenant string, shards uint32, cons
 	if list.Selection = proto.CloneOf(list.GetSelection()); list.Selection.Value != nil {
 		list.Selection.Value = new(entity.IndexValue(list.GetSelection().GetValue()))
 	}
-	parts = make([]*nodev1.SearchResponse, shards)
-	if err := together(ctx, shards, func(ctx context.Context, shard uint32) (err error) {
-		parts[shard], err = c.part(ctx, &nodev1.SearchRequest{
-			Shard: shard, Tenant: tenant, Leader: consistency != writv1.Consistency_STALE, Call: &nodev1.SearchRequest_List{List: proto.CloneOf(list)},
+	if parts, err = shardwalk.All(ctx, shards, func(ctx context.Context, shard uint32) (*nodev1.SearchResponse, error) {
+		return c.part(ctx, &nodev1.SearchRequest{
+			Shard: shard, Tenant: tenant, Leader: consistency != writv1.Consistency_STALE, Call: &nodev1.SearchRequest_List{List: shareOf(list, shards.Tree(), shard)},
 		})
-		return err
 	}); err != nil {
 		return nil, nil, err
 	}
@@ -95,6 +90,15 @@ func (c *Service) gather(ctx context.Context, tenant string, shards uint32, cons
 	}
 	all.Age = durationpb.New(time.Duration(age))
 	return parts, all, nil
+}
+
+// shareOf scales the limits of a page to the share of all hashes that a shard owns. Hashes spread
+// entities evenly: with three deviations to spare, few pages come out short.
+func shareOf(page *nodev1.SearchList, tree sharding.Tree, shard uint32) *nodev1.SearchList {
+	share, parts := proto.CloneOf(page), uint32(tree)<<tree.Depth(shard)
+	mean := float64(page.GetLimit()) / float64(parts)
+	share.Limit, share.Bytes = min(page.GetLimit(), uint32(mean+3*math.Sqrt(mean))+3), page.GetBytes()/parts
+	return share
 }
 
 // part is one shard's answer. For a count it fetches all partial results.

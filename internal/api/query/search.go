@@ -8,6 +8,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
+	"writ/internal/shardmap"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -17,7 +18,15 @@ import (
 const maxWait = 3 * time.Second
 
 // Search answers from this node's replica.
-func (c *Service) Search(ctx context.Context, req *nodev1.SearchRequest) (res *nodev1.SearchResponse, err error) {
+func (c *Service) Search(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
+	res, err := c.search(ctx, req)
+	if c.sealed(req.GetShard()) { // afterwards, because the seal may be why the search has ended
+		return nil, shardmap.ErrSealed(req.GetShard())
+	}
+	return res, err
+}
+
+func (c *Service) search(ctx context.Context, req *nodev1.SearchRequest) (res *nodev1.SearchResponse, err error) {
 	r, changes := c.cfg.Replica(req.GetShard()), req.GetChanges()
 	switch {
 	case c.serving.Err() != nil:

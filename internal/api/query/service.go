@@ -4,15 +4,16 @@ import (
 	"context"
 	"log/slog"
 	"runtime"
-	"sync"
 	"time"
 
 	"writ/actors/entity"
 	"writ/internal/format"
 	"writ/internal/platform/pace"
+	"writ/internal/shardwalk"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
 )
 
 // Leadership is the right to lead a shard.
@@ -39,8 +40,10 @@ type Search = func(context.Context, *nodev1.SearchRequest) (*nodev1.SearchRespon
 type Config struct {
 	Registry  *entity.Registry
 	ClusterID func() string
-	// Shards is 0 until the cluster has formed.
-	Shards func() uint32
+	// Map has no shards until the cluster has formed.
+	Map func() sharding.Map
+	// Sealed reports whether a shard is known to have split. Nil: shards never split.
+	Sealed func(shard uint32) bool
 	// Format is the active one.
 	Format func() uint32
 	// CaughtUp is false while a starting node may still see an old format. Nil: true.
@@ -95,7 +98,7 @@ func errStopping() error {
 
 // applied counts the changes of all replicas here.
 func (c *Service) applied() (changes uint64) {
-	for shard := range c.cfg.Shards() {
+	for _, shard := range c.cfg.Map().Shards() {
 		if r := c.cfg.Replica(shard); r.Store != nil {
 			changes += r.Store.ChangeNumber()
 		}
@@ -103,40 +106,34 @@ func (c *Service) applied() (changes uint64) {
 	return changes
 }
 
-// shards is their number, if the cluster can be asked.
-func (c *Service) shards() (uint32, error) {
-	n := c.cfg.Shards()
-	if n == 0 {
-		return 0, entity.Errorf(entity.NotExecuted, `this node does not know the shards yet: "writ health" shows what it is waiting for`)
+// shards is the shard map, if the cluster can be asked.
+func (c *Service) shards() (sharding.Map, error) {
+	m := c.cfg.Map()
+	if m.Len() == 0 {
+		return m, entity.Errorf(entity.NotExecuted, `this node does not know the shards yet: "writ health" shows what it is waiting for`)
 	}
 	if active := c.cfg.Format(); active < format.Catalog {
 		if c.cfg.CaughtUp != nil && !c.cfg.CaughtUp() || c.cfg.Format() != active {
-			return 0, entity.Errorf(entity.NotExecuted, "this node is still reading the cluster's state: retry")
+			return m, entity.Errorf(entity.NotExecuted, "this node is still reading the cluster's state: retry")
 		}
-		return 0, entity.Errorf(entity.Invalid, `lists and streams of changes need format %d, and the cluster writes format %d: run "writ cluster upgrade" once all nodes have this version`, format.Catalog, active)
+		return m, entity.Errorf(entity.Invalid, `lists and streams of changes need format %d, and the cluster writes format %d: run "writ cluster upgrade" once all nodes have this version`, format.Catalog, active)
 	}
-	return n, nil
+	return m, nil
 }
 
+func (c *Service) sealed(shard uint32) bool { return c.cfg.Sealed != nil && c.cfg.Sealed(shard) }
+
 func (c *Service) ask(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
-	if req.ClusterId = c.cfg.ClusterID(); c.cfg.Route == nil {
+	if req.ClusterId = c.cfg.ClusterID(); c.cfg.Route == nil || c.sealed(req.GetShard()) { // no route may be left to it
 		return c.Search(ctx, req)
 	}
 	return c.cfg.Route(ctx, req, c.Search)
 }
 
-// together does n things at once, until the first one fails.
-func together(ctx context.Context, n uint32, do func(context.Context, uint32) error) error {
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	var wg sync.WaitGroup
-	for i := range n {
-		wg.Go(func() {
-			if err := do(ctx, i); err != nil {
-				fail(err)
-			}
-		})
-	}
-	wg.Wait()
-	return context.Cause(ctx)
+// askOwner asks the shard that owns an entity.
+func (c *Service) askOwner(ctx context.Context, shards sharding.Map, ref entity.Ref, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
+	return shardwalk.Owner(ctx, shards, ref, func(shard uint32) (*nodev1.SearchResponse, error) {
+		req.Shard = shard
+		return c.ask(ctx, req)
+	})
 }

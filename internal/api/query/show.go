@@ -20,7 +20,6 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/sharding"
 )
 
 const (
@@ -39,9 +38,8 @@ func (c *Service) Show(ctx context.Context, tenant string, req *writv1.ShowReque
 	if req.GetTable() != "" && c.cfg.Format() < format.ShownTables { // an older node would answer with no entries
 		return nil, entity.Errorf(entity.Invalid, `showing a table needs format %d: run this version on all nodes, then "writ cluster upgrade"`, format.ShownTables)
 	}
-	res, err := c.ask(ctx, &nodev1.SearchRequest{
-		Shard: sharding.Locate(shards, refOf(tenant, req.GetEntity())), Tenant: tenant,
-		Leader: req.GetConsistency() != writv1.Consistency_STALE, Call: &nodev1.SearchRequest_Show{Show: req},
+	res, err := c.askOwner(ctx, shards, refOf(tenant, req.GetEntity()), &nodev1.SearchRequest{
+		Tenant: tenant, Leader: req.GetConsistency() != writv1.Consistency_STALE, Call: &nodev1.SearchRequest_Show{Show: req},
 	})
 	if err != nil {
 		return nil, err

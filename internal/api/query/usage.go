@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"sync"
 
 	"writ/actors/entity"
+	"writ/internal/shardwalk"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -21,30 +21,38 @@ func (c *Service) Usage(ctx context.Context) (map[string]*nodev1.TenantStorage, 
 	if err != nil {
 		return nil, err
 	}
-	var mu sync.Mutex
+	parts, err := shardwalk.All(ctx, shards, c.usageOf)
 	all := map[string]*nodev1.TenantStorage{}
-	return all, together(ctx, shards, func(ctx context.Context, shard uint32) error {
-		for at := new(nodev1.UsagePlace); at != nil; {
-			res, err := c.ask(ctx, &nodev1.SearchRequest{Shard: shard, Call: &nodev1.SearchRequest_Usage{Usage: at}})
-			if err != nil {
-				return err
-			}
-			if res.GetUsage() == nil {
-				return entity.Errorf(entity.Invalid, "a replica of shard %d runs an older version, which cannot report storage by tenant: finish the upgrade, or ask for the load only", shard)
-			}
-			mu.Lock()
-			for tenant, part := range res.GetUsage().GetTenants() {
-				sum := storageOf(all, tenant)
-				sum.Entities += part.GetEntities()
-				sum.Deleted += part.GetDeleted()
-				sum.StateBytes += part.GetStateBytes()
-				sum.TableBytes += part.GetTableBytes()
-			}
-			mu.Unlock()
-			at = res.GetUsage().GetNext()
+	for _, part := range parts {
+		addStorage(all, part)
+	}
+	return all, err
+}
+
+func (c *Service) usageOf(ctx context.Context, shard uint32) (map[string]*nodev1.TenantStorage, error) {
+	found := map[string]*nodev1.TenantStorage{}
+	for at := new(nodev1.UsagePlace); at != nil; {
+		res, err := c.ask(ctx, &nodev1.SearchRequest{Shard: shard, Call: &nodev1.SearchRequest_Usage{Usage: at}})
+		if err != nil {
+			return nil, err
 		}
-		return nil
-	})
+		if res.GetUsage() == nil {
+			return nil, entity.Errorf(entity.Invalid, "a replica of shard %d runs an older version, which cannot report storage by tenant: finish the upgrade, or ask for the load only", shard)
+		}
+		addStorage(found, res.GetUsage().GetTenants())
+		at = res.GetUsage().GetNext()
+	}
+	return found, nil
+}
+
+func addStorage(all, more map[string]*nodev1.TenantStorage) {
+	for tenant, part := range more {
+		sum := storageOf(all, tenant)
+		sum.Entities += part.GetEntities()
+		sum.Deleted += part.GetDeleted()
+		sum.StateBytes += part.GetStateBytes()
+		sum.TableBytes += part.GetTableBytes()
+	}
 }
 
 func storageOf(all map[string]*nodev1.TenantStorage, tenant string) *nodev1.TenantStorage {

@@ -57,7 +57,7 @@ func TestUsageCountsEverythingOnce(t *testing.T) {
 	put("a table", "a", "y", 1, false)
 	pieces := 0
 	got, err := New(Config{
-		ClusterID: func() string { return "c" }, Shards: func() uint32 { return 1 }, Format: leadership.format.Load, Logger: slog.New(slog.DiscardHandler),
+		ClusterID: func() string { return "c" }, Map: func() sharding.Map { return sharding.Unsplit(1) }, Format: leadership.format.Load, Logger: slog.New(slog.DiscardHandler),
 		Replica: func(uint32) Replica { return Replica{Store: store} },
 		Route: func(ctx context.Context, req *nodev1.SearchRequest, local Search) (*nodev1.SearchResponse, error) {
 			pieces++

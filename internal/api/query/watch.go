@@ -1,12 +1,18 @@
 package query
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"writ/actors/entity"
+	"writ/internal/mutant"
+	"writ/internal/shardmap"
+	"writ/internal/shardwalk"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
@@ -24,20 +30,26 @@ const (
 	maxOutage     = 3 * time.Second
 )
 
-// watch is one stream. Its shards are counted from first: for one entity there is only one.
+// watch is one stream. It has a place in every shard, or for one entity in the shard that owns it.
+// A place also holds for a shard's descendants, because they continue its change numbers.
 type watch struct {
 	*Service
-	of          entity.Ref
-	first       uint32
-	scope       scope
-	cursor      *nodev1.ChangeCursor
+	of     entity.Ref
+	tree   sharding.Tree
+	scope  scope
+	cursor *nodev1.ChangeCursor
+	// placedIn and caughtUp are in the order of the cursor's places.
+	placedIn    []uint32
 	caughtUp    []bool
 	changeBatch chan changeBatch
+	// start begins to follow the nth place.
+	start func(nth int, opening bool)
 }
 
-// changeBatch is an answer of one of a watch's shards.
+// changeBatch is an answer of one of a watch's shards. Without a response, the shard has split.
 type changeBatch struct {
-	nth uint32
+	nth     int
+	opening bool
 	*nodev1.SearchResponse
 }
 
@@ -60,8 +72,16 @@ func (c *Service) Watch(ctx context.Context, tenant string, req *writv1.WatchReq
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	defer context.AfterFunc(c.serving, func() { end(errStopping()) })()
-	for nth, place := range w.cursor.GetShards() {
-		followers.Go(func() { end(w.follow(ctx, uint32(nth), place, req.GetCursor() != "")) })
+	w.start = func(nth int, opening bool) {
+		shard, place := w.placedIn[nth], proto.CloneOf(w.cursor.GetShards()[nth])
+		followers.Go(func() {
+			if err := w.follow(ctx, nth, shard, place, opening); err != nil {
+				end(err)
+			}
+		})
+	}
+	for nth := range w.placedIn {
+		w.start(nth, req.GetCursor() != "")
 	}
 	for batch := (&writv1.WatchResponse{}); ctx.Err() == nil; batch = w.next(ctx) {
 		var err error
@@ -84,49 +104,118 @@ func (w *watch) begin(ctx context.Context, req *writv1.WatchRequest) error {
 	if err != nil {
 		return err
 	}
-	if w.of.ID != "" {
-		w.first, shards = sharding.Locate(shards, w.of), 1
-	}
-	w.caughtUp = make([]bool, shards)
+	w.tree = shards.Tree()
 	switch {
 	case w.serving.Err() != nil:
 		return errStopping()
 	case req.GetCursor() == "":
+		err = w.beginNow(ctx, shards, req.GetExisting())
 	case !w.scope.read(req.GetCursor(), w.cursor):
 		return entity.Errorf(entity.Invalid, "the cursor is invalid or belongs to another stream: pass it unchanged, with the same kind and id")
-	case w.cursor.GetClusterId() != w.cfg.ClusterID() || len(w.cursor.GetShards()) != int(shards):
+	case w.cursor.GetClusterId() != w.cfg.ClusterID() || !w.locatePlaces(shards):
 		return errRestored()
-	default:
-		return nil
 	}
-	w.cursor.ClusterId, w.cursor.Shards = w.cfg.ClusterID(), make([]*nodev1.ChangePlace, shards)
-	return together(ctx, shards, func(ctx context.Context, nth uint32) error {
-		res, err := w.changes(ctx, nth, &nodev1.SearchChanges{Opening: true})
-		if w.cursor.Shards[nth] = res.GetPlace(); err == nil && req.GetExisting() {
+	w.caughtUp = make([]bool, len(w.placedIn))
+	return err
+}
+
+// locatePlaces finds the shards of a stored cursor, and reports whether they cover the stream.
+func (w *watch) locatePlaces(shards sharding.Map) bool {
+	if w.of.ID != "" {
+		w.placedIn = []uint32{shards.Locate(w.of)}
+		return len(w.cursor.GetShards()) == 1
+	}
+	for nth, place := range w.cursor.GetShards() {
+		w.placedIn = append(w.placedIn, cmp.Or(place.GetShard(), uint32(nth)))
+	}
+	_, err := sharding.NewMap(uint32(w.tree), w.placedIn)
+	return err == nil
+}
+
+func (w *watch) beginNow(ctx context.Context, shards sharding.Map, existing bool) (err error) {
+	now := func(ctx context.Context, shard uint32) (*nodev1.ChangePlace, error) {
+		res, err := w.changes(ctx, shard, &nodev1.SearchChanges{Opening: true})
+		if err != nil {
+			return nil, err
+		}
+		if res.Place.Shard = shard; existing {
 			res.Place.Next = 0
 		}
+		return res.GetPlace(), nil
+	}
+	places := make([]*nodev1.ChangePlace, 1)
+	if w.of.ID != "" {
+		places[0], err = shardwalk.Owner(ctx, shards, w.of, func(shard uint32) (*nodev1.ChangePlace, error) { return now(ctx, shard) })
+	} else {
+		places, err = shardwalk.All(ctx, shards, now)
+	}
+	if err != nil {
 		return err
-	})
+	}
+	w.cursor.ClusterId, w.cursor.Shards = w.cfg.ClusterID(), places
+	for nth, place := range places {
+		w.placedIn = append(w.placedIn, place.GetShard())
+		w.move(nth, place)
+	}
+	return nil
+}
+
+// move sets the nth place. It names its shard only if its position does not tell it, so the
+// cursors of a cluster that has never split are those that earlier versions read and write.
+func (w *watch) move(nth int, to *nodev1.ChangePlace) {
+	if to.Shard = 0; w.of.ID == "" && w.placedIn[nth] != uint32(nth) {
+		to.Shard = w.placedIn[nth]
+	}
+	w.cursor.Shards[nth] = to
+}
+
+// split hands the nth place to the children of its shard.
+func (w *watch) split(nth int, opening bool) {
+	low, high := w.tree.Children(w.placedIn[nth])
+	heirs := []int{nth}
+	switch w.placedIn[nth] = low; {
+	case w.of.ID == "":
+		heirs = append(heirs, len(w.placedIn))
+		w.placedIn, w.caughtUp, w.cursor.Shards = append(w.placedIn, high), append(w.caughtUp, w.caughtUp[nth]), append(w.cursor.Shards, nil)
+	case shardmap.Owns(w.tree, high, w.of):
+		w.placedIn[nth] = high
+	}
+	for _, heir := range heirs {
+		w.move(heir, proto.CloneOf(w.cursor.GetShards()[nth]))
+		w.start(heir, opening)
+	}
 }
 
 // changes asks a shard. Only its leader knows what "now" is, and it knows first what somebody
 // who waits for one entity wants to hear; a kind is read where it is cheapest.
-func (w *watch) changes(ctx context.Context, nth uint32, question *nodev1.SearchChanges) (*nodev1.SearchResponse, error) {
+func (w *watch) changes(ctx context.Context, shard uint32, question *nodev1.SearchChanges) (*nodev1.SearchResponse, error) {
 	question.Kind, question.Id = w.of.Kind, w.of.ID
 	return w.ask(ctx, &nodev1.SearchRequest{
-		Shard: w.first + nth, Tenant: w.of.Tenant, Leader: question.GetOpening() || w.of.ID != "",
+		Shard: shard, Tenant: w.of.Tenant, Leader: question.GetOpening() || w.of.ID != "",
 		Call: &nodev1.SearchRequest_Changes{Changes: question},
 	})
 }
 
-// follow asks one shard again and again. It is at most one answer ahead of the receiver.
-func (w *watch) follow(ctx context.Context, nth uint32, place *nodev1.ChangePlace, opening bool) error {
+// follow asks one shard again and again, until it has split. It is at most one answer ahead of the receiver.
+func (w *watch) follow(ctx context.Context, nth int, shard uint32, place *nodev1.ChangePlace, opening bool) error {
+	if _, child := w.tree.Parent(shard); child && mutant.Off(mutant.CursorAcrossSplit) {
+		place = nil
+	}
+	tell := func(res *nodev1.SearchResponse) {
+		select {
+		case w.changeBatch <- changeBatch{nth, opening, res}:
+		case <-ctx.Done():
+		}
+	}
 	var failingSince time.Time
 	for wait := false; ctx.Err() == nil; {
-		res, err := w.changes(ctx, nth, &nodev1.SearchChanges{Place: place, Wait: wait, Opening: opening})
+		res, err := w.changes(ctx, shard, &nodev1.SearchChanges{Place: place, Wait: wait, Opening: opening})
 		switch {
 		case err == nil:
 			failingSince, opening = time.Time{}, false
+		case shardmap.IsSealed(err):
+			tell(nil)
+			return nil
 		case entity.ReasonOf(err) != entity.NotExecuted:
 			return err
 		case failingSince.IsZero():
@@ -138,11 +227,8 @@ func (w *watch) follow(ctx context.Context, nth uint32, place *nodev1.ChangePlac
 			res = &nodev1.SearchResponse{Place: place} // not caught up
 			pause(ctx, retryInterval)
 		}
-		place, wait = res.GetPlace(), res.GetCaughtUp()
-		select {
-		case w.changeBatch <- changeBatch{nth, res}:
-		case <-ctx.Done():
-		}
+		place, wait = proto.CloneOf(res.GetPlace()), res.GetCaughtUp() // the cursor gets the original
+		tell(res)
 	}
 	return nil
 }
@@ -152,7 +238,12 @@ func (w *watch) next(ctx context.Context) *writv1.WatchResponse {
 	before, size := !slices.Contains(w.caughtUp, false), 0
 	batch := &writv1.WatchResponse{CaughtUp: before}
 	take := func(n changeBatch) {
-		w.cursor.Shards[n.nth], w.caughtUp[n.nth] = n.GetPlace(), n.GetCaughtUp()
+		if n.SearchResponse == nil {
+			w.split(n.nth, n.opening)
+			return
+		}
+		w.move(n.nth, n.GetPlace())
+		w.caughtUp[n.nth] = n.GetCaughtUp()
 		batch.Entities, batch.CaughtUp = append(batch.Entities, n.GetEntities()...), !slices.Contains(w.caughtUp, false)
 		for _, e := range n.GetEntities() {
 			size += sizeOf(e)

@@ -13,11 +13,15 @@ import (
 	"writ/sharding"
 )
 
-// stores are all shards, by number.
-type stores []persistence.Orphan
+// stores are all shards, in the order of their ranges.
+type stores struct {
+	shards sharding.Map
+	open   []persistence.Orphan
+}
 
 func (all stores) of(ref entity.Ref) persistence.Orphan {
-	return all[sharding.Locate(uint32(len(all)), ref)]
+	i, _ := all.shards.Index(all.shards.Locate(ref))
+	return all.open[i]
 }
 
 // reconcile brings about confirmed ≤ applied ≤ numbered for the ends of lanes in one store.

@@ -14,6 +14,8 @@ import (
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
 	"writ/sharding/cluster"
 )
 
@@ -37,19 +39,7 @@ func (s Source) Or(other Source) Source {
 		if spare.Meta.GetVersion() > m.Meta.GetVersion() {
 			m.Meta = spare.Meta
 		}
-		for i, shard := range m.Shards {
-			ours, err := persistence.Peek(shard.File)
-			if err != nil {
-				return nil, err
-			}
-			theirs, err := persistence.Peek(spare.Shards[i].File)
-			if err != nil {
-				return nil, err
-			}
-			if shard.From == "" || theirs.GetIndex() > ours.GetIndex() {
-				m.Shards[i] = spare.Shards[i]
-			}
-		}
+		m.Shards = append(m.Shards, spare.Shards...)
 		return m, nil
 	}
 }
@@ -57,7 +47,7 @@ func (s Source) Or(other Source) Source {
 // Material is what a new cluster is made of.
 type Material struct {
 	Meta *nodev1.MetaState
-	// Shards are in the order of their numbers.
+	// Shards are all files that were found. They may overlap, and leave gaps.
 	Shards []Shard
 	// Cut is the time of the backup's cut, or of the oldest if shards come from several. Zero: there
 	// is none, and the recovery is forced.
@@ -68,9 +58,12 @@ type Material struct {
 
 // Shard is a closed shard file.
 type Shard struct {
+	Shard uint32
 	// From says where it has come from, "" if nothing was left of it.
 	File, From  string
 	Uncommitted []replica.Uncommitted
+
+	head *recordv1.ShardMeta
 }
 
 // Config names the first node of the new cluster.
@@ -101,24 +94,25 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 		err = errors.Join(err, directory.Close())
 	}()
 	m, err := source(ctx, directory.Work)
-	if err == nil {
-		err = m.addEmptyFiles(directory.Work)
-	}
 	if err != nil {
 		return nil, err
 	}
-	r, err := examine(ctx, m, c.Force)
+	shards, err := m.cover(ctx, directory.Work)
+	if err != nil {
+		return nil, err
+	}
+	r, err := examine(ctx, m, shards, c.Force)
 	if err != nil || c.Preview {
 		return r, err
 	}
 	var files []string
-	for i, s := range m.Shards {
+	for _, s := range m.Shards {
 		if s.From == "" && !c.EmptyShards {
 			other := "name a directory that has it, take it from a backup with --fill-from"
 			if !r.Forced {
 				other = "put its damaged files back from a copy"
 			}
-			return nil, fmt.Errorf("nothing is left of shard %d: %s, or add --empty-shards to continue without its entities", i, other)
+			return nil, fmt.Errorf("nothing is left of shard %d: %s, or add --empty-shards to continue without its entities", s.Shard, other)
 		}
 		files = append(files, s.File)
 	}
@@ -139,29 +133,22 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 }
 
 // examine makes the ends of all lanes agree, recounts the files and describes them.
-func examine(ctx context.Context, m *Material, force bool) (r *Report, err error) {
-	places := m.Meta.GetShards()
-	if len(places) == 0 || len(places) != len(m.Shards) {
-		return nil, fmt.Errorf("the cluster had %d shards, and there are files of %d", len(places), len(m.Shards))
-	}
-	var all stores
+func examine(ctx context.Context, m *Material, shards sharding.Map, force bool) (r *Report, err error) {
+	all := stores{shards: shards}
 	defer func() {
-		for _, store := range all {
+		for _, store := range all.open {
 			err = errors.Join(err, store.Close())
 		}
 	}()
-	for i, s := range m.Shards {
+	for _, s := range m.Shards {
 		store, err := persistence.OpenOrphan(s.File)
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, store)
-		if head := store.Meta(); head.GetClusterId() != m.Meta.GetClusterId() || int(head.GetShard()) != i {
-			return nil, fmt.Errorf("the file for shard %d of cluster %s is that of shard %d of cluster %s", i, m.Meta.GetClusterId(), head.GetShard(), head.GetClusterId())
-		}
+		all.open = append(all.open, store)
 	}
 	r = newReport(m)
-	for _, store := range all {
+	for _, store := range all.open {
 		if err := all.reconcile(ctx, store, r); err != nil {
 			return nil, err
 		}
@@ -169,9 +156,9 @@ func examine(ctx context.Context, m *Material, force bool) (r *Report, err error
 	if !r.Forced && !force && len(r.Lanes) > 0 {
 		return nil, fmt.Errorf("the backup is not a consistent cut: the ends of %d lanes disagree, such as %v; restore another backup, or add --force to preview a repair", len(r.Lanes), r.Lanes[0])
 	}
-	for i, store := range all {
+	for i, store := range all.open {
 		if err := r.addShard(ctx, store, m.Shards[i]); err != nil {
-			return nil, fmt.Errorf("shard %d: %w", i, err)
+			return nil, fmt.Errorf("shard %d: %w", m.Shards[i].Shard, err)
 		}
 	}
 	return r, nil

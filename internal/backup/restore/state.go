@@ -11,6 +11,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/format"
 	"writ/internal/lineage"
+	"writ/internal/shardmap"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
 )
@@ -32,13 +33,20 @@ func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaS
 	for _, place := range s.GetShards() {
 		r.Epoch = max(r.GetEpoch(), place.GetEpoch()+1)
 	}
-	for _, place := range s.GetShards() {
+	active := max(s.GetActiveFormat(), format.Backups)
+	if initial := uint32(shardmap.Tree(s)); int(initial) != len(m.Shards) { // the state may be older than the first split
+		s.InitialShards, active = initial, max(active, format.Splits)
+	}
+	s.Shards, s.Splits, s.SplitTarget = nil, nil, 0
+	for _, shard := range m.Shards {
 		s.ReplicaGeneration++
-		place.Epoch, place.Preferred, place.Formed = r.GetEpoch(), self.Node, true
-		place.Replicas = []*nodev1.ReplicaPlacement{{Node: self.Node, Incarnation: self.Incarnation, Generation: s.GetReplicaGeneration()}}
+		s.Shards = append(s.Shards, &nodev1.ShardPlacement{
+			Shard: shard.Shard, RangeFirst: shard.head.GetRangeFirst(), RangeLast: shard.head.GetRangeLast(), Epoch: r.GetEpoch(), Preferred: self.Node, Formed: true,
+			Replicas: []*nodev1.ReplicaPlacement{{Node: self.Node, Incarnation: self.Incarnation, Generation: s.GetReplicaGeneration()}},
+		})
 	}
 	s.Nodes = map[string]*nodev1.NodeEntry{self.Node: {Name: self.Node, Incarnation: self.Incarnation, State: nodev1.NodeEntry_ACTIVE, FormatMax: format.Max}}
-	s.ActiveFormat, s.Crashes, s.Backups = max(s.GetActiveFormat(), format.Backups), nil, nil
+	s.ActiveFormat, s.Crashes, s.Backups = active, nil, nil
 	s.Paused = append(s.Paused, &nodev1.PausedDestination{Kind: everyKind, Reason: "the cluster was restored"})
 	r.PausedSinks, r.PausedSources, r.Sinks = pause(s.GetSinks()), pause(s.GetSources()), map[string][]byte{}
 	for name, d := range s.GetSinks() {

@@ -4,16 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
-	"time"
 
-	"writ/persistence"
 	"writ/persistence/replica"
-	nodev1 "writ/proto/writ/node/v1"
-	"writ/sharding"
 	"writ/sharding/cluster"
 )
 
@@ -71,7 +69,7 @@ func (s *Survivors) Source(ctx context.Context, work string) (*Material, error) 
 		for _, found := range remains.Shards {
 			spare := found.File
 			if found.End.After(ends[found.Shard]) {
-				spare, best[found.Shard], ends[found.Shard] = best[found.Shard].File, Shard{found.File, dir, found.Uncommitted}, found.End
+				spare, best[found.Shard], ends[found.Shard] = best[found.Shard].File, Shard{Shard: found.Shard, File: found.File, From: dir, Uncommitted: found.Uncommitted}, found.End
 			}
 			_ = os.Remove(spare) // only to make room
 		}
@@ -79,32 +77,6 @@ func (s *Survivors) Source(ctx context.Context, work string) (*Material, error) 
 	if m.Meta == nil {
 		return nil, errors.New(strings.Join(append([]string{"no directory has the cluster's placement and contract: name another one, even an older copy, or restore a backup"}, m.Damage...), "; "))
 	}
-	for _, place := range m.Meta.GetShards() {
-		m.Shards = append(m.Shards, best[place.GetShard()])
-	}
-	return m, m.addEmptyFiles(work)
-}
-
-// addEmptyFiles creates a file for each shard of which nothing is left.
-func (m *Material) addEmptyFiles(work string) error {
-	for i, place := range m.Meta.GetShards() {
-		if i < len(m.Shards) && m.Shards[i].File == "" {
-			m.Shards[i].File = filepath.Join(work, fmt.Sprintf("empty-%d.db", place.GetShard()))
-			if err := createEmpty(m.Shards[i].File, m.Meta, place); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-func createEmpty(path string, s *nodev1.MetaState, place *nodev1.ShardPlacement) error {
-	store, err := persistence.Create(persistence.Config{
-		Path: path, ClusterID: s.GetClusterId(), Shard: place.GetShard(), Epoch: place.GetEpoch(), Generation: 1,
-		Range: sharding.Range{First: place.GetRangeFirst(), Last: place.GetRangeLast()}, GenerationWidth: time.Duration(s.GetGenerationWidth()),
-	})
-	if err != nil {
-		return err
-	}
-	return store.Close()
+	m.Shards = slices.Collect(maps.Values(best))
+	return m, nil
 }

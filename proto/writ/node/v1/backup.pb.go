@@ -399,8 +399,12 @@ type ReadLogRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Of    *ShardHistory          `protobuf:"bytes,1,opt,name=of,proto3" json:"of,omitempty"`
 	// Both are included.
-	First         uint64 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"`
-	Last          uint64 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
+	First uint64 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"`
+	Last  uint64 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
+	// Set for a shard that has split, and so has no leader that answers: the node
+	// whose sealed replica is read. If first is above last, the response has only
+	// seal_index.
+	Node          string `protobuf:"bytes,70,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -456,6 +460,13 @@ func (x *ReadLogRequest) GetLast() uint64 {
 	return 0
 }
 
+func (x *ReadLogRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
 type ReadLogResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A Zstandard frame of length-prefixed LogEntry messages.
@@ -463,7 +474,9 @@ type ReadLogResponse struct {
 	// The last entry in it, which may be before the one asked for.
 	Last uint64 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`
 	// The log does not have the first entry.
-	Gone          bool `protobuf:"varint,3,opt,name=gone,proto3" json:"gone,omitempty"`
+	Gone bool `protobuf:"varint,3,opt,name=gone,proto3" json:"gone,omitempty"`
+	// The entry that has sealed the shard; see ReadLogRequest.node.
+	SealIndex     uint64 `protobuf:"varint,70,opt,name=seal_index,json=sealIndex,proto3" json:"seal_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -517,6 +530,13 @@ func (x *ReadLogResponse) GetGone() bool {
 		return x.Gone
 	}
 	return false
+}
+
+func (x *ReadLogResponse) GetSealIndex() uint64 {
+	if x != nil {
+		return x.SealIndex
+	}
+	return 0
 }
 
 // LogEntry is also a format of the archive.
@@ -594,10 +614,13 @@ type KeepLogRequest struct {
 	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	// A request replaces the previous one with the same holder.
 	Holder string `protobuf:"bytes,2,opt,name=holder,proto3" json:"holder,omitempty"`
-	// The first index to keep, by shard; 0 or missing: none.
-	First         []uint64 `protobuf:"varint,3,rep,packed,name=first,proto3" json:"first,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The first index to keep, by initial shard; 0: none.
+	First []uint64 `protobuf:"varint,3,rep,packed,name=first,proto3" json:"first,omitempty"`
+	// The same for shards that come from splits. One that is not named keeps what
+	// it has inherited from its parent.
+	FirstOfChildren map[uint32]uint64 `protobuf:"bytes,70,rep,name=first_of_children,json=firstOfChildren,proto3" json:"first_of_children,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *KeepLogRequest) Reset() {
@@ -647,6 +670,13 @@ func (x *KeepLogRequest) GetHolder() string {
 func (x *KeepLogRequest) GetFirst() []uint64 {
 	if x != nil {
 		return x.First
+	}
+	return nil
+}
+
+func (x *KeepLogRequest) GetFirstOfChildren() map[uint32]uint64 {
+	if x != nil {
+		return x.FirstOfChildren
 	}
 	return nil
 }
@@ -801,24 +831,31 @@ const file_writ_node_v1_backup_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x12\n" +
 	"\x04sent\x18\x03 \x01(\x03R\x04sent\x12\x14\n" +
-	"\x05frame\x18\x04 \x01(\fR\x05frame\"f\n" +
+	"\x05frame\x18\x04 \x01(\fR\x05frame\"z\n" +
 	"\x0eReadLogRequest\x12*\n" +
 	"\x02of\x18\x01 \x01(\v2\x1a.writ.node.v1.ShardHistoryR\x02of\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x12\n" +
-	"\x04last\x18\x03 \x01(\x04R\x04last\"O\n" +
+	"\x04last\x18\x03 \x01(\x04R\x04last\x12\x12\n" +
+	"\x04node\x18F \x01(\tR\x04node\"n\n" +
 	"\x0fReadLogResponse\x12\x14\n" +
 	"\x05frame\x18\x01 \x01(\fR\x05frame\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\x04R\x04last\x12\x12\n" +
-	"\x04gone\x18\x03 \x01(\bR\x04gone\"^\n" +
+	"\x04gone\x18\x03 \x01(\bR\x04gone\x12\x1d\n" +
+	"\n" +
+	"seal_index\x18F \x01(\x04R\tsealIndex\"^\n" +
 	"\bLogEntry\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x03 \x01(\x04R\x04term\x12\x12\n" +
-	"\x04data\x18\x04 \x01(\fR\x04data\"R\n" +
+	"\x04data\x18\x04 \x01(\fR\x04data\"\xf5\x01\n" +
 	"\x0eKeepLogRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\x12\x14\n" +
-	"\x05first\x18\x03 \x03(\x04R\x05first\"\x11\n" +
+	"\x05first\x18\x03 \x03(\x04R\x05first\x12]\n" +
+	"\x11first_of_children\x18F \x03(\v21.writ.node.v1.KeepLogRequest.FirstOfChildrenEntryR\x0ffirstOfChildren\x1aB\n" +
+	"\x14FirstOfChildrenEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x11\n" +
 	"\x0fKeepLogResponse\"c\n" +
 	"\x11NoteBackupRequest\x12\x1d\n" +
 	"\n" +
@@ -846,7 +883,7 @@ func file_writ_node_v1_backup_proto_rawDescGZIP() []byte {
 	return file_writ_node_v1_backup_proto_rawDescData
 }
 
-var file_writ_node_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_writ_node_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_writ_node_v1_backup_proto_goTypes = []any{
 	(*ReadMetaRequest)(nil),    // 0: writ.node.v1.ReadMetaRequest
 	(*ReadMetaResponse)(nil),   // 1: writ.node.v1.ReadMetaResponse
@@ -862,32 +899,34 @@ var file_writ_node_v1_backup_proto_goTypes = []any{
 	(*KeepLogResponse)(nil),    // 11: writ.node.v1.KeepLogResponse
 	(*NoteBackupRequest)(nil),  // 12: writ.node.v1.NoteBackupRequest
 	(*NoteBackupResponse)(nil), // 13: writ.node.v1.NoteBackupResponse
-	(*MetaState)(nil),          // 14: writ.node.v1.MetaState
-	(*BackupTimes)(nil),        // 15: writ.node.v1.BackupTimes
+	nil,                        // 14: writ.node.v1.KeepLogRequest.FirstOfChildrenEntry
+	(*MetaState)(nil),          // 15: writ.node.v1.MetaState
+	(*BackupTimes)(nil),        // 16: writ.node.v1.BackupTimes
 }
 var file_writ_node_v1_backup_proto_depIdxs = []int32{
-	14, // 0: writ.node.v1.ReadMetaResponse.meta:type_name -> writ.node.v1.MetaState
+	15, // 0: writ.node.v1.ReadMetaResponse.meta:type_name -> writ.node.v1.MetaState
 	2,  // 1: writ.node.v1.NoteIndexRequest.of:type_name -> writ.node.v1.ShardHistory
 	2,  // 2: writ.node.v1.CopyShardRequest.of:type_name -> writ.node.v1.ShardHistory
 	2,  // 3: writ.node.v1.ReadLogRequest.of:type_name -> writ.node.v1.ShardHistory
-	15, // 4: writ.node.v1.NoteBackupRequest.times:type_name -> writ.node.v1.BackupTimes
-	0,  // 5: writ.node.v1.BackupService.ReadMeta:input_type -> writ.node.v1.ReadMetaRequest
-	3,  // 6: writ.node.v1.BackupService.NoteIndex:input_type -> writ.node.v1.NoteIndexRequest
-	5,  // 7: writ.node.v1.BackupService.CopyShard:input_type -> writ.node.v1.CopyShardRequest
-	7,  // 8: writ.node.v1.BackupService.ReadLog:input_type -> writ.node.v1.ReadLogRequest
-	10, // 9: writ.node.v1.BackupService.KeepLog:input_type -> writ.node.v1.KeepLogRequest
-	12, // 10: writ.node.v1.BackupService.NoteBackup:input_type -> writ.node.v1.NoteBackupRequest
-	1,  // 11: writ.node.v1.BackupService.ReadMeta:output_type -> writ.node.v1.ReadMetaResponse
-	4,  // 12: writ.node.v1.BackupService.NoteIndex:output_type -> writ.node.v1.NoteIndexResponse
-	6,  // 13: writ.node.v1.BackupService.CopyShard:output_type -> writ.node.v1.CopyShardResponse
-	8,  // 14: writ.node.v1.BackupService.ReadLog:output_type -> writ.node.v1.ReadLogResponse
-	11, // 15: writ.node.v1.BackupService.KeepLog:output_type -> writ.node.v1.KeepLogResponse
-	13, // 16: writ.node.v1.BackupService.NoteBackup:output_type -> writ.node.v1.NoteBackupResponse
-	11, // [11:17] is the sub-list for method output_type
-	5,  // [5:11] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	14, // 4: writ.node.v1.KeepLogRequest.first_of_children:type_name -> writ.node.v1.KeepLogRequest.FirstOfChildrenEntry
+	16, // 5: writ.node.v1.NoteBackupRequest.times:type_name -> writ.node.v1.BackupTimes
+	0,  // 6: writ.node.v1.BackupService.ReadMeta:input_type -> writ.node.v1.ReadMetaRequest
+	3,  // 7: writ.node.v1.BackupService.NoteIndex:input_type -> writ.node.v1.NoteIndexRequest
+	5,  // 8: writ.node.v1.BackupService.CopyShard:input_type -> writ.node.v1.CopyShardRequest
+	7,  // 9: writ.node.v1.BackupService.ReadLog:input_type -> writ.node.v1.ReadLogRequest
+	10, // 10: writ.node.v1.BackupService.KeepLog:input_type -> writ.node.v1.KeepLogRequest
+	12, // 11: writ.node.v1.BackupService.NoteBackup:input_type -> writ.node.v1.NoteBackupRequest
+	1,  // 12: writ.node.v1.BackupService.ReadMeta:output_type -> writ.node.v1.ReadMetaResponse
+	4,  // 13: writ.node.v1.BackupService.NoteIndex:output_type -> writ.node.v1.NoteIndexResponse
+	6,  // 14: writ.node.v1.BackupService.CopyShard:output_type -> writ.node.v1.CopyShardResponse
+	8,  // 15: writ.node.v1.BackupService.ReadLog:output_type -> writ.node.v1.ReadLogResponse
+	11, // 16: writ.node.v1.BackupService.KeepLog:output_type -> writ.node.v1.KeepLogResponse
+	13, // 17: writ.node.v1.BackupService.NoteBackup:output_type -> writ.node.v1.NoteBackupResponse
+	12, // [12:18] is the sub-list for method output_type
+	6,  // [6:12] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_backup_proto_init() }
@@ -902,7 +941,7 @@ func file_writ_node_v1_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_backup_proto_rawDesc), len(file_writ_node_v1_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

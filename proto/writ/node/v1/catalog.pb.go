@@ -533,7 +533,10 @@ type ChangePlace struct {
 	Then uint64 `protobuf:"varint,4,opt,name=then,proto3" json:"then,omitempty"`
 	// A replica that has not applied this change could return older states than
 	// were already delivered.
-	Seen          uint64 `protobuf:"varint,5,opt,name=seen,proto3" json:"seen,omitempty"`
+	Seen uint64 `protobuf:"varint,5,opt,name=seen,proto3" json:"seen,omitempty"`
+	// In a cursor of a whole kind: the shard, or 0 if the place's position is its
+	// number. The place also holds for all descendants of that shard.
+	Shard         uint32 `protobuf:"varint,6,opt,name=shard,proto3" json:"shard,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -599,6 +602,13 @@ func (x *ChangePlace) GetThen() uint64 {
 func (x *ChangePlace) GetSeen() uint64 {
 	if x != nil {
 		return x.Seen
+	}
+	return 0
+}
+
+func (x *ChangePlace) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
 	}
 	return 0
 }
@@ -819,13 +829,14 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12/\n" +
 	"\x05place\x18\x03 \x01(\v2\x19.writ.node.v1.ChangePlaceR\x05place\x12\x12\n" +
 	"\x04wait\x18\x04 \x01(\bR\x04wait\x12\x18\n" +
-	"\aopening\x18\x05 \x01(\bR\aopening\"o\n" +
+	"\aopening\x18\x05 \x01(\bR\aopening\"\x85\x01\n" +
 	"\vChangePlace\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x04R\x04next\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\tR\x02id\x12\x12\n" +
 	"\x04then\x18\x04 \x01(\x04R\x04then\x12\x12\n" +
-	"\x04seen\x18\x05 \x01(\x04R\x04seen\"`\n" +
+	"\x04seen\x18\x05 \x01(\x04R\x04seen\x12\x14\n" +
+	"\x05shard\x18\x06 \x01(\rR\x05shard\"`\n" +
 	"\fChangeCursor\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x121\n" +

@@ -3995,7 +3995,9 @@ type ListLanesRequest struct {
 	ParkedOnly bool                   `protobuf:"varint,2,opt,name=parked_only,json=parkedOnly,proto3" json:"parked_only,omitempty"`
 	Filter     *LaneFilter            `protobuf:"bytes,3,opt,name=filter,proto3" json:"filter,omitempty"`
 	// Lanes without rows as well.
-	Drained       bool `protobuf:"varint,4,opt,name=drained,proto3" json:"drained,omitempty"`
+	Drained bool `protobuf:"varint,4,opt,name=drained,proto3" json:"drained,omitempty"`
+	// Continues a listing after this lane, which may be in another shard.
+	After         *LaneName `protobuf:"bytes,70,opt,name=after,proto3" json:"after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4056,6 +4058,13 @@ func (x *ListLanesRequest) GetDrained() bool {
 		return x.Drained
 	}
 	return false
+}
+
+func (x *ListLanesRequest) GetAfter() *LaneName {
+	if x != nil {
+		return x.After
+	}
+	return nil
 }
 
 // LaneFilter picks lanes; empty fields pick all.
@@ -6908,13 +6917,14 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"bytesAfter\"]\n" +
 	"\x11DiskProbeResponse\x12#\n" +
 	"\rfdatasync_p50\x18\x01 \x01(\x03R\ffdatasyncP50\x12#\n" +
-	"\rfdatasync_p99\x18\x02 \x01(\x03R\ffdatasyncP99\"\x95\x01\n" +
+	"\rfdatasync_p99\x18\x02 \x01(\x03R\ffdatasyncP99\"\xc3\x01\n" +
 	"\x10ListLanesRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x1f\n" +
 	"\vparked_only\x18\x02 \x01(\bR\n" +
 	"parkedOnly\x120\n" +
 	"\x06filter\x18\x03 \x01(\v2\x18.writ.node.v1.LaneFilterR\x06filter\x12\x18\n" +
-	"\adrained\x18\x04 \x01(\bR\adrained\"\xcc\x01\n" +
+	"\adrained\x18\x04 \x01(\bR\adrained\x12,\n" +
+	"\x05after\x18F \x01(\v2\x16.writ.node.v1.LaneNameR\x05after\"\xcc\x01\n" +
 	"\n" +
 	"LaneFilter\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1f\n" +
@@ -7354,126 +7364,127 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	112, // 49: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
 	112, // 50: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
 	49,  // 51: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	112, // 52: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	112, // 53: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	113, // 54: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	76,  // 55: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	50,  // 56: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	103, // 57: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	76,  // 58: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	3,   // 59: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	50,  // 60: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	49,  // 61: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	103, // 62: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	114, // 63: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	112, // 64: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
-	4,   // 65: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
-	112, // 66: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	115, // 67: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	62,  // 68: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	2,   // 69: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	96,  // 70: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	29,  // 71: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	25,  // 72: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	25,  // 73: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	112, // 74: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	112, // 75: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	76,  // 76: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	43,  // 77: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	23,  // 78: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	116, // 79: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	112, // 80: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	112, // 81: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	117, // 82: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	118, // 83: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	87,  // 84: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	43,  // 85: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	119, // 86: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	112, // 87: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	113, // 88: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	103, // 89: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	26,  // 90: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	120, // 91: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	120, // 92: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	5,   // 93: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	9,   // 94: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	13,  // 95: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	15,  // 96: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	17,  // 97: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	19,  // 98: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	77,  // 99: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	79,  // 100: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	81,  // 101: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	121, // 102: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	34,  // 103: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	38,  // 104: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	42,  // 105: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	44,  // 106: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	48,  // 107: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	66,  // 108: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	68,  // 109: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	122, // 110: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
-	45,  // 111: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	88,  // 112: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	70,  // 113: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	123, // 114: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	72,  // 115: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	83,  // 116: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	51,  // 117: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	53,  // 118: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	74,  // 119: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	57,  // 120: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	58,  // 121: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	61,  // 122: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	64,  // 123: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	55,  // 124: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	85,  // 125: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	124, // 126: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	125, // 127: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	126, // 128: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	127, // 129: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	6,   // 130: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	10,  // 131: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	14,  // 132: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	16,  // 133: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	18,  // 134: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	20,  // 135: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	78,  // 136: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	80,  // 137: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	82,  // 138: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	128, // 139: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	35,  // 140: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	39,  // 141: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	43,  // 142: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	47,  // 143: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	50,  // 144: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	67,  // 145: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	69,  // 146: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	129, // 147: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	46,  // 148: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	89,  // 149: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	71,  // 150: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	130, // 151: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	73,  // 152: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	84,  // 153: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	52,  // 154: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	54,  // 155: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	75,  // 156: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	60,  // 157: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	59,  // 158: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	63,  // 159: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	65,  // 160: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	56,  // 161: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	86,  // 162: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	131, // 163: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	132, // 164: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	133, // 165: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	134, // 166: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	130, // [130:167] is the sub-list for method output_type
-	93,  // [93:130] is the sub-list for method input_type
-	93,  // [93:93] is the sub-list for extension type_name
-	93,  // [93:93] is the sub-list for extension extendee
-	0,   // [0:93] is the sub-list for field type_name
+	76,  // 52: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
+	112, // 53: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	112, // 54: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	113, // 55: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	76,  // 56: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	50,  // 57: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	103, // 58: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	76,  // 59: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	3,   // 60: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	50,  // 61: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	49,  // 62: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	103, // 63: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	114, // 64: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	112, // 65: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	4,   // 66: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
+	112, // 67: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	115, // 68: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	62,  // 69: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	2,   // 70: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	96,  // 71: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	29,  // 72: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	25,  // 73: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	25,  // 74: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	112, // 75: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	112, // 76: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	76,  // 77: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	43,  // 78: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	23,  // 79: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	116, // 80: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	112, // 81: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	112, // 82: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	117, // 83: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	118, // 84: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	87,  // 85: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	43,  // 86: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	119, // 87: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	112, // 88: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	113, // 89: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	103, // 90: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	26,  // 91: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	120, // 92: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	120, // 93: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	5,   // 94: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	9,   // 95: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	13,  // 96: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	15,  // 97: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	17,  // 98: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	19,  // 99: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	77,  // 100: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	79,  // 101: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	81,  // 102: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	121, // 103: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	34,  // 104: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	38,  // 105: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	42,  // 106: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	44,  // 107: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	48,  // 108: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	66,  // 109: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	68,  // 110: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	122, // 111: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
+	45,  // 112: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	88,  // 113: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	70,  // 114: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	123, // 115: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	72,  // 116: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	83,  // 117: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	51,  // 118: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	53,  // 119: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	74,  // 120: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	57,  // 121: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	58,  // 122: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	61,  // 123: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	64,  // 124: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	55,  // 125: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	85,  // 126: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	124, // 127: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	125, // 128: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	126, // 129: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	127, // 130: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	6,   // 131: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	10,  // 132: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	14,  // 133: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	16,  // 134: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	18,  // 135: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	20,  // 136: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	78,  // 137: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	80,  // 138: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	82,  // 139: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	128, // 140: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	35,  // 141: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	39,  // 142: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	43,  // 143: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	47,  // 144: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	50,  // 145: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	67,  // 146: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	69,  // 147: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	129, // 148: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	46,  // 149: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	89,  // 150: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	71,  // 151: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	130, // 152: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	73,  // 153: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	84,  // 154: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	52,  // 155: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	54,  // 156: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	75,  // 157: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	60,  // 158: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	59,  // 159: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	63,  // 160: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	65,  // 161: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	56,  // 162: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	86,  // 163: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	131, // 164: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	132, // 165: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	133, // 166: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	134, // 167: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	131, // [131:168] is the sub-list for method output_type
+	94,  // [94:131] is the sub-list for method input_type
+	94,  // [94:94] is the sub-list for extension type_name
+	94,  // [94:94] is the sub-list for extension extendee
+	0,   // [0:94] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }

@@ -1,0 +1,381 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"writ/actors/account"
+	"writ/actors/client"
+	"writ/actors/entity"
+	"writ/actors/entitytest"
+	"writ/cmd/node/node"
+	"writ/internal/backup"
+	"writ/internal/backup/restore"
+	"writ/internal/wait"
+	accountv1 "writ/proto/writ/account/v1"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
+)
+
+const splitAccounts = 24
+
+func twoShards(cfg *node.Config) { cfg.Shards = 2 }
+
+func namedShop(cfg *node.Config) { cfg.Cluster = "shop" }
+
+// payRound adds 1 to every account: each gets 1, and passes it on to the next.
+func (o operated) payRound() {
+	o.t.Helper()
+	for i := range splitAccounts {
+		entitytest.Call(o.t, o.Client(), account.Deposit, fmt.Sprint(i), &accountv1.Deposit{AmountMinor: 1, Currency: "EUR"})
+		entitytest.Call(o.t, o.Client(), account.Transfer, fmt.Sprint(i), &accountv1.Transfer{To: fmt.Sprint((i + 1) % splitAccounts), AmountMinor: 1, Currency: "EUR"})
+	}
+}
+
+func (o operated) balances() map[string]int64 {
+	o.t.Helper()
+	found := map[string]int64{}
+	for e, err := range client.List(o.t.Context(), o.Client(), account.Accounts, client.ListOptions{States: true}) {
+		noError(o.t, err)
+		found[e.ID] = e.State.GetAmountMinor()
+	}
+	return found
+}
+
+// expectRounds audits the cluster, and compares each account with the rounds that it must have.
+func (o operated) expectRounds(rounds func(id string) int64) {
+	o.t.Helper()
+	o.Audit()
+	got := o.balances()
+	for i := range splitAccounts {
+		if id := fmt.Sprint(i); got[id] != rounds(id) {
+			o.t.Errorf("account %s has %d, want %d", id, got[id], rounds(id))
+		}
+	}
+}
+
+func everyAccount(rounds int64) func(string) int64 { return func(string) int64 { return rounds } }
+
+func resumed(t *testing.T, dir string) operated {
+	t.Helper()
+	r := operate(t, 1, account.Kinds, on(dir))
+	r.writ("cluster", "resume")
+	return r
+}
+
+func shardsIn(r restore.Report) (shards []uint32) {
+	for _, s := range r.Shards {
+		shards = append(shards, s.Shard)
+	}
+	return shards
+}
+
+// backupOptions go through n1, and show each call to before.
+func (o operated) backupOptions(before func(req any)) backup.Options {
+	o.t.Helper()
+	conn, err := grpc.NewClient(o.Addresses("n1").GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, req, res any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+			before(req)
+			return invoke(ctx, method, req, res, conn, opts...)
+		}))
+	noError(o.t, err)
+	o.t.Cleanup(func() { _ = conn.Close() })
+	return backup.Options{Cluster: nodev1.NewBackupServiceClient(conn), Share: 100}
+}
+
+func openArchive(t *testing.T) (archive *backup.Archive, place string) {
+	t.Helper()
+	place = t.TempDir()
+	archive, err := backup.Open(t.Context(), backup.Place{URL: place})
+	noError(t, err)
+	return archive, place
+}
+
+// nextPoint is the time of a recovery point that has begun after now.
+func nextPoint(t *testing.T, archive *backup.Archive) time.Time {
+	t.Helper()
+	at := time.Now()
+	for range 2 {
+		at = wait.For(t, func(ctx context.Context) (time.Time, error) {
+			l, err := archive.List(ctx)
+			if err == nil && len(l.Backups) > 0 {
+				if log := l.Backups[len(l.Backups)-1].Log; len(log) > 0 && log[len(log)-1].To.After(at) {
+					return log[len(log)-1].To, nil
+				}
+			}
+			return at, errors.Join(err, errors.New("no new point"))
+		})
+	}
+	return at
+}
+
+// The second time, no point is taken until children and grandchildren have come and gone.
+func TestPointsBeforeBetweenAndAfterSplits(t *testing.T) {
+	skipIfShort(t)
+	c := operate(t, 3, account.Kinds, twoShards)
+	archive, place := openArchive(t)
+	var held sync.RWMutex
+	var made atomic.Int32
+	o := c.backupOptions(func(req any) {
+		if _, note := req.(*nodev1.NoteIndexRequest); note {
+			held.RLock()
+			defer held.RUnlock()
+		}
+	})
+	o.Remark = func(text string) {
+		if strings.Contains(text, "gap") {
+			t.Error(text)
+		}
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	stop := func() { cancel(); running.Wait() }
+	defer stop()
+	daily, _ := backup.ParseSchedule("24h")
+	running.Go(func() {
+		if err := archive.Run(ctx, o, backup.Plan{Schedule: daily, LogEvery: 100 * time.Millisecond, Made: func(*backup.Cut) { made.Add(1) }}); err != nil {
+			t.Error(err)
+		}
+	})
+	var points []time.Time
+	for _, split := range []func(){
+		func() {},
+		func() { c.writ("cluster", "split", "0") },
+		func() {
+			held.Lock()
+			defer held.Unlock()
+			for _, shard := range []string{"1", "5", "12"} {
+				c.writ("cluster", "split", shard)
+			}
+		},
+	} {
+		c.payRound()
+		split()
+		c.payRound()
+		points = append(points, nextPoint(t, archive))
+	}
+	stop()
+	if made.Load() != 1 {
+		t.Fatalf("%d backups were made, want one", made.Load())
+	}
+	for i, want := range [][]uint32{{0, 1}, {2, 3, 1}, {2, 3, 4, 26, 27, 13}} {
+		at := points[i].Format(backup.TimeLayout)
+		call(t, "backup", "verify", "--from", place, "--at", at).says(t, 0)
+		restored, report := restoreBackup(t, place, "--at", at)
+		if !slices.Equal(shardsIn(report), want) {
+			t.Fatalf("point %d has the shards %v, want %v", i, shardsIn(report), want)
+		}
+		r := resumed(t, restored)
+		if i == 1 { // a restored cluster splits like any other
+			r.writ("cluster", "split", "3")
+		}
+		r.expectRounds(everyAccount(int64(2*i + 2)))
+		r.Kill("n1")
+	}
+	next, err := archive.Create(t.Context(), o)
+	if noError(t, err); len(next.Sealed) > 0 || next.Summary().Copied != 6 {
+		t.Errorf("the next backup must give each child a file, and not need the parents: %+v", next)
+	}
+}
+
+// Shard 0 splits after it was copied, in the middle of the cut, and shard 1 before its turn.
+func TestBackupWhileShardsSplit(t *testing.T) {
+	skipIfShort(t)
+	c := operate(t, 1, account.Kinds, twoShards)
+	c.payRound()
+	archive, place := openArchive(t)
+	var notes atomic.Int32
+	o := c.backupOptions(func(req any) {
+		if _, note := req.(*nodev1.NoteIndexRequest); note && notes.Add(1) == 7 {
+			c.payRound()
+			c.writ("cluster", "split", "0")
+			c.payRound()
+		}
+	})
+	once := sync.OnceFunc(func() { c.writ("cluster", "split", "1") })
+	o.Progress = func(backup.Progress) { once() }
+	cut, err := archive.Create(t.Context(), o)
+	if noError(t, err); len(cut.Shards) != 4 || len(cut.Sealed) != 1 || cut.Summary().Copied != 3 {
+		t.Fatalf("want files of shards 0, 4 and 5, and shards 2 and 3 made from 0: %+v", cut)
+	}
+	dir, _ := restoreBackup(t, place)
+	resumed(t, dir).expectRounds(everyAccount(3))
+}
+
+func shardOfAccount(shards sharding.Map, id string) uint32 {
+	return shards.Locate(entity.Ref{Tenant: "default", Kind: account.AccountKind, ID: id})
+}
+
+func (o operated) depositRound() {
+	o.t.Helper()
+	for i := range splitAccounts {
+		entitytest.Call(o.t, o.Client(), account.Deposit, fmt.Sprint(i), &accountv1.Deposit{AmountMinor: 1, Currency: "EUR"})
+	}
+	o.Quiesce()
+}
+
+// One directory and one backup are from before shard 0 split into 2 and 3, and the others from after.
+func TestRecoveryAcrossASplit(t *testing.T) {
+	skipIfShort(t)
+	before, after, archive := t.TempDir(), t.TempDir(), t.TempDir()
+	c := operate(t, 1, account.Kinds, twoShards, namedShop, on(after))
+	c.depositRound()
+	c.Kill("n1")
+	noError(t, os.CopyFS(before, os.DirFS(after)))
+	c.Restart("n1")
+	c.writ("cluster", "split", "0")
+	c.depositRound()
+	wait.Until(t, "the parent is dropped", func() bool {
+		files, _ := filepath.Glob(filepath.Join(after, "shards", "*.db"))
+		return len(files) == 3
+	})
+	c.Kill("n1")
+	shards := sharding.Unsplit(2).Split(0)
+	recoverFrom := func(args ...string) (string, restore.Report) {
+		t.Helper()
+		dir, report := t.TempDir(), restore.Report{}
+		res := call(t, append([]string{"cluster", "recover", "--id", "n1", "--dir", dir, "--yes", "--json"}, args...)...)
+		if json.Unmarshal([]byte(res.out), &report) != nil || !slices.Equal(shardsIn(report), shards.Shards()) {
+			t.Fatalf("want the shards %v: %v", shards.Shards(), res)
+		}
+		return dir, report
+	}
+	dir, _ := recoverFrom(before, after)
+	r := resumed(t, dir)
+	r.expectRounds(everyAccount(2))
+	r.Kill("n1")
+
+	// Shard 3 is lost, and so is the meta state that knows of the split.
+	files, _ := filepath.Glob(filepath.Join(after, "shards", "*.db"))
+	noError(t, os.Remove(files[2]))
+	call(t, "cluster", "recover", after, "--id", "n1", "--dir", t.TempDir(), "--yes").says(t, 1, "nothing is left of shard 3")
+	oldCluster := operate(t, 1, account.Kinds, twoShards, namedShop, on(before))
+	oldCluster.backUp(archive)
+	oldCluster.Kill("n1")
+	_, report := recoverFrom(after, "--fill-from", archive)
+	if !strings.HasPrefix(report.Shards[1].From, "backup ") || report.Shards[0].From != after {
+		t.Errorf("want shard 2 from the directory and shard 3 from the backup: %+v", report.Shards)
+	}
+	noError(t, os.RemoveAll(filepath.Join(after, "log")))
+	noError(t, os.Mkdir(filepath.Join(after, "log"), 0o750))
+	noError(t, os.RemoveAll(filepath.Join(after, "meta")))
+	dir, report = recoverFrom(before, after)
+	if report.Shards[0].From != after || report.Shards[1].From != before {
+		t.Errorf("want shard 2 from the newer directory and shard 3 from its parent: %+v", report.Shards)
+	}
+	r = resumed(t, dir)
+	if r.Audit(); len(r.balances()) != splitAccounts {
+		t.Errorf("the accounts: %v", r.balances())
+	}
+}
+
+func TestDamagedChildComesFromItsParentsBackup(t *testing.T) {
+	skipIfShort(t)
+	c, archive := operate(t, 1, account.Kinds, twoShards), t.TempDir()
+	c.depositRound()
+	older := c.backUp(archive)
+	c.writ("cluster", "split", "0")
+	c.depositRound()
+	newer := c.backUp(archive)
+	files, _ := filepath.Glob(filepath.Join(archive, newer, "shard-0003-*"))
+	noError(t, os.Truncate(files[0], 10))
+	dir, report := restoreBackup(t, archive, "--force", "--yes")
+	if len(report.Shards) != 3 || report.Shards[0].From != "backup "+newer || report.Shards[1].From != "backup "+older {
+		t.Fatalf("report: %+v", report)
+	}
+	resumed(t, dir).expectRounds(func(id string) int64 {
+		if shardOfAccount(sharding.Unsplit(2).Split(0), id) == 3 {
+			return 1
+		}
+		return 2
+	})
+}
+
+func TestReadersWhileShardsSplit(t *testing.T) {
+	skipIfShort(t)
+	c := operate(t, 3, account.Kinds, twoShards)
+	c.payRound()
+	c.Quiesce()
+	ctx, cancel := context.WithCancel(t.Context())
+	var readers sync.WaitGroup
+	stop := func() { cancel(); readers.Wait() }
+	defer stop()
+	var mu sync.Mutex
+	streamed, firstCursor := map[string]int64{}, make(chan string, 1)
+	readers.Go(func() {
+		for batch, err := range client.Watch(ctx, c.Client(), account.Accounts) {
+			if err != nil && ctx.Err() == nil {
+				t.Errorf("the stream: %v", err)
+			}
+			select {
+			case firstCursor <- batch.Cursor:
+			default:
+			}
+			mu.Lock()
+			for _, e := range batch.Entities {
+				streamed[e.ID] = e.State.GetAmountMinor()
+			}
+			mu.Unlock()
+		}
+	})
+	cursor := <-firstCursor
+	for _, args := range [][]string{
+		{"entities", "count", "--kind", "account"}, {"entities", "count", "--kind", "account", "--stale"}, {"audit", "--deep"},
+		{"lanes", "list"}, {"outbox", "list"}, {"timers", "list"}, {"explain", "--entity", "account/7"},
+	} {
+		readers.Go(func() {
+			for ctx.Err() == nil {
+				res := call(t, append(args, "--addr", c.Addresses("n2").GRPC)...)
+				// Leaderships move after a split, and an admin operation does not wait for that.
+				if res.status != 0 && !strings.Contains(res.err, "leader") || args[0] == "entities" && strings.TrimSpace(res.out) != fmt.Sprint(splitAccounts) {
+					t.Errorf("%v: %v", args, res)
+					return
+				}
+				select {
+				case <-time.After(50 * time.Millisecond):
+				case <-ctx.Done():
+				}
+			}
+		})
+	}
+	for _, total := range []string{"4", "8"} {
+		c.writ("cluster", "split", "--to", total, "--wait", "0")
+		c.payRound()
+		c.writ("cluster", "split", "--to", total)
+	}
+	c.expectRounds(everyAccount(3))
+	want := c.balances()
+	wait.Until(t, "the stream has the last balances", func() bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return maps.Equal(streamed, want)
+	})
+	stop()
+	clear(streamed)
+	for batch, err := range client.Watch(t.Context(), c.Client(), account.Accounts, client.WatchOptions{Cursor: cursor}) {
+		noError(t, err)
+		for _, e := range batch.Entities {
+			streamed[e.ID] = e.State.GetAmountMinor()
+		}
+		if batch.CaughtUp {
+			break
+		}
+	}
+	if !maps.Equal(streamed, want) {
+		t.Errorf("from a cursor of two shards: %v, want %v", streamed, want)
+	}
+}

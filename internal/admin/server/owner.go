@@ -1,0 +1,49 @@
+package server
+
+import (
+	"context"
+
+	"writ/actors/entity"
+	"writ/internal/api/gateway"
+	"writ/internal/shardmap"
+	"writ/internal/shardwalk"
+	"writ/sharding"
+)
+
+// placedShards is the map of the meta state. Unlike the routing table's, it has no shard that is
+// still being born: a walk reaches those through their parent, and so waits for them.
+func (s *Server) placedShards() (sharding.Map, error) {
+	shards, err := shardmap.Of(s.MetaState())
+	if err == nil && shards.Len() == 0 {
+		return shards, s.ErrNotFormed()
+	}
+	return shards, err
+}
+
+// atOwner answers a call in the shard that owns an entity. The errors of answer are gRPC statuses.
+func atOwner[Resp any](ctx context.Context, a *admin, ref entity.Ref, answer func(shard uint32) (*Resp, error)) (*Resp, error) {
+	shards, err := a.node.placedShards()
+	if err != nil {
+		return nil, gateway.ToStatus(err)
+	}
+	return shardwalk.Owner(ctx, shards, ref, func(shard uint32) (*Resp, error) {
+		res, err := answer(shard)
+		if err = a.node.noteSeal(shard, err); shardmap.IsSealed(err) {
+			return nil, gateway.ToStatus(err)
+		}
+		return res, err
+	})
+}
+
+// noteSeal tells the routing table if a shard's refusal says that it has split, so that the calls
+// to its children find their way. It returns the sealed error in place of any NOT_EXECUTED of such
+// a shard, because a seal also shows as a lost leadership.
+func (s *Server) noteSeal(shard uint32, err error) error {
+	if shardwalk.Sealed(err) {
+		s.Table.NoteSealed(shard)
+	}
+	if shardwalk.NotExecuted(err) && s.Table.Sealed(shard) {
+		return shardmap.ErrSealed(shard)
+	}
+	return err
+}

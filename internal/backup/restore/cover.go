@@ -1,0 +1,146 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"writ/internal/mutant"
+	"writ/internal/protoref"
+	"writ/internal/shardmap"
+	"writ/persistence"
+	"writ/persistence/replica"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
+)
+
+// coverer chooses the shards of the new cluster. It goes by the files, because the meta state may
+// be from before or after a split that they have seen.
+type coverer struct {
+	meta   *nodev1.MetaState
+	placed sharding.Map
+	work   string
+	found  map[uint32]Shard
+	// hasSplit are the ancestors of the shards that were found.
+	hasSplit map[uint32]bool
+	chosen   []Shard
+}
+
+// cover replaces the material's shards by some that cover every hash once, in the order of their
+// ranges. A child exists only after its parent's last change, so it beats the parent. A missing
+// sibling is halved from the parent, and what is left of neither gets an empty file.
+func (m *Material) cover(ctx context.Context, work string) (sharding.Map, error) {
+	placed, err := shardmap.Of(m.Meta)
+	if err != nil || placed.Len() == 0 {
+		return placed, errors.Join(errors.New("the cluster's placement does not name its shards"), err)
+	}
+	c := &coverer{meta: m.Meta, placed: placed, work: work, found: map[uint32]Shard{}, hasSplit: map[uint32]bool{}}
+	for _, s := range m.Shards {
+		if err := c.add(s); err != nil {
+			return placed, err
+		}
+	}
+	for shard := range uint32(placed.Tree()) {
+		if err := c.choose(ctx, shard); err != nil {
+			return placed, err
+		}
+	}
+	m.Shards = c.chosen
+	numbers := make([]uint32, len(m.Shards))
+	for i, s := range m.Shards {
+		numbers[i] = s.Shard
+	}
+	return sharding.NewMap(uint32(placed.Tree()), numbers)
+}
+
+// add takes in a file. Of two files of one shard it keeps the one that has more, or else the first.
+func (c *coverer) add(s Shard) (err error) {
+	if s.head, err = persistence.Peek(s.File); err != nil {
+		return err
+	}
+	tree := c.placed.Tree()
+	if s.head.GetClusterId() != c.meta.GetClusterId() || s.head.GetShard() != s.Shard || s.Shard > sharding.MaxNumber || persistence.RangeOf(s.head) != tree.Range(s.Shard) {
+		return fmt.Errorf("the file for shard %d of cluster %s is that of shard %d of cluster %s, with the hashes %s",
+			s.Shard, c.meta.GetClusterId(), s.head.GetShard(), s.head.GetClusterId(), persistence.RangeOf(s.head))
+	}
+	if other, ok := c.found[s.Shard]; !ok || s.head.GetIndex() > other.head.GetIndex() {
+		c.found[s.Shard] = s
+	}
+	for parent, ok := tree.Parent(s.Shard); ok; parent, ok = tree.Parent(parent) {
+		c.hasSplit[parent] = true
+	}
+	return nil
+}
+
+// choose covers the range of one shard.
+func (c *coverer) choose(ctx context.Context, shard uint32) error {
+	low, high := c.placed.Tree().Children(shard)
+	s, found := c.found[shard]
+	switch split := c.hasSplit[shard] && !mutant.Off(mutant.ChildBeatsParent); {
+	case found && !split && s.head.GetSeal() == nil:
+		c.chosen = append(c.chosen, s)
+		return nil
+	case found:
+		if err := c.halve(ctx, s, low, high); err != nil {
+			return fmt.Errorf("split shard %d: %w", shard, err)
+		}
+	case !c.hasSplit[shard] && !shardmap.HasSplit(c.placed, shard):
+		return c.chooseEmpty(shard)
+	}
+	if err := c.choose(ctx, low); err != nil {
+		return err
+	}
+	return c.choose(ctx, high)
+}
+
+// halve makes those children of a shard that were not found.
+func (c *coverer) halve(ctx context.Context, parent Shard, low, high uint32) error {
+	defer func() { _ = os.Remove(parent.File) }() // only to make room
+	if c.found[low].File != "" && c.found[high].File != "" {
+		return nil
+	}
+	var halves [2]persistence.Child
+	for i, shard := range [...]uint32{low, high} {
+		halves[i] = persistence.Child{Path: filepath.Join(c.work, fmt.Sprintf("half-%d.db", shard)), Shard: shard, Range: c.placed.Tree().Range(shard), Generation: 1}
+	}
+	store, err := persistence.OpenOrphan(parent.File)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(store.Halve(ctx, halves), store.Close()); err != nil {
+		return err
+	}
+	for _, half := range halves {
+		if c.found[half.Shard].File != "" {
+			_ = os.Remove(half.Path)
+			continue
+		}
+		uncommitted := slices.DeleteFunc(slices.Clone(parent.Uncommitted), func(u replica.Uncommitted) bool {
+			return !half.Range.Contains(sharding.Hash(protoref.Entity(u.Entity)))
+		})
+		if err := c.add(Shard{Shard: half.Shard, File: half.Path, From: parent.From, Uncommitted: uncommitted}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *coverer) chooseEmpty(shard uint32) error {
+	hashes := c.placed.Tree().Range(shard)
+	place := c.meta.GetShards()[slices.IndexFunc(c.meta.GetShards(), func(p *nodev1.ShardPlacement) bool { return p.GetShard() == c.placed.LocateHash(hashes.First) })]
+	s := Shard{Shard: shard, File: filepath.Join(c.work, fmt.Sprintf("empty-%d.db", shard))}
+	store, err := persistence.Create(persistence.Config{
+		Path: s.File, ClusterID: c.meta.GetClusterId(), Shard: shard, Epoch: place.GetEpoch(), Generation: 1,
+		Range: hashes, GenerationWidth: time.Duration(c.meta.GetGenerationWidth()),
+	})
+	if err != nil {
+		return err
+	}
+	s.head = store.Meta()
+	c.chosen = append(c.chosen, s)
+	return store.Close()
+}

@@ -1,0 +1,186 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"writ/internal/mutant"
+	"writ/internal/shardwalk"
+	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
+)
+
+// A split does not interrupt the archived log. When a shard refuses a note as sealed, its log is
+// archived up to the seal, and the cut begins again with its children. They have no file: a
+// restore halves the parent, as the nodes did, and applies the children's logs to the halves. All
+// of the parent then precedes the first notes, so the proof in cut.go holds as it is.
+
+// tree is the numbering of the cut's shards.
+func (c *Cut) tree() sharding.Tree {
+	return sharding.Tree(cmp.Or(c.InitialShards, uint32(len(c.Shards))))
+}
+
+// shardMap fails unless the cut's shards cover every hash once.
+func (c *Cut) shardMap() (sharding.Map, error) {
+	numbers := make([]uint32, len(c.Shards))
+	for i, s := range c.Shards {
+		numbers[i] = s.Shard
+	}
+	return sharding.NewMap(uint32(c.tree()), numbers)
+}
+
+func byNumber(s ShardCut, shard uint32) int { return cmp.Compare(s.Shard, shard) }
+
+func sortByNumber(shards []ShardCut) {
+	slices.SortFunc(shards, func(a, b ShardCut) int { return byNumber(a, b.Shard) })
+}
+
+// shard is the part of a shard, sealed or not, or nil.
+func (c *Cut) shard(shard uint32) *ShardCut {
+	for _, shards := range [...][]ShardCut{c.Shards, c.Sealed} {
+		if i, ok := slices.BinarySearchFunc(shards, shard, byNumber); ok {
+			return &shards[i]
+		}
+	}
+	return nil
+}
+
+// withAncestors is the given shards and the sealed ones from which they are made, parents first.
+func (c *Cut) withAncestors(shards []ShardCut) []ShardCut {
+	all := map[uint32]ShardCut{}
+	for _, s := range shards {
+		for all[s.Shard] = s; s.Parent != nil; all[s.Shard] = s {
+			s = *c.shard(*s.Parent)
+		}
+	}
+	shards = slices.Collect(maps.Values(all))
+	sortByNumber(shards)
+	return shards
+}
+
+// replace puts a shard's children in its place. If the archive has the shard up to its seal, they
+// are made from it. If it has nothing of it, they must be copied.
+func (c *Cut) replace(shard uint32, seal uint64) {
+	c.InitialShards = uint32(c.tree())
+	parent := *c.shard(shard)
+	low, high := c.tree().Children(shard)
+	c.Shards = slices.DeleteFunc(c.Shards, func(s ShardCut) bool { return s.Shard == shard })
+	for _, child := range [...]uint32{low, high} {
+		s := ShardCut{Shard: child, Epoch: parent.Epoch}
+		if parent.Index > 0 {
+			s.Parent, s.Index = new(shard), seal+1
+		}
+		c.Shards = append(c.Shards, s)
+	}
+	if parent.Index > 0 {
+		c.Sealed = append(c.Sealed, parent)
+	}
+	sortByNumber(c.Shards)
+	sortByNumber(c.Sealed)
+}
+
+// followSplits replaces sealed shards by their children, after archiving the rest of their logs.
+func (t *client) followSplits(ctx context.Context, sealed []uint32) error {
+	seals := make([]uint64, len(sealed))
+	if err := together(ctx, len(sealed), func(ctx context.Context, i int) error {
+		s := t.cut.shard(sealed[i])
+		if s.Index == 0 {
+			return nil
+		}
+		res, err := t.readSealed(ctx, &nodev1.ReadLogRequest{Of: t.history(s.Shard), First: s.Index + 1})
+		seals[i] = res.GetSealIndex()
+		return err
+	}); err != nil {
+		return err
+	}
+	to := map[uint32]uint64{}
+	for i, shard := range sealed {
+		to[shard] = max(seals[i], t.cut.shard(shard).Index) // a copy can be from after the seal
+	}
+	if !mutant.Off(mutant.ParentTail) {
+		if err := t.fetch(ctx, to); err != nil {
+			return err
+		}
+	}
+	for i, shard := range sealed {
+		t.cut.replace(shard, seals[i])
+	}
+	t.want()
+	return nil
+}
+
+// readFrame reads entries from a shard's leader or, if the shard has split, from a sealed replica.
+func (t *client) readFrame(ctx context.Context, req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
+	call, cancel := context.WithTimeout(ctx, callFor)
+	defer cancel()
+	res, err := t.Cluster.ReadLog(call, req)
+	switch {
+	case shardwalk.Sealed(err):
+		return t.readSealed(ctx, req)
+	case res.GetGone():
+		return nil, &gapError{req.GetOf().GetShard(), req.GetFirst()}
+	}
+	return res, err
+}
+
+// sealedCallFor bounds a call to one of the nodes that may have a sealed replica.
+const sealedCallFor = callFor / 4
+
+// readSealed asks one node after the other: a shard that has split has no placement any more. If
+// those that answer do not have the entries, it waits only briefly for the others, which may be
+// lost for good.
+func (t *client) readSealed(ctx context.Context, req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
+	nodes := t.nodesFor(req.GetOf().GetShard())
+	for began := time.Now(); ; {
+		var failed error
+		gone := false
+		for _, req.Node = range nodes {
+			call, cancel := context.WithTimeout(ctx, sealedCallFor)
+			res, err := t.Cluster.ReadLog(call, req)
+			cancel()
+			switch {
+			case err == nil && !res.GetGone():
+				return res, nil
+			case err == nil:
+				gone = true
+			case refused(err):
+				return nil, err
+			default:
+				failed = err
+			}
+		}
+		switch late := time.Since(began) > callFor; {
+		case failed == nil, gone && late:
+			return nil, &gapError{req.GetOf().GetShard(), req.GetFirst()}
+		case late:
+			return nil, status.Errorf(codes.Unavailable, "no node that may have the log of shard %d answers: %v", req.GetOf().GetShard(), failed)
+		case !wait(ctx, 100*time.Millisecond):
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// nodesFor lists all nodes, beginning with those on which the shard or a relative was placed.
+func (t *client) nodesFor(shard uint32) []string {
+	likely, tree := map[string]bool{}, t.cut.tree()
+	for _, p := range t.cut.Meta.GetShards() {
+		if tree.Covers(p.GetShard(), shard) || tree.Covers(shard, p.GetShard()) {
+			for _, r := range p.GetReplicas() {
+				likely[r.GetNode()] = true
+			}
+		}
+	}
+	nodes := slices.Sorted(maps.Keys(likely))
+	for name, node := range t.cut.Meta.GetNodes() {
+		if !likely[name] && node.GetState() != nodev1.NodeEntry_REMOVED {
+			nodes = append(nodes, name)
+		}
+	}
+	return nodes
+}
