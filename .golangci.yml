@@ -82,6 +82,12 @@ linters:
             writ/internal/userjson$, writ/proto/,
           ]
           deny: *other-layers
+        journal: # Journals and projections inside an entity's turn, without I/O.
+          list-mode: strict
+          files:
+            - "**/internal/journal/*.go"
+            - "!$test"
+          allow: [$gostd, writ/actors/entity$, writ/internal/mutant$, writ/proto/writ/journal/v1$, google.golang.org/protobuf]
         account: # The built-in example kinds.
           list-mode: strict
           files:
@@ -200,6 +206,7 @@ linters:
             writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
             writ/internal/userjson$, writ/proto/, writ/sharding$,
             writ/internal/shardmap$,
+            writ/internal/journal$,
           ]
           deny: *other-layers
         transport: # What clients and nodes share to reach a node.
@@ -251,6 +258,7 @@ linters:
             writ/internal/definitions$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
             writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
             writ/internal/userjson$, writ/proto/,
+            writ/internal/journal$,
           ]
           deny: *other-layers
         services: # Work on the local stores and the meta state, without gossip or the API layer.
@@ -270,6 +278,7 @@ linters:
             writ/internal/awsauth$, writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$,
             writ/internal/verify$, writ/persistence$, writ/persistence/, writ/proto/, writ/sharding$,
             writ/internal/shardmap$, writ/internal/shardwalk$,
+            writ/internal/journal$,
           ]
           deny: *other-layers
         restore: # Writes the data directory of a new cluster.
@@ -345,6 +354,7 @@ linters:
             writ/internal/fault$, writ/internal/format$, writ/internal/mutant$, writ/internal/platform/,
             writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$,
             writ/persistence$, writ/proto/, writ/sharding$,
+            writ/internal/journal$,
           ]
           deny: *other-layers
         programs: # The top layer.
@@ -386,6 +396,7 @@ linters:
             - "**/test/faults/*.go"
             - "**/test/mutants/*.go"
             - "**/test/pages/*.go"
+            - "**/test/readmodel/*.go"
             - "**/test/servers/*.go"
             - "**/test/sim/*.go"
             - "**/test/sources/*.go"

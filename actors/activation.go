@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/protoref"
+	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -38,6 +39,7 @@ type activation struct {
 	waits     []*versionWait             // reads that wait for a version
 	timers    map[string]pendingTimer    // of commits in flight
 	entries   *pendingEntries            // of commits in flight; nil: none
+	tendAfter uint64                     // version whose commit leaves work for Runtime.Tend
 	shared    sharedRecord
 	out       outbox
 	// half is the half of its shard's range that the entity is in.
@@ -238,6 +240,8 @@ func (a *activation) take(c *call) {
 		a.deliver(c, work)
 	case *idleExpiry:
 		a.expireIdle(c, work)
+	case *journalv1.Tend:
+		a.tend(c, work)
 	case *firing:
 		a.fire(c, work)
 	case *laneChange:

@@ -12,6 +12,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/internal/format"
+	"writ/internal/journal"
 	"writ/internal/trace"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
@@ -29,6 +30,8 @@ type Config struct {
 	Map func() sharding.Map
 	// Sinks may be nil: then no event leaves the cluster.
 	Sinks *sink.Set
+	// Journals is shared with whoever calls Tend. Nil: a new one.
+	Journals *journal.Keeper
 	// Limits are DefaultLimits if left zero.
 	Limits Limits
 	// Window says how long a kind's idempotency keys are remembered, in log time.
@@ -133,6 +136,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Map == nil {
 		c.Map = func() sharding.Map { return sharding.Map{} }
+	}
+	if c.Journals == nil {
+		c.Journals = journal.New(c.Registry)
 	}
 	set(&c.Skew, time.Minute)
 	if c.Clock == nil {

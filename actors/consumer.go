@@ -296,6 +296,9 @@ func (a *activation) openEvent(row *recordv1.Row, hand string) (*entity.Handler,
 	name := row.GetEvent().GetType()
 	h := a.def.Event(name)
 	if h == nil {
+		h = a.feedHandler(name)
+	}
+	if h == nil {
 		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "kind %q of node %s does not handle event %q", a.ref.Kind, a.rt.cfg.Node, name)
 	}
 	event := h.Type.New().Interface()

@@ -75,6 +75,9 @@ func (a *activation) run(h *entity.Handler, ctx *entity.Context, message proto.M
 	if err == nil && !ctx.Deleted() { // user code too, so still in hand
 		d.indexed = a.indexed(d.state)
 	}
+	if err == nil {
+		a.keepJournals(ctx, d)
+	}
 	a.rt.handlings.end(running)
 	leave()
 	if failure := ctx.Failure(); failure != nil {

@@ -149,6 +149,7 @@ func (a *activation) conclude(p *proposal) {
 		a.committedRows(p.commit)
 		a.committedTimers(p)
 		a.committedEntries(p)
+		a.committedJournals()
 		a.serveWaits()
 	default:
 		err = a.failed(err)

@@ -350,7 +350,11 @@ func (a *activation) expireIdle(c *call, x *idleExpiry) {
 		return
 	}
 	d := &decision{state: a.def.NewState(), deleted: true}
-	commit, err := a.compose(d, origin{})
+	from, err := a.deleteJournals(d)
+	var commit *recordv1.Commit
+	if err == nil {
+		commit, err = a.compose(d, from)
+	}
 	if err != nil {
 		c.refuse(err)
 		return

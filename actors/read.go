@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"writ/actors/entity"
+	"writ/internal/journal"
 	"writ/internal/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -28,6 +29,7 @@ type query struct {
 	ref     entity.Ref
 	handler *entity.Handler // nil: the state itself
 	message proto.Message
+	model   bool // the kind is a read model
 }
 
 func (r *Runtime) openRead(c *call, shard uint32, tenant string, body *writv1.ReadRequest) (*query, error) {
@@ -44,7 +46,7 @@ func (r *Runtime) newQuery(shard uint32, tenant string, body *writv1.ReadRequest
 	if err != nil {
 		return nil, err
 	}
-	q := &query{rt: r, shard: shard, ref: ref}
+	q := &query{rt: r, shard: shard, ref: ref, model: len(def.Projections()) > 0}
 	if body.GetQuery() == nil {
 		return q, nil
 	}
@@ -101,6 +103,9 @@ func (q *query) run(state proto.Message, tables entity.Entries) (result proto.Me
 	defer leave()
 	defer q.rt.handlings.end(running)
 	ctx := entity.NewContext(q.ref, entity.Ref{}, cfg.Clock().UTC())
+	if q.model {
+		tables = journal.ShownTables(tables)
+	}
 	ctx.SetTables(tables)
 	defer func() {
 		p := recover()
@@ -115,7 +120,7 @@ func (q *query) run(state proto.Message, tables entity.Entries) (result proto.Me
 		}
 	}()
 	result, err = q.handler.Call(ctx, state, proto.Clone(q.message)) // it may run again
-	if len(ctx.Entries())+len(ctx.Emitted())+len(ctx.Timers()) > 0 || ctx.Deleted() {
+	if len(ctx.Entries())+len(ctx.Emitted())+len(ctx.Timers())+len(ctx.Journaled()) > 0 || ctx.Deleted() {
 		return nil, entity.Errorf(entity.HandlerPanic, "the query's handler wrote to a table, emitted an event, changed a timer or deleted the entity: only command and event handlers may do that")
 	}
 	if refused := q.rt.unstored(err); refused != nil {

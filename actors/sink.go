@@ -212,7 +212,7 @@ func (a *activation) composeStep(s *source, step sink.Step) (*recordv1.Commit, e
 // commit with their originals, and go to the sink's entity that has the emitter's id.
 func (a *activation) copyToSinks(commit *recordv1.Commit) error {
 	for _, row := range commit.GetRows() {
-		if to := a.rt.cfg.Registry.Kind(row.GetDestination().GetKind()); to != nil && to.Internal() {
+		if to := a.rt.cfg.Registry.Kind(row.GetDestination().GetKind()); to != nil && (to.Internal() || len(to.Projections()) > 0) {
 			continue // Writ's own report, such as a rejection to its source: no event of the kind
 		}
 		sinks, err := a.rt.cfg.Sinks.Subscribers(a.ref, row.GetEvent().GetType(), row.GetDestination().GetKind())

@@ -24,6 +24,8 @@ type Context struct {
 	entries changedEntries
 	failure error
 	logged  []slog.Record
+
+	journaled []JournalChange
 }
 
 // Emission is an event that a handler wants sent.
@@ -83,8 +85,8 @@ func (c *Context) EmitWithKey(to Address, event proto.Message, key string) {
 	e.Key, e.Keyed = key, true
 }
 
-// Delete deletes the entity. When the handler returns nil, the state and tables
-// are removed and the timers are cancelled; the next message sees the kind's
+// Delete deletes the entity. When the handler returns nil, the state, tables and
+// journals are removed and the timers are cancelled; the next message sees the kind's
 // initial state. The version and event sequence numbers keep counting,
 // idempotency keys are kept for their window, and applied events stay recorded,
 // so an old command or event is still recognized as a duplicate.

@@ -152,6 +152,10 @@ type Definition struct {
 	purgesDeleted bool
 	idleExpiry    time.Duration
 
+	journals    []*KeptJournal
+	projections []*Projection // by revision
+	allowsGaps  bool
+
 	upgrades  map[protoreflect.FullName]*Handler // by the former state
 	schedules []Schedule
 
@@ -268,7 +272,7 @@ func (d *Definition) check() []error {
 	case !linked(d.state):
 		errs = append(errs, fmt.Errorf("state %s is not linked into the program", d.state.Descriptor().FullName()))
 	}
-	if len(d.commands)+len(d.events) == 0 {
+	if len(d.commands)+len(d.events)+len(d.projections) == 0 {
 		errs = append(errs, errors.New("it handles neither commands nor events"))
 	}
 	if d.window < 0 {
@@ -349,6 +353,11 @@ func NewRegistry(kinds ...Definer) (*Registry, error) {
 		r.kinds[d.name] = d
 	}
 	errs = append(errs, r.declare()...)
+	for _, name := range r.Kinds() {
+		for _, err := range r.kinds[name].checkProjections(r) {
+			errs = append(errs, fmt.Errorf("kind %q: %w", name, err))
+		}
+	}
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}

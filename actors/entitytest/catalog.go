@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"time"
 
-	"writ/actors/entity"
 	"writ/internal/api/query"
 	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
@@ -13,23 +13,30 @@ import (
 )
 
 // newCatalog answers lists and streams of changes.
-func (w *World) newCatalog(registry *entity.Registry) *query.Service {
+func (w *World) newCatalog(n *node) *query.Service {
 	return query.New(query.Config{
-		Registry: registry, Logger: slog.New(logHandler{journal: w.journal}),
+		Journals: n.journals, Forward: w.network.Forward, Tend: n.runtime.Tend, JournalsEvery: time.Hour,
+		Registry: n.registry, Logger: slog.New(logHandler{journal: w.journal}),
 		ClusterID: func() string { return nodeName }, Map: func() sharding.Map { return sharding.Unsplit(1) }, Format: func() uint32 { return format.Max },
 		Replica: func(uint32) query.Replica { return query.Replica{Store: w.store, Leadership: w.node.Load().leadership} },
 		Route: func(ctx context.Context, req *nodev1.SearchRequest, local query.Search) (*nodev1.SearchResponse, error) {
-			return reach(ctx, w, fmt.Sprint("search ", req), func(*node) (*nodev1.SearchResponse, error) { return local(ctx, req) })
+			return reach(ctx, w, fmt.Sprint("search ", req), func(at *node) (*nodev1.SearchResponse, error) {
+				if req.GetProjection() != nil { // the term's own catalog knows what is stuck
+					return at.catalog.Search(ctx, req)
+				}
+				return local(ctx, req)
+			})
 		},
 	})
 }
 
-// buildIndexes fills new indexes during a term. A program without any is spared the builder's
+// buildIndexes fills new indexes and read models during a term. A program without any is spared the builder's
 // look in every virtual minute.
 func (w *World) buildIndexes(n *node) {
 	for def := range n.registry.All() {
-		if len(def.Indexes()) > 0 {
-			go w.newCatalog(n.registry).Run(n.leadership.Context())
+		if len(def.Indexes()) > 0 || n.journals.Used() {
+			go n.catalog.Run(n.leadership.Context())
+			go n.catalog.RunJournals(n.leadership.Context())
 			return
 		}
 	}

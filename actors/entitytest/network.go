@@ -54,7 +54,7 @@ func (n *network) serve() error {
 	// Not gateway.Server: its pings would make virtual days slow.
 	server := grpc.NewServer(grpc.MaxRecvMsgSize(limits.Message), grpc.MaxSendMsgSize(limits.Message))
 	writv1.RegisterEntityServiceServer(server, entities)
-	writv1.RegisterCatalogServiceServer(server, gateway.NewCatalogService(entities, n.world.newCatalog(registry)))
+	writv1.RegisterCatalogServiceServer(server, gateway.NewCatalogService(entities, n.world.newCatalog(n.world.node.Load())))
 	listener := bufconn.Listen(32 << 10)
 	n.listener.Store(listener)
 	n.close()

@@ -11,7 +11,9 @@ import (
 	"writ/actors/sink"
 	"writ/actors/source"
 	"writ/connectors"
+	"writ/internal/api/query"
 	"writ/internal/fakeleader"
+	journals "writ/internal/journal"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
@@ -26,6 +28,8 @@ type node struct {
 	registry   *entity.Registry
 	runtime    *actors.Runtime
 	sinks      *sink.Set
+	journals   *journals.Keeper
+	catalog    *query.Service
 	leadership *leadership
 }
 
@@ -34,13 +38,14 @@ func (w *World) start() error {
 	if err != nil {
 		return fmt.Errorf("a node would not start: %w", err)
 	}
-	n := node{registry: registry, sinks: sink.NewSet(sink.Config{
+	n := node{registry: registry, journals: journals.New(registry), sinks: sink.NewSet(sink.Config{
 		Node: nodeName, Registry: registry, Connectors: map[string]connectors.Open{"receiver": w.outside.open},
 		State: w.outside.state.Load, Clock: time.Now, Count: func(string, connectors.Outcome, bool) {},
 	})}
 	shards := sharding.Unsplit(1)
 	n.runtime, err = actors.New(actors.Config{
 		Node: nodeName, Registry: registry, Sinks: n.sinks, Courier: w.network, Map: func() sharding.Map { return shards },
+		Journals:  n.journals,
 		Logger:    slog.New(logHandler{journal: w.journal}),
 		Freshness: func(uint32) (uint64, time.Duration) { return w.index.Load(), 0 },
 		// Fail at once where a node would retry or wait for an upgrade.
@@ -62,6 +67,7 @@ func (w *World) start() error {
 func (w *World) lead(n node) error {
 	n.leadership = &leadership{fakeleader.New(w.index.Load()+1, int64(time.Since(w.began)), w.scheduler.poke)}
 	err := w.apply(n.leadership, &recordv1.Record{Body: &recordv1.Record_TermStart{TermStart: &recordv1.TermStart{Node: nodeName}}})
+	n.catalog = w.newCatalog(&n)
 	w.node.Store(&n)
 	n.runtime.Lead(0, n.leadership)
 	w.buildIndexes(&n)

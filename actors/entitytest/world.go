@@ -111,7 +111,8 @@ func (w *World) Client() *client.Client { return w.client }
 func (w *World) Seed() uint64 { return w.seed }
 
 // Quiesce delivers events until all are applied, except those that are held,
-// parked, or answered with NotYet in the latest state.
+// parked, or answered with NotYet in the latest state. It also rebuilds read
+// models, and applies the retention of journals.
 func (w *World) Quiesce() {
 	w.t.Helper()
 	w.watchdog.Reset(maxWait)
@@ -121,8 +122,11 @@ func (w *World) Quiesce() {
 			moving, err = w.moving()
 			return err
 		})
-		if moving == nil {
+		if moving == nil && !w.tendJournals() {
 			return
+		}
+		if moving == nil && time.Since(began) > maxQuiesce {
+			w.t.Fatalf("it is not quiet after %v: a read model is still being rebuilt", maxQuiesce)
 		}
 		if time.Since(began) > maxQuiesce {
 			w.t.Fatalf("it is not quiet after %v: events are still on their way from %v to %v", maxQuiesce, moving.Source, moving.Destination)

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
+	"writ/internal/journal"
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
@@ -32,7 +33,7 @@ func NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
 	entity.On(k, event((*intake).executed))
 	entity.On(k, event((*intake).takePage))
 	entity.NewQuery[*sourcev1.ListProblems, *sourcev1.Problems](entity.Name[*sourcev1.Intake](intakeKind)).Read(k, listProblems)
-	registry, err := entity.NewRegistry(append(slices.Clip(kinds), k, pageKind(options))...)
+	registry, err := entity.NewRegistry(append(slices.Clip(journal.WithLedger(kinds)), k, pageKind(options))...)
 	if err != nil {
 		return nil, err
 	}

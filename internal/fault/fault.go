@@ -31,6 +31,12 @@ const (
 	LaneClosed Name = "lane-closed"
 	// MarkRemoved: their marks are removed, and the lanes are still there.
 	MarkRemoved Name = "mark-removed"
+	// Tended: a step of a rebuild is decided in an entity, and not committed.
+	Tended Name = "tended"
+	// BeforeSwitch: a rebuilt revision was found complete, and does not serve yet.
+	BeforeSwitch Name = "before-switch"
+	// AfterSwitch: the ledger says that it serves, and its entities still show the former one.
+	AfterSwitch Name = "after-switch"
 	// BeforeSend: a batch is packed and not sent.
 	BeforeSend Name = "before-send"
 	// AfterSend: the destination has answered for one lane of a batch, whose rows are not marked.
@@ -85,6 +91,7 @@ const (
 // All are all points.
 func All() []Name {
 	return []Name{
+		Tended, BeforeSwitch, AfterSwitch,
 		BeforePropose, BeforeAppend, AfterAppend, AfterCommit, BeforeFlush, AfterFlush, BeforeSend, AfterSend, ConsumerBeforeCommit,
 		ConsumerAfterCommit, MidBatch, Snapshot, Receive, Restore, Restored, Expiry, Move, AddReplica, PromoteReplica,
 		RemoveReplica, LeaseLoss, BeforeCall, AfterCall, MergeRuns, Compacting, Compacted, LaneClosed, MarkRemoved,

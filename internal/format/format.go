@@ -38,6 +38,8 @@ const (
 	Bundles uint32 = 4
 	// Purge is the first format in which entities, lanes and marks can be removed.
 	Purge uint32 = 4
+	// Journals is the first format with journals and read models.
+	Journals uint32 = 4
 	// Blocks is the first format whose shard files may hold checksummed blocks and key runs.
 	Blocks uint32 = 4
 	// Causes is the first format in which events and timers carry their causes, and events a named key.

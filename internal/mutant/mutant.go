@@ -106,6 +106,22 @@ const (
 	Mirror Safeguard = "flush reaches a compaction"
 	// A block of the shard file is verified whenever it is read.
 	Checksum Safeguard = "checksum on read"
+	// A revision serves only when no entity is behind.
+	CompleteRevision Safeguard = "revision complete before the switch"
+	// An entity counts as behind until the entries that it has replayed have arrived.
+	ReplayDelivered Safeguard = "replay delivered before the switch"
+	// An entry is folded only by the functions of its own revision.
+	OwnRevision Safeguard = "folded by its own revision"
+	// Entries that wait in a read model are not overtaken.
+	FeedOrder Safeguard = "stored feeds first"
+	// Late entries of a replaced revision are dropped.
+	ReplacedRevision Safeguard = "replaced revision dropped"
+	// Retention keeps the entries that a projection has not got yet.
+	RetentionWaits Safeguard = "retention waits for projections"
+	// The ledger hears of entries that a revision can no longer get.
+	LossReported Safeguard = "lost entries reported"
+	// A cursor is refused if its sequence names another entry now.
+	JournalStamp Safeguard = "stamp of a journal cursor"
 	// A delivery from before a purge is refused.
 	Fence Safeguard = "fence of a purge"
 	// A late request to remove a mark leaves a newer lane's mark alone.
@@ -123,6 +139,7 @@ func All() []Safeguard {
 	return []Safeguard{
 		SealedRecord, SealedBarrier, SealedRead, SealedTime, SplitKeys, SplitMarks, SplitFences, SplitExpiry, BornOnce,
 		ElectionBackoff, FollowerLog, Tunnel, DrainToAny, BackupFailover,
+		CompleteRevision, ReplayDelivered, OwnRevision, FeedOrder, ReplacedRevision, RetentionWaits, LossReported, JournalStamp,
 		StableKey, DoubtByCause, HeldTimers, Uncommitted, Replaced,
 		Term, Version, Lane, Applied, Key, SendBeforeMark, OutputGate, TermStart, ReadBarrier, IndexWithContent,
 		DropAtRestore, MonotonicTime, Sync, LogFloor, InFlightKey, AnswerPerLane, OutdatedAnswer, ActiveFormat, Attempt, SkipThere,

@@ -10,6 +10,7 @@
 //   - [LinearizableTransfers]: the same of accounts with transfers between them,
 //     whose events come unseen;
 //   - [Order]: each consumer took what its sources numbered once and in order;
+//   - [Projection]: a read model folds each entry once, through all its rebuilds;
 //   - [Conservation]: every balance is what was executed, the statement has
 //     every posting once.
 //

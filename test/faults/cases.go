@@ -27,6 +27,8 @@ const (
 	Store Victim = "store"
 	// Purger: a node that removes deleted entities.
 	Purger Victim = "purger"
+	// Rebuilder: a node that rebuilds a read model.
+	Rebuilder Victim = "rebuilder"
 )
 
 // Outcome is what must become of a victim. In every case, and whatever it is,
@@ -92,6 +94,9 @@ func Cases() []Case {
 		{fault.Compacted, Store, "after a compacted file was swapped in", outcomes(GoesOn, Hangs)},
 		{fault.LaneClosed, Purger, "after a purge has closed lanes, before their marks are removed", outcomes(GoesOn, Hangs)},
 		{fault.MarkRemoved, Purger, "after their marks are removed, before the lanes are", outcomes(GoesOn, Hangs)},
+		{fault.Tended, Rebuilder, "in a rebuild, before an entity's step is committed", outcomes(GoesOn, Hangs)},
+		{fault.BeforeSwitch, Rebuilder, "after a revision was found complete, before it serves", outcomes(GoesOn, Hangs)},
+		{fault.AfterSwitch, Rebuilder, "after the ledger has switched, before the entities have", outcomes(GoesOn, Hangs)},
 		{fault.Restored, Child, "after a received file was swapped in", outcomes(GoesOn, Hangs)},
 	}
 }

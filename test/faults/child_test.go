@@ -66,6 +66,10 @@ func TestChild(t *testing.T) {
 		purge(t, dir, mode == "first")
 		return
 	}
+	if mode := os.Getenv(childProjects); mode != "" {
+		project(t, dir, mode)
+		return
+	}
 	if os.Getenv(childCompacts) != "" {
 		mergeAndCompact(t, dir)
 		return

@@ -29,11 +29,14 @@ type commands struct {
 	Outcome  outcomeCommand  `cmd:"" group:"Commands and queries" help:"Look up the outcome of an idempotency key."`
 	Cancel   cancelCommand   `cmd:"" group:"Commands and queries" help:"Ensure that a command that has not been executed yet never will be."`
 	Entities entitiesCommand `cmd:"" group:"Commands and queries" help:"List, count, show and watch entities."`
+	Journal  journalCommand  `cmd:"" group:"Commands and queries" help:"Read the events that an entity has kept."`
 
 	Explain explainCommand `cmd:"" group:"Events and timers" help:"Trace a key, an event or an entity, and show what it is waiting for."`
 	Lanes   lanesCommand   `cmd:"" group:"Events and timers" help:"Inspect and repair lanes, the ordered event streams between entities."`
 	Outbox  outboxCommand  `cmd:"" group:"Events and timers" help:"List events that have not been acknowledged yet."`
 	Timers  timersCommand  `cmd:"" group:"Events and timers" help:"List, retry, fire and cancel timers."`
+
+	Projections projectionsCommand `cmd:"" group:"Events and timers" help:"Show the read models that are computed from journals, and their rebuilds."`
 
 	Sinks   sinksCommand   `cmd:"" group:"Connectors" help:"Manage sinks, which send events to external systems."`
 	Sources sourcesCommand `cmd:"" group:"Connectors" help:"Manage sources, which turn webhooks, topics and tables into commands."`

@@ -20,6 +20,7 @@ import (
 	"writ/internal/crashloop"
 	"writ/internal/definitions"
 	"writ/internal/format"
+	"writ/internal/journal"
 	"writ/internal/localnode"
 	"writ/internal/platform/caps"
 	"writ/internal/platform/disk"
@@ -49,6 +50,7 @@ type Node struct {
 	router    *gateway.Router
 	server    *gateway.Server
 	entities  *gateway.EntityService
+	journals  *journal.Keeper
 	catalog   *query.Service
 	lists     *gateway.CatalogService
 	web       web
@@ -130,6 +132,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.admin.Watcher.Run(ctx, n.checkStart) })
 	n.wg.Go(func() { n.sources.Run(ctx) })
 	n.wg.Go(func() { n.catalog.Run(ctx) })
+	n.wg.Go(func() { n.catalog.RunJournals(ctx) })
 	n.wg.Go(func() { n.auditor.Run(ctx, cfg.AuditInterval) })
 	n.wg.Go(func() { n.keyWatch.Run(ctx) })
 	n.wg.Go(func() { n.auditLog.Run(ctx) })

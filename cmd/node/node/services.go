@@ -1,10 +1,12 @@
 package node
 
 import (
+	"context"
 	"log/slog"
 
 	"google.golang.org/grpc"
 
+	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/actors/source"
 	"writ/internal/admin/auditlog"
@@ -12,19 +14,27 @@ import (
 	adminserver "writ/internal/admin/server"
 	"writ/internal/api/gateway"
 	"writ/internal/api/query"
+	"writ/internal/journal"
 	"writ/internal/security/keys"
 	"writ/internal/telemetry"
 	"writ/internal/verify"
+	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 func (n *Node) openCatalog() {
+	n.journals = journal.New(n.local.Registry)
 	n.catalog = query.New(query.Config{
+		Journals: n.journals, Forward: n.router.Forward,
+		Tend: func(ctx context.Context, shard uint32, ref entity.Ref, work *journalv1.Tend) (bool, error) {
+			return n.local.Parts().Runtime.Tend(ctx, shard, ref, work) // a shard is led, so the parts are open
+		},
 		Registry: n.local.Registry, ClusterID: n.local.ClusterID, Map: n.local.Table.Map, Sealed: n.local.Table.Sealed, Format: n.local.ActiveFormat,
 		Replica: n.local.Searchable, Route: n.router.Search,
 		Admit: func(shard uint32) error { return n.local.Parts().Admit(shard) }, Message: n.cfg.Limits.Gateway.Message, Logger: n.log,
 		CaughtUp: func() bool { ok, _ := n.local.Parts().CaughtUp(); return ok },
 	})
+	n.metrics.Registry.MustRegister(telemetry.NewProjections(n.catalog.Projections))
 	n.lists = gateway.NewCatalogService(n.entities, n.catalog)
 }
 

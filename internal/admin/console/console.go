@@ -59,7 +59,7 @@ func New(cfg Config) http.Handler {
 	mux.Handle("GET /console/", http.StripPrefix("/console/", http.FileServerFS(files)))
 	for name, view := range map[string]func(context.Context, url.Values) (any, error){
 		"caller": c.caller, "overview": c.overview, "activity": c.activity, "shards": c.shards, "orders": c.orders,
-		"entities": c.entities, "entity": c.entity, "query": c.query, "explain": c.explain,
+		"entities": c.entities, "entity": c.entity, "query": c.query, "explain": c.explain, "projections": c.projections,
 		"lanes": c.lanes, "lane": c.lane, "preview": c.preview,
 	} {
 		mux.Handle("GET /console/api/"+name, call(func(ctx context.Context, r *http.Request) (any, error) { return view(ctx, r.URL.Query()) }))

@@ -13,6 +13,7 @@ import (
 
 // Catalog tells what a tenant has. Its errors are *[entity.Error] or the context's.
 type Catalog interface {
+	Journals
 	List(ctx context.Context, tenant string, req *writv1.ListRequest) (*writv1.ListResponse, error)
 	Count(ctx context.Context, tenant string, req *writv1.CountRequest) (*writv1.CountResponse, error)
 	Show(ctx context.Context, tenant string, req *writv1.ShowRequest) (*writv1.ShowResponse, error)
@@ -81,16 +82,11 @@ type subject interface {
 	GetKind() string
 }
 
-type question interface {
-	proto.Message
-	GetConsistency() writv1.Consistency
-}
-
-func find[Req question, Res any](ctx context.Context, s *CatalogService, method string, req Req, of subject,
+func find[Req proto.Message, Res any](ctx context.Context, s *CatalogService, method string, req Req, of subject,
 	answer func(context.Context, string, Req) (*Res, error),
 ) (*Res, error) {
 	tenant, err := s.check(ctx, method, req, of)
-	if err = cmp.Or(err, knownConsistency(req.GetConsistency())); err != nil {
+	if err = cmp.Or(err, knownConsistency(consistencyOf(req))); err != nil {
 		return nil, s.api.status(err)
 	}
 	leave, err := s.lists.take(charge{tenant: tenant, bytes: min(answerBytes, s.lists.bytesMax)})

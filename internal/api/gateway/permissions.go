@@ -79,6 +79,10 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	writv1.CatalogService_Show_FullMethodName:  Read,
 	writv1.CatalogService_Watch_FullMethodName: Read,
 
+	writv1.CatalogService_ReadJournal_FullMethodName:     Read,
+	writv1.CatalogService_GetProjection_FullMethodName:   Read,
+	writv1.CatalogService_ListProjections_FullMethodName: Read,
+
 	writv1.GuaranteeService_Get_FullMethodName: Read,
 
 	nodev1.AdminService_Status_FullMethodName:            View,

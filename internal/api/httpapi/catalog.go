@@ -30,29 +30,33 @@ func kindRoutes() []kindRoute {
 		{"count", ":count", "Count entities", selection, (*API).countEntities},
 		{"show", ":show", "Show an entity and its recent history", []string{"id", "limit", "stale", "table", "table_from"}, (*API).show},
 		{"watch", ":watch", "Follow changes, as server-sent events", []string{"id", "cursor", "existing"}, (*API).watch},
+		{"journal", ":journal", "Read an entity's journal, one page at a time", []string{"id", "journal", "cursor", "from_sequence", "page_size"}, (*API).journal},
+		{"projection", ":projection", "Show the revision and the rebuild of a read model", nil, (*API).projection},
 	}
 }
 
 // kindParameter is the type of a parameter, and what it means.
 func kindParameter(name string) (typ, text string) {
 	p := map[string][2]string{
-		"prefix":     {"string", "Select ids with this prefix."},
-		"index":      {"string", "An index of the kind."},
-		"value":      {"string", "Select this index value."},
-		"from":       {"string", "Lower bound of the index value, inclusive."},
-		"to":         {"string", "Upper bound of the index value, exclusive."},
-		"deleted":    {"boolean", "Deleted entities too."},
-		"partial":    {"boolean", "Return results even if the index is incomplete."},
-		"stale":      {"boolean", "Let any replica answer."},
-		"states":     {"boolean", "Include the entities' states."},
-		"page_size":  {"integer", "Maximum number of entities: 100 by default, at most 10,000."},
-		"page_token": {"string", "The next_page_token of the previous page; the last page has none."},
-		"id":         {"string", "The id of one entity."},
-		"limit":      {"integer", "Maximum length of each list: 20 by default, at most 1,000."},
-		"table":      {"string", "Also return the entries of this table. It needs the permission view."},
-		"table_from": {"string", "The first key to return, such as the next_key of the previous page."},
-		"cursor":     {"string", "Resume after the event with this cursor. The Last-Event-ID header takes precedence."},
-		"existing":   {"boolean", "Without a cursor: start with all existing entities."},
+		"prefix":        {"string", "Select ids with this prefix."},
+		"index":         {"string", "An index of the kind."},
+		"value":         {"string", "Select this index value."},
+		"from":          {"string", "Lower bound of the index value, inclusive."},
+		"to":            {"string", "Upper bound of the index value, exclusive."},
+		"deleted":       {"boolean", "Deleted entities too."},
+		"partial":       {"boolean", "Return results even if the index is incomplete."},
+		"stale":         {"boolean", "Let any replica answer."},
+		"states":        {"boolean", "Include the entities' states."},
+		"page_size":     {"integer", "Maximum length of the page: 100 by default, at most 10,000."},
+		"page_token":    {"string", "The next_page_token of the previous page; the last page has none."},
+		"id":            {"string", "The id of one entity."},
+		"limit":         {"integer", "Maximum length of each list: 20 by default, at most 1,000."},
+		"cursor":        {"string", "Resume after the event or entry with this cursor. In a stream, the Last-Event-ID header takes precedence."},
+		"journal":       {"string", "The name of the journal, if the kind has more than one."},
+		"from_sequence": {"integer", "Without a cursor: start at this entry, and not at the oldest that is left."},
+		"existing":      {"boolean", "Without a cursor: start with all existing entities."},
+		"table":         {"string", "Also return the entries of this table. It needs the permission view."},
+		"table_from":    {"string", "The first key to return, such as the next_key of the previous page."},
 	}[name]
 	return p[0], p[1]
 }
@@ -69,7 +73,7 @@ func (a *API) ofKind(w http.ResponseWriter, r *http.Request, path string) error 
 	all := kindRoutes()
 	i := slices.IndexFunc(all, func(rt kindRoute) bool { return kind+rt.suffix == path })
 	if i < 0 {
-		return invalid(http.StatusNotFound, "there is nothing at this path: a kind may be followed by :count, :show or :watch")
+		return invalid(http.StatusNotFound, "there is nothing at this path: a kind may be followed by :count, :show, :watch, :journal or :projection")
 	}
 	if _, err := a.cfg.Registry.Find(kind); err != nil {
 		return &statusError{http.StatusNotFound, err}
@@ -84,6 +88,9 @@ func (a *API) ofKind(w http.ResponseWriter, r *http.Request, path string) error 
 func checkKindParameter(name, text string) error {
 	_, noFlag := strconv.ParseBool(text)
 	_, noNumber := strconv.ParseUint(text, 10, 32)
+	if name == "from_sequence" {
+		_, noNumber = strconv.ParseUint(text, 10, 64)
+	}
 	switch typ, _ := kindParameter(name); {
 	case typ == "boolean" && noFlag != nil:
 		return errors.New("write true or false")

@@ -18,7 +18,9 @@ func (a *API) describe() object {
 	for _, kind := range a.cfg.Registry.Kinds() {
 		def := a.cfg.Registry.Kind(kind)
 		for _, rt := range kindRoutes() {
-			paths["/v1/"+kind+rt.suffix] = object{"get": all.kindOperation(def, rt)}
+			if rt.offered(def) {
+				paths["/v1/"+kind+rt.suffix] = object{"get": all.kindOperation(def, rt)}
+			}
 		}
 		for _, rt := range routes() {
 			add := func(name string, h *entity.Handler) {

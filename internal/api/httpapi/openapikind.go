@@ -17,9 +17,12 @@ func (s schemas) kindOperation(def *entity.Definition, rt kindRoute) object {
 		if name == "index" && len(def.Indexes()) > 0 {
 			schema = choice(def.Indexes()...)
 		}
-		parameters = append(parameters, object{"name": name, "in": "query", "required": name == "id" && rt.name == "show", "schema": schema, "description": text})
+		parameters = append(parameters, object{"name": name, "in": "query", "required": name == "id" && rt.name != "watch", "schema": schema, "description": text})
 	}
-	answer := object{"list": catalogjson.Page{}, "count": catalogjson.Count{}, "show": catalogjson.History{}, "watch": catalogjson.Changes{}}[rt.name]
+	answer := object{
+		"list": catalogjson.Page{}, "count": catalogjson.Count{}, "show": catalogjson.History{}, "watch": catalogjson.Changes{},
+		"journal": catalogjson.JournalPage{}, "projection": catalogjson.Projection{},
+	}[rt.name]
 	media, text := plainJSON, "The answer."
 	if rt.name == "watch" {
 		media, text = eventStream, "Server-sent events; the data of each has this schema."
@@ -27,13 +30,13 @@ func (s schemas) kindOperation(def *entity.Definition, rt kindRoute) object {
 	return object{
 		"operationId": def.Name() + "_" + rt.name, "summary": rt.summary, "tags": []string{def.Name()}, "parameters": parameters,
 		"responses": object{
-			"200":     object{"description": text, "content": content(media, schemaOf(reflect.TypeOf(answer), s.message(def.NewState().ProtoReflect().Descriptor())))},
+			"200":     object{"description": text, "content": content(media, schemaOf(reflect.TypeOf(answer), s.content(def, rt)))},
 			"default": object{"description": "A refusal. After 429 and 503, retry.", "content": content(problemJSON, reference("Problem"))},
 		},
 	}
 }
 
-// schemaOf describes a type of package catalogjson, in which only states are of any type.
+// schemaOf describes a type of package catalogjson, in which only states and events are of any type.
 func schemaOf(t reflect.Type, state object) object {
 	if plain, ok := map[string]object{
 		"string": typed("string"), "bool": typed("boolean"), "float64": typed("number"), "uint64": formatted("integer", "int64"),

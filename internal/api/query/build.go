@@ -13,6 +13,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
+	"writ/internal/journal"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -30,8 +31,13 @@ const (
 	reindexCost = 20 * time.Microsecond
 )
 
-// Poke tells Run that there may be work: a new leadership, or a new format.
+// Poke tells Run and RunJournals that there may be work: a new leadership, or a new format.
 func (c *Service) Poke() {
+	c.cfg.Journals.Wake()
+	c.pokeBuilder()
+}
+
+func (c *Service) pokeBuilder() {
 	select {
 	case c.poked <- struct{}{}:
 	default:
@@ -82,7 +88,7 @@ type builder struct {
 }
 
 // arrears compares a census with the indexes that a kind has now.
-func arrears(def *entity.Definition, n persistence.IndexStats) (missing, failed, removed bool) {
+func (c *Service) arrears(def *entity.Definition, n persistence.IndexStats) (missing, failed, removed bool) {
 	others := len(n.Indexed) + len(n.Failed)
 	for _, name := range def.Indexes() {
 		revision, _ := def.IndexRevision(name)
@@ -90,6 +96,10 @@ func arrears(def *entity.Definition, n persistence.IndexStats) (missing, failed,
 		missing = missing || n.Indexed[i]+n.Failed[i] < n.Live
 		failed = failed || n.Failed[i] > 0
 		others -= int(min(n.Indexed[i], 1) + min(n.Failed[i], 1))
+	}
+	for _, name := range c.hidden(def.Name()).Indexes() {
+		byClass, unindexed := classes(n, name)
+		missing, others = missing || unindexed > 0, others-len(byClass)
 	}
 	return missing, failed, others > 0
 }
@@ -105,7 +115,7 @@ func (b *builder) build(ctx context.Context) (err error) {
 		if def == nil {
 			continue
 		}
-		missing, failed, removed := arrears(def, n)
+		missing, failed, removed := b.arrears(def, n)
 		if missing || !b.tried && (failed || b.changed[n.Kind]) || removed && time.Since(b.began) >= keepRemoved {
 			if err := b.pass(ctx, def, n.Tenant); err != nil {
 				return err
@@ -121,14 +131,14 @@ func (b *builder) sample() (map[string]bool, error) {
 	changed, sampled := map[string]bool{}, map[string]int64{}
 	for n := range b.Store.AllIndexStats {
 		def := b.cfg.Registry.Kind(n.Kind)
-		if def == nil || len(n.Indexed) == 0 || changed[n.Kind] || sampled[n.Kind] >= sampleSize {
+		if def == nil || len(def.Indexes()) == 0 || len(n.Indexed) == 0 || changed[n.Kind] || sampled[n.Kind] >= sampleSize {
 			continue
 		}
-		if missing, failed, removed := arrears(def, n); missing || failed || removed {
+		if missing, failed, removed := b.arrears(def, n); missing || failed || removed {
 			continue
 		}
 		sampled[n.Kind] += n.Live
-		w := walk{def: def, tenant: n.Tenant}
+		w := walk{def: def, tenant: n.Tenant, sample: true}
 		records, err := w.next(b.Store, sampleSize)
 		if err != nil {
 			return nil, err
@@ -146,7 +156,7 @@ func (b *builder) pass(ctx context.Context, def *entity.Definition, tenant strin
 	if err := b.numbered(ctx); err != nil {
 		return err
 	}
-	w, written := walk{def: def, tenant: tenant}, 0
+	w, written := walk{def: def, hidden: b.hidden(def.Name()), tenant: tenant}, 0
 	for more := true; more; more = w.step.More {
 		records, err := w.next(b.Store, maxPage)
 		if err == nil {
@@ -196,8 +206,11 @@ func (b *builder) propose(ctx context.Context, records []*recordv1.Record) error
 // walk runs a kind's index functions on one entity after the other.
 type walk struct {
 	def    *entity.Definition
+	hidden *journal.Plan
 	tenant string
 	step   persistence.Step
+	// sample: hidden indexes are not compared.
+	sample bool
 	// failures are the first few of those that have failed, by id.
 	failures []string
 	failed   int
@@ -221,6 +234,13 @@ func (w *walk) next(store *persistence.Store, maximum int) (records []*recordv1.
 			if w.failed++; w.failed <= 10 {
 				w.failures = append(w.failures, e.GetId()+": "+failure.Error())
 			}
+		}
+		indexed, unread = withHidden(indexed, w.hidden, store, entity.Ref{Tenant: w.tenant, Kind: w.def.Name(), ID: e.GetId()})
+		if unread != nil {
+			return nil, unread
+		}
+		if w.sample && bytes.HasPrefix(stored[i].Indexed, indexed) {
+			continue
 		}
 		if !bytes.Equal(indexed, stored[i].Indexed) {
 			records = append(records, &recordv1.Record{Body: &recordv1.Record_Reindex{Reindex: &recordv1.Reindex{

@@ -8,6 +8,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
+	"writ/internal/journal"
 	"writ/internal/shardmap"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -49,6 +50,10 @@ func (c *Service) search(ctx context.Context, req *nodev1.SearchRequest) (res *n
 		res, err = c.searchShow(ctx, r.Store, req.GetTenant(), req.GetShow())
 	case req.GetUsage() != nil:
 		res, err = c.searchUsage(ctx, r.Store, req.GetUsage())
+	case req.GetJournal() != nil:
+		res, err = c.searchJournal(ctx, r.Store, req.GetTenant(), req.GetJournal())
+	case req.GetProjection() != nil:
+		res, err = c.searchProjection(req.GetShard(), r.Store, journal.Model{Tenant: req.GetTenant(), Kind: req.GetProjection().GetKind()})
 	case changes.GetPlace() != nil:
 		res, err = c.searchChanges(ctx, r.Store, req.GetTenant(), changes)
 	default:

@@ -8,9 +8,11 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
+	"writ/internal/journal"
 	"writ/internal/platform/pace"
 	"writ/internal/shardwalk"
 	"writ/persistence"
+	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -53,6 +55,15 @@ type Config struct {
 	Route func(ctx context.Context, req *nodev1.SearchRequest, local Search) (*nodev1.SearchResponse, error)
 	// Admit refuses while a shard should not be written to. It may be nil.
 	Admit func(shard uint32) error
+	// Journals is that of the node's runtime. Nil: a new one.
+	Journals *journal.Keeper
+	// Forward carries a call to its entity's leader, and Tend is the runtime's. They are needed
+	// only if a kind has a journal.
+	Forward func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error)
+	Tend    func(ctx context.Context, shard uint32, ref entity.Ref, work *journalv1.Tend) (bool, error)
+	// JournalsEvery is the longest pause of RunJournals, for virtual time. 0: a minute, and
+	// less while work waits.
+	JournalsEvery time.Duration
 	// Message is the largest message that the node sends, bytes; 0: any.
 	Message int
 	Logger  *slog.Logger
@@ -66,6 +77,7 @@ type Service struct {
 	bytes             int
 	reading, building *pace.Pacer
 	poked             chan struct{}
+	rebuilder         rebuilder
 	serving           context.Context //nolint:containedctx // it is what Stop ends
 	stop              context.CancelFunc
 }
@@ -79,7 +91,10 @@ const (
 
 // New makes a catalog.
 func New(cfg Config) *Service {
-	c := &Service{cfg: cfg, bytes: 1 << 20, poked: make(chan struct{}, 1)}
+	if cfg.Journals == nil {
+		cfg.Journals = journal.New(cfg.Registry)
+	}
+	c := &Service{cfg: cfg, bytes: 1 << 20, poked: make(chan struct{}, 1), rebuilder: rebuilder{turn: make(chan struct{}, 1)}}
 	if cfg.Message > 0 {
 		c.bytes = min(c.bytes, cfg.Message/4)
 	}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -16,6 +17,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
+	"writ/internal/journal"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -93,7 +95,7 @@ func (h *history) record() error {
 	err = proto.Unmarshal(rec.GetIndexed(), indexed)
 	h.Indexes = map[string]string{}
 	for _, v := range indexed.GetValues() {
-		if !v.GetFailed() {
+		if !v.GetFailed() && !strings.HasPrefix(v.GetName(), journal.Hidden) {
 			h.Indexes[v.GetName()] = v.GetValue()
 		}
 	}

@@ -26,6 +26,74 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type Projection_State int32
+
+const (
+	Projection_STATE_UNSPECIFIED Projection_State = 0
+	// The newest revision serves. Recent entries may still be on their way.
+	Projection_CURRENT Projection_State = 1
+	// Nodes have different revisions. A rebuild waits until they agree.
+	Projection_DEPLOYING Projection_State = 2
+	// Journals are being folded into the newest revision.
+	Projection_REBUILDING Projection_State = 3
+	// The newest revision is complete, and is replacing the former one.
+	Projection_SWITCHING Projection_State = 4
+	// It cannot go on until someone acts.
+	Projection_STUCK Projection_State = 5
+	// The newest revision lacks entries that were removed, and the kind does not
+	// allow gaps.
+	Projection_INCOMPLETE Projection_State = 6
+)
+
+// Enum value maps for Projection_State.
+var (
+	Projection_State_name = map[int32]string{
+		0: "STATE_UNSPECIFIED",
+		1: "CURRENT",
+		2: "DEPLOYING",
+		3: "REBUILDING",
+		4: "SWITCHING",
+		5: "STUCK",
+		6: "INCOMPLETE",
+	}
+	Projection_State_value = map[string]int32{
+		"STATE_UNSPECIFIED": 0,
+		"CURRENT":           1,
+		"DEPLOYING":         2,
+		"REBUILDING":        3,
+		"SWITCHING":         4,
+		"STUCK":             5,
+		"INCOMPLETE":        6,
+	}
+)
+
+func (x Projection_State) Enum() *Projection_State {
+	p := new(Projection_State)
+	*p = x
+	return p
+}
+
+func (x Projection_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Projection_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_writ_v1_catalog_proto_enumTypes[0].Descriptor()
+}
+
+func (Projection_State) Type() protoreflect.EnumType {
+	return &file_writ_v1_catalog_proto_enumTypes[0]
+}
+
+func (x Projection_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Projection_State.Descriptor instead.
+func (Projection_State) EnumDescriptor() ([]byte, []int) {
+	return file_writ_v1_catalog_proto_rawDescGZIP(), []int{14, 0}
+}
+
 // Selection selects entities. An entity whose commands were all rejected has no
 // state and is never selected.
 type Selection struct {
@@ -841,6 +909,474 @@ func (x *WatchResponse) GetCaughtUp() bool {
 	return false
 }
 
+// ReadJournalRequest asks for one page of a journal. The shard's leader answers.
+// Without cursor and from_sequence, it starts at the oldest entry that is left.
+type ReadJournalRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Entity *EntityRef             `protobuf:"bytes,1,opt,name=entity,proto3" json:"entity,omitempty"`
+	// May be empty if the kind has only one journal.
+	Journal string `protobuf:"bytes,2,opt,name=journal,proto3" json:"journal,omitempty"`
+	// Continue after the entry or the page that had this cursor, on any node.
+	Cursor string `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// Instead of a cursor: start at this entry.
+	FromSequence uint64 `protobuf:"varint,4,opt,name=from_sequence,json=fromSequence,proto3" json:"from_sequence,omitempty"`
+	// The maximum number of entries: 100 by default, and at most 10,000.
+	PageSize      uint32 `protobuf:"varint,5,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadJournalRequest) Reset() {
+	*x = ReadJournalRequest{}
+	mi := &file_writ_v1_catalog_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadJournalRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadJournalRequest) ProtoMessage() {}
+
+func (x *ReadJournalRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_v1_catalog_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadJournalRequest.ProtoReflect.Descriptor instead.
+func (*ReadJournalRequest) Descriptor() ([]byte, []int) {
+	return file_writ_v1_catalog_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ReadJournalRequest) GetEntity() *EntityRef {
+	if x != nil {
+		return x.Entity
+	}
+	return nil
+}
+
+func (x *ReadJournalRequest) GetJournal() string {
+	if x != nil {
+		return x.Journal
+	}
+	return ""
+}
+
+func (x *ReadJournalRequest) GetCursor() string {
+	if x != nil {
+		return x.Cursor
+	}
+	return ""
+}
+
+func (x *ReadJournalRequest) GetFromSequence() uint64 {
+	if x != nil {
+		return x.FromSequence
+	}
+	return 0
+}
+
+func (x *ReadJournalRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+// ReadJournalResponse is one page of a journal.
+type ReadJournalResponse struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Entries []*JournalEntry        `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	// Continues after this page, even if it is empty.
+	Cursor string `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// The journal now holds the entries first_sequence to last_sequence. Those
+	// before were removed. It is empty if first_sequence is the greater one.
+	FirstSequence uint64 `protobuf:"varint,3,opt,name=first_sequence,json=firstSequence,proto3" json:"first_sequence,omitempty"`
+	LastSequence  uint64 `protobuf:"varint,4,opt,name=last_sequence,json=lastSequence,proto3" json:"last_sequence,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadJournalResponse) Reset() {
+	*x = ReadJournalResponse{}
+	mi := &file_writ_v1_catalog_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadJournalResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadJournalResponse) ProtoMessage() {}
+
+func (x *ReadJournalResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_v1_catalog_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadJournalResponse.ProtoReflect.Descriptor instead.
+func (*ReadJournalResponse) Descriptor() ([]byte, []int) {
+	return file_writ_v1_catalog_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ReadJournalResponse) GetEntries() []*JournalEntry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *ReadJournalResponse) GetCursor() string {
+	if x != nil {
+		return x.Cursor
+	}
+	return ""
+}
+
+func (x *ReadJournalResponse) GetFirstSequence() uint64 {
+	if x != nil {
+		return x.FirstSequence
+	}
+	return 0
+}
+
+func (x *ReadJournalResponse) GetLastSequence() uint64 {
+	if x != nil {
+		return x.LastSequence
+	}
+	return 0
+}
+
+// JournalEntry is an event that an entity has kept.
+type JournalEntry struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Counts the journal's entries from 1, without gaps.
+	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	Time     *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
+	// The entity's version after the message that appended the entry.
+	Version uint64     `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	Event   *anypb.Any `protobuf:"bytes,4,opt,name=event,proto3" json:"event,omitempty"`
+	// Continues after this entry.
+	Cursor        string `protobuf:"bytes,5,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JournalEntry) Reset() {
+	*x = JournalEntry{}
+	mi := &file_writ_v1_catalog_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JournalEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JournalEntry) ProtoMessage() {}
+
+func (x *JournalEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_v1_catalog_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JournalEntry.ProtoReflect.Descriptor instead.
+func (*JournalEntry) Descriptor() ([]byte, []int) {
+	return file_writ_v1_catalog_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *JournalEntry) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *JournalEntry) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *JournalEntry) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *JournalEntry) GetEvent() *anypb.Any {
+	if x != nil {
+		return x.Event
+	}
+	return nil
+}
+
+func (x *JournalEntry) GetCursor() string {
+	if x != nil {
+		return x.Cursor
+	}
+	return ""
+}
+
+// GetProjectionRequest names a read model.
+type GetProjectionRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetProjectionRequest) Reset() {
+	*x = GetProjectionRequest{}
+	mi := &file_writ_v1_catalog_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetProjectionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetProjectionRequest) ProtoMessage() {}
+
+func (x *GetProjectionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_v1_catalog_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetProjectionRequest.ProtoReflect.Descriptor instead.
+func (*GetProjectionRequest) Descriptor() ([]byte, []int) {
+	return file_writ_v1_catalog_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *GetProjectionRequest) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+// Projection is the status of one tenant's read model.
+type Projection struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Kind  string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	State Projection_State       `protobuf:"varint,2,opt,name=state,proto3,enum=writ.v1.Projection_State" json:"state,omitempty"`
+	// Why it is DEPLOYING, STUCK or INCOMPLETE, and what to do.
+	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	// 0 until the first revision is complete.
+	ServingRevision uint32 `protobuf:"varint,4,opt,name=serving_revision,json=servingRevision,proto3" json:"serving_revision,omitempty"`
+	// The newest revision in the binary of the node that answers.
+	Revision uint32 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
+	// The entities that have the journals or belong to the read model, and those
+	// of them that have work left.
+	Entities uint64 `protobuf:"varint,6,opt,name=entities,proto3" json:"entities,omitempty"`
+	Behind   uint64 `protobuf:"varint,7,opt,name=behind,proto3" json:"behind,omitempty"`
+	// Entries that were removed before the newest revision got them.
+	MissingEntries uint64 `protobuf:"varint,8,opt,name=missing_entries,json=missingEntries,proto3" json:"missing_entries,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Projection) Reset() {
+	*x = Projection{}
+	mi := &file_writ_v1_catalog_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Projection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Projection) ProtoMessage() {}
+
+func (x *Projection) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_v1_catalog_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Projection.ProtoReflect.Descriptor instead.
+func (*Projection) Descriptor() ([]byte, []int) {
+	return file_writ_v1_catalog_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *Projection) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Projection) GetState() Projection_State {
+	if x != nil {
+		return x.State
+	}
+	return Projection_STATE_UNSPECIFIED
+}
+
+func (x *Projection) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Projection) GetServingRevision() uint32 {
+	if x != nil {
+		return x.ServingRevision
+	}
+	return 0
+}
+
+func (x *Projection) GetRevision() uint32 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *Projection) GetEntities() uint64 {
+	if x != nil {
+		return x.Entities
+	}
+	return 0
+}
+
+func (x *Projection) GetBehind() uint64 {
+	if x != nil {
+		return x.Behind
+	}
+	return 0
+}
+
+func (x *Projection) GetMissingEntries() uint64 {
+	if x != nil {
+		return x.MissingEntries
+	}
+	return 0
+}
+
+// ListProjectionsRequest has no parameters.
+type ListProjectionsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListProjectionsRequest) Reset() {
+	*x = ListProjectionsRequest{}
+	mi := &file_writ_v1_catalog_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListProjectionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListProjectionsRequest) ProtoMessage() {}
+
+func (x *ListProjectionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_v1_catalog_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListProjectionsRequest.ProtoReflect.Descriptor instead.
+func (*ListProjectionsRequest) Descriptor() ([]byte, []int) {
+	return file_writ_v1_catalog_proto_rawDescGZIP(), []int{15}
+}
+
+// ListProjectionsResponse has the kinds in the order of their names.
+type ListProjectionsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kinds         []string               `protobuf:"bytes,1,rep,name=kinds,proto3" json:"kinds,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListProjectionsResponse) Reset() {
+	*x = ListProjectionsResponse{}
+	mi := &file_writ_v1_catalog_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListProjectionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListProjectionsResponse) ProtoMessage() {}
+
+func (x *ListProjectionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_v1_catalog_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListProjectionsResponse.ProtoReflect.Descriptor instead.
+func (*ListProjectionsResponse) Descriptor() ([]byte, []int) {
+	return file_writ_v1_catalog_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *ListProjectionsResponse) GetKinds() []string {
+	if x != nil {
+		return x.Kinds
+	}
+	return nil
+}
+
 // Entry is an entry of a table.
 type ShowResponse_Entry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -852,7 +1388,7 @@ type ShowResponse_Entry struct {
 
 func (x *ShowResponse_Entry) Reset() {
 	*x = ShowResponse_Entry{}
-	mi := &file_writ_v1_catalog_proto_msgTypes[11]
+	mi := &file_writ_v1_catalog_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -864,7 +1400,7 @@ func (x *ShowResponse_Entry) String() string {
 func (*ShowResponse_Entry) ProtoMessage() {}
 
 func (x *ShowResponse_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_v1_catalog_proto_msgTypes[11]
+	mi := &file_writ_v1_catalog_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -914,7 +1450,7 @@ type ShowResponse_Command struct {
 
 func (x *ShowResponse_Command) Reset() {
 	*x = ShowResponse_Command{}
-	mi := &file_writ_v1_catalog_proto_msgTypes[12]
+	mi := &file_writ_v1_catalog_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -926,7 +1462,7 @@ func (x *ShowResponse_Command) String() string {
 func (*ShowResponse_Command) ProtoMessage() {}
 
 func (x *ShowResponse_Command) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_v1_catalog_proto_msgTypes[12]
+	mi := &file_writ_v1_catalog_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1016,7 +1552,7 @@ type ShowResponse_Lane struct {
 
 func (x *ShowResponse_Lane) Reset() {
 	*x = ShowResponse_Lane{}
-	mi := &file_writ_v1_catalog_proto_msgTypes[13]
+	mi := &file_writ_v1_catalog_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1028,7 +1564,7 @@ func (x *ShowResponse_Lane) String() string {
 func (*ShowResponse_Lane) ProtoMessage() {}
 
 func (x *ShowResponse_Lane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_v1_catalog_proto_msgTypes[13]
+	mi := &file_writ_v1_catalog_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1093,7 +1629,7 @@ type ShowResponse_Timer struct {
 
 func (x *ShowResponse_Timer) Reset() {
 	*x = ShowResponse_Timer{}
-	mi := &file_writ_v1_catalog_proto_msgTypes[14]
+	mi := &file_writ_v1_catalog_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1105,7 +1641,7 @@ func (x *ShowResponse_Timer) String() string {
 func (*ShowResponse_Timer) ProtoMessage() {}
 
 func (x *ShowResponse_Timer) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_v1_catalog_proto_msgTypes[14]
+	mi := &file_writ_v1_catalog_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1253,12 +1789,57 @@ const file_writ_v1_catalog_proto_rawDesc = "" +
 	"\rWatchResponse\x12+\n" +
 	"\bentities\x18\x01 \x03(\v2\x0f.writ.v1.EntityR\bentities\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\tR\x06cursor\x12\x1b\n" +
-	"\tcaught_up\x18\x03 \x01(\bR\bcaughtUp2\xec\x01\n" +
+	"\tcaught_up\x18\x03 \x01(\bR\bcaughtUp\"\xb4\x01\n" +
+	"\x12ReadJournalRequest\x12*\n" +
+	"\x06entity\x18\x01 \x01(\v2\x12.writ.v1.EntityRefR\x06entity\x12\x18\n" +
+	"\ajournal\x18\x02 \x01(\tR\ajournal\x12\x16\n" +
+	"\x06cursor\x18\x03 \x01(\tR\x06cursor\x12#\n" +
+	"\rfrom_sequence\x18\x04 \x01(\x04R\ffromSequence\x12\x1b\n" +
+	"\tpage_size\x18\x05 \x01(\rR\bpageSize\"\xaa\x01\n" +
+	"\x13ReadJournalResponse\x12/\n" +
+	"\aentries\x18\x01 \x03(\v2\x15.writ.v1.JournalEntryR\aentries\x12\x16\n" +
+	"\x06cursor\x18\x02 \x01(\tR\x06cursor\x12%\n" +
+	"\x0efirst_sequence\x18\x03 \x01(\x04R\rfirstSequence\x12#\n" +
+	"\rlast_sequence\x18\x04 \x01(\x04R\flastSequence\"\xb8\x01\n" +
+	"\fJournalEntry\x12\x1a\n" +
+	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12.\n" +
+	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\x12*\n" +
+	"\x05event\x18\x04 \x01(\v2\x14.google.protobuf.AnyR\x05event\x12\x16\n" +
+	"\x06cursor\x18\x05 \x01(\tR\x06cursor\"*\n" +
+	"\x14GetProjectionRequest\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\"\x83\x03\n" +
+	"\n" +
+	"Projection\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12/\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x19.writ.v1.Projection.StateR\x05state\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12)\n" +
+	"\x10serving_revision\x18\x04 \x01(\rR\x0fservingRevision\x12\x1a\n" +
+	"\brevision\x18\x05 \x01(\rR\brevision\x12\x1a\n" +
+	"\bentities\x18\x06 \x01(\x04R\bentities\x12\x16\n" +
+	"\x06behind\x18\a \x01(\x04R\x06behind\x12'\n" +
+	"\x0fmissing_entries\x18\b \x01(\x04R\x0emissingEntries\"t\n" +
+	"\x05State\x12\x15\n" +
+	"\x11STATE_UNSPECIFIED\x10\x00\x12\v\n" +
+	"\aCURRENT\x10\x01\x12\r\n" +
+	"\tDEPLOYING\x10\x02\x12\x0e\n" +
+	"\n" +
+	"REBUILDING\x10\x03\x12\r\n" +
+	"\tSWITCHING\x10\x04\x12\t\n" +
+	"\x05STUCK\x10\x05\x12\x0e\n" +
+	"\n" +
+	"INCOMPLETE\x10\x06\"\x18\n" +
+	"\x16ListProjectionsRequest\"/\n" +
+	"\x17ListProjectionsResponse\x12\x14\n" +
+	"\x05kinds\x18\x01 \x03(\tR\x05kinds2\xd1\x03\n" +
 	"\x0eCatalogService\x123\n" +
 	"\x04List\x12\x14.writ.v1.ListRequest\x1a\x15.writ.v1.ListResponse\x126\n" +
 	"\x05Count\x12\x15.writ.v1.CountRequest\x1a\x16.writ.v1.CountResponse\x123\n" +
 	"\x04Show\x12\x14.writ.v1.ShowRequest\x1a\x15.writ.v1.ShowResponse\x128\n" +
-	"\x05Watch\x12\x15.writ.v1.WatchRequest\x1a\x16.writ.v1.WatchResponse0\x01B\x1bZ\x19writ/proto/writ/v1;writv1b\x06proto3"
+	"\x05Watch\x12\x15.writ.v1.WatchRequest\x1a\x16.writ.v1.WatchResponse0\x01\x12H\n" +
+	"\vReadJournal\x12\x1b.writ.v1.ReadJournalRequest\x1a\x1c.writ.v1.ReadJournalResponse\x12C\n" +
+	"\rGetProjection\x12\x1d.writ.v1.GetProjectionRequest\x1a\x13.writ.v1.Projection\x12T\n" +
+	"\x0fListProjections\x12\x1f.writ.v1.ListProjectionsRequest\x1a .writ.v1.ListProjectionsResponseB\x1bZ\x19writ/proto/writ/v1;writv1b\x06proto3"
 
 var (
 	file_writ_v1_catalog_proto_rawDescOnce sync.Once
@@ -1272,69 +1853,89 @@ func file_writ_v1_catalog_proto_rawDescGZIP() []byte {
 	return file_writ_v1_catalog_proto_rawDescData
 }
 
-var file_writ_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_writ_v1_catalog_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_writ_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_writ_v1_catalog_proto_goTypes = []any{
-	(*Selection)(nil),             // 0: writ.v1.Selection
-	(*Entity)(nil),                // 1: writ.v1.Entity
-	(*ListRequest)(nil),           // 2: writ.v1.ListRequest
-	(*ListResponse)(nil),          // 3: writ.v1.ListResponse
-	(*CountRequest)(nil),          // 4: writ.v1.CountRequest
-	(*CountResponse)(nil),         // 5: writ.v1.CountResponse
-	(*ShowRequest)(nil),           // 6: writ.v1.ShowRequest
-	(*ShowResponse)(nil),          // 7: writ.v1.ShowResponse
-	(*WatchRequest)(nil),          // 8: writ.v1.WatchRequest
-	(*WatchResponse)(nil),         // 9: writ.v1.WatchResponse
-	nil,                           // 10: writ.v1.ShowResponse.IndexesEntry
-	(*ShowResponse_Entry)(nil),    // 11: writ.v1.ShowResponse.Entry
-	(*ShowResponse_Command)(nil),  // 12: writ.v1.ShowResponse.Command
-	(*ShowResponse_Lane)(nil),     // 13: writ.v1.ShowResponse.Lane
-	(*ShowResponse_Timer)(nil),    // 14: writ.v1.ShowResponse.Timer
-	(*anypb.Any)(nil),             // 15: google.protobuf.Any
-	(Consistency)(0),              // 16: writ.v1.Consistency
-	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
-	(*EntityRef)(nil),             // 18: writ.v1.EntityRef
-	(*timestamppb.Timestamp)(nil), // 19: google.protobuf.Timestamp
-	(OutcomeResponse_State)(0),    // 20: writ.v1.OutcomeResponse.State
+	(Projection_State)(0),           // 0: writ.v1.Projection.State
+	(*Selection)(nil),               // 1: writ.v1.Selection
+	(*Entity)(nil),                  // 2: writ.v1.Entity
+	(*ListRequest)(nil),             // 3: writ.v1.ListRequest
+	(*ListResponse)(nil),            // 4: writ.v1.ListResponse
+	(*CountRequest)(nil),            // 5: writ.v1.CountRequest
+	(*CountResponse)(nil),           // 6: writ.v1.CountResponse
+	(*ShowRequest)(nil),             // 7: writ.v1.ShowRequest
+	(*ShowResponse)(nil),            // 8: writ.v1.ShowResponse
+	(*WatchRequest)(nil),            // 9: writ.v1.WatchRequest
+	(*WatchResponse)(nil),           // 10: writ.v1.WatchResponse
+	(*ReadJournalRequest)(nil),      // 11: writ.v1.ReadJournalRequest
+	(*ReadJournalResponse)(nil),     // 12: writ.v1.ReadJournalResponse
+	(*JournalEntry)(nil),            // 13: writ.v1.JournalEntry
+	(*GetProjectionRequest)(nil),    // 14: writ.v1.GetProjectionRequest
+	(*Projection)(nil),              // 15: writ.v1.Projection
+	(*ListProjectionsRequest)(nil),  // 16: writ.v1.ListProjectionsRequest
+	(*ListProjectionsResponse)(nil), // 17: writ.v1.ListProjectionsResponse
+	nil,                             // 18: writ.v1.ShowResponse.IndexesEntry
+	(*ShowResponse_Entry)(nil),      // 19: writ.v1.ShowResponse.Entry
+	(*ShowResponse_Command)(nil),    // 20: writ.v1.ShowResponse.Command
+	(*ShowResponse_Lane)(nil),       // 21: writ.v1.ShowResponse.Lane
+	(*ShowResponse_Timer)(nil),      // 22: writ.v1.ShowResponse.Timer
+	(*anypb.Any)(nil),               // 23: google.protobuf.Any
+	(Consistency)(0),                // 24: writ.v1.Consistency
+	(*durationpb.Duration)(nil),     // 25: google.protobuf.Duration
+	(*EntityRef)(nil),               // 26: writ.v1.EntityRef
+	(*timestamppb.Timestamp)(nil),   // 27: google.protobuf.Timestamp
+	(OutcomeResponse_State)(0),      // 28: writ.v1.OutcomeResponse.State
 }
 var file_writ_v1_catalog_proto_depIdxs = []int32{
-	15, // 0: writ.v1.Entity.state:type_name -> google.protobuf.Any
-	0,  // 1: writ.v1.ListRequest.selection:type_name -> writ.v1.Selection
-	16, // 2: writ.v1.ListRequest.consistency:type_name -> writ.v1.Consistency
-	1,  // 3: writ.v1.ListResponse.entities:type_name -> writ.v1.Entity
-	17, // 4: writ.v1.ListResponse.age:type_name -> google.protobuf.Duration
-	0,  // 5: writ.v1.CountRequest.selection:type_name -> writ.v1.Selection
-	16, // 6: writ.v1.CountRequest.consistency:type_name -> writ.v1.Consistency
-	17, // 7: writ.v1.CountResponse.age:type_name -> google.protobuf.Duration
-	18, // 8: writ.v1.ShowRequest.entity:type_name -> writ.v1.EntityRef
-	16, // 9: writ.v1.ShowRequest.consistency:type_name -> writ.v1.Consistency
-	1,  // 10: writ.v1.ShowResponse.entity:type_name -> writ.v1.Entity
-	10, // 11: writ.v1.ShowResponse.indexes:type_name -> writ.v1.ShowResponse.IndexesEntry
-	12, // 12: writ.v1.ShowResponse.commands:type_name -> writ.v1.ShowResponse.Command
-	13, // 13: writ.v1.ShowResponse.outgoing:type_name -> writ.v1.ShowResponse.Lane
-	13, // 14: writ.v1.ShowResponse.incoming:type_name -> writ.v1.ShowResponse.Lane
-	14, // 15: writ.v1.ShowResponse.timers:type_name -> writ.v1.ShowResponse.Timer
-	17, // 16: writ.v1.ShowResponse.age:type_name -> google.protobuf.Duration
-	11, // 17: writ.v1.ShowResponse.entries:type_name -> writ.v1.ShowResponse.Entry
-	1,  // 18: writ.v1.WatchResponse.entities:type_name -> writ.v1.Entity
-	15, // 19: writ.v1.ShowResponse.Entry.value:type_name -> google.protobuf.Any
-	19, // 20: writ.v1.ShowResponse.Command.accepted_at:type_name -> google.protobuf.Timestamp
-	20, // 21: writ.v1.ShowResponse.Command.state:type_name -> writ.v1.OutcomeResponse.State
-	18, // 22: writ.v1.ShowResponse.Lane.entity:type_name -> writ.v1.EntityRef
-	19, // 23: writ.v1.ShowResponse.Timer.due:type_name -> google.protobuf.Timestamp
-	17, // 24: writ.v1.ShowResponse.Timer.every:type_name -> google.protobuf.Duration
-	2,  // 25: writ.v1.CatalogService.List:input_type -> writ.v1.ListRequest
-	4,  // 26: writ.v1.CatalogService.Count:input_type -> writ.v1.CountRequest
-	6,  // 27: writ.v1.CatalogService.Show:input_type -> writ.v1.ShowRequest
-	8,  // 28: writ.v1.CatalogService.Watch:input_type -> writ.v1.WatchRequest
-	3,  // 29: writ.v1.CatalogService.List:output_type -> writ.v1.ListResponse
-	5,  // 30: writ.v1.CatalogService.Count:output_type -> writ.v1.CountResponse
-	7,  // 31: writ.v1.CatalogService.Show:output_type -> writ.v1.ShowResponse
-	9,  // 32: writ.v1.CatalogService.Watch:output_type -> writ.v1.WatchResponse
-	29, // [29:33] is the sub-list for method output_type
-	25, // [25:29] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	23, // 0: writ.v1.Entity.state:type_name -> google.protobuf.Any
+	1,  // 1: writ.v1.ListRequest.selection:type_name -> writ.v1.Selection
+	24, // 2: writ.v1.ListRequest.consistency:type_name -> writ.v1.Consistency
+	2,  // 3: writ.v1.ListResponse.entities:type_name -> writ.v1.Entity
+	25, // 4: writ.v1.ListResponse.age:type_name -> google.protobuf.Duration
+	1,  // 5: writ.v1.CountRequest.selection:type_name -> writ.v1.Selection
+	24, // 6: writ.v1.CountRequest.consistency:type_name -> writ.v1.Consistency
+	25, // 7: writ.v1.CountResponse.age:type_name -> google.protobuf.Duration
+	26, // 8: writ.v1.ShowRequest.entity:type_name -> writ.v1.EntityRef
+	24, // 9: writ.v1.ShowRequest.consistency:type_name -> writ.v1.Consistency
+	2,  // 10: writ.v1.ShowResponse.entity:type_name -> writ.v1.Entity
+	18, // 11: writ.v1.ShowResponse.indexes:type_name -> writ.v1.ShowResponse.IndexesEntry
+	20, // 12: writ.v1.ShowResponse.commands:type_name -> writ.v1.ShowResponse.Command
+	21, // 13: writ.v1.ShowResponse.outgoing:type_name -> writ.v1.ShowResponse.Lane
+	21, // 14: writ.v1.ShowResponse.incoming:type_name -> writ.v1.ShowResponse.Lane
+	22, // 15: writ.v1.ShowResponse.timers:type_name -> writ.v1.ShowResponse.Timer
+	25, // 16: writ.v1.ShowResponse.age:type_name -> google.protobuf.Duration
+	19, // 17: writ.v1.ShowResponse.entries:type_name -> writ.v1.ShowResponse.Entry
+	2,  // 18: writ.v1.WatchResponse.entities:type_name -> writ.v1.Entity
+	26, // 19: writ.v1.ReadJournalRequest.entity:type_name -> writ.v1.EntityRef
+	13, // 20: writ.v1.ReadJournalResponse.entries:type_name -> writ.v1.JournalEntry
+	27, // 21: writ.v1.JournalEntry.time:type_name -> google.protobuf.Timestamp
+	23, // 22: writ.v1.JournalEntry.event:type_name -> google.protobuf.Any
+	0,  // 23: writ.v1.Projection.state:type_name -> writ.v1.Projection.State
+	23, // 24: writ.v1.ShowResponse.Entry.value:type_name -> google.protobuf.Any
+	27, // 25: writ.v1.ShowResponse.Command.accepted_at:type_name -> google.protobuf.Timestamp
+	28, // 26: writ.v1.ShowResponse.Command.state:type_name -> writ.v1.OutcomeResponse.State
+	26, // 27: writ.v1.ShowResponse.Lane.entity:type_name -> writ.v1.EntityRef
+	27, // 28: writ.v1.ShowResponse.Timer.due:type_name -> google.protobuf.Timestamp
+	25, // 29: writ.v1.ShowResponse.Timer.every:type_name -> google.protobuf.Duration
+	3,  // 30: writ.v1.CatalogService.List:input_type -> writ.v1.ListRequest
+	5,  // 31: writ.v1.CatalogService.Count:input_type -> writ.v1.CountRequest
+	7,  // 32: writ.v1.CatalogService.Show:input_type -> writ.v1.ShowRequest
+	9,  // 33: writ.v1.CatalogService.Watch:input_type -> writ.v1.WatchRequest
+	11, // 34: writ.v1.CatalogService.ReadJournal:input_type -> writ.v1.ReadJournalRequest
+	14, // 35: writ.v1.CatalogService.GetProjection:input_type -> writ.v1.GetProjectionRequest
+	16, // 36: writ.v1.CatalogService.ListProjections:input_type -> writ.v1.ListProjectionsRequest
+	4,  // 37: writ.v1.CatalogService.List:output_type -> writ.v1.ListResponse
+	6,  // 38: writ.v1.CatalogService.Count:output_type -> writ.v1.CountResponse
+	8,  // 39: writ.v1.CatalogService.Show:output_type -> writ.v1.ShowResponse
+	10, // 40: writ.v1.CatalogService.Watch:output_type -> writ.v1.WatchResponse
+	12, // 41: writ.v1.CatalogService.ReadJournal:output_type -> writ.v1.ReadJournalResponse
+	15, // 42: writ.v1.CatalogService.GetProjection:output_type -> writ.v1.Projection
+	17, // 43: writ.v1.CatalogService.ListProjections:output_type -> writ.v1.ListProjectionsResponse
+	37, // [37:44] is the sub-list for method output_type
+	30, // [30:37] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_writ_v1_catalog_proto_init() }
@@ -1349,13 +1950,14 @@ func file_writ_v1_catalog_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_v1_catalog_proto_rawDesc), len(file_writ_v1_catalog_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   15,
+			NumEnums:      1,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_writ_v1_catalog_proto_goTypes,
 		DependencyIndexes: file_writ_v1_catalog_proto_depIdxs,
+		EnumInfos:         file_writ_v1_catalog_proto_enumTypes,
 		MessageInfos:      file_writ_v1_catalog_proto_msgTypes,
 	}.Build()
 	File_writ_v1_catalog_proto = out.File

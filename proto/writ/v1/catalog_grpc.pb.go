@@ -21,10 +21,13 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	CatalogService_List_FullMethodName  = "/writ.v1.CatalogService/List"
-	CatalogService_Count_FullMethodName = "/writ.v1.CatalogService/Count"
-	CatalogService_Show_FullMethodName  = "/writ.v1.CatalogService/Show"
-	CatalogService_Watch_FullMethodName = "/writ.v1.CatalogService/Watch"
+	CatalogService_List_FullMethodName            = "/writ.v1.CatalogService/List"
+	CatalogService_Count_FullMethodName           = "/writ.v1.CatalogService/Count"
+	CatalogService_Show_FullMethodName            = "/writ.v1.CatalogService/Show"
+	CatalogService_Watch_FullMethodName           = "/writ.v1.CatalogService/Watch"
+	CatalogService_ReadJournal_FullMethodName     = "/writ.v1.CatalogService/ReadJournal"
+	CatalogService_GetProjection_FullMethodName   = "/writ.v1.CatalogService/GetProjection"
+	CatalogService_ListProjections_FullMethodName = "/writ.v1.CatalogService/ListProjections"
 )
 
 // CatalogServiceClient is the client API for CatalogService service.
@@ -45,6 +48,14 @@ type CatalogServiceClient interface {
 	// may be skipped and a state may be repeated, but an older state never
 	// follows a newer one.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
+	// ReadJournal returns consecutive entries of one entity's journal. It fails
+	// with EXPIRED rather than skip entries that have been removed.
+	ReadJournal(ctx context.Context, in *ReadJournalRequest, opts ...grpc.CallOption) (*ReadJournalResponse, error)
+	// GetProjection tells which revision of a read model serves, and how far a
+	// rebuild has come.
+	GetProjection(ctx context.Context, in *GetProjectionRequest, opts ...grpc.CallOption) (*Projection, error)
+	// ListProjections names the read models that the caller may read.
+	ListProjections(ctx context.Context, in *ListProjectionsRequest, opts ...grpc.CallOption) (*ListProjectionsResponse, error)
 }
 
 type catalogServiceClient struct {
@@ -104,6 +115,36 @@ func (c *catalogServiceClient) Watch(ctx context.Context, in *WatchRequest, opts
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type CatalogService_WatchClient = grpc.ServerStreamingClient[WatchResponse]
 
+func (c *catalogServiceClient) ReadJournal(ctx context.Context, in *ReadJournalRequest, opts ...grpc.CallOption) (*ReadJournalResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReadJournalResponse)
+	err := c.cc.Invoke(ctx, CatalogService_ReadJournal_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *catalogServiceClient) GetProjection(ctx context.Context, in *GetProjectionRequest, opts ...grpc.CallOption) (*Projection, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Projection)
+	err := c.cc.Invoke(ctx, CatalogService_GetProjection_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *catalogServiceClient) ListProjections(ctx context.Context, in *ListProjectionsRequest, opts ...grpc.CallOption) (*ListProjectionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListProjectionsResponse)
+	err := c.cc.Invoke(ctx, CatalogService_ListProjections_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // CatalogServiceServer is the server API for CatalogService service.
 // All implementations must embed UnimplementedCatalogServiceServer
 // for forward compatibility.
@@ -122,6 +163,14 @@ type CatalogServiceServer interface {
 	// may be skipped and a state may be repeated, but an older state never
 	// follows a newer one.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
+	// ReadJournal returns consecutive entries of one entity's journal. It fails
+	// with EXPIRED rather than skip entries that have been removed.
+	ReadJournal(context.Context, *ReadJournalRequest) (*ReadJournalResponse, error)
+	// GetProjection tells which revision of a read model serves, and how far a
+	// rebuild has come.
+	GetProjection(context.Context, *GetProjectionRequest) (*Projection, error)
+	// ListProjections names the read models that the caller may read.
+	ListProjections(context.Context, *ListProjectionsRequest) (*ListProjectionsResponse, error)
 	mustEmbedUnimplementedCatalogServiceServer()
 }
 
@@ -143,6 +192,15 @@ func (UnimplementedCatalogServiceServer) Show(context.Context, *ShowRequest) (*S
 }
 func (UnimplementedCatalogServiceServer) Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error {
 	return status.Error(codes.Unimplemented, "method Watch not implemented")
+}
+func (UnimplementedCatalogServiceServer) ReadJournal(context.Context, *ReadJournalRequest) (*ReadJournalResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReadJournal not implemented")
+}
+func (UnimplementedCatalogServiceServer) GetProjection(context.Context, *GetProjectionRequest) (*Projection, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetProjection not implemented")
+}
+func (UnimplementedCatalogServiceServer) ListProjections(context.Context, *ListProjectionsRequest) (*ListProjectionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListProjections not implemented")
 }
 func (UnimplementedCatalogServiceServer) mustEmbedUnimplementedCatalogServiceServer() {}
 func (UnimplementedCatalogServiceServer) testEmbeddedByValue()                        {}
@@ -230,6 +288,60 @@ func _CatalogService_Watch_Handler(srv interface{}, stream grpc.ServerStream) er
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type CatalogService_WatchServer = grpc.ServerStreamingServer[WatchResponse]
 
+func _CatalogService_ReadJournal_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReadJournalRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CatalogServiceServer).ReadJournal(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CatalogService_ReadJournal_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CatalogServiceServer).ReadJournal(ctx, req.(*ReadJournalRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CatalogService_GetProjection_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetProjectionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CatalogServiceServer).GetProjection(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CatalogService_GetProjection_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CatalogServiceServer).GetProjection(ctx, req.(*GetProjectionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CatalogService_ListProjections_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListProjectionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CatalogServiceServer).ListProjections(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CatalogService_ListProjections_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CatalogServiceServer).ListProjections(ctx, req.(*ListProjectionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // CatalogService_ServiceDesc is the grpc.ServiceDesc for CatalogService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -248,6 +360,18 @@ var CatalogService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Show",
 			Handler:    _CatalogService_Show_Handler,
+		},
+		{
+			MethodName: "ReadJournal",
+			Handler:    _CatalogService_ReadJournal_Handler,
+		},
+		{
+			MethodName: "GetProjection",
+			Handler:    _CatalogService_GetProjection_Handler,
+		},
+		{
+			MethodName: "ListProjections",
+			Handler:    _CatalogService_ListProjections_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -9,8 +9,9 @@ import {effects, lane} from "./effects.js";
 import {entities, entity} from "./entities.js";
 import {explain} from "./explain.js";
 import {badge, entityView, failure, field, fill, form, go, h, heading, href, notify, when} from "./parts.js";
+import {projections} from "./projections.js";
 
-const views = new Map(Object.entries({overview, activity, shards, network, entities, entity, explain, effects, lane, orders}));
+const views = new Map(Object.entries({overview, activity, shards, network, entities, entity, projections, explain, effects, lane, orders}));
 const [header, main, footer, dialog] = ["header", "main", "footer", "dialog"].map((name) => document.querySelector(name));
 const pause = 5000;
 

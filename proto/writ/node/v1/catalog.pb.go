@@ -39,6 +39,8 @@ type SearchRequest struct {
 	//	*SearchRequest_Show
 	//	*SearchRequest_Changes
 	//	*SearchRequest_Usage
+	//	*SearchRequest_Journal
+	//	*SearchRequest_Projection
 	Call          isSearchRequest_Call `protobuf_oneof:"call"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -145,6 +147,24 @@ func (x *SearchRequest) GetUsage() *UsagePlace {
 	return nil
 }
 
+func (x *SearchRequest) GetJournal() *v1.ReadJournalRequest {
+	if x != nil {
+		if x, ok := x.Call.(*SearchRequest_Journal); ok {
+			return x.Journal
+		}
+	}
+	return nil
+}
+
+func (x *SearchRequest) GetProjection() *v1.GetProjectionRequest {
+	if x != nil {
+		if x, ok := x.Call.(*SearchRequest_Projection); ok {
+			return x.Projection
+		}
+	}
+	return nil
+}
+
 type isSearchRequest_Call interface {
 	isSearchRequest_Call()
 }
@@ -165,6 +185,14 @@ type SearchRequest_Usage struct {
 	Usage *UsagePlace `protobuf:"bytes,8,opt,name=usage,proto3,oneof"`
 }
 
+type SearchRequest_Journal struct {
+	Journal *v1.ReadJournalRequest `protobuf:"bytes,30,opt,name=journal,proto3,oneof"`
+}
+
+type SearchRequest_Projection struct {
+	Projection *v1.GetProjectionRequest `protobuf:"bytes,31,opt,name=projection,proto3,oneof"`
+}
+
 func (*SearchRequest_List) isSearchRequest_Call() {}
 
 func (*SearchRequest_Show) isSearchRequest_Call() {}
@@ -172,6 +200,10 @@ func (*SearchRequest_Show) isSearchRequest_Call() {}
 func (*SearchRequest_Changes) isSearchRequest_Call() {}
 
 func (*SearchRequest_Usage) isSearchRequest_Call() {}
+
+func (*SearchRequest_Journal) isSearchRequest_Call() {}
+
+func (*SearchRequest_Projection) isSearchRequest_Call() {}
 
 // UsagePlace is how far a shard's storage has been counted; empty at the start.
 type UsagePlace struct {
@@ -674,13 +706,15 @@ type SearchResponse struct {
 	// Where to continue; unset at the end.
 	Last *ListPlace `protobuf:"bytes,3,opt,name=last,proto3" json:"last,omitempty"`
 	// Entities that the index lacks, and those of them for which its function has failed.
-	Unindexed     uint64           `protobuf:"varint,4,opt,name=unindexed,proto3" json:"unindexed,omitempty"`
-	Failed        uint64           `protobuf:"varint,5,opt,name=failed,proto3" json:"failed,omitempty"`
-	AgeNanos      int64            `protobuf:"varint,6,opt,name=age_nanos,json=ageNanos,proto3" json:"age_nanos,omitempty"`
-	Show          *v1.ShowResponse `protobuf:"bytes,7,opt,name=show,proto3" json:"show,omitempty"`
-	Place         *ChangePlace     `protobuf:"bytes,8,opt,name=place,proto3" json:"place,omitempty"`
-	CaughtUp      bool             `protobuf:"varint,9,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`
-	Usage         *SearchUsage     `protobuf:"bytes,10,opt,name=usage,proto3" json:"usage,omitempty"`
+	Unindexed     uint64                  `protobuf:"varint,4,opt,name=unindexed,proto3" json:"unindexed,omitempty"`
+	Failed        uint64                  `protobuf:"varint,5,opt,name=failed,proto3" json:"failed,omitempty"`
+	AgeNanos      int64                   `protobuf:"varint,6,opt,name=age_nanos,json=ageNanos,proto3" json:"age_nanos,omitempty"`
+	Show          *v1.ShowResponse        `protobuf:"bytes,7,opt,name=show,proto3" json:"show,omitempty"`
+	Place         *ChangePlace            `protobuf:"bytes,8,opt,name=place,proto3" json:"place,omitempty"`
+	CaughtUp      bool                    `protobuf:"varint,9,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`
+	Usage         *SearchUsage            `protobuf:"bytes,10,opt,name=usage,proto3" json:"usage,omitempty"`
+	Journal       *v1.ReadJournalResponse `protobuf:"bytes,30,opt,name=journal,proto3" json:"journal,omitempty"`
+	Projection    *ProjectionPart         `protobuf:"bytes,31,opt,name=projection,proto3" json:"projection,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -785,11 +819,108 @@ func (x *SearchResponse) GetUsage() *SearchUsage {
 	return nil
 }
 
+func (x *SearchResponse) GetJournal() *v1.ReadJournalResponse {
+	if x != nil {
+		return x.Journal
+	}
+	return nil
+}
+
+func (x *SearchResponse) GetProjection() *ProjectionPart {
+	if x != nil {
+		return x.Projection
+	}
+	return nil
+}
+
+// ProjectionPart is one shard's part of a read model's status.
+type ProjectionPart struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The newest revision in the leader's binary; 0 if it has none.
+	Revision uint32 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	Entities uint64 `protobuf:"varint,2,opt,name=entities,proto3" json:"entities,omitempty"`
+	// Entities with entries that this revision has not folded, or that are not
+	// indexed yet.
+	Behind uint64 `protobuf:"varint,3,opt,name=behind,proto3" json:"behind,omitempty"`
+	// The read model's entities, by the revision that they show. Those with
+	// garbage count as 0.
+	Shown map[uint32]uint64 `protobuf:"bytes,4,rep,name=shown,proto3" json:"shown,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Why an entity or a lane cannot get on.
+	Problem       string `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProjectionPart) Reset() {
+	*x = ProjectionPart{}
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProjectionPart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProjectionPart) ProtoMessage() {}
+
+func (x *ProjectionPart) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProjectionPart.ProtoReflect.Descriptor instead.
+func (*ProjectionPart) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ProjectionPart) GetRevision() uint32 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *ProjectionPart) GetEntities() uint64 {
+	if x != nil {
+		return x.Entities
+	}
+	return 0
+}
+
+func (x *ProjectionPart) GetBehind() uint64 {
+	if x != nil {
+		return x.Behind
+	}
+	return 0
+}
+
+func (x *ProjectionPart) GetShown() map[uint32]uint64 {
+	if x != nil {
+		return x.Shown
+	}
+	return nil
+}
+
+func (x *ProjectionPart) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
 var File_writ_node_v1_catalog_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\n" +
-	"\x1awrit/node/v1/catalog.proto\x12\fwrit.node.v1\x1a\x1awrit/node/v1/tenants.proto\x1a\x15writ/v1/catalog.proto\"\xc3\x02\n" +
+	"\x1awrit/node/v1/catalog.proto\x12\fwrit.node.v1\x1a\x1awrit/node/v1/tenants.proto\x1a\x15writ/v1/catalog.proto\"\xbd\x03\n" +
 	"\rSearchRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -799,7 +930,11 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\x04list\x18\x05 \x01(\v2\x18.writ.node.v1.SearchListH\x00R\x04list\x12*\n" +
 	"\x04show\x18\x06 \x01(\v2\x14.writ.v1.ShowRequestH\x00R\x04show\x127\n" +
 	"\achanges\x18\a \x01(\v2\x1b.writ.node.v1.SearchChangesH\x00R\achanges\x120\n" +
-	"\x05usage\x18\b \x01(\v2\x18.writ.node.v1.UsagePlaceH\x00R\x05usageB\x06\n" +
+	"\x05usage\x18\b \x01(\v2\x18.writ.node.v1.UsagePlaceH\x00R\x05usage\x127\n" +
+	"\ajournal\x18\x1e \x01(\v2\x1b.writ.v1.ReadJournalRequestH\x00R\ajournal\x12?\n" +
+	"\n" +
+	"projection\x18\x1f \x01(\v2\x1d.writ.v1.GetProjectionRequestH\x00R\n" +
+	"projectionB\x06\n" +
 	"\x04call\"^\n" +
 	"\n" +
 	"UsagePlace\x12\x16\n" +
@@ -840,7 +975,7 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\fChangeCursor\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x121\n" +
-	"\x06shards\x18\x02 \x03(\v2\x19.writ.node.v1.ChangePlaceR\x06shards\"\xfd\x02\n" +
+	"\x06shards\x18\x02 \x03(\v2\x19.writ.node.v1.ChangePlaceR\x06shards\"\xf3\x03\n" +
 	"\x0eSearchResponse\x12+\n" +
 	"\bentities\x18\x01 \x03(\v2\x0f.writ.v1.EntityR\bentities\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12+\n" +
@@ -852,7 +987,21 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\x05place\x18\b \x01(\v2\x19.writ.node.v1.ChangePlaceR\x05place\x12\x1b\n" +
 	"\tcaught_up\x18\t \x01(\bR\bcaughtUp\x12/\n" +
 	"\x05usage\x18\n" +
-	" \x01(\v2\x19.writ.node.v1.SearchUsageR\x05usageB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
+	" \x01(\v2\x19.writ.node.v1.SearchUsageR\x05usage\x126\n" +
+	"\ajournal\x18\x1e \x01(\v2\x1c.writ.v1.ReadJournalResponseR\ajournal\x12<\n" +
+	"\n" +
+	"projection\x18\x1f \x01(\v2\x1c.writ.node.v1.ProjectionPartR\n" +
+	"projection\"\xf3\x01\n" +
+	"\x0eProjectionPart\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\rR\brevision\x12\x1a\n" +
+	"\bentities\x18\x02 \x01(\x04R\bentities\x12\x16\n" +
+	"\x06behind\x18\x03 \x01(\x04R\x06behind\x12=\n" +
+	"\x05shown\x18\x04 \x03(\v2'.writ.node.v1.ProjectionPart.ShownEntryR\x05shown\x12\x18\n" +
+	"\aproblem\x18\x05 \x01(\tR\aproblem\x1a8\n" +
+	"\n" +
+	"ShownEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01B Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
 
 var (
 	file_writ_node_v1_catalog_proto_rawDescOnce sync.Once
@@ -866,46 +1015,56 @@ func file_writ_node_v1_catalog_proto_rawDescGZIP() []byte {
 	return file_writ_node_v1_catalog_proto_rawDescData
 }
 
-var file_writ_node_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_writ_node_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_writ_node_v1_catalog_proto_goTypes = []any{
-	(*SearchRequest)(nil),   // 0: writ.node.v1.SearchRequest
-	(*UsagePlace)(nil),      // 1: writ.node.v1.UsagePlace
-	(*SearchUsage)(nil),     // 2: writ.node.v1.SearchUsage
-	(*SearchList)(nil),      // 3: writ.node.v1.SearchList
-	(*ListPlace)(nil),       // 4: writ.node.v1.ListPlace
-	(*SearchChanges)(nil),   // 5: writ.node.v1.SearchChanges
-	(*ChangePlace)(nil),     // 6: writ.node.v1.ChangePlace
-	(*ChangeCursor)(nil),    // 7: writ.node.v1.ChangeCursor
-	(*SearchResponse)(nil),  // 8: writ.node.v1.SearchResponse
-	nil,                     // 9: writ.node.v1.SearchUsage.TenantsEntry
-	(*v1.ShowRequest)(nil),  // 10: writ.v1.ShowRequest
-	(*v1.Selection)(nil),    // 11: writ.v1.Selection
-	(*v1.Entity)(nil),       // 12: writ.v1.Entity
-	(*v1.ShowResponse)(nil), // 13: writ.v1.ShowResponse
-	(*TenantStorage)(nil),   // 14: writ.node.v1.TenantStorage
+	(*SearchRequest)(nil),           // 0: writ.node.v1.SearchRequest
+	(*UsagePlace)(nil),              // 1: writ.node.v1.UsagePlace
+	(*SearchUsage)(nil),             // 2: writ.node.v1.SearchUsage
+	(*SearchList)(nil),              // 3: writ.node.v1.SearchList
+	(*ListPlace)(nil),               // 4: writ.node.v1.ListPlace
+	(*SearchChanges)(nil),           // 5: writ.node.v1.SearchChanges
+	(*ChangePlace)(nil),             // 6: writ.node.v1.ChangePlace
+	(*ChangeCursor)(nil),            // 7: writ.node.v1.ChangeCursor
+	(*SearchResponse)(nil),          // 8: writ.node.v1.SearchResponse
+	(*ProjectionPart)(nil),          // 9: writ.node.v1.ProjectionPart
+	nil,                             // 10: writ.node.v1.SearchUsage.TenantsEntry
+	nil,                             // 11: writ.node.v1.ProjectionPart.ShownEntry
+	(*v1.ShowRequest)(nil),          // 12: writ.v1.ShowRequest
+	(*v1.ReadJournalRequest)(nil),   // 13: writ.v1.ReadJournalRequest
+	(*v1.GetProjectionRequest)(nil), // 14: writ.v1.GetProjectionRequest
+	(*v1.Selection)(nil),            // 15: writ.v1.Selection
+	(*v1.Entity)(nil),               // 16: writ.v1.Entity
+	(*v1.ShowResponse)(nil),         // 17: writ.v1.ShowResponse
+	(*v1.ReadJournalResponse)(nil),  // 18: writ.v1.ReadJournalResponse
+	(*TenantStorage)(nil),           // 19: writ.node.v1.TenantStorage
 }
 var file_writ_node_v1_catalog_proto_depIdxs = []int32{
 	3,  // 0: writ.node.v1.SearchRequest.list:type_name -> writ.node.v1.SearchList
-	10, // 1: writ.node.v1.SearchRequest.show:type_name -> writ.v1.ShowRequest
+	12, // 1: writ.node.v1.SearchRequest.show:type_name -> writ.v1.ShowRequest
 	5,  // 2: writ.node.v1.SearchRequest.changes:type_name -> writ.node.v1.SearchChanges
 	1,  // 3: writ.node.v1.SearchRequest.usage:type_name -> writ.node.v1.UsagePlace
-	9,  // 4: writ.node.v1.SearchUsage.tenants:type_name -> writ.node.v1.SearchUsage.TenantsEntry
-	1,  // 5: writ.node.v1.SearchUsage.next:type_name -> writ.node.v1.UsagePlace
-	11, // 6: writ.node.v1.SearchList.selection:type_name -> writ.v1.Selection
-	4,  // 7: writ.node.v1.SearchList.after:type_name -> writ.node.v1.ListPlace
-	6,  // 8: writ.node.v1.SearchChanges.place:type_name -> writ.node.v1.ChangePlace
-	6,  // 9: writ.node.v1.ChangeCursor.shards:type_name -> writ.node.v1.ChangePlace
-	12, // 10: writ.node.v1.SearchResponse.entities:type_name -> writ.v1.Entity
-	4,  // 11: writ.node.v1.SearchResponse.last:type_name -> writ.node.v1.ListPlace
-	13, // 12: writ.node.v1.SearchResponse.show:type_name -> writ.v1.ShowResponse
-	6,  // 13: writ.node.v1.SearchResponse.place:type_name -> writ.node.v1.ChangePlace
-	2,  // 14: writ.node.v1.SearchResponse.usage:type_name -> writ.node.v1.SearchUsage
-	14, // 15: writ.node.v1.SearchUsage.TenantsEntry.value:type_name -> writ.node.v1.TenantStorage
-	16, // [16:16] is the sub-list for method output_type
-	16, // [16:16] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	13, // 4: writ.node.v1.SearchRequest.journal:type_name -> writ.v1.ReadJournalRequest
+	14, // 5: writ.node.v1.SearchRequest.projection:type_name -> writ.v1.GetProjectionRequest
+	10, // 6: writ.node.v1.SearchUsage.tenants:type_name -> writ.node.v1.SearchUsage.TenantsEntry
+	1,  // 7: writ.node.v1.SearchUsage.next:type_name -> writ.node.v1.UsagePlace
+	15, // 8: writ.node.v1.SearchList.selection:type_name -> writ.v1.Selection
+	4,  // 9: writ.node.v1.SearchList.after:type_name -> writ.node.v1.ListPlace
+	6,  // 10: writ.node.v1.SearchChanges.place:type_name -> writ.node.v1.ChangePlace
+	6,  // 11: writ.node.v1.ChangeCursor.shards:type_name -> writ.node.v1.ChangePlace
+	16, // 12: writ.node.v1.SearchResponse.entities:type_name -> writ.v1.Entity
+	4,  // 13: writ.node.v1.SearchResponse.last:type_name -> writ.node.v1.ListPlace
+	17, // 14: writ.node.v1.SearchResponse.show:type_name -> writ.v1.ShowResponse
+	6,  // 15: writ.node.v1.SearchResponse.place:type_name -> writ.node.v1.ChangePlace
+	2,  // 16: writ.node.v1.SearchResponse.usage:type_name -> writ.node.v1.SearchUsage
+	18, // 17: writ.node.v1.SearchResponse.journal:type_name -> writ.v1.ReadJournalResponse
+	9,  // 18: writ.node.v1.SearchResponse.projection:type_name -> writ.node.v1.ProjectionPart
+	11, // 19: writ.node.v1.ProjectionPart.shown:type_name -> writ.node.v1.ProjectionPart.ShownEntry
+	19, // 20: writ.node.v1.SearchUsage.TenantsEntry.value:type_name -> writ.node.v1.TenantStorage
+	21, // [21:21] is the sub-list for method output_type
+	21, // [21:21] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_catalog_proto_init() }
@@ -919,6 +1078,8 @@ func file_writ_node_v1_catalog_proto_init() {
 		(*SearchRequest_Show)(nil),
 		(*SearchRequest_Changes)(nil),
 		(*SearchRequest_Usage)(nil),
+		(*SearchRequest_Journal)(nil),
+		(*SearchRequest_Projection)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -926,7 +1087,7 @@ func file_writ_node_v1_catalog_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_catalog_proto_rawDesc), len(file_writ_node_v1_catalog_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,167 @@
+package entity
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+const (
+	maxJournals  = 16
+	maxRetention = 100 * 365 * 24 * time.Hour
+)
+
+// Journal declares that each entity of a kind with state S keeps a history of events E. Clients
+// read it with client.ReadJournal, and [Project] folds it into read models. For events of
+// several types, give E a oneof.
+type Journal[S, E proto.Message] struct {
+	declared[S]
+	name string
+}
+
+// NewJournal declares a journal. Its name has the same format as a kind's.
+func NewJournal[E, S proto.Message](kind Name[S], name string) Journal[S, E] {
+	return Journal[S, E]{declared[S]{kind}, name}
+}
+
+// Name is the journal's name within its kind.
+func (j Journal[S, E]) Name() string { return j.name }
+
+// Keep adds the journal to its kind. Without options, entries are kept until the entity is
+// deleted.
+func (j Journal[S, E]) Keep(k *Kind[S], options ...JournalOption) {
+	d := k.def
+	if d.registered.Load() {
+		panic(fmt.Sprintf("entity: journal %q is defined after kind %q was registered: define all of a kind before NewRegistry", j.name, d.name))
+	}
+	var zero E
+	j.belongs(k, zero)
+	kept := &KeptJournal{Name: j.name, Type: messageType(zero)}
+	switch {
+	case !validKindName(j.name):
+		d.wrong("the name of journal %q must be 1 to 64 letters, digits, '-', '_' or '.'", j.name)
+	case d.Journal(j.name) != nil:
+		d.wrong("journal %q is kept twice", j.name)
+	case !linked(kept.Type):
+		d.wrong("the event of journal %q must be a generated message that is linked into the program", j.name)
+	case len(d.journals) == maxJournals:
+		d.wrong("journal %q exceeds the limit: a kind has at most %d", j.name, maxJournals)
+	case slices.ContainsFunc(options, func(o JournalOption) bool { return o == nil }):
+		d.wrong("an option of journal %q is nil", j.name)
+	default:
+		for _, o := range options {
+			if err := o(kept); err != nil {
+				d.wrong("journal %q: %w", j.name, err)
+			}
+		}
+		d.journals = append(d.journals, kept)
+	}
+}
+
+// JournalOption sets a journal's retention. With several, an entry is removed as soon as one of
+// them allows it.
+type JournalOption func(*KeptJournal) error
+
+// RetainFor removes entries that are older than age. They are removed in the background, a 24th
+// of the age at a time.
+func RetainFor(age time.Duration) JournalOption {
+	return func(j *KeptJournal) error {
+		if j.MaxAge = age; age < time.Second || age > maxRetention {
+			return fmt.Errorf("RetainFor is %v: it must be between 1s and 100 years", age)
+		}
+		return nil
+	}
+}
+
+// RetainLast removes all but the latest n entries of each entity.
+func RetainLast(n int) JournalOption {
+	return func(j *KeptJournal) error {
+		if n < 1 {
+			return fmt.Errorf("RetainLast is %d: it must be at least 1", n)
+		}
+		j.MaxEntries = uint64(n)
+		return nil
+	}
+}
+
+// Append adds the event, as it is now, to the entity's journal. The entry commits with the state
+// or is dropped with it.
+func (j Journal[S, E]) Append(c *Context, event E) {
+	if any(event) == nil || !event.ProtoReflect().IsValid() {
+		c.fail(fmt.Errorf("journal %s: the event is nil", j.name))
+	}
+	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(event)
+	if err != nil {
+		c.fail(fmt.Errorf("journal %s: %w", j.name, err))
+	}
+	c.journaled = append(c.journaled, JournalChange{Kind: j.Kind(), Journal: j.name, Type: string(proto.MessageName(event)), Data: data})
+}
+
+// Clear has all entries so far removed in the background. Later entries continue the numbering.
+// Use it before you delete an entity that has more entries than one deletion may remove.
+func (j Journal[S, E]) Clear(c *Context) {
+	c.journaled = append(c.journaled, JournalChange{Kind: j.Kind(), Journal: j.name})
+}
+
+// JournalEntry is an event in the journal of one entity.
+type JournalEntry[E proto.Message] struct {
+	// ID is the entity's id.
+	ID string
+	// Sequence counts the journal's entries from 1, without gaps.
+	Sequence uint64
+	// Time is the [Context.Time] of the handler that appended the entry.
+	Time  time.Time
+	Event E
+}
+
+// KeptJournal is for the runtime: a journal without its Go types.
+type KeptJournal struct {
+	Name string
+	Type protoreflect.MessageType
+	// The retention. 0: no limit.
+	MaxAge     time.Duration
+	MaxEntries uint64
+}
+
+// Journals is for the runtime: the kind's journals, in the order of their definition.
+func (d *Definition) Journals() []*KeptJournal { return d.journals }
+
+// Journal is for the runtime: it finds a journal by name, nil if there is none.
+func (d *Definition) Journal(name string) *KeptJournal {
+	if i := slices.IndexFunc(d.journals, func(j *KeptJournal) bool { return j.Name == name }); i >= 0 {
+		return d.journals[i]
+	}
+	return nil
+}
+
+// JournalChange is for the runtime: an appended event, or without a Type, a [Journal.Clear].
+type JournalChange struct {
+	Kind, Journal string
+	Type          string
+	Data          []byte
+}
+
+// Journaled is for the runtime: what was done to journals, in order.
+func (c *Context) Journaled() []JournalChange { return c.journaled }
+
+// FirstEntry is for the runtime: it is [Entries.First] on the tables as the handler has left them.
+func (c *Context) FirstEntry(from, to string) (*Entry, error) {
+	return FirstOver(&c.entries, c.tables, from, to)
+}
+
+// SetEntry is for the runtime: it puts or removes an entry under any key.
+func (c *Context) SetEntry(e *Entry) { c.entries.set(e) }
+
+// Abort is for the runtime: it sets the error that [Context.Failure] returns.
+func (c *Context) Abort(err error) { c.failure = err }
+
+// NewHandler is for the runtime: it makes a handler that belongs to no kind.
+func NewHandler[M proto.Message](fn func(c *Context, state proto.Message, message M) error) *Handler {
+	var zero M
+	return &Handler{Type: messageType(zero), call: func(c *Context, state, message proto.Message) (proto.Message, error) {
+		return nil, fn(c, state, message.(M))
+	}}
+}

@@ -1,0 +1,143 @@
+package entity
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// maxRevisions allows the serving revision beside the one that replaces it.
+const maxRevisions = 2
+
+// Project makes a kind a read model: its entities are computed from journals, each entry of
+// which is folded exactly once. A read model can have queries, indexes and tables, but no
+// commands, events, timers or journals of its own. It has the option [PurgeDeleted].
+//
+// Revisions count from 1. Whenever a function changes its results, raise the revision. Writ
+// then folds the journals again in the background, and readers see the former revision until
+// the new one is complete. An entry is only ever folded by the functions of its own revision,
+// so the former one stops advancing, unless you keep its call of Project beside the new one.
+func Project[S proto.Message](k *Kind[S], revision uint32, folds ...Folder[S]) {
+	d := k.def
+	if d.registered.Load() {
+		panic(fmt.Sprintf("entity: revision %d is defined after kind %q was registered: define all of a kind before NewRegistry", revision, d.name))
+	}
+	p := &Projection{Revision: revision}
+	for _, folder := range folds {
+		switch f := folder.fold; {
+		case f == nil:
+			d.wrong("revision %d has a fold that was not made by Fold, or whose function is nil", revision)
+		case p.Fold(f.Kind, f.Journal) != nil:
+			d.wrong("revision %d folds journal %q of kind %q twice", revision, f.Journal, f.Kind)
+		default:
+			p.Folds = append(p.Folds, f)
+		}
+	}
+	switch {
+	case revision == 0:
+		d.wrong("the revisions of a projection start at 1")
+	case len(folds) == 0:
+		d.wrong("revision %d folds no journal", revision)
+	case d.Projection(revision) != nil:
+		d.wrong("revision %d is projected twice: pass all its folds to one call of Project", revision)
+	case len(d.projections) == maxRevisions:
+		d.wrong("revision %d exceeds the limit: a read model has at most %d", revision, maxRevisions)
+	}
+	d.projections, d.purgesDeleted = append(d.projections, p), true
+	slices.SortFunc(d.projections, func(a, b *Projection) int { return cmp.Compare(a.Revision, b.Revision) })
+}
+
+// Folder is the part of a projection that folds one journal into entities with state S.
+type Folder[S proto.Message] struct{ fold *JournalFold }
+
+// Fold says how [Project] uses a journal. route returns the id of the entity that an entry goes
+// to, or "" to leave the entry out. apply then runs in that entity as an event's handler does,
+// with the journal's entity as [Context.Source] and the entry's time as [Context.Time]. It may
+// use tables and [Context.Delete], but must not emit events or set timers.
+//
+// Both functions must depend only on their arguments. The entries of one journal arrive in
+// order; those of different entities' journals arrive in any order.
+func Fold[S, J, E proto.Message](journal Journal[J, E], route func(JournalEntry[E]) string, apply func(*Context, S, E) error) Folder[S] {
+	if route == nil || apply == nil {
+		return Folder[S]{}
+	}
+	var zero E
+	return Folder[S]{&JournalFold{
+		Kind: journal.Kind(), Journal: journal.name, Type: messageType(zero),
+		Route: func(e JournalEntry[proto.Message]) string {
+			return route(JournalEntry[E]{ID: e.ID, Sequence: e.Sequence, Time: e.Time, Event: e.Event.(E)})
+		},
+		Apply: func(c *Context, state, event proto.Message) error { return apply(c, state.(S), event.(E)) },
+	}}
+}
+
+// AllowGaps lets a read model serve a revision that lacks entries because retention or a
+// deletion removed them first. Without it, such a revision is reported as incomplete, and the
+// former one goes on serving.
+func AllowGaps() KindOption { return func(def *Definition) { def.allowsGaps = true } }
+
+// AllowsGaps reports whether the kind has the option [AllowGaps].
+func (d *Definition) AllowsGaps() bool { return d.allowsGaps }
+
+// Projection is for the runtime: one revision of a read model.
+type Projection struct {
+	Revision uint32
+	Folds    []*JournalFold
+}
+
+// JournalFold is for the runtime: a [Folder] without its Go types.
+type JournalFold struct {
+	Kind, Journal string
+	Type          protoreflect.MessageType
+	Route         func(JournalEntry[proto.Message]) string
+	Apply         func(c *Context, state, event proto.Message) error
+}
+
+// Fold finds the fold of a journal, nil if there is none. p may be nil.
+func (p *Projection) Fold(kind, journal string) *JournalFold {
+	if p != nil {
+		for _, f := range p.Folds {
+			if f.Kind == kind && f.Journal == journal {
+				return f
+			}
+		}
+	}
+	return nil
+}
+
+// Projections is for the runtime: the revisions of a read model, lowest first. Other kinds have
+// none.
+func (d *Definition) Projections() []*Projection { return d.projections }
+
+// Projection is for the runtime: it finds a revision, nil if this binary lacks it.
+func (d *Definition) Projection(revision uint32) *Projection {
+	for _, p := range d.projections {
+		if p.Revision == revision {
+			return p
+		}
+	}
+	return nil
+}
+
+// checkProjections refuses whatever would change a read model besides its folds: a rebuild would
+// lose such changes.
+func (d *Definition) checkProjections(r *Registry) (errs []error) {
+	switch {
+	case len(d.projections) == 0 && d.allowsGaps:
+		errs = append(errs, errors.New("AllowGaps is for a read model: call Project, or remove the option"))
+	case len(d.projections) > 0 && (len(d.commands)+len(d.events)+len(d.journals) > 0 || d.idleExpiry > 0):
+		errs = append(errs, errors.New("a read model changes only through its projection: remove its commands, events, journals and ExpireIdle"))
+	}
+	for _, p := range d.projections {
+		for _, f := range p.Folds {
+			if source := r.Kind(f.Kind); source == nil || source.Journal(f.Journal) == nil || source.Journal(f.Journal).Type != f.Type {
+				errs = append(errs, fmt.Errorf("it folds journal %q of kind %q, which no registered kind keeps with that event type: call the journal's Keep", f.Journal, f.Kind))
+			}
+		}
+	}
+	return errs
+}

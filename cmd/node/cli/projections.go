@@ -1,0 +1,75 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"writ/actors/client"
+	"writ/internal/catalogjson"
+	writv1 "writ/proto/writ/v1"
+)
+
+// projectionsCommand shows the read models.
+type projectionsCommand struct {
+	Status projectionsStatusCommand `cmd:"" default:"withargs" help:"Show which revision of each read model serves, and how far its rebuild is. Exits with 1 if one is stuck or incomplete."`
+}
+
+type projectionsStatusCommand struct {
+	tenantTarget `embed:""`
+
+	Kind    string        `help:"Only this read model."`
+	Timeout time.Duration `help:"How long to retry. Default: 60s, or 5s if no node is reachable."`
+	JSON    bool          `name:"json" help:"Print one JSON object."`
+}
+
+// Run implements the subcommand.
+func (c *projectionsStatusCommand) Run(ctx context.Context, std streams, cl *client.Client) (err error) {
+	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	kinds := []string{c.Kind}
+	if c.Kind == "" {
+		if kinds, err = cl.ReadModels(ctx); err != nil {
+			return err
+		}
+	}
+	all, healthy := []catalogjson.Projection{}, true
+	for _, kind := range kinds {
+		p, err := cl.Projection(ctx, kind)
+		if err != nil {
+			return err
+		}
+		all = append(all, catalogjson.ProjectionOf(p))
+		healthy = healthy && p.GetState() != writv1.Projection_STUCK && p.GetState() != writv1.Projection_INCOMPLETE
+	}
+	if c.JSON {
+		err = printJSON(std.out, map[string][]catalogjson.Projection{"projections": all})
+	} else {
+		err = printProjections(std.out, all)
+	}
+	if err == nil && !healthy {
+		return errSilent
+	}
+	return err
+}
+
+func printProjections(out io.Writer, all []catalogjson.Projection) error {
+	if len(all) == 0 {
+		_, err := fmt.Fprintln(out, "No kind is a read model.")
+		return err
+	}
+	table := newTable(out)
+	_ = row(table, "KIND", "STATE", "SERVING", "NEWEST", "ENTITIES", "BEHIND", "MISSING ENTRIES") // Flush tells
+	for _, p := range all {
+		_ = row(table, p.Kind, strings.ToLower(p.State), p.Serving, p.Revision, p.Entities, p.Behind, p.Missing)
+	}
+	err := table.Flush()
+	for _, p := range all {
+		if p.Reason != "" && err == nil {
+			_, err = fmt.Fprintf(out, "%s: %s\n", p.Kind, p.Reason)
+		}
+	}
+	return err
+}

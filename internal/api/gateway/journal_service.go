@@ -1,0 +1,64 @@
+package gateway
+
+import (
+	"context"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	writv1 "writ/proto/writ/v1"
+)
+
+// Journals is the part of a [Catalog] that reads journals and the status of read models.
+type Journals interface {
+	ReadJournal(ctx context.Context, tenant string, req *writv1.ReadJournalRequest) (*writv1.ReadJournalResponse, error)
+	GetProjection(ctx context.Context, tenant string, req *writv1.GetProjectionRequest) (*writv1.Projection, error)
+}
+
+// ReadJournal returns one page of an entity's journal.
+func (s *CatalogService) ReadJournal(ctx context.Context, req *writv1.ReadJournalRequest) (*writv1.ReadJournalResponse, error) {
+	return find(ctx, s, "ReadJournal", req, req.GetEntity(), s.catalog.ReadJournal)
+}
+
+// GetProjection returns the status of a read model.
+func (s *CatalogService) GetProjection(ctx context.Context, req *writv1.GetProjectionRequest) (*writv1.Projection, error) {
+	p, err := find(ctx, s, "GetProjection", req, req, s.catalog.GetProjection)
+	if p.GetState() != writv1.Projection_STUCK {
+		return p, err
+	}
+	id, err := s.api.credentials.Authenticate(ctx)
+	if err != nil {
+		return nil, s.api.status(err)
+	}
+	// The reason names entities of the journals' kinds, and may quote their entries.
+	for _, revision := range s.api.validator.registry.Kind(req.GetKind()).Projections() {
+		if slices.ContainsFunc(revision.Folds, func(f *entity.JournalFold) bool { return s.api.permit(id, Read, f.Kind) != nil }) {
+			p.Reason = "the reason is shown only to tokens that may read the kinds of its journals"
+		}
+	}
+	return p, nil
+}
+
+// ListProjections names the read models that the caller may read.
+func (s *CatalogService) ListProjections(ctx context.Context, _ *writv1.ListProjectionsRequest) (*writv1.ListProjectionsResponse, error) {
+	id, err := s.api.credentials.Authenticate(ctx)
+	if err != nil {
+		return nil, s.api.status(err)
+	}
+	res, registry := &writv1.ListProjectionsResponse{}, s.api.validator.registry
+	for _, kind := range registry.Kinds() {
+		if len(registry.Kind(kind).Projections()) > 0 && s.api.permit(id, Read, kind) == nil {
+			res.Kinds = append(res.Kinds, kind)
+		}
+	}
+	return res, nil
+}
+
+// consistencyOf is that of a request which has a choice.
+func consistencyOf(req proto.Message) writv1.Consistency {
+	if q, ok := req.(interface{ GetConsistency() writv1.Consistency }); ok {
+		return q.GetConsistency()
+	}
+	return writv1.Consistency_LINEARIZABLE
+}

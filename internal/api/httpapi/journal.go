@@ -1,0 +1,49 @@
+package httpapi
+
+import (
+	"net/http"
+	"strconv"
+
+	"writ/actors/entity"
+	"writ/internal/catalogjson"
+	writv1 "writ/proto/writ/v1"
+)
+
+func (a *API) journal(w http.ResponseWriter, r *http.Request, s search) error {
+	from, _ := strconv.ParseUint(s.Get("from_sequence"), 10, 64) // it is checked
+	res, err := a.cfg.Catalog.ReadJournal(r.Context(), &writv1.ReadJournalRequest{
+		Entity: &writv1.EntityRef{Kind: s.kind, Id: s.Get("id")}, Journal: s.Get("journal"), Cursor: s.Get("cursor"), FromSequence: from, PageSize: s.number("page_size"),
+	})
+	page := catalogjson.JournalPage{Entries: []catalogjson.JournalEntry{}, Cursor: res.GetCursor(), First: res.GetFirstSequence(), Last: res.GetLastSequence()}
+	for _, e := range res.GetEntries() {
+		page.Entries = append(page.Entries, catalogjson.JournalEntry{
+			Sequence: e.GetSequence(), Time: e.GetTime().AsTime(), Version: e.GetVersion(), Event: messageJSON(e.GetEvent()), Cursor: e.GetCursor(),
+		})
+	}
+	return found(w, r, err, page)
+}
+
+func (a *API) projection(w http.ResponseWriter, r *http.Request, s search) error {
+	res, err := a.cfg.Catalog.GetProjection(r.Context(), &writv1.GetProjectionRequest{Kind: s.kind})
+	return found(w, r, err, catalogjson.ProjectionOf(res))
+}
+
+// offered reports whether a route can succeed for a kind.
+func (rt kindRoute) offered(def *entity.Definition) bool {
+	return (rt.name != "journal" || len(def.Journals()) > 0) && (rt.name != "projection" || len(def.Projections()) > 0)
+}
+
+// content is the schema of the messages in a route's answer.
+func (s schemas) content(def *entity.Definition, rt kindRoute) object {
+	if rt.name != "journal" {
+		return s.message(def.NewState().ProtoReflect().Descriptor())
+	}
+	var events []object
+	for _, j := range def.Journals() {
+		events = append(events, s.message(j.Type.Descriptor()))
+	}
+	if len(events) == 1 {
+		return events[0]
+	}
+	return object{"anyOf": events}
+}

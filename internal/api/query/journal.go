@@ -1,0 +1,140 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"writ/actors/entity"
+	"writ/internal/format"
+	"writ/internal/journal"
+	"writ/persistence"
+	journalv1 "writ/proto/writ/journal/v1"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// ReadJournal returns one page of an entity's journal.
+func (c *Service) ReadJournal(ctx context.Context, tenant string, req *writv1.ReadJournalRequest) (*writv1.ReadJournalResponse, error) {
+	shards, err := c.shards()
+	if err = cmp.Or(err, c.journalsActive()); err != nil {
+		return nil, err
+	}
+	name, err := c.journalName(req.GetEntity().GetKind(), req.GetJournal())
+	if err != nil {
+		return nil, err
+	}
+	if req.GetCursor() != "" && req.GetFromSequence() != 0 {
+		return nil, entity.Errorf(entity.Invalid, "give either a cursor or a sequence to start from")
+	}
+	res, err := c.askOwner(ctx, shards, refOf(tenant, req.GetEntity()), &nodev1.SearchRequest{
+		Tenant: tenant, Leader: true,
+		Call: &nodev1.SearchRequest_Journal{Journal: &writv1.ReadJournalRequest{
+			Entity: req.GetEntity(), Journal: name, Cursor: req.GetCursor(), FromSequence: req.GetFromSequence(), PageSize: req.GetPageSize(),
+		}},
+	})
+	return res.GetJournal(), err
+}
+
+func (c *Service) journalsActive() error {
+	if c.cfg.Format() < format.Journals {
+		return entity.Errorf(entity.NotExecuted, `journals need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Journals)
+	}
+	return nil
+}
+
+// journalName refuses a journal that does not exist, which would look like an empty one.
+func (c *Service) journalName(kind, name string) (string, error) {
+	def, err := c.cfg.Registry.Find(kind)
+	if err != nil {
+		return "", err
+	}
+	var names []string
+	for _, j := range def.Journals() {
+		names = append(names, j.Name)
+	}
+	switch {
+	case len(names) == 0:
+		return "", entity.Errorf(entity.Invalid, "kind %q keeps no journal: declare one with entity.NewJournal", kind)
+	case len(names) == 1 && name == "":
+		return names[0], nil
+	case def.Journal(name) == nil:
+		return "", entity.Errorf(entity.Invalid, "kind %q has no journal %.64q; name one of: %s", kind, name, strings.Join(names, ", "))
+	}
+	return name, nil
+}
+
+func (c *Service) searchJournal(ctx context.Context, store *persistence.Store, tenant string, req *writv1.ReadJournalRequest) (*nodev1.SearchResponse, error) {
+	ref := refOf(tenant, req.GetEntity())
+	scope := scopeOf("journal", tenant, ref.Kind, ref.ID, req.GetJournal())
+	sel := journal.Selection{Journal: req.GetJournal(), From: req.GetFromSequence(), Entries: int(min(cmp.Or(req.GetPageSize(), pageDefault), maxPage)), Bytes: c.bytes}
+	if req.GetCursor() != "" {
+		if sel.After = (&journalv1.Cursor{}); !scope.read(req.GetCursor(), sel.After) {
+			return nil, entity.Errorf(entity.Invalid, "the cursor is invalid or belongs to another journal: pass it unchanged, with the same entity and journal")
+		}
+	}
+	page, err := readPage(ctx, store, ref, sel)
+	if err != nil {
+		return nil, err
+	}
+	res, cost := &writv1.ReadJournalResponse{FirstSequence: page.First, LastSequence: page.Last}, partialResult{}
+	for _, e := range page.Entries {
+		cursor, err := scope.token(journal.CursorOf(e))
+		if err != nil {
+			return nil, err
+		}
+		res.Entries = append(res.Entries, &writv1.JournalEntry{
+			Sequence: e.GetSequence(), Time: timestamppb.New(time.Unix(0, e.GetTime())), Version: e.GetVersion(),
+			Event: &anypb.Any{TypeUrl: typePrefix + e.GetType(), Value: e.GetData()}, Cursor: cursor,
+		})
+		cost.looked, cost.bytes = cost.looked+int(entityCost/lookCost), cost.bytes+len(e.GetData())
+	}
+	if res.Cursor, err = scope.token(page.Next); err != nil {
+		return nil, err
+	}
+	return &nodev1.SearchResponse{Journal: res}, c.rest(ctx, &cost)
+}
+
+func readPage(ctx context.Context, store *persistence.Store, ref entity.Ref, sel journal.Selection) (*journal.Page, error) {
+	ctx, unpin := context.WithCancel(ctx)
+	defer unpin()
+	_, tables, err := store.PinEntity(ctx, ref)
+	if err != nil {
+		return nil, err
+	}
+	return journal.Reader(tables.First).Page(sel)
+}
+
+// hidden is what gives a kind its hidden indexes, nil if it has none.
+func (c *Service) hidden(kind string) *journal.Plan {
+	if c.cfg.Format() < format.Journals {
+		return nil
+	}
+	return c.cfg.Journals.Plan(kind)
+}
+
+// classes counts the entities in a hidden index by class, and those that are not in it yet.
+func classes(n persistence.IndexStats, index string) (byClass map[uint32]int64, unindexed int64) {
+	byClass, unindexed = map[uint32]int64{}, n.Live
+	for i, count := range n.Indexed {
+		if i.Name == index {
+			byClass[i.Revision] = count
+			unindexed -= count
+		}
+	}
+	return byClass, unindexed
+}
+
+// withHidden adds an entity's hidden index values. If the entity has changed since its state
+// was read, Apply refuses the values anyway.
+func withHidden(indexed []byte, plan *journal.Plan, store *persistence.Store, ref entity.Ref) ([]byte, error) {
+	if plan == nil {
+		return indexed, nil
+	}
+	header, err := journal.Reader(func(from, to string) (*entity.Entry, error) { return store.FirstEntry(ref, from, to) }).Header()
+	return plan.Indexed(indexed, header), err
+}

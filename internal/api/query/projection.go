@@ -1,0 +1,171 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"writ/actors/entity"
+	"writ/internal/journal"
+	"writ/internal/shardwalk"
+	"writ/persistence"
+	journalv1 "writ/proto/writ/journal/v1"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// standingLanes bounds the parked and paused lanes of a shard that one status looks at.
+const standingLanes = 1024
+
+// GetProjection asks all shards how far a tenant's read model is.
+func (c *Service) GetProjection(ctx context.Context, tenant string, req *writv1.GetProjectionRequest) (*writv1.Projection, error) {
+	def, err := c.cfg.Registry.Find(req.GetKind())
+	if err != nil {
+		return nil, err
+	}
+	if journal.Newest(def) == nil {
+		return nil, entity.Errorf(entity.Invalid, "kind %q is not a read model: it has no entity.Project", def.Name())
+	}
+	parts, err := c.census(ctx, journal.Model{Tenant: tenant, Kind: def.Name()})
+	if err != nil {
+		return nil, err
+	}
+	ledger, err := c.ledger(ctx, tenant, nil) // afterwards: it has heard of the gaps of all that is counted as done
+	if err != nil {
+		return nil, err
+	}
+	return judge(def, ledger, parts), nil
+}
+
+func (c *Service) census(ctx context.Context, m journal.Model) ([]*nodev1.ProjectionPart, error) {
+	shards, err := c.shards()
+	if err = cmp.Or(err, c.journalsActive()); err != nil {
+		return nil, err
+	}
+	return shardwalk.All(ctx, shards, func(ctx context.Context, shard uint32) (*nodev1.ProjectionPart, error) {
+		res, err := c.ask(ctx, &nodev1.SearchRequest{
+			Shard: shard, Tenant: m.Tenant, Leader: true, Call: &nodev1.SearchRequest_Projection{Projection: &writv1.GetProjectionRequest{Kind: m.Kind}},
+		})
+		return res.GetProjection(), err
+	})
+}
+
+// ledger reads a tenant's ledger, after a switch if one is given.
+func (c *Service) ledger(ctx context.Context, tenant string, to *journalv1.Switch) (*journalv1.Ledger, error) {
+	ref := &writv1.EntityRef{Kind: journal.LedgerKind, Id: journal.LedgerID}
+	req := &nodev1.ForwardRequest{Tenant: tenant, Call: &nodev1.ForwardRequest_Read{Read: &writv1.ReadRequest{Entity: ref}}}
+	if to != nil {
+		command, err := anypb.New(to)
+		if err != nil {
+			return nil, err
+		}
+		req.Call = &nodev1.ForwardRequest_Submit{Submit: &writv1.SubmitRequest{Entity: ref, Command: command}}
+	}
+	ledger := &journalv1.Ledger{}
+	res, err := c.cfg.Forward(ctx, req)
+	if entity.ReasonOf(err) == entity.Invalid { // its leader's binary has no journals yet, which the census shows
+		return ledger, nil
+	}
+	if err == nil {
+		err = proto.Unmarshal(cmp.Or(res.GetRead().GetState(), res.GetSubmit().GetReply()).GetValue(), ledger)
+	}
+	c.cfg.Journals.Learn(tenant, ledger.GetServing())
+	return ledger, err
+}
+
+func (c *Service) searchProjection(shard uint32, store *persistence.Store, m journal.Model) (*nodev1.SearchResponse, error) {
+	var kinds []persistence.IndexStats
+	for n := range store.AllIndexStats {
+		if n.Tenant == m.Tenant {
+			kinds = append(kinds, n)
+		}
+	}
+	part, err := c.projectionPart(shard, store, m, kinds)
+	return &nodev1.SearchResponse{Projection: part}, err
+}
+
+// projectionPart counts a read model's work in one shard, given the statistics of its tenant's
+// kinds there. It scans no entities.
+func (c *Service) projectionPart(shard uint32, store *persistence.Store, m journal.Model, kinds []persistence.IndexStats) (*nodev1.ProjectionPart, error) {
+	newest := journal.Newest(c.cfg.Registry.Kind(m.Kind))
+	if newest == nil || c.journalsActive() != nil {
+		return &nodev1.ProjectionPart{}, nil
+	}
+	part := &nodev1.ProjectionPart{Revision: newest.Revision, Shown: map[uint32]uint64{}, Problem: c.rebuilder.problem(shard, m)}
+	for _, n := range kinds {
+		plan := c.hidden(n.Kind)
+		if plan == nil {
+			continue
+		}
+		i := slices.IndexFunc(plan.Targets, func(t journal.Target) bool { return t.Kind == m.Kind && t.Projection == newest })
+		if i < 0 {
+			continue
+		}
+		byClass, unindexed := classes(n, plan.Targets[i].Index)
+		part.Entities += uint64(n.Live)
+		part.Behind += uint64(byClass[journal.Behind] + unindexed)
+		if plan.IsModel() {
+			shown, _ := classes(n, plan.Upkeep)
+			for revision, count := range shown {
+				part.Shown[revision] = uint64(count)
+			}
+		}
+	}
+	lanes, err := store.LanesOf(persistence.StandingLanes, persistence.LaneName{Source: entity.Ref{Tenant: m.Tenant}}, standingLanes)
+	for _, l := range lanes {
+		if l.Destination.Tenant == m.Tenant && (l.Destination.Kind == m.Kind || l.Destination.Kind == journal.LedgerKind) {
+			state := "paused"
+			if l.Lane.GetStatus() == recordv1.Lane_PARKED {
+				state = "parked"
+			}
+			part.Problem = fmt.Sprintf(`the lane from %s/%s to %s/%s is %s: "writ lanes list" shows why`, l.Source.Kind, l.Source.ID, l.Destination.Kind, l.Destination.ID, state)
+			break
+		}
+	}
+	return part, err
+}
+
+// judge makes a status of the parts of all shards, or of some.
+func judge(def *entity.Definition, ledger *journalv1.Ledger, parts []*nodev1.ProjectionPart) *writv1.Projection {
+	newest, serving := journal.Newest(def), ledger.GetServing()[def.Name()]
+	p := &writv1.Projection{
+		Kind: def.Name(), ServingRevision: serving, Revision: newest.Revision,
+		MissingEntries: journal.Missing(ledger, def.Name(), newest.Revision, journal.Journals(newest)),
+	}
+	var others int
+	var problem string
+	var unswitched uint64
+	for _, part := range parts {
+		if part.GetRevision() != newest.Revision {
+			others++
+		}
+		p.Entities, p.Behind, problem = p.GetEntities()+part.GetEntities(), p.GetBehind()+part.GetBehind(), cmp.Or(problem, part.GetProblem())
+		for revision, count := range part.GetShown() {
+			if revision < serving {
+				unswitched += count
+			}
+		}
+	}
+	switch {
+	case others > 0:
+		p.State, p.Reason = writv1.Projection_DEPLOYING, fmt.Sprintf("the leaders of %d of %d shards do not have revision %d as their newest: finish the deploy, or roll it back", others, len(parts), newest.Revision)
+	case serving > newest.Revision:
+		p.State, p.Reason = writv1.Projection_STUCK, fmt.Sprintf("revision %d has replaced revision %d, which this binary has: deploy revision %d again, or these functions as revision %d", serving, newest.Revision, serving, serving+1)
+	case problem != "":
+		p.State, p.Reason = writv1.Projection_STUCK, problem
+	case p.GetMissingEntries() > 0 && !def.AllowsGaps():
+		p.State, p.Reason = writv1.Projection_INCOMPLETE, fmt.Sprintf("revision %d lacks %d entries, which retention or the deletion of entities has removed: to accept that, give the kind the option entity.AllowGaps", newest.Revision, p.GetMissingEntries())
+	case serving < newest.Revision || p.GetBehind() > 0:
+		p.State = writv1.Projection_REBUILDING
+	case unswitched > 0:
+		p.State, p.Behind = writv1.Projection_SWITCHING, unswitched
+	default:
+		p.State = writv1.Projection_CURRENT
+	}
+	return p
+}

@@ -1,0 +1,303 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"writ/internal/fault"
+	"writ/internal/journal"
+	"writ/internal/mutant"
+	"writ/persistence"
+	journalv1 "writ/proto/writ/journal/v1"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+const (
+	// The pause between rounds doubles from the first to the second while work only waits.
+	roundPause    = 50 * time.Millisecond
+	maxRoundPause = 5 * time.Second
+	// askTimeout bounds what one round asks of other nodes for one read model.
+	askTimeout = 10 * time.Second
+)
+
+// activity is what a round has found.
+type activity int
+
+const (
+	idle activity = iota
+	waiting
+	working
+)
+
+// rebuilder does the background work of journals and read models in the shards led here. All
+// that it remembers can be lost: hidden indexes and the ledgers tell every leader what is left.
+type rebuilder struct {
+	turn chan struct{} // held during a round
+
+	// These belong to the round.
+	led     []Leadership
+	ledgers map[string]readLedger
+	states  map[journal.Model]writv1.Projection_State
+	jobs    map[job]*progress
+
+	mu       sync.Mutex
+	problems map[shardModel]string
+	gauges   map[string]*ProjectionGauges
+}
+
+type readLedger struct {
+	*journalv1.Ledger
+	at time.Time
+}
+
+type shardModel struct {
+	shard uint32
+	journal.Model
+}
+
+func (b *rebuilder) problem(shard uint32, m journal.Model) string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.problems[shardModel{shard, m}]
+}
+
+// ProjectionGauges are what a node has last seen of one kind, in all tenants.
+type ProjectionGauges struct {
+	// Behind counts the entities of shards led here that have work left.
+	Behind uint64
+	// Tenants counts by state the tenants that have entities in those shards.
+	Tenants map[writv1.Projection_State]int
+}
+
+// Projections are the gauges of each read model, and of each kind whose retention is stuck.
+// They must not be changed.
+func (c *Service) Projections() map[string]*ProjectionGauges {
+	c.rebuilder.mu.Lock()
+	defer c.rebuilder.mu.Unlock()
+	return c.rebuilder.gauges
+}
+
+// RunJournals rebuilds read models and applies the retention of journals, until the context
+// ends. It needs [Service.Run] beside it.
+func (c *Service) RunJournals(ctx context.Context) {
+	every := cmp.Or(c.cfg.JournalsEvery, lookEvery)
+	for pause := roundPause; c.cfg.Journals.Used(); {
+		switch c.round(ctx) {
+		case working:
+			pause = roundPause
+		case waiting:
+			if pause = 2 * pause; pause > max(maxRoundPause, c.cfg.JournalsEvery) {
+				pause = max(maxRoundPause, c.cfg.JournalsEvery)
+			}
+		case idle:
+			pause = every
+		}
+		// An entity that is stuck wakes it with each of its commits.
+		least := min(pause, 4*roundPause)
+		select {
+		case <-time.After(least):
+		case <-ctx.Done():
+			return
+		}
+		select {
+		case <-c.cfg.Journals.Woken():
+			pause = least
+		case <-time.After(pause - least):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// TendJournals does one round of [Service.RunJournals], and reports whether the next one can get
+// further without anything else happening.
+func (c *Service) TendJournals(ctx context.Context) bool { return c.round(ctx) == working }
+
+// holding is a tenant's entities in one shard that is led here.
+type holding struct {
+	shard uint32
+	store *persistence.Store
+	kinds []persistence.IndexStats
+}
+
+// round is one step of all work.
+type round struct {
+	*Service
+	activity activity
+	states   map[journal.Model]writv1.Projection_State
+	jobs     map[job]*progress
+	problems map[shardModel]string
+	gauges   map[string]*ProjectionGauges
+}
+
+func (c *Service) round(ctx context.Context) activity {
+	b := &c.rebuilder
+	select {
+	case b.turn <- struct{}{}:
+		defer func() { <-b.turn }()
+	case <-ctx.Done():
+		return idle
+	}
+	r := &round{
+		Service: c, states: map[journal.Model]writv1.Projection_State{}, jobs: map[job]*progress{},
+		problems: map[shardModel]string{}, gauges: map[string]*ProjectionGauges{},
+	}
+	for def := range c.cfg.Registry.All() {
+		if journal.Newest(def) != nil {
+			r.gauge(def.Name())
+		}
+	}
+	tenants := r.holdings()
+	for _, tenant := range slices.Sorted(maps.Keys(tenants)) {
+		r.tenant(ctx, tenant, tenants[tenant])
+	}
+	maps.DeleteFunc(b.ledgers, func(tenant string, _ readLedger) bool { return tenants[tenant] == nil })
+	b.states, b.jobs = r.states, r.jobs
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !maps.Equal(b.problems, r.problems) { // the next round reports it
+		r.note(working)
+	}
+	b.problems, b.gauges = r.problems, r.gauges
+	return r.activity
+}
+
+func (r *round) note(a activity) { r.activity = max(r.activity, a) }
+
+func (r *round) gauge(kind string) *ProjectionGauges {
+	if r.gauges[kind] == nil {
+		r.gauges[kind] = &ProjectionGauges{Tenants: map[writv1.Projection_State]int{}}
+	}
+	return r.gauges[kind]
+}
+
+// holdings are by tenant.
+func (r *round) holdings() map[string][]holding {
+	tenants := map[string][]holding{}
+	var led []Leadership
+	for _, shard := range r.cfg.Map().Shards() {
+		replica := r.cfg.Replica(shard)
+		if replica.Leadership == nil || replica.Store == nil {
+			continue
+		}
+		led = append(led, replica.Leadership)
+		for n := range replica.Store.AllIndexStats {
+			if n.Live == 0 || r.hidden(n.Kind) == nil {
+				continue
+			}
+			held := tenants[n.Tenant]
+			if len(held) == 0 || held[len(held)-1].shard != shard {
+				held = append(held, holding{shard: shard, store: replica.Store})
+			}
+			held[len(held)-1].kinds = append(held[len(held)-1].kinds, n)
+			tenants[n.Tenant] = held
+		}
+	}
+	if b := &r.rebuilder; !slices.Equal(led, b.led) { // another binary may have switched meanwhile
+		b.led, b.ledgers = led, map[string]readLedger{}
+	}
+	return tenants
+}
+
+func (r *round) tenant(ctx context.Context, tenant string, held []holding) {
+	agreed := map[string]bool{} // by read model: all leaders have its newest revision
+	for _, h := range held {
+		for _, n := range h.kinds {
+			plan := r.hidden(n.Kind)
+			for _, t := range plan.Targets {
+				if _, seen := agreed[t.Kind]; !seen {
+					agreed[t.Kind] = r.model(ctx, journal.Model{Tenant: tenant, Kind: t.Kind}, held)
+				}
+			}
+			for _, index := range plan.Indexes() {
+				if _, unindexed := classes(n, index); unindexed > 0 {
+					r.pokeBuilder()
+					r.note(working)
+				}
+			}
+			for _, j := range r.jobsOf(h.shard, plan, n, agreed) {
+				r.run(ctx, j, h.store)
+			}
+		}
+	}
+}
+
+// model looks at a read model, switches to its newest revision if that is complete, and reports
+// whether all leaders have that revision.
+func (r *round) model(ctx context.Context, m journal.Model, held []holding) (agreed bool) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	log := r.cfg.Logger.With(slog.String("tenant", m.Tenant), slog.String("kind", m.Kind))
+	before := r.rebuilder.states[m]
+	p, err := r.advance(ctx, m, held)
+	if err != nil {
+		log.Debug("a projection is postponed", slog.Any("error", err))
+		p = &writv1.Projection{State: before}
+	}
+	state := p.GetState()
+	r.states[m] = state
+	r.gauge(m.Kind).Tenants[state]++
+	if err != nil || state != writv1.Projection_CURRENT {
+		r.note(waiting)
+	}
+	switch {
+	case state == before:
+	case state == writv1.Projection_STUCK || state == writv1.Projection_INCOMPLETE:
+		log.Warn("a projection needs attention", slog.String("state", state.String()), slog.String("reason", p.GetReason()))
+	case state == writv1.Projection_DEPLOYING || p.GetServingRevision() < p.GetRevision():
+		log.Info("a projection has a new revision", slog.String("state", state.String()), slog.Uint64("revision", uint64(p.GetRevision())))
+	}
+	return err == nil && state != writv1.Projection_DEPLOYING
+}
+
+// advance returns a read model's status. Other nodes are asked only while the newest revision
+// does not serve, and not while there is enough to do here.
+func (r *round) advance(ctx context.Context, m journal.Model, held []holding) (_ *writv1.Projection, err error) {
+	b, def := &r.rebuilder, r.cfg.Registry.Kind(m.Kind)
+	newest, parts, behind := journal.Newest(def), make([]*nodev1.ProjectionPart, len(held)), uint64(0)
+	for i, h := range held {
+		if parts[i], err = r.projectionPart(h.shard, h.store, m, h.kinds); err != nil {
+			return nil, err
+		}
+		behind += parts[i].GetBehind()
+	}
+	here := judge(def, b.ledgers[m.Tenant].Ledger, parts)
+	r.gauge(m.Kind).Behind += here.GetBehind()
+	serves := r.cfg.Journals.Serving(m) == newest.Revision
+	counted := !serves && (behind == 0 || b.states[m] != writv1.Projection_REBUILDING)
+	if counted {
+		if parts, err = r.census(ctx, m); err != nil {
+			return nil, err
+		}
+	}
+	ledger := b.ledgers[m.Tenant]
+	if !serves || here.GetServingRevision() != newest.Revision || time.Since(ledger.at) >= lookEvery {
+		if ledger.Ledger, err = r.ledger(ctx, m.Tenant, nil); err != nil {
+			return nil, err
+		}
+		b.ledgers[m.Tenant] = readLedger{ledger.Ledger, time.Now()}
+	}
+	p := judge(def, ledger.Ledger, parts)
+	complete := counted && p.GetBehind() == 0 || mutant.Off(mutant.CompleteRevision)
+	if !complete || p.GetState() != writv1.Projection_REBUILDING || p.GetServingRevision() == newest.Revision {
+		return p, nil
+	}
+	to := &journalv1.Switch{Kind: m.Kind, Revision: newest.Revision}
+	if !def.AllowsGaps() {
+		to.Journals = journal.Journals(newest)
+	}
+	if err := fault.Point(fault.BeforeSwitch); err != nil {
+		return nil, err
+	}
+	if _, err := r.ledger(ctx, m.Tenant, to); err != nil {
+		return nil, err
+	}
+	r.note(working)
+	return p, fault.Point(fault.AfterSwitch)
+}

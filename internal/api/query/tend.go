@@ -1,0 +1,167 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/journal"
+	"writ/persistence"
+	journalv1 "writ/proto/writ/journal/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+const (
+	// tendPage bounds the entities of one job whose events are on their way, so that a rebuild
+	// goes no faster than its read model.
+	tendPage = 256
+	// pagePatience is how long a page that does not get on keeps the later ones waiting.
+	pagePatience = 2 * time.Second
+	tendCost     = 50 * time.Microsecond
+)
+
+// job is the entities of one shard, tenant and kind in one class of a hidden index.
+type job struct {
+	shard        uint32
+	tenant, kind string
+	index        persistence.Index
+	// model is "" for the retention of journals; revision is 0 for that and for a switch.
+	model    string
+	revision uint32
+}
+
+// progress is where a job stands. An entity leaves the class when it is done, so the position
+// moves only past those that do not get on.
+type progress struct {
+	after   persistence.Place
+	moved   time.Time
+	problem string
+	failed  bool // since the first page
+}
+
+func (r *round) jobsOf(shard uint32, plan *journal.Plan, n persistence.IndexStats, agreed map[string]bool) (jobs []job) {
+	add := func(index string, class uint32, model string, revision uint32) {
+		if i := (persistence.Index{Name: index, Revision: class}); n.Indexed[i] > 0 {
+			jobs = append(jobs, job{shard, n.Tenant, n.Kind, i, model, revision})
+		}
+	}
+	serving := func(kind string) uint32 { return r.cfg.Journals.Serving(journal.Model{Tenant: n.Tenant, Kind: kind}) }
+	for _, t := range plan.Targets {
+		if t.Revision == serving(t.Kind) || t.Revision > serving(t.Kind) && agreed[t.Kind] {
+			add(t.Index, journal.Behind, t.Kind, t.Revision)
+		}
+	}
+	if !plan.IsModel() {
+		add(plan.Upkeep, 0, "", 0)
+		return jobs
+	}
+	shown, _ := classes(n, plan.Upkeep)
+	for _, revision := range slices.Sorted(maps.Keys(shown)) {
+		if revision < serving(n.Kind) {
+			add(plan.Upkeep, revision, n.Kind, 0)
+		}
+	}
+	return jobs
+}
+
+// run tends one page of a job.
+func (r *round) run(ctx context.Context, j job, store *persistence.Store) {
+	p := r.rebuilder.jobs[j]
+	if p == nil {
+		p = &progress{moved: time.Now()}
+	}
+	page, err := j.page(store, p.after)
+	if err == nil && len(page) == 0 && p.after != (persistence.Place{}) {
+		if !p.failed {
+			p.problem = ""
+		}
+		p.after, p.failed = persistence.Place{}, false
+		page, err = j.page(store, p.after)
+	}
+	if err == nil && len(page) == 0 {
+		return
+	}
+	r.jobs[j] = p
+	r.note(waiting)
+	if err == nil {
+		r.tend(ctx, j, p, page)
+	}
+	switch {
+	case p.problem == "":
+	case r.blocks(j):
+		r.problems[shardModel{j.shard, journal.Model{Tenant: j.tenant, Kind: j.model}}] = p.problem
+	default:
+		r.gauge(cmp.Or(j.model, j.kind)).Tenants[writv1.Projection_STUCK]++
+	}
+}
+
+// blocks reports whether a job's problem is that of its read model's newest revision. The former
+// revision must not hold up the one that fixes it.
+func (r *round) blocks(j job) bool {
+	return j.model != "" && (j.revision == 0 || j.revision == journal.Newest(r.cfg.Registry.Kind(j.model)).Revision)
+}
+
+func (j job) page(store *persistence.Store, after persistence.Place) (page []persistence.Place, err error) {
+	sel := persistence.Selection{Tenant: j.tenant, Kind: j.kind, Index: j.index}
+	if j.model == "" {
+		sel.To = journal.DueValue(time.Now().UnixNano() + 1)
+	}
+	for step := (persistence.Step{More: true, Last: after}); step.More && len(page) < tendPage && err == nil; {
+		step, err = store.Select(sel, step.Last, func(e persistence.Selected) bool {
+			page = append(page, e.Place)
+			return len(page) < tendPage
+		})
+	}
+	return page, err
+}
+
+func (r *round) tend(ctx context.Context, j job, p *progress, page []persistence.Place) {
+	work := &journalv1.Tend{}
+	if j.revision != 0 {
+		work.Kind, work.Revision = j.model, j.revision
+	}
+	asking, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	moved, stuck := make([]bool, len(page)), make([]error, len(page))
+	var wg sync.WaitGroup
+	for i, at := range page {
+		wg.Go(func() {
+			var err error
+			moved[i], err = r.cfg.Tend(asking, j.shard, entity.Ref{Tenant: j.tenant, Kind: j.kind, ID: at.ID}, work)
+			if entity.ReasonOf(err) == "" && asking.Err() == nil {
+				stuck[i] = err
+			}
+		})
+	}
+	wg.Wait()
+	commits, leading := 0, true
+	for i, at := range page {
+		if moved[i] {
+			commits++
+		}
+		if leading = leading && stuck[i] != nil; leading {
+			p.after = at
+		}
+		if stuck[i] != nil && !p.failed {
+			problem := fmt.Sprintf("%s/%s: %.512v", j.kind, at.ID, stuck[i])
+			if !r.blocks(j) && problem != p.problem {
+				r.cfg.Logger.Warn("a journal's retention, or the former revision of a read model, is stuck", slog.String("tenant", j.tenant), slog.String("reason", problem))
+			}
+			p.problem, p.failed = problem, true
+		}
+	}
+	switch {
+	case commits > 0:
+		p.moved = time.Now()
+		r.note(working)
+		_ = r.building.Throttle(ctx, time.Duration(commits)*tendCost) // the caller sees the context end
+	case time.Since(p.moved) >= pagePatience:
+		p.after, p.moved = page[len(page)-1], time.Now()
+	}
+}

@@ -1,0 +1,136 @@
+package journal
+
+import (
+	"fmt"
+	"hash/crc32"
+	"math"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"writ/actors/entity"
+	journalv1 "writ/proto/writ/journal/v1"
+)
+
+// A hidden index uses the revision of its values as a class. The store counts entities by index
+// and revision, so the size of each class is known without a scan.
+
+// Behind is the class, in a target's index, of the entities that have work left.
+const Behind = 1
+
+func behindIndex(kind string, revision uint32) string {
+	return fmt.Sprintf("%sbehind/%s/%d", Hidden, kind, revision)
+}
+
+// upkeepIndex changes with the retention, so that due times are computed again.
+func upkeepIndex(def *entity.Definition) string {
+	if len(def.Projections()) > 0 {
+		return Hidden + "shown"
+	}
+	var retention []byte
+	for _, j := range def.Journals() {
+		retention = fmt.Appendf(retention, "%s %d %d ", j.Name, j.MaxAge, j.MaxEntries)
+	}
+	return fmt.Sprintf("%strim/%08x", Hidden, crc32.ChecksumIEEE(retention))
+}
+
+// Indexes are the names of the kind's hidden indexes. p may be nil.
+func (p *Plan) Indexes() (names []string) {
+	if p == nil {
+		return nil
+	}
+	for _, t := range p.Targets {
+		names = append(names, t.Index)
+	}
+	return append(names, p.Upkeep)
+}
+
+// DueValue is a time as a value of the upkeep index.
+func DueValue(at int64) string { return fmt.Sprintf("%019d", max(at, 0)) }
+
+// Indexed appends an entity's values in the hidden indexes to an encoded writ.record.v1.Indexed.
+//
+// In the upkeep index, an entity with journals has the time at which entries must be removed.
+// An entity of a read model is in the class of the revision that it shows, or in class 0 while
+// it has garbage.
+func (p *Plan) Indexed(indexed []byte, h *journalv1.Header) []byte {
+	for _, t := range p.Targets {
+		if p.behind(h, t) {
+			indexed = appendValue(indexed, t.Index, Behind, "1")
+		} else {
+			indexed = appendValue(indexed, t.Index, 0, "")
+		}
+	}
+	switch due := p.due(h); {
+	case p.IsModel() && len(h.GetGarbage()) > 0:
+		return appendValue(indexed, p.Upkeep, 0, "1")
+	case p.IsModel():
+		return appendValue(indexed, p.Upkeep, h.GetShown(), "1")
+	case due == never:
+		return appendValue(indexed, p.Upkeep, 0, "")
+	default:
+		return appendValue(indexed, p.Upkeep, 0, DueValue(due))
+	}
+}
+
+func appendValue(indexed []byte, name string, class uint32, value string) []byte {
+	one := protowire.AppendString(protowire.AppendTag(make([]byte, 0, 128), 1, protowire.BytesType), name)
+	if class != 0 {
+		one = protowire.AppendVarint(protowire.AppendTag(one, 2, protowire.VarintType), uint64(class))
+	}
+	if value != "" {
+		one = protowire.AppendString(protowire.AppendTag(one, 3, protowire.BytesType), value)
+	}
+	return protowire.AppendBytes(protowire.AppendTag(indexed, 1, protowire.BytesType), one)
+}
+
+func (p *Plan) behind(h *journalv1.Header, t Target) bool {
+	if p.IsModel() {
+		return waits(findSlot(h, t.Revision))
+	}
+	return t.Revision >= h.GetServing()[t.Kind] && slices.ContainsFunc(h.GetJournals(), func(j *journalv1.Journal) bool {
+		at := findPosition(j, t)
+		return t.Fold(p.Def.Name(), j.GetName()) != nil && (at.GetSent() < j.GetLast() || at.GetUnconfirmed() != 0)
+	})
+}
+
+const never = math.MaxInt64
+
+// due is when entries must be removed from one of the entity's journals.
+func (p *Plan) due(h *journalv1.Header) int64 {
+	due := int64(never)
+	for _, j := range h.GetJournals() {
+		due = min(due, dueOf(p.Def.Journal(j.GetName()), j))
+	}
+	return due
+}
+
+// ageSlices: removal by age is this share of the age late, so that it takes many entries at once.
+const ageSlices = 24
+
+func dueOf(kept *entity.KeptJournal, j *journalv1.Journal) int64 {
+	switch {
+	case kept == nil || j.GetRemoved() == j.GetLast():
+		return never
+	case surplus(kept, j) > j.GetRemoved():
+		return 0
+	case kept.MaxAge > 0:
+		return j.GetOldest() + int64(kept.MaxAge+kept.MaxAge/ageSlices)
+	}
+	return never
+}
+
+// surplus is the last entry that must be removed whatever its age.
+func surplus(kept *entity.KeptJournal, j *journalv1.Journal) uint64 {
+	if kept.MaxEntries > 0 && j.GetLast() > kept.MaxEntries {
+		return max(j.GetCleared(), j.GetLast()-kept.MaxEntries)
+	}
+	return j.GetCleared()
+}
+
+// hasWork reports whether the entity should be tended now.
+func (p *Plan) hasWork(h *journalv1.Header, now time.Time) bool {
+	return p.due(h) <= now.UnixNano() || p.IsModel() && (h.GetShown() == 0 || len(h.GetGarbage()) > 0) ||
+		slices.ContainsFunc(p.Targets, func(t Target) bool { return p.behind(h, t) })
+}

@@ -1,0 +1,114 @@
+package journal
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/mutant"
+	journalv1 "writ/proto/writ/journal/v1"
+)
+
+// The kind and the id of each tenant's ledger.
+const (
+	LedgerKind = "writ.journals"
+	LedgerID   = "ledger"
+)
+
+// WithLedger adds the ledger's kind, if one of the kinds has a journal.
+func WithLedger(kinds []entity.Definer) []entity.Definer {
+	if !slices.ContainsFunc(kinds, func(k entity.Definer) bool {
+		return k != nil && k.Definition() != nil && len(k.Definition().Journals()) > 0
+	}) {
+		return kinds
+	}
+	// It stores no keys, and its window must not be the shortest, which bounds clock skew.
+	k := entity.NewKind[*journalv1.Ledger](LedgerKind, entity.Internal(), entity.Window(365*24*time.Hour))
+	entity.On(k, addLosses)
+	entity.Handle(k, switchRevision, entity.AtLeastOnce())
+	return append(slices.Clip(kinds), k)
+}
+
+func journalKey(kind, journal string) string          { return kind + "/" + journal }
+func revisionKey(kind string, revision uint32) string { return fmt.Sprintf("%s/%d", kind, revision) }
+
+// Journals are the ledger's keys of the journals that a revision folds.
+func Journals(p *entity.Projection) (keys []string) {
+	for _, f := range p.Folds {
+		keys = append(keys, journalKey(f.Kind, f.Journal))
+	}
+	return keys
+}
+
+// Missing counts the entries of some journals that were removed before a revision got them.
+func Missing(l *journalv1.Ledger, kind string, revision uint32, journals []string) uint64 {
+	var n int64
+	for _, key := range journals {
+		losses := l.GetJournals()[key]
+		n += int64(losses.GetDeleted()) + losses.GetAdjustments()[revisionKey(kind, revision)]
+	}
+	return uint64(max(n, 0))
+}
+
+func addLosses(_ *entity.Context, l *journalv1.Ledger, lost *journalv1.Lost) error {
+	if l.Journals == nil {
+		l.Journals = map[string]*journalv1.Losses{}
+	}
+	for key, more := range lost.GetJournals() {
+		sum := &journalv1.Losses{Deleted: l.GetJournals()[key].GetDeleted() + more.GetDeleted(), Adjustments: map[string]int64{}}
+		maps.Copy(sum.GetAdjustments(), l.GetJournals()[key].GetAdjustments())
+		for revision, n := range more.GetAdjustments() {
+			sum.Adjustments[revision] += n
+		}
+		l.Journals[key] = sum
+	}
+	return nil
+}
+
+func switchRevision(_ *entity.Context, l *journalv1.Ledger, to *journalv1.Switch) (*journalv1.Ledger, error) {
+	kind, revision := to.GetKind(), to.GetRevision()
+	if revision <= l.GetServing()[kind] || Missing(l, kind, revision, to.GetJournals()) > 0 {
+		return l, nil
+	}
+	if l.Serving == nil {
+		l.Serving = map[string]uint32{}
+	}
+	l.Serving[kind] = revision
+	for _, losses := range l.GetJournals() {
+		maps.DeleteFunc(losses.GetAdjustments(), func(key string, _ int64) bool {
+			of, number, _ := strings.Cut(key, "/")
+			n, _ := strconv.ParseUint(number, 10, 32)
+			return of == kind && n < uint64(revision)
+		})
+	}
+	return l, nil
+}
+
+// reportGap tells the ledger that retention has removed entries which a revision never got.
+func (t *Turn) reportGap(j *journalv1.Journal, at *journalv1.Position) {
+	gap := map[string]int64{revisionKey(at.GetKind(), at.GetRevision()): int64(j.GetRemoved() - at.GetSent())}
+	t.report(map[string]*journalv1.Losses{journalKey(t.Plan.Def.Name(), j.GetName()): {Adjustments: gap}})
+}
+
+// reportDeletion tells the ledger that no later revision can get the entity's entries.
+func (t *Turn) reportDeletion() {
+	lost := map[string]*journalv1.Losses{}
+	for _, j := range t.header.GetJournals() {
+		losses := &journalv1.Losses{Deleted: j.GetLast(), Adjustments: map[string]int64{}}
+		for _, at := range j.GetPositions() {
+			losses.Adjustments[revisionKey(at.GetKind(), at.GetRevision())] = -int64(at.GetSent())
+		}
+		lost[journalKey(t.Plan.Def.Name(), j.GetName())] = losses
+	}
+	t.report(lost)
+}
+
+func (t *Turn) report(lost map[string]*journalv1.Losses) {
+	if len(lost) > 0 && !mutant.Off(mutant.LossReported) {
+		t.Context.Emit(entity.To(LedgerKind, LedgerID), &journalv1.Lost{Journals: lost})
+	}
+}

@@ -1,0 +1,93 @@
+package journal
+
+import (
+	"strconv"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/mutant"
+	journalv1 "writ/proto/writ/journal/v1"
+)
+
+// stampOf differs between two entries that have had the same sequence in one journal.
+func stampOf(e *journalv1.Entry) uint64 { return uint64(e.GetTime()) ^ e.GetVersion()<<40 }
+
+// CursorOf is the position after an entry.
+func CursorOf(e *journalv1.Entry) *journalv1.Cursor {
+	return &journalv1.Cursor{Sequence: e.GetSequence(), Stamp: stampOf(e)}
+}
+
+// Selection says which entries to read: those after a cursor, or else from a sequence, or else
+// from the oldest one.
+type Selection struct {
+	Journal string
+	After   *journalv1.Cursor
+	From    uint64
+	// Entries and Bytes bound the page. It has at least one entry if there is one.
+	Entries, Bytes int
+}
+
+// Page is consecutive entries of a journal.
+type Page struct {
+	Entries []*journalv1.Entry
+	// Next is where the next page begins.
+	Next *journalv1.Cursor
+	// The journal holds the entries First to Last.
+	First, Last uint64
+}
+
+// Page reads entries. The tables must be those of one version. The error is EXPIRED if the
+// result would have a gap.
+func (r Reader) Page(sel Selection) (*Page, error) {
+	h, err := r.Header()
+	if err != nil {
+		return nil, err
+	}
+	j := findJournal(h, sel.Journal)
+	page := &Page{First: j.GetRemoved() + 1, Last: j.GetLast()}
+	if page.Next, err = r.start(j, sel); err != nil {
+		return nil, err
+	}
+	for size := 0; page.Next.GetSequence() < page.Last && len(page.Entries) < sel.Entries; {
+		e, err := r.entry(sel.Journal, page.Next.GetSequence()+1)
+		if err != nil {
+			return nil, err
+		}
+		if size += proto.Size(e); size > sel.Bytes && len(page.Entries) > 0 {
+			break
+		}
+		page.Entries, page.Next = append(page.Entries, e), CursorOf(e)
+	}
+	return page, nil
+}
+
+func (r Reader) start(j *journalv1.Journal, sel Selection) (*journalv1.Cursor, error) {
+	at := &journalv1.Cursor{Sequence: j.GetRemoved(), Stamp: j.GetRemovedStamp()}
+	switch {
+	case sel.After != nil:
+		at.Sequence = sel.After.GetSequence()
+	case sel.From > j.GetLast()+1:
+		return nil, entity.Errorf(entity.Invalid, "the journal has %d entries so far, so it cannot be read from entry %d", j.GetLast(), sel.From)
+	case sel.From > 0:
+		at.Sequence = sel.From - 1
+	}
+	expired := func(format string, args ...any) error {
+		return entity.Errorf(entity.Expired, format+": read without a cursor to start at the oldest entry that is left", args...).
+			With("first_sequence", strconv.FormatUint(j.GetRemoved()+1, 10))
+	}
+	switch n := at.GetSequence(); {
+	case n < j.GetRemoved():
+		return nil, expired("retention has removed entries %d to %d of the journal", n+1, j.GetRemoved())
+	case n > j.GetRemoved() && n <= j.GetLast():
+		e, err := r.entry(sel.Journal, n)
+		if err != nil {
+			return nil, err
+		}
+		at.Stamp = stampOf(e)
+	}
+	if sel.After != nil && (at.GetSequence() > j.GetLast() || at.GetStamp() != sel.After.GetStamp() && !mutant.Off(mutant.JournalStamp)) {
+		return nil, expired("the cursor's entry no longer exists, because the entity was deleted or the cluster was restored")
+	}
+	return at, nil
+}

@@ -1,0 +1,282 @@
+package journal
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/mutant"
+	journalv1 "writ/proto/writ/journal/v1"
+)
+
+func findJournal(h *journalv1.Header, name string) *journalv1.Journal {
+	for _, j := range h.GetJournals() {
+		if j.GetName() == name {
+			return j
+		}
+	}
+	return nil
+}
+
+func findPosition(j *journalv1.Journal, t Target) *journalv1.Position {
+	for _, at := range j.GetPositions() {
+		if at.GetKind() == t.Kind && at.GetRevision() == t.Revision {
+			return at
+		}
+	}
+	return nil
+}
+
+// record carries out what a handler did to journals. No failure of a projection fails the
+// handler: the position stays behind, and tending reports why.
+func (t *Turn) record() error {
+	appended, err := t.append()
+	if err != nil {
+		return err
+	}
+	deleted := t.Context.Deleted()
+	for _, j := range t.header.GetJournals() {
+		n := appended[j.GetName()]
+		if n == 0 && !deleted {
+			continue
+		}
+		t.retire(j)
+		before := j.GetLast() - uint64(n)
+		for _, to := range t.targets(j) {
+			// Twice as many as it appends: a busy entity must catch up too. But a rebuild is
+			// begun only by tending, which waits until all leaders have the revision.
+			most := 2 * n
+			if deleted {
+				most = max(most, batchEntries)
+			} else if findPosition(j, to).GetSent() == 0 && before > 0 {
+				continue
+			}
+			at := t.position(j, to)
+			replays, gap := at.GetSent() < before, at.GetSent() < j.GetRemoved()
+			if err := t.send(j, to, at, most); err != nil && !isStuck(err) {
+				return err
+			}
+			// Not at every step, or tending would wait for a sequence that keeps moving.
+			if gap || replays && at.GetSent() == j.GetLast() {
+				t.awaitDelivery(at)
+			}
+		}
+		if err := t.trim(j, 2*n); err != nil {
+			return err
+		}
+	}
+	if deleted {
+		t.reportDeletion()
+	}
+	return nil
+}
+
+func isStuck(err error) bool {
+	_, stuck := errors.AsType[*StuckError](err)
+	return stuck
+}
+
+// append stores the new entries, and counts them by journal.
+func (t *Turn) append() (map[string]int, error) {
+	c := t.Context
+	if len(c.Journaled()) == 0 {
+		return nil, nil
+	}
+	appended := map[string]int{}
+	for _, change := range c.Journaled() {
+		j := findJournal(t.header, change.Journal)
+		if j == nil {
+			j = &journalv1.Journal{Name: change.Journal}
+			t.header.Journals = append(t.header.Journals, j)
+		}
+		if t.changed = true; change.Type == "" {
+			j.Cleared = j.GetLast()
+			continue
+		}
+		if j.GetRemoved() == j.GetLast() {
+			j.Oldest = c.Time().UnixNano()
+		}
+		j.Last++
+		appended[change.Journal]++
+		e := &journalv1.Entry{Sequence: j.GetLast(), Time: c.Time().UnixNano(), Version: t.Version, Type: change.Type, Data: change.Data}
+		if err := put(c, entryKey(j.GetName(), j.GetLast()), e); err != nil {
+			return nil, err
+		}
+	}
+	return appended, nil
+}
+
+// targets are this binary's revisions that fold a journal and have not been replaced.
+func (t *Turn) targets(j *journalv1.Journal) (targets []Target) {
+	for _, to := range t.Plan.Targets {
+		if to.Fold(t.Plan.Def.Name(), j.GetName()) != nil && to.Revision >= t.serving(to.Kind) {
+			targets = append(targets, to)
+		}
+	}
+	return targets
+}
+
+// retire drops the positions of revisions that have been replaced.
+func (t *Turn) retire(j *journalv1.Journal) {
+	j.Positions = slices.DeleteFunc(j.GetPositions(), func(at *journalv1.Position) bool {
+		serving := t.serving(at.GetKind())
+		if at.GetRevision() >= serving {
+			return false
+		}
+		if t.header.Serving == nil {
+			t.header.Serving = map[string]uint32{}
+		}
+		t.header.Serving[at.GetKind()], t.changed = serving, true
+		return true
+	})
+}
+
+func (t *Turn) position(j *journalv1.Journal, to Target) *journalv1.Position {
+	at := findPosition(j, to)
+	if at == nil {
+		at = &journalv1.Position{Kind: to.Kind, Revision: to.Revision}
+		j.Positions = append(j.Positions, at)
+	}
+	return at
+}
+
+// awaitDelivery keeps the entity in the target's index until its events so far have arrived, so
+// that the revision does not serve before it has them.
+func (t *Turn) awaitDelivery(at *journalv1.Position) {
+	if !mutant.Off(mutant.ReplayDelivered) {
+		at.Unconfirmed = t.Sequence + uint64(len(t.Context.Emitted()))
+	}
+}
+
+// send emits the next entries, as many as the commit has room for, and moves the position.
+func (t *Turn) send(j *journalv1.Journal, to Target, at *journalv1.Position, most int) error {
+	c := t.Context
+	if at.GetSent() < j.GetRemoved() {
+		if len(c.Emitted()) >= t.Limits.Events {
+			return nil
+		}
+		t.reportGap(j, at)
+		at.Sent, t.changed = j.GetRemoved(), true
+	}
+	fold, feeds := to.Fold(t.Plan.Def.Name(), j.GetName()), map[string]*journalv1.Feed{}
+	for ; most > 0 && at.GetSent() < j.GetLast(); most-- {
+		e, err := t.tables().entry(j.GetName(), at.GetSent()+1)
+		if err != nil {
+			return err
+		}
+		id, err := t.route(fold, e)
+		if err != nil {
+			return &StuckError{entity.To(fold.Kind, c.ID()), j.GetName(), e.GetSequence(), err}
+		}
+		if id != "" {
+			feed, size := feeds[id], proto.Size(e)
+			opens := feed == nil || len(feed.GetEntries()) == feedEntries
+			// One event is left for the report of a deletion.
+			if t.bytes > 0 && t.bytes+size > t.Limits.Bytes || opens && len(c.Emitted())+1 >= max(t.Limits.Events, 2) {
+				return nil
+			}
+			if opens {
+				feed = &journalv1.Feed{Journal: j.GetName(), Revision: to.Revision}
+				feeds[id] = feed
+				c.Emit(entity.To(to.Kind, id), feed) // it is encoded after the turn
+			}
+			feed.Entries, t.bytes = append(feed.Entries, e), t.bytes+size
+		}
+		at.Sent, t.changed = e.GetSequence(), true
+	}
+	return nil
+}
+
+func (t *Turn) route(fold *entity.JournalFold, e *journalv1.Entry) (id string, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("the route function panicked: %v", p)
+		}
+	}()
+	event, err := decode(fold, e)
+	if err != nil {
+		return "", err
+	}
+	id = fold.Route(entity.JournalEntry[proto.Message]{ID: t.Context.ID(), Sequence: e.GetSequence(), Time: timeOf(e), Event: event})
+	if len(id) > t.Limits.Name || !utf8.ValidString(id) {
+		return "", fmt.Errorf("the route function returned %.64q, but an id is UTF-8 of at most %d bytes", id, t.Limits.Name)
+	}
+	return id, nil
+}
+
+func timeOf(e *journalv1.Entry) time.Time { return time.Unix(0, e.GetTime()).UTC() }
+
+// trim removes entries that are past the retention, except those that a target still needs.
+func (t *Turn) trim(j *journalv1.Journal, most int) error {
+	kept, now := t.Plan.Def.Journal(j.GetName()), t.Context.Time()
+	if dueOf(kept, j) > now.UnixNano() {
+		return nil
+	}
+	sent := j.GetLast()
+	for _, to := range t.targets(j) {
+		if !mutant.Off(mutant.RetentionWaits) {
+			sent = min(sent, findPosition(j, to).GetSent())
+		}
+	}
+	for most = t.removals(most); j.GetRemoved() < j.GetLast(); most-- {
+		e, err := t.tables().entry(j.GetName(), j.GetRemoved()+1)
+		if err != nil {
+			return err
+		}
+		j.Oldest = e.GetTime()
+		past := e.GetSequence() <= surplus(kept, j) || kept.MaxAge > 0 && now.Sub(timeOf(e)) >= kept.MaxAge
+		if !past || most <= 0 || e.GetSequence() > sent {
+			break
+		}
+		remove(t.Context, entryKey(j.GetName(), e.GetSequence()))
+		j.Removed, j.RemovedStamp, t.changed = e.GetSequence(), stampOf(e), true
+	}
+	return nil
+}
+
+// tendSource sends one batch to a revision, once the batch before it has arrived. Without a
+// revision, it applies the retention.
+func (t *Turn) tendSource(work *journalv1.Tend) error {
+	var stuck error
+	for _, j := range t.header.GetJournals() {
+		t.retire(j)
+		if work.GetKind() == "" {
+			if err := t.trim(j, batchRemovals); err != nil {
+				return err
+			}
+		}
+		for _, to := range t.targets(j) {
+			if to.Kind != work.GetKind() || to.Revision != work.GetRevision() {
+				continue
+			}
+			err := t.catchUp(j, to)
+			if err != nil && !isStuck(err) {
+				return err
+			}
+			stuck = cmp.Or(stuck, err)
+		}
+	}
+	return cmp.Or(t.save(), stuck)
+}
+
+func (t *Turn) catchUp(j *journalv1.Journal, to Target) error {
+	at := t.position(j, to)
+	if at.GetUnconfirmed() != 0 {
+		if arrived, err := t.Delivered(at.GetUnconfirmed(), to.Kind, LedgerKind); !arrived || err != nil {
+			return err
+		}
+		at.Unconfirmed, t.changed = 0, true
+	}
+	before := at.GetSent()
+	err := t.send(j, to, at, batchEntries)
+	if at.GetSent() > before {
+		t.awaitDelivery(at)
+	}
+	return err
+}

@@ -1,0 +1,122 @@
+package journal
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	journalv1 "writ/proto/writ/journal/v1"
+)
+
+// Table keys and index names that begin with Hidden belong to this package. No name that a kind
+// can declare has this character, and it sorts after all that they can have.
+const Hidden = "~"
+
+const headerKey = Hidden + "h"
+
+func numbered(prefix string, n uint64) string {
+	return string(binary.BigEndian.AppendUint64([]byte(prefix), n))
+}
+
+func entryKey(journal string, sequence uint64) string {
+	return numbered(Hidden+"j"+journal+"\x00", sequence)
+}
+
+// All keys of a revision begin with its prefix, so that it can be deleted as a range.
+func revisionPrefix(revision uint32) string { return numbered(Hidden+"r", uint64(revision)) }
+func stateKey(s *journalv1.Slot) string     { return revisionPrefix(s.GetRevision()) + "s" }
+func feedKey(s *journalv1.Slot, n uint64) string {
+	return numbered(revisionPrefix(s.GetRevision())+"f", n)
+}
+
+func tablesPrefix(s *journalv1.Slot) string {
+	return numbered(revisionPrefix(s.GetRevision())+"t", s.GetScope())
+}
+
+// Reader is [entity.Entries.First].
+type Reader func(from, to string) (*entity.Entry, error)
+
+// First implements [entity.Entries].
+func (r Reader) First(from, to string) (*entity.Entry, error) { return r(from, to) }
+
+func (r Reader) get(key string) (*entity.Entry, error) { return r(key, key+"\x00") }
+
+// read decodes an entry that must exist.
+func (r Reader) read(key string, into proto.Message) error {
+	e, err := r.get(key)
+	switch {
+	case err != nil:
+		return err
+	case e == nil:
+		return fmt.Errorf("table entry %q is missing", key)
+	}
+	return proto.Unmarshal(e.Data, into)
+}
+
+// Header reads an entity's header. It is empty if the entity has none.
+func (r Reader) Header() (*journalv1.Header, error) {
+	h := &journalv1.Header{}
+	e, err := r.get(headerKey)
+	if e == nil || err != nil {
+		return h, err
+	}
+	return h, proto.Unmarshal(e.Data, h)
+}
+
+func (r Reader) entry(journal string, sequence uint64) (*journalv1.Entry, error) {
+	e := &journalv1.Entry{}
+	return e, r.read(entryKey(journal, sequence), e)
+}
+
+// under shows the entries with a prefix as if there were no others.
+func (r Reader) under(prefix string) Reader {
+	return func(from, to string) (*entity.Entry, error) {
+		e, err := r(prefix+from, prefix+to)
+		if e == nil {
+			return nil, err
+		}
+		return &entity.Entry{Key: e.Key[len(prefix):], Type: e.Type, Data: e.Data}, err
+	}
+}
+
+// ShownTables are the tables that a query of a read model sees: those of the revision that is
+// the entity's state.
+func ShownTables(all entity.Entries) entity.Entries {
+	var shown Reader
+	return Reader(func(from, to string) (*entity.Entry, error) {
+		if shown == nil {
+			h, err := Reader(all.First).Header()
+			slot := findSlot(h, h.GetShown())
+			if slot == nil || err != nil {
+				return nil, err
+			}
+			shown = Reader(all.First).under(tablesPrefix(slot))
+		}
+		return shown(from, to)
+	})
+}
+
+func put(c *entity.Context, key string, m proto.Message) error {
+	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	c.SetEntry(&entity.Entry{Key: key, Type: string(proto.MessageName(m)), Data: data})
+	return err
+}
+
+func remove(c *entity.Context, key string) { c.SetEntry(&entity.Entry{Key: key}) }
+
+// decode refuses an event that this binary would misread.
+func decode(f *entity.JournalFold, e *journalv1.Entry) (proto.Message, error) {
+	if want := string(f.Type.Descriptor().FullName()); e.GetType() != want {
+		return nil, fmt.Errorf("it is a %s, not a %s: a journal's message type cannot change", e.GetType(), want)
+	}
+	event := f.Type.New().Interface()
+	if err := proto.Unmarshal(e.GetData(), event); err != nil {
+		return nil, err
+	}
+	if path, found := entity.DropReserved(event); found {
+		return nil, fmt.Errorf("it has a field that this binary does not know: %.256s (if the field was removed, reserve its number)", path)
+	}
+	return event, nil
+}

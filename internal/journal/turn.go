@@ -1,0 +1,112 @@
+package journal
+
+import (
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	journalv1 "writ/proto/writ/journal/v1"
+)
+
+// One commit sends, folds or removes at most this much in the background.
+const (
+	batchEntries  = 512
+	batchRemovals = 2048
+	// feedEntries leaves a fold about 40 table changes per entry.
+	feedEntries = 256
+)
+
+// Turn is one run of a handler in an entity whose kind has a [Plan].
+type Turn struct {
+	Keeper  *Keeper
+	Plan    *Plan
+	Context *entity.Context
+	// Version is the one that the commit will lead to, and Sequence that of the entity's last
+	// event before it.
+	Version, Sequence uint64
+	Limits            Limits
+	// Delivered reports whether the entity's events up to a sequence have been applied by the
+	// entities of these kinds.
+	Delivered func(through uint64, kinds ...string) (bool, error)
+
+	header  *journalv1.Header
+	changed bool // the header
+	bytes   int  // of the entries sent
+}
+
+// Limits are those of the runtime that a turn must stay within.
+type Limits struct {
+	// Events and Entries bound the emitted events and the changed table entries.
+	Events, Entries int
+	// Bytes bounds the entries that are sent, and Name an id.
+	Bytes, Name int
+}
+
+func (t *Turn) tables() Reader { return t.Context.FirstEntry }
+
+func (t *Turn) load() (err error) {
+	t.header, err = t.tables().Header()
+	return err
+}
+
+func (t *Turn) save() error {
+	if !t.changed {
+		return nil
+	}
+	t.changed = false
+	return put(t.Context, headerKey, t.header)
+}
+
+// removals is how many table entries may still be removed, beside the header's change.
+func (t *Turn) removals(most int) int {
+	return min(most, t.Limits.Entries-len(t.Context.Entries())-1)
+}
+
+func (t *Turn) serving(kind string) uint32 {
+	return max(t.Keeper.Serving(Model{t.Context.Tenant(), kind}), t.header.GetServing()[kind])
+}
+
+// Finish follows every handler that has succeeded. It stores what the handler has appended, and
+// sends it to the read models. It returns indexed with the hidden index values added, and
+// whether the entity has background work once this is committed.
+func (t *Turn) Finish(indexed []byte) (_ []byte, work bool, err error) {
+	if err := t.load(); err != nil {
+		return nil, false, err
+	}
+	if !t.Plan.IsModel() {
+		if err := t.record(); err != nil {
+			return nil, false, err
+		}
+	}
+	return t.Plan.Indexed(indexed, t.header), t.Plan.hasWork(t.header, t.Context.Time()), t.save()
+}
+
+// Tend does a part of the entity's background work. If the error is a [*StuckError] and the
+// context has changes, they are sound and should be committed.
+func (t *Turn) Tend(state proto.Message, work *journalv1.Tend) (err error) {
+	defer func() {
+		if p := recover(); p != nil { // it is tried every few seconds, so the log gets no stack
+			err = fmt.Errorf("the fold panicked: %v", p)
+		}
+	}()
+	if err := t.load(); err != nil {
+		return err
+	}
+	if t.Plan.IsModel() {
+		return t.tendModel(state, work.GetRevision())
+	}
+	return t.tendSource(work)
+}
+
+// StuckError is an entry that this binary cannot route or fold. The entries after it wait.
+type StuckError struct {
+	Source   entity.Address
+	Journal  string
+	Sequence uint64
+	Cause    error
+}
+
+func (e *StuckError) Error() string {
+	return fmt.Sprintf("entry %d in journal %q of %s/%s: %v", e.Sequence, e.Journal, e.Source.Kind, e.Source.ID, e.Cause)
+}
