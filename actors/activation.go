@@ -40,6 +40,7 @@ type activation struct {
 	timers    map[string]pendingTimer    // of commits in flight
 	entries   *pendingEntries            // of commits in flight; nil: none
 	tendAfter uint64                     // version whose commit leaves work for Runtime.Tend
+	replies   *replies
 	shared    sharedRecord
 	out       outbox
 	// half is the half of its shard's range that the entity is in.
@@ -120,6 +121,8 @@ func (a *activation) Receive(c actor.Context) {
 		a.returned(m)
 	case *versionWait:
 		a.expire(m)
+	case *replyWait:
+		a.endWait(m)
 	case retire:
 		a.retire(m.withEvents)
 	case revoke:
@@ -168,6 +171,9 @@ func (a *activation) load() error {
 		a.floor, err = a.shard.store.SequenceFloor(a.ref)
 		a.sequence = a.floor
 		return err
+	}
+	if n := rec.GetReplies(); n > 0 {
+		a.replies = newReplies(int(n))
 	}
 	if !rec.GetDeleted() {
 		a.weigh(len(rec.GetState().GetData()))
@@ -273,7 +279,7 @@ func (a *activation) retire(withEvents bool) {
 	case a.phase == breaking:
 		a.phase = leaving
 	case a.phase != active:
-	case a.queue.empty() && len(a.waits) == 0 && len(a.outCalls) == 0 && (withEvents || a.entry.relaying.Load() == 0):
+	case a.queue.empty() && len(a.waits) == 0 && !a.replies.waited() && len(a.outCalls) == 0 && (withEvents || a.entry.relaying.Load() == 0):
 		a.phase, a.idle = leaving, true
 	default:
 		a.tellShardActor(&busy{a.entry})
@@ -314,6 +320,7 @@ func (a *activation) leave() {
 		a.bounce(w.call)
 	}
 	a.waits = nil
+	a.dropWaits()
 	a.phase = over
 	a.tellShardActor(&finished{entry: a.entry, idle: a.idle, rows: a.entry.relaying.Load() > 0, failed: a.unread != nil || a.out.fails})
 }

@@ -162,10 +162,10 @@ const sharedBytes = 256 << 10
 // gather goes on with what an event's commit of the given size leads to, and lets the
 // events of this turn share a record: it has the last one's state, and the marks, rows,
 // timers and versions of all. One that deletes the entity, or was skipped, has no state
-// and a record of its own.
+// and a record of its own. So has one that defers or completes a reply.
 func (a *activation) gather(p *proposal, size int) {
 	commit := p.commit
-	if commit.GetTombstone() || commit.GetMutations() == nil || a.rt.cfg.Format() < format.Batches {
+	if commit.GetTombstone() || commit.GetMutations() == nil || p.timers != nil && p.timers.replies != nil || a.rt.cfg.Format() < format.Batches {
 		a.advance(p)
 		return
 	}

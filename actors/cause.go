@@ -56,7 +56,7 @@ func (a *activation) withCause(from origin) origin {
 // firingOrigin is the origin of what a timer does now.
 func (a *activation) firingOrigin(fired *firedTimer, now time.Time) origin {
 	timer := fired.timer
-	from := origin{acceptedAt: now.UnixNano(), trace: traceAfter(fired.span, timer.GetTrace()), hops: 1}
+	from := origin{acceptedAt: now.UnixNano(), trace: traceAfter(fired.span, timer.GetTrace()), hops: 1, awaited: timer.GetAwaited()}
 	if !a.tracksCauses() {
 		return from
 	}

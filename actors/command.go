@@ -131,6 +131,9 @@ func (a *activation) submit(c *call, s *submit) {
 			a.join(c, s, p)
 			return
 		}
+		if a.replies != nil && a.attach(c, s) {
+			return
+		}
 		stored, err := a.shard.store.Key(a.ref, s.id.commandType, []byte(s.id.key))
 		if err != nil {
 			a.unreadable(c, "idempotency key", err)
@@ -321,6 +324,10 @@ func (a *activation) decide(c *call, s *submit) {
 	if err := a.checkDiskCap(d); err != nil {
 		endSpan(span, err)
 		c.refuse(err)
+		return
+	}
+	if d.deferred() != nil {
+		a.deferReply(c, d, commit, span)
 		return
 	}
 	result.Trace = traceAfter(span, "")

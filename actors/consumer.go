@@ -230,8 +230,10 @@ func (a *activation) apply(s *source, row *recordv1.Row, span trace.Span) (*node
 		}
 		from := derived(row)
 		from.trace = traceAfter(span, from.trace)
+		ctx := entity.NewContext(a.ref, protoref.Entity(row.GetSource()), a.rt.cfg.Clock().UTC())
+		a.offerReplies(ctx, from.awaited)
 		var err error
-		if d, err = a.run(h, entity.NewContext(a.ref, protoref.Entity(row.GetSource()), a.rt.cfg.Clock().UTC()), event, hand); err == nil {
+		if d, err = a.run(h, ctx, event, hand); err == nil {
 			commit, err = a.compose(d, from)
 		}
 		if mustWait(err) {
@@ -278,6 +280,7 @@ func derived(row *recordv1.Row) origin {
 		hops:       row.GetHops() + 1,
 		cause:      row.GetCause(),
 		causedAt:   row.GetCausedAt(),
+		awaited:    row.GetAwaited(),
 	}
 	if row.GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED {
 		from.salvaged = recordv1.Row_ANCESTOR

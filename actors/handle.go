@@ -24,6 +24,8 @@ type decision struct {
 	indexed []byte
 	emitted []entity.Emission
 	timers  []entity.TimerChange
+	replies []entity.ReplyChange
+	planned *replyChanges // of compose; nil: none
 	entries []*entity.Entry
 	logged  []slog.Record
 	trace   string // of compose
@@ -44,6 +46,7 @@ type origin struct {
 	causedAt int64
 	salvaged recordv1.Row_Salvaged
 	command  *submit
+	awaited  *recordv1.Awaited
 }
 
 // handlerError is a handler that panicked or that broke its contract. The text may
@@ -91,19 +94,36 @@ func (a *activation) run(h *entity.Handler, ctx *entity.Context, message proto.M
 	}
 	d.emitted, d.timers, d.deleted = ctx.Emitted(), ctx.Timers(), ctx.Deleted()
 	d.entries, d.logged = ctx.Entries(), ctx.Logged()
+	d.replies = ctx.Replies()
 	if d.deleted {
 		d.state = a.def.NewState()
 	}
 	if ctx.Source() != (entity.Ref{}) || reply == nil {
 		return d, nil
 	}
-	if d.reply, err = a.encode(reply); err != nil {
-		return nil, a.handlerFailed("its reply: %v", err)
-	}
-	if size, most := len(d.reply.GetData()), a.rt.cfg.Limits.Reply; size > most {
-		return nil, tooLarge("reply", "Reply", size, most)
+	if d.reply, err = a.encodeReply(reply); err != nil {
+		return nil, err
 	}
 	return d, nil
+}
+
+func (a *activation) encodeReply(reply proto.Message) (*recordv1.Payload, error) {
+	encoded, err := a.encode(reply)
+	if err != nil {
+		return nil, a.handlerFailed("its reply: %v", err)
+	}
+	if size, most := len(encoded.GetData()), a.rt.cfg.Limits.Reply; size > most {
+		return nil, tooLarge("reply", "Reply", size, most)
+	}
+	return encoded, nil
+}
+
+// reject writes a rejection that may be stored into an outcome.
+func (a *activation) reject(result *recordv1.Outcome, rejected *entity.Rejection) (err error) {
+	result.Decision, result.Code = recordv1.Outcome_REJECTED, uint32(rejected.Code)
+	result.Reason, result.Message = rejected.Reason, rejected.Message
+	result.Details, err = a.storedDetails(rejected.Details())
+	return err
 }
 
 // execute runs the handler of a command, a client's or that of the timer fired, and
@@ -114,11 +134,10 @@ func (a *activation) execute(h *entity.Handler, ctx *entity.Context, command pro
 	*decision, *recordv1.Commit, *recordv1.Outcome, error,
 ) {
 	result := &recordv1.Outcome{Version: a.current.version + 1}
+	a.offerReplies(ctx, from.awaited)
 	d, err := a.run(h, ctx, command, hand)
 	if rejected, ok := errors.AsType[*entity.Rejection](err); ok {
-		result.Decision, result.Code = recordv1.Outcome_REJECTED, uint32(rejected.Code)
-		result.Reason, result.Message = rejected.Reason, rejected.Message
-		if result.Details, err = a.storedDetails(rejected.Details()); err != nil {
+		if err := a.reject(result, rejected); err != nil {
 			return nil, nil, nil, err
 		}
 		return &decision{state: a.current.state, now: ctx.Time(), fired: fired}, a.emptyCommit(), result, nil
@@ -223,6 +242,11 @@ func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error)
 	if err := a.composeEntries(commit, d); err != nil {
 		return nil, err
 	}
+	if len(d.replies) > 0 || from.awaited != nil || d.deleted {
+		if from.awaited, err = a.planReplies(d, from); err != nil {
+			return nil, err
+		}
+	}
 	if len(d.emitted) > limits.Rows {
 		return nil, entity.TooMany("emitted events", limitName("Rows"), len(d.emitted), limits.Rows)
 	}
@@ -247,7 +271,7 @@ func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error)
 	if err := a.copyToSinks(commit); err != nil {
 		return nil, err
 	}
-	if len(d.timers) == 0 && !d.deleted && d.fired == nil {
+	if len(d.timers) == 0 && !d.deleted && d.fired == nil && d.planned == nil {
 		return commit, nil
 	}
 	return commit, a.composeTimers(commit, d, from)
@@ -274,7 +298,7 @@ func (a *activation) row(e entity.Emission, nth uint64, from origin) (*recordv1.
 	}
 	row := &recordv1.Row{
 		Source: a.name, Epoch: a.leadership.Epoch(), Destination: protoref.Of(e.To), Event: event,
-		AcceptedAt: from.acceptedAt, Parent: from.parent, Hops: from.hops, Trace: from.trace,
+		AcceptedAt: from.acceptedAt, Parent: from.parent, Hops: from.hops, Trace: from.trace, Awaited: from.awaited,
 	}
 	return row, a.setRowCause(row, e, nth, from)
 }

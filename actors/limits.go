@@ -54,6 +54,10 @@ type Limits struct {
 	// Waits is the number of reads that wait for a version in one shard. They
 	// are counted separately, so that they never cause a command to be refused.
 	Waits int
+	// PendingReplies is the number of deferred replies that one entity may have. ReplyWaits is the
+	// number of calls that wait for such replies on one node; further callers are told to retry.
+	PendingReplies int
+	ReplyWaits     int
 	// Proposals and ProposalBytes bound the records that wait to be committed
 	// by a shard's leader. Above either limit, new work is refused.
 	Proposals     int
@@ -84,6 +88,8 @@ func DefaultLimits() Limits {
 		Activations:     16_384,
 		ActivationBytes: 64 << 20,
 		Waits:           1_024,
+		PendingReplies:  1_000,
+		ReplyWaits:      2_048,
 		Proposals:       65_536,
 		ProposalBytes:   64 << 20,
 	}
@@ -117,6 +123,8 @@ func (l Limits) Validate() error {
 		{"Activations", int64(l.Activations)},
 		{"ActivationBytes", l.ActivationBytes},
 		{"Waits", int64(l.Waits)},
+		{"PendingReplies", int64(l.PendingReplies)},
+		{"ReplyWaits", int64(l.ReplyWaits)},
 		{"Proposals", int64(l.Proposals)},
 		{"ProposalBytes", int64(l.ProposalBytes)},
 	} {

@@ -42,7 +42,7 @@ func (r *Runtime) openOutcome(c *call, tenant string, body *writv1.OutcomeReques
 }
 
 // outcome answers what is stored at once, since that never changes. A key in
-// flight is IN_FLIGHT, at once as well; a cancel waits for it.
+// flight is IN_FLIGHT, at once as well; a cancel waits for it, as it does for a pending reply.
 func (a *activation) outcome(c *call, o *outcome) {
 	if p := a.keys.get(o.id); p != nil {
 		if !o.cancel {
@@ -52,7 +52,7 @@ func (a *activation) outcome(c *call, o *outcome) {
 		p.then = append(p.then, func(err error) { a.answerOutcome(c, p, err) })
 		return
 	}
-	if a.answerStored(c, o) {
+	if o.cancel && a.answerPending(c, o) || a.answerStored(c, o) {
 		return
 	}
 	if o.cancel {
@@ -64,6 +64,22 @@ func (a *activation) outcome(c *call, o *outcome) {
 		return
 	}
 	a.barrier(func(err error) { a.neverSeen(c, o, err) })
+}
+
+// answerPending deals with a key whose reply is pending, and reports whether it has. The command
+// has begun, so it is too late to cancel it.
+func (a *activation) answerPending(c *call, o *outcome) bool {
+	switch r, err := a.pendingReply(o.id); {
+	case err != nil:
+		c.refuse(a.unreadTimer(err))
+	case r.timer == nil:
+		return false
+	case o.cancel:
+		a.awaitReply(c, r, false)
+	default:
+		c.answer(outcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil)
+	}
+	return true
 }
 
 // answerStored answers from the store, if the key is there or cannot be read.
@@ -85,7 +101,7 @@ func (a *activation) neverSeen(c *call, o *outcome, err error) {
 	switch {
 	case err != nil:
 		c.refuse(asNotExecuted(err))
-	case a.answerStored(c, o):
+	case a.answerStored(c, o), a.answerPending(c, o):
 	case a.keys.get(o.id) != nil:
 		c.answer(outcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil)
 	case a.mayBeForgotten(o.issuedAt), a.lostInRestore(o.issuedAt) != nil:

@@ -49,6 +49,8 @@ type Store interface {
 	PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.EntityRecord, entity.Entries, error)
 	Timer(ref entity.Ref, name string) (*recordv1.Timer, error)
 	TimerNames(ref entity.Ref, limit int) ([]string, error)
+	// ReplyTimers are the names of the timers that hold pending replies.
+	ReplyTimers(ref entity.Ref) ([]string, error)
 	// DueTimers yields timers to be tried at or before a time, earliest first, after
 	// a position. Where fewer than limit are left, next is the time of the first later
 	// one, 0 for none.
@@ -95,7 +97,7 @@ type Freshness func(shard uint32) (logIndex uint64, age time.Duration)
 type Metrics interface {
 	// Add raises a counter. The label is an entity.Reason for Refused, a refusal's
 	// kind for Attempts and Parks, a class of lateness for TimersFired and
-	// TimersSkipped, and empty elsewhere.
+	// TimersSkipped, what ended the reply for RepliesCompleted, and empty elsewhere.
 	Add(counter Counter, label string, n int)
 }
 
@@ -122,6 +124,10 @@ const (
 	EntitiesExpired Counter = "entities_expired"
 	PurgeSteps      Counter = "purge_steps"
 	PurgeFailures   Counter = "purge_failures"
+
+	RepliesDeferred  Counter = "replies_deferred"
+	RepliesCompleted Counter = "replies_completed"
+	ReplyAge         Counter = "reply_age_milliseconds"
 
 	TimersFired    Counter = "timers_fired"
 	TimersSkipped  Counter = "timers_skipped"

@@ -107,6 +107,7 @@ func (q *query) run(state proto.Message, tables entity.Entries) (result proto.Me
 		tables = journal.ShownTables(tables)
 	}
 	ctx.SetTables(tables)
+	ctx.SetReplies(queriedReplies{})
 	defer func() {
 		p := recover()
 		if failure := ctx.Failure(); failure != nil {
@@ -122,6 +123,9 @@ func (q *query) run(state proto.Message, tables entity.Entries) (result proto.Me
 	result, err = q.handler.Call(ctx, state, proto.Clone(q.message)) // it may run again
 	if len(ctx.Entries())+len(ctx.Emitted())+len(ctx.Timers())+len(ctx.Journaled()) > 0 || ctx.Deleted() {
 		return nil, entity.Errorf(entity.HandlerPanic, "the query's handler wrote to a table, emitted an event, changed a timer or deleted the entity: only command and event handlers may do that")
+	}
+	if len(ctx.Replies()) > 0 {
+		return nil, entity.Errorf(entity.HandlerPanic, "the query's handler called ReplyLater: only a command's handler may do that")
 	}
 	if refused := q.rt.unstored(err); refused != nil {
 		return nil, refused

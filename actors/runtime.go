@@ -26,6 +26,9 @@ type Runtime struct {
 	// handlings are the handlers that run now.
 	handlings handlings
 	sender    *sender
+	// replyWaits are the calls that wait for a deferred reply. They are bounded for the whole node,
+	// since each also takes room in a gateway, which the calls that complete replies need too.
+	replyWaits gauge
 	// unsetSchedules are the timerIDs of declared schedules whose failure has been logged.
 	unsetSchedules sync.Map
 

@@ -43,8 +43,9 @@ func timerKey(command, name string, set uint64) keyID {
 // timerChanges is what a decision makes of the entity's timers, by name; nil is
 // gone. The order is that of the mutations.
 type timerChanges struct {
-	names  []string
-	byName map[string]*recordv1.Timer
+	names   []string
+	byName  map[string]*recordv1.Timer
+	replies *replyChanges // that some of these timers hold; nil: none
 }
 
 func (t *timerChanges) put(name string, timer *recordv1.Timer) {
@@ -93,6 +94,9 @@ func (a *activation) composeTimers(commit *recordv1.Commit, d *decision, from or
 		if !validName(change.Name, timerName) || isSchedule(change.Name) {
 			return a.handlerFailed("it named a timer %q: a name has 1 to %d bytes and does not begin with %s", truncate.UTF8(change.Name, 64), timerName, entity.SchedulePrefix)
 		}
+		if entity.IsReplyTimer(change.Name) {
+			return a.handlerFailed("it named a timer %q, which is the name of a pending reply", change.Name)
+		}
 		timer, err := a.changed(changes, change, d.now, from)
 		if err != nil {
 			return err
@@ -107,6 +111,9 @@ func (a *activation) composeTimers(commit *recordv1.Commit, d *decision, from or
 	}
 	if len(changes.names) > a.rt.cfg.Limits.Timers {
 		return entity.TooMany("changed timers", limitName("Timers"), len(changes.names), a.rt.cfg.Limits.Timers)
+	}
+	if err := addReplies(commit, d.planned, changes); err != nil {
+		return err
 	}
 	if d.deleted {
 		if err := a.cancelAll(changes); err != nil {
@@ -201,6 +208,9 @@ func (a *activation) newTimer(set *entity.Timer, now time.Time, from origin) (*r
 	}
 	timer := &recordv1.Timer{Due: due, Next: due, Message: payload, Every: int64(set.Every), Calendar: calendar, Trace: from.trace}
 	a.setTimerCause(timer, set.Cron != "" || repeats(timer) && !set.At.IsZero(), now, from)
+	if !repeats(timer) && due <= from.awaited.GetDeadline() {
+		timer.Awaited = from.awaited
+	}
 	if set.Event != nil {
 		timer.Destination = &recordv1.Ref{Tenant: a.ref.Tenant, Kind: set.To.Kind, Id: set.To.ID}
 	}
@@ -254,6 +264,7 @@ func (a *activation) proposedTimers(p *proposal) {
 	for name, timer := range p.timers.byName {
 		a.timers[name] = pendingTimer{timer, p.after.version}
 	}
+	a.proposedReplies(p.timers.replies)
 }
 
 // committedTimers tells the shard actor when the next of them is due.
@@ -273,6 +284,7 @@ func (a *activation) committedTimers(p *proposal) {
 	if next != 0 {
 		a.tellShardActor(&timerSet{a.leadership, next})
 	}
+	a.committedReplies(p.timers.replies)
 }
 
 // firing is a timer whose time has come.
@@ -330,6 +342,8 @@ func (a *activation) fire(c *call, f *firing) {
 	fired := &firedTimer{name: f.name, timer: timer}
 	late := max(0, now.UnixNano()-timer.GetDue()) // an operator can fire it early
 	switch skip, err := fired.plan(now.UnixNano()); {
+	case timer.GetReply() != nil && a.def != nil:
+		a.expireReply(c, namedReply{f.name, timer}, now)
 	case a.outboxIsFull() && late > int64(lateAfter):
 		a.timerWaits(c, fired, "the entity's outbox is full")
 	case a.outboxIsFull():
@@ -386,6 +400,7 @@ func (a *activation) fireEvent(c *call, fired *firedTimer, now time.Time, late i
 	commit.Rows = []*recordv1.Row{{
 		Source: protoref.Of(a.ref), Epoch: a.leadership.Epoch(), Sequence: a.sequence + 1, Destination: protoref.Of(to), LaneSequence: numbered + 1,
 		Event: fired.timer.GetMessage(), AcceptedAt: from.acceptedAt, Hops: from.hops, Trace: from.trace, CausedAt: from.causedAt,
+		Awaited: from.awaited,
 	}}
 	commit.Rows[0].Cause = rowCause(commit.GetRows()[0], 0, from)
 	if err := a.copyToSinks(commit); err != nil {
@@ -442,12 +457,14 @@ func (a *activation) fireCommand(c *call, fired *firedTimer, now time.Time, late
 		}
 	}
 	result.Trace = traceAfter(fired.span, "")
-	commit.Key = &recordv1.Key{
-		CommandType: id.commandType, Key: []byte(id.key), AcceptedAt: now.UnixNano(),
-		FingerprintAlgorithm: entity.FingerprintAlgorithm, Fingerprint: entity.Fingerprint(command),
-		ExpiresAt: a.expiry(),
+	if d.deferred() == nil {
+		commit.Key = &recordv1.Key{
+			CommandType: id.commandType, Key: []byte(id.key), AcceptedAt: now.UnixNano(),
+			FingerprintAlgorithm: entity.FingerprintAlgorithm, Fingerprint: entity.Fingerprint(command),
+			ExpiresAt: a.expiry(),
+		}
+		commit.Outcome = result
 	}
-	commit.Outcome = result
 	if size := proto.Size(commit); size > a.rt.cfg.Limits.Record {
 		err := tooLarge("record", "Record", size, a.rt.cfg.Limits.Record)
 		endSpan(fired.span, err)

@@ -84,6 +84,8 @@ func (a *activation) checkTimerChange(req *nodev1.ChangeTimerRequest, timer *rec
 		return entity.Errorf(entity.Invalid, "timer %q has fired or was set again since it was listed", name)
 	case action == nodev1.ChangeTimerRequest_CANCEL && isSchedule(name) && a.def != nil && a.def.Schedule(a.ref, name) != nil:
 		return entity.Errorf(entity.Invalid, "timer %q is a schedule: to stop it, remove its declaration and deploy", name)
+	case action == nodev1.ChangeTimerRequest_CANCEL && timer.GetReply() != nil:
+		return entity.Errorf(entity.Invalid, `timer %q holds a pending reply, whose command a retry would execute again: "writ timers fire" ends the reply now`, name)
 	case action == nodev1.ChangeTimerRequest_RETRY && timer.GetNext() >= timer.GetDue() && timer.GetAttempts() == 0 && timer.GetDue() > a.rt.cfg.Clock().UnixNano():
 		return entity.Errorf(entity.Invalid, `timer %q is not due yet, so there is nothing to retry: "writ timers fire" runs it early`, name)
 	}

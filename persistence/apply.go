@@ -155,6 +155,9 @@ func (s *Store) commit(c *commit) {
 			v.state, v.indexed, statePut = m.value, m.indexed, m.present
 			continue
 		}
+		if m.bucket == timersBucket {
+			s.countReply(&v, m)
+		}
 		s.mutate(m)
 	}
 	if c.hasKey {
@@ -163,6 +166,7 @@ func (s *Store) commit(c *commit) {
 		n.KeysLive++
 		s.putKey(c)
 	}
+	s.putCompleted(c, &v)
 	if c.tombstone {
 		v.state = nil
 		s.dropTables()

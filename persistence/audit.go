@@ -61,6 +61,8 @@ type auditor struct {
 	source   entity.Ref
 	sourceN  uint64 // rows numbered by source
 	unnamed  int    // findings beyond the limit
+
+	repliesCounted, replyTimers uint64
 }
 
 // Audit recounts everything from the buckets in one consistent view, computes
@@ -102,7 +104,7 @@ func (s *Store) audit(ctx context.Context, readKeys bool) (*Audit, error) {
 }
 
 func (a *auditor) count() error {
-	for _, part := range []func() error{a.entities, a.keys, a.lanes, a.marks, a.parked, a.timers, a.tables, a.indexes, a.purges} {
+	for _, part := range []func() error{a.entities, a.keys, a.lanes, a.marks, a.parked, a.timers, a.replies, a.tables, a.indexes, a.purges} {
 		if err := part(); err != nil {
 			return err
 		}
@@ -145,6 +147,7 @@ func (a *auditor) entities() error {
 		if v.due != 0 {
 			a.due += pairHash(a.digest, purgeBucket, purgeDueKey(v.due, key), []byte(inIndex))
 		}
+		a.repliesCounted += v.replies
 		a.Entities++
 		a.Effects += v.decided
 		a.versions += v.version

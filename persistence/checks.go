@@ -40,6 +40,9 @@ func (s *Store) check(c *commit) error {
 	if err := s.checkEntity(c); err != nil {
 		return err
 	}
+	if err := s.checkReplies(c); err != nil {
+		return err
+	}
 	if c.hasKey {
 		if err := s.checkKey(c); err != nil {
 			return err

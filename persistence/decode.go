@@ -62,6 +62,7 @@ type commit struct {
 	key       idemKey
 	hasKey    bool
 	outcome   []byte
+	completed []completion
 	rows      []row
 	marks     []mark
 	tombstone bool
@@ -280,6 +281,9 @@ func (c *commit) decode(b []byte) error {
 			c.expireAt = int64(s.uint())
 		case 14:
 			c.floor = s.uint()
+		case 40:
+			c.completed = append(c.completed, completion{})
+			err = c.completed[len(c.completed)-1].decode(s.item())
 		default:
 			s.unknown()
 		}

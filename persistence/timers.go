@@ -225,6 +225,9 @@ func yieldTimer(position, key string, value []byte, yield func(string, entity.Re
 func (a *auditor) timers() error {
 	return a.every(timersBucket, "", func(key string, value []byte) error {
 		if !isDue(key, value) {
+			if isReplyKey(key) {
+				a.replyTimers++
+			}
 			if due, ok := dueKey(key, value); ok && !a.get(timersBucket, due).exists() {
 				a.find("timer %q is not in the index of times", key)
 			}

@@ -20,6 +20,7 @@ type entityValue struct {
 	indexed                    []byte // encoded Indexed
 	due                        int64
 	retired, closed            uint64
+	replies                    uint64
 }
 
 func parseEntity(b []byte) (v entityValue, err error) {
@@ -46,6 +47,8 @@ func parseEntity(b []byte) (v entityValue, err error) {
 			v.retired = s.uint()
 		case 10:
 			v.closed = s.uint()
+		case 40:
+			v.replies = s.uint()
 		default:
 			s.unknown()
 		}
@@ -66,7 +69,8 @@ func (v entityValue) encode() []byte {
 	if len(v.indexed) > 0 {
 		b = appendBytes(b, 7, v.indexed)
 	}
-	return appendUint(appendUint(appendUint(b, 8, uint64(v.due)), 9, v.retired), 10, v.closed)
+	b = appendUint(appendUint(appendUint(b, 8, uint64(v.due)), 9, v.retired), 10, v.closed)
+	return appendUint(b, 40, v.replies)
 }
 
 // laneValue is a Lane.

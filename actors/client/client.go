@@ -113,7 +113,7 @@ type SubmitOptions struct {
 	IssuedAt time.Time
 	// IfVersion executes only if the entity is at this version.
 	IfVersion *uint64
-	// NoWait answers IN_FLIGHT at once if the key is being executed.
+	// NoWait answers IN_FLIGHT at once if the key is being executed, or its reply is deferred.
 	NoWait bool
 }
 

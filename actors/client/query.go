@@ -114,7 +114,7 @@ func (c *Client) Outcome(ctx context.Context, kind, id, key, commandType string,
 }
 
 // Cancel makes sure that a key that has not executed never will within its window.
-// If it has, the answer is its outcome.
+// If it has, the answer is its outcome, for which Cancel waits if the reply is deferred.
 func (c *Client) Cancel(ctx context.Context, kind, id, key, commandType string, opts ...KeyOptions) (*KeyOutcome, error) {
 	return c.keyCall(ctx, true, keyRequest(kind, id, key, commandType, opts), writv1.EntityServiceClient.Cancel)
 }

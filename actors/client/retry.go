@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"writ/actors/entity"
 	"writ/internal/api/dial"
 	"writ/internal/api/mux"
 	writv1 "writ/proto/writ/v1"
@@ -110,7 +111,9 @@ func (k *call) run(ctx context.Context) error {
 		if !v.again || k.givesUp(*a, v) {
 			return k.failed(*a.err, nil)
 		}
-		if ctx.Err() == nil {
+		if a.err.Details[entity.PendingUntil] != "" { // nothing is wrong: the reply takes longer than one attempt
+			k.backoff.Reset()
+		} else if ctx.Err() == nil {
 			k.doubtRoutes(a.err)
 			k.tell(a.err)
 		}

@@ -19,6 +19,8 @@ type Context struct {
 	due     time.Time
 	emitted []Emission
 	timers  []TimerChange
+	replies []ReplyChange
+	stored  StoredReplies
 	deleted bool
 	tables  Entries
 	entries changedEntries

@@ -29,5 +29,6 @@
 // rejects or panics. Command and event handlers run only on the shard's leader; a query handler also
 // runs on a follower, for a stale read. A handler may read the time from its context. It must not do
 // I/O, must not keep the state or the message after it returns, and cannot call another entity: it
-// emits an event instead, and the other entity answers with an event of its own.
+// emits an event instead, and the other entity answers with an event of its own. To give the caller
+// the result, the handler defers its reply with [Context.ReplyLater].
 package entity

@@ -106,6 +106,9 @@ func replying[S, M, R proto.Message](fn func(*Context, S, M) (R, error)) *Handle
 		if err != nil {
 			return nil, err
 		}
+		if d := c.deferral(); d != nil {
+			d.Command, d.Reply = m, reply
+		}
 		return reply, nil
 	}}
 }
@@ -328,6 +331,7 @@ type Definer interface{ Definition() *Definition }
 type Registry struct {
 	kinds          map[string]*Definition
 	sinks, sources map[string]string
+	report         func(carrier proto.Message, rejection *Rejection) proto.Message
 }
 
 // NewRegistry validates the kinds. Its error lists every problem found.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"writ/actors"
+	"writ/actors/entity"
 	"writ/internal/protoref"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
@@ -111,10 +112,20 @@ func (j *journal) checkTimer(commit *recordv1.Commit) {
 	j.mu.Lock()
 	strict := j.strict
 	j.mu.Unlock()
-	command, byTimer := strings.CutPrefix(commit.GetKey().GetCommandType(), "timer ")
-	if outcome := commit.GetOutcome(); strict && byTimer && outcome.GetDecision() == recordv1.Outcome_REJECTED {
-		j.fault(fmt.Sprintf("%s: %s of %v: %s: %s", actors.LogTimerRejected, command, protoref.Entity(commit.GetEntity()), outcome.GetReason(), outcome.GetMessage()))
+	for _, stored := range keysOf(commit) {
+		command, byTimer := strings.CutPrefix(stored.GetKey().GetCommandType(), "timer ")
+		if outcome := stored.GetOutcome(); strict && byTimer && outcome.GetDecision() == recordv1.Outcome_REJECTED {
+			j.fault(fmt.Sprintf("%s: %s of %v: %s: %s", actors.LogTimerRejected, command, protoref.Entity(commit.GetEntity()), outcome.GetReason(), outcome.GetMessage()))
+		}
 	}
+}
+
+// keysOf are the keys that a commit stores: its command's, and those whose replies it completes.
+func keysOf(commit *recordv1.Commit) (keys []*recordv1.KeyRecord) {
+	if commit.GetKey() != nil {
+		keys = append(keys, &recordv1.KeyRecord{Key: commit.GetKey(), Outcome: commit.GetOutcome()})
+	}
+	return append(keys, commit.GetCompleted()...)
 }
 
 func (j *journal) emitted() []*recordv1.Row {
@@ -134,13 +145,16 @@ func (j *journal) describe(rec *recordv1.Record) string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	ref, did := protoref.Entity(commit.GetEntity()), []string(nil)
-	if key := commit.GetKey(); key != nil {
-		outcome := commit.GetOutcome()
+	for _, stored := range keysOf(commit) {
+		key, outcome := stored.GetKey(), stored.GetOutcome()
 		did = append(did, strings.TrimSpace(fmt.Sprint(strings.ToLower(outcome.GetDecision().String()), " ", key.GetCommandType(), " ", outcome.GetReason())))
 	}
 	for _, mark := range commit.GetApplied() {
 		lane := persistence.LaneName{Source: protoref.Entity(mark.GetSource()), Destination: ref}
 		did = append(did, fmt.Sprintf("applied %s from %v", j.events[lane][mark.GetLaneSequence()-1], lane.Source))
+	}
+	if slices.ContainsFunc(commit.GetMutations(), func(m *recordv1.Mutation) bool { return !m.GetDelete() && entity.IsReplyTimer(string(m.GetSubkey())) }) {
+		did = append(did, "deferred a reply")
 	}
 	if did == nil {
 		did = []string{"changed"}

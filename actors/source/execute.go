@@ -42,8 +42,20 @@ func execute(def *entity.Definition, c *entity.Context, state, event proto.Messa
 		c.Emit(intake, rejected(carried, rejection))
 	case err != nil:
 		return err
+	case c.DeferCarried(carried):
 	case carried.GetProblem() != 0:
-		c.Emit(intake, &sourcev1.Resolved{Number: carried.GetProblem()})
+		c.Emit(intake, concluded(carried, nil))
+	}
+	return nil
+}
+
+// concluded is what the intake is told of a command that was executed or rejected; nil: nothing.
+func concluded(event proto.Message, rejection *entity.Rejection) proto.Message {
+	switch carried := event.(*sourcev1.Command); {
+	case rejection != nil:
+		return rejected(carried, rejection)
+	case carried.GetProblem() != 0:
+		return &sourcev1.Resolved{Number: carried.GetProblem()}
 	}
 	return nil
 }

@@ -38,6 +38,7 @@ func NewRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
 		return nil, err
 	}
 	registry.Carry(&sourcev1.Command{}, execute)
+	registry.SetReport(concluded)
 	return registry, checkDeclarations(registry)
 }
 

@@ -37,8 +37,14 @@ groups:
         expr: max by (instance) (writ_idempotency_oldest_pending_age_seconds) > 120
         labels: {severity: page}
         annotations:
-          summary: A command on {{ $labels.instance }} has been decided for {{ $value }} s and is not committed
-          description: Its caller waits. Look for a shard without a quorum or a frozen disk.
+          summary: A command on {{ $labels.instance }} has had no outcome for {{ $value }} s
+          description: Its caller waits. Look for a pending reply in "writ timers list", a shard without a quorum, or a frozen disk.
+      - alert: WritRepliesTimeOut
+        expr: sum by (instance) (increase(writ_replies_completed_total{by="deadline"}[10m])) * 20 > sum by (instance) (increase(writ_replies_completed_total[10m]))
+        labels: {severity: ticket}
+        annotations:
+          summary: Deferred replies on {{ $labels.instance }} reach their deadlines
+          description: What they wait for is slow or stopped. Run "writ lanes list" and "writ sinks list".
       - alert: WritOutboxOld
         expr: max by (shard) (writ_outbox_oldest_age_seconds) > 60
         for: 1m

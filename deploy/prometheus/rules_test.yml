@@ -125,8 +125,23 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, instance: n1}
             exp_annotations:
-              summary: A command on n1 has been decided for 121 s and is not committed
-              description: Its caller waits. Look for a shard without a quorum or a frozen disk.
+              summary: A command on n1 has had no outcome for 121 s
+              description: Its caller waits. Look for a pending reply in "writ timers list", a shard without a quorum, or a frozen disk.
+  - name: replies that reach their deadlines
+    interval: 1m
+    input_series:
+      - {series: 'writ_replies_completed_total{instance="n1",by="deadline"}', values: '0+1x10'}
+      - {series: 'writ_replies_completed_total{instance="n1",by="handler"}', values: '0+10x10'}
+      - {series: 'writ_replies_completed_total{instance="n2",by="deadline"}', values: '0+1x10'}
+      - {series: 'writ_replies_completed_total{instance="n2",by="handler"}', values: '0+100x10'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: WritRepliesTimeOut
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1}
+            exp_annotations:
+              summary: Deferred replies on n1 reach their deadlines
+              description: What they wait for is slow or stopped. Run "writ lanes list" and "writ sinks list".
   - name: an old event
     interval: 5s
     input_series:

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"writ/actors/client"
+	"writ/actors/entity"
 	adminclient "writ/internal/admin/client"
 )
 
@@ -88,6 +89,9 @@ func ResultOf(err error) Result {
 	if r, ok := errors.AsType[*client.RejectedError](err); ok {
 		v.Reason, v.Message, v.Replayed, v.Status = r.Reason, r.Message, r.Replayed, Rejected
 		v.Details = r.Details()
+		if entity.Unfinished(r.Reason) {
+			v.Executed = "unknown"
+		}
 	}
 	if e, ok := errors.AsType[*client.Error](err); ok {
 		v.Reason, v.Details = cmp.Or(e.Reason, e.Code.String()), e.Details

@@ -51,6 +51,12 @@ const (
 	BeforeCall Name = "before-call"
 	// AfterCall: the receiver has answered, and nothing of that is committed.
 	AfterCall Name = "after-call"
+	// ReplyDeferred: a command is committed with its reply pending, and its events are not sent.
+	ReplyDeferred Name = "reply-deferred"
+	// BeforeReply: a handler or a deadline has completed a pending reply, and nothing of that is committed.
+	BeforeReply Name = "before-reply"
+	// AfterReply: the completion is committed, and those who wait are not answered.
+	AfterReply Name = "after-reply"
 	// Snapshot: a shard file is copied, not synced.
 	Snapshot Name = "snapshot"
 	// Receive: a piece of a shard file has come from the leader.
@@ -92,6 +98,7 @@ const (
 func All() []Name {
 	return []Name{
 		Tended, BeforeSwitch, AfterSwitch,
+		ReplyDeferred, BeforeReply, AfterReply,
 		BeforePropose, BeforeAppend, AfterAppend, AfterCommit, BeforeFlush, AfterFlush, BeforeSend, AfterSend, ConsumerBeforeCommit,
 		ConsumerAfterCommit, MidBatch, Snapshot, Receive, Restore, Restored, Expiry, Move, AddReplica, PromoteReplica,
 		RemoveReplica, LeaseLoss, BeforeCall, AfterCall, MergeRuns, Compacting, Compacted, LaneClosed, MarkRemoved,

@@ -44,6 +44,8 @@ const (
 	Blocks uint32 = 4
 	// Causes is the first format in which events and timers carry their causes, and events a named key.
 	Causes uint32 = 4
+	// Replies is the first format with deferred replies.
+	Replies uint32 = 4
 	// Calendars is the first format with timers that repeat by a cron expression or by months.
 	Calendars uint32 = 4
 	// CallBodies is the first format in which a sink's pending call keeps its body.

@@ -36,6 +36,16 @@ const (
 	LogFloor Safeguard = "log floor"
 	// A command with a key that is in flight waits for the first one's outcome.
 	InFlightKey Safeguard = "key in flight"
+	// A command whose key has a pending reply waits for that reply.
+	PendingKey Safeguard = "pending key"
+	// So it does while the completion of that reply is in flight.
+	ClosingKey Safeguard = "key whose completion is in flight"
+	// Apply stores a pending key only by completing its reply, and completes no other.
+	PendingKeyCheck Safeguard = "pending key check"
+	// A late event does not complete the reply to a later use of its command's key.
+	SameDeferral Safeguard = "same deferral"
+	// A deletion completes the entity's pending replies.
+	RepliesEndWithEntity Safeguard = "replies end with their entity"
 	// A lane of a batch counts as applied only by an answer of its own.
 	AnswerPerLane Safeguard = "answer for each lane"
 	// A refusal from before an operator's change of the lane counts for nothing.
@@ -140,6 +150,7 @@ func All() []Safeguard {
 		SealedRecord, SealedBarrier, SealedRead, SealedTime, SplitKeys, SplitMarks, SplitFences, SplitExpiry, BornOnce,
 		ElectionBackoff, FollowerLog, Tunnel, DrainToAny, BackupFailover,
 		CompleteRevision, ReplayDelivered, OwnRevision, FeedOrder, ReplacedRevision, RetentionWaits, LossReported, JournalStamp,
+		PendingKey, ClosingKey, PendingKeyCheck, SameDeferral, RepliesEndWithEntity,
 		StableKey, DoubtByCause, HeldTimers, Uncommitted, Replaced,
 		Term, Version, Lane, Applied, Key, SendBeforeMark, OutputGate, TermStart, ReadBarrier, IndexWithContent,
 		DropAtRestore, MonotonicTime, Sync, LogFloor, InFlightKey, AnswerPerLane, OutdatedAnswer, ActiveFormat, Attempt, SkipThere,

@@ -12,14 +12,13 @@ import (
 // guaranteeCollector tells at each scrape what this node knows of the guarantee,
 // and of itself.
 type guaranteeCollector struct {
-	node  Sources
-	meter *meter
+	node Sources
 }
 
 // guaranteeDescs are the descriptions of its metrics. Labels are the binary's
 // kinds and values from fixed lists.
 type guaranteeDescs struct {
-	ttl, horizon, precondition, oldestPending, findings, leaderless, metaLeads, diskFree, diskTotal, build *prometheus.Desc
+	ttl, horizon, precondition, findings, leaderless, metaLeads, diskFree, diskTotal, build *prometheus.Desc
 }
 
 func descsOfGuarantee() guaranteeDescs {
@@ -27,21 +26,20 @@ func descsOfGuarantee() guaranteeDescs {
 		return prometheus.NewDesc(name, help, labels, nil)
 	}
 	return guaranteeDescs{
-		ttl:           desc("writ_idempotency_configured_ttl_seconds", "Minimum time for which a kind's idempotency keys are remembered, according to the contract.", "kind"),
-		horizon:       desc("writ_idempotency_retry_horizon_seconds", "How long clients may retry with the same idempotency key, according to the contract."),
-		precondition:  desc("writ_guarantee_precondition_met", "1 if a precondition of the guarantee is met, as this node sees it; see writ contract show.", "precondition"),
-		oldestPending: desc("writ_idempotency_oldest_pending_age_seconds", "Age of the oldest command that has been executed but not yet committed; 0 if there is none."),
-		findings:      desc("writ_audit_findings", "Current inconsistencies that the background auditor has found in shards that this node leads, by finding.", "finding"),
-		leaderless:    desc("writ_shards_without_leader", "Shards that have no leader, as this node sees it."),
-		metaLeads:     desc("writ_meta_leads", "1 if this node leads the meta group."),
-		diskFree:      desc("writ_disk_free_bytes", "Free space of the data disk."),
-		diskTotal:     desc("writ_disk_total_bytes", "Size of the data disk."),
-		build:         desc("writ_build_info", "Always 1; the label holds the version of the binary.", "version"),
+		ttl:          desc("writ_idempotency_configured_ttl_seconds", "Minimum time for which a kind's idempotency keys are remembered, according to the contract.", "kind"),
+		horizon:      desc("writ_idempotency_retry_horizon_seconds", "How long clients may retry with the same idempotency key, according to the contract."),
+		precondition: desc("writ_guarantee_precondition_met", "1 if a precondition of the guarantee is met, as this node sees it; see writ contract show.", "precondition"),
+		findings:     desc("writ_audit_findings", "Current inconsistencies that the background auditor has found in shards that this node leads, by finding.", "finding"),
+		leaderless:   desc("writ_shards_without_leader", "Shards that have no leader, as this node sees it."),
+		metaLeads:    desc("writ_meta_leads", "1 if this node leads the meta group."),
+		diskFree:     desc("writ_disk_free_bytes", "Free space of the data disk."),
+		diskTotal:    desc("writ_disk_total_bytes", "Size of the data disk."),
+		build:        desc("writ_build_info", "Always 1; the label holds the version of the binary.", "version"),
 	}
 }
 
 func (d guaranteeDescs) all() []*prometheus.Desc {
-	return []*prometheus.Desc{d.ttl, d.horizon, d.precondition, d.oldestPending, d.findings, d.leaderless, d.metaLeads, d.diskFree, d.diskTotal, d.build}
+	return []*prometheus.Desc{d.ttl, d.horizon, d.precondition, d.findings, d.leaderless, d.metaLeads, d.diskFree, d.diskTotal, d.build}
 }
 
 // Describe implements prometheus.Collector.
@@ -58,7 +56,6 @@ func (c guaranteeCollector) Collect(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, labels...)
 	}
 	gauge(d.build, 1, n.Version)
-	gauge(d.oldestPending, c.meter.oldestPending().Seconds())
 	if _, free, total, err := n.Disk.Fullest(); err == nil {
 		gauge(d.diskFree, float64(free))
 		gauge(d.diskTotal, float64(total))

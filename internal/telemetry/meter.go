@@ -33,7 +33,7 @@ func newMeter(registry *prometheus.Registry) *meter {
 			Name: "writ_commit_seconds", Help: "Time from proposing a record to its result (applied on this node, refused, or unknown). Excludes acknowledgements that wait to be batched.", Buckets: buckets,
 		}),
 		pending: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "writ_idempotency_pending_age_seconds", Help: "Time for which an idempotency key was in flight, from the execution of its command to the commit.",
+			Name: "writ_idempotency_pending_age_seconds", Help: "Time for which an idempotency key was in flight, from the execution of its command to the commit of its outcome, which may be a deferred reply.",
 			Buckets: append(buckets, 30, 60, 120, 300),
 		}),
 		flush: prometheus.NewHistogram(prometheus.HistogramOpts{

@@ -34,7 +34,8 @@ type Metrics struct {
 // those that are read at each scrape.
 func NewMetrics() *Metrics {
 	r := prometheus.NewRegistry()
-	m := &Metrics{Registry: r, runtime: newRuntimeMetrics(r), meter: newMeter(r), requests: newRequests(), sinks: newSinkMetrics()}
+	meter := newMeter(r)
+	m := &Metrics{Registry: r, runtime: newRuntimeMetrics(r, meter.pending), meter: meter, requests: newRequests(), sinks: newSinkMetrics()}
 	r.MustRegister(m.requests.total, m.requests.seconds, m.sinks.replays, m.sinks.duplicates)
 	return m
 }
@@ -82,7 +83,7 @@ type Sources struct {
 // Collect registers the metrics that are read from s at each scrape. Call it once.
 func (m *Metrics) Collect(s Sources) {
 	m.sinks.node = s
-	m.Registry.MustRegister(shardCollector{s}, newTimerCollector(s), newSplitCollector(s), guaranteeCollector{s, m.meter}, m.sinks)
+	m.Registry.MustRegister(shardCollector{s}, newTimerCollector(s, m.meter), newSplitCollector(s), guaranteeCollector{s}, m.sinks)
 	m.gauge("writ_crashes_in_hand", "Commands, queries and events that handlers were running when this node crashed, in the 24 h before its last start, and that have not succeeded since.", nil,
 		func() float64 { return float64(s.Journal.Known()) })
 	m.gauge("writ_quarantined_folders", "Directories of damaged data that were moved to quarantine in this node's data directory.", nil, func() float64 {

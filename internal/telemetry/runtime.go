@@ -16,6 +16,7 @@ type runtimeMetrics struct {
 	plain    map[actors.Counter]prometheus.Counter
 	labelled map[actors.Counter]*prometheus.CounterVec
 	lateness prometheus.Histogram // of timers
+	pending  prometheus.Histogram // the meter's, which deferred replies share
 }
 
 // counterHelp describes the counters; those with a label name it.
@@ -40,6 +41,9 @@ func counterHelp() map[actors.Counter]struct{ help, label string } {
 		actors.PurgeSteps:      {"Steps in the removal of deleted entities and their lanes, by step.", "step"},
 		actors.PurgeFailures:   {"Passes of a purge that left work undone, for example because a shard had no leader.", ""},
 
+		actors.RepliesDeferred:  {"Commands that deferred their reply.", ""},
+		actors.RepliesCompleted: {"Deferred replies that have ended, by what ended them: a handler, their deadline, or the deletion of their entity.", "by"},
+
 		actors.TimersFired:    {"Timers fired, by how late they were.", "late"},
 		actors.TimersSkipped:  {"Missed times of repeated timers that were skipped, by how late they were found.", "late"},
 		actors.TimersFailed:   {"Failures of timers' commands.", ""},
@@ -48,8 +52,8 @@ func counterHelp() map[actors.Counter]struct{ help, label string } {
 	}
 }
 
-func newRuntimeMetrics(registry *prometheus.Registry) *runtimeMetrics {
-	m := &runtimeMetrics{plain: map[actors.Counter]prometheus.Counter{}, labelled: map[actors.Counter]*prometheus.CounterVec{}}
+func newRuntimeMetrics(registry *prometheus.Registry, pending prometheus.Histogram) *runtimeMetrics {
+	m := &runtimeMetrics{pending: pending, plain: map[actors.Counter]prometheus.Counter{}, labelled: map[actors.Counter]*prometheus.CounterVec{}}
 	for name, about := range counterHelp() {
 		opts := prometheus.CounterOpts{Namespace: "writ", Name: string(name) + "_total", Help: about.help}
 		if about.label == "" {
@@ -80,6 +84,9 @@ func initialLabels(name actors.Counter) []string {
 	if name == actors.Refused {
 		return []string{string(entity.NotExecuted), string(entity.Overloaded), string(entity.OutcomeUnknown), string(entity.KeyReused), string(entity.Expired)}
 	}
+	if name == actors.RepliesCompleted {
+		return []string{actors.ReplyByHandler, actors.ReplyByDeadline, actors.ReplyByDeletion}
+	}
 	return nil
 }
 
@@ -87,6 +94,10 @@ func initialLabels(name actors.Counter) []string {
 func (m *runtimeMetrics) Add(counter actors.Counter, label string, n int) {
 	if counter == actors.TimerLateness {
 		m.lateness.Observe((time.Duration(n) * time.Millisecond).Seconds())
+		return
+	}
+	if counter == actors.ReplyAge {
+		m.pending.Observe((time.Duration(n) * time.Millisecond).Seconds())
 		return
 	}
 	if c := m.plain[counter]; c != nil {

@@ -21,29 +21,46 @@ const (
 	timerScanPage = 256
 )
 
-// timerCollector counts the timers that need attention. Parked timers are in no index, so it
-// reads all timers, a part at each scrape.
+// timerCollector counts the timers that need attention, and those that hold pending replies. Parked
+// timers are in no index, so it reads all timers, a part at each scrape.
 type timerCollector struct {
-	node Sources
-	desc *prometheus.Desc
+	node                         Sources
+	meter                        *meter
+	desc, replies, oldestPending *prometheus.Desc
 
 	mu    sync.Mutex
 	scans map[uint32]*timerScan // of shards led here
 }
 
-func newTimerCollector(node Sources) *timerCollector {
-	return &timerCollector{node: node, desc: prometheus.NewDesc("writ_timer_problems",
-		"Timers of shards led here that are parked, over a minute late, or whose last firing was rejected.", []string{"shard", "problem"}, nil)}
+func newTimerCollector(node Sources, meter *meter) *timerCollector {
+	return &timerCollector{
+		node: node, meter: meter,
+		desc: prometheus.NewDesc("writ_timer_problems",
+			"Timers of shards led here that are parked, over a minute late, or whose last firing was rejected.", []string{"shard", "problem"}, nil),
+		replies: prometheus.NewDesc("writ_replies_pending", "Deferred replies that are pending in shards led here.", nil, nil),
+		oldestPending: prometheus.NewDesc("writ_idempotency_oldest_pending_age_seconds",
+			"Age of the oldest command that has been executed, and is not yet committed or waits for its deferred reply; 0 if there is none.", nil, nil),
+	}
 }
 
 // Describe implements prometheus.Collector.
-func (c *timerCollector) Describe(out chan<- *prometheus.Desc) { out <- c.desc }
+func (c *timerCollector) Describe(out chan<- *prometheus.Desc) {
+	out <- c.desc
+	out <- c.replies
+	out <- c.oldestPending
+}
 
 // Collect implements prometheus.Collector.
 func (c *timerCollector) Collect(out chan<- prometheus.Metric) {
+	replies := c.collectShards(out)
+	out <- prometheus.MustNewConstMetric(c.replies, prometheus.GaugeValue, float64(replies.count))
+	out <- prometheus.MustNewConstMetric(c.oldestPending, prometheus.GaugeValue, max(c.meter.oldestPending(), replies.oldest).Seconds())
+}
+
+func (c *timerCollector) collectShards(out chan<- prometheus.Metric) (replies replyTally) {
 	p := c.node.Parts()
 	if p == nil {
-		return
+		return replies
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -60,20 +77,31 @@ func (c *timerCollector) Collect(out chan<- prometheus.Metric) {
 			continue // an unreadable store has alerts of its own
 		}
 		scans[r.Shard()] = scan
+		replies.count += max(scan.replies.count, scan.partialReplies.count)
+		replies.oldest = max(replies.oldest, scan.replies.oldest, scan.partialReplies.oldest)
 		for _, problem := range []string{actors.TimerParked, actors.TimerLate, actors.TimerRejected} {
 			n := max(scan.complete[problem], scan.partial[problem])
 			out <- prometheus.MustNewConstMetric(c.desc, prometheus.GaugeValue, float64(n), strconv.FormatUint(uint64(r.Shard()), 10), problem)
 		}
 	}
 	c.scans = scans
+	return replies
+}
+
+// replyTally sums up pending replies. An age is as it was when the scan saw the reply, which may
+// have been completed since.
+type replyTally struct {
+	count  int
+	oldest time.Duration
 }
 
 // timerScan counts one shard's timers by problem.
 type timerScan struct {
-	complete, partial map[string]int
-	position          string
-	took              time.Duration
-	restUntil         time.Time
+	complete, partial       map[string]int
+	replies, partialReplies replyTally
+	position                string
+	took                    time.Duration
+	restUntil               time.Time
 }
 
 // advance reads at least one page, unless the shard rests.
@@ -91,12 +119,15 @@ func (s *timerScan) advance(store *persistence.Store, now int64, budget time.Dur
 			read++
 			s.position = position
 			s.partial[actors.TimerProblem(t, now)]++
+			if reply := t.GetReply(); reply != nil {
+				s.partialReplies = replyTally{s.partialReplies.count + 1, max(s.partialReplies.oldest, time.Duration(now-reply.GetSince()))}
+			}
 		}); err != nil {
 			return err
 		}
 		switch took := time.Since(began); {
 		case read < timerScanPage:
-			*s = timerScan{complete: s.partial, restUntil: time.Now().Add(min(timerScanRest*(s.took+took), time.Minute))}
+			*s = timerScan{complete: s.partial, replies: s.partialReplies, restUntil: time.Now().Add(min(timerScanRest*(s.took+took), time.Minute))}
 			return nil
 		case took >= budget:
 			s.took += took

@@ -164,10 +164,24 @@ func (s *ShardRemains) applyUncommitted(store persistence.Orphan, e consensus.En
 	refusals, err := store.Apply(e.Index, e.Term, marked)
 	for i, record := range entry.GetRecords() {
 		if commit := record.GetCommit(); commit != nil && err == nil && refusals[i] == nil {
-			s.Uncommitted = append(s.Uncommitted, Uncommitted{commit.GetEntity(), commit.GetKey(), len(commit.GetRows())})
+			s.Uncommitted = append(s.Uncommitted, Uncommitted{commit.GetEntity(), commandKey(commit), len(commit.GetRows())})
+			for _, done := range commit.GetCompleted() {
+				s.Uncommitted = append(s.Uncommitted, Uncommitted{commit.GetEntity(), done.GetKey(), 0})
+			}
 		}
 	}
 	return err
+}
+
+// commandKey is the key of the command that made a commit. A timer holds it if the reply was deferred.
+func commandKey(commit *recordv1.Commit) *recordv1.Key {
+	for _, m := range commit.GetMutations() {
+		timer := &recordv1.Timer{}
+		if m.GetBucket() == recordv1.Bucket_TIMERS && proto.Unmarshal(m.GetValue().GetData(), timer) == nil && timer.GetReply() != nil {
+			return timer.GetReply().GetKey()
+		}
+	}
+	return commit.GetKey()
 }
 
 // replay applies what a group's log has beyond a snapshot.

@@ -25,6 +25,8 @@ const (
 	Child Victim = "child"
 	// Store: the same, while it merges runs and compacts its file.
 	Store Victim = "store"
+	// Replier: a node whose commands defer their replies.
+	Replier Victim = "replier"
 	// Purger: a node that removes deleted entities.
 	Purger Victim = "purger"
 	// Rebuilder: a node that rebuilds a read model.
@@ -78,6 +80,9 @@ func Cases() []Case {
 		{fault.MidBatch, Destination, "between the answers of one batch", outcomes(GoesOn, Hangs)},
 		{fault.BeforeCall, Caller, "after a call is recorded as open, before it is made", outcomes(GoesOn, Hangs)},
 		{fault.AfterCall, Caller, "after the effect outside, before the mark", outcomes(GoesOn, Hangs)},
+		{fault.ReplyDeferred, Replier, "after a command is committed with its reply pending", outcomes(GoesOn, Hangs)},
+		{fault.BeforeReply, Replier, "before the commit that completes a reply", outcomes(GoesOn, Hangs)},
+		{fault.AfterReply, Replier, "after that commit, before the answer", outcomes(GoesOn, Hangs)},
 		{fault.BeforeFlush, Source, "before a flush", outcomes(Fails, Yields)},
 		{fault.AfterFlush, Source, "behind a flush", outcomes(Fails, Yields)},
 		{fault.Move, Drained, "while leadership is handed over", outcomes(GoesOn, Hangs)},

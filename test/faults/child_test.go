@@ -70,6 +70,10 @@ func TestChild(t *testing.T) {
 		project(t, dir, mode)
 		return
 	}
+	if os.Getenv(childReplies) != "" {
+		awaitReplies(t, dir)
+		return
+	}
 	if os.Getenv(childCompacts) != "" {
 		mergeAndCompact(t, dir)
 		return

@@ -35,7 +35,7 @@ func Explain(ctx context.Context, admin nodev1.AdminServiceClient, q Question, o
 	switch {
 	case q.Key != "":
 		x.key(ctx, ref, q.Key, seen)
-		return commandStop(q.Key, seen.GetKey(), x.decision, first), nil
+		return commandStop(q.Key, seen, x.decision, first), nil
 	case q.About.GetSequence() != 0:
 		if x.event(ctx, q.About, seen); x.decision != "" {
 			first.Next = []*Hop{{Role: "event", Name: fmt.Sprint("Event ", q.About.GetSequence()), Text: x.decision}}
@@ -86,6 +86,13 @@ func (x *explainer) where(ref *recordv1.Ref, seen *nodev1.InspectResponse) {
 func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen *nodev1.InspectResponse) {
 	x.where(ref, seen)
 	k, outcome := seen.GetKey().GetKey(), seen.GetKey().GetOutcome()
+	if timer := seen.GetPending(); timer != nil {
+		k, outcome = timer.GetReply().GetKey(), timer.GetReply().GetOutcome()
+		x.decide("Key %q: %s was accepted %s, produced version %d, and deferred its reply. The reply is pending until %s at the latest, and retries wait for it.",
+			key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), timer.GetSet(), time.Unix(0, timer.GetDue()).UTC().Format(time.RFC3339))
+		x.consequences(ctx, ref, seen, k, outcome)
+		return
+	}
 	if k == nil {
 		x.decide("Nothing is stored under key %q: no command with it has been committed, or it has been forgotten.", key)
 		if through, restored := seen.GetExpiredThrough(), seen.GetRestoredAt(); restored > through {
@@ -101,6 +108,11 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 	case recordv1.Outcome_EXECUTED:
 		x.decide("Key %q: %s was executed once, accepted %s, and produced version %d.", key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetVersion())
 	case recordv1.Outcome_REJECTED:
+		if outcome.GetDeferred() {
+			x.decide("Key %q: %s was accepted %s and deferred its reply, which ended in a rejection at version %d: %s: %s. Writ has not undone the command's changes, and every retry gets this answer.",
+				key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetVersion(), outcome.GetReason(), outcome.GetMessage())
+			break
+		}
 		x.decide("Key %q: %s was rejected by its handler, decided %s: %s: %s. The state did not change, and every retry gets this answer.",
 			key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetReason(), outcome.GetMessage())
 	case recordv1.Outcome_CANCELLED:
@@ -109,9 +121,13 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 		x.decide("Key %q holds an outcome that this version of writ does not recognize.", key)
 	}
 	x.say(0, "The key is remembered for at least another %v by the shard's clock.", time.Duration(max(0, k.GetExpiresAt()-seen.GetLogTime())).Round(time.Second))
-	if outcome.GetDecision() != recordv1.Outcome_EXECUTED {
-		return
+	if outcome.GetDecision() == recordv1.Outcome_EXECUTED || outcome.GetDeferred() {
+		x.consequences(ctx, ref, seen, k, outcome)
 	}
+}
+
+// consequences explains the events of a command.
+func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, seen *nodev1.InspectResponse, k *recordv1.Key, outcome *recordv1.Outcome) {
 	waiting := x.rows(ctx, 1, ref, seen, func(row *recordv1.Row) bool { return emittedBy(k, outcome, row) })
 	if waiting == 0 && outcome.GetRows() == 0 {
 		x.say(0, "None of its events is waiting: it emitted none, or their destinations have acknowledged them all.")

@@ -77,7 +77,12 @@ func (x *explainer) timers(ctx context.Context, ref *recordv1.Ref, shard uint32)
 	}
 	for _, t := range list {
 		timer := t.GetTimer()
-		x.say(0, "Timer %q sends %s, due %s.", t.GetName(), timer.GetMessage().GetType(), time.Unix(0, timer.GetDue()).UTC().Format(time.RFC3339))
+		due := time.Unix(0, timer.GetDue()).UTC().Format(time.RFC3339)
+		if reply := timer.GetReply(); reply != nil {
+			x.say(0, "The reply to %s with key %q is pending since %s; timer %q ends it at %s.", timer.GetMessage().GetType(), reply.GetKey().GetKey(), x.ago(reply.GetSince()), t.GetName(), due)
+		} else {
+			x.say(0, "Timer %q sends %s, due %s.", t.GetName(), timer.GetMessage().GetType(), due)
+		}
 		switch problem, reason := TimerProblem(t), TimerReason(t); {
 		case problem == "parked":
 			x.say(1, `It is parked: %s. Fix the cause, then run "writ timers retry".`, reason)

@@ -65,9 +65,12 @@ func (s *Hop) next(stop *Hop) *Hop {
 	return stop
 }
 
-func commandStop(key string, stored *recordv1.KeyRecord, text string, entity *Hop) *Hop {
+func commandStop(key string, seen *nodev1.InspectResponse, text string, entity *Hop) *Hop {
 	stop := &Hop{Role: "command", Name: key, State: "not found", Text: text}
-	if stored != nil {
+	if pending := seen.GetPending(); pending != nil {
+		stop.State, stop.Next, entity.Via = "pending", []*Hop{entity}, pending.GetMessage().GetType()
+	}
+	if stored := seen.GetKey(); stored != nil {
 		stop.State = State(strings.ToLower(stored.GetOutcome().GetDecision().String()))
 		entity.Via, stop.Next = stored.GetKey().GetCommandType(), []*Hop{entity}
 	}

@@ -30,8 +30,15 @@ func Inspect(store *persistence.Store, def *entity.Definition, ref entity.Ref, r
 		res.Entity.State.Data = nil
 	}
 	if len(req.GetKey()) > 0 {
+		// In this order: a reply that is completed between the two reads is found by both.
+		if res.Pending, err = findPending(store, def, ref, req); err != nil {
+			return err
+		}
 		if res.Key, err = findKey(store, def, ref, req); err != nil {
 			return err
+		}
+		if res.GetKey() != nil {
+			res.Pending = nil
 		}
 		if res.GetKey().GetOutcome().GetReply() != nil {
 			res.Key.Outcome.Reply.Data = nil
@@ -72,12 +79,36 @@ func findKey(store *persistence.Store, def *entity.Definition, ref entity.Ref, r
 	return found, err
 }
 
+// findPending is findKey for the timer of a pending reply.
+func findPending(store *persistence.Store, def *entity.Definition, ref entity.Ref, req *nodev1.InspectRequest) (*recordv1.Timer, error) {
+	types := []string{req.GetCommandType()}
+	if req.GetCommandType() == "" && def != nil {
+		types = def.Commands()
+	}
+	for _, name := range types {
+		if timer, err := store.Timer(ref, entity.ReplyTimer(name, string(req.GetKey()))); timer != nil || err != nil {
+			dropPayloads(timer)
+			return timer, err
+		}
+	}
+	return nil, nil
+}
+
+// dropPayloads leaves only the types of a timer's messages.
+func dropPayloads(t *recordv1.Timer) {
+	for _, p := range []*recordv1.Payload{t.GetMessage(), t.GetReply().GetCarrier(), t.GetReply().GetOutcome().GetReply()} {
+		if p != nil {
+			p.Data = nil
+		}
+	}
+}
+
 // inspectOutgoing shows the lanes that the key's command has emitted to, the others
 // in which most rows wait, and then any. Those that wait come first.
 func inspectOutgoing(store *persistence.Store, ref entity.Ref, res *nodev1.InspectResponse) (err error) {
 	known := map[entity.Ref]bool{}
 	var named []*nodev1.InspectedLane
-	for _, e := range res.GetKey().GetOutcome().GetEmitted() { // few: an outcome names no more
+	for _, e := range cmp.Or(res.GetKey().GetOutcome(), res.GetPending().GetReply().GetOutcome()).GetEmitted() { // few: an outcome names no more
 		to := entity.Ref{Tenant: ref.Tenant, Kind: e.GetKind(), ID: e.GetId()}
 		lane, err := store.Lane(ref, to)
 		if err != nil {

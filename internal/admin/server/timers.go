@@ -60,9 +60,7 @@ func ListTimers(store *persistence.Store, req *nodev1.ListTimersRequest, now int
 func timerPage(store *persistence.Store, req *nodev1.ListTimersRequest, position string, now int64) (page []timerAt, err error) {
 	add := func(position string, ref entity.Ref, name string, t *recordv1.Timer) {
 		bytes := uint64(len(t.GetMessage().GetData()))
-		if t.GetMessage() != nil {
-			t.Message.Data = nil
-		}
+		dropPayloads(t)
 		page = append(page, timerAt{position, ref, name, t, bytes})
 	}
 	one := req.GetTenant() != "" && req.GetKind() != "" && req.GetId() != ""

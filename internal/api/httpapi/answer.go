@@ -49,6 +49,9 @@ func outcomeOf(res *writv1.SubmitResponse) outcome {
 	}
 	if r := gateway.RejectionOf(res); r != nil {
 		o.Executed, o.Rejected, o.Reason, o.Detail, o.Metadata = "no", true, r.Reason, r.Message, r.Details()
+		if entity.Unfinished(r.Reason) {
+			o.Executed = "unknown"
+		}
 	}
 	return o
 }

@@ -66,7 +66,7 @@ type history struct {
 
 func (c *Service) searchShow(ctx context.Context, store *persistence.Store, tenant string, req *writv1.ShowRequest) (*nodev1.SearchResponse, error) {
 	h := history{ShowResponse: &writv1.ShowResponse{}, store: store, ref: refOf(tenant, req.GetEntity()), limit: int(min(cmp.Or(req.GetLimit(), showDefault), maxShow))}
-	if err := errors.Join(h.record(), h.commands(), h.outgoing(), h.incoming(), h.timers(), h.tables(), h.entries(req.GetTable(), req.GetTableFrom())); err != nil {
+	if err := errors.Join(h.record(), h.commands(), h.pending(), h.outgoing(), h.incoming(), h.timers(), h.tables(), h.entries(req.GetTable(), req.GetTableFrom())); err != nil {
 		return nil, err
 	}
 	c.upgraded(h.ref.Kind, []*writv1.Entity{h.GetEntity()})
@@ -142,6 +142,30 @@ func (h *history) commands() error {
 			h.Commands = append(h.Commands, commandOf(rec.GetKey(), rec.GetOutcome()))
 		}
 	}
+	return nil
+}
+
+// pending adds the commands whose replies are pending, at the version that each has produced.
+func (h *history) pending() error {
+	names, err := h.store.ReplyTimers(h.ref)
+	if len(names) == 0 {
+		return err
+	}
+	for _, name := range names {
+		timer, err := h.store.Timer(h.ref, name)
+		if err != nil {
+			return err
+		}
+		if reply := timer.GetReply(); reply.GetKey() != nil {
+			c := commandOf(reply.GetKey(), reply.GetOutcome())
+			c.State, c.Version = writv1.OutcomeResponse_IN_FLIGHT, timer.GetSet()
+			h.Commands = append(h.Commands, c)
+		}
+	}
+	h.looked += len(names)
+	slices.SortStableFunc(h.Commands, func(a, b *writv1.ShowResponse_Command) int { return cmp.Compare(b.GetVersion(), a.GetVersion()) })
+	h.Commands = limited(h, "commands", h.GetCommands())
+	h.More = slices.Compact(h.GetMore())
 	return nil
 }
 

@@ -209,7 +209,7 @@ type SubmitRequest struct {
 	Tag uint64 `protobuf:"varint,5,opt,name=tag,proto3" json:"tag,omitempty"`
 	// Execute only if the entity is at this version.
 	IfVersion *uint64 `protobuf:"varint,6,opt,name=if_version,json=ifVersion,proto3,oneof" json:"if_version,omitempty"`
-	// Answer ABORTED, IN_FLIGHT at once if the key is being executed.
+	// Answer ABORTED, IN_FLIGHT at once if the key is being executed, or its reply is deferred.
 	NoWait bool `protobuf:"varint,7,opt,name=no_wait,json=noWait,proto3" json:"no_wait,omitempty"`
 	// A key of any bytes, instead of idempotency_key. May come as metadata
 	// "idempotency-key-bin" instead. Keys are compared by their bytes, whichever way

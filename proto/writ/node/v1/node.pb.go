@@ -6274,7 +6274,9 @@ type InspectResponse struct {
 	// There are more lanes to this entity than shown.
 	CutIncoming bool `protobuf:"varint,12,opt,name=cut_incoming,json=cutIncoming,proto3" json:"cut_incoming,omitempty"`
 	// Set if the entity is a sink's.
-	Ledger        *v12.Ledger `protobuf:"bytes,13,opt,name=ledger,proto3" json:"ledger,omitempty"`
+	Ledger *v12.Ledger `protobuf:"bytes,13,opt,name=ledger,proto3" json:"ledger,omitempty"`
+	// Set instead of key while the key's reply is pending: its timer, without payloads.
+	Pending       *v11.Timer `protobuf:"bytes,40,opt,name=pending,proto3" json:"pending,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6403,6 +6405,13 @@ func (x *InspectResponse) GetCutIncoming() bool {
 func (x *InspectResponse) GetLedger() *v12.Ledger {
 	if x != nil {
 		return x.Ledger
+	}
+	return nil
+}
+
+func (x *InspectResponse) GetPending() *v11.Timer {
+	if x != nil {
+		return x.Pending
 	}
 	return nil
 }
@@ -7088,7 +7097,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12!\n" +
 	"\fcommand_type\x18\x02 \x01(\tR\vcommandType\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12+\n" +
-	"\x06source\x18\x04 \x01(\v2\x13.writ.record.v1.RefR\x06source\"\x86\x04\n" +
+	"\x06source\x18\x04 \x01(\v2\x13.writ.record.v1.RefR\x06source\"\xb7\x04\n" +
 	"\x0fInspectResponse\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
@@ -7105,7 +7114,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	" \x01(\bR\x03cut\x12\x18\n" +
 	"\aapplied\x18\v \x01(\x04R\aapplied\x12!\n" +
 	"\fcut_incoming\x18\f \x01(\bR\vcutIncoming\x12,\n" +
-	"\x06ledger\x18\r \x01(\v2\x14.writ.sink.v1.LedgerR\x06ledger\"\x99\x01\n" +
+	"\x06ledger\x18\r \x01(\v2\x14.writ.sink.v1.LedgerR\x06ledger\x12/\n" +
+	"\apending\x18( \x01(\v2\x15.writ.record.v1.TimerR\apending\"\x99\x01\n" +
 	"\rInspectedLane\x125\n" +
 	"\vdestination\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12(\n" +
 	"\x04lane\x18\x02 \x01(\v2\x14.writ.record.v1.LaneR\x04lane\x12'\n" +
@@ -7400,91 +7410,92 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	87,  // 85: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
 	43,  // 86: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
 	119, // 87: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	112, // 88: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	113, // 89: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	103, // 90: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	26,  // 91: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	120, // 92: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	120, // 93: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	5,   // 94: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	9,   // 95: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	13,  // 96: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	15,  // 97: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	17,  // 98: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	19,  // 99: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	77,  // 100: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	79,  // 101: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	81,  // 102: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	121, // 103: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	34,  // 104: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	38,  // 105: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	42,  // 106: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	44,  // 107: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	48,  // 108: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	66,  // 109: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	68,  // 110: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	122, // 111: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
-	45,  // 112: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	88,  // 113: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	70,  // 114: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	123, // 115: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	72,  // 116: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	83,  // 117: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	51,  // 118: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	53,  // 119: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	74,  // 120: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	57,  // 121: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	58,  // 122: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	61,  // 123: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	64,  // 124: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	55,  // 125: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	85,  // 126: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	124, // 127: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	125, // 128: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	126, // 129: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	127, // 130: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	6,   // 131: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	10,  // 132: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	14,  // 133: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	16,  // 134: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	18,  // 135: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	20,  // 136: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	78,  // 137: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	80,  // 138: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	82,  // 139: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	128, // 140: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	35,  // 141: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	39,  // 142: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	43,  // 143: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	47,  // 144: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	50,  // 145: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	67,  // 146: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	69,  // 147: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	129, // 148: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	46,  // 149: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	89,  // 150: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	71,  // 151: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	130, // 152: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	73,  // 153: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	84,  // 154: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	52,  // 155: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	54,  // 156: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	75,  // 157: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	60,  // 158: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	59,  // 159: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	63,  // 160: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	65,  // 161: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	56,  // 162: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	86,  // 163: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	131, // 164: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	132, // 165: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	133, // 166: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	134, // 167: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	131, // [131:168] is the sub-list for method output_type
-	94,  // [94:131] is the sub-list for method input_type
-	94,  // [94:94] is the sub-list for extension type_name
-	94,  // [94:94] is the sub-list for extension extendee
-	0,   // [0:94] is the sub-list for field type_name
+	115, // 88: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
+	112, // 89: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	113, // 90: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	103, // 91: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	26,  // 92: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	120, // 93: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	120, // 94: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	5,   // 95: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	9,   // 96: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	13,  // 97: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	15,  // 98: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	17,  // 99: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	19,  // 100: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	77,  // 101: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	79,  // 102: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	81,  // 103: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	121, // 104: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	34,  // 105: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	38,  // 106: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	42,  // 107: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	44,  // 108: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	48,  // 109: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	66,  // 110: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	68,  // 111: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	122, // 112: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
+	45,  // 113: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	88,  // 114: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	70,  // 115: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	123, // 116: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	72,  // 117: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	83,  // 118: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	51,  // 119: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	53,  // 120: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	74,  // 121: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	57,  // 122: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	58,  // 123: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	61,  // 124: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	64,  // 125: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	55,  // 126: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	85,  // 127: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	124, // 128: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	125, // 129: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	126, // 130: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	127, // 131: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	6,   // 132: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	10,  // 133: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	14,  // 134: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	16,  // 135: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	18,  // 136: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	20,  // 137: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	78,  // 138: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	80,  // 139: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	82,  // 140: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	128, // 141: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	35,  // 142: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	39,  // 143: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	43,  // 144: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	47,  // 145: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	50,  // 146: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	67,  // 147: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	69,  // 148: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	129, // 149: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	46,  // 150: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	89,  // 151: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	71,  // 152: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	130, // 153: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	73,  // 154: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	84,  // 155: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	52,  // 156: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	54,  // 157: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	75,  // 158: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	60,  // 159: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	59,  // 160: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	63,  // 161: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	65,  // 162: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	56,  // 163: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	86,  // 164: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	131, // 165: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	132, // 166: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	133, // 167: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	134, // 168: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	132, // [132:169] is the sub-list for method output_type
+	95,  // [95:132] is the sub-list for method input_type
+	95,  // [95:95] is the sub-list for extension type_name
+	95,  // [95:95] is the sub-list for extension extendee
+	0,   // [0:95] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }

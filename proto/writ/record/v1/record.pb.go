@@ -587,8 +587,10 @@ type Row struct {
 	// point for a source's record that is read again. Unix nanoseconds.
 	CausedAt int64 `protobuf:"varint,13,opt,name=caused_at,json=causedAt,proto3" json:"caused_at,omitempty"`
 	// The idempotency key that the handler gave to the event; from format 4 on.
-	Key           string       `protobuf:"bytes,14,opt,name=key,proto3" json:"key,omitempty"`
-	Salvaged      Row_Salvaged `protobuf:"varint,15,opt,name=salvaged,proto3,enum=writ.record.v1.Row_Salvaged" json:"salvaged,omitempty"`
+	Key      string       `protobuf:"bytes,14,opt,name=key,proto3" json:"key,omitempty"`
+	Salvaged Row_Salvaged `protobuf:"varint,15,opt,name=salvaged,proto3,enum=writ.record.v1.Row_Salvaged" json:"salvaged,omitempty"`
+	// From format 4 on: the pending reply that the event follows from.
+	Awaited       *Awaited `protobuf:"bytes,40,opt,name=awaited,proto3" json:"awaited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -726,6 +728,13 @@ func (x *Row) GetSalvaged() Row_Salvaged {
 		return x.Salvaged
 	}
 	return Row_SALVAGED_UNSPECIFIED
+}
+
+func (x *Row) GetAwaited() *Awaited {
+	if x != nil {
+		return x.Awaited
+	}
+	return nil
 }
 
 // Entry is the content of one Raft log entry.
@@ -1620,6 +1629,9 @@ type Commit struct {
 	ExpireAt int64 `protobuf:"varint,13,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	// In an entity's first commit: the source sequence from which it continues.
 	SequenceFloor uint64 `protobuf:"varint,14,opt,name=sequence_floor,json=sequenceFloor,proto3" json:"sequence_floor,omitempty"`
+	// From format 4 on: the keys of earlier commands whose deferred replies the commit completes. It
+	// also removes their timers.
+	Completed     []*KeyRecord `protobuf:"bytes,40,rep,name=completed,proto3" json:"completed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1738,6 +1750,13 @@ func (x *Commit) GetSequenceFloor() uint64 {
 	return 0
 }
 
+func (x *Commit) GetCompleted() []*KeyRecord {
+	if x != nil {
+		return x.Completed
+	}
+	return nil
+}
+
 // Key is one accepted idempotency key. Its scope is (entity, command type, key).
 type Key struct {
 	state                protoimpl.MessageState `protogen:"open.v1"`
@@ -1844,7 +1863,9 @@ type Outcome struct {
 	// W3C traceparent of the decision, if it was traced.
 	Trace string `protobuf:"bytes,9,opt,name=trace,proto3" json:"trace,omitempty"`
 	// Of a rejection, from format 3 on: name, value, name, value …
-	Details       []string `protobuf:"bytes,10,rep,name=details,proto3" json:"details,omitempty"`
+	Details []string `protobuf:"bytes,10,rep,name=details,proto3" json:"details,omitempty"`
+	// The command deferred its reply. Its changes were committed before this outcome, whatever it is.
+	Deferred      bool `protobuf:"varint,40,opt,name=deferred,proto3" json:"deferred,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1947,6 +1968,13 @@ func (x *Outcome) GetDetails() []string {
 		return x.Details
 	}
 	return nil
+}
+
+func (x *Outcome) GetDeferred() bool {
+	if x != nil {
+		return x.Deferred
+	}
+	return false
 }
 
 // Emitted names consecutive rows of a lane of the entity.
@@ -2491,7 +2519,9 @@ type EntityRecord struct {
 	// The part of source_sequence that no lane accounts for: its floor, and its removed lanes.
 	Retired uint64 `protobuf:"varint,9,opt,name=retired,proto3" json:"retired,omitempty"`
 	// Of a sink's entity: the events whose applied marks were removed.
-	Closed        uint64 `protobuf:"varint,10,opt,name=closed,proto3" json:"closed,omitempty"`
+	Closed uint64 `protobuf:"varint,10,opt,name=closed,proto3" json:"closed,omitempty"`
+	// The number of its timers that hold a pending reply.
+	Replies       uint64 `protobuf:"varint,40,opt,name=replies,proto3" json:"replies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2592,6 +2622,13 @@ func (x *EntityRecord) GetRetired() uint64 {
 func (x *EntityRecord) GetClosed() uint64 {
 	if x != nil {
 		return x.Closed
+	}
+	return 0
+}
+
+func (x *EntityRecord) GetReplies() uint64 {
+	if x != nil {
+		return x.Replies
 	}
 	return 0
 }
@@ -2849,7 +2886,12 @@ type Timer struct {
 	// By how many nanoseconds the former cluster may have set it earlier, before a restore.
 	SetLate int64 `protobuf:"varint,22,opt,name=set_late,json=setLate,proto3" json:"set_late,omitempty"`
 	// From format 4 on, in the place of every.
-	Calendar      *Timer_Calendar `protobuf:"bytes,12,opt,name=calendar,proto3" json:"calendar,omitempty"`
+	Calendar *Timer_Calendar `protobuf:"bytes,12,opt,name=calendar,proto3" json:"calendar,omitempty"`
+	// From format 4 on: the timer holds a pending reply. Its message is the command, and it is due at
+	// the reply's deadline.
+	Reply *DeferredReply `protobuf:"bytes,40,opt,name=reply,proto3" json:"reply,omitempty"`
+	// As in Row.
+	Awaited       *Awaited `protobuf:"bytes,41,opt,name=awaited,proto3" json:"awaited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2989,6 +3031,171 @@ func (x *Timer) GetCalendar() *Timer_Calendar {
 	return nil
 }
 
+func (x *Timer) GetReply() *DeferredReply {
+	if x != nil {
+		return x.Reply
+	}
+	return nil
+}
+
+func (x *Timer) GetAwaited() *Awaited {
+	if x != nil {
+		return x.Awaited
+	}
+	return nil
+}
+
+// DeferredReply is what is kept of a command until its reply is completed.
+type DeferredReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Without its expiry. Unset for a command that came in an event.
+	Key *Key `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// Without decision and version. Its reply, if set, is the fallback.
+	Outcome *Outcome `protobuf:"bytes,2,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	// Wall clock at which it was deferred, Unix nanoseconds.
+	Since int64 `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"`
+	// The event in which a source sent the command, and that source's entity.
+	Carrier       *Payload `protobuf:"bytes,4,opt,name=carrier,proto3" json:"carrier,omitempty"`
+	CarriedFrom   *Ref     `protobuf:"bytes,5,opt,name=carried_from,json=carriedFrom,proto3" json:"carried_from,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeferredReply) Reset() {
+	*x = DeferredReply{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeferredReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeferredReply) ProtoMessage() {}
+
+func (x *DeferredReply) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeferredReply.ProtoReflect.Descriptor instead.
+func (*DeferredReply) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *DeferredReply) GetKey() *Key {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *DeferredReply) GetOutcome() *Outcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return nil
+}
+
+func (x *DeferredReply) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *DeferredReply) GetCarrier() *Payload {
+	if x != nil {
+		return x.Carrier
+	}
+	return nil
+}
+
+func (x *DeferredReply) GetCarriedFrom() *Ref {
+	if x != nil {
+		return x.CarriedFrom
+	}
+	return nil
+}
+
+// Awaited names a pending reply within a tenant.
+type Awaited struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Kind  string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Id    string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Timer string                 `protobuf:"bytes,3,opt,name=timer,proto3" json:"timer,omitempty"`
+	// The timer's due time. It tells two uses of one key apart.
+	Deadline      int64 `protobuf:"varint,4,opt,name=deadline,proto3" json:"deadline,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Awaited) Reset() {
+	*x = Awaited{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Awaited) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Awaited) ProtoMessage() {}
+
+func (x *Awaited) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Awaited.ProtoReflect.Descriptor instead.
+func (*Awaited) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *Awaited) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Awaited) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Awaited) GetTimer() string {
+	if x != nil {
+		return x.Timer
+	}
+	return ""
+}
+
+func (x *Awaited) GetDeadline() int64 {
+	if x != nil {
+		return x.Deadline
+	}
+	return 0
+}
+
 // ShardMeta is the head of a shard file.
 type ShardMeta struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3030,7 +3237,7 @@ type ShardMeta struct {
 
 func (x *ShardMeta) Reset() {
 	*x = ShardMeta{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3042,7 +3249,7 @@ func (x *ShardMeta) String() string {
 func (*ShardMeta) ProtoMessage() {}
 
 func (x *ShardMeta) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3055,7 +3262,7 @@ func (x *ShardMeta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMeta.ProtoReflect.Descriptor instead.
 func (*ShardMeta) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ShardMeta) GetFormat() uint32 {
@@ -3221,7 +3428,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3233,7 +3440,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3246,7 +3453,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Counters) GetChanges() uint64 {
@@ -3340,7 +3547,7 @@ type Generation struct {
 
 func (x *Generation) Reset() {
 	*x = Generation{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3352,7 +3559,7 @@ func (x *Generation) String() string {
 func (*Generation) ProtoMessage() {}
 
 func (x *Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3365,7 +3572,7 @@ func (x *Generation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Generation.ProtoReflect.Descriptor instead.
 func (*Generation) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Generation) GetKeys() uint64 {
@@ -3429,7 +3636,7 @@ type KindStats struct {
 
 func (x *KindStats) Reset() {
 	*x = KindStats{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3441,7 +3648,7 @@ func (x *KindStats) String() string {
 func (*KindStats) ProtoMessage() {}
 
 func (x *KindStats) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3454,7 +3661,7 @@ func (x *KindStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats.ProtoReflect.Descriptor instead.
 func (*KindStats) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *KindStats) GetLive() int64 {
@@ -3492,7 +3699,7 @@ type Seal_Child struct {
 
 func (x *Seal_Child) Reset() {
 	*x = Seal_Child{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3504,7 +3711,7 @@ func (x *Seal_Child) String() string {
 func (*Seal_Child) ProtoMessage() {}
 
 func (x *Seal_Child) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3563,7 +3770,7 @@ type Timer_Calendar struct {
 
 func (x *Timer_Calendar) Reset() {
 	*x = Timer_Calendar{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	mi := &file_writ_record_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3575,7 +3782,7 @@ func (x *Timer_Calendar) String() string {
 func (*Timer_Calendar) ProtoMessage() {}
 
 func (x *Timer_Calendar) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	mi := &file_writ_record_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3632,7 +3839,7 @@ type KindStats_Index struct {
 
 func (x *KindStats_Index) Reset() {
 	*x = KindStats_Index{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	mi := &file_writ_record_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3644,7 +3851,7 @@ func (x *KindStats_Index) String() string {
 func (*KindStats_Index) ProtoMessage() {}
 
 func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	mi := &file_writ_record_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3657,7 +3864,7 @@ func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats_Index.ProtoReflect.Descriptor instead.
 func (*KindStats_Index) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35, 0}
 }
 
 func (x *KindStats_Index) GetName() string {
@@ -3704,7 +3911,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aEventId\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
-	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\xbe\x04\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\xf1\x04\n" +
 	"\x03Row\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
@@ -3722,7 +3929,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x05cause\x18\f \x01(\fR\x05cause\x12\x1b\n" +
 	"\tcaused_at\x18\r \x01(\x03R\bcausedAt\x12\x10\n" +
 	"\x03key\x18\x0e \x01(\tR\x03key\x128\n" +
-	"\bsalvaged\x18\x0f \x01(\x0e2\x1c.writ.record.v1.Row.SalvagedR\bsalvaged\">\n" +
+	"\bsalvaged\x18\x0f \x01(\x0e2\x1c.writ.record.v1.Row.SalvagedR\bsalvaged\x121\n" +
+	"\aawaited\x18( \x01(\v2\x17.writ.record.v1.AwaitedR\aawaited\">\n" +
 	"\bSalvaged\x12\x18\n" +
 	"\x14SALVAGED_UNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
@@ -3809,7 +4017,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\vREMOVE_LANE\x10\x04\x12\x11\n" +
 	"\rREMOVE_ENTITY\x10\x05\x12\x0e\n" +
 	"\n" +
-	"RESCHEDULE\x10\x06J\x04\b\a\x10\b\"\xf2\x03\n" +
+	"RESCHEDULE\x10\x06J\x04\b\a\x10\b\"\xab\x04\n" +
 	"\x06Commit\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12!\n" +
 	"\fbase_version\x18\x02 \x01(\x04R\vbaseVersion\x126\n" +
@@ -3822,7 +4030,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x10further_versions\x18\t \x01(\x04R\x0ffurtherVersions\x12\x19\n" +
 	"\bpurge_at\x18\f \x01(\x03R\apurgeAt\x12\x1b\n" +
 	"\texpire_at\x18\r \x01(\x03R\bexpireAt\x12%\n" +
-	"\x0esequence_floor\x18\x0e \x01(\x04R\rsequenceFloor\"\xd1\x01\n" +
+	"\x0esequence_floor\x18\x0e \x01(\x04R\rsequenceFloor\x127\n" +
+	"\tcompleted\x18( \x03(\v2\x19.writ.record.v1.KeyRecordR\tcompleted\"\xd1\x01\n" +
 	"\x03Key\x12!\n" +
 	"\fcommand_type\x18\x01 \x01(\tR\vcommandType\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x123\n" +
@@ -3831,7 +4040,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\vaccepted_at\x18\x05 \x01(\x03R\n" +
 	"acceptedAt\x12\x1d\n" +
 	"\n" +
-	"expires_at\x18\x06 \x01(\x03R\texpiresAt\"\x9e\x03\n" +
+	"expires_at\x18\x06 \x01(\x03R\texpiresAt\"\xba\x03\n" +
 	"\aOutcome\x12<\n" +
 	"\bdecision\x18\x01 \x01(\x0e2 .writ.record.v1.Outcome.DecisionR\bdecision\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\rR\x04code\x12\x16\n" +
@@ -3843,7 +4052,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aemitted\x18\b \x03(\v2\x17.writ.record.v1.EmittedR\aemitted\x12\x14\n" +
 	"\x05trace\x18\t \x01(\tR\x05trace\x12\x18\n" +
 	"\adetails\x18\n" +
-	" \x03(\tR\adetails\"O\n" +
+	" \x03(\tR\adetails\x12\x1a\n" +
+	"\bdeferred\x18( \x01(\bR\bdeferred\"O\n" +
 	"\bDecision\x12\x18\n" +
 	"\x14DECISION_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bEXECUTED\x10\x01\x12\f\n" +
@@ -3881,7 +4091,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x05Pause\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\"7\n" +
 	"\x06Expire\x12-\n" +
-	"\x12through_generation\x18\x01 \x01(\x04R\x11throughGeneration\"\xac\x02\n" +
+	"\x12through_generation\x18\x01 \x01(\x04R\x11throughGeneration\"\xc6\x02\n" +
 	"\fEntityRecord\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12'\n" +
 	"\x0fsource_sequence\x18\x02 \x01(\x04R\x0esourceSequence\x12\x18\n" +
@@ -3893,7 +4103,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x03due\x18\b \x01(\x03R\x03due\x12\x18\n" +
 	"\aretired\x18\t \x01(\x04R\aretired\x12\x16\n" +
 	"\x06closed\x18\n" +
-	" \x01(\x04R\x06closed\"e\n" +
+	" \x01(\x04R\x06closed\x12\x18\n" +
+	"\areplies\x18( \x01(\x04R\areplies\"e\n" +
 	"\tKeyRecord\x12%\n" +
 	"\x03key\x18\x01 \x01(\v2\x13.writ.record.v1.KeyR\x03key\x121\n" +
 	"\aoutcome\x18\x02 \x01(\v2\x17.writ.record.v1.OutcomeR\aoutcome\"v\n" +
@@ -3916,7 +4127,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"\x06PARKED\x10\x01\x12\n" +
 	"\n" +
-	"\x06PAUSED\x10\x02\"\xe6\x04\n" +
+	"\x06PAUSED\x10\x02\"\xce\x05\n" +
 	"\x05Timer\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\x04R\x03set\x12\x10\n" +
 	"\x03due\x18\x02 \x01(\x03R\x03due\x12\x12\n" +
@@ -3933,7 +4144,9 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x05cause\x18\x14 \x01(\fR\x05cause\x12\x16\n" +
 	"\x06anchor\x18\x15 \x01(\x03R\x06anchor\x12\x19\n" +
 	"\bset_late\x18\x16 \x01(\x03R\asetLate\x12:\n" +
-	"\bcalendar\x18\f \x01(\v2\x1e.writ.record.v1.Timer.CalendarR\bcalendar\x1a`\n" +
+	"\bcalendar\x18\f \x01(\v2\x1e.writ.record.v1.Timer.CalendarR\bcalendar\x123\n" +
+	"\x05reply\x18( \x01(\v2\x1d.writ.record.v1.DeferredReplyR\x05reply\x121\n" +
+	"\aawaited\x18) \x01(\v2\x17.writ.record.v1.AwaitedR\aawaited\x1a`\n" +
 	"\bCalendar\x12\x12\n" +
 	"\x04cron\x18\x01 \x01(\tR\x04cron\x12\x16\n" +
 	"\x06months\x18\x02 \x01(\rR\x06months\x12\x12\n" +
@@ -3942,7 +4155,18 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aCatchUp\x12\b\n" +
 	"\x04ONCE\x10\x00\x12\b\n" +
 	"\x04SKIP\x10\x01\x12\a\n" +
-	"\x03ALL\x10\x02\"\xab\x05\n" +
+	"\x03ALL\x10\x02\"\xea\x01\n" +
+	"\rDeferredReply\x12%\n" +
+	"\x03key\x18\x01 \x01(\v2\x13.writ.record.v1.KeyR\x03key\x121\n" +
+	"\aoutcome\x18\x02 \x01(\v2\x17.writ.record.v1.OutcomeR\aoutcome\x12\x14\n" +
+	"\x05since\x18\x03 \x01(\x03R\x05since\x121\n" +
+	"\acarrier\x18\x04 \x01(\v2\x17.writ.record.v1.PayloadR\acarrier\x126\n" +
+	"\fcarried_from\x18\x05 \x01(\v2\x13.writ.record.v1.RefR\vcarriedFrom\"_\n" +
+	"\aAwaited\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
+	"\x05timer\x18\x03 \x01(\tR\x05timer\x12\x1a\n" +
+	"\bdeadline\x18\x04 \x01(\x03R\bdeadline\"\xab\x05\n" +
 	"\tShardMeta\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1d\n" +
 	"\n" +
@@ -4029,7 +4253,7 @@ func file_writ_record_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_writ_record_v1_record_proto_goTypes = []any{
 	(Bucket)(0),             // 0: writ.record.v1.Bucket
 	(Row_Salvaged)(0),       // 1: writ.record.v1.Row.Salvaged
@@ -4067,13 +4291,15 @@ var file_writ_record_v1_record_proto_goTypes = []any{
 	(*Applied)(nil),         // 33: writ.record.v1.Applied
 	(*Lane)(nil),            // 34: writ.record.v1.Lane
 	(*Timer)(nil),           // 35: writ.record.v1.Timer
-	(*ShardMeta)(nil),       // 36: writ.record.v1.ShardMeta
-	(*Counters)(nil),        // 37: writ.record.v1.Counters
-	(*Generation)(nil),      // 38: writ.record.v1.Generation
-	(*KindStats)(nil),       // 39: writ.record.v1.KindStats
-	(*Seal_Child)(nil),      // 40: writ.record.v1.Seal.Child
-	(*Timer_Calendar)(nil),  // 41: writ.record.v1.Timer.Calendar
-	(*KindStats_Index)(nil), // 42: writ.record.v1.KindStats.Index
+	(*DeferredReply)(nil),   // 36: writ.record.v1.DeferredReply
+	(*Awaited)(nil),         // 37: writ.record.v1.Awaited
+	(*ShardMeta)(nil),       // 38: writ.record.v1.ShardMeta
+	(*Counters)(nil),        // 39: writ.record.v1.Counters
+	(*Generation)(nil),      // 40: writ.record.v1.Generation
+	(*KindStats)(nil),       // 41: writ.record.v1.KindStats
+	(*Seal_Child)(nil),      // 42: writ.record.v1.Seal.Child
+	(*Timer_Calendar)(nil),  // 43: writ.record.v1.Timer.Calendar
+	(*KindStats_Index)(nil), // 44: writ.record.v1.KindStats.Index
 }
 var file_writ_record_v1_record_proto_depIdxs = []int32{
 	6,  // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
@@ -4082,56 +4308,64 @@ var file_writ_record_v1_record_proto_depIdxs = []int32{
 	7,  // 3: writ.record.v1.Row.event:type_name -> writ.record.v1.Payload
 	8,  // 4: writ.record.v1.Row.parent:type_name -> writ.record.v1.EventId
 	1,  // 5: writ.record.v1.Row.salvaged:type_name -> writ.record.v1.Row.Salvaged
-	11, // 6: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
-	12, // 7: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
-	21, // 8: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
-	26, // 9: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
-	30, // 10: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
-	13, // 11: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
-	19, // 12: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
-	20, // 13: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
-	14, // 14: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
-	15, // 15: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
-	40, // 16: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
-	0,  // 17: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
-	6,  // 18: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
-	7,  // 19: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
-	18, // 20: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
-	6,  // 21: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
-	2,  // 22: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
-	6,  // 23: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
-	6,  // 24: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
-	6,  // 25: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
-	16, // 26: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
-	22, // 27: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
-	23, // 28: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
-	9,  // 29: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
-	25, // 30: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
-	3,  // 31: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
-	7,  // 32: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
-	24, // 33: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
-	6,  // 34: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
-	6,  // 35: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
-	6,  // 36: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
-	27, // 37: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
-	28, // 38: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
-	29, // 39: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
-	7,  // 40: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
-	22, // 41: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
-	23, // 42: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
-	4,  // 43: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
-	7,  // 44: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
-	6,  // 45: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
-	5,  // 46: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
-	41, // 47: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
-	37, // 48: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
-	14, // 49: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
-	42, // 50: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
-	51, // [51:51] is the sub-list for method output_type
-	51, // [51:51] is the sub-list for method input_type
-	51, // [51:51] is the sub-list for extension type_name
-	51, // [51:51] is the sub-list for extension extendee
-	0,  // [0:51] is the sub-list for field type_name
+	37, // 6: writ.record.v1.Row.awaited:type_name -> writ.record.v1.Awaited
+	11, // 7: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
+	12, // 8: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
+	21, // 9: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
+	26, // 10: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
+	30, // 11: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
+	13, // 12: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
+	19, // 13: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
+	20, // 14: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
+	14, // 15: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
+	15, // 16: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
+	42, // 17: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
+	0,  // 18: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
+	6,  // 19: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
+	7,  // 20: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
+	18, // 21: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
+	6,  // 22: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
+	2,  // 23: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
+	6,  // 24: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
+	6,  // 25: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
+	6,  // 26: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
+	16, // 27: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
+	22, // 28: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
+	23, // 29: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
+	9,  // 30: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
+	25, // 31: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
+	32, // 32: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
+	3,  // 33: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
+	7,  // 34: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
+	24, // 35: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
+	6,  // 36: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
+	6,  // 37: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
+	6,  // 38: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
+	27, // 39: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
+	28, // 40: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
+	29, // 41: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
+	7,  // 42: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
+	22, // 43: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
+	23, // 44: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
+	4,  // 45: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
+	7,  // 46: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
+	6,  // 47: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
+	5,  // 48: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
+	43, // 49: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
+	36, // 50: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
+	37, // 51: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
+	22, // 52: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
+	23, // 53: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
+	7,  // 54: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
+	6,  // 55: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
+	39, // 56: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
+	14, // 57: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
+	44, // 58: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
+	59, // [59:59] is the sub-list for method output_type
+	59, // [59:59] is the sub-list for method input_type
+	59, // [59:59] is the sub-list for extension type_name
+	59, // [59:59] is the sub-list for extension extendee
+	0,  // [0:59] is the sub-list for field type_name
 }
 
 func init() { file_writ_record_v1_record_proto_init() }
@@ -4164,7 +4398,7 @@ func file_writ_record_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_record_v1_record_proto_rawDesc), len(file_writ_record_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   37,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,224 @@
+package entity
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+)
+
+// MaxReplyDelay is the longest time that [Context.ReplyLater] accepts.
+const MaxReplyDelay = 24 * time.Hour
+
+// The reasons with which Writ rejects a deferred command that has no fallback reply. Unlike other
+// rejections, they do not say that the command had no effect: the work that it began may go on.
+const (
+	// ReplyTimeout means that the deadline has passed.
+	ReplyTimeout = "REPLY_TIMEOUT"
+	// ReplyAbandoned means that the entity was deleted.
+	ReplyAbandoned = "REPLY_ABANDONED"
+)
+
+// Unfinished reports whether a rejection's reason is [ReplyTimeout] or [ReplyAbandoned].
+func Unfinished(reason string) bool { return reason == ReplyTimeout || reason == ReplyAbandoned }
+
+// PendingUntil is the name of the detail that an error has if the command is committed and its
+// reply is pending. It holds the reply's deadline in RFC 3339.
+const PendingUntil = "pending_until"
+
+// ReplyLater defers the reply to the command being handled, for at most the given time. It always
+// returns nil, so that a handler can end with it:
+//
+//	return nil, c.ReplyLater(10 * time.Second)
+//
+// The state, events and timers commit as usual, and the entity goes on with other messages. The
+// caller and its retries wait until a later handler completes the reply, which it finds with
+// [Command.Pending] or [Command.AllPending].
+//
+// If the deadline passes or the entity is deleted first, no handler runs. The outcome is then the
+// reply that the handler returned beside ReplyLater, the fallback. If that was nil, it is the
+// rejection [ReplyTimeout] or [ReplyAbandoned].
+//
+// A client's command that is [AtLeastOnce] cannot be deferred, since a retry could not find it.
+func (c *Context) ReplyLater(within time.Duration) error {
+	c.replies = append(c.replies, ReplyChange{Within: within})
+	return nil
+}
+
+// Pending is a command whose reply was deferred by [Context.ReplyLater]. It is valid until the
+// handler returns. Only the first completion counts, and it commits with the handler's other
+// changes, or not at all. The methods of a nil Pending do nothing.
+type Pending[C, R proto.Message] struct {
+	c       *Context
+	name    string
+	command C
+}
+
+// Pending returns the deferred command that the message being handled follows from: through any
+// chain of events, answers of sinks and timers that do not repeat. It returns nil if there is no
+// such command of this type in this entity, or if its reply is no longer pending.
+func (Command[S, C, R]) Pending(c *Context) *Pending[C, R] {
+	if list := pending[C, R](c, false); len(list) > 0 {
+		return list[0]
+	}
+	return nil
+}
+
+// AllPending returns the entity's deferred commands of this type, oldest first. Use it where the
+// result comes by another way than the command's own events, for example in a webhook.
+func (Command[S, C, R]) AllPending(c *Context) []*Pending[C, R] { return pending[C, R](c, true) }
+
+func pending[C, R proto.Message](c *Context, all bool) (list []*Pending[C, R]) {
+	if c.stored == nil {
+		return nil
+	}
+	found, err := c.stored.Find(all)
+	if err != nil {
+		c.fail(err)
+	}
+	var zero C
+	for _, r := range found {
+		if r.Type != string(proto.MessageName(zero)) || c.completed(r.Name) {
+			continue
+		}
+		command := messageType(zero).New().Interface()
+		if err := proto.Unmarshal(r.Data, command); err != nil {
+			c.fail(fmt.Errorf("the deferred command %s: %w", r.Type, err))
+		}
+		if path, found := DropReserved(command); found { // a newer node has deferred it
+			c.fail(Errorf(NotExecuted, "the deferred command %s has a field that this node does not know: %.256s (if the field was removed, reserve its number)", r.Type, path))
+		}
+		list = append(list, &Pending[C, R]{c, r.Name, command.(C)})
+	}
+	return list
+}
+
+// Command is the message of the deferred command.
+func (p *Pending[C, R]) Command() (command C) {
+	if p != nil {
+		command = p.command
+	}
+	return command
+}
+
+// Reply completes the command with the reply as it is now.
+func (p *Pending[C, R]) Reply(reply R) { p.complete(ReplyChange{Reply: proto.Clone(reply)}) }
+
+// Reject completes the command with a rejection. It undoes nothing: the handler must compensate
+// for whatever the command has changed so far.
+func (p *Pending[C, R]) Reject(code Code, reason, format string, args ...any) {
+	p.RejectWith(nil, code, reason, format, args...)
+}
+
+// RejectWith is [Pending.Reject] with details.
+func (p *Pending[C, R]) RejectWith(details Details, code Code, reason, format string, args ...any) {
+	p.complete(ReplyChange{Rejection: (&Rejection{Code: code, Reason: reason, Message: fmt.Sprintf(format, args...)}).With(details)})
+}
+
+func (p *Pending[C, R]) complete(change ReplyChange) {
+	if p != nil && !p.c.completed(p.name) {
+		change.Name = p.name
+		p.c.replies = append(p.c.replies, change)
+	}
+}
+
+func (c *Context) completed(name string) bool {
+	return slices.ContainsFunc(c.replies, func(r ReplyChange) bool { return r.Name == name })
+}
+
+// ReplyChange is for the runtime: a reply that a handler has deferred or completed.
+type ReplyChange struct {
+	// Name is that of a completed reply's timer. It is empty if the change defers a reply.
+	Name string
+	// Reply is the fallback of a deferral.
+	Reply     proto.Message
+	Rejection *Rejection
+
+	// The rest describes a deferral. Command is nil if the handler was an event's.
+	Within  time.Duration
+	Command proto.Message
+	// Carrier is the event in which the command came, from the entity CarriedFrom.
+	Carrier     proto.Message
+	CarriedFrom Ref
+}
+
+// StoredReply is for the runtime: a pending reply with its encoded command.
+type StoredReply struct {
+	Name, Type string
+	Data       []byte
+}
+
+// StoredReplies is for the runtime: the pending replies of one entity.
+type StoredReplies interface {
+	// Find returns all of them, oldest first, or only the one that the message follows from.
+	Find(all bool) ([]StoredReply, error)
+}
+
+// SetReplies is for the runtime: the replies that the handler finds. Without it there are none.
+func (c *Context) SetReplies(stored StoredReplies) { c.stored = stored }
+
+// Replies is for the runtime: what was done to replies, in order.
+func (c *Context) Replies() []ReplyChange { return c.replies }
+
+// deferral is the change that defers the handled command's reply, nil if there is none.
+func (c *Context) deferral() *ReplyChange {
+	if c == nil { // a query needs no context
+		return nil
+	}
+	for i := range c.replies {
+		if c.replies[i].Name == "" {
+			return &c.replies[i]
+		}
+	}
+	return nil
+}
+
+// DeferCarried is for the runtime: it reports whether the command that [Context.Try] has run
+// deferred its reply. If so, the event that carried it is kept for [Registry.Report].
+func (c *Context) DeferCarried(event proto.Message) bool {
+	d := c.deferral()
+	if d != nil {
+		d.Carrier, d.CarriedFrom = event, c.source
+	}
+	return d != nil
+}
+
+// SetReport is for the runtime: it defines [Registry.Report], before the registry is used.
+func (r *Registry) SetReport(fn func(carrier proto.Message, rejection *Rejection) proto.Message) {
+	r.report = fn
+}
+
+// Report is for the runtime: it is the event that tells the sender of a carried command how its
+// deferred reply has ended, or nil if there is nothing to tell. The rejection is nil for a reply.
+func (r *Registry) Report(carrier proto.Message, rejection *Rejection) proto.Message {
+	if r.report == nil {
+		return nil
+	}
+	return r.report(carrier, rejection)
+}
+
+const (
+	// ReplyPrefix begins the name of the timer that holds a pending reply.
+	ReplyPrefix = "writ.reply/"
+	// ReplyTimerLength is the length of such a name.
+	ReplyTimerLength = len(ReplyPrefix) + 2*replyHashBytes
+
+	replyHashBytes = 16
+)
+
+// ReplyTimer is for the runtime: the name of the timer that holds the pending reply to a key. The
+// names are stored, so what is hashed must never change.
+func ReplyTimer(commandType, key string) string {
+	sum := sha256.Sum256(append(append(binary.AppendUvarint(nil, uint64(len(commandType))), commandType...), key...))
+	return ReplyPrefix + hex.EncodeToString(sum[:replyHashBytes])
+}
+
+// IsReplyTimer reports whether a timer holds a pending reply.
+func IsReplyTimer(name string) bool {
+	return len(name) == ReplyTimerLength && strings.HasPrefix(name, ReplyPrefix)
+}
