@@ -11,6 +11,8 @@
 //     whose events come unseen;
 //   - [Order]: each consumer took what its sources numbered once and in order;
 //   - [Projection]: a read model folds each entry once, through all its rebuilds;
+//   - [Deferred.Check]: a command that deferred its reply began once and ended once,
+//     and nobody was told otherwise while it was pending;
 //   - [Conservation]: every balance is what was executed, the statement has
 //     every posting once.
 //

@@ -21,5 +21,6 @@ type action struct {
 func actions(w *world) []action {
 	return []action{
 		w.orders(),
+		w.inquiries(),
 	}
 }

@@ -191,6 +191,7 @@ func (l *ledger) commit(p *peer, index uint64, c *recordv1.Commit) {
 			l.fires(p, entityName, string(k.GetKey()))
 		}
 	}
+	l.completes(p, index, c)
 	for _, m := range c.GetMutations() {
 		l.timer(p, entityName, m)
 	}
