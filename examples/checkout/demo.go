@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	_ "embed" // for sinks.json
+	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -91,14 +93,48 @@ func (s *stage) order(ctx context.Context) {
 	defer func() { _ = writ.Close() }()
 	_, err = writ.Submit(ctx, "stock", "teapot", "delivery-1", &checkoutv1.Restock{Count: inStock}, client.SubmitOptions{})
 	s.must(err)
-	for n := 1; n <= orders; n++ {
-		order := &checkoutv1.Place{Item: "teapot", AmountMinor: price, Card: "valid", Email: fmt.Sprintf("customer%d@example.com", n)}
-		if n%10 == 0 {
-			order.Card = "expired"
-		}
-		_, err = writ.Submit(ctx, "order", fmt.Sprint("order-", n), "place", order, client.SubmitOptions{})
-		s.must(err)
+	s.post(ctx, "order-1")
+
+	told, errs := make([]checkoutv1.Order_Status, orders+1), make([]error, orders+1)
+	var customers sync.WaitGroup
+	for n := 2; n <= orders; n++ {
+		customers.Go(func() {
+			order := &checkoutv1.Place{Item: "teapot", AmountMinor: price, Card: "valid", Email: fmt.Sprintf("customer%d@example.com", n)}
+			if n%10 == 0 {
+				order.Card = "expired"
+			}
+			reply, _, err := client.Call(ctx, writ, placing(), fmt.Sprint("order-", n), "place", order)
+			if told[n], errs[n] = reply.GetStatus(), err; err == nil && told[n] != checkoutv1.Order_CHARGING && (told[n] == checkoutv1.Order_DECLINED) != (n%10 == 0) {
+				errs[n] = fmt.Errorf("order %d with the %s card is %v", n, order.GetCard(), told[n])
+			}
+		})
 	}
+	customers.Wait()
+	s.must(errors.Join(errs...))
+	count := map[checkoutv1.Order_Status]int{}
+	for _, status := range told[2:] {
+		count[status]++
+	}
+	s.Logf("The other customers are told: %v", count)
+}
+
+// post places an order as a web shop would: one request, whose response has the result of the charge.
+func (s *stage) post(ctx context.Context, id string) {
+	path := "/v1/order/" + id + "/Place"
+	body := fmt.Sprintf(`{"item": "teapot", "amount_minor": %d, "card": "valid", "email": "customer1@example.com"}`, price)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+s.nodes["n1"].http+path, strings.NewReader(body))
+	s.must(err)
+	req.Header.Set("Content-Type", "application/json")
+	req.Header.Set("Idempotency-Key", "place")
+	res, err := http.DefaultClient.Do(req)
+	s.must(err)
+	defer func() { _ = res.Body.Close() }()
+	var answer struct{ Reply struct{ Status string } }
+	s.must(json.NewDecoder(res.Body).Decode(&answer))
+	if answer.Reply.Status != "CONFIRMED" {
+		s.Fatalf("POST %s: %s, and the order is %q", path, res.Status, answer.Reply.Status)
+	}
+	s.Logf("POST %s returns %s.", path, answer.Reply.Status)
 }
 
 // killCaller kills the node that waits for the answer to the unlucky charge, and starts it again.

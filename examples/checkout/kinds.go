@@ -7,17 +7,28 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"time"
 
 	"writ/actors/entity"
 	checkoutv1 "writ/proto/writ/checkout/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
+const ordersKind entity.Name[*checkoutv1.Order] = "order"
+
+// placing is the command that a customer waits for.
+func placing() entity.Command[*checkoutv1.Order, *checkoutv1.Place, *checkoutv1.Order] {
+	return entity.NewCommand[*checkoutv1.Place, *checkoutv1.Order](ordersKind)
+}
+
+// patience is how long a customer waits for the result of the charge.
+const patience = 20 * time.Second
+
 // kinds are all of the shop's own code. It has no retry and no idempotency key: payments,
 // books, topic and mail are sinks, which sinks.json defines.
 func kinds() []entity.Definer {
-	order := entity.NewKind[*checkoutv1.Order]("order")
-	entity.Handle(order, place)
+	order := ordersKind.Kind()
+	placing().Handle(order, place)
 	entity.Handle(order, paymentUpdated)
 	entity.On(order, answered)
 	entity.On(order, reserved)
@@ -38,7 +49,16 @@ func place(c *entity.Context, o *checkoutv1.Order, cmd *checkoutv1.Place) (*chec
 	}
 	o.Status, o.Item, o.AmountMinor, o.Email = checkoutv1.Order_CHARGING, cmd.GetItem(), cmd.GetAmountMinor(), cmd.GetEmail()
 	callProcessor(c, o, "/charges", url.Values{"card": {cmd.GetCard()}})
-	return o, nil
+	// If the processor takes too long, the customer gets the order as it is now, and the charge goes on.
+	return o, c.ReplyLater(patience)
+}
+
+// reply answers the customer who still waits. A webhook does not follow from the command, so
+// Pending would not find it from there.
+func reply(c *entity.Context, o *checkoutv1.Order) {
+	for _, p := range placing().AllPending(c) {
+		p.Reply(o)
+	}
 }
 
 func callProcessor(c *entity.Context, o *checkoutv1.Order, path string, form url.Values) {
@@ -101,6 +121,8 @@ func advance(c *entity.Context, o *checkoutv1.Order, refund bool, status string)
 		finish(c, o, checkoutv1.Order_REFUND_REFUSED, "We are sold out. Please tell us where to send your money.")
 	case failed:
 		finish(c, o, checkoutv1.Order_DECLINED, "Your card was declined.")
+	default: // the payment needs the customer or the bank, which can take days
+		reply(c, o)
 	}
 }
 
@@ -114,9 +136,10 @@ func reserved(c *entity.Context, o *checkoutv1.Order, reservation *checkoutv1.Re
 	return nil
 }
 
-// finish tells three systems. The events commit with the order's new status, or not at all.
+// finish tells the customer and three systems. The events commit with the order's new status, or not at all.
 func finish(c *entity.Context, o *checkoutv1.Order, status checkoutv1.Order_Status, text string) {
 	o.Status = status
+	reply(c, o)
 	c.Emit(entity.To("books", c.ID()), o)
 	c.Emit(entity.To("topic", c.ID()), o)
 	c.Emit(entity.To("mail", c.ID()), &checkoutv1.Mail{To: o.GetEmail(), Subject: "Your order " + c.ID(), Text: text})

@@ -32,8 +32,12 @@ func TestTheBodyDecidesWhetherAnOrderIsPaid(t *testing.T) {
 			}
 			want := func(key string, command proto.Message, status checkoutv1.Order_Status) {
 				t.Helper()
-				if _, err := w.Client().Submit(t.Context(), "order", "1", key, command, client.SubmitOptions{}); err != nil {
+				out, err := w.Client().Submit(t.Context(), "order", "1", key, command, client.SubmitOptions{})
+				if err != nil {
 					t.Fatal(err)
+				}
+				if told := out.Reply.(*checkoutv1.Order); key == "placing" && (told.GetStatus() != status || told.GetPaymentStatus() == "") {
+					t.Errorf("%s: the customer is told %v, want %v", body, told, status)
 				}
 				w.Quiesce()
 				if got := entitytest.Get(t, w.Client(), entity.Name[*checkoutv1.Order]("order"), "1").GetStatus(); got != status {
@@ -48,4 +52,21 @@ func TestTheBodyDecidesWhetherAnOrderIsPaid(t *testing.T) {
 			want("a webhook", &checkoutv1.PaymentUpdate{Status: "succeeded"}, status)
 		})
 	}
+}
+
+func TestASlowProcessorLeavesTheOrderCharging(t *testing.T) {
+	t.Parallel()
+	entitytest.Run(t, kinds, func(t *testing.T, w *entitytest.World) {
+		w.Sink("payments", func(connectors.Event) *sinkv1.Answer { return &sinkv1.Answer{Status: 402} })
+		for _, name := range []string{"books", "topic", "mail"} {
+			w.Sink(name, nil)
+		}
+		release := w.Hold("payments")
+		told := entitytest.Call(t, w.Client(), placing(), "1", &checkoutv1.Place{Item: "teapot", AmountMinor: 500, Email: "a@example.com"})
+		release()
+		w.Quiesce()
+		if now := entitytest.Get(t, w.Client(), ordersKind, "1"); told.GetStatus() != checkoutv1.Order_CHARGING || now.GetStatus() != checkoutv1.Order_DECLINED {
+			t.Errorf("the customer is told %v, and the order ends as %v", told, now)
+		}
+	})
 }

@@ -1,5 +1,6 @@
 // Command checkout is a shop on Writ. An order charges a card, takes an item from the stock
-// or gives the money back, writes to PostgreSQL, publishes to Kafka and sends a mail.
+// or gives the money back, writes to PostgreSQL, publishes to Kafka and sends a mail. The
+// request that places the order returns the result of the charge.
 //
 //	go run ./examples/checkout
 //
