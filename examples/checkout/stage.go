@@ -109,7 +109,7 @@ func (s *stage) startCluster(ctx context.Context, database string) {
 		n, addr := &node{http: s.freeAddr()}, s.freeAddr()
 		n.args = []string{
 			"serve", "--id", name, "--dir", filepath.Join(s.dir, name), "--cluster", "shop", "--secrets", secrets,
-			"--grpc", addr, "--http", n.http, "--gossip", gossip[i], "--raft", s.freeAddr(),
+			"--grpc", addr, "--http", n.http, "--http-api", "on", "--gossip", gossip[i], "--raft", s.freeAddr(),
 			"--initial-nodes", strings.Join(names, ","), "--join", strings.Join(gossip, ","),
 		}
 		s.nodes[name], s.addrs = n, append(s.addrs, addr)

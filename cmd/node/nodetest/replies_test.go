@@ -15,6 +15,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/entitytest"
+	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	adminclient "writ/internal/admin/client"
 	"writ/internal/wait"
