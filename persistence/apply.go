@@ -87,7 +87,7 @@ func (s *Store) applyEntry(index, term uint64) []error {
 	}
 	s.meta.Index, s.meta.Term = index, term
 	s.active.records += len(results)
-	s.state.change++
+	s.noteChange()
 	s.remember(index)
 	return results
 }

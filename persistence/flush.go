@@ -17,13 +17,22 @@ func (s *Store) run() {
 	tick := time.NewTicker(s.cfg.FlushInterval)
 	defer tick.Stop()
 	var put postponed
+	// The ticker of an idle store stops: a node may have hundreds, and each would wake it
+	// at another moment.
+	var changed <-chan struct{} // not nil while it is stopped
 	for {
 		select {
 		case <-tick.C:
-			if !s.postpone(&put) {
+			if !s.dirty() {
+				tick.Stop()
+				put, changed = postponed{}, s.changed
+			} else if !s.postpone(&put) {
 				put = postponed{}
 				s.flush()
 			}
+		case <-changed:
+			changed = nil
+			tick.Reset(s.cfg.FlushInterval)
 		case <-s.kick:
 			put = postponed{}
 			s.flush()
@@ -90,6 +99,15 @@ func (s *Store) full() bool {
 	l := s.active
 	heap := float64(l.bytes) * max(1, s.state.flushCost/maxFlushCost)
 	return l.records >= s.cfg.FlushRecords || l.logged >= maxReplay || heap >= float64(s.cfg.FlushBytes())
+}
+
+// noteChange says that there is something to flush. The caller holds mu.
+func (s *Store) noteChange() {
+	s.state.change++
+	select {
+	case s.changed <- struct{}{}:
+	default:
+	}
 }
 
 // askFlush asks for a flush, if none is asked for.

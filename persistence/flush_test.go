@@ -35,6 +35,21 @@ func TestFlushHappensByItself(t *testing.T) {
 		s.must(s.command(ref("a"), "k"))
 		awaitFlushed(t, s.Store, 1)
 	})
+	t.Run("after an idle time", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			cfg := config(t)
+			s := newShard(t, create(t, cfg))
+			for i := range 3 {
+				<-time.After(5*cfg.FlushInterval + time.Second)
+				s.must(s.command(ref("a"), fmt.Sprint(i)))
+				<-time.After(cfg.FlushInterval)
+				synctest.Wait()
+				if at, _ := s.FlushedIndex(); at != s.index {
+					t.Errorf("an interval after command %d the file is at %d of %d", i, at, s.index)
+				}
+			}
+		})
+	})
 	t.Run("later under load", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			cfg := config(t)

@@ -34,7 +34,7 @@ func (o Orphan) edit(change func() error) error {
 	if err := o.usable(); err != nil {
 		return err
 	}
-	o.state.change++
+	o.noteChange()
 	return guard(o.cfg.Path, func() error {
 		o.apply.view = view{active: o.active, frozen: o.frozen, file: o.file}
 		defer o.apply.view.close()

@@ -51,6 +51,7 @@ type Store struct {
 	news        chan struct{} // closed, and made again, when waiters should look again
 
 	kick    chan struct{} // asks for a flush; capacity 1
+	changed chan struct{} // wakes an idle flusher; capacity 1
 	tasks   chan func()   // for the flusher
 	closing chan struct{} // closed by Close
 	done    chan struct{} // closed by the flusher when it has ended
@@ -124,6 +125,7 @@ func Open(cfg Config) (*Store, error) {
 		cfg:     cfg,
 		news:    make(chan struct{}),
 		kick:    make(chan struct{}, 1),
+		changed: make(chan struct{}, 1),
 		tasks:   make(chan func()),
 		closing: make(chan struct{}),
 		done:    make(chan struct{}),
@@ -310,5 +312,5 @@ func (s *Store) SetConfiguration(index uint64, raftConfiguration []byte) {
 	}
 	s.meta.ConfigurationIndex = index
 	s.meta.Configuration = append([]byte{}, raftConfiguration...)
-	s.state.change++
+	s.noteChange()
 }

@@ -77,7 +77,7 @@ func (r *Replica) open() error {
 		r.watchLeader(func(now consensus.Role) { r.host.config.OnLeader(r.key.shard, now.Leader.Node, r.key.epoch, now.Term) })
 	})
 	r.spawn(func() {
-		for pause(r.ctx, copyLife/2) {
+		for pause(r.ctx, spread(copyLife/4)) {
 			r.copies.sweep()
 		}
 	})

@@ -21,7 +21,7 @@ func (g *group) runTrimmer() {
 		case <-g.log.oversize:
 			g.trim(g.log.above(g.timing.LogBytes / 2))
 			pause(g.ctx, boundPause)
-		case <-time.After(g.timing.SnapshotInterval + rand.N(g.timing.SnapshotInterval)):
+		case <-time.After(spread(g.timing.SnapshotInterval)):
 			if applied := g.applied.Load(); applied >= trimmed+g.timing.SnapshotThreshold {
 				trimmed = applied
 				g.trim(g.timing.TrailingLogs)
@@ -30,6 +30,14 @@ func (g *group) runTrimmer() {
 			return
 		}
 	}
+}
+
+// spread is a random time of about one to two intervals. It ends at one of a few moments in each
+// interval, so that the groups of an idle node wake it together.
+func spread(interval time.Duration) time.Duration {
+	const moments = 4
+	now := time.Now()
+	return now.Add(interval + interval/moments + rand.N(interval-interval/moments)).Truncate(interval / moments).Sub(now)
 }
 
 // trim gives up all but so many entries. It makes the state machine durable first if that

@@ -171,10 +171,12 @@ func startSplit(s *nodev1.MetaState, split *nodev1.Split, parent *nodev1.ShardPl
 // finishSplit puts the children in their parent's place.
 func finishSplit(s *nodev1.MetaState, split *nodev1.Split) {
 	s.InitialShards = uint32(shardmap.Tree(s)) // first: until now the number of shards told it
+	parent := placeOf(s, split.GetParent())
 	for _, child := range split.GetChildren() {
 		child.Formed = true
+		child.SizeWeight, child.LoadWeight = parent.GetSizeWeight()/2, parent.GetLoadWeight()/2 // until it is measured
 	}
-	i := slices.Index(s.GetShards(), placeOf(s, split.GetParent()))
+	i := slices.Index(s.GetShards(), parent)
 	s.Shards = slices.Replace(s.Shards, i, i+1, split.GetChildren()...)
 	s.Splits = slices.DeleteFunc(s.Splits, func(other *nodev1.Split) bool { return other == split })
 	if len(s.GetShards()) >= int(s.GetSplitTarget()) {
