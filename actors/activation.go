@@ -248,6 +248,8 @@ func (a *activation) take(c *call) {
 		a.expireIdle(c, work)
 	case *journalv1.Tend:
 		a.tend(c, work)
+	case forcedDeletion:
+		a.deleteForced(c)
 	case *firing:
 		a.fire(c, work)
 	case *laneChange:

@@ -349,22 +349,7 @@ func (a *activation) expireIdle(c *call, x *idleExpiry) {
 		c.answer(nil, err)
 		return
 	}
-	d := &decision{state: a.def.NewState(), deleted: true}
-	from, err := a.deleteJournals(d)
-	var commit *recordv1.Commit
-	if err == nil {
-		commit, err = a.compose(d, from)
-	}
-	if err != nil {
-		c.refuse(err)
-		return
-	}
-	a.advance(&proposal{commit: commit, after: snapshot{x.version + 1, d.state}, timers: d.changes, then: []func(error){func(err error) {
-		if err == nil {
-			a.rt.cfg.Metrics.Add(EntitiesExpired, "", 1)
-		}
-		c.answer(nil, err)
-	}}})
+	a.deleteWithoutHandler(c, func() { a.rt.cfg.Metrics.Add(EntitiesExpired, "", 1) })
 }
 
 // schedulePurge has a commit say when its entity is due, and where a new entity's events begin.

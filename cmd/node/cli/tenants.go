@@ -9,9 +9,10 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// tenantsCommand shows use by tenant.
+// tenantsCommand shows use by tenant, and removes tenants.
 type tenantsCommand struct {
-	List tenantsListCommand `cmd:"" default:"withargs" help:"List tenants with their storage, load and limits, the largest first."`
+	List   tenantsListCommand   `cmd:"" default:"withargs" help:"List tenants with their storage, load and limits, the largest first."`
+	Remove tenantsRemoveCommand `cmd:"" help:"Delete all entities of a tenant."`
 }
 
 type tenantsListCommand struct {

@@ -70,3 +70,25 @@ func TestEscapingAcrossWrites(t *testing.T) {
 		}
 	}
 }
+
+func TestRemoveTenant(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, withTokens(t, `{"an-operators-token-that-is-long": {"tenant": "acme", "tenants": ["*"], "admin": true}}`))
+	call := towards("--addr", n.Addresses().GRPC, "--token", "an-operators-token-that-is-long")
+	deposit := func(tenant, id string) {
+		t.Helper()
+		call(t, "submit", "--tenant", tenant, "--kind", "account", "--id", id, "--key", "k", "--command", "Deposit", "--data", `{"amount_minor": 5, "currency": "EUR"}`).says(t, 0)
+	}
+	deposit("beta", "ann")
+	deposit("acme", "ann")
+	call(t, "lanes", "pause", "--destination", "statement", "--yes").says(t, 0)
+	deposit("acme", "bob")
+	call(t, "tenants", "remove", "acme", "--yes").says(t, 1, "are waiting")
+	call(t, "lanes", "resume", "--destination", "statement", "--yes").says(t, 0)
+	eventually(t, func() bool { return call(t, "tenants", "remove", "acme").status == 0 })
+
+	call(t, "tenants", "remove", "acme").says(t, 0, "would delete 3 entities of tenant acme: 2 of kind account, 1 of kind statement")
+	call(t, "tenants", "remove", "acme", "--yes").says(t, 0, "deleted 3 entities")
+	call(t, "tenants", "remove", "acme", "--yes").says(t, 0, "no entities to delete")
+	call(t, "entities", "list", "--tenant", "beta", "--kind", "account").says(t, 0, "ann")
+}

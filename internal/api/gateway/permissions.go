@@ -103,6 +103,7 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	nodev1.AdminService_Split_FullMethodName:             OrderCluster,
 	nodev1.AdminService_CompactReplica_FullMethodName:    OrderCluster,
 	nodev1.AdminService_PurgeLog_FullMethodName:          OrderCluster,
+	nodev1.AdminService_DeleteEntities_FullMethodName:    OrderCluster,
 	nodev1.AdminService_Upgrade_FullMethodName:           OrderCluster,
 	nodev1.AdminService_Resume_FullMethodName:            OrderCluster,
 	nodev1.AdminService_SetContract_FullMethodName:       OrderContract,

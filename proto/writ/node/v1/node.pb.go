@@ -4796,6 +4796,103 @@ func (*ChangeTimerResponse) Descriptor() ([]byte, []int) {
 	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
+type DeleteEntitiesRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Kind   string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	// At most 1,000.
+	Ids           []string `protobuf:"bytes,3,rep,name=ids,proto3" json:"ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteEntitiesRequest) Reset() {
+	*x = DeleteEntitiesRequest{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteEntitiesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteEntitiesRequest) ProtoMessage() {}
+
+func (x *DeleteEntitiesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteEntitiesRequest.ProtoReflect.Descriptor instead.
+func (*DeleteEntitiesRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
+}
+
+func (x *DeleteEntitiesRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *DeleteEntitiesRequest) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *DeleteEntitiesRequest) GetIds() []string {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+type DeleteEntitiesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteEntitiesResponse) Reset() {
+	*x = DeleteEntitiesResponse{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteEntitiesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteEntitiesResponse) ProtoMessage() {}
+
+func (x *DeleteEntitiesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteEntitiesResponse.ProtoReflect.Descriptor instead.
+func (*DeleteEntitiesResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
+}
+
 // TimerInfo is a timer with its name.
 type TimerInfo struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -4814,7 +4911,7 @@ type TimerInfo struct {
 
 func (x *TimerInfo) Reset() {
 	*x = TimerInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4826,7 +4923,7 @@ func (x *TimerInfo) String() string {
 func (*TimerInfo) ProtoMessage() {}
 
 func (x *TimerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4839,7 +4936,7 @@ func (x *TimerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimerInfo.ProtoReflect.Descriptor instead.
 func (*TimerInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *TimerInfo) GetEntity() *v11.Ref {
@@ -4894,7 +4991,7 @@ type ListCrashesRequest struct {
 
 func (x *ListCrashesRequest) Reset() {
 	*x = ListCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4906,7 +5003,7 @@ func (x *ListCrashesRequest) String() string {
 func (*ListCrashesRequest) ProtoMessage() {}
 
 func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4919,7 +5016,7 @@ func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ListCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ListCrashesRequest) GetNode() string {
@@ -4946,7 +5043,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4958,7 +5055,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4971,7 +5068,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Crash) GetWhat() string {
@@ -5019,7 +5116,7 @@ type ListCrashesResponse struct {
 
 func (x *ListCrashesResponse) Reset() {
 	*x = ListCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5031,7 +5128,7 @@ func (x *ListCrashesResponse) String() string {
 func (*ListCrashesResponse) ProtoMessage() {}
 
 func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5044,7 +5141,7 @@ func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ListCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ListCrashesResponse) GetNode() string {
@@ -5073,7 +5170,7 @@ type ForgetCrashesRequest struct {
 
 func (x *ForgetCrashesRequest) Reset() {
 	*x = ForgetCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5085,7 +5182,7 @@ func (x *ForgetCrashesRequest) String() string {
 func (*ForgetCrashesRequest) ProtoMessage() {}
 
 func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5098,7 +5195,7 @@ func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ForgetCrashesRequest) GetNode() string {
@@ -5126,7 +5223,7 @@ type ForgetCrashesResponse struct {
 
 func (x *ForgetCrashesResponse) Reset() {
 	*x = ForgetCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5138,7 +5235,7 @@ func (x *ForgetCrashesResponse) String() string {
 func (*ForgetCrashesResponse) ProtoMessage() {}
 
 func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5151,7 +5248,7 @@ func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ForgetCrashesResponse) GetNode() string {
@@ -5178,7 +5275,7 @@ type SetNodeStateRequest struct {
 
 func (x *SetNodeStateRequest) Reset() {
 	*x = SetNodeStateRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5190,7 +5287,7 @@ func (x *SetNodeStateRequest) String() string {
 func (*SetNodeStateRequest) ProtoMessage() {}
 
 func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5203,7 +5300,7 @@ func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeStateRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SetNodeStateRequest) GetNode() string {
@@ -5230,7 +5327,7 @@ type SetNodeStateResponse struct {
 
 func (x *SetNodeStateResponse) Reset() {
 	*x = SetNodeStateResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5242,7 +5339,7 @@ func (x *SetNodeStateResponse) String() string {
 func (*SetNodeStateResponse) ProtoMessage() {}
 
 func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5255,7 +5352,7 @@ func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateResponse.ProtoReflect.Descriptor instead.
 func (*SetNodeStateResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SetNodeStateResponse) GetVersion() uint64 {
@@ -5278,7 +5375,7 @@ type MoveShardRequest struct {
 
 func (x *MoveShardRequest) Reset() {
 	*x = MoveShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5290,7 +5387,7 @@ func (x *MoveShardRequest) String() string {
 func (*MoveShardRequest) ProtoMessage() {}
 
 func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5303,7 +5400,7 @@ func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardRequest.ProtoReflect.Descriptor instead.
 func (*MoveShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *MoveShardRequest) GetShard() uint32 {
@@ -5337,7 +5434,7 @@ type MoveShardResponse struct {
 
 func (x *MoveShardResponse) Reset() {
 	*x = MoveShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5349,7 +5446,7 @@ func (x *MoveShardResponse) String() string {
 func (*MoveShardResponse) ProtoMessage() {}
 
 func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5362,7 +5459,7 @@ func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardResponse.ProtoReflect.Descriptor instead.
 func (*MoveShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *MoveShardResponse) GetVersion() uint64 {
@@ -5380,7 +5477,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5392,7 +5489,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5405,7 +5502,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 // UpgradeResponse tells the active format before and after.
@@ -5419,7 +5516,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5431,7 +5528,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5444,7 +5541,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *UpgradeResponse) GetFrom() uint32 {
@@ -5475,7 +5572,7 @@ type SetContractRequest struct {
 
 func (x *SetContractRequest) Reset() {
 	*x = SetContractRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5487,7 +5584,7 @@ func (x *SetContractRequest) String() string {
 func (*SetContractRequest) ProtoMessage() {}
 
 func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5500,7 +5597,7 @@ func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractRequest.ProtoReflect.Descriptor instead.
 func (*SetContractRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SetContractRequest) GetWindow() int64 {
@@ -5534,7 +5631,7 @@ type SetContractResponse struct {
 
 func (x *SetContractResponse) Reset() {
 	*x = SetContractResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5546,7 +5643,7 @@ func (x *SetContractResponse) String() string {
 func (*SetContractResponse) ProtoMessage() {}
 
 func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5559,7 +5656,7 @@ func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractResponse.ProtoReflect.Descriptor instead.
 func (*SetContractResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *SetContractResponse) GetContract() *Contract {
@@ -5580,7 +5677,7 @@ type PauseDestinationRequest struct {
 
 func (x *PauseDestinationRequest) Reset() {
 	*x = PauseDestinationRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5592,7 +5689,7 @@ func (x *PauseDestinationRequest) String() string {
 func (*PauseDestinationRequest) ProtoMessage() {}
 
 func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5605,7 +5702,7 @@ func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationRequest.ProtoReflect.Descriptor instead.
 func (*PauseDestinationRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *PauseDestinationRequest) GetDestination() *PausedDestination {
@@ -5632,7 +5729,7 @@ type PauseDestinationResponse struct {
 
 func (x *PauseDestinationResponse) Reset() {
 	*x = PauseDestinationResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5644,7 +5741,7 @@ func (x *PauseDestinationResponse) String() string {
 func (*PauseDestinationResponse) ProtoMessage() {}
 
 func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5657,7 +5754,7 @@ func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationResponse.ProtoReflect.Descriptor instead.
 func (*PauseDestinationResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *PauseDestinationResponse) GetPaused() []*PausedDestination {
@@ -5678,7 +5775,7 @@ type LaneName struct {
 
 func (x *LaneName) Reset() {
 	*x = LaneName{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5690,7 +5787,7 @@ func (x *LaneName) String() string {
 func (*LaneName) ProtoMessage() {}
 
 func (x *LaneName) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5703,7 +5800,7 @@ func (x *LaneName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneName.ProtoReflect.Descriptor instead.
 func (*LaneName) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *LaneName) GetSource() *v11.Ref {
@@ -5733,7 +5830,7 @@ type LookupLanesRequest struct {
 
 func (x *LookupLanesRequest) Reset() {
 	*x = LookupLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5745,7 +5842,7 @@ func (x *LookupLanesRequest) String() string {
 func (*LookupLanesRequest) ProtoMessage() {}
 
 func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5758,7 +5855,7 @@ func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesRequest.ProtoReflect.Descriptor instead.
 func (*LookupLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *LookupLanesRequest) GetClusterId() string {
@@ -5799,7 +5896,7 @@ type LookupLanesResponse struct {
 
 func (x *LookupLanesResponse) Reset() {
 	*x = LookupLanesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5811,7 +5908,7 @@ func (x *LookupLanesResponse) String() string {
 func (*LookupLanesResponse) ProtoMessage() {}
 
 func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5824,7 +5921,7 @@ func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesResponse.ProtoReflect.Descriptor instead.
 func (*LookupLanesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *LookupLanesResponse) GetLanes() []*AuditLane {
@@ -5847,7 +5944,7 @@ type NoteCrashesRequest struct {
 
 func (x *NoteCrashesRequest) Reset() {
 	*x = NoteCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5859,7 +5956,7 @@ func (x *NoteCrashesRequest) String() string {
 func (*NoteCrashesRequest) ProtoMessage() {}
 
 func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5872,7 +5969,7 @@ func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesRequest.ProtoReflect.Descriptor instead.
 func (*NoteCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *NoteCrashesRequest) GetClusterId() string {
@@ -5906,7 +6003,7 @@ type NoteCrashesResponse struct {
 
 func (x *NoteCrashesResponse) Reset() {
 	*x = NoteCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5918,7 +6015,7 @@ func (x *NoteCrashesResponse) String() string {
 func (*NoteCrashesResponse) ProtoMessage() {}
 
 func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5931,7 +6028,7 @@ func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesResponse.ProtoReflect.Descriptor instead.
 func (*NoteCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *NoteCrashesResponse) GetVersion() uint64 {
@@ -5950,7 +6047,7 @@ type GuaranteeRequest struct {
 
 func (x *GuaranteeRequest) Reset() {
 	*x = GuaranteeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5962,7 +6059,7 @@ func (x *GuaranteeRequest) String() string {
 func (*GuaranteeRequest) ProtoMessage() {}
 
 func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5975,7 +6072,7 @@ func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeRequest.ProtoReflect.Descriptor instead.
 func (*GuaranteeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GuaranteeRequest) GetClusterId() string {
@@ -5995,7 +6092,7 @@ type GuaranteeResponse struct {
 
 func (x *GuaranteeResponse) Reset() {
 	*x = GuaranteeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6007,7 +6104,7 @@ func (x *GuaranteeResponse) String() string {
 func (*GuaranteeResponse) ProtoMessage() {}
 
 func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6020,7 +6117,7 @@ func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeResponse.ProtoReflect.Descriptor instead.
 func (*GuaranteeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GuaranteeResponse) GetGuarantee() *v1.Guarantee {
@@ -6039,7 +6136,7 @@ type AuditFindingsRequest struct {
 
 func (x *AuditFindingsRequest) Reset() {
 	*x = AuditFindingsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6051,7 +6148,7 @@ func (x *AuditFindingsRequest) String() string {
 func (*AuditFindingsRequest) ProtoMessage() {}
 
 func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6064,7 +6161,7 @@ func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsRequest.ProtoReflect.Descriptor instead.
 func (*AuditFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *AuditFindingsRequest) GetShard() uint32 {
@@ -6093,7 +6190,7 @@ type AuditFindingsResponse struct {
 
 func (x *AuditFindingsResponse) Reset() {
 	*x = AuditFindingsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6105,7 +6202,7 @@ func (x *AuditFindingsResponse) String() string {
 func (*AuditFindingsResponse) ProtoMessage() {}
 
 func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6118,7 +6215,7 @@ func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsResponse.ProtoReflect.Descriptor instead.
 func (*AuditFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *AuditFindingsResponse) GetShard() uint32 {
@@ -6191,7 +6288,7 @@ type InspectRequest struct {
 
 func (x *InspectRequest) Reset() {
 	*x = InspectRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6203,7 +6300,7 @@ func (x *InspectRequest) String() string {
 func (*InspectRequest) ProtoMessage() {}
 
 func (x *InspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6216,7 +6313,7 @@ func (x *InspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectRequest.ProtoReflect.Descriptor instead.
 func (*InspectRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *InspectRequest) GetEntity() *v11.Ref {
@@ -6283,7 +6380,7 @@ type InspectResponse struct {
 
 func (x *InspectResponse) Reset() {
 	*x = InspectResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[81]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6295,7 +6392,7 @@ func (x *InspectResponse) String() string {
 func (*InspectResponse) ProtoMessage() {}
 
 func (x *InspectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[81]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6308,7 +6405,7 @@ func (x *InspectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectResponse.ProtoReflect.Descriptor instead.
 func (*InspectResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *InspectResponse) GetShard() uint32 {
@@ -6428,7 +6525,7 @@ type InspectedLane struct {
 
 func (x *InspectedLane) Reset() {
 	*x = InspectedLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[82]
+	mi := &file_writ_node_v1_node_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6440,7 +6537,7 @@ func (x *InspectedLane) String() string {
 func (*InspectedLane) ProtoMessage() {}
 
 func (x *InspectedLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[82]
+	mi := &file_writ_node_v1_node_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6453,7 +6550,7 @@ func (x *InspectedLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedLane.ProtoReflect.Descriptor instead.
 func (*InspectedLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{82}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *InspectedLane) GetDestination() *v11.Ref {
@@ -6486,7 +6583,7 @@ type PurgeLogRequest struct {
 
 func (x *PurgeLogRequest) Reset() {
 	*x = PurgeLogRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[83]
+	mi := &file_writ_node_v1_node_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6498,7 +6595,7 @@ func (x *PurgeLogRequest) String() string {
 func (*PurgeLogRequest) ProtoMessage() {}
 
 func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[83]
+	mi := &file_writ_node_v1_node_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6511,7 +6608,7 @@ func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogRequest.ProtoReflect.Descriptor instead.
 func (*PurgeLogRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *PurgeLogRequest) GetNode() string {
@@ -6529,7 +6626,7 @@ type PurgeLogResponse struct {
 
 func (x *PurgeLogResponse) Reset() {
 	*x = PurgeLogResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[84]
+	mi := &file_writ_node_v1_node_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6541,7 +6638,7 @@ func (x *PurgeLogResponse) String() string {
 func (*PurgeLogResponse) ProtoMessage() {}
 
 func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[84]
+	mi := &file_writ_node_v1_node_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6554,7 +6651,7 @@ func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogResponse.ProtoReflect.Descriptor instead.
 func (*PurgeLogResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{84}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{86}
 }
 
 var File_writ_node_v1_node_proto protoreflect.FileDescriptor
@@ -7002,7 +7099,12 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x04FIRE\x10\x02\x12\n" +
 	"\n" +
 	"\x06CANCEL\x10\x03\"\x15\n" +
-	"\x13ChangeTimerResponse\"\xbd\x01\n" +
+	"\x13ChangeTimerResponse\"U\n" +
+	"\x15DeleteEntitiesRequest\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x10\n" +
+	"\x03ids\x18\x03 \x03(\tR\x03ids\"\x18\n" +
+	"\x16DeleteEntitiesResponse\"\xbd\x01\n" +
 	"\tTimerInfo\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
@@ -7133,7 +7235,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\vLookupLanes\x12 .writ.node.v1.LookupLanesRequest\x1a!.writ.node.v1.LookupLanesResponse\x12R\n" +
 	"\vNoteCrashes\x12 .writ.node.v1.NoteCrashesRequest\x1a!.writ.node.v1.NoteCrashesResponse\x12L\n" +
 	"\tGuarantee\x12\x1e.writ.node.v1.GuaranteeRequest\x1a\x1f.writ.node.v1.GuaranteeResponse\x12C\n" +
-	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\x92\x11\n" +
+	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xef\x11\n" +
 	"\fAdminService\x12C\n" +
 	"\x06Status\x12\x1b.writ.node.v1.StatusRequest\x1a\x1c.writ.node.v1.StatusResponse\x12O\n" +
 	"\n" +
@@ -7157,7 +7259,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x10PauseDestination\x12%.writ.node.v1.PauseDestinationRequest\x1a&.writ.node.v1.PauseDestinationResponse\x12H\n" +
 	"\n" +
 	"ListTimers\x12\x1f.writ.node.v1.ListTimersRequest\x1a\x17.writ.node.v1.TimerInfo0\x01\x12R\n" +
-	"\vChangeTimer\x12 .writ.node.v1.ChangeTimerRequest\x1a!.writ.node.v1.ChangeTimerResponse\x12R\n" +
+	"\vChangeTimer\x12 .writ.node.v1.ChangeTimerRequest\x1a!.writ.node.v1.ChangeTimerResponse\x12[\n" +
+	"\x0eDeleteEntities\x12#.writ.node.v1.DeleteEntitiesRequest\x1a$.writ.node.v1.DeleteEntitiesResponse\x12R\n" +
 	"\vListCrashes\x12 .writ.node.v1.ListCrashesRequest\x1a!.writ.node.v1.ListCrashesResponse\x12X\n" +
 	"\rForgetCrashes\x12\".writ.node.v1.ForgetCrashesRequest\x1a#.writ.node.v1.ForgetCrashesResponse\x12H\n" +
 	"\n" +
@@ -7183,7 +7286,7 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                 // 0: writ.node.v1.Refusal.Kind
 	(Split_Phase)(0),                  // 1: writ.node.v1.Split.Phase
@@ -7245,118 +7348,120 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*ListTimersRequest)(nil),         // 57: writ.node.v1.ListTimersRequest
 	(*ChangeTimerRequest)(nil),        // 58: writ.node.v1.ChangeTimerRequest
 	(*ChangeTimerResponse)(nil),       // 59: writ.node.v1.ChangeTimerResponse
-	(*TimerInfo)(nil),                 // 60: writ.node.v1.TimerInfo
-	(*ListCrashesRequest)(nil),        // 61: writ.node.v1.ListCrashesRequest
-	(*Crash)(nil),                     // 62: writ.node.v1.Crash
-	(*ListCrashesResponse)(nil),       // 63: writ.node.v1.ListCrashesResponse
-	(*ForgetCrashesRequest)(nil),      // 64: writ.node.v1.ForgetCrashesRequest
-	(*ForgetCrashesResponse)(nil),     // 65: writ.node.v1.ForgetCrashesResponse
-	(*SetNodeStateRequest)(nil),       // 66: writ.node.v1.SetNodeStateRequest
-	(*SetNodeStateResponse)(nil),      // 67: writ.node.v1.SetNodeStateResponse
-	(*MoveShardRequest)(nil),          // 68: writ.node.v1.MoveShardRequest
-	(*MoveShardResponse)(nil),         // 69: writ.node.v1.MoveShardResponse
-	(*UpgradeRequest)(nil),            // 70: writ.node.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),           // 71: writ.node.v1.UpgradeResponse
-	(*SetContractRequest)(nil),        // 72: writ.node.v1.SetContractRequest
-	(*SetContractResponse)(nil),       // 73: writ.node.v1.SetContractResponse
-	(*PauseDestinationRequest)(nil),   // 74: writ.node.v1.PauseDestinationRequest
-	(*PauseDestinationResponse)(nil),  // 75: writ.node.v1.PauseDestinationResponse
-	(*LaneName)(nil),                  // 76: writ.node.v1.LaneName
-	(*LookupLanesRequest)(nil),        // 77: writ.node.v1.LookupLanesRequest
-	(*LookupLanesResponse)(nil),       // 78: writ.node.v1.LookupLanesResponse
-	(*NoteCrashesRequest)(nil),        // 79: writ.node.v1.NoteCrashesRequest
-	(*NoteCrashesResponse)(nil),       // 80: writ.node.v1.NoteCrashesResponse
-	(*GuaranteeRequest)(nil),          // 81: writ.node.v1.GuaranteeRequest
-	(*GuaranteeResponse)(nil),         // 82: writ.node.v1.GuaranteeResponse
-	(*AuditFindingsRequest)(nil),      // 83: writ.node.v1.AuditFindingsRequest
-	(*AuditFindingsResponse)(nil),     // 84: writ.node.v1.AuditFindingsResponse
-	(*InspectRequest)(nil),            // 85: writ.node.v1.InspectRequest
-	(*InspectResponse)(nil),           // 86: writ.node.v1.InspectResponse
-	(*InspectedLane)(nil),             // 87: writ.node.v1.InspectedLane
-	(*PurgeLogRequest)(nil),           // 88: writ.node.v1.PurgeLogRequest
-	(*PurgeLogResponse)(nil),          // 89: writ.node.v1.PurgeLogResponse
-	nil,                               // 90: writ.node.v1.MetaState.NodesEntry
-	nil,                               // 91: writ.node.v1.MetaState.SinksEntry
-	nil,                               // 92: writ.node.v1.MetaState.SourcesEntry
-	nil,                               // 93: writ.node.v1.Contract.WindowByKindEntry
-	nil,                               // 94: writ.node.v1.LaneComparison.MarkedEntry
-	nil,                               // 95: writ.node.v1.LaneComparison.SkippedEntry
-	nil,                               // 96: writ.node.v1.SetContractRequest.WindowByKindEntry
-	(*v1.SubmitRequest)(nil),          // 97: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),            // 98: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),         // 99: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),         // 100: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),           // 101: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),        // 102: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                   // 103: writ.record.v1.Row
-	(*v11.Purge)(nil),                 // 104: writ.record.v1.Purge
-	(*status.Status)(nil),             // 105: google.rpc.Status
-	(*Link)(nil),                      // 106: writ.node.v1.Link
-	(*Restore)(nil),                   // 107: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 108: writ.node.v1.AuditLog
-	(*AutoSplit)(nil),                 // 109: writ.node.v1.AutoSplit
-	(*SplitStatus)(nil),               // 110: writ.node.v1.SplitStatus
-	(*SplitProgress)(nil),             // 111: writ.node.v1.SplitProgress
-	(*v11.Ref)(nil),                   // 112: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 113: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 114: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 115: writ.record.v1.Timer
-	(*v1.Guarantee)(nil),              // 116: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 117: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 118: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 119: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 120: writ.node.v1.Definition
-	(*SearchRequest)(nil),             // 121: writ.node.v1.SearchRequest
-	(*SplitRequest)(nil),              // 122: writ.node.v1.SplitRequest
-	(*ResumeRequest)(nil),             // 123: writ.node.v1.ResumeRequest
-	(*ListDefinitionsRequest)(nil),    // 124: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 125: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 126: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 127: writ.node.v1.CountCallsRequest
-	(*SearchResponse)(nil),            // 128: writ.node.v1.SearchResponse
-	(*SplitResponse)(nil),             // 129: writ.node.v1.SplitResponse
-	(*ResumeResponse)(nil),            // 130: writ.node.v1.ResumeResponse
-	(*ListDefinitionsResponse)(nil),   // 131: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 132: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 133: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 134: writ.node.v1.CountCallsResponse
+	(*DeleteEntitiesRequest)(nil),     // 60: writ.node.v1.DeleteEntitiesRequest
+	(*DeleteEntitiesResponse)(nil),    // 61: writ.node.v1.DeleteEntitiesResponse
+	(*TimerInfo)(nil),                 // 62: writ.node.v1.TimerInfo
+	(*ListCrashesRequest)(nil),        // 63: writ.node.v1.ListCrashesRequest
+	(*Crash)(nil),                     // 64: writ.node.v1.Crash
+	(*ListCrashesResponse)(nil),       // 65: writ.node.v1.ListCrashesResponse
+	(*ForgetCrashesRequest)(nil),      // 66: writ.node.v1.ForgetCrashesRequest
+	(*ForgetCrashesResponse)(nil),     // 67: writ.node.v1.ForgetCrashesResponse
+	(*SetNodeStateRequest)(nil),       // 68: writ.node.v1.SetNodeStateRequest
+	(*SetNodeStateResponse)(nil),      // 69: writ.node.v1.SetNodeStateResponse
+	(*MoveShardRequest)(nil),          // 70: writ.node.v1.MoveShardRequest
+	(*MoveShardResponse)(nil),         // 71: writ.node.v1.MoveShardResponse
+	(*UpgradeRequest)(nil),            // 72: writ.node.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),           // 73: writ.node.v1.UpgradeResponse
+	(*SetContractRequest)(nil),        // 74: writ.node.v1.SetContractRequest
+	(*SetContractResponse)(nil),       // 75: writ.node.v1.SetContractResponse
+	(*PauseDestinationRequest)(nil),   // 76: writ.node.v1.PauseDestinationRequest
+	(*PauseDestinationResponse)(nil),  // 77: writ.node.v1.PauseDestinationResponse
+	(*LaneName)(nil),                  // 78: writ.node.v1.LaneName
+	(*LookupLanesRequest)(nil),        // 79: writ.node.v1.LookupLanesRequest
+	(*LookupLanesResponse)(nil),       // 80: writ.node.v1.LookupLanesResponse
+	(*NoteCrashesRequest)(nil),        // 81: writ.node.v1.NoteCrashesRequest
+	(*NoteCrashesResponse)(nil),       // 82: writ.node.v1.NoteCrashesResponse
+	(*GuaranteeRequest)(nil),          // 83: writ.node.v1.GuaranteeRequest
+	(*GuaranteeResponse)(nil),         // 84: writ.node.v1.GuaranteeResponse
+	(*AuditFindingsRequest)(nil),      // 85: writ.node.v1.AuditFindingsRequest
+	(*AuditFindingsResponse)(nil),     // 86: writ.node.v1.AuditFindingsResponse
+	(*InspectRequest)(nil),            // 87: writ.node.v1.InspectRequest
+	(*InspectResponse)(nil),           // 88: writ.node.v1.InspectResponse
+	(*InspectedLane)(nil),             // 89: writ.node.v1.InspectedLane
+	(*PurgeLogRequest)(nil),           // 90: writ.node.v1.PurgeLogRequest
+	(*PurgeLogResponse)(nil),          // 91: writ.node.v1.PurgeLogResponse
+	nil,                               // 92: writ.node.v1.MetaState.NodesEntry
+	nil,                               // 93: writ.node.v1.MetaState.SinksEntry
+	nil,                               // 94: writ.node.v1.MetaState.SourcesEntry
+	nil,                               // 95: writ.node.v1.Contract.WindowByKindEntry
+	nil,                               // 96: writ.node.v1.LaneComparison.MarkedEntry
+	nil,                               // 97: writ.node.v1.LaneComparison.SkippedEntry
+	nil,                               // 98: writ.node.v1.SetContractRequest.WindowByKindEntry
+	(*v1.SubmitRequest)(nil),          // 99: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),            // 100: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),         // 101: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),         // 102: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),           // 103: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),        // 104: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                   // 105: writ.record.v1.Row
+	(*v11.Purge)(nil),                 // 106: writ.record.v1.Purge
+	(*status.Status)(nil),             // 107: google.rpc.Status
+	(*Link)(nil),                      // 108: writ.node.v1.Link
+	(*Restore)(nil),                   // 109: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 110: writ.node.v1.AuditLog
+	(*AutoSplit)(nil),                 // 111: writ.node.v1.AutoSplit
+	(*SplitStatus)(nil),               // 112: writ.node.v1.SplitStatus
+	(*SplitProgress)(nil),             // 113: writ.node.v1.SplitProgress
+	(*v11.Ref)(nil),                   // 114: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 115: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 116: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 117: writ.record.v1.Timer
+	(*v1.Guarantee)(nil),              // 118: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 119: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 120: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 121: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 122: writ.node.v1.Definition
+	(*SearchRequest)(nil),             // 123: writ.node.v1.SearchRequest
+	(*SplitRequest)(nil),              // 124: writ.node.v1.SplitRequest
+	(*ResumeRequest)(nil),             // 125: writ.node.v1.ResumeRequest
+	(*ListDefinitionsRequest)(nil),    // 126: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 127: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 128: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 129: writ.node.v1.CountCallsRequest
+	(*SearchResponse)(nil),            // 130: writ.node.v1.SearchResponse
+	(*SplitResponse)(nil),             // 131: writ.node.v1.SplitResponse
+	(*ResumeResponse)(nil),            // 132: writ.node.v1.ResumeResponse
+	(*ListDefinitionsResponse)(nil),   // 133: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 134: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 135: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 136: writ.node.v1.CountCallsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
-	97,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	98,  // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	99,  // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	99,  // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	100, // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	101, // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	102, // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
-	103, // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
-	104, // 8: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
+	99,  // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	100, // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	101, // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	101, // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	102, // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	103, // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	104, // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	105, // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	106, // 8: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
 	12,  // 9: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
 	7,   // 10: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
 	9,   // 11: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
 	11,  // 12: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
 	8,   // 13: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	105, // 14: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	107, // 14: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
 	0,   // 15: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
 	36,  // 16: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	106, // 17: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	90,  // 18: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	108, // 17: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	92,  // 18: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
 	27,  // 19: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
 	29,  // 20: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
 	25,  // 21: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
 	24,  // 22: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	107, // 23: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	91,  // 24: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	92,  // 25: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	109, // 23: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	93,  // 24: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	94,  // 25: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
 	23,  // 26: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	108, // 27: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	110, // 27: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
 	22,  // 28: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
-	109, // 29: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
+	111, // 29: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
 	1,   // 30: writ.node.v1.Split.phase:type_name -> writ.node.v1.Split.Phase
 	27,  // 31: writ.node.v1.Split.children:type_name -> writ.node.v1.ShardPlacement
 	2,   // 32: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
 	28,  // 33: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	93,  // 34: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	95,  // 34: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
 	21,  // 35: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
 	31,  // 36: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
 	32,  // 37: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
@@ -7365,134 +7470,136 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	21,  // 40: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
 	36,  // 41: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
 	37,  // 42: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	110, // 43: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
-	111, // 44: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
+	112, // 43: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
+	113, // 44: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
 	41,  // 45: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
 	40,  // 46: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	94,  // 47: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	95,  // 48: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	112, // 49: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	112, // 50: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	96,  // 47: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	97,  // 48: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	114, // 49: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	114, // 50: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
 	49,  // 51: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	76,  // 52: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
-	112, // 53: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	112, // 54: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	113, // 55: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	76,  // 56: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	78,  // 52: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
+	114, // 53: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	114, // 54: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	115, // 55: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	78,  // 56: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
 	50,  // 57: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	103, // 58: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	76,  // 59: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	105, // 58: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	78,  // 59: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
 	3,   // 60: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
 	50,  // 61: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
 	49,  // 62: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	103, // 63: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	114, // 64: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	112, // 65: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	105, // 63: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	116, // 64: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	114, // 65: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
 	4,   // 66: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
-	112, // 67: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	115, // 68: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	62,  // 69: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	114, // 67: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	117, // 68: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	64,  // 69: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
 	2,   // 70: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	96,  // 71: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	98,  // 71: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
 	29,  // 72: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
 	25,  // 73: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
 	25,  // 74: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	112, // 75: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	112, // 76: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	76,  // 77: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	114, // 75: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	114, // 76: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	78,  // 77: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
 	43,  // 78: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
 	23,  // 79: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	116, // 80: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	112, // 81: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	112, // 82: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	117, // 83: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	118, // 84: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	87,  // 85: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	118, // 80: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	114, // 81: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	114, // 82: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	119, // 83: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	120, // 84: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	89,  // 85: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
 	43,  // 86: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	119, // 87: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	115, // 88: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
-	112, // 89: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	113, // 90: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	103, // 91: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	121, // 87: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	117, // 88: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
+	114, // 89: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	115, // 90: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	105, // 91: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
 	26,  // 92: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	120, // 93: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	120, // 94: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	122, // 93: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	122, // 94: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
 	5,   // 95: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
 	9,   // 96: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
 	13,  // 97: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
 	15,  // 98: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
 	17,  // 99: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
 	19,  // 100: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	77,  // 101: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	79,  // 102: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	81,  // 103: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	121, // 104: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	79,  // 101: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	81,  // 102: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	83,  // 103: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	123, // 104: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
 	34,  // 105: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
 	38,  // 106: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
 	42,  // 107: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
 	44,  // 108: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
 	48,  // 109: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	66,  // 110: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	68,  // 111: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	122, // 112: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
+	68,  // 110: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	70,  // 111: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	124, // 112: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
 	45,  // 113: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	88,  // 114: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	70,  // 115: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	123, // 116: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	72,  // 117: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	83,  // 118: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	90,  // 114: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	72,  // 115: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	125, // 116: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	74,  // 117: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	85,  // 118: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
 	51,  // 119: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
 	53,  // 120: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	74,  // 121: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	76,  // 121: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
 	57,  // 122: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
 	58,  // 123: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	61,  // 124: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	64,  // 125: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	55,  // 126: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	85,  // 127: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	124, // 128: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	125, // 129: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	126, // 130: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	127, // 131: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	6,   // 132: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	10,  // 133: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	14,  // 134: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	16,  // 135: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	18,  // 136: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	20,  // 137: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	78,  // 138: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	80,  // 139: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	82,  // 140: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	128, // 141: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	35,  // 142: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	39,  // 143: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	43,  // 144: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	47,  // 145: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	50,  // 146: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	67,  // 147: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	69,  // 148: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	129, // 149: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	46,  // 150: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	89,  // 151: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	71,  // 152: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	130, // 153: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	73,  // 154: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	84,  // 155: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	52,  // 156: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	54,  // 157: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	75,  // 158: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	60,  // 159: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	59,  // 160: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	63,  // 161: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	65,  // 162: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	56,  // 163: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	86,  // 164: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	131, // 165: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	132, // 166: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	133, // 167: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	134, // 168: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	132, // [132:169] is the sub-list for method output_type
-	95,  // [95:132] is the sub-list for method input_type
+	60,  // 124: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
+	63,  // 125: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	66,  // 126: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	55,  // 127: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	87,  // 128: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	126, // 129: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	127, // 130: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	128, // 131: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	129, // 132: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	6,   // 133: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	10,  // 134: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	14,  // 135: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	16,  // 136: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	18,  // 137: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	20,  // 138: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	80,  // 139: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	82,  // 140: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	84,  // 141: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	130, // 142: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	35,  // 143: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	39,  // 144: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	43,  // 145: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	47,  // 146: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	50,  // 147: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	69,  // 148: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	71,  // 149: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	131, // 150: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	46,  // 151: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	91,  // 152: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	73,  // 153: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	132, // 154: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	75,  // 155: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	86,  // 156: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	52,  // 157: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	54,  // 158: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	77,  // 159: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	62,  // 160: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	59,  // 161: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	61,  // 162: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
+	65,  // 163: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	67,  // 164: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	56,  // 165: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	88,  // 166: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	133, // 167: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	134, // 168: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	135, // 169: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	136, // 170: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	133, // [133:171] is the sub-list for method output_type
+	95,  // [95:133] is the sub-list for method input_type
 	95,  // [95:95] is the sub-list for extension type_name
 	95,  // [95:95] is the sub-list for extension extendee
 	0,   // [0:95] is the sub-list for field type_name
@@ -7522,14 +7629,14 @@ func file_writ_node_v1_node_proto_init() {
 	}
 	file_writ_node_v1_node_proto_msgTypes[12].OneofWrappers = []any{}
 	file_writ_node_v1_node_proto_msgTypes[47].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[67].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[69].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   92,
+			NumMessages:   94,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -523,6 +523,7 @@ const (
 	AdminService_PauseDestination_FullMethodName  = "/writ.node.v1.AdminService/PauseDestination"
 	AdminService_ListTimers_FullMethodName        = "/writ.node.v1.AdminService/ListTimers"
 	AdminService_ChangeTimer_FullMethodName       = "/writ.node.v1.AdminService/ChangeTimer"
+	AdminService_DeleteEntities_FullMethodName    = "/writ.node.v1.AdminService/DeleteEntities"
 	AdminService_ListCrashes_FullMethodName       = "/writ.node.v1.AdminService/ListCrashes"
 	AdminService_ForgetCrashes_FullMethodName     = "/writ.node.v1.AdminService/ForgetCrashes"
 	AdminService_ListOutbox_FullMethodName        = "/writ.node.v1.AdminService/ListOutbox"
@@ -584,6 +585,9 @@ type AdminServiceClient interface {
 	ListTimers(ctx context.Context, in *ListTimersRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TimerInfo], error)
 	// ChangeTimer retries, fires or cancels one timer. It answers when the change is committed.
 	ChangeTimer(ctx context.Context, in *ChangeTimerRequest, opts ...grpc.CallOption) (*ChangeTimerResponse, error)
+	// DeleteEntities deletes entities without running a handler. It answers when all
+	// deletions are committed, and repeating it does no harm.
+	DeleteEntities(ctx context.Context, in *DeleteEntitiesRequest, opts ...grpc.CallOption) (*DeleteEntitiesResponse, error)
 	// ListCrashes lists what handlers of one node were working on when a process ended.
 	ListCrashes(ctx context.Context, in *ListCrashesRequest, opts ...grpc.CallOption) (*ListCrashesResponse, error)
 	// ForgetCrashes has one node run again what it refuses because of them. It
@@ -830,6 +834,16 @@ func (c *adminServiceClient) ChangeTimer(ctx context.Context, in *ChangeTimerReq
 	return out, nil
 }
 
+func (c *adminServiceClient) DeleteEntities(ctx context.Context, in *DeleteEntitiesRequest, opts ...grpc.CallOption) (*DeleteEntitiesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DeleteEntitiesResponse)
+	err := c.cc.Invoke(ctx, AdminService_DeleteEntities_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminServiceClient) ListCrashes(ctx context.Context, in *ListCrashesRequest, opts ...grpc.CallOption) (*ListCrashesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListCrashesResponse)
@@ -970,6 +984,9 @@ type AdminServiceServer interface {
 	ListTimers(*ListTimersRequest, grpc.ServerStreamingServer[TimerInfo]) error
 	// ChangeTimer retries, fires or cancels one timer. It answers when the change is committed.
 	ChangeTimer(context.Context, *ChangeTimerRequest) (*ChangeTimerResponse, error)
+	// DeleteEntities deletes entities without running a handler. It answers when all
+	// deletions are committed, and repeating it does no harm.
+	DeleteEntities(context.Context, *DeleteEntitiesRequest) (*DeleteEntitiesResponse, error)
 	// ListCrashes lists what handlers of one node were working on when a process ended.
 	ListCrashes(context.Context, *ListCrashesRequest) (*ListCrashesResponse, error)
 	// ForgetCrashes has one node run again what it refuses because of them. It
@@ -1055,6 +1072,9 @@ func (UnimplementedAdminServiceServer) ListTimers(*ListTimersRequest, grpc.Serve
 }
 func (UnimplementedAdminServiceServer) ChangeTimer(context.Context, *ChangeTimerRequest) (*ChangeTimerResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ChangeTimer not implemented")
+}
+func (UnimplementedAdminServiceServer) DeleteEntities(context.Context, *DeleteEntitiesRequest) (*DeleteEntitiesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteEntities not implemented")
 }
 func (UnimplementedAdminServiceServer) ListCrashes(context.Context, *ListCrashesRequest) (*ListCrashesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListCrashes not implemented")
@@ -1422,6 +1442,24 @@ func _AdminService_ChangeTimer_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AdminService_DeleteEntities_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteEntitiesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).DeleteEntities(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_DeleteEntities_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).DeleteEntities(ctx, req.(*DeleteEntitiesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AdminService_ListCrashes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListCrashesRequest)
 	if err := dec(in); err != nil {
@@ -1629,6 +1667,10 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ChangeTimer",
 			Handler:    _AdminService_ChangeTimer_Handler,
+		},
+		{
+			MethodName: "DeleteEntities",
+			Handler:    _AdminService_DeleteEntities_Handler,
 		},
 		{
 			MethodName: "ListCrashes",

@@ -1,0 +1,106 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"writ/actors/client"
+	adminclient "writ/internal/admin/client"
+	"writ/internal/plural"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// removePage is how many entities one request deletes.
+const removePage = 1000
+
+type tenantsRemoveCommand struct {
+	target `embed:""`
+	Name   string `arg:"" help:"The tenant."`
+	Yes    bool   `help:"Delete the entities. Without it, the command only counts them."`
+}
+
+// Run implements the subcommand.
+func (c *tenantsRemoveCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	if c.Name == "" {
+		return usage("the tenant's name is empty")
+	}
+	cluster.Tenant = c.Name
+	status, err := cluster.Status(ctx)
+	if err != nil {
+		return err
+	}
+	if err := c.checkUnused(ctx, cluster.Admin(), status.GetMeta().GetSources()); err != nil {
+		return err
+	}
+	cl, err := cluster.Client()
+	if err != nil {
+		return err
+	}
+	var total uint64
+	var byKind []string
+	for _, kind := range status.GetKinds() {
+		n, err := c.removeKind(ctx, cluster, cl, kind)
+		if total += n; err != nil {
+			if c.Yes {
+				fmt.Fprintf(std.err, "stopped after %d deletions: run the command again to continue\n", total)
+			}
+			return err
+		}
+		if n > 0 {
+			byKind = append(byKind, fmt.Sprintf("%d of kind %s", n, kind))
+		}
+	}
+	summary := fmt.Sprintf("%s of tenant %s: %s", plural.Of(total, "entity", "entities"), oneLine(c.Name), strings.Join(byKind, ", "))
+	switch {
+	case total == 0:
+		_, err = fmt.Fprintf(std.out, "tenant %s has no entities to delete\n", oneLine(c.Name))
+	case c.Yes:
+		_, err = fmt.Fprintln(std.out, "deleted", summary)
+	default:
+		_, err = fmt.Fprintf(std.out, "would delete %s\nNothing was changed: add --yes to delete them.\n", summary)
+	}
+	return err
+}
+
+// checkUnused refuses while something would create the tenant's entities again.
+func (c *tenantsRemoveCommand) checkUnused(ctx context.Context, admin nodev1.AdminServiceClient, sources map[string]*nodev1.Definition) error {
+	for _, name := range slices.Sorted(maps.Keys(sources)) {
+		var source struct{ Tenant string }
+		if json.Unmarshal([]byte(sources[name].GetJson()), &source) == nil && cmp.Or(source.Tenant, "default") == c.Name {
+			return fmt.Errorf("source %q feeds tenant %q: remove it first, with \"writ sources remove\"", name, c.Name)
+		}
+	}
+	return adminclient.EachShard(ctx, admin, func(shard uint32) error {
+		rows, err := admin.ListOutbox(ctx, &nodev1.ListOutboxRequest{Shard: shard, Filter: &nodev1.LaneFilter{Tenant: c.Name}, Limit: 1})
+		return adminclient.Drain(rows, err, func(*nodev1.OutboxRow) error {
+			return fmt.Errorf("events of tenant %q are waiting: let them be delivered, or skip them; \"writ outbox list --tenant\" shows them", c.Name)
+		})
+	})
+}
+
+// removeKind deletes the tenant's entities of one kind, or without --yes only counts them.
+func (c *tenantsRemoveCommand) removeKind(ctx context.Context, cluster *adminclient.Cluster, cl *client.Client, kind string) (n uint64, _ error) {
+	for token, more := "", true; more; more = token != "" {
+		page, err := client.ListPage(ctx, cl, anyKind(kind), client.ListOptions{PageToken: token, PageSize: removePage})
+		cluster.Answered()
+		if err != nil {
+			return n, err
+		}
+		req := &nodev1.DeleteEntitiesRequest{Tenant: c.Name, Kind: kind}
+		for _, e := range page.Entities {
+			req.Ids = append(req.Ids, e.ID)
+		}
+		if c.Yes && len(req.Ids) > 0 {
+			if _, err := cluster.Admin().DeleteEntities(ctx, req); err != nil {
+				return n, err
+			}
+		}
+		n, token = n+uint64(len(req.Ids)), page.Next
+	}
+	return n, nil
+}
