@@ -393,6 +393,7 @@ linters:
             - "**/test/certs/*.go"
             - "**/test/chaos/alarm/*.go"
             - "**/test/connectors/*.go"
+            - "**/test/deploy/*.go"
             - "**/test/faults/*.go"
             - "**/test/mutants/*.go"
             - "**/test/pages/*.go"
@@ -503,7 +504,7 @@ linters:
       # The test kit sleeps in virtual time.
       - {path: '^actors/entitytest/', linters: [forbidigo], text: 'synctest'}
       # Commands, events and queries are declared as variables.
-      - {path: '^examples/shop/', linters: [gochecknoglobals]}
+      - {path: '^examples/(shop|billing)/', linters: [gochecknoglobals]}
       # Examples print: their output is what is compared.
       - {path: 'example_test\.go', linters: [forbidigo], text: 'slog'}
       # Clock and randomness are banned only where the bytes must be the same on every replica.

@@ -79,6 +79,7 @@ generate: tools-generate ## Generate Go code from proto/
 	bin/buf lint
 	bin/buf generate
 	go run ./cmd/protogen internal/scaffold/_project/proto
+	go generate ./examples/billing
 
 .PHONY: check-generate
 check-generate: tools-generate ## Fail if the generated code in git is not what proto/ says
