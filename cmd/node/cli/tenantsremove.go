@@ -44,6 +44,9 @@ func (c *tenantsRemoveCommand) Run(ctx context.Context, std streams, cluster *ad
 	var total uint64
 	var byKind []string
 	for _, kind := range status.GetKinds() {
+		if kind == "writ.journals" { // it tracks the deletion of the journals
+			continue
+		}
 		n, err := c.removeKind(ctx, cluster, cl, kind)
 		if total += n; err != nil {
 			if c.Yes {

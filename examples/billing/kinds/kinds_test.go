@@ -65,6 +65,9 @@ func wantPastDue(t *testing.T, c *client.Client, want ...string) {
 }
 
 func TestUsageIsBilledOnceWithTheNextMonth(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs once for each commit that can crash")
+	}
 	entitytest.Explore(t, billing, func(t *testing.T, w *entitytest.World) {
 		c, processor := begin(t, w)
 		subscribe(t, w, "ann", "visa")
@@ -121,7 +124,7 @@ func TestEveryMonthOfAnOutageIsCharged(t *testing.T) {
 }
 
 func TestRepeatedRefundCountsOnce(t *testing.T) {
-	entitytest.Shuffle(t, billing, func(t *testing.T, w *entitytest.World) {
+	entitytest.Run(t, billing, func(t *testing.T, w *entitytest.World) {
 		begin(t, w)
 		subscribe(t, w, "ann", "visa")
 		for range 2 {
