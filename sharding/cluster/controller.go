@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 )
@@ -210,6 +211,10 @@ func (c *Controller) placeInitial(ctx context.Context, state *nodev1.MetaState) 
 		}
 		// Nothing is written yet that an older program could miss.
 		s.ActiveFormat = max(activeFormat(s), readByAll(s))
+		if s.ActiveFormat >= format.Splits {
+			s.AutoSplit = AutoSplitOf(s)
+			s.AutoSplit.Enabled = true
+		}
 		for i, r := range sharding.Split(c.config.Shards) {
 			p := places[i]
 			s.Shards = append(s.Shards, &nodev1.ShardPlacement{

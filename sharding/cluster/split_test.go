@@ -43,7 +43,6 @@ func newSplitRig(t *testing.T, nodes int, shards uint32) *splitRig {
 	if _, err := r.c.placeInitial(t.Context(), r.state); err != nil {
 		t.Fatal(err)
 	}
-	r.state.AutoSplit = nil
 	for _, p := range r.state.GetShards() {
 		p.Formed = true
 	}
@@ -336,13 +335,13 @@ func TestAutomaticSplits(t *testing.T) {
 		change         func(*splitRig)
 		want, withheld int
 	}{
-		"small and idle":        {initial: 8, report: holding(63 * mib), want: 8},
-		"too few for the nodes": {initial: 8, report: holding(65 * mib), want: 12},
-		"a node is added":       {initial: 12, report: holding(65 * mib), change: (*splitRig).addNode, want: 16},
-		"large":                 {initial: 12, report: holding(1025 * mib), want: 24},
-		"large, and off":        {initial: 12, report: holding(1025 * mib), change: func(r *splitRig) { r.state.AutoSplit.Enabled = false }, want: 12},
-		"large, a node is down": {initial: 12, report: holding(1025 * mib), change: func(r *splitRig) { r.down["n3"] = true }, want: 12},
-		"large, but few cores":  {initial: 62, report: holding(1025 * mib), change: func(r *splitRig) { r.cores = 1 }, want: 64, withheld: 60},
+		"small and idle":                 {initial: 8, report: holding(63 * mib), want: 8},
+		"too few for the nodes":          {initial: 8, report: holding(65 * mib), want: 12},
+		"a node is added":                {initial: 12, report: holding(65 * mib), change: (*splitRig).addNode, want: 16},
+		"large":                          {initial: 12, report: holding(1025 * mib), want: 24},
+		"large, from an earlier release": {initial: 12, report: holding(1025 * mib), change: func(r *splitRig) { r.state.AutoSplit = nil }, want: 12},
+		"large, a node is down":          {initial: 12, report: holding(1025 * mib), change: func(r *splitRig) { r.down["n3"] = true }, want: 12},
+		"large, but few cores":           {initial: 62, report: holding(1025 * mib), change: func(r *splitRig) { r.cores = 1 }, want: 64, withheld: 60},
 		"one large entity": {initial: 8, want: 8, report: func(s shard) {
 			if s.hot {
 				s.LiveBytes = 5000 * mib
@@ -357,7 +356,7 @@ func TestAutomaticSplits(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				r, tree := newSplitRig(t, 3, tt.initial), sharding.Tree(tt.initial)
-				r.order(autoSplit(&nodev1.AutoSplitChange{Enabled: new(true), BusyFor: new(int64(30 * time.Second))}))
+				r.order(autoSplit(&nodev1.AutoSplitChange{BusyFor: new(int64(30 * time.Second))})) // they are on by default
 				r.edit = func(_ string, s *nodev1.ShardStatus) bool {
 					tt.report(shard{s, tree.Range(s.GetShard()).First == 0, tree.Depth(s.GetShard()), func(perSecond uint64) {
 						s.Changes = perSecond * uint64(time.Since(r.began)/time.Second)

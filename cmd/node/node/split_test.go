@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -15,11 +16,15 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"writ/actors/client"
+	"writ/actors/entity"
 	"writ/cmd/node/node"
 	"writ/connectors"
+	"writ/internal/shardmap"
 	"writ/internal/wait"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+	"writ/sharding"
 	"writ/test/servers"
 )
 
@@ -183,6 +188,48 @@ func TestSplitUnderLoad(t *testing.T) {
 	if after := c.auditSplit(c.awaitShards(4)); after != effects {
 		t.Errorf("%d effects after a restart, %d before", after, effects)
 	}
+}
+
+// A client that divides the hashes evenly among the routes, as released ones do, finds the leaders
+// of shards whose ranges differ.
+func TestRoutesCoverSplitShards(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Shards = 2 })
+	c.splitTo(3)
+	shards, err := shardmap.Of(c.awaitShards(3))
+	if err != nil {
+		t.Fatal(err)
+	}
+	admin, entities := c.admin(), writv1.NewEntityServiceClient(c.dial("n1"))
+	eventually(t, func(ctx context.Context) (any, error) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		stream, err := entities.SubmitStream(ctx)
+		if err != nil {
+			return nil, err
+		}
+		_ = stream.Send(&writv1.SubmitRequest{Control: &writv1.StreamControl{Hello: true}}) // Recv reports a failure
+		hello, err := stream.Recv()
+		st, failed := admin.Status(ctx, &nodev1.StatusRequest{})
+		if err = errors.Join(err, failed); err != nil {
+			return nil, err
+		}
+		leaders := hello.GetNotice().GetRoutes().GetLeaders()
+		if len(leaders) != 4 || len(slices.Compact(slices.Sorted(slices.Values(leaders)))) != 3 {
+			return nil, fmt.Errorf("the routes are %q, want four that name three nodes", leaders)
+		}
+		for i := range 100 {
+			ref := entity.Ref{Tenant: "default", Kind: "account", ID: fmt.Sprint(i)}
+			at, _ := shards.Index(shards.Locate(ref))
+			if got, want := leaders[sharding.Locate(uint32(len(leaders)), ref)], st.GetShards()[at].GetLeader(); got != want {
+				return nil, fmt.Errorf("%v is routed to %s, and led by %s", ref, got, want)
+			}
+		}
+		return nil, nil
+	})
 }
 
 // A sink that cannot repeat a call has calls in flight all the time. None is interrupted, which
