@@ -22,7 +22,7 @@ func TestClusterSplit(t *testing.T) {
 		{"cluster split 0", []string{"exit 0", "shard 0 has split into 2 and 3", "has 3 shards"}},
 		{"cluster split 0", []string{"exit 0", "has 3 shards"}},
 		{"cluster split --to 2", []string{"exit 1", "cannot be merged"}},
-		{"cluster split --to 4 --json", []string{"exit 0", `"shards":4`, `"done":true`}},
+		{"cluster split --to 4 --json", []string{"exit 0", `"shards": 4`, `"done": true`}},
 		{"cluster split --auto on --max-size-mb 500", []string{"exit 0", "are on: above 500 MiB"}},
 		{"cluster status", []string{"4 shards", "above 500 MiB", "4000-7fff"}},
 		{"cluster split --auto off", []string{"exit 0", "are off"}},
