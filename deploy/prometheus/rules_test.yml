@@ -260,7 +260,7 @@ tests:
           - exp_labels: {severity: ticket, sink: bad}
             exp_annotations:
               summary: Sink bad is not ready
-              description: Its calls or its check fail, or a node lacks its connector or a secret. Run "writ sinks check bad"; it names the node and the cause.
+              description: Its calls or its check fail, a node lacks its connector or a secret, or it is declared but not defined. Run "writ sinks check bad"; it names the node and the cause.
       - eval_time: 61m
         alertname: WritSinkPaused
         exp_alerts:
