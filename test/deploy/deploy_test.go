@@ -180,7 +180,8 @@ func (b *business) refund(binary string, i int) {
 	b.t.Helper()
 	body := fmt.Sprintf(`{"type": "charge.refunded", "customer": %q, "data": {"month": 1, "amount_minor": %d}}`, customer(i), refundMinor)
 	wait.For(b.t, func(ctx context.Context) (bool, error) {
-		return true, b.run(ctx, binary, "sources", "send", "processor-hooks", "--secrets", b.secrets, "--id", "refund-"+strconv.Itoa(i), "--data", body)
+		return true, b.run(ctx, binary, "sources", "send", "processor-hooks", "--secrets", b.secrets, "--http", b.nodes.Addrs("n1").HTTP,
+			"--id", "refund-"+strconv.Itoa(i), "--data", body)
 	})
 	b.refunded += refundMinor
 }
@@ -198,7 +199,7 @@ func (b *business) load() (stop func()) {
 				if err == nil && i == 0 {
 					_, err = report.Revenue(b.t.Context(), b.client, "EUR")
 				}
-				if err != nil {
+				if err != nil && b.t.Context().Err() == nil {
 					b.t.Errorf("usage %s: %v", id, err)
 					return
 				}
