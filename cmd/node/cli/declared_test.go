@@ -25,12 +25,13 @@ import (
 	testingv1 "writ/proto/writ/testing/v1"
 )
 
+const customers entity.Name[*testingv1.Told] = "customer"
+
 const (
-	customers    entity.Name[*testingv1.Told] = "customer"
-	bankSettings                              = `{"http": {"key_window": "24h", "declined": [402]}}`
-	refundRoute                               = `{"id": "/customer", "fields": "/data"}`
-	refundHook                                = `{"type": "refunded", "customer": "ann", "data": {"amount_minor": 3}}`
-	signingKey                                = "MDEyMzQ1Njc4OWFiY2RlZg=="
+	bankSettings = `{"http": {"key_window": "24h", "declined": [402]}}`
+	refundRoute  = `{"id": "/customer", "fields": "/data"}`
+	refundHook   = `{"type": "refunded", "customer": "ann", "data": {"amount_minor": 3}}`
+	signingKey   = "MDEyMzQ1Njc4OWFiY2RlZg=="
 )
 
 var customerPays = entity.NewCommand[*testingv1.Order, *testingv1.Told](customers)
