@@ -283,6 +283,42 @@ func TestRecoveryAcrossASplit(t *testing.T) {
 	}
 }
 
+// A backup has just ended, so the node still has the sealed parent when it is killed.
+func TestSealedParentThatOutlivesItsNode(t *testing.T) {
+	skipIfShort(t)
+	dir, survivor := t.TempDir(), t.TempDir()
+	c := operate(t, 1, account.Kinds, twoShards, on(dir))
+	c.depositRound()
+	archive, place := openArchive(t)
+	c.backUp(place)
+	c.writ("cluster", "split", "0")
+	c.Kill("n1")
+	noError(t, os.CopyFS(survivor, os.DirFS(dir)))
+	files, _ := filepath.Glob(filepath.Join(survivor, "shards", "*.db"))
+	if len(files) != 4 {
+		t.Fatalf("want the parent beside its children: %v", files)
+	}
+	noError(t, errors.Join(os.Remove(files[2]), os.Remove(files[3])))
+	recovered := t.TempDir()
+	call(t, "cluster", "recover", survivor, "--id", "n1", "--dir", recovered, "--yes").says(t, 0)
+	resumed(t, recovered).expectRounds(everyAccount(1))
+
+	// After the restart its log is gone, so archiving must report a gap and begin anew.
+	c.Restart("n1")
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
+	defer cancel()
+	var gap atomic.Bool
+	var made *backup.Cut
+	o := c.backupOptions(func(any) {})
+	o.Remark = func(text string) { gap.CompareAndSwap(false, strings.Contains(text, "has a gap from")) }
+	daily, _ := backup.ParseSchedule("24h")
+	noError(t, archive.Run(ctx, o, backup.Plan{Schedule: daily, LogEvery: 100 * time.Millisecond, Made: func(cut *backup.Cut) { made = cut; cancel() }}))
+	if !gap.Load() || made == nil || len(made.Shards) != 3 {
+		t.Fatalf("gap reported: %v; new backup: %+v", gap.Load(), made)
+	}
+	call(t, "backup", "verify", "--from", place).says(t, 0)
+}
+
 func TestDamagedChildComesFromItsParentsBackup(t *testing.T) {
 	skipIfShort(t)
 	c, archive := operate(t, 1, account.Kinds, twoShards), t.TempDir()
@@ -334,8 +370,13 @@ func TestReadersWhileShardsSplit(t *testing.T) {
 	})
 	cursor := <-firstCursor
 	for _, args := range [][]string{
-		{"entities", "count", "--kind", "account"}, {"entities", "count", "--kind", "account", "--stale"}, {"audit", "--deep"},
-		{"lanes", "list"}, {"outbox", "list"}, {"timers", "list"}, {"explain", "--entity", "account/7"},
+		{"entities", "count", "--kind", "account"},
+		{"entities", "count", "--kind", "account", "--stale"},
+		{"audit", "--deep"},
+		{"lanes", "list"},
+		{"outbox", "list"},
+		{"timers", "list"},
+		{"explain", "--entity", "account/7"},
 	} {
 		readers.Go(func() {
 			for ctx.Err() == nil {

@@ -193,7 +193,7 @@ func TestOpenStreamFollowsSplitsAtOnce(t *testing.T) {
 			synctest.Wait()
 			s.split(shard)
 			s.write(slices.Collect(maps.Keys(s.versions))...)
-			time.Sleep(maxWait / 2)
+			<-time.After(maxWait / 2)
 			mu.Lock()
 			if !maps.Equal(seen, s.versions) {
 				t.Errorf("after the split of %d: %v, want %v", shard, seen, s.versions)
