@@ -47,9 +47,8 @@ func accountIDs() (all []string) {
 
 func refOf(kind, id string) entity.Ref { return entity.Ref{Tenant: "t", Kind: kind, ID: id} }
 
-func locate(ref entity.Ref) uint32 { return sharding.Locate(shards, ref) }
-
-func shardOf(id string) uint32 { return locate(refOf(account.AccountKind, id)) }
+// locate is the initial shard of an entity.
+func locate(ref entity.Ref) uint32 { return tree.At(0, sharding.Hash(ref)) }
 
 // client sends its commands one after the other, each again and again with its key
 // until it is answered or the client gives up; now and then twice at once, and now
@@ -102,7 +101,8 @@ func (w *world) reader(r int, stop <-chan struct{}) {
 			op.Account = accountID(w.roll(dice, accounts))
 		}
 		op.Call = w.history.Now()
-		answer, err := w.ask(fmt.Sprintf("read %d %d", r, i), w.roll(dice, nodes), shardOf(op.Account), 150*time.Millisecond, &nodev1.ForwardRequest{
+		shard := w.route(dice).Locate(refOf(account.AccountKind, op.Account))
+		answer, err := w.ask(fmt.Sprintf("read %d %d", r, i), w.roll(dice, nodes), shard, 150*time.Millisecond, &nodev1.ForwardRequest{
 			Call: &nodev1.ForwardRequest_Read{Read: &writv1.ReadRequest{Entity: &writv1.EntityRef{Kind: account.AccountKind, Id: op.Account}}},
 		})
 		if err != nil {
@@ -195,7 +195,7 @@ func answerOf(res *writv1.SubmitResponse) check.Answer {
 // forward sends a request once to the node that is believed to lead an entity's shard.
 func (w *world) forward(name string, ref entity.Ref, most time.Duration, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	dice := w.fresh("to " + name)
-	shard := locate(ref)
+	shard := w.route(dice).Locate(ref)
 	return w.ask(name, w.guess(shard, dice), shard, most, req)
 }
 

@@ -4,10 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"time"
 
-	"writ/actors/entity"
+	"writ/internal/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -41,11 +42,41 @@ func (c *courier) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequ
 	return nil
 }
 
-// send carries a batch. The answer of each lane has its own way back, and may be lost.
+func (c *courier) dice(lanes []*nodev1.DeliverRequest, what string) *rand.Rand {
+	first := lanes[0].GetRows()[0]
+	return c.world.fresh(fmt.Sprint(what, c.from, laneOf(first), first.GetLaneSequence(), time.Since(c.world.began)))
+}
+
+// send divides a batch as a router does: its map may be newer or older than the runtime's.
 func (c *courier) send(ctx context.Context, lanes []*nodev1.DeliverRequest, answered answerFunc) error {
-	w, first := c.world, lanes[0].GetRows()[0]
-	dice := w.fresh(fmt.Sprint(c.from, laneOf(first), first.GetLaneSequence(), time.Since(w.began)))
-	shard := locateRef(first.GetDestination())
+	m, places := c.world.route(c.dice(lanes, "map")), map[uint32][]int{}
+	for i, lane := range lanes {
+		shard := m.Locate(protoref.Entity(lane.GetRows()[0].GetDestination()))
+		places[shard] = append(places[shard], i)
+	}
+	var parts sync.WaitGroup
+	var mu sync.Mutex
+	var errs [allShards]error
+	for shard, at := range places {
+		var part []*nodev1.DeliverRequest
+		for _, i := range at {
+			part = append(part, lanes[i])
+		}
+		parts.Go(func() {
+			errs[shard] = c.sendTo(ctx, shard, part, func(i int, answer *nodev1.DeliverResponse, err error) {
+				mu.Lock()
+				defer mu.Unlock()
+				answered(at[i], answer, err)
+			})
+		})
+	}
+	parts.Wait()
+	return cmp.Or(errs[:]...)
+}
+
+// sendTo carries a batch. The answer of each lane has its own way back, and may be lost.
+func (c *courier) sendTo(ctx context.Context, shard uint32, lanes []*nodev1.DeliverRequest, answered answerFunc) error {
+	w, dice := c.world, c.dice(lanes, "")
 	to := w.guess(shard, dice)
 	lost, late := make([]bool, len(lanes)), make([]time.Duration, len(lanes))
 	for i, lane := range lanes {
@@ -86,6 +117,4 @@ func (c *courier) send(ctx context.Context, lanes []*nodev1.DeliverRequest, answ
 	})
 }
 
-func locateRef(r *recordv1.Ref) uint32 {
-	return locate(entity.Ref{Tenant: r.GetTenant(), Kind: r.GetKind(), ID: r.GetId()})
-}
+func locateRef(r *recordv1.Ref) uint32 { return locate(protoref.Entity(r)) }

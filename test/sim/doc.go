@@ -10,6 +10,9 @@
 // Where the model stands for code of persistence/replica (sync, TermStart, log floor) it
 // obeys that code's mutants.
 //
+// Shards split: the stores are halved and sealed by the real code, while the meta state
+// and the start of the children are modelled. Deleted entities are purged.
+//
 // TestSeeds demands safety under random faults, and progress once they have ended.
 // TestProgressDuringFaults holds one fault in place and demands progress while it lasts,
 // with the real choice of paths (internal/api/mesh).

@@ -10,6 +10,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/fakeleader"
+	"writ/internal/mutant"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -157,6 +158,8 @@ func (l *leadership) settle() {
 			if f.err == nil && p.Record != nil {
 				p.Done(f.results[0])
 				f.results = f.results[1:]
+			} else if f.err == nil && !mutant.Off(mutant.SealedBarrier) {
+				p.Done(l.peer.store.CheckSeal())
 			} else {
 				p.Done(f.err)
 			}

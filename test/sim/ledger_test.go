@@ -12,6 +12,7 @@ import (
 	"writ/persistence"
 	"writ/persistence/consensus"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
 )
 
 // ledger is what a shard's replicas have applied, index by index, and what must
@@ -20,10 +21,10 @@ import (
 // window; an entity's versions, and the numbers of lanes and marks, are dense, also
 // behind its deletion; a timer fires once and not before its time, and dies with its
 // entity; a row is the same whenever it is sent. Only a purge lets numbers begin again,
-// and never those of events.
+// and never those of events. All of that holds across splits, and nothing follows a seal.
 type ledger struct {
 	mu       sync.Mutex
-	facts    map[uint64]fact
+	facts    map[position]fact
 	keys     map[string]stamp
 	versions map[string]uint64
 	counts   map[string]int64  // by guest, what has taken effect since its deletion
@@ -33,6 +34,7 @@ type ledger struct {
 	sent     map[string]uint64 // by lane and number, the sum of a row
 	// mayRestart are the entities and marks that a purge may have removed, purged the lanes that one has.
 	mayRestart, purged map[string]bool
+	sealed             [allShards]bool
 }
 
 // stamp is a key that has taken effect.
@@ -50,6 +52,12 @@ type alarm struct {
 	due int64
 }
 
+// position is an index of a shard's log.
+type position struct {
+	shard uint32
+	index uint64
+}
+
 // fact is one index.
 type fact struct {
 	entry, results uint64 // sums
@@ -58,7 +66,7 @@ type fact struct {
 
 func newLedger() *ledger {
 	return &ledger{
-		facts: map[uint64]fact{}, keys: map[string]stamp{}, versions: map[string]uint64{}, counts: map[string]int64{},
+		facts: map[position]fact{}, keys: map[string]stamp{}, versions: map[string]uint64{}, counts: map[string]int64{},
 		timers: map[string]alarm{}, rows: map[string]uint64{}, marks: map[string]uint64{}, sent: map[string]uint64{},
 		mayRestart: map[string]bool{}, purged: map[string]bool{},
 	}
@@ -68,7 +76,7 @@ func (l *ledger) applied(p *peer, e consensus.Entry, results []error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := l.look(p, e, results)
-	known, ok := l.facts[e.Index]
+	known, ok := l.facts[position{p.shard, e.Index}]
 	if ok {
 		if known != now {
 			p.fail("at index %d replicas differ: term and bytes equal %v, results equal %v, content equal %v", e.Index,
@@ -76,7 +84,7 @@ func (l *ledger) applied(p *peer, e consensus.Entry, results []error) {
 		}
 		return
 	}
-	l.facts[e.Index] = now
+	l.facts[position{p.shard, e.Index}] = now
 	p.world.note("shard %d applies %d of term %d: %016x", p.shard, e.Index, e.Term, now.entry)
 	content := &recordv1.Entry{}
 	if err := proto.Unmarshal(e.Data, content); err != nil {
@@ -88,6 +96,10 @@ func (l *ledger) applied(p *peer, e consensus.Entry, results []error) {
 			p.world.count("records refused: " + persistence.Refused(results[i]))
 			continue
 		}
+		if l.sealed[p.shard] {
+			p.fail("a record takes effect after the seal, at index %d", e.Index)
+		}
+		l.sealed[p.shard] = r.GetSeal() != nil
 		l.commit(p, e.Index, r.GetCommit())
 		if r.GetExpire() != nil {
 			l.expired(p)
@@ -124,7 +136,7 @@ func (l *ledger) restarts(name string) bool {
 // expired: what a replica has forgotten just now was accepted at least a window ago.
 func (l *ledger) expired(p *peer) {
 	for name, s := range l.keys {
-		if s.forgotten || s.ref.Kind != guestKind {
+		if s.forgotten || s.ref.Kind != guestKind || !p.store.Range().Contains(sharding.Hash(s.ref)) || p.store.Seal() != nil {
 			continue
 		}
 		known, err := p.store.Key(s.ref, s.commandType, s.key)
@@ -162,9 +174,24 @@ func (l *ledger) restored(p *peer, index uint64) {
 	defer l.mu.Unlock()
 	p.node.logTime[p.shard] = p.store.Meta().GetLogTime()
 	at, hash := p.store.StateHash()
-	if known := l.facts[index]; at != index || known.hash != string(hash) {
+	if known := l.facts[position{p.shard, index}]; at != index || known.hash != string(hash) {
 		p.fail("the file received for index %d stands at %d, its content equal: %v", index, at, known.hash == string(hash))
 	}
+}
+
+// born: a child starts with the same content and head on every node, whenever its half was made.
+func (l *ledger) born(p *peer) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	head := p.store.Meta()
+	_, hash := p.store.StateHash()
+	counters, _ := proto.MarshalOptions{Deterministic: true}.Marshal(head.GetCounters()) // numbers always encode
+	at := position{p.shard, head.GetIndex()}
+	now := fact{hash: string(hash), entry: sum(counters, fmt.Append(nil, head.GetTerm(), head.GetLogTime(), head.GetExpiredThrough(), p.store.ChangeNumber()))}
+	if known, ok := l.facts[at]; ok && known != now {
+		p.fail("replicas start differently: head equal %v, content equal %v", known.entry == now.entry, known.hash == now.hash)
+	}
+	l.facts[at] = now
 }
 
 func (l *ledger) commit(p *peer, index uint64, c *recordv1.Commit) {

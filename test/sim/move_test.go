@@ -42,11 +42,11 @@ func (w *world) configured(shard uint32, c consensus.Configuration) {
 	}
 }
 
-// move begins a move, unless the shard has one.
+// move begins a move, unless the shard has one or is part of a split.
 func (w *world) move(n int, shard uint32) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if p := &w.placements[shard]; !p.moving() {
+	if p := &w.placements[shard]; !p.moving() && w.splits.meta.Has(shard) && !w.splits.ordered[shard] {
 		p.wanted[n].Generation++
 		w.tally["moves"]++
 	}
@@ -70,17 +70,20 @@ func (p *peer) reconcile() {
 }
 
 // replace restarts the nodes with a replica that its group has removed, and gives them an
-// empty one. It reports whether all moves are done.
+// empty one. It reports whether all moves and splits are done.
 func (w *world) replace() (done bool) {
-	done = true
-	for s := range shards {
-		p := w.placement(uint32(s))
+	done = w.finishSplits()
+	for _, s := range w.meta().Shards() {
+		p := w.placement(s)
 		done = done && !p.moving()
 		for i, n := range w.nodes {
-			if own := server(i, n.disks[s].generation); own != p.wanted[i] && !p.committed.Has(own) && w.whole() {
+			if n.disk(s) == nil {
+				continue // it is down, and will get an empty one
+			}
+			if own := server(i, n.disk(s).generation); own != p.wanted[i] && !p.committed.Has(own) && w.whole() {
 				n.crash()
-				n.disks[s] = &disk{generation: p.wanted[i].Generation}
-				if err := os.Remove(n.path(s)); err != nil {
+				n.setDisk(s, &disk{generation: p.wanted[i].Generation})
+				if err := os.Remove(n.path(int(s))); err != nil {
 					w.fail("%v", err)
 				}
 				n.start()
@@ -93,7 +96,7 @@ func (w *world) replace() (done bool) {
 func (w *world) finishMoves() {
 	for began := time.Now(); w.whole() && !w.replace(); pause(2 * beat) {
 		if time.Since(began) > timeout {
-			w.fail("a move does not end")
+			w.fail("a move or a split does not end")
 			return
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,28 +17,26 @@ import (
 	"writ/actors"
 	"writ/persistence"
 	"writ/persistence/consensus"
-	"writ/sharding"
 )
 
 // node is one process; a crash replaces all but its number and its disks.
 type node struct {
 	world  *world
 	number int
-	disks  [shards]*disk
 	starts int
 	broken atomic.Bool // must not serve: the world has failed
 	// logTime is the last log time of each store: of its peer's goroutine.
-	logTime [shards]int64
+	logTime [allShards]int64
 
 	mu     sync.Mutex
 	up     bool
 	rt     *actors.Runtime
-	stores []*persistence.Store
-	peers  []*peer
+	disks  [allShards]*disk // nil: the node has no replica of that shard
+	peers  [allShards]*peer
 	closed chan struct{} // by a crash: who waits for this process waits in vain
 	// flushing is a shard file as it was before the flush that is being synced.
-	flushing [shards][]byte
-	replaced [shards]bool // since the last look
+	flushing [allShards][]byte
+	replaced [allShards]bool // since the last look
 }
 
 func newNode(w *world, number int) *node {
@@ -63,7 +62,7 @@ func (n *node) start() {
 	n.starts++
 	closed := make(chan struct{})
 	cfg := actors.Config{
-		Node: fmt.Sprint("n", n.number), Registry: w.registry, Map: func() sharding.Map { return sharding.Unsplit(shards) }, Courier: &courier{w, n.number},
+		Node: fmt.Sprint("n", n.number), Registry: w.registry, Map: w.meta, Courier: &courier{w, n.number},
 		Logger: slog.New(slog.DiscardHandler),
 	}
 	w.settings.change(&cfg)
@@ -71,42 +70,66 @@ func (n *node) start() {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	var stores []*persistence.Store
-	var peers []*peer
-	for s, r := range sharding.Split(shards) {
-		store, err := n.open(s, r, closed)
-		if err != nil {
-			w.fail("n%d, shard %d does not open: %v", n.number, s, err)
-			n.broken.Store(true)
-			n.end(rt, stores, nil)
+	n.followMeta()
+	var peers [allShards]*peer
+	for s := range uint32(allShards) {
+		if n.disk(s) == nil {
+			continue
+		}
+		if peers[s] = n.openPeer(s, closed); peers[s] == nil {
+			n.end(rt, peers)
 			return
 		}
-		stores = append(stores, store)
-		n.logTime[s] = store.Meta().GetLogTime()
-		peers = append(peers, newPeer(n, uint32(s), n.disks[s], store, closed))
-	}
-	for s, p := range peers {
-		if !p.open() {
-			n.broken.Store(true)
-			n.end(rt, stores, nil)
-			return
-		}
-		if err := rt.Open(uint32(s), stores[s]); err != nil {
+		if err := rt.Open(s, peers[s].store); err != nil {
 			w.t.Fatal(err)
 		}
 	}
 	n.mu.Lock()
-	n.rt, n.stores, n.peers, n.up, n.closed = rt, stores, peers, true, closed
+	n.rt, n.peers, n.up, n.closed = rt, peers, true, closed
 	n.mu.Unlock()
 	w.note("n%d starts", n.number)
-	for _, p := range peers {
+	for _, p := range present(peers) {
 		go p.run()
 	}
 }
 
+func present(peers [allShards]*peer) []*peer {
+	return slices.DeleteFunc(peers[:], func(p *peer) bool { return p == nil })
+}
+
+func (n *node) disk(shard uint32) *disk {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.disks[shard]
+}
+
+func (n *node) setDisk(shard uint32, d *disk) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.disks[shard] = d
+}
+
+// openPeer opens a replica from its log and file. If that fails, the node is broken and the result is nil.
+func (n *node) openPeer(shard uint32, closed chan struct{}) *peer {
+	store, err := n.open(int(shard), closed)
+	if err != nil {
+		n.world.fail("n%d, shard %d does not open: %v", n.number, shard, err)
+		n.broken.Store(true)
+		return nil
+	}
+	n.logTime[shard] = store.Meta().GetLogTime()
+	p := newPeer(n, shard, n.disk(shard), store, closed)
+	if !p.open() {
+		n.broken.Store(true)
+		_ = store.Close() // the world has failed already
+		return nil
+	}
+	return p
+}
+
 // open opens a shard file. A flush takes its time: until the disk has synced it,
 // nobody hears of it, and a power cut may undo it.
-func (n *node) open(s int, r sharding.Range, closed chan struct{}) (*persistence.Store, error) {
+func (n *node) open(s int, closed chan struct{}) (*persistence.Store, error) {
 	w := n.world
 	dice := w.dice("flush %d %d", n.number, s)
 	interval := 150*time.Millisecond + w.span(dice, 100*time.Millisecond)
@@ -117,7 +140,7 @@ func (n *node) open(s int, r sharding.Range, closed chan struct{}) (*persistence
 		interval = w.settings.flush
 	}
 	cfg := persistence.Config{
-		Path: n.path(s), ClusterID: "sim", Shard: uint32(s), Range: r, Epoch: 1, Generation: n.disks[s].generation,
+		Path: n.path(s), ClusterID: "sim", Shard: uint32(s), Range: tree.Range(uint32(s)), Epoch: 1, Generation: n.disk(uint32(s)).generation,
 		GenerationWidth: cmp.Or(w.settings.slice, time.Hour), FlushInterval: interval,
 		OnFailure: func(err error) { w.fail("n%d, shard %d: the store has failed: %v", n.number, s, err) },
 		Flushing: func() func() {
@@ -168,14 +191,15 @@ func (n *node) crash() {
 		return
 	}
 	n.up = false
-	rt, stores, peers, flushing := n.rt, n.stores, n.peers, n.flushing
-	n.replaced = [shards]bool{}
+	rt, peers, flushing := n.rt, n.peers, n.flushing
+	n.replaced = [allShards]bool{}
 	close(n.closed)
 	n.mu.Unlock()
 	w.note("n%d crashes", n.number)
 	w.count("crashes")
-	files := make([][]byte, shards)
-	for s, p := range peers {
+	files := map[int][]byte{}
+	for _, p := range present(peers) {
+		s := int(p.shard)
 		<-p.over
 		files[s] = n.read(s)
 		n.mu.Lock()
@@ -185,11 +209,11 @@ func (n *node) crash() {
 			files[s] = powerCut(flushing[s], files[s], dice)
 			w.count("flushes cut off")
 		}
-		if n.disks[s].lose(dice) {
+		if p.disk.lose(dice) {
 			w.count("torn ends of logs")
 		}
 	}
-	n.end(rt, stores, peers)
+	n.end(rt, peers)
 	for s, content := range files {
 		if err := os.WriteFile(n.path(s), content, 0o600); err != nil {
 			w.fail("write: %v", err)
@@ -198,8 +222,8 @@ func (n *node) crash() {
 }
 
 // end ends what a process consists of.
-func (n *node) end(rt *actors.Runtime, stores []*persistence.Store, peers []*peer) {
-	for _, p := range peers {
+func (n *node) end(rt *actors.Runtime, peers [allShards]*peer) {
+	for _, p := range present(peers) {
 		if p.leadership != nil {
 			p.leadership.end(errEnded)
 			<-p.leadership.over
@@ -208,8 +232,8 @@ func (n *node) end(rt *actors.Runtime, stores []*persistence.Store, peers []*pee
 	if err := rt.Close(context.Background()); err != nil {
 		n.world.fail("n%d: close: %v", n.number, err)
 	}
-	for _, s := range stores {
-		if err := s.Close(); err != nil {
+	for _, p := range present(peers) {
+		if err := p.store.Close(); err != nil {
 			n.world.fail("n%d: close: %v", n.number, err)
 		}
 	}
@@ -225,10 +249,10 @@ func (n *node) stop() {
 	n.up = false
 	close(n.closed)
 	n.mu.Unlock()
-	for _, p := range n.peers {
+	for _, p := range present(n.peers) {
 		<-p.over
 	}
-	n.end(n.rt, n.stores, n.peers)
+	n.end(n.rt, n.peers)
 }
 
 // process is the running process of a node, nil if there is none.
@@ -253,8 +277,9 @@ func (n *node) peer(shard uint32) *peer {
 
 // harm does what the dice say.
 func (w *world) harm(dice *rand.Rand) {
-	a, b, s := w.roll(dice, nodes), w.roll(dice, nodes), uint32(w.roll(dice, shards))
-	switch w.roll(dice, 21) / 2 {
+	live := w.newest().Shards()
+	a, b, s := w.roll(dice, nodes), w.roll(dice, nodes), live[w.roll(dice, len(live))]
+	switch w.roll(dice, 24) / 2 {
 	case 0, 1:
 		w.nodes[a].crash()
 	case 2: // the lights go out
@@ -278,7 +303,11 @@ func (w *world) harm(dice *rand.Rand) {
 			w.cutOff(a, other, true)
 		}
 	case 10:
-		w.move(a, s)
+		if w.roll(dice, 2) == 0 {
+			w.move(a, s)
+		}
+	case 11:
+		w.split(s)
 	default:
 		w.join()
 		for _, n := range w.nodes {

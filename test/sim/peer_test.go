@@ -48,6 +48,7 @@ type peer struct {
 	lagging    bool
 	arrival    [nodes]time.Time // of the last message to each
 	leadership *leadership
+	halves     halves
 }
 
 // reply is the token of a request.
@@ -73,6 +74,8 @@ func newPeer(n *node, shard uint32, d *disk, store *persistence.Store, closed ch
 		dice: w.dice("peer %d %d %d", n.number, shard, n.starts),
 	}
 }
+
+func (p *peer) ledger() *ledger { return p.world.ledgers[tree.At(0, p.store.Range().First)] }
 
 func (p *peer) self() sharding.Server { return server(p.node.number, p.disk.generation) }
 
@@ -267,6 +270,7 @@ func (p *peer) tick() {
 	if p.leads != 0 {
 		p.reconcile()
 	}
+	p.prepare()
 }
 
 // observe begins and ends leaderships. What gives them out hears of a change a little later.
@@ -295,7 +299,7 @@ func (p *peer) observe(role consensus.Role) {
 // begin gives out a leadership for the term, after the one before has answered
 // everything: the rules of leadership in persistence/replica.
 func (p *peer) begin(term uint64) {
-	if p.leads != term {
+	if p.leads != term || p.store.Seal() != nil {
 		return
 	}
 	if old := p.leadership; old != nil {
@@ -321,7 +325,7 @@ func (p *peer) begin(term uint64) {
 	}}}
 	p.propose(term, encode(p.store.Meta().GetLogTime(), start), func(_ []error, err error) {
 		switch {
-		case p.leads != term:
+		case p.leads != term, p.store.Seal() != nil:
 		case err == nil:
 			p.grant(term)
 		default:
@@ -411,7 +415,7 @@ func (p *peer) apply() {
 			if err != nil {
 				panic(err)
 			}
-			p.world.ledgers[p.shard].applied(p, e.Entry, results)
+			p.ledger().applied(p, e.Entry, results)
 			if done, ok := e.Token.(reply); ok {
 				tell = append(tell, func() { done(results, nil) })
 			}
@@ -419,6 +423,7 @@ func (p *peer) apply() {
 		p.core.Applied(e.Index)
 	}
 	p.committed = nil
+	p.sealed()
 	for _, f := range tell {
 		f()
 	}
@@ -437,7 +442,9 @@ func (p *peer) install(file shardFile) {
 			}
 			return
 		}
-		p.world.ledgers[p.shard].restored(p, file.index)
+		p.ledger().restored(p, file.index)
+		p.halves.prepared = nil
+		p.sealed()
 		p.world.count("snapshots installed")
 		p.world.note("n%d has the file of shard %d at %d", p.node.number, p.shard, file.index)
 		p.durably(func(s *logState) { s.entries = nil }, p.core.Written)

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"writ/actors/entity"
+	"writ/internal/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -128,7 +129,7 @@ func (w *world) sendAgain(name string) {
 			row := req.GetRows()[0]
 			dice := w.fresh(fmt.Sprint(name, laneOf(row), row.GetSequence(), req.GetStamp(), req.GetPurge().GetFence()))
 			pause(w.span(dice, 100*time.Millisecond))
-			shard := locateRef(row.GetDestination())
+			shard := w.newest().Locate(protoref.Entity(row.GetDestination()))
 			if rt, _ := w.nodes[w.hinted(shard)].process(); rt != nil {
 				ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 				defer cancel()

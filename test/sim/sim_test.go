@@ -302,7 +302,7 @@ func (w *world) settled() bool {
 	if w.timersLeft() > 0 || slices.ContainsFunc(w.actions, func(a action) bool { return a.busy != nil && a.busy() }) {
 		return false
 	}
-	for s := range uint32(shards) {
+	for _, s := range w.meta().Shards() {
 		var first uint64
 		for i, n := range w.nodes {
 			meta := n.peer(s).store.Meta()
@@ -318,19 +318,21 @@ func (w *world) settled() bool {
 // judgeStores recounts every store.
 func (w *world) judgeStores() {
 	var keys, effects, numbered, applied, logged, ofAccounts uint64
-	for s := range uint32(shards) {
+	for _, s := range w.meta().Shards() {
 		first := w.audit(s)
 		keys, effects = keys+first.KeysLive+first.KeysExpired, effects+first.Effects
 		numbered, applied = numbered+first.Numbered, applied+first.Applied
 		w.tell("keys forgotten", int(first.KeysExpired))
-		w.ledgers[s].mu.Lock()
-		for key := range w.ledgers[s].keys {
+	}
+	for _, l := range w.ledgers {
+		l.mu.Lock()
+		for key := range l.keys {
 			logged++
 			if strings.HasPrefix(key, account.AccountKind) {
 				ofAccounts++
 			}
 		}
-		w.ledgers[s].mu.Unlock()
+		l.mu.Unlock()
 	}
 	if ofAccounts != clients*commands || effects != logged || keys != effects || numbered != applied {
 		w.fail("%d commands of accounts took effect as %d; in all %d, with %d keys and %d effects; %d rows, %d applied",
@@ -374,7 +376,7 @@ func (w *world) judgeMoney(ops []check.Op) {
 
 // storeOf is a replica that holds an entity, in a world that has come to rest.
 func (w *world) storeOf(ref entity.Ref) *persistence.Store {
-	return w.nodes[0].peer(locate(ref)).store
+	return w.nodes[0].peer(w.meta().Locate(ref)).store
 }
 
 func (w *world) read(kind, id string, into proto.Message) {

@@ -18,12 +18,16 @@ import (
 	"writ/actors/account"
 	"writ/actors/entity"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
 	"writ/test/check"
 )
 
 const (
-	nodes  = 3
-	shards = 2
+	nodes = 3
+	// shards are those that a world begins with. Each may split twice, into numbers below allShards.
+	shards    = 2
+	allShards = 7 * shards
+	tree      = sharding.Tree(shards)
 )
 
 // world is the cluster under one seed.
@@ -34,7 +38,7 @@ type world struct {
 	registry *entity.Registry
 	settings settings
 	nodes    []*node
-	ledgers  [shards]*ledger
+	ledgers  [shards]*ledger // of an initial shard and its descendants
 	history  *check.History
 	actions  []action
 	began    time.Time
@@ -45,13 +49,14 @@ type world struct {
 	mu     sync.Mutex
 	chance map[string]*rand.Rand // a stream of choices for each thing that has some
 	cut    [nodes][nodes]bool    // from, to
-	mute   [shards]bool          // whose replicas do not hear each other
-	hint   [shards]int           // who is believed to lead
+	mute   [allShards]bool       // whose replicas do not hear each other
+	hint   [allShards]int        // who is believed to lead
 	calm   bool                  // no more faults
 	tally  map[string]int
 	trace  uint64
 
-	placements [shards]placement
+	placements [allShards]placement
+	splits     splits
 	network    faultyNetwork
 	// sent are deliveries that [orders] sends again much later.
 	sent []*nodev1.DeliverRequest
@@ -108,9 +113,13 @@ func newWorld(t *testing.T, seed uint64, dir string, s settings) *world {
 	if w.registry, err = entity.NewRegistry(s.kinds...); err != nil {
 		t.Fatal(err)
 	}
-	for s := range shards {
-		w.ledgers[s], w.placements[s] = newLedger(), firstPlacement()
+	for s := range w.ledgers {
+		w.ledgers[s] = newLedger()
 	}
+	for s := range w.placements {
+		w.placements[s] = firstPlacement()
+	}
+	w.splits = splits{meta: sharding.Unsplit(shards), maps: []sharding.Map{sharding.Unsplit(shards)}, left: w.roll(w.dice("splits"), 4)}
 	for n := range nodes {
 		w.nodes = append(w.nodes, newNode(w, n))
 	}
@@ -213,7 +222,7 @@ func pause(d time.Duration) { <-time.After(d) }
 
 func (w *world) setHint(shard uint32, node int) {
 	w.mu.Lock()
-	w.hint[shard] = node
+	w.hint[shard], w.splits.led[shard] = node, true
 	w.mu.Unlock()
 }
 
