@@ -2,6 +2,8 @@ package console
 
 import (
 	"context"
+	"fmt"
+	"math"
 	"net/url"
 	"slices"
 	"strings"
@@ -64,9 +66,30 @@ const (
 	ordersShown = 200
 )
 
+// shardRow is a shard with the hashes that it owns. JavaScript cannot hold a hash in a number.
+type shardRow struct {
+	adminclient.Shard
+	Range string  `json:"range"`
+	Share float64 `json:"share"`
+}
+
+// shards lists them in the order of their ranges.
 func (c *console) shards(ctx context.Context, _ url.Values) (any, error) {
 	cluster, g, err := c.health(ctx)
-	return adminclient.Shards(cluster, g), err
+	if err != nil {
+		return nil, err
+	}
+	meta := cluster.GetMeta()
+	var rows []shardRow
+	for i, shard := range adminclient.Shards(cluster, g) {
+		first, last := meta.GetShards()[i].GetRangeFirst(), meta.GetShards()[i].GetRangeLast()
+		rows = append(rows, shardRow{shard, fmt.Sprintf("%08x–%08x", first>>32, last>>32), float64(last-first) / math.MaxUint64})
+	}
+	splits := []object{}
+	for i, status := range cluster.GetSplits() {
+		splits = append(splits, object{"order": message{meta.GetSplits()[i]}, "status": message{status}})
+	}
+	return object{"shards": rows, "splits": splits, "target": meta.GetSplitTarget(), "automatic": meta.GetAutoSplit().GetEnabled()}, nil
 }
 
 func (c *console) activity(ctx context.Context, q url.Values) (any, error) {

@@ -1,6 +1,7 @@
 // The cluster at a glance, its shards, and the audit log.
 import {get} from "./api.js";
 import {repairButton} from "./repair.js";
+import {ranges, splits} from "./splits.js";
 import {badge, capital, count, field, filters, h, heading, href, link, nameOf, note, section, table, when} from "./parts.js";
 
 export function concerns(list) {
@@ -42,9 +43,14 @@ export const shards = {
   top: () => heading("Shards", "A shard accepts commands while a majority of its replicas is reachable. Unhealthy shards come first."),
   async body() {
     const rank = (s) => ["down", "degraded", "healthy"].indexOf(s.state);
-    const list = (await get("shards")).sort((a, b) => rank(a) - rank(b));
-    return table(["Shard", "State", "Leader", "Replicas", "Term", "Applied", "Why"], list.map((s) =>
-      [s.shard, badge(s.state), s.leader || "none", s.replicas?.join(", "), s.term, s.applied, s.why?.map((text) => h("p", text))]));
+    const cluster = await get("shards");
+    const list = cluster.shards.toSorted((a, b) => rank(a) - rank(b));
+    return [
+      ranges(cluster),
+      splits(cluster),
+      section("All shards", table(["Shard", "State", "Hashes", "Leader", "Replicas", "Term", "Applied", "Why"], list.map((s) =>
+        [s.shard, badge(s.state), h("code", s.range), s.leader || "none", s.replicas?.join(", "), s.term, s.applied, s.why?.map((text) => h("p", text))]))),
+    ];
   },
 };
 

@@ -1,0 +1,28 @@
+package console
+
+import "testing"
+
+func TestRangesAndSplits(t *testing.T) {
+	t.Parallel()
+	nodes := start(t, "n1,n2,n3", "--http-api", "on")
+	n, b := nodes[0], newTab(t, nodes[0])
+	b.open("shards")
+	b.see("Hash ranges", "4 shards", "40000000–7fffffff", "Automatic splits are on")
+	b.holds("no split is shown", `!document.body.innerText.includes("Running splits")`)
+
+	n.writ(t, "cluster", "split", "1")
+	b.look("ranges", "5 shards", "40000000–5fffffff", "60000000–7fffffff")
+	b.holds("the children stand in their parent's place, each half as wide", `{
+		const parts = [...document.querySelectorAll(".ranges li")];
+		return parts.map((li) => li.innerText).join() === "0,6,7,2,3" && Math.abs(parts[0].offsetWidth - 2 * parts[1].offsetWidth) < 3;
+	}`)
+
+	t.Log("a split waits while a replica is down")
+	_ = nodes[2].process.Process.Kill()
+	b.see("Node n3, which has a replica, does not answer")
+	n.writ(t, "cluster", "split", "0", "--wait", "0s")
+	b.look("splits", "Running splits", "queued")
+	b.holds("the bar marks it", `[...document.querySelectorAll(".ranges .splitting")].map((li) => li.innerText).join() === "0"`)
+	n.writ(t, "cluster", "split", "--cancel")
+	b.await(`() => !document.body.innerText.includes("Running splits")`)
+}
