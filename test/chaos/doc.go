@@ -12,6 +12,7 @@
 //     It records a [History].
 //   - A [Nemesis] is a seeded schedule of faults, one by one or in pairs that
 //     overlap. It records what was done when.
+//   - A [Splitter] splits shards, and kills nodes at the fault points of a split.
 //   - The checkers judge: every key was executed once and replays verbatim, each
 //     entity is linearizable, money is conserved, the statement equals the
 //     accounts (these in test/check, shared with the simulation), the audit holds

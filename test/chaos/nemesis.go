@@ -47,6 +47,8 @@ const (
 	FaultSlowDisk Fault = "slow disk"
 	// FaultFullDisk: the disk of the node with the small one is full.
 	FaultFullDisk Fault = "full disk"
+	// FaultSplit orders a shard to split. The following faults meet the split under way.
+	FaultSplit Fault = "split"
 )
 
 // Step is one planned fault.
@@ -116,6 +118,8 @@ type Nemesis struct {
 	events []Event
 	counts map[Fault]int
 	wrong  []error // what went wrong without ending the run
+	// ordered is the version of the meta state that holds the last order to split.
+	ordered uint64
 }
 
 // Run executes the schedule until it is over or ctx ends, and heals everything
@@ -138,6 +142,9 @@ func (n *Nemesis) Run(ctx context.Context) error {
 		if step.Second != nil {
 			n.counts[step.Second.Fault]++
 		}
+	}
+	if n.counts[FaultSplit] > 0 {
+		n.wrong = append(n.wrong, n.splitsFinish(context.WithoutCancel(ctx)))
 	}
 	return errors.Join(n.wrong...)
 }
@@ -188,6 +195,8 @@ func (n *Nemesis) do(ctx context.Context, s Step) error {
 		return n.slowDisk(ctx, s, random)
 	case FaultFullDisk:
 		return n.fullDisk(ctx, s, random)
+	case FaultSplit:
+		return n.split(ctx, random)
 	}
 	return fmt.Errorf("unknown fault %q", s.Fault)
 }
@@ -258,7 +267,7 @@ func (n *Nemesis) wire(ctx context.Context, s Step) error {
 				n.note("slow: %s", how)
 			}
 			return err
-		case FaultKill, FaultPause, FaultStorm, FaultRolling, FaultAll, FaultCut, FaultClock, FaultSlowDisk, FaultFullDisk:
+		case FaultKill, FaultPause, FaultStorm, FaultRolling, FaultAll, FaultCut, FaultClock, FaultSlowDisk, FaultFullDisk, FaultSplit:
 		}
 		return fmt.Errorf("%s does not spoil a wire", s.Fault)
 	}

@@ -169,12 +169,12 @@ func TestProcessNetworkNemesis(t *testing.T) {
 	nodes := r.cluster.Nodes()
 	singles := []Fault{FaultCut, FaultOneWay, FaultHalf, FaultLoss, FaultSlow}
 	if long() {
-		singles = append(singles, FaultKill, FaultPause, FaultStorm, FaultRolling, FaultAll)
+		singles = append(singles, FaultKill, FaultPause, FaultStorm, FaultRolling, FaultAll, FaultSplit)
 	}
 	steps := slices.Concat(
 		Plan(random.Uint64(), nodes, singles, pick(5, 20), pick(2*time.Second, 6*time.Second)),
 		PlanPairs(random.Uint64(), nodes, []Fault{FaultSlow, FaultHalf, FaultOneWay, FaultCut, FaultLoss, FaultPause, FaultKill},
-			[]Fault{FaultKill, FaultPause, FaultStorm}, pick(4, 9), pick(2*time.Second, 6*time.Second)))
+			[]Fault{FaultKill, FaultPause, FaultStorm, FaultSplit}, pick(4, 9), pick(2*time.Second, 6*time.Second)))
 	r.hurt(WorkloadConfig{
 		Seed: random.Uint64(), Clients: pick(6, 12), Accounts: 60, Registers: pick(8, 30), Think: pick(20*time.Millisecond, 50*time.Millisecond),
 	}, steps)

@@ -80,7 +80,7 @@ func cutUnderFaults(t *testing.T, seed uint64, cuts int) *original {
 	r := o.in.original(t, 3)
 	backups, log := filepath.Join(t.TempDir(), "backups"), filepath.Join(t.TempDir(), "log")
 	o.load, _ = r.load(WorkloadConfig{Seed: seed, Clients: 8, Accounts: 12, Think: 30 * time.Millisecond})
-	nemesis := &Nemesis{Cluster: r.cluster, Steps: Plan(seed, r.cluster.Nodes(), []Fault{FaultKill, FaultPause, FaultStorm, FaultAll}, 1000, time.Second)}
+	nemesis := &Nemesis{Cluster: r.cluster, Steps: Plan(seed, r.cluster.Nodes(), []Fault{FaultKill, FaultPause, FaultStorm, FaultAll, FaultSplit}, 1000, time.Second)}
 	nemesis.Steps[0].After = 0
 	running, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -149,7 +149,7 @@ func (r *rig) awaitPoint(ctx context.Context, archive string, at time.Time) {
 }
 
 // restore restores one cut into a cluster of its own, and checks it.
-func (o *original) restore(t *testing.T, name string, c cut, nodes int) {
+func (o *original) restore(t *testing.T, name string, c cut, nodes int) restoreReport {
 	t.Helper()
 	ctx, r := within(t, 10*time.Minute), o.in.cluster(t, name, nodes)
 	report := r.fillFolder(r.cluster.Nodes()[nodes/2], append([]string{"backup", "restore"}, c.flags...)...)
@@ -174,6 +174,7 @@ func (o *original) restore(t *testing.T, name string, c cut, nodes int) {
 		t.Errorf("too few keys or events; the report has announced %d repetitions", report.Sinks["hook"])
 	}
 	t.Logf("%s into %d nodes: %d keys replay; the sink has %d events under old ids, %d under new ones", c.flags[2], nodes, replayed, repeated, fresh)
+	return report
 }
 
 // One backup is restored twice, and a backup of the second cluster once more while it is paused.

@@ -105,6 +105,9 @@ func (r *rig) money(ops []Op, accounts []string) error {
 type inbox struct {
 	url  string
 	slow atomic.Bool // with one account's events, so that some wait at every cut
+	// binary and shards are those of each cluster; the default binary if empty.
+	binary string
+	shards int
 
 	mu     sync.Mutex
 	events map[string]map[string]string // by cluster and id
@@ -112,7 +115,7 @@ type inbox struct {
 
 func newInbox(t *testing.T) *inbox {
 	t.Helper()
-	in := &inbox{events: map[string]map[string]string{}}
+	in := &inbox{shards: 4, events: map[string]map[string]string{}}
 	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
 		body, err := io.ReadAll(req.Body)
 		if err != nil {
@@ -135,7 +138,10 @@ func (in *inbox) cluster(t *testing.T, name string, nodes int) *rig {
 	t.Helper()
 	secrets := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(secrets, "who"), []byte(name), 0o600))
-	config := ProcessConfig{Cluster: fmt.Sprintf("%s-%d", name, time.Now().UnixNano()), Args: []string{"--secrets", secrets, "--shards", "4"}}
+	config := ProcessConfig{
+		Binary: in.binary, Cluster: fmt.Sprintf("%s-%d", name, time.Now().UnixNano()),
+		Args: []string{"--secrets", secrets, "--shards", fmt.Sprint(in.shards)},
+	}
 	for i := range nodes {
 		config.Nodes = append(config.Nodes, fmt.Sprintf("%s-%d", name, i))
 	}

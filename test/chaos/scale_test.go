@@ -150,7 +150,7 @@ func (r *rig) again(ctx context.Context, account, key string, amount int64) Answ
 func TestProcessNemesis(t *testing.T) {
 	beside(t)
 	random := rand.New(rand.NewPCG(seed(t), 14))
-	kinds := []Fault{FaultKill, FaultPause, FaultStorm, FaultRolling, FaultAll}
+	kinds := []Fault{FaultKill, FaultPause, FaultStorm, FaultRolling, FaultAll, FaultSplit}
 	r := prepare(t, ProcessConfig{Args: []string{"--free-min-mb", lowDiskMB}})
 	if long() {
 		kinds = append(kinds, r.ownFaults("n2")...)
@@ -164,7 +164,7 @@ func TestProcessNemesis(t *testing.T) {
 	var wg sync.WaitGroup
 	wg.Go(func() { w.Run(loading) })
 	n := &Nemesis{Cluster: r.cluster, Steps: Plan(random.Uint64(), r.cluster.Nodes(),
-		kinds, pick(5, 64), pick(1500*time.Millisecond, 6*time.Second))}
+		kinds, pick(6, 64), pick(1500*time.Millisecond, 6*time.Second))}
 	err := n.Run(ctx)
 	stop()
 	wg.Wait()

@@ -31,6 +31,8 @@ const (
 	Purger Victim = "purger"
 	// Rebuilder: a node that rebuilds a read model.
 	Rebuilder Victim = "rebuilder"
+	// Splitter: a replica of a shard that splits, or the leader of the meta group.
+	Splitter Victim = "splitter"
 )
 
 // Outcome is what must become of a victim. In every case, and whatever it is,
@@ -102,6 +104,14 @@ func Cases() []Case {
 		{fault.Tended, Rebuilder, "in a rebuild, before an entity's step is committed", outcomes(GoesOn, Hangs)},
 		{fault.BeforeSwitch, Rebuilder, "after a revision was found complete, before it serves", outcomes(GoesOn, Hangs)},
 		{fault.AfterSwitch, Rebuilder, "after the ledger has switched, before the entities have", outcomes(GoesOn, Hangs)},
+		{fault.Halve, Splitter, "while the halves are copied", outcomes(GoesOn, Hangs)},
+		{fault.BeforeSeal, Splitter, "after the decision to seal, before the seal", outcomes(GoesOn, Hangs)},
+		{fault.AfterSeal, Splitter, "after the seal, before any child", outcomes(GoesOn, Hangs)},
+		{fault.ChildSeeded, Splitter, "after a child's log is seeded, before its file is in place", outcomes(GoesOn, Hangs)},
+		{fault.ChildRenamed, Splitter, "after its file is in place, before the directory is synced", outcomes(GoesOn, Hangs)},
+		{fault.BetweenChildren, Splitter, "after the first child, before the second", outcomes(GoesOn, Hangs)},
+		{fault.BeforeFinish, Splitter, "while the children serve and the meta state has their parent", outcomes(GoesOn, Hangs)},
+		{fault.DropParent, Splitter, "before the parent is deleted", outcomes(GoesOn, Hangs)},
 		{fault.Restored, Child, "after a received file was swapped in", outcomes(GoesOn, Hangs)},
 	}
 }

@@ -38,7 +38,7 @@ func TestEveryPointHasACase(t *testing.T) {
 	}
 }
 
-var pointCall = regexp.MustCompile(`fault\.Point\(fault\.(\w+)\)`)
+var pointCall = regexp.MustCompile(`[Pp]oint\(fault\.(\w+)\)`)
 
 func pointsInCode(t *testing.T) map[string]bool {
 	t.Helper()
