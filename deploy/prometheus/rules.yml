@@ -144,6 +144,21 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Node {{ $labels.instance }} cannot finish removing deleted entities
+      - alert: WritProjectionFailing
+        expr: max by (kind, state) (writ_projection_tenants{state=~"stuck|incomplete"}) > 0
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: The read model or journal of kind {{ $labels.kind }} is {{ $labels.state }}
+          description: Run "writ projections status". The node's log names the tenant.
+      - alert: WritProjectionStalled
+        expr: >-
+          max by (kind) (writ_projection_tenants{state=~"deploying|rebuilding|switching"}) > 0
+          unless sum by (kind) (resets(writ_projection_entities_behind[10m])) > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: The rebuild of read model {{ $labels.kind }} does not advance
       - alert: WritScrubBehind
         expr: time() - writ_shard_scrubbed_timestamp_seconds > 86400 and on (instance) time() - process_start_time_seconds > 86400
         for: 5m

@@ -522,3 +522,25 @@ tests:
             exp_annotations:
               summary: Commands of timers were rejected on node n1
               description: The node's log names the entities and the reasons.
+  - name: projections
+    interval: 1m
+    input_series:
+      - {series: 'writ_projection_tenants{kind="a",state="incomplete"}', values: 1x60}
+      - {series: 'writ_projection_tenants{kind="b",state="rebuilding"}', values: 1x60}
+      - {series: 'writ_projection_entities_behind{kind="b"}', values: 500x60}
+      - {series: 'writ_projection_tenants{kind="c",state="rebuilding"}', values: 1x60}
+      - {series: 'writ_projection_entities_behind{kind="c"}', values: 500-1x60}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: WritProjectionFailing
+        exp_alerts:
+          - exp_labels: {severity: ticket, kind: a, state: incomplete}
+            exp_annotations:
+              summary: The read model or journal of kind a is incomplete
+              description: Run "writ projections status". The node's log names the tenant.
+      - eval_time: 40m
+        alertname: WritProjectionStalled
+        exp_alerts:
+          - exp_labels: {severity: ticket, kind: b}
+            exp_annotations:
+              summary: The rebuild of read model b does not advance

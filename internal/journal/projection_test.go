@@ -19,6 +19,7 @@ import (
 var first, second = program{}.with(1, times(1)), program{}.with(2, times(10))
 
 func TestRebuildSurvivesEveryCrash(t *testing.T) {
+	t.Parallel()
 	entitytest.Explore(t, first.kinds, func(t *testing.T, w *entitytest.World) {
 		sale(t, w, "a", "EUR", 1)
 		sale(t, w, "b", "EUR", 2)
@@ -168,6 +169,9 @@ func TestFormerRevisionLeavesNothing(t *testing.T) {
 			t.Errorf("the totals are %v", got)
 		}
 		wantShares(t, w, "usd", "a=2")
+		if shown, err := w.Client().Show(t.Context(), "total", "usd"); err != nil || !slices.Equal(shown.GetTables(), []string{"by-shop"}) {
+			t.Errorf("an operator sees the tables %v, %v", shown.GetTables(), err)
+		}
 		w.Advance(26 * time.Hour)
 		if got := ids(t, w, client.ListOptions{Deleted: true}); !slices.Equal(got, []string{"eur", "usd"}) {
 			t.Errorf("after the purge the totals are %v", got)

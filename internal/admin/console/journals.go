@@ -3,13 +3,15 @@ package console
 import (
 	"context"
 	"net/url"
+	"time"
 
 	"writ/internal/catalogjson"
 	writv1 "writ/proto/writ/v1"
 )
 
 func (c *console) projections(ctx context.Context, q url.Values) (any, error) {
-	ctx = ofTenant(ctx, q)
+	ctx, cancel := context.WithTimeout(ofTenant(ctx, q), 3*time.Second) // the overview waits for it
+	defer cancel()
 	list, err := c.catalog.ListProjections(ctx, &writv1.ListProjectionsRequest{})
 	all := []catalogjson.Projection{}
 	for _, kind := range list.GetKinds() {

@@ -58,14 +58,20 @@ func refOf(tenant string, e *writv1.EntityRef) entity.Ref {
 // texts are for operators.
 type history struct {
 	*writv1.ShowResponse
-	store  *persistence.Store
-	ref    entity.Ref
-	limit  int
-	looked int
+	store *persistence.Store
+	ref   entity.Ref
+	// visible are the tables that the kind's queries see.
+	visible entity.Entries
+	limit   int
+	looked  int
 }
 
 func (c *Service) searchShow(ctx context.Context, store *persistence.Store, tenant string, req *writv1.ShowRequest) (*nodev1.SearchResponse, error) {
 	h := history{ShowResponse: &writv1.ShowResponse{}, store: store, ref: refOf(tenant, req.GetEntity()), limit: int(min(cmp.Or(req.GetLimit(), showDefault), maxShow))}
+	h.visible = journal.Reader(func(from, to string) (*entity.Entry, error) { return store.FirstEntry(h.ref, from, to) })
+	if journal.Newest(c.cfg.Registry.Kind(h.ref.Kind)) != nil {
+		h.visible = journal.ShownTables(h.visible)
+	}
 	if err := errors.Join(h.record(), h.commands(), h.pending(), h.outgoing(), h.incoming(), h.timers(), h.tables(), h.entries(req.GetTable(), req.GetTableFrom())); err != nil {
 		return nil, err
 	}

@@ -5,12 +5,13 @@ import (
 
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"writ/internal/journal"
 	writv1 "writ/proto/writ/v1"
 )
 
 const (
 	// ownTables is where the names of Writ's own tables begin. Those of kinds sort before it.
-	ownTables = "~"
+	ownTables = journal.Hidden
 	// entriesBytes ends a page of entries, which has at least one.
 	entriesBytes = 512 << 10
 )
@@ -18,7 +19,7 @@ const (
 // tables names the tables that have entries.
 func (h *history) tables() error {
 	for from := ""; len(h.Tables) <= h.limit; {
-		e, err := h.store.FirstEntry(h.ref, from, ownTables)
+		e, err := h.visible.First(from, ownTables)
 		if err != nil || e == nil {
 			return err
 		}
@@ -36,7 +37,7 @@ func (h *history) entries(table string, from []byte) error {
 	}
 	prefix, size := table+"\x00", 0
 	for at := prefix + string(from); ; h.looked++ {
-		e, err := h.store.FirstEntry(h.ref, at, table+"\x01")
+		e, err := h.visible.First(at, table+"\x01")
 		if err != nil || e == nil {
 			return err
 		}

@@ -1,8 +1,9 @@
 // The cluster at a glance, its shards, and the audit log.
-import {get} from "./api.js";
+import {caller, get} from "./api.js";
 import {repairButton} from "./repair.js";
 import {ranges, splits} from "./splits.js";
 import {badge, capital, count, field, filters, h, heading, href, link, nameOf, note, section, table, when} from "./parts.js";
+import {problems} from "./projections.js";
 
 export function concerns(list) {
   const open = (text, view, params) => h("a.button", {href: href(view, params)}, text);
@@ -23,8 +24,10 @@ export const overview = {
   top: () => heading("Overview"),
   async body() {
     const o = await get("overview");
+    const failing = problems(await get("projections", {tenant: caller.who.tenant}).catch(() => [])); // a cluster in trouble may not answer
     return [
-      o.concerns ? section("Needs attention", concerns(o.concerns)) : h("p.note.good", "Nothing needs attention."),
+      failing,
+      o.concerns ? section("Needs attention", concerns(o.concerns)) : !failing.length && h("p.note.good", "Nothing needs attention."),
       h("div.figures",
         figure("Nodes up", share(o.nodes, (n) => n.state !== "down")),
         figure("Healthy shards", link("shards", {}, share(o.shards, (s) => s.state === "healthy"))),
