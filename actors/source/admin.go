@@ -37,12 +37,33 @@ func (s *Sources) Status(ctx context.Context, req *sourcev1.StatusRequest) (*sou
 		return nil, err
 	}
 	res := &sourcev1.StatusResponse{Intake: in, Type: d.system, Paused: state.GetSources()[req.GetName()].GetPaused(), Stopped: isStop(in.GetFailure())}
-	if in.GetList() == nil {
-		res.Problems, err = s.readPages(ctx, d.intake, firstListed(in, req.GetFrom()), problemCount(in))
-	} else {
-		res.Problems, err = s.readProblems(ctx, d.intake, &sourcev1.ListProblems{From: req.GetFrom()})
-	}
+	res.Problems, err = s.listed(ctx, d.intake, in, req.GetFrom())
 	return res, err
+}
+
+// listed reads problems from a number on. Those of an older format stay in their pages until a
+// timer has moved them to the list, and timers wait while a restored cluster is paused.
+func (s *Sources) listed(ctx context.Context, intake entity.Ref, in *sourcev1.Intake, from uint64) ([]*sourcev1.Problem, error) {
+	list := in.GetList()
+	if list == nil {
+		return s.readPages(ctx, intake, firstListed(in, from), problemCount(in))
+	}
+	if list.GetPagesAnswered() < list.GetPages() {
+		first, last := max(firstListed(in, from), list.GetForgetThrough()+1), min(problemCount(in), list.GetPages()*pageSize)
+		older, err := s.readPages(ctx, intake, first, last)
+		if err != nil {
+			return nil, err
+		}
+		if len(older) > 0 {
+			next := older[len(older)-1].GetNumber() + 1
+			newer, err := s.readProblems(ctx, intake, &sourcev1.ListProblems{From: next})
+			if len(newer) > 0 && newer[0].GetNumber() > next && next <= last { // further pages come first
+				newer = nil
+			}
+			return append(older, newer...), err
+		}
+	}
+	return s.readProblems(ctx, intake, &sourcev1.ListProblems{From: from})
 }
 
 func (s *Sources) readProblems(ctx context.Context, intake entity.Ref, query *sourcev1.ListProblems) ([]*sourcev1.Problem, error) {
