@@ -67,6 +67,9 @@ func TestRulesAndDashboardNameRealMetrics(t *testing.T) {
 		return text, nil
 	})
 	names := known(text)
+	for name := range node.DescribedMetrics() { // these have series only on a node with a read model
+		names[name] = names[name] || strings.HasPrefix(name, "writ_projection_")
+	}
 	for _, promised := range []string{
 		"writ_effects_total", "writ_idempotency_keys_registered_total", "writ_effect_per_key_ratio", "writ_idempotency_pending_age_seconds_bucket",
 		"writ_idempotency_oldest_pending_age_seconds", "writ_idempotency_configured_ttl_seconds", "writ_guarantee_precondition_met",

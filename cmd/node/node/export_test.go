@@ -40,6 +40,7 @@ func DescribedMetrics() map[string]bool {
 	described := make(chan *prometheus.Desc)
 	go func() {
 		registry.Describe(described)
+		telemetry.NewProjections(nil).Describe(described)
 		close(described)
 	}()
 	names := map[string]bool{}

@@ -145,6 +145,9 @@ func (l *limitWorld) act(c *entity.Context, s *wrapperspb.StringValue, cmd *wrap
 		for i := range n {
 			entity.Table[*wrapperspb.StringValue]("table").Put(c, fmt.Sprint(i), message)
 		}
+	case "defer":
+		l.began <- struct{}{}
+		return nil, c.ReplyLater(time.Hour)
 	case "delete":
 		c.Delete()
 	case "record":
@@ -468,6 +471,22 @@ func limitRows() map[string]limitRow {
 		"entities.EntityCalls": {func(l *node.Limits) { l.Entities.EntityCalls = 1 }, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
 			l.hold(l.request("a", "wait", 0))
 			return l.submit("a", "none", 0)
+		}},
+		"entities.PendingReplies": {func(l *node.Limits) { l.Entities.PendingReplies = 1 }, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
+			go submit(l.t.Context(), l.cl, l.request("a", "defer", 0))
+			<-l.began
+			return l.submit("a", "defer", 0)
+		}},
+		"entities.ReplyWaits": {func(l *node.Limits) { l.Entities.ReplyWaits = 1 }, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
+			// Both commands are committed. One call waits, and the other is told to come back.
+			answers := make(chan answer, 2)
+			for _, req := range []*writv1.SubmitRequest{l.request("a", "defer", 0), l.request("b", "defer", 0)} {
+				go func() { answers <- submit(l.t.Context(), l.cl, req) }()
+			}
+			if got := <-answers; got.reason != "OUTCOME_UNKNOWN" || got.details["limit"] != "entities.ReplyWaits" {
+				l.t.Errorf("the call above the limit: %v", got)
+			}
+			return nil, answer{}
 		}},
 		"entities.EntityBytes": {func(l *node.Limits) { small(l); l.Entities.EntityBytes = 1000 }, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
 			l.hold(l.large("a", "wait", 900))

@@ -106,6 +106,7 @@ func (g guarded) method(t *testing.T, conn *grpc.ClientConn, m protoreflect.Meth
 	case strings.HasPrefix(name, "/grpc."):
 		return
 	case m.Name() == "WhoAmI", m.Parent().Name() == "GuaranteeService": // of no entity
+	case m.Name() == "ListProjections": // leaves out the kinds that a token may not read
 	case right == gateway.Nodes:
 		refused = append(refused, "admin")
 	case right == gateway.Read:
