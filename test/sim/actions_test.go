@@ -21,6 +21,7 @@ type action struct {
 func actions(w *world) []action {
 	return []action{
 		w.orders(),
+		w.rebuilds(),
 		w.inquiries(),
 	}
 }

@@ -220,6 +220,7 @@ func (w *world) nemesis(stop <-chan struct{}) {
 		case <-time.After(20*time.Millisecond + w.span(dice, 300*time.Millisecond)):
 		}
 		w.replace()
+		w.deploy.roll()
 		if time.Since(w.began) > horizon {
 			w.heal()
 		} else {

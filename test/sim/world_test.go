@@ -41,6 +41,7 @@ type world struct {
 	ledgers  [shards]*ledger // of an initial shard and its descendants
 	history  *check.History
 	actions  []action
+	deploy   *deploy // nil: none
 	began    time.Time
 	slow     bool           // disks
 	busy     bool           // processors
