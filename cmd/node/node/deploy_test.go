@@ -114,6 +114,9 @@ func TestRulesAndDashboardNameRealMetrics(t *testing.T) {
 // TestRules runs promtool's unit tests.
 func TestRules(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	promtool, err := exec.LookPath("promtool")
 	if err != nil {
 		t.Skip("SKIP promtool: it is not installed (Debian: prometheus)")

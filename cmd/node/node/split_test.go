@@ -144,6 +144,9 @@ func (c *testCluster) awaitBalance(cl *client.Client, id string, want int64) {
 // Shards split twice under retried commands, transfers, timers and a source, and survive a restart.
 func TestSplitUnderLoad(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	const alarmCount, records = 20, 40
 	k, broker := &alarms{}, servers.Kafka(t, 4, "in")
 	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Kinds, cfg.Shards = k.kinds(), 1 })
