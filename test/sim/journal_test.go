@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"maps"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -53,9 +54,9 @@ type release struct {
 }
 
 // rebuilds takes long, so only one world in four has it. The rebuilders' goroutines race, so the
-// history of such a world does not repeat exactly: the seeds of TestSeedsRepeat have none.
+// history of such a world does not repeat exactly: the worlds of TestSeedsRepeat have none.
 func (w *world) rebuilds() action {
-	if w.seed <= 20 || w.roll(w.dice("deploy"), 4) > 0 {
+	if strings.HasPrefix(w.t.Name(), "TestSeedsRepeat") || w.roll(w.dice("deploy"), 4) > 0 {
 		return action{load: func() {}, judge: func() {}}
 	}
 	d := &deploy{w: w, history: check.Rebuilds{Entity: map[string]string{}, Length: map[string]int64{}, Revision: 2}}

@@ -21,7 +21,7 @@ func (helpOfStatuses) Help() string { return statusHelp }
 // single are the subcommands about one command or entity. Their failures have a
 // status each, and are printed as an object where --json asks for one.
 func single(action string) bool {
-	return slices.Contains([]string{"submit", "read", "outcome", "cancel", "entities"}, action)
+	return slices.Contains([]string{"submit", "read", "outcome", "cancel", "entities", "journal"}, action)
 }
 
 // wantsObject reports whether --json in these arguments asks for a result. In submit
