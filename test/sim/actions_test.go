@@ -1,6 +1,8 @@
 package sim_test
 
 import (
+	"strings"
+
 	"writ/actors/entity"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -25,3 +27,6 @@ func actions(w *world) []action {
 		w.inquiries(),
 	}
 }
+
+// mustRepeat is true in the worlds of TestSeedsRepeat, which leave out the actions whose goroutines race.
+func (w *world) mustRepeat() bool { return strings.HasPrefix(w.t.Name(), "TestSeedsRepeat") }

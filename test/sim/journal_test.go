@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"maps"
 	"math/rand/v2"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -56,7 +55,7 @@ type release struct {
 // rebuilds takes long, so only one world in four has it. The rebuilders' goroutines race, so the
 // history of such a world does not repeat exactly: the worlds of TestSeedsRepeat have none.
 func (w *world) rebuilds() action {
-	if strings.HasPrefix(w.t.Name(), "TestSeedsRepeat") || w.roll(w.dice("deploy"), 4) > 0 {
+	if w.mustRepeat() || w.roll(w.dice("deploy"), 4) > 0 {
 		return action{load: func() {}, judge: func() {}}
 	}
 	d := &deploy{w: w, history: check.Rebuilds{Entity: map[string]string{}, Length: map[string]int64{}, Revision: 2}}

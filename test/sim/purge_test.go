@@ -86,10 +86,11 @@ func (w *world) orders() action {
 func ofOrders(ref *recordv1.Ref) bool { return ref.GetKind() == orderKind || ref.GetKind() == tillKind }
 
 // placeOrders sends bursts of commands, with time for a purge between them. Purges take long, so
-// only one world in three has them.
+// only one world in three has them. A purge asks several shards from racing goroutines, so the
+// history of such a world may not repeat.
 func (w *world) placeOrders() {
 	dice := w.dice("orders")
-	if w.roll(dice, 3) > 0 {
+	if w.mustRepeat() || w.roll(dice, 3) > 0 {
 		return
 	}
 	for burst := range 3 {
