@@ -10,7 +10,7 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
-// Table keys and index names that begin with Hidden belong to this package. No name that a kind
+// Hidden begins the table keys and index names that belong to this package. No name that a kind
 // can declare has this character, and it sorts after all that they can have.
 const Hidden = "~"
 

@@ -8,7 +8,7 @@ import (
 )
 
 // Folded is what one read of a read model's entity has returned. Each journal goes to one
-// entity as a whole, and its entries are numbered 1, 2, 3 …
+// entity as a whole, and its entries are numbered from 1.
 type Folded struct {
 	Entity     string
 	Begin, End time.Time

@@ -128,7 +128,7 @@ func (w *world) sendAgain(name string) {
 		copies.Go(func() {
 			// Deliveries of one instant are kept in any order, so the dice depend on the content.
 			row := req.GetRows()[0]
-			dice := w.fresh(fmt.Sprint(name, laneOf(row), row.GetSequence(), req.GetStamp(), req.GetPurge().GetFence()))
+			dice := w.fresh(fmt.Sprint(name, laneOf(row), row.GetSequence(), string(req.GetStamp()), string(req.GetPurge().GetFence())))
 			pause(w.span(dice, 100*time.Millisecond))
 			shard := w.newest().Locate(protoref.Entity(row.GetDestination()))
 			if rt, _ := w.nodes[w.hinted(shard)].process(); rt != nil {

@@ -1,4 +1,4 @@
-// Processor serves the toy payment processor.
+// Serve runs the toy payment processor.
 package main
 
 import (
