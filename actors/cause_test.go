@@ -120,6 +120,7 @@ func TestTimersAfterARestore(t *testing.T) {
 	w.must(payer, "1", &text{Value: "past"})
 	before := asked.Load()
 	wait.Until(t, "the shard has looked at its timers again", func() bool { return asked.Load() > before+1 || w.lane(payer, outlet) != nil })
+	w.must(payer, "2", &text{Value: "nothing"}) // commits behind a firing that is on its way
 	if lane := w.lane(payer, outlet); lane != nil {
 		t.Fatalf("a held timer has fired: %v", lane)
 	}

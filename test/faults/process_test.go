@@ -462,7 +462,10 @@ func (w *town) strike(c faults.Case, action fault.Action, led string, lines []st
 	watched := led
 	switch c.Victim { //nolint:exhaustive // the others need no order
 	case faults.Drained:
-		w.drain(victim, false)
+		// The drain leads to the fault, which can strike the victim before it has answered.
+		if err := w.drain(victim, false); err != nil && w.acted(victim, c.Point, action) == before {
+			t.Fatal(err)
+		}
 		watched = "" // it is to lose the leadership
 	case faults.Mover:
 		moved = w.move(shardOf(led), victim)
@@ -484,15 +487,16 @@ func (w *town) strike(c faults.Case, action fault.Action, led string, lines []st
 	}
 	switch c.Victim { //nolint:exhaustive // as above
 	case faults.Drained:
-		w.drain(victim, true)
+		if err := w.drain(victim, true); err != nil {
+			t.Fatal(err)
+		}
 	case faults.Mover:
 		w.awaitMoved(moved)
 	}
 	return victim, done, hit
 }
 
-func (w *town) drain(node string, undo bool) {
-	w.t.Helper()
+func (w *town) drain(node string, undo bool) error {
 	ctx, cancel := w.within()
 	defer cancel()
 	args := []string{"cluster", "drain", "--addr", w.addrs(), "--wait", "0s", node}
@@ -500,9 +504,10 @@ func (w *town) drain(node string, undo bool) {
 		args = append(args, "--undo")
 	}
 	res, err := w.cli.Run(ctx, args...)
-	if err != nil || res.Code != 0 {
-		w.t.Fatalf("drain: %v: exit %d: %s", err, res.Code, res.Stderr)
+	if err == nil && res.Code != 0 {
+		err = fmt.Errorf("drain: exit %d: %s", res.Code, res.Stderr)
 	}
+	return err
 }
 
 // TestPointsWhileKeysExpire: deposits go on, and are counted, whatever happens in
