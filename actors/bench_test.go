@@ -23,6 +23,8 @@ type (
 
 func (empty) Entity(entity.Ref) (*recordv1.EntityRecord, error) { return nil, nil }
 
+func (empty) SequenceFloor(entity.Ref) (uint64, error) { return 0, nil }
+
 func (empty) Key(entity.Ref, string, []byte) (*recordv1.KeyRecord, error) { return nil, nil }
 
 func (empty) WaitingLanes(entity.Ref) (map[entity.Ref]*recordv1.Lane, error) { return nil, nil }
@@ -71,10 +73,10 @@ func BenchmarkCommand(b *testing.B) {
 	for _, bench := range []struct{ clients, entities int }{{1, 1}, {64, 1}, {64, 1000}, {256, 10000}} {
 		b.Run(fmt.Sprintf("clients=%d/entities=%d", bench.clients, bench.entities), func(b *testing.B) {
 			rt := benchRuntime(b)
-			if err := rt.Open(0, empty{}); err != nil {
+			w := newWorld(b, worldConfig{})
+			if err := rt.Open(0, empty{w.stores[0]}); err != nil { // a real store answers the rest
 				b.Fatal(err)
 			}
-			w := newWorld(b, worldConfig{})
 			rt.Lead(0, instant{w.leaderships[0]})
 			var n atomic.Int64
 			b.ReportAllocs()
