@@ -21,14 +21,14 @@ const maxRevisions = 2
 // then folds the journals again in the background, and readers see the former revision until
 // the new one is complete. An entry is only ever folded by the functions of its own revision,
 // so the former one stops advancing, unless you keep its call of Project beside the new one.
-func Project[S proto.Message](k *Kind[S], revision uint32, folds ...Folder[S]) {
+func Project[S proto.Message](k *Kind[S], revision uint32, folds ...FoldRule[S]) {
 	d := k.def
 	if d.registered.Load() {
 		panic(fmt.Sprintf("entity: revision %d is defined after kind %q was registered: define all of a kind before NewRegistry", revision, d.name))
 	}
 	p := &Projection{Revision: revision}
-	for _, folder := range folds {
-		switch f := folder.fold; {
+	for _, rule := range folds {
+		switch f := rule.fold; {
 		case f == nil:
 			d.wrong("revision %d has a fold that was not made by Fold, or whose function is nil", revision)
 		case p.Fold(f.Kind, f.Journal) != nil:
@@ -51,8 +51,8 @@ func Project[S proto.Message](k *Kind[S], revision uint32, folds ...Folder[S]) {
 	slices.SortFunc(d.projections, func(a, b *Projection) int { return cmp.Compare(a.Revision, b.Revision) })
 }
 
-// Folder is the part of a projection that folds one journal into entities with state S.
-type Folder[S proto.Message] struct{ fold *JournalFold }
+// FoldRule is the part of a projection that folds one journal into entities with state S.
+type FoldRule[S proto.Message] struct{ fold *JournalFold }
 
 // Fold says how [Project] uses a journal. route returns the id of the entity that an entry goes
 // to, or "" to leave the entry out. apply then runs in that entity as an event's handler does,
@@ -61,12 +61,12 @@ type Folder[S proto.Message] struct{ fold *JournalFold }
 //
 // Both functions must depend only on their arguments. The entries of one journal arrive in
 // order; those of different entities' journals arrive in any order.
-func Fold[S, J, E proto.Message](journal Journal[J, E], route func(JournalEntry[E]) string, apply func(*Context, S, E) error) Folder[S] {
+func Fold[S, J, E proto.Message](journal Journal[J, E], route func(JournalEntry[E]) string, apply func(*Context, S, E) error) FoldRule[S] {
 	if route == nil || apply == nil {
-		return Folder[S]{}
+		return FoldRule[S]{}
 	}
 	var zero E
-	return Folder[S]{&JournalFold{
+	return FoldRule[S]{&JournalFold{
 		Kind: journal.Kind(), Journal: journal.name, Type: messageType(zero),
 		Route: func(e JournalEntry[proto.Message]) string {
 			return route(JournalEntry[E]{ID: e.ID, Sequence: e.Sequence, Time: e.Time, Event: e.Event.(E)})
@@ -89,7 +89,7 @@ type Projection struct {
 	Folds    []*JournalFold
 }
 
-// JournalFold is for the runtime: a [Folder] without its Go types.
+// JournalFold is for the runtime: a [FoldRule] without its Go types.
 type JournalFold struct {
 	Kind, Journal string
 	Type          protoreflect.MessageType

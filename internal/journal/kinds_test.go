@@ -38,7 +38,7 @@ type program struct {
 	retention []entity.JournalOption
 	shop      []entity.KindOption
 	total     []entity.KindOption
-	revisions map[uint32]entity.Folder[*sum]
+	revisions map[uint32]entity.FoldRule[*sum]
 }
 
 func (p program) kinds() []entity.Definer {
@@ -80,8 +80,8 @@ func (p program) kinds() []entity.Definer {
 	return []entity.Definer{shop, total}
 }
 
-func (p program) with(revision uint32, fold entity.Folder[*sum]) program {
-	p.revisions = map[uint32]entity.Folder[*sum]{revision: fold}
+func (p program) with(revision uint32, fold entity.FoldRule[*sum]) program {
+	p.revisions = map[uint32]entity.FoldRule[*sum]{revision: fold}
 	return p
 }
 
@@ -89,7 +89,7 @@ func byCurrency(e entry) string { return e.Event.GetCurrency() }
 
 // times is the fold of a revision: it multiplies amounts, so that a result shows who made it.
 // A gift deletes the total.
-func times(factor int64) entity.Folder[*sum] { return entity.Fold(sales, byCurrency, add(factor)) }
+func times(factor int64) entity.FoldRule[*sum] { return entity.Fold(sales, byCurrency, add(factor)) }
 
 func add(factor int64) func(*entity.Context, *sum, *order) error {
 	return func(c *entity.Context, s *sum, o *order) error {

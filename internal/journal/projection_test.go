@@ -50,7 +50,7 @@ func TestFormerRevisionServesUntilTheNewOneIsComplete(t *testing.T) {
 }
 
 // picky routes as byCurrency, but cannot handle an amount of 13.
-func picky(factor int64) entity.Folder[*sum] {
+func picky(factor int64) entity.FoldRule[*sum] {
 	return entity.Fold(sales, func(e entry) string {
 		if e.Event.GetAmountMinor() == 13 {
 			panic("unlucky")
@@ -65,7 +65,7 @@ func TestStuckRebuildSaysWhyWhileBothRevisionsAdvance(t *testing.T) {
 		sale(t, w, "a", "EUR", 13)
 		sale(t, w, "b", "EUR", 1)
 		w.Quiesce()
-		w.Deploy(program{revisions: map[uint32]entity.Folder[*sum]{1: times(1), 2: picky(10)}}.kinds)
+		w.Deploy(program{revisions: map[uint32]entity.FoldRule[*sum]{1: times(1), 2: picky(10)}}.kinds)
 		wantStatus(t, w, writv1.Projection_STUCK, 1, `entry 1 in journal "sales" of shop/a: the route function panicked: unlucky`)
 		sale(t, w, "a", "EUR", 2)
 		sale(t, w, "b", "EUR", 4)
