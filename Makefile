@@ -184,7 +184,7 @@ fuzz: ## Every fuzz test with FUZZ=50000 inputs, heavy ones with a 500th of that
 	done
 
 .PHONY: console
-console: build ## The console in chromium; CONSOLE_PICTURES=/a/folder keeps a picture of each view
+console: build ## The console in chromium; CONSOLE_PICTURES=/a/directory keeps a picture of each view
 	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/console -v -vet=off -count=1 -timeout=15m . | grep -a --line-buffered -vE '^=== '
 
 .PHONY: pages
@@ -232,7 +232,7 @@ sim: ## Simulated clusters under virtual time, SEEDS=300, or SEED= for one of th
 	SIM_SEEDS=$(or $(SEEDS),300) SIM_SEED=$(SEED) go test -vet=off -count=1 -timeout=30m -run '^TestSeeds' ./test/sim ./persistence/consensus
 
 .PHONY: faults
-faults: ## Kill processes at every named boundary, lose messages and verdicts there
+faults: ## Kill processes at every named boundary, lose messages and commit results there
 	go test -tags faults -vet=off -count=1 -parallel 6 -timeout=30m -v ./test/faults | grep -a --line-buffered -vE '^=== '
 	go test -tags faults -vet=off -count=1 -timeout=10m -v -run '^TestFault' ./cmd/node/node | grep -a --line-buffered -vE '^=== '
 	go test -tags faults -vet=off -count=1 -timeout=60m -v -run '^TestKilledLeaders$(if $(WRIT_LONG),|^TestContract|^TestNATSReplicatedStream|^TestBucketOfBackups)' ./test/connectors | grep -a --line-buffered -vE '^=== '

@@ -32,17 +32,17 @@ type activation struct {
 	sequence uint64 // last source sequence given out
 	floor    uint64 // at which the sequence began, if the entity had no record
 	// What is committed: what reads see.
-	committed snapshot
-	queue     queue
-	keys      smallMap[keyID, *proposal] // commands in flight under a key
-	sources   map[entity.Ref]*source     // lanes of events in flight
-	waits     []*versionWait             // reads that wait for a version
-	timers    map[string]pendingTimer    // of commits in flight
-	entries   *pendingEntries            // of commits in flight; nil: none
-	tendAfter uint64                     // version whose commit leaves work for Runtime.Tend
-	replies   *replies
-	shared    sharedRecord
-	out       outbox
+	committed     snapshot
+	queue         queue
+	keys          smallMap[keyID, *proposal] // commands in flight under a key
+	sources       map[entity.Ref]*source     // lanes of events in flight
+	waits         []*versionWait             // reads that wait for a version
+	timers        map[string]pendingTimer    // of commits in flight
+	entries       *pendingEntries            // of commits in flight; nil: none
+	maintainAfter uint64                     // version whose commit leaves work for Runtime.Maintain
+	replies       *replies
+	shared        sharedRecord
+	out           outbox
 	// half is the half of its shard's range that the entity is in.
 	half uint8
 	// outCalls are a sink's calls under way, by emitter. It is nil until the ledger is read.
@@ -246,8 +246,8 @@ func (a *activation) take(c *call) {
 		a.deliver(c, work)
 	case *idleExpiry:
 		a.expireIdle(c, work)
-	case *journalv1.Tend:
-		a.tend(c, work)
+	case *journalv1.Maintenance:
+		a.maintain(c, work)
 	case forcedDeletion:
 		a.deleteForced(c)
 	case *firing:

@@ -163,7 +163,7 @@ func (s stuckGate) Expirable(logTime int64) (uint64, bool) {
 }
 
 // What an entity is sent in excess is refused without a turn of the gate.
-func TestCrowdedAtTheFrontDoor(t *testing.T) {
+func TestCrowdedBeforeTheShardActor(t *testing.T) {
 	t.Parallel()
 	limits := actors.DefaultLimits()
 	limits.EntityCalls = 1
@@ -181,7 +181,7 @@ func TestCrowdedAtTheFrontDoor(t *testing.T) {
 		_, err := w.submit(submitted{ref: a, key: "next", command: &num{Value: 1}})
 		wantReason(t, err, entity.Overloaded)
 	}
-	refused() // by the gate, which tells the front door
+	refused() // by the shard actor, which tells the runtime
 	<-held
 	refused()
 	other := w.later(submitted{ref: ref("counter", "b"), key: "k", command: &num{Value: 1}})

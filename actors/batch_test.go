@@ -32,10 +32,10 @@ func inVirtualTime(t *testing.T, test func(*testing.T)) {
 	})
 }
 
-// batchCourier sees whole batches.
-type batchCourier func(ctx context.Context, req *nodev1.DeliverBatchRequest, answered answerFunc) error
+// batchTransport sees whole batches.
+type batchTransport func(ctx context.Context, req *nodev1.DeliverBatchRequest, answered answerFunc) error
 
-func (f batchCourier) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered answerFunc) error {
+func (f batchTransport) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered answerFunc) error {
 	return f(ctx, req, answered)
 }
 
@@ -142,7 +142,7 @@ func TestRowsShareBatchesAndConfirmations(t *testing.T) {
 		var batches, confirmations atomic.Int64
 		w = newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}, change: func(c *actors.Config) {
 			c.ConfirmInterval = time.Second
-			c.Courier = batchCourier(func(ctx context.Context, req *nodev1.DeliverBatchRequest, answered answerFunc) error {
+			c.Courier = batchTransport(func(ctx context.Context, req *nodev1.DeliverBatchRequest, answered answerFunc) error {
 				batches.Add(1)
 				return w.rt.DeliverBatch(ctx, req, answered)
 			})
@@ -251,7 +251,7 @@ func TestBatchBreaksOff(t *testing.T) {
 		spans := &sendTracer{}
 		w = newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}, change: func(c *actors.Config) {
 			c.Tracer, c.Retry.Steady = spans, true
-			c.Courier = batchCourier(func(ctx context.Context, req *nodev1.DeliverBatchRequest, answered answerFunc) error {
+			c.Courier = batchTransport(func(ctx context.Context, req *nodev1.DeliverBatchRequest, answered answerFunc) error {
 				return errors.Join(w.rt.DeliverBatch(ctx, &nodev1.DeliverBatchRequest{Lanes: req.GetLanes()[:1]}, answered), errors.New("the link broke"))
 			})
 		}})
@@ -271,7 +271,7 @@ func TestBatchBreaksOff(t *testing.T) {
 func TestChangeInTheMiddleOfABatch(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		w, back := newSkipped(t), make(chan struct{})
-		w.courier.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+		w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 			if row := req.GetRows()[0]; row.GetDestination().GetId() == "1" && row.GetLaneSequence() == 1 && row.GetEvent() != nil {
 				<-back
 				return &nodev1.DeliverResponse{Refusal: &nodev1.Refusal{Kind: nodev1.Refusal_HOP_LIMIT}}, nil
@@ -366,7 +366,7 @@ func TestPauseHoldsAQueuedDelivery(t *testing.T) {
 			c.Limits.EntityCalls = 4 // one delivery at a time
 		}}), ref("a", "1"), ref("x", "1")}
 		free := make(chan struct{})
-		w.courier.set(func(_ *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+		w.transport.set(func(_ *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 			<-free
 			return deliver()
 		})

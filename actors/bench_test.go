@@ -15,7 +15,7 @@ import (
 )
 
 // empty is a store without content, instant a leadership that commits at once: what
-// remains is the way through front door, gate and activation.
+// remains is the way through the runtime, the shard actor and the activation.
 type (
 	empty   struct{ actors.Store }
 	instant struct{ *leadership }
@@ -50,7 +50,7 @@ func benchRuntime(b *testing.B) *actors.Runtime {
 	if err != nil {
 		b.Fatal(err)
 	}
-	rt, err := actors.New(actors.Config{Node: "n1", Registry: registry, Courier: &courier{}})
+	rt, err := actors.New(actors.Config{Node: "n1", Registry: registry, Courier: &transport{}})
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -271,11 +271,11 @@ func (a *activation) admit(s *submit) error {
 	if a.outboxIsFull() {
 		return a.outboxFull()
 	}
-	return a.room()
+	return a.checkCapacity()
 }
 
-// room checks that the leadership has room for one more record.
-func (a *activation) room() error {
+// checkCapacity checks that the leadership can take one more record.
+func (a *activation) checkCapacity() error {
 	records, bytes := a.leadership.Load()
 	if most := a.rt.cfg.Limits.Proposals; records >= most {
 		return overloaded(bound{"Proposals", int64(most)}, "shard %d has too many records in flight", a.shard.number)

@@ -30,7 +30,7 @@ type Config struct {
 	Map func() sharding.Map
 	// Sinks may be nil: then no event leaves the cluster.
 	Sinks *sink.Set
-	// Journals is shared with whoever calls Tend. Nil: a new one.
+	// Journals is shared with whoever calls Maintain. Nil: a new one.
 	Journals *journal.Keeper
 	// Limits are DefaultLimits if left zero.
 	Limits Limits
@@ -186,7 +186,7 @@ func (c Config) Validate() error {
 		errs = append(errs, errors.New("registry is missing"))
 	}
 	if c.Courier == nil {
-		errs = append(errs, errors.New("courier is missing"))
+		errs = append(errs, errors.New("the transport (Config.Courier) is missing"))
 	}
 	if c.Skew < 0 || c.SendTimeout < 0 || c.Passivation < 0 || c.Patience < 0 {
 		errs = append(errs, errors.New("the clock skew, send timeout, upgrade timeout and passivation time must not be negative"))

@@ -127,7 +127,7 @@ func (a *activation) deliver(c *call, d *delivery) {
 	if s == nil {
 		return
 	}
-	if err := a.room(); err != nil {
+	if err := a.checkCapacity(); err != nil {
 		c.refuse(err)
 		return
 	}

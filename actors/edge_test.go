@@ -90,7 +90,7 @@ func TestStatesAreApart(t *testing.T) {
 // rowsOf makes a source emit n rows that are not delivered, and returns them.
 func (w *world) rowsOf(from, to entity.Ref, n int) []*recordv1.Row {
 	w.t.Helper()
-	w.courier.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
 		return nil, errors.New("no way")
 	})
 	w.must(from, "rows", &text{Value: strings.Repeat(to.Kind+"/"+to.ID+" ", n)})
@@ -142,7 +142,7 @@ func TestConfirmsCommittedOnly(t *testing.T) {
 		t.Errorf("repeated batch: %v", d.answer)
 	}
 	leadership.fail(nil)
-	w.courier.set(nil)
+	w.transport.set(nil)
 	w.drained(ref("a", "1"), ref("b", "1"), 3)
 }
 
@@ -167,7 +167,7 @@ func TestOutboxBound(t *testing.T) {
 	if answer, err := w.rt.Deliver(t.Context(), &nodev1.DeliverRequest{Rows: []*recordv1.Row{event}}); err != nil || answer.GetApplied() != 1 {
 		t.Errorf("event: %v, %v", answer, err)
 	}
-	w.courier.set(nil)
+	w.transport.set(nil)
 	w.drained(a, b, 3)
 	w.metrics.until(t, func() bool { return w.metrics.get("confirms") == 3 })
 	for i := range 3 {
@@ -183,7 +183,7 @@ func TestAppliedBeyondBatch(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}})
 	a, b := ref("a", "1"), ref("b", "1")
-	w.courier.set(func(_ *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(_ *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 		answer, err := deliver()
 		if err == nil {
 			answer.Applied += 1000
@@ -272,7 +272,7 @@ func TestEpochBoundary(t *testing.T) {
 	w.rowsOf(a, b, 1000)
 	var mu sync.Mutex
 	inFlight, crossed := 0, 0
-	w.courier.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 		rows := req.GetRows()
 		mixed := slices.ContainsFunc(rows, func(r *recordv1.Row) bool { return r.GetEpoch() != rows[0].GetEpoch() })
 		mu.Lock()
@@ -362,7 +362,7 @@ func TestStoreFails(t *testing.T) {
 	}
 }
 
-// A record whose fate is unknown may have been applied: a read behind it does not
+// A record whose outcome is unknown may have been applied: a read behind it does not
 // answer from before it.
 func TestReadBehindUnknown(t *testing.T) {
 	t.Parallel()

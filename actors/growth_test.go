@@ -14,7 +14,7 @@ import (
 	"writ/actors/entity"
 )
 
-// What a command costs from the front door to the store, without network and log, and how
+// What a command costs from the runtime's entry to the store, without network and log, and how
 // that grows. "make bench-compare" fails if the allocations of these benchmarks rise.
 
 // costWorld has the settings of a node.

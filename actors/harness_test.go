@@ -85,7 +85,7 @@ type world struct {
 	stores      []*persistence.Store
 	logs        []*log
 	leaderships []*leadership
-	courier     *courier
+	transport   *transport
 	metrics     *metrics
 }
 
@@ -115,9 +115,9 @@ func newWorld(tb testing.TB, c worldConfig) *world {
 		tb.Fatal(err)
 	}
 	w := &world{t: tb, shards: c.shards, metrics: newMetrics()}
-	w.courier = &courier{world: w}
+	w.transport = &transport{world: w}
 	cfg := actors.Config{
-		Node: "n1", Registry: registry, Map: func() sharding.Map { return sharding.Unsplit(c.shards) }, Courier: w.courier, Metrics: w.metrics,
+		Node: "n1", Registry: registry, Map: func() sharding.Map { return sharding.Unsplit(c.shards) }, Courier: w.transport, Metrics: w.metrics,
 		Retry:  actors.Retry{First: time.Millisecond, Most: 4 * time.Millisecond},
 		Logger: slog.New(slog.DiscardHandler), ConfirmInterval: time.Millisecond,
 	}
@@ -382,8 +382,8 @@ func (m *metrics) until(tb testing.TB, condition func() bool) {
 	}
 }
 
-// courier delivers within the world; a test can come in between, lane by lane.
-type courier struct {
+// transport delivers within the world; a test can come in between, lane by lane.
+type transport struct {
 	world *world
 	mu    sync.Mutex
 	via   func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error)
@@ -391,13 +391,13 @@ type courier struct {
 
 type deliverFunc func() (*nodev1.DeliverResponse, error)
 
-func (c *courier) set(via func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error)) {
+func (c *transport) set(via func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.via = via
 }
 
-func (c *courier) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered answerFunc) error {
+func (c *transport) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered answerFunc) error {
 	to := req.GetLanes()[0].GetRows()[0].GetDestination()
 	req.Shard = c.world.shard(entity.Ref{Tenant: to.GetTenant(), Kind: to.GetKind(), ID: to.GetId()})
 	c.mu.Lock()

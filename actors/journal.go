@@ -44,7 +44,7 @@ func (a *activation) keepJournals(ctx *entity.Context, d *decision) {
 	if err == nil && a.rt.cfg.Format() >= format.Journals {
 		var work bool
 		if d.indexed, work, err = a.journalTurn(ctx).Finish(d.indexed); work {
-			a.tendAfter = a.current.version + 1
+			a.maintainAfter = a.current.version + 1
 		}
 	}
 	if err != nil {
@@ -68,9 +68,9 @@ func (a *activation) checkJournaled(changes []entity.JournalChange) error {
 
 // committedJournals wakes the background work once the store shows it.
 func (a *activation) committedJournals() {
-	if a.tendAfter != 0 {
-		if a.rt.cfg.Journals.Wake(); a.committed.version >= a.tendAfter {
-			a.tendAfter = 0
+	if a.maintainAfter != 0 {
+		if a.rt.cfg.Journals.Wake(); a.committed.version >= a.maintainAfter {
+			a.maintainAfter = 0
 		}
 	}
 }
@@ -122,10 +122,10 @@ func (a *activation) delivered(through uint64, kinds ...string) (bool, error) {
 	return err == nil, a.rt.unreadTable(a.ref, err)
 }
 
-// Tend has an entity of a shard that this node leads do a part of its background work for
+// Maintain has an entity of a shard that this node leads do a part of its background work for
 // journals and read models. It reports whether that has committed anything. An error without an
 // [entity.Reason] says why the entity cannot get on.
-func (r *Runtime) Tend(ctx context.Context, number uint32, ref entity.Ref, work *journalv1.Tend) (bool, error) {
+func (r *Runtime) Maintain(ctx context.Context, number uint32, ref entity.Ref, work *journalv1.Maintenance) (bool, error) {
 	if r.cfg.Journals.Plan(ref.Kind) == nil {
 		return false, entity.Errorf(entity.Invalid, "kind %q has neither a journal nor a projection", ref.Kind)
 	}
@@ -138,22 +138,22 @@ func (r *Runtime) Tend(ctx context.Context, number uint32, ref entity.Ref, work 
 	return result == true, err
 }
 
-// tend answers with whether it has committed, or with the reason why it is stuck.
-func (a *activation) tend(c *call, work *journalv1.Tend) {
+// maintain answers with whether it has committed, or with the reason why it is stuck.
+func (a *activation) maintain(c *call, work *journalv1.Maintenance) {
 	hand := commandEntry(a.ref, string(proto.MessageName(work)), work.GetKind())
 	if n := a.rt.cfg.Hands.Crashes(hand); n >= a.rt.cfg.MaxCrashes {
 		c.answer(errors.New("nodes have crashed while running its projection: it is not run again until an operator allows it (writ crashes forget)"), nil)
 		return
 	}
-	if err := a.room(); err != nil {
+	if err := a.checkCapacity(); err != nil {
 		c.refuse(err)
 		return
 	}
 	var stuck error
 	ctx := entity.NewContext(a.ref, entity.Ref{}, a.rt.cfg.Clock().UTC())
-	d, err := a.run(entity.NewHandler(func(ctx *entity.Context, state proto.Message, work *journalv1.Tend) error {
-		stuck = a.journalTurn(ctx).Tend(state, work)
-		if _, sound := errors.AsType[*journal.StuckError](stuck); stuck != nil && !sound {
+	d, err := a.run(entity.NewHandler(func(ctx *entity.Context, state proto.Message, work *journalv1.Maintenance) error {
+		stuck = a.journalTurn(ctx).Maintain(state, work)
+		if _, isStuck := errors.AsType[*journal.StuckError](stuck); stuck != nil && !isStuck {
 			ctx.Abort(entity.Errorf(entity.NotExecuted, "aborted")) // drops the changes without a log line
 		}
 		return nil

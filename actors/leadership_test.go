@@ -125,7 +125,7 @@ func (l *leadership) fail(commitResult func(*recordv1.Record) (err error, apply 
 // waiting is the number of records and barriers that are held back.
 func (l *leadership) waiting() int { return l.Len() }
 
-// end ends the leadership. What waits gets the given verdict, NOT_EXECUTED if nil.
+// end ends the leadership. What waits gets the given result, NOT_EXECUTED if nil.
 func (l *leadership) end(commitResult error) {
 	if commitResult == nil {
 		commitResult = entity.Errorf(entity.NotExecuted, "leadership was lost")
@@ -134,7 +134,7 @@ func (l *leadership) end(commitResult error) {
 	l.Cancel()
 }
 
-// stop ends the leadership's goroutine; what is proposed later has no verdict.
+// stop ends the leadership's goroutine; what is proposed later has no result.
 func (l *leadership) stop() {
 	l.end(nil)
 	l.once.Do(func() { close(l.quit) })

@@ -113,7 +113,7 @@ func (a *activation) neverSeen(c *call, o *outcome, err error) {
 
 // cancel commits the cancelled key. It changes nothing else.
 func (a *activation) cancel(c *call, o *outcome) {
-	if err := a.room(); err != nil {
+	if err := a.checkCapacity(); err != nil {
 		c.refuse(err)
 		return
 	}

@@ -70,9 +70,9 @@ func (e *entry) unused() bool {
 	return e.state == serving && e.calls.items.Load() == 0 && e.events.items.Load() == 0
 }
 
-// makeRoom is called before each activation, so that memory is bounded between two sweeps
+// evictIfNeeded is called before each activation, so that memory is bounded between two sweeps
 // too. It looks at two candidates, and so catches up after some were not ready to go.
-func (g *shardActor) makeRoom() {
+func (g *shardActor) evictIfNeeded() {
 	for range 2 {
 		from := &g.probation
 		if from.Len() < probationSize {

@@ -84,7 +84,7 @@ func TestBacklogTakesTurns(t *testing.T) {
 			c.Retry = actors.Retry{First: time.Second, Most: time.Second}
 		}})
 		downExcept := func(id string) {
-			w.courier.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+			w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 				if req.GetRows()[0].GetDestination().GetId() != id {
 					return nil, errors.New("down")
 				}
@@ -106,7 +106,7 @@ func TestBacklogTakesTurns(t *testing.T) {
 		if n, _ := w.stored(ref("b", "1")); n != sources {
 			t.Errorf("the destination that is back has %d of %d events", n, sources)
 		}
-		w.courier.set(nil)
+		w.transport.set(nil)
 		<-time.After(time.Minute)
 		if n, _ := w.stored(ref("b", "2")); n != sources || w.live() != 0 {
 			t.Errorf("the other one has %d of %d events, and %d entities are in memory", n, sources, w.live())

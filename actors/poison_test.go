@@ -76,7 +76,7 @@ func newPoisoned(tb testing.TB) *poisoned {
 			c.Retry = actors.Retry{First: 5 * time.Millisecond, Most: 50 * time.Millisecond}
 		},
 	})
-	p.courier.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+	p.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 		kind := req.GetRows()[0].GetDestination().GetKind()
 		if kind == "far" && p.far.Load() {
 			p.tries.Add(1)

@@ -145,7 +145,7 @@ func TestPurgeUnderLateCopies(t *testing.T) {
 				}})
 				random := rand.New(rand.NewPCG(seed, 0))
 				network := &hostileNetwork{w: w, random: rand.New(rand.NewPCG(seed, 1)), events: map[string]int64{}}
-				w.courier.set(network.carry)
+				w.transport.set(network.carry)
 				ledger, sum := ref("ledger", "all"), int64(0)
 				for step := range int64(80) {
 					n := 2*step + int64(min(random.IntN(3), 1))
@@ -193,7 +193,7 @@ func TestPurgeWaitsForTheWindowAndTheEvents(t *testing.T) {
 		if _, rec := w.stored(order); !rec.GetDeleted() {
 			t.Errorf("within the window the record is %v", rec)
 		}
-		w.courier.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
+		w.transport.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
 			return nil, errors.New("down")
 		})
 		w.must(order, "second", &num{Value: 3})
@@ -201,7 +201,7 @@ func TestPurgeWaitsForTheWindowAndTheEvents(t *testing.T) {
 		if _, rec := w.stored(order); rec.GetVersion() != 2 || w.lane(order, ref("ledger", "all")).GetNumbered() != 2 {
 			t.Errorf("while an event waits the record is %v", rec)
 		}
-		w.courier.set(nil)
+		w.transport.set(nil)
 		pause(10 * purgeWindow)
 		if got, _ := w.read(ref("ledger", "all")); got != 4 {
 			t.Errorf("the ledger has %d", got)
@@ -330,7 +330,7 @@ func TestPurgeFencesADeliveryDuringThePass(t *testing.T) {
 				pause(time.Second)
 			}}
 		}})
-		w.courier.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+		w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 			if !up.Load() {
 				return nil, errors.New("down")
 			}
@@ -361,7 +361,7 @@ func TestPurgedLaneBeginsAgainWithSeveralRows(t *testing.T) {
 			return s, nil
 		})
 		w := newWorld(t, worldConfig{kinds: append(purgeKinds(entity.PurgeDeleted()), shops)})
-		w.courier.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+		w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 			if req.GetPurge().GetStep() == recordv1.Purge_REMOVE_MARK {
 				return nil, errors.New("down")
 			}
@@ -374,7 +374,7 @@ func TestPurgedLaneBeginsAgainWithSeveralRows(t *testing.T) {
 		if _, err := w.submit(submitted{ref: shop, key: "second", command: &num{Value: 2}}); err == nil {
 			t.Fatal("a closed lane has taken rows")
 		}
-		w.courier.set(nil)
+		w.transport.set(nil)
 		w.insist(shop, "second", 2)
 		pause(10 * purgeWindow)
 		if got, _ := w.read(ref("ledger", "all")); got != 3 {
@@ -411,7 +411,7 @@ func TestBusySinkAnswersAPurgedEmitter(t *testing.T) {
 	t.Parallel()
 	w := newBuyerWorld(t)
 	buyer, unreachable := ref("buyer", "1"), ref("buyer", "2")
-	w.courier.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 		if protoref.Entity(req.GetRows()[0].GetDestination()) == unreachable {
 			return nil, errors.New("down")
 		}

@@ -47,7 +47,7 @@ func TestChain(t *testing.T) {
 	var mu sync.Mutex
 	lost := map[string]int{}
 	ids := map[string]string{} // lane and lane sequence → event id
-	w.courier.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 		answer, err := deliver()
 		mu.Lock()
 		defer mu.Unlock()
@@ -96,7 +96,7 @@ func TestRows(t *testing.T) {
 	}})
 	var mu sync.Mutex
 	var rows []*recordv1.Row
-	w.courier.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 		mu.Lock()
 		rows = append(rows, req.GetRows()...)
 		mu.Unlock()
@@ -157,7 +157,7 @@ func TestOrder(t *testing.T) {
 func TestGap(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}})
-	w.courier.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
 		return nil, errors.New("no way")
 	})
 	for i := range 5 {
@@ -191,7 +191,7 @@ func TestGap(t *testing.T) {
 	if value, version := w.read(ref("b", "1")); value != 5 || version != 5 {
 		t.Errorf("value %d, version %d", value, version)
 	}
-	w.courier.set(nil)
+	w.transport.set(nil)
 	w.drained(ref("a", "1"), ref("b", "1"), 5)
 }
 
@@ -202,7 +202,7 @@ func TestLostDestination(t *testing.T) {
 	a, b := ref("a", "1"), ref("b", "1")
 	w.must(a, "1", &text{Value: "b/1"})
 	w.drained(a, b, 1)
-	w.courier.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
 		return &nodev1.DeliverResponse{Gap: true}, nil
 	})
 	w.must(a, "2", &text{Value: "b/1"})
@@ -218,7 +218,7 @@ func TestMoreDestinationsThanAreKept(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{}), kind("away", hooks{})}})
 	a := ref("a", "1")
-	w.courier.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 		if req.GetRows()[0].GetDestination().GetKind() == "away" {
 			return nil, errors.New("no way")
 		}
@@ -234,7 +234,7 @@ func TestMoreDestinationsThanAreKept(t *testing.T) {
 			w.drained(a, ref("b", fmt.Sprint(i)), uint64(round+1))
 		}
 	}
-	w.courier.set(nil)
+	w.transport.set(nil)
 	w.drained(a, ref("away", "1"), 1)
 	for i := range destinations {
 		if value, _ := w.stored(ref("b", fmt.Sprint(i))); value != rounds {
@@ -448,7 +448,7 @@ func TestTroubleCountsNoAttempt(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}})
 	var tries atomic.Int64
-	w.courier.set(func(_ *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(_ *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 		if n := tries.Add(1); n <= 20 {
 			return nil, []error{context.DeadlineExceeded, entity.Errorf(entity.Overloaded, "full").Retry(time.Millisecond)}[n%2]
 		}
@@ -485,7 +485,7 @@ func TestRollingUpgrade(t *testing.T) {
 			a, b := ref("a", "1"), ref("b", "1")
 			refused := func(w *world, upgraded func(n int64) bool) *atomic.Int64 {
 				var n atomic.Int64
-				w.courier.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+				w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 					if upgraded(n.Load()) && req.GetRows()[0].GetLaneSequence() == 1 {
 						req.Rows[0].Event = nil // as if the node knew it now
 					}
@@ -544,7 +544,7 @@ func TestConsumerGate(t *testing.T) {
 		a = ref("a", fmt.Sprint(i))
 	}
 	answers := make(chan *nodev1.DeliverResponse, 100)
-	w.courier.set(func(_ *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(_ *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 		answer, err := deliver()
 		answers <- answer
 		return answer, err

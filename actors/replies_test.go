@@ -26,18 +26,18 @@ func deskKinds(options ...entity.KindOption) []entity.Definer {
 	desks := entity.Name[*num]("desk")
 	desk, ask := desks.Kind(options...), entity.NewCommand[*text, *num](desks)
 	ask.Handle(desk, func(c *entity.Context, s *num, cmd *text) (*num, error) {
-		verb, after, _ := strings.Cut(cmd.GetValue(), " ")
+		action, after, _ := strings.Cut(cmd.GetValue(), " ")
 		within, err := time.ParseDuration(after)
 		if err != nil {
 			within = time.Hour
 		}
-		switch verb {
+		switch action {
 		case "all", "all-then-reject":
 			for i, p := range ask.AllPending(c) {
 				p.Reply(&num{Value: int64(i)})
 				p.Reject(entity.NotFound, "SECOND", "only the first completion counts")
 			}
-			if verb != "all" {
+			if action != "all" {
 				return nil, c.Reject(entity.OutOfRange, "NO", "nothing of this commits")
 			}
 			return s, nil
@@ -58,7 +58,7 @@ func deskKinds(options ...entity.KindOption) []entity.Definer {
 		case "delete-and-wait":
 			c.Delete()
 		}
-		if s.Value++; verb == "fallback" {
+		if s.Value++; action == "fallback" {
 			return s, c.ReplyLater(within)
 		}
 		return nil, c.ReplyLater(within)
@@ -303,7 +303,7 @@ func TestReplyToAKeyThatIsUsedAgain(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{kinds: deskKinds(entity.Window(time.Hour)), change: func(c *actors.Config) { c.Tick = time.Millisecond }})
 	var open atomic.Bool
-	w.courier.set(func(_ *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(_ *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 		if !open.Load() {
 			return nil, entity.Errorf(entity.NotExecuted, "held")
 		}

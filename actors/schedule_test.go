@@ -25,7 +25,7 @@ func (w *world) deploy(down time.Duration, k entity.Definer) {
 	}
 	<-time.After(down)
 	if w.rt, err = actors.New(actors.Config{
-		Node: "n1", Registry: registry, Map: func() sharding.Map { return sharding.Unsplit(w.shards) }, Courier: w.courier, Logger: slog.New(slog.DiscardHandler),
+		Node: "n1", Registry: registry, Map: func() sharding.Map { return sharding.Unsplit(w.shards) }, Courier: w.transport, Logger: slog.New(slog.DiscardHandler),
 	}); err != nil {
 		w.t.Fatal(err)
 	}
@@ -52,7 +52,7 @@ func TestScheduleFollowsTheProgram(t *testing.T) {
 			{"another command, one time owed", "delete", 10, 10, 3, 10, "delete@33 delete@43"},
 			{"other times", "b", 0, 4, 0, 9, "b@48 b@52"},
 			{"parked", "panic", 0, 4, 0, 7, ""},
-			{"mended", "b", 0, 4, 0, 4, "b@56 b@04"},
+			{"fixed", "b", 0, 4, 0, 4, "b@56 b@04"},
 			{"removed", "", 0, 0, 0, 10, ""},
 		} {
 			k := kind("counter", hooks{command: func(c *entity.Context, _ *num, what string) error {

@@ -292,7 +292,7 @@ func (g *shardActor) admit(c actor.Context, call *call) *entry {
 // activate starts the activation of an entity.
 func (g *shardActor) activate(c actor.Context, ref entity.Ref, starting bool) (*entry, error) {
 	e := &entry{ref: ref, starting: starting, resumed: starting}
-	g.makeRoom()
+	g.evictIfNeeded()
 	pid, err := g.rt.spawn(c, newActivation(g.rt, g.shard, g.leadership, e))
 	if err != nil {
 		return nil, fmt.Errorf("spawn: %w", err)

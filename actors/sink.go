@@ -71,7 +71,7 @@ func (a *activation) sendOut(c *call, d *delivery) {
 		return
 	}
 	ledger, err := a.ledger()
-	if err = cmp.Or(err, a.room()); err != nil {
+	if err = cmp.Or(err, a.checkCapacity()); err != nil {
 		c.refuse(err)
 		return
 	}

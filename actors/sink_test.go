@@ -24,7 +24,7 @@ func TestSinkChargesOnce(t *testing.T) {
 	const events = 20
 	w := newSinkWorld(t, keyedSink, func(n int, _ http.ResponseWriter, _ *http.Request) int { return (n + 1) % 2 * http.StatusCreated })
 	var deliveries atomic.Int64
-	w.courier.set(func(_ *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(_ *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 		answer, err := deliver()
 		if deliveries.Add(1)%2 == 0 {
 			return nil, errors.New("lost")
@@ -251,15 +251,15 @@ func TestSinkSubscribes(t *testing.T) {
 	t.Parallel()
 	w := newSinkWorld(t, `{"webhook": {"url": "URL"},
 		"subscribe": {"asker": ["google.protobuf.Int64Value"], "delayer": ["*"], "teller": ["writ.sink.v1.Request"]}}`, statuses())
-	stranger, delayer := entity.Ref{Tenant: "other", Kind: "asker", ID: "1"}, ref("delayer", "1")
-	for _, from := range []entity.Ref{teller, stranger, delayer} {
+	foreign, delayer := entity.Ref{Tenant: "other", Kind: "asker", ID: "1"}, ref("delayer", "1")
+	for _, from := range []entity.Ref{teller, foreign, delayer} {
 		w.must(from, "k", &text{Value: "teller/2"})
 	}
 	w.must(asker, "k", &text{Value: "teller/2 out/1 teller/3"})
 	w.drained(asker, outlet, 3)
 	w.drained(delayer, outlet, 1)
 	w.wantRequests(4, 4)
-	if w.lane(teller, outlet) != nil || w.lane(stranger, entity.Ref{Tenant: "other", Kind: "out", ID: "1"}) != nil {
+	if w.lane(teller, outlet) != nil || w.lane(foreign, entity.Ref{Tenant: "other", Kind: "out", ID: "1"}) != nil {
 		t.Error("an event of another type or tenant was copied")
 	}
 	if n := w.lane(outlet, asker).GetNumbered(); n != 1 {

@@ -213,9 +213,9 @@ func (w *sinkWorld) replay(from entity.Ref) {
 }
 
 // settle gives a verdict on the first request.
-func (w *sinkWorld) settle(attempts uint32, commitResult sinkv1.Call_State) error {
+func (w *sinkWorld) settle(attempts uint32, verdict sinkv1.Call_State) error {
 	return w.rt.SettleCall(w.t.Context(), 0, &nodev1.SettleCallRequest{
-		Entity: &recordv1.Ref{Tenant: "t", Kind: "out", Id: "1"}, EventId: w.requests()[0], Attempts: attempts, Verdict: commitResult,
+		Entity: &recordv1.Ref{Tenant: "t", Kind: "out", Id: "1"}, EventId: w.requests()[0], Attempts: attempts, Verdict: verdict,
 	})
 }
 

@@ -88,7 +88,7 @@ func (w *skipped) deliver(rows ...*recordv1.Row) *nodev1.DeliverResponse {
 // lives on and nothing is called back.
 func (w *skipped) onTheWay(command string) (begun, proceed chan struct{}) {
 	begun, proceed = make(chan struct{}, 8), make(chan struct{})
-	w.courier.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 		if req.GetRows()[0].GetEvent() != nil {
 			begun <- struct{}{}
 			<-proceed
@@ -172,14 +172,14 @@ func TestSkipWithoutItsDestination(t *testing.T) {
 	w := newSkipped(t)
 	_, proceed := w.onTheWay("x/1 x/2")
 	w.pause()
-	w.courier.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
 		return nil, errors.New("no way")
 	})
 	wantReason(t, w.skip(), entity.OutcomeUnknown)
 	if lane, mark := w.lane(w.a, w.x), w.mark(); lane.GetSkipped() != 0 || mark != nil {
 		t.Errorf("lane %v, mark %v", lane, mark)
 	}
-	w.courier.set(nil)
+	w.transport.set(nil)
 	w.must(w.skip())
 	close(proceed)
 	w.resumed(1)

@@ -59,7 +59,7 @@ func TestLateLeadership(t *testing.T) {
 	w.must(e, "2", &num{Value: 1})
 }
 
-// What is in flight when the leadership ends gets its verdict; the next term begins
+// What is in flight when the leadership ends gets its result; the next term begins
 // with what is stored, whatever was in memory.
 func TestLeadershipLostInFlight(t *testing.T) {
 	t.Parallel()
@@ -153,7 +153,7 @@ func TestTakeover(t *testing.T) {
 	t.Parallel()
 	const sources = 300
 	w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}})
-	w.courier.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
 		return nil, errors.New("no way")
 	})
 	var wg sync.WaitGroup
@@ -163,7 +163,7 @@ func TestTakeover(t *testing.T) {
 	}
 	wg.Wait()
 	w.leaderships[0].end(nil)
-	w.courier.set(nil)
+	w.transport.set(nil)
 	before := w.metrics.get("activations")
 	w.lead(0)
 	w.metrics.until(t, func() bool {
@@ -217,14 +217,14 @@ func TestTakeoverStartsFewAtOnce(t *testing.T) {
 			return slow
 		},
 	})
-	w.courier.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
 		return nil, errors.New("no way")
 	})
 	for i := range sources {
 		w.must(ref("a", fmt.Sprint(i)), "k", &text{Value: "b/1"})
 	}
 	w.leaderships[0].end(nil)
-	w.courier.set(nil)
+	w.transport.set(nil)
 	slow.slow.Store(true)
 	w.lead(0)
 	w.metrics.until(t, func() bool { return slow.now.Load() >= atOnce })
@@ -251,7 +251,7 @@ func TestLateAnswers(t *testing.T) {
 	begun, free := make(chan struct{}), make(chan struct{})
 	var first atomic.Bool
 	first.Store(true)
-	w.courier.set(func(_ *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(_ *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 		if first.Swap(false) {
 			close(begun)
 			<-free
@@ -354,7 +354,7 @@ func TestBusyOnesTakeNoPlace(t *testing.T) {
 		kinds:  []entity.Definer{emitter("a"), kind("b", hooks{})},
 		change: func(c *actors.Config) { c.Limits, c.Passivation = limits, 80*time.Hour }, // a tick is a second
 	})
-	w.courier.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
 		return nil, errors.New("no way")
 	})
 	for i := range busy {
@@ -370,7 +370,7 @@ func TestBusyOnesTakeNoPlace(t *testing.T) {
 			t.Fatalf("%d entities live, want %d that are busy and %d others", live, busy, idle)
 		}
 	}
-	w.courier.set(nil)
+	w.transport.set(nil)
 }
 
 // Work in the mailbox is activity, and rows in the outbox are too.
@@ -389,7 +389,7 @@ func TestBusyIsNotIdle(t *testing.T) {
 		change: func(c *actors.Config) { c.Passivation = time.Millisecond },
 	})
 	slow, idle, sends := ref("counter", "slow"), ref("counter", "idle"), ref("counter", "sends")
-	w.courier.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
+	w.transport.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
 		return nil, errors.New("no way")
 	})
 	w.must(sends, "k", &text{})
@@ -408,7 +408,7 @@ func TestBusyIsNotIdle(t *testing.T) {
 			t.Error(r.err)
 		}
 	}
-	w.courier.set(nil)
+	w.transport.set(nil)
 	w.drained(sends, ref("counter", "c"), 1)
 }
 

@@ -335,7 +335,7 @@ func (a *activation) fire(c *call, f *firing) {
 		c.refuse(entity.Errorf(entity.NotExecuted, "the timer is not due yet"))
 		return
 	}
-	if err := a.room(); err != nil {
+	if err := a.checkCapacity(); err != nil {
 		c.refuse(err)
 		return
 	}

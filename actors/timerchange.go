@@ -89,5 +89,5 @@ func (a *activation) checkTimerChange(req *nodev1.ChangeTimerRequest, timer *rec
 	case action == nodev1.ChangeTimerRequest_RETRY && timer.GetNext() >= timer.GetDue() && timer.GetAttempts() == 0 && timer.GetDue() > a.rt.cfg.Clock().UnixNano():
 		return entity.Errorf(entity.Invalid, `timer %q is not due yet, so there is nothing to retry: "writ timers fire" runs it early`, name)
 	}
-	return a.room()
+	return a.checkCapacity()
 }

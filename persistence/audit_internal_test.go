@@ -16,8 +16,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// soundStore has something of everything and no contradictions.
-func soundStore(tb testing.TB) *Store {
+// validStore has something of everything and no contradictions.
+func validStore(tb testing.TB) *Store {
 	tb.Helper()
 	s, err := Create(Config{
 		Path: filepath.Join(tb.TempDir(), "shard"), ClusterID: "c", Epoch: 1, Generation: 1,
@@ -101,7 +101,7 @@ func TestAuditFinds(t *testing.T) {
 	for _, flushed := range []bool{false, true} {
 		for _, tt := range tests {
 			t.Run(fmt.Sprintf("%s/flushed=%t", tt.name, flushed), func(t *testing.T) {
-				s := soundStore(t)
+				s := validStore(t)
 				if flushed {
 					if err := s.WaitFlushed(t.Context(), 1); err != nil {
 						t.Fatal(err)
@@ -126,7 +126,7 @@ func TestAuditFinds(t *testing.T) {
 
 func TestAuditNamesAHundredFindings(t *testing.T) {
 	t.Parallel()
-	s := soundStore(t)
+	s := validStore(t)
 	for i := range uint64(300) {
 		s.active.set(outboxBucket, string(appendNumber([]byte("\x00stray"), i)), &item{value: []byte{}})
 	}
@@ -139,7 +139,7 @@ func TestAuditNamesAHundredFindings(t *testing.T) {
 // FuzzFile: whatever stands in a file, reading it ends, with content or an
 // error, and never panics.
 func FuzzFile(f *testing.F) {
-	s := soundStore(f)
+	s := validStore(f)
 	if err := s.Close(); err != nil {
 		f.Fatal(err)
 	}

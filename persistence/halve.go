@@ -127,7 +127,7 @@ func (h *Halving) Finish(children [2]Child) error {
 // finishHalves runs in the flusher. It does not flush the store itself: the children would wait
 // for that, and need nothing of it.
 func (s *Store) finishHalves(c *compaction, children [2]Child) error {
-	var shared *estate
+	var shared *unowned
 	last := &batch{generations: map[uint64]*recordv1.Generation{}}
 	s.mu.Lock()
 	last.level, last.head = s.active.snapshot(), proto.CloneOf(s.meta)
@@ -138,7 +138,7 @@ func (s *Store) finishHalves(c *compaction, children [2]Child) error {
 	err := guard(s.cfg.Path, func() error {
 		v := &view{active: last.level, file: s.file}
 		defer v.close()
-		shared = v.estate()
+		shared = v.unowned()
 		return nil
 	})
 	if err == nil {
@@ -152,9 +152,9 @@ func (s *Store) finishHalves(c *compaction, children [2]Child) error {
 	if err != nil {
 		return err
 	}
-	heirs := shared.divide(last.head, c.targets)
+	portions := shared.divide(last.head, c.targets)
 	return c.inBoth(func(i int, t *target) error {
-		if err := t.finish(last, heirs[i], children[i]); err != nil {
+		if err := t.finish(last, portions[i], children[i]); err != nil {
 			return err
 		}
 		return t.guard(t.file.close)
@@ -168,7 +168,7 @@ func (c *compaction) setSync(on bool) {
 }
 
 // finish gives a half its share of what belongs to the whole shard, and its own head.
-func (t *target) finish(parent *batch, share heir, child Child) error {
+func (t *target) finish(parent *batch, share portion, child Child) error {
 	head := packedHead(parent.head)
 	if head.Seal != nil {
 		head.Index, head.Term = head.Seal.Index, head.Seal.Term

@@ -47,7 +47,7 @@ func create(tb testing.TB, cfg persistence.Config) *persistence.Store {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	tend(tb, s)
+	maintain(tb, s)
 	return s
 }
 
@@ -58,11 +58,11 @@ func open(tb testing.TB, cfg persistence.Config) *persistence.Store {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	tend(tb, s)
+	maintain(tb, s)
 	return s
 }
 
-func tend(tb testing.TB, s *persistence.Store) {
+func maintain(tb testing.TB, s *persistence.Store) {
 	tb.Helper()
 	tb.Cleanup(func() {
 		if a, err := s.Audit(context.WithoutCancel(tb.Context())); err == nil { // not closed yet

@@ -62,7 +62,7 @@ func (o Orphan) Rehome(clusterID string, epoch, generation uint64, configuration
 }
 
 // RaiseLane has a source count as sent and confirmed what its destination has applied.
-// Else its next events would bear numbers that are used up.
+// Else its next events would have numbers that are used up.
 func (o Orphan) RaiseLane(name LaneName, applied uint64) error {
 	return o.edit(func() error {
 		key := laneKey(name.Source, name.Destination)

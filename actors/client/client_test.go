@@ -121,7 +121,7 @@ func TestTimeEnds(t *testing.T) {
 	for reason, unknown := range map[entity.Reason]bool{entity.NotExecuted: false, entity.OutcomeUnknown: true} {
 		ctx, cancel := context.WithCancel(t.Context())
 		node := &fakeNode{reply: func(context.Context, *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
-			cancel() // the caller loses patience after the first answer
+			cancel() // the caller gives up after the first answer
 			return nil, answer(reason)
 		}}
 		address, _ := serve(t, node)
@@ -365,7 +365,7 @@ func TestQueries(t *testing.T) {
 	if out.State != client.Cancelled {
 		t.Errorf("cancel: %+v", out)
 	}
-	// A read changes nothing: its fate is never unknown. A cancel's can be.
+	// A read changes nothing: its outcome is never unknown. A cancel's can be.
 	for i := range 2 {
 		node.mu.Lock()
 		node.script = []error{answer(entity.OutcomeUnknown), answer(entity.Invalid)}

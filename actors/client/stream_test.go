@@ -102,9 +102,9 @@ func TestStreamBreaks(t *testing.T) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}}
-	heir := &fakeNode{}
+	successor := &fakeNode{}
 	addressA, stopA := serve(t, dying)
-	addressB, _ := serve(t, heir)
+	addressB, _ := serve(t, successor)
 	s := connect(t, nil, addressA, addressB).Stream(t.Context(), commands)
 	r := newResults()
 	go func() {

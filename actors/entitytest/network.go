@@ -124,7 +124,7 @@ func (n *node) deduplicates(req *writv1.SubmitRequest) bool {
 	return h != nil && !h.AtLeastOnce
 }
 
-// DeliverBatch implements actors.Courier: each lane travels by itself.
+// DeliverBatch implements actors.Transport: each lane travels by itself.
 func (n *network) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(int, *nodev1.DeliverResponse, error)) error {
 	// What an ended term has sent is lost: the next one sends it under the same name.
 	ctx, cancel := context.WithCancel(ctx)

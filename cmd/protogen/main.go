@@ -5,7 +5,7 @@
 //
 // A file's Go package is its directory, so it needs no option go_package. It may import other
 // files by their paths below the directory, Google's well-known types, writ/sink/v1/sink.proto
-// and writ/account/v1/account.proto. Nothing is written unless all files are sound.
+// and writ/account/v1/account.proto. Nothing is written unless all files are valid.
 package main
 
 import (
@@ -36,7 +36,7 @@ import (
 
 func main() {
 	if len(os.Args) != 2 || strings.HasPrefix(os.Args[1], "-") {
-		fmt.Fprintln(os.Stderr, "usage: protogen FOLDER")
+		fmt.Fprintln(os.Stderr, "usage: protogen DIRECTORY")
 		os.Exit(2)
 	}
 	if err := run(os.Args[1]); err != nil {

@@ -12,7 +12,7 @@
 # If sinks or sources need credentials, put them into a secret named writ-secrets, one file each.
 # The certificate needs the names writ-node, writ and *.writ-nodes, and any other that clients
 # use. In tokens.json the backup's token has {"name": "backup", "tenant": "default", "may": ["backup"]}.
-# bucket.env sets WRIT_BACKUPS=s3://BUCKET/FOLDER and the AWS_ variables of "writ backup create --help".
+# bucket.env sets WRIT_BACKUPS=s3://BUCKET/PREFIX and the AWS_ variables of "writ backup create --help".
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [nodes.yaml, network.yaml, backup.yaml]

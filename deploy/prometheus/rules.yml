@@ -239,7 +239,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} listens beyond loopback without tokens or without TLS
       - alert: WritCallersRefused
-        # Not for a few: people mistype, and strangers try any open port.
+        # Not for a few: people mistype, and scanners try any open port.
         expr: sum by (job, reason) (increase(writ_auth_refusals_total[10m])) > 20
         labels: {severity: ticket}
         annotations:
@@ -277,7 +277,7 @@ groups:
         annotations:
           summary: Records of source {{ $labels.source }} were unreadable or rejected
       - alert: WritWebhooksRefused
-        # Not for a single one: senders retry, and strangers try any open port.
+        # Not for a single one: senders retry, and scanners try any open port.
         expr: sum by (source, outcome) (increase(writ_source_webhooks_total{outcome=~"unsigned|failed"}[1h])) > 3
         labels: {severity: ticket}
         annotations:

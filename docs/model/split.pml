@@ -156,7 +156,7 @@ inline cast(n, c) {
 	fi
 }
 
-inline bear(n) {
+inline createChildren(n) {
 #ifdef NO_CATCH_UP
 	file[n] = halved(content[half[n]]);
 #else
@@ -175,10 +175,10 @@ end:	do
 	:: d_step {
 		sealed(n) && ready(n) ->
 		if
-		:: !exists[n] -> bear(n)
+		:: !exists[n] -> createChildren(n)
 		:: else ->
 #ifdef OVER_FILE
-			bear(n);
+			createChildren(n);
 #endif
 #ifdef OVER_VOTE
 			vote[n] = 0;

@@ -6,7 +6,7 @@
  * says what is checked and what is left out.
  *
  * Raft is taken as given: one durable state per shard, which records reach one
- * by one. What is not given is who proposes: a node goes on with its lease after
+ * by one. What is not given is who proposes: a node goes on with its leadership after
  * it has lost the leadership, until it hears of it, and may then even lead again
  * in a later term. The network keeps every row that was ever sent and may deliver
  * it at any time, any number of times, in any order.
@@ -64,7 +64,7 @@ byte raftLeader, raftTerm = 1, elections;
 byte losses; /* proposals, decisions and activations lost so far */
 
 /* What the two nodes have in memory. */
-byte lease[2]; /* the lease's term, 0: none */
+byte leadership[2]; /* the leadership's term, 0: none */
 byte memVersion[2], memState[2], memKeys[2], memNumbered[2]; /* ahead of what is committed */
 byte committed[2]; /* version that reads answer from */
 byte wanted[2];    /* version that the read in progress must not miss */
@@ -100,7 +100,7 @@ inline load(i) {
 #else
 #define fresh(i, k) (!has(memKeys[i], k) && !has(keys, k))
 #endif
-#define works(i) (lease[i] > 0 && !broken[i] && nfull(queue[i]))
+#define works(i) (leadership[i] > 0 && !broken[i] && nfull(queue[i]))
 
 inline decide(i, k) {
 	d_step {
@@ -109,8 +109,8 @@ inline decide(i, k) {
 		if
 		:: k < 2 && memNumbered[i] < ROWS ->
 			memNumbered[i]++;
-			queue[i]!lease[i], memVersion[i], k, memState[i], memNumbered[i]
-		:: else -> queue[i]!lease[i], memVersion[i], k, memState[i], 0
+			queue[i]!leadership[i], memVersion[i], k, memState[i], memNumbered[i]
+		:: else -> queue[i]!leadership[i], memVersion[i], k, memState[i], 0
 		fi;
 		memVersion[i]++
 	}
@@ -136,7 +136,7 @@ inline decide(i, k) {
 
 inline apply(i, t, b, k, s, r) {
 	if
-	:: !termFits(t) -> broken[i] = true; lease[i] = 0
+	:: !termFits(t) -> broken[i] = true; leadership[i] = 0
 	:: else ->
 		if
 		:: k == READ ->
@@ -192,25 +192,25 @@ proctype node(byte i) {
 end:	do
 	/* Elections. A lost leadership is noticed later, or not before the next one. */
 	:: atomic { elections < ELECTIONS -> elections++; raftTerm++; raftLeader = i }
-	:: atomic { lease[i] > 0 && (raftLeader != i || lease[i] != raftTerm) -> lease[i] = 0 }
-	:: atomic { raftLeader == i && lease[i] == 0 && empty(queue[i]) -> lease[i] = raftTerm; load(i) }
+	:: atomic { leadership[i] > 0 && (raftLeader != i || leadership[i] != raftTerm) -> leadership[i] = 0 }
+	:: atomic { raftLeader == i && leadership[i] == 0 && empty(queue[i]) -> leadership[i] = raftTerm; load(i) }
 	/* A record failed: when nothing is in flight any more the entity is read anew. */
-	:: atomic { lease[i] > 0 && broken[i] && empty(queue[i]) -> load(i) }
+	:: atomic { leadership[i] > 0 && broken[i] && empty(queue[i]) -> load(i) }
 
 	:: atomic { works(i) && fresh(i, 0) -> decide(i, 0) }
 	:: atomic { works(i) && fresh(i, 1) -> decide(i, 1) }
 	:: atomic { works(i) && fresh(i, 2) -> decide(i, 2) }
 
-	:: atomic { lease[i] > 0 && sendable(1) && !sent[id(rowHist[1], 1)] -> sent[id(rowHist[1], 1)] = true }
-	:: atomic { lease[i] > 0 && sendable(2) && !sent[id(rowHist[2], 2)] -> sent[id(rowHist[2], 2)] = true }
-	:: atomic { works(i) && !marking[i] && markable(1) -> marking[i] = true; queue[i]!lease[i], 0, CONFIRM, 0, 1 }
-	:: atomic { works(i) && !marking[i] && markable(2) -> marking[i] = true; queue[i]!lease[i], 0, CONFIRM, 0, 2 }
+	:: atomic { leadership[i] > 0 && sendable(1) && !sent[id(rowHist[1], 1)] -> sent[id(rowHist[1], 1)] = true }
+	:: atomic { leadership[i] > 0 && sendable(2) && !sent[id(rowHist[2], 2)] -> sent[id(rowHist[2], 2)] = true }
+	:: atomic { works(i) && !marking[i] && markable(1) -> marking[i] = true; queue[i]!leadership[i], 0, CONFIRM, 0, 1 }
+	:: atomic { works(i) && !marking[i] && markable(2) -> marking[i] = true; queue[i]!leadership[i], 0, CONFIRM, 0, 2 }
 
-	:: atomic { reads < READS && works(i) -> reads++; wanted[i] = version; queue[i]!lease[i], 0, READ, 0, 0 }
+	:: atomic { reads < READS && works(i) -> reads++; wanted[i] = version; queue[i]!leadership[i], 0, READ, 0, 0 }
 
 	/* What is proposed reaches the log in the term of whoever leads then. */
 	:: atomic { raftLeader == i && nempty(queue[i]) -> queue[i]?t, b, k, s, r; d_step { apply(i, t, b, k, s, r); t = 0; b = 0; k = 0; s = 0; r = 0 } }
-	:: atomic { raftLeader != i && nempty(queue[i]) -> queue[i]?t, b, k, s, r; broken[i] = true; lease[i] = 0; t = 0; b = 0; k = 0; s = 0; r = 0 }
+	:: atomic { raftLeader != i && nempty(queue[i]) -> queue[i]?t, b, k, s, r; broken[i] = true; leadership[i] = 0; t = 0; b = 0; k = 0; s = 0; r = 0 }
 	:: atomic { losses < LOSSES && nempty(queue[i]) -> queue[i]?t, b, k, s, r; losses++; broken[i] = true; t = 0; b = 0; k = 0; s = 0; r = 0 }
 	od
 }
@@ -274,7 +274,7 @@ proctype operator() {
 		raftTerm++;
 		do :: queue[0]?_, _, _, _, _ :: empty(queue[0]) -> break od;
 		do :: queue[1]?_, _, _, _, _ :: empty(queue[1]) -> break od;
-		lease[0] = 0; lease[1] = 0;
+		leadership[0] = 0; leadership[1] = 0;
 		bVersion = 0; bState = 0; bKeys = 0; bNumbered = 0; bConfirmed = 0
 	}
 }

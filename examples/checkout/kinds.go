@@ -21,8 +21,8 @@ func placing() entity.Command[*checkoutv1.Order, *checkoutv1.Place, *checkoutv1.
 	return entity.NewCommand[*checkoutv1.Place, *checkoutv1.Order](ordersKind)
 }
 
-// patience is how long a customer waits for the result of the charge.
-const patience = 20 * time.Second
+// replyTimeout is how long a customer waits for the result of the charge.
+const replyTimeout = 20 * time.Second
 
 // kinds are all of the shop's own code. It has no retry and no idempotency key: payments,
 // books, topic and mail are sinks, which sinks.json defines.
@@ -50,7 +50,7 @@ func place(c *entity.Context, o *checkoutv1.Order, cmd *checkoutv1.Place) (*chec
 	o.Status, o.Item, o.AmountMinor, o.Email = checkoutv1.Order_CHARGING, cmd.GetItem(), cmd.GetAmountMinor(), cmd.GetEmail()
 	callProcessor(c, o, "/charges", url.Values{"card": {cmd.GetCard()}})
 	// If the processor takes too long, the customer gets the order as it is now, and the charge goes on.
-	return o, c.ReplyLater(patience)
+	return o, c.ReplyLater(replyTimeout)
 }
 
 // reply answers the customer who still waits. A webhook does not follow from the command, so

@@ -15,7 +15,7 @@ import (
 	"writ/internal/backup/objectstore"
 )
 
-func TestPatienceBeginsAnewAfterWork(t *testing.T) {
+func TestTimeoutRestartsAfterWork(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		for _, tt := range []struct {

@@ -93,7 +93,7 @@ func Open(dir, node string, now time.Time, meta Meta, log *slog.Logger) (*Journa
 	// In real blocks: a write into a hole of the map would end the process once the
 	// disk is full.
 	if err := system.Allocate(f, journalSlots*slotSize); err != nil {
-		return nil, fmt.Errorf("make room for the crash marker: %w", err)
+		return nil, fmt.Errorf("allocate the crash marker: %w", err)
 	}
 	if h.data, err = system.Map(f, journalSlots*slotSize); err != nil {
 		return nil, fmt.Errorf("the file system of %s cannot map files into memory: put the data directory on a local disk or volume: %w", dir, err)

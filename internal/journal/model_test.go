@@ -76,7 +76,7 @@ func TestFeedsUnderChangingLeaders(t *testing.T) {
 	d.feed(2, 1, 2) // the new binary lacks revision 1
 	d.feed(1, 1, 3) // and this one must not overtake it
 	d.want(1, "1", 2)
-	d.turn(1, func(t *journal.Turn) error { return t.Tend(d.state, &journalv1.Tend{Revision: 1}) })
+	d.turn(1, func(t *journal.Turn) error { return t.Maintain(d.state, &journalv1.Maintenance{Revision: 1}) })
 	d.want(1, "1-3", 0)
 
 	d.feed(2, 2, 1)

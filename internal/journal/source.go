@@ -240,9 +240,9 @@ func (t *Turn) trim(j *journalv1.Journal, most int) error {
 	return nil
 }
 
-// tendSource sends one batch to a revision, once the batch before it has arrived. Without a
+// maintainSource sends one batch to a revision, once the batch before it has arrived. Without a
 // revision, it applies the retention.
-func (t *Turn) tendSource(work *journalv1.Tend) error {
+func (t *Turn) maintainSource(work *journalv1.Maintenance) error {
 	var stuck error
 	for _, j := range t.header.GetJournals() {
 		t.retire(j)

@@ -82,9 +82,9 @@ func (t *Turn) Finish(indexed []byte) (_ []byte, work bool, err error) {
 	return t.Plan.Indexed(indexed, t.header), t.Plan.hasWork(t.header, t.Context.Time()), t.save()
 }
 
-// Tend does a part of the entity's background work. If the error is a [*StuckError] and the
-// context has changes, they are sound and should be committed.
-func (t *Turn) Tend(state proto.Message, work *journalv1.Tend) (err error) {
+// Maintain does a part of the entity's background work. If the error is a [*StuckError] and the
+// context has changes, they are valid and should be committed.
+func (t *Turn) Maintain(state proto.Message, work *journalv1.Maintenance) (err error) {
 	defer func() {
 		if p := recover(); p != nil { // it is tried every few seconds, so the log gets no stack
 			err = fmt.Errorf("the fold panicked: %v", p)
@@ -96,7 +96,7 @@ func (t *Turn) Tend(state proto.Message, work *journalv1.Tend) (err error) {
 	if t.Plan.IsModel() {
 		return t.tendModel(state, work.GetRevision())
 	}
-	return t.tendSource(work)
+	return t.maintainSource(work)
 }
 
 // StuckError is an entry that this binary cannot route or fold. The entries after it wait.

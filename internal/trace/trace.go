@@ -9,13 +9,13 @@ type Step string
 const (
 	// Submit: a gateway takes a client's command and answers it.
 	Submit Step = "writ.submit"
-	// Commit: an entity decides a command, and the record has its verdict.
+	// Commit: an entity decides a command, and the record has its result.
 	Commit Step = "writ.commit"
 	// Send: a relay sends a row and gets an answer. One for each attempt.
 	Send Step = "writ.send"
-	// Apply: an entity handles an event, and the record has its verdict.
+	// Apply: an entity handles an event, and the record has its result.
 	Apply Step = "writ.apply"
-	// Fire: a timer fires, and the record has its verdict.
+	// Fire: a timer fires, and the record has its result.
 	Fire Step = "writ.fire"
 )
 

@@ -112,9 +112,9 @@ func (c *Core) Campaign() {
 	}
 }
 
-// Urge is Campaign for a new group whose other members may not exist yet, and so miss requests.
+// CampaignIfNew is Campaign for a new group whose other members may not exist yet, and so miss requests.
 // It can be repeated at any pace: it does nothing once an election is under way or decided.
-func (c *Core) Urge() {
+func (c *Core) CampaignIfNew() {
 	if c.status.Leader.Node == "" && c.vote.For.Node == "" {
 		c.Campaign()
 	}

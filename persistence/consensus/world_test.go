@@ -37,7 +37,7 @@ type world struct {
 	terms   map[uint64]uint64 // of committed entries, by index
 	members Configuration     // the last that was applied anywhere
 	leaders map[uint64]*Core  // by term: a restart makes another Core
-	fates   map[string]string // by command
+	results map[string]string // by command
 }
 
 type event struct {
@@ -77,7 +77,7 @@ type call struct {
 func newWorld(seed uint64, tally map[string]int) *world {
 	w := &world{
 		dice: rand.New(rand.NewPCG(seed, 1)), cut: map[[2]string]bool{}, tally: tally,
-		history: []uint64{0}, terms: map[uint64]uint64{}, leaders: map[uint64]*Core{}, fates: map[string]string{},
+		history: []uint64{0}, terms: map[uint64]uint64{}, leaders: map[uint64]*Core{}, results: map[string]string{},
 	}
 	w.rough = 4 << w.dice.IntN(5)
 	for i := range 5 {
@@ -270,10 +270,10 @@ func (n *node) answered(token any) *call {
 	return c
 }
 
-func (w *world) decide(command, fate string) {
-	require(w.fates[command] == "", "%s is %s and then %s", command, w.fates[command], fate)
-	w.fates[command] = fate
-	w.tally["commands "+fate]++
+func (w *world) decide(command, result string) {
+	require(w.results[command] == "", "%s is %s and then %s", command, w.results[command], result)
+	w.results[command] = result
+	w.tally["commands "+result]++
 }
 
 // apply does as a shard file does: only a command moves its index.
@@ -411,7 +411,7 @@ func live(t *testing.T, seed uint64, tally map[string]int) (trace uint64) {
 	w.run(50 * tick)
 	last := w.leader(50).propose()
 	w.run(10 * tick)
-	require(w.fates[last] == "applied", "nothing is committed in a calm world")
+	require(w.results[last] == "applied", "nothing is committed in a calm world")
 	for _, n := range w.nodes {
 		s := n.core.Status()
 		require(len(n.waiting) == 0, "%v leaves requests unanswered", n.self)

@@ -159,7 +159,7 @@ func TestBarriersRideWithRecords(t *testing.T) {
 		close(f.done)
 		b.want(t, "b0", "b1", "1 NOT_EXECUTED", "b2", "2", "b3")
 		if b.leadership.ctx.Err() != nil {
-			t.Error("a refused version has ended the lease")
+			t.Error("a refused version has ended the leadership")
 		}
 	})
 }
@@ -187,7 +187,7 @@ func TestFailedEntriesAndLeadership(t *testing.T) {
 				(<-b.proposed).fail(test.err)
 				b.want(t, "1 "+test.want)
 				if ended := b.leadership.ctx.Err() != nil; ended != test.ends {
-					t.Errorf("lease ended: %t, want %t", ended, test.ends)
+					t.Errorf("leadership ended: %t, want %t", ended, test.ends)
 				}
 				b.propose("2")
 				synctest.Wait()
@@ -234,7 +234,7 @@ func TestRefusedTermEndsLeadership(t *testing.T) {
 		close(f.done)
 		b.want(t, "1 NOT_EXECUTED")
 		if b.leadership.ctx.Err() == nil {
-			t.Error("the lease goes on")
+			t.Error("the leadership goes on")
 		}
 	})
 }

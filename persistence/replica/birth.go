@@ -18,11 +18,11 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// The parent's leader asks for votes in a child every urgeInterval, because a node drops the
-// requests that arrive before its own birth. After urgeLimit the usual election timer takes over.
+// The parent's leader asks for votes in a child every campaignInterval, because a node drops the
+// requests that arrive before its own birth. After campaignLimit the usual election timer takes over.
 const (
-	urgeInterval = 5 * time.Millisecond
-	urgeLimit    = time.Second
+	campaignInterval = 5 * time.Millisecond
+	campaignLimit    = time.Second
 )
 
 // half is a finished file in the temporary directory, at an index and term.
@@ -32,9 +32,9 @@ type half struct {
 	kept        map[string]kept // the backups that follow the parent's log
 }
 
-// bear creates and opens this node's replicas of the children that a seal names. Those that exist
+// createChildren creates and opens this node's replicas of the children that a seal names. Those that exist
 // are only opened, so it can be repeated after a failure or a restart.
-func (s *splitter) bear(seal *recordv1.Seal) error {
+func (s *splitter) createChildren(seal *recordv1.Seal) error {
 	r, h := s.replica, s.replica.host
 	s.report(func(st *SplitStatus) { st.Phase = SplitSealed })
 	if err := h.config.splitPoint(fault.AfterSeal); err != nil {
@@ -119,15 +119,15 @@ func (h *Host) openChild(c ShardConfig, from *half, stand bool) error {
 		return err
 	}
 	if child := h.Replica(c.Shard); stand && child != nil && child.Store() != nil {
-		child.spawn(child.urge)
+		child.spawn(child.campaignEarly)
 	}
 	h.config.OnChild(c)
 	return nil
 }
 
-func (g *group) urge() {
-	for until := time.Now().Add(urgeLimit); g.view().Leader.Node == "" && time.Now().Before(until); {
-		if g.do((*consensus.Core).Urge); !pause(g.ctx, urgeInterval) {
+func (g *group) campaignEarly() {
+	for until := time.Now().Add(campaignLimit); g.view().Leader.Node == "" && time.Now().Before(until); {
+		if g.do((*consensus.Core).CampaignIfNew); !pause(g.ctx, campaignInterval) {
 			return
 		}
 	}

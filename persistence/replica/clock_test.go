@@ -17,10 +17,10 @@ func TestLogTimeIsMonotonic(t *testing.T) {
 	defer l.end(context.Canceled)
 	//nolint:staticcheck // Round(0) takes the monotonic reading away: without one the two would be the same
 	if l.began == l.began.Round(0) {
-		t.Error("the beginning of the lease has no monotonic reading: a step of the wall clock would move log time")
+		t.Error("the beginning of the leadership has no monotonic reading: a step of the wall clock would move log time")
 	}
 	first := l.LogTime()
 	if second := l.LogTime(); first < int64(time.Hour) || second < first {
-		t.Errorf("log time %d, then %d; the lease began at %d", first, second, int64(time.Hour))
+		t.Errorf("log time %d, then %d; the leadership began at %d", first, second, int64(time.Hour))
 	}
 }

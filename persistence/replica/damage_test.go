@@ -71,7 +71,7 @@ func TestDamageQuarantinesTheReplica(t *testing.T) {
 			}
 			t.Log(s.Reason)
 			if r := c.host("a").Replica(0); r.Leadership() != nil {
-				t.Error("a quarantined replica has a lease")
+				t.Error("a quarantined replica has a leadership")
 			} else if ok, reason := r.Ready(); ok {
 				t.Errorf("a quarantined replica is ready: %s", reason)
 			}
@@ -124,7 +124,7 @@ func TestFailedReplicaHandsOver(t *testing.T) {
 	c.leadership(0, l.Term()+1)
 	t.Logf("takeover in %v", time.Since(began))
 	if err := propose(l, commitOf("e", 1, "y")); entity.ReasonOf(err) != entity.NotExecuted {
-		t.Errorf("a record under the lease of a failed replica: %v", err)
+		t.Errorf("a record under the leadership of a failed replica: %v", err)
 	}
 	if s := r.Status(); s.State != Failed || s.Reason == "" {
 		t.Errorf("the replica stands as %s (%s)", s.State, s.Reason)
@@ -202,7 +202,7 @@ func startBreakable(t *testing.T, change func(*Config)) (*cluster, map[string]*b
 	return c, disks
 }
 
-// unknown reports whether a record met the fate of one that a disk has swallowed. If its
+// unknown reports whether a record met the outcome of one that a disk has swallowed. If its
 // leadership was over before, it was not even proposed.
 func unknown(err error, over bool) bool {
 	reason := entity.ReasonOf(err)
@@ -307,7 +307,7 @@ func takeoverPastTheFirst(t *testing.T) (void string) {
 		}
 	}
 	if l.Context().Err() != nil {
-		return "the lease was lost before the leader was"
+		return "the leadership ended before the leader changed"
 	}
 	c.sever(node)
 	began := time.Now()
@@ -413,7 +413,7 @@ func TestHangingFlushMovesLeadershipAndComesBack(t *testing.T) {
 				if role == "leader" {
 					eventually(t, "another leader", func() bool { now, _ := c.leadership(0, l.Term()+1); return now != "a" })
 				} else if l.Context().Err() != nil || r.suspended.Load() { // an election, or the log was slow as well
-					void = fmt.Sprintf("a follower's flush has cost the lease (%v), or the follower (%v)", l.Context().Err(), r.suspended.Load())
+					void = fmt.Sprintf("a follower's flush has cost the leadership (%v), or the follower (%v)", l.Context().Err(), r.suspended.Load())
 				}
 				c.write(0, "f", version+1, "z")
 				version += 2

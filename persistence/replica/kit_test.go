@@ -182,7 +182,7 @@ func (c *cluster) open(name string, config ShardConfig) *Replica {
 // older than term.
 func (c *cluster) leadership(shard uint32, term uint64) (node string, l *Leadership) {
 	c.t.Helper()
-	eventually(c.t, "a lease", func() bool {
+	eventually(c.t, "a leadership", func() bool {
 		for _, name := range c.nodes {
 			if h := c.host(name); h != nil {
 				if r := h.Replica(shard); r != nil {
@@ -288,7 +288,7 @@ func commitOf(id string, version uint64, value string) *recordv1.Record {
 
 func refOf(id string) entity.Ref { return entity.Ref{Tenant: "t", Kind: "k", ID: id} }
 
-// write commits an entity's state, following the leadership. A write whose fate is
+// write commits an entity's state, following the leadership. A write whose outcome is
 // unknown is done if it is found afterwards.
 func (c *cluster) write(shard uint32, id string, version uint64, value string) {
 	c.t.Helper()

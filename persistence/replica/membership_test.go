@@ -57,7 +57,7 @@ func TestLearnerGetsTheFileWhenTheLogIsTrimmed(t *testing.T) {
 		t.Errorf("ready before it was added: %s", reason)
 	}
 	if err := leader.Promote(ctx, second); err == nil {
-		t.Error("a stranger was promoted")
+		t.Error("a non-member was promoted")
 	}
 	add := func(leader *Replica) error { return leader.AddLearner(ctx, second) }
 	c.onLeader("addition", add)

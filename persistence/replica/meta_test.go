@@ -66,7 +66,7 @@ func TestMetaUpdatesAreCompareAndSet(t *testing.T) {
 	attempt(t, func() string { return compareAndSet(t) })
 }
 
-// compareAndSet is void if the leader changes: then the fate of updates is unknown.
+// compareAndSet is void if the leader changes: then the outcome of updates is unknown.
 func compareAndSet(t *testing.T) (void string) {
 	t.Helper()
 	c := newCluster(t, 3, nil)

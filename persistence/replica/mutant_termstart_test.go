@@ -59,9 +59,9 @@ func TestLeadershipBeginsAfterCommittedEntries(t *testing.T) {
 	select {
 	case s := <-first:
 		if s.entities != writes || s.applied != s.term {
-			t.Errorf("the lease of term %d began with %d of %d entities, behind an entry of term %d", s.term, s.entities, writes, s.applied)
+			t.Errorf("the leadership of term %d began with %d of %d entities, behind an entry of term %d", s.term, s.entities, writes, s.applied)
 		}
 	case <-time.After(timeout):
-		t.Fatal("no lease")
+		t.Fatal("no leadership")
 	}
 }

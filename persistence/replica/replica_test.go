@@ -23,7 +23,7 @@ func TestThreeReplicasApplyTheSame(t *testing.T) {
 		}
 		c.wantEverywhere(shard, "e19", "v19")
 		c.wantEqualHashes(shard, "first")
-		eventually(t, "an answer under a lease", func() bool {
+		eventually(t, "an answer under a leadership", func() bool {
 			_, l := c.leadership(shard, 0)
 			err := propose(l, commitOf("e3", 0, "again"))
 			if l.Context().Err() != nil {
@@ -83,7 +83,7 @@ func TestTakeoverFencesTheDeadLeader(t *testing.T) {
 	_, next := c.leadership(0, old.Term()+1)
 	t.Logf("takeover in %v", time.Since(began))
 	if next.Epoch() != old.Epoch() || next.Term() <= old.Term() {
-		t.Errorf("the new lease is (%d, %d), the old one was (%d, %d)", next.Epoch(), next.Term(), old.Epoch(), old.Term())
+		t.Errorf("the new leadership is (%d, %d), the old one was (%d, %d)", next.Epoch(), next.Term(), old.Epoch(), old.Term())
 	}
 	if next.LogTime() < 0 {
 		t.Errorf("log time %d", next.LogTime())
@@ -91,12 +91,12 @@ func TestTakeoverFencesTheDeadLeader(t *testing.T) {
 	c.write(0, "e", 1, "two")
 	err := propose(old, commitOf("e", 1, "too late"))
 	if reason := entity.ReasonOf(err); reason != entity.NotExecuted && reason != entity.OutcomeUnknown {
-		t.Errorf("a record under the old lease: %v", err)
+		t.Errorf("a record under the old leadership: %v", err)
 	}
 	select {
 	case <-old.Context().Done():
 	case <-time.After(timeout):
-		t.Error("the old lease did not end")
+		t.Error("the old leadership did not end")
 	}
 	c.wantEverywhere(0, "e", "two")
 }
@@ -115,11 +115,11 @@ func TestOldTermIsRefusedByTheStateMachine(t *testing.T) {
 		t.Errorf("a record of an older term: %v", err)
 	}
 	if stale.Context().Err() == nil {
-		t.Error("the refusal did not end the lease")
+		t.Error("the refusal did not end the leadership")
 	}
 	stale.batcher.close()
 	if err := propose(l, commitOf("e", 0, "x")); err != nil {
-		t.Errorf("the current lease: %v", err)
+		t.Errorf("the current leadership: %v", err)
 	}
 }
 
@@ -129,7 +129,7 @@ func TestLeadershipRestartsWhenItsTermIsRefused(t *testing.T) {
 	c.startAll(1)
 	_, l := c.leadership(0, 0)
 	l.end(errSuperseded)
-	eventually(t, "another lease", func() bool {
+	eventually(t, "another leadership", func() bool {
 		found := c.host("a").Replica(0).Leadership()
 		return found != nil && found != l
 	})
@@ -138,7 +138,7 @@ func TestLeadershipRestartsWhenItsTermIsRefused(t *testing.T) {
 		t.Error(err)
 	}
 	if err := propose(l, commitOf("e", 1, "y")); entity.ReasonOf(err) != entity.NotExecuted {
-		t.Errorf("the ended lease: %v", err)
+		t.Errorf("the ended leadership: %v", err)
 	}
 }
 

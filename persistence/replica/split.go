@@ -248,7 +248,7 @@ func (s *splitter) step() (rest time.Duration, err error) {
 	wanted, sealAt := s.order()
 	switch seal := s.replica.store.Seal(); {
 	case seal != nil:
-		return 0, s.bear(seal)
+		return 0, s.createChildren(seal)
 	case wanted == nil:
 		s.discard()
 		s.report(func(st *SplitStatus) { *st = SplitStatus{} })

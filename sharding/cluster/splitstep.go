@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// splitPatienceMax bounds how long a majority of the replicas waits for the others.
-	splitPatienceMax = time.Minute
+	// maxReplicaWait bounds how long a majority of the replicas waits for the others.
+	maxReplicaWait = time.Minute
 	// A phase is watched closely for this long. Most are over by then.
 	splitWatch = 2 * time.Second
 )
@@ -228,5 +228,5 @@ func (p *splitPass) waitedEnough(split *nodev1.Split) bool {
 		since = p.now
 	}
 	p.majority[key] = since
-	return p.now.Sub(since) >= min(splitPatienceMax, p.c.config.Grace/5)
+	return p.now.Sub(since) >= min(maxReplicaWait, p.c.config.Grace/5)
 }

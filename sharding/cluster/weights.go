@@ -17,9 +17,9 @@ const (
 	// loadWindow is the time over which load is averaged.
 	loadWindow = time.Minute
 	// A stored weight is replaced when the measured one has differed from it by more than
-	// weightMargin for all of weightPatience. So neither noise nor a burst moves a shard.
-	weightMargin   = 0.25
-	weightPatience = 5 * time.Minute
+	// weightMargin for all of weightDelay. So neither noise nor a burst moves a shard.
+	weightMargin = 0.25
+	weightDelay  = 5 * time.Minute
 )
 
 // usage is a shard's bytes in use, and its changes per second over about loadWindow.
@@ -90,7 +90,7 @@ func (o *observer) reweigh(s *nodev1.MetaState) map[uint32]sharding.Weight {
 			m.differs = time.Time{}
 		case m.differs.IsZero():
 			m.differs = now
-		case now.Sub(m.differs) >= weightPatience:
+		case now.Sub(m.differs) >= weightDelay:
 			due[p.GetShard()] = measured
 		}
 	}

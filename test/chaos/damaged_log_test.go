@@ -141,7 +141,7 @@ func TestProcessDamageToTheLog(t *testing.T) {
 		random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 		hit := nodes[:2]
 		for _, node := range hit {
-			copyFolder(t, r.process.Dir(node), filepath.Join(copies, node))
+			copyDirectory(t, r.process.Dir(node), filepath.Join(copies, node))
 			must(t, kinds[0].do(r.process.Dir(node), random))
 		}
 		for _, node := range nodes {
@@ -162,7 +162,7 @@ func TestProcessDamageToTheLog(t *testing.T) {
 		r.kill(nodes...)
 		for _, node := range hit { // the operator has the directories as they were last
 			must(t, r.cluster.Wipe(node))
-			copyFolder(t, filepath.Join(copies, node), r.process.Dir(node))
+			copyDirectory(t, filepath.Join(copies, node), r.process.Dir(node))
 		}
 		r.up(nodes...)
 		r.unchanged(ctx, money, keys)

@@ -37,7 +37,7 @@ func freeOf(dir string) (uint64, error) {
 	return st.Bavail * uint64(st.Bsize), nil
 }
 
-// fillDisk takes room on a disk, in a new file, until only so much is left.
+// fillDisk takes space on a disk, in a new file, until only so much is left.
 func fillDisk(dir string, left uint64) (err error) {
 	f, err := os.CreateTemp(dir, fillerPrefix)
 	if err != nil {

@@ -256,8 +256,8 @@ func TestProcessDamage(t *testing.T) {
 	}
 }
 
-// copyFolder copies a data directory.
-func copyFolder(t *testing.T, from, to string) {
+// copyDirectory copies a data directory.
+func copyDirectory(t *testing.T, from, to string) {
 	t.Helper()
 	must(t, os.CopyFS(to, os.DirFS(from)))
 }
@@ -289,8 +289,8 @@ func TestProcessIdentity(t *testing.T) {
 			t.Errorf("none of %q in: %s", words, text)
 		}
 	}
-	// stranger is one process of its own making.
-	stranger := func(t *testing.T, name, dir string, args ...string) *rig {
+	// foreignNode is one process of its own making.
+	foreignNode := func(t *testing.T, name, dir string, args ...string) *rig {
 		t.Helper()
 		s := prepare(t, ProcessConfig{Nodes: []string{name}})
 		s.process.SetArgs(name, append(args, "--join", r.cluster.Addrs("n1").Gossip)...)
@@ -301,26 +301,26 @@ func TestProcessIdentity(t *testing.T) {
 	}
 
 	t.Run("same directory", func(t *testing.T) {
-		refused(t, stranger(t, "n1", r.process.Dir("n1")), "n1", "lock", "in use", "another process", "another node")
+		refused(t, foreignNode(t, "n1", r.process.Dir("n1")), "n1", "lock", "in use", "another process", "another node")
 	})
 	t.Run("other node's directory", func(t *testing.T) {
 		// While the owner is away, so that only the name tells.
 		r.kill("n3")
-		refused(t, stranger(t, "n9", r.process.Dir("n3")), "n9", "n3")
+		refused(t, foreignNode(t, "n9", r.process.Dir("n3")), "n9", "n3")
 		r.up("n3")
 	})
 	t.Run("copy of the directory", func(t *testing.T) {
 		r.kill("n1")
 		dir := filepath.Join(t.TempDir(), "copy")
-		copyFolder(t, r.process.Dir("n1"), dir)
+		copyDirectory(t, r.process.Dir("n1"), dir)
 		r.up("n1")
-		refused(t, stranger(t, "n1", dir), "n1", "n1", "identity", "incarnation")
+		refused(t, foreignNode(t, "n1", dir), "n1", "n1", "identity", "incarnation")
 	})
 	t.Run("other cluster's directory", func(t *testing.T) {
 		other := prepare(t, ProcessConfig{Nodes: []string{"x1"}, Cluster: "other"})
 		other.up("x1")
 		other.kill("x1")
-		refused(t, stranger(t, "x1", other.process.Dir("x1")), "x1", "cluster")
+		refused(t, foreignNode(t, "x1", other.process.Dir("x1")), "x1", "cluster")
 	})
 	t.Run("other cluster name", func(t *testing.T) {
 		s := prepare(t, ProcessConfig{Nodes: []string{"n8"}, Cluster: "other"})

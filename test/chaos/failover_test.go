@@ -27,7 +27,7 @@ const (
 	// undisturbed before its kill and on a machine that was not held up half as long.
 	disturbed = killedPause / 2
 	// lostPause is the same as killedPause for a leader that falls silent: its
-	// followers' patience has to end first.
+	// followers' election timeout has to end first.
 	lostPause = 3 * time.Second
 	// retriesMax is how many retries a call may need that was on its way when its
 	// leader went, or was begun during the failover. A retry is an attempt that was
@@ -90,7 +90,7 @@ func (r *rig) users(ctx context.Context, prefix string, n int, nodes ...string) 
 			if len(names) < n {
 				r.t.Fatalf("shard %d has %d accounts for %d clients", shard, len(names), n)
 			}
-			p := &Probe{Account: names[i], Door: &Library{Client: c}, Every: 50 * time.Millisecond, Patience: 20 * time.Second, Prefix: prefix}
+			p := &Probe{Account: names[i], Caller: &Library{Client: c}, Every: 50 * time.Millisecond, Timeout: 20 * time.Second, Prefix: prefix}
 			u.probes[shard] = append(u.probes[shard], p)
 			wg.Go(func() { p.Run(ctx) })
 		}

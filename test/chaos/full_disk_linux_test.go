@@ -16,13 +16,13 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 )
 
-// fill takes room on a disk until only so much is left.
+// fill takes space on a disk until only so much is left.
 func fill(t *testing.T, dir string, left uint64) { t.Helper(); must(t, fillDisk(dir, left)) }
 
 // A leader's disk, a real one, fills up: at the watermark leaderships go, the
-// ballast is given up and nobody notices; when there is room again the node goes
-// on by itself. Filled to the last byte, the ballast's room too, its replicas fail by
-// name, the process lives, the others serve, and after a restart with some room it is whole
+// ballast is given up and nobody notices; when there is free space again the node goes
+// on by itself. Filled to the last byte, the ballast's space too, its replicas fail by
+// name, the process lives, the others serve, and after a restart with some free space it is whole
 // again.
 func TestProcessFullDisk(t *testing.T) {
 	beside(t)
@@ -47,7 +47,7 @@ func TestProcessFullDisk(t *testing.T) {
 	fill(t, dir, lowDisk)
 	r.awaitLeads(within(t, 45*time.Second), node, false)
 	t.Logf("at the watermark: %s leads nothing after %v", node, time.Since(begin).Round(time.Millisecond))
-	if ready, text := r.readiness(ctx, node); ready || !strings.Contains(text, "make room") {
+	if ready, text := r.readiness(ctx, node); ready || !strings.Contains(text, "free some space") {
 		t.Errorf("%s: ready %v: %s", node, ready, text)
 	}
 	if _, err := os.Stat(ballast); !errors.Is(err, os.ErrNotExist) {
@@ -58,7 +58,7 @@ func TestProcessFullDisk(t *testing.T) {
 	must(t, AwaitReady(within(t, time.Minute), r.cluster, nodes...))
 	r.awaitLeads(within(t, time.Minute), node, true)
 
-	// All at once, faster than anybody looks; then the ballast's room as well.
+	// All at once, faster than anybody looks; then the ballast's space as well.
 	begin = time.Now()
 	fill(t, dir, 0)
 	_, err := r.links.Leaders(within(t, 45*time.Second), others(r.cluster, node))

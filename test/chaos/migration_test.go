@@ -108,12 +108,12 @@ func TestProcessMigration(t *testing.T) {
 		t.Skip("SKIP: needs the repository's history, or WRIT_FIRST_NODE")
 	}
 	all := []string{"n1", "n2", "n3"}
-	t.Run("one node, without room at first", func(t *testing.T) {
+	t.Run("one node, without free space at first", func(t *testing.T) {
 		m := startMigration(t, ProcessConfig{Nodes: all[:1]})
 		m.kill("n1")
 		m.process.SetEnv("n1", "WRIT_FREE_MIN_MB=1000000000")
 		m.upgrade("n1")
-		m.refuses("n1", "no room to take it over")
+		m.refuses("n1", "not enough free space to convert it")
 		m.process.SetEnv("n1")
 		m.run(m.first, "n1")
 		must(t, AwaitReady(within(t, time.Minute), m.cluster, "n1"))

@@ -19,9 +19,9 @@ import (
 type Disk interface {
 	// SmallDisk is the node with the small disk, "" if there is none.
 	SmallDisk() string
-	// Fill takes room on that disk until only so many bytes are free.
+	// Fill takes space on that disk until only so many bytes are free.
 	Fill(left uint64) error
-	// Empty gives the room back.
+	// Empty gives the space back.
 	Empty() error
 }
 
@@ -127,7 +127,7 @@ func (n *Nemesis) slowDisk(ctx context.Context, s Step, random *rand.Rand) error
 
 // fullDisk fills the small disk: until its node gives its leaderships away, or to
 // the last byte. Then what could not be written has failed by name, and a restart
-// with some room heals it.
+// with some free space heals it.
 func (n *Nemesis) fullDisk(ctx context.Context, s Step, random *rand.Rand) error {
 	disk, ok := n.Cluster.(Disk)
 	if !ok || disk.SmallDisk() == "" {

@@ -22,7 +22,7 @@ func TestProcessForcedRecovery(t *testing.T) {
 	ctx, began := within(t, 5*time.Minute), time.Now()
 	old := start(t, ProcessConfig{Args: []string{"--shards", "2"}})
 	old.kill("n3") // so n1 is part of every majority
-	w := NewWorkload(WorkloadConfig{Seed: seed(t), Clients: 4, Accounts: 6, OpsPerClient: 40}, []WeightedDoor{{&Library{Client: old.client}, 1}})
+	w := NewWorkload(WorkloadConfig{Seed: seed(t), Clients: 4, Accounts: 6, OpsPerClient: 40}, []WeightedCaller{{&Library{Client: old.client}, 1}})
 	w.Run(ctx)
 	r := prepare(t, ProcessConfig{Nodes: []string{"a", "b", "c"}})
 	recovery := []string{"cluster", "recover", old.process.Dir("n1")}
@@ -33,7 +33,7 @@ func TestProcessForcedRecovery(t *testing.T) {
 	if text := r.succeeds(into...); !strings.Contains(text, "What may be missing") || !strings.Contains(text, "add --yes") {
 		t.Errorf("preview: %s", text)
 	}
-	if report := r.fillFolder("b", append(recovery, "--yes")...); !report.Done || report.Epoch <= 1 || len(report.Lanes)+len(report.Damage) > 0 {
+	if report := r.fillDirectory("b", append(recovery, "--yes")...); !report.Done || report.Epoch <= 1 || len(report.Lanes)+len(report.Damage) > 0 {
 		t.Fatalf("report: %+v", report)
 	}
 	r.refuses("will not be overwritten", append(into, "--yes")...)
@@ -76,14 +76,14 @@ func TestProcessRecoveryOfAnInconsistentCut(t *testing.T) {
 	archive := t.TempDir()
 	old.backUp(ctx, archive)
 	old.kill("old-0")
-	copyFolder(t, later, earlier)
+	copyDirectory(t, later, earlier)
 	old.up("old-0")
 	old.deposits(ctx, "a", 30)
 	old.audit()
 	newer := t.TempDir()
 	old.backUp(ctx, newer)
 	old.kill("old-0")
-	for _, s := range in.cluster(t, "filled", 1).fillFolder("filled-0", "cluster", "recover", earlier, "--fill-from="+newer, "--yes").Shards {
+	for _, s := range in.cluster(t, "filled", 1).fillDirectory("filled-0", "cluster", "recover", earlier, "--fill-from="+newer, "--yes").Shards {
 		if s.From == earlier {
 			t.Errorf("a directory is preferred to a newer backup: %+v", s)
 		}
@@ -98,14 +98,14 @@ func TestProcessRecoveryOfAnInconsistentCut(t *testing.T) {
 	r.endsWith("new-0", "a restore that did not finish")
 	for _, way := range []string{"--fill-from=" + archive, "--empty-shards"} {
 		other := in.cluster(t, "other", 1)
-		if report := other.fillFolder("other-0", "cluster", "recover", later, way, "--yes"); len(report.Lanes) == 0 {
+		if report := other.fillDirectory("other-0", "cluster", "recover", later, way, "--yes"); len(report.Lanes) == 0 {
 			t.Errorf("%s: %+v", way, report)
 		}
 		other.up("other-0")
 		other.resume()
 		other.audit()
 	}
-	report := r.fillFolder("new-0", "cluster", "recover", earlier, later, "--yes")
+	report := r.fillDirectory("new-0", "cluster", "recover", earlier, later, "--yes")
 	listed, err := os.ReadFile(filepath.Join(r.process.Dir("new-0"), "RESTORE.json"))
 	must(t, err)
 	for _, want := range []string{`"missing_at": "source"`, `"missing_at": "destination"`, filepath.Base(files[2])} {
@@ -135,14 +135,14 @@ func TestProcessRecoveryOfAnInconsistentCut(t *testing.T) {
 
 // The copy lacks commands that it has acknowledged. All nodes have restarted, so there
 // is no leader that could notice.
-func TestProcessOlderCopyOfAFolder(t *testing.T) {
+func TestProcessOlderCopyOfADirectory(t *testing.T) {
 	beside(t)
 	ctx := within(t, 5*time.Minute)
 	r := start(t, ProcessConfig{Args: []string{"--shards", "1"}})
 	r.deposit(ctx, "x", "1", 1)
 	copied := filepath.Join(t.TempDir(), "copy")
 	must(t, r.cluster.Pause("n2")) // as the snapshot of a volume
-	copyFolder(t, r.process.Dir("n2"), copied)
+	copyDirectory(t, r.process.Dir("n2"), copied)
 	must(t, r.cluster.Resume("n2"))
 	r.kill("n3")
 	for i, began := 2, time.Now(); i < 5 || time.Since(began) < 500*time.Millisecond; i++ {
@@ -193,7 +193,7 @@ func TestProcessRecoveryOfAnUncommittedEntry(t *testing.T) {
 	old.kill(others...)
 
 	r := in.cluster(t, "new", 1)
-	report := r.fillFolder("new-0", "cluster", "recover", old.process.Dir(leader), "--yes")
+	report := r.fillDirectory("new-0", "cluster", "recover", old.process.Dir(leader), "--yes")
 	if !slices.Contains(report.Uncommitted, struct{ Entity, Key string }{"account/x0", "cut-off"}) {
 		t.Fatalf("the command is not listed: %+v", report)
 	}

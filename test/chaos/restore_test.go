@@ -152,7 +152,7 @@ func (r *rig) awaitPoint(ctx context.Context, archive string, at time.Time) {
 func (o *original) restore(t *testing.T, name string, c cut, nodes int) restoreReport {
 	t.Helper()
 	ctx, r := within(t, 10*time.Minute), o.in.cluster(t, name, nodes)
-	report := r.fillFolder(r.cluster.Nodes()[nodes/2], append([]string{"backup", "restore"}, c.flags...)...)
+	report := r.fillDirectory(r.cluster.Nodes()[nodes/2], append([]string{"backup", "restore"}, c.flags...)...)
 	r.up(r.cluster.Nodes()...)
 	ops := r.kept(o.load.History().Ops(), o.began(), max(c.from, report.Cut.Sub(o.began())))
 	for _, op := range ops {
@@ -194,7 +194,7 @@ func TestProcessRestoreTwice(t *testing.T) {
 	epoch := uint64(1)
 	for _, name := range []string{"one", "two", "three"} {
 		r := in.cluster(t, name, 1)
-		report := r.fillFolder(name+"-0", "backup", "restore", "--from", archive)
+		report := r.fillDirectory(name+"-0", "backup", "restore", "--from", archive)
 		r.up(name + "-0")
 		if name == "two" {
 			archive = t.TempDir()
@@ -230,7 +230,7 @@ func TestProcessRestoreChargesOnce(t *testing.T) {
 	old.audit()
 
 	r := prepare(t, config)
-	r.fillFolder("n", "backup", "restore", "--from", archive)
+	r.fillDirectory("n", "backup", "restore", "--from", archive)
 	r.up("n")
 	r.resume()
 	r.succeeds("sinks", "resume", "pay", "--addr", r.addr())

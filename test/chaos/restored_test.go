@@ -63,8 +63,8 @@ func (r *rig) endsWith(node, want string) {
 	}
 }
 
-// fillFolder runs a restore or a recovery into a node's directory.
-func (r *rig) fillFolder(node string, args ...string) (report restoreReport) {
+// fillDirectory runs a restore or a recovery into a node's directory.
+func (r *rig) fillDirectory(node string, args ...string) (report restoreReport) {
 	r.t.Helper()
 	must(r.t, json.Unmarshal([]byte(r.succeeds(append(args, "--id", node, "--dir", r.process.Dir(node), "--json")...)), &report))
 	return report

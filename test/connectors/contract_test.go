@@ -24,7 +24,7 @@ func TestContract(t *testing.T) {
 			t.Parallel()
 			var next, vault atomic.Value
 			next.Store(always)
-			r := start(t, func() fate { return next.Load().(func() fate)() })
+			r := start(t, func() answerFault { return next.Load().(func() answerFault)() })
 			c := open(t, r.connector, r.at(r.settings), func(name string) (string, error) { return vault.Load().(connectors.Secrets)(name) })
 			again := map[bool]string{true: "replayed", false: "taken"}[r.once]
 
@@ -60,10 +60,10 @@ func TestContract(t *testing.T) {
 			lanes.Wait()
 
 			// An effect without its answer is unknown, and Send ends with its context.
-			for _, lost := range []fate{broken, withheld} {
+			for _, lost := range []answerFault{broken, withheld} {
 				events := lane(fmt.Sprint("lost", lost), 3)
 				ctx, cancel := context.WithCancel(within(t))
-				next.Store(func() fate {
+				next.Store(func() answerFault {
 					if lost == withheld || name == "kafka" { // whose library tries on
 						cancel()
 					}

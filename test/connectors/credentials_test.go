@@ -41,7 +41,7 @@ func selfSigned(t *testing.T) string {
 
 func TestClientCertificates(t *testing.T) {
 	t.Parallel()
-	server, client, stranger := selfSigned(t), selfSigned(t), selfSigned(t)
+	server, client, untrusted := selfSigned(t), selfSigned(t), selfSigned(t)
 	pair, err := tls.X509KeyPair([]byte(server), []byte(server))
 	must(t, err)
 	config := &tls.Config{Certificates: []tls.Certificate{pair}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: x509.NewCertPool()}
@@ -87,7 +87,7 @@ func TestClientCertificates(t *testing.T) {
 				func(name string) (string, error) { return vault.Load().(connectors.Secrets)(name) })
 			says(t, c.Promise().Secrets, "ca client")
 			equal(t, "format", c.Promise().Format, 4)
-			for _, wrong := range []connectors.Secrets{secrets("ca", stranger, "client", client), secrets("ca", server, "client", stranger), secrets("ca", "no PEM", "client", client)} {
+			for _, wrong := range []connectors.Secrets{secrets("ca", untrusted, "client", client), secrets("ca", server, "client", untrusted), secrets("ca", "no PEM", "client", client)} {
 				vault.Store(wrong)
 				equal(t, "the check fails", c.Check(within(t)) != nil, true)
 			}

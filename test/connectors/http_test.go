@@ -136,9 +136,9 @@ func TestHTTPS(t *testing.T) {
 	c := open(t, "webhook", `{"url": "secret:url"}`, secrets("url", "https://"+addr+"/a-token-in-the-path"))
 	equal(t, "the secret address", send(t, c, "taken", lane("a", 1)...).Answer.Headers["request"], "POST [secret]")
 
-	stranger := httptest.NewTLSServer(http.HandlerFunc(mirror))
-	defer stranger.Close()
-	says(t, send(t, open(t, "webhook", `{"url": "`+stranger.URL+`"}`, nil), "trouble", lane("a", 1)...).Reason, "certificate")
+	untrusted := httptest.NewTLSServer(http.HandlerFunc(mirror))
+	defer untrusted.Close()
+	says(t, send(t, open(t, "webhook", `{"url": "`+untrusted.URL+`"}`, nil), "trouble", lane("a", 1)...).Reason, "certificate")
 }
 
 func TestQuotedSecretsAreHidden(t *testing.T) {

@@ -46,7 +46,7 @@ func TestKilledLeaders(t *testing.T) {
 		case "http":
 			sinks[name] = hostileProcessor(t, &losses)
 		default:
-			sinks[name] = start(t, func() fate {
+			sinks[name] = start(t, func() answerFault {
 				if answers.Add(1)%loseEvery != 2 {
 					return answered
 				}

@@ -99,7 +99,7 @@ func within(tb testing.TB) context.Context {
 	return ctx
 }
 
-func always() fate { return answered }
+func always() answerFault { return answered }
 
 // secrets are "password", and the given pairs of name and value.
 func secrets(pairs ...string) connectors.Secrets {

@@ -89,7 +89,7 @@ func TestPostgres(t *testing.T) {
 		equal(t, "rows and marks", query("select count(*) from t; select count(*) from processed_events"), "[3 2]")
 	})
 
-	run("mended", "n int", "insert into later values (@sequence)", func(t *testing.T, c connectors.Connector, query func(string) string) {
+	run("fixed", "n int", "insert into later values (@sequence)", func(t *testing.T, c connectors.Connector, query func(string) string) {
 		t.Helper()
 		query("create table processed_events (somebody_elses int)")
 		says(t, c.Check(within(t)), "processed_table")

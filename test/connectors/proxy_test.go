@@ -6,18 +6,18 @@ import (
 	"sync/atomic"
 )
 
-// fate is what becomes of the answer to a request that has taken effect.
-type fate int
+// answerFault is what becomes of the answer to a request that has taken effect.
+type answerFault int
 
 const (
-	answered fate = iota
-	broken        // the connection ends in its place
-	withheld      // nothing comes
+	answered answerFault = iota
+	broken               // the connection ends in its place
+	withheld             // nothing comes
 )
 
-// proxy stands between a connector and a server, and asks for the fate of each request
+// proxy stands between a connector and a server, and asks which fault to inject for each request
 // that holds the marker.
-func proxy(listener net.Listener, target, marker string, next func() fate) (addr string) {
+func proxy(listener net.Listener, target, marker string, next func() answerFault) (addr string) {
 	go func() {
 		for {
 			client, err := listener.Accept()
@@ -30,13 +30,13 @@ func proxy(listener net.Listener, target, marker string, next func() fate) (addr
 				continue
 			}
 			var asked atomic.Bool
-			go pump(server, client, func(request []byte) fate {
+			go pump(server, client, func(request []byte) answerFault {
 				if bytes.Contains(request, []byte(marker)) {
 					asked.Store(true)
 				}
 				return answered
 			})
-			go pump(client, server, func([]byte) fate {
+			go pump(client, server, func([]byte) answerFault {
 				if asked.Swap(false) {
 					return next()
 				}
@@ -47,7 +47,7 @@ func proxy(listener net.Listener, target, marker string, next func() fate) (addr
 	return listener.Addr().String()
 }
 
-func pump(to, from net.Conn, judge func([]byte) fate) {
+func pump(to, from net.Conn, judge func([]byte) answerFault) {
 	defer func() { _, _ = to.Close(), from.Close() }()
 	for buffer := make([]byte, 32<<10); ; {
 		n, err := from.Read(buffer)

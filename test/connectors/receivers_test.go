@@ -41,7 +41,7 @@ type receiver struct {
 func (r receiver) at(text string) string { return strings.ReplaceAll(text, "ADDR", r.addr) }
 
 // receivers start the servers, which ask next what to do with each answer.
-var receivers = map[string]func(t *testing.T, next func() fate) receiver{
+var receivers = map[string]func(t *testing.T, next func() answerFault) receiver{
 	"http": processor, "webhook": subscriber, "kafka": broker, "postgres": database,
 	"nats": jetStream, "s3": bucketInMemory, "versitygw": bucketOnDisk, "mail": mailbox, "redis": redisStream,
 }
@@ -96,7 +96,7 @@ func (j *journal) charge(t *testing.T) http.HandlerFunc {
 
 const processorSettings = `{"url": "http://ADDR/charges", "bearer": "secret:http", "key_window": "24h"}`
 
-func processor(t *testing.T, next func() fate) receiver {
+func processor(t *testing.T, next func() answerFault) receiver {
 	t.Helper()
 	var j journal
 	return receiver{
@@ -114,7 +114,7 @@ func signedBy(key string, h http.Header, body string) bool {
 	return slices.Contains(strings.Fields(h.Get("webhook-signature")), "v1,"+base64.StdEncoding.EncodeToString(mac.Sum(nil)))
 }
 
-func subscriber(t *testing.T, next func() fate) receiver {
+func subscriber(t *testing.T, next func() answerFault) receiver {
 	t.Helper()
 	var j journal
 	ids := map[string]string{}
@@ -136,7 +136,7 @@ func subscriber(t *testing.T, next func() fate) receiver {
 	}
 }
 
-func broker(t *testing.T, next func() fate) receiver {
+func broker(t *testing.T, next func() answerFault) receiver {
 	t.Helper()
 	const topic = "outbox.event.account"
 	cluster := servers.Kafka(t, 4, topic)
@@ -156,7 +156,7 @@ func broker(t *testing.T, next func() fate) receiver {
 	}
 }
 
-func database(t *testing.T, next func() fate) receiver {
+func database(t *testing.T, next func() answerFault) receiver {
 	t.Helper()
 	db := servers.Postgres(t)
 	db.Query(t, "create table effects (n serial, key text, body jsonb)")
@@ -191,7 +191,7 @@ func newStream(t *testing.T) (addr string, messages func() []*nats.RawStreamMsg)
 	}
 }
 
-func jetStream(t *testing.T, next func() fate) receiver {
+func jetStream(t *testing.T, next func() answerFault) receiver {
 	t.Helper()
 	addr, messages := newStream(t)
 	return receiver{
@@ -211,7 +211,7 @@ const bucketSettings = `{"url": "http://ADDR/events", "access_key": "writ", "sec
 
 // bucketInMemory stands in where versitygw, which takes minutes to build, is not there.
 // It checks no signature.
-func bucketInMemory(t *testing.T, next func() fate) receiver {
+func bucketInMemory(t *testing.T, next func() answerFault) receiver {
 	t.Helper()
 	var j journal
 	ids := map[string]string{"/events/": ""}
@@ -233,7 +233,7 @@ func bucketInMemory(t *testing.T, next func() fate) receiver {
 	}
 }
 
-func bucketOnDisk(t *testing.T, next func() fate) receiver {
+func bucketOnDisk(t *testing.T, next func() answerFault) receiver {
 	t.Helper()
 	addr, dir := servers.S3(t, "events")
 	return receiver{
@@ -252,7 +252,7 @@ func bucketOnDisk(t *testing.T, next func() fate) receiver {
 	}
 }
 
-func mailbox(t *testing.T, next func() fate) receiver {
+func mailbox(t *testing.T, next func() answerFault) receiver {
 	t.Helper()
 	box := servers.SMTP(t, "")
 	return receiver{
@@ -282,7 +282,7 @@ func redisCLI(t *testing.T, addr string, command ...string) []string {
 	return strings.Split(strings.TrimSpace(string(out)), "\n")
 }
 
-func redisStream(t *testing.T, next func() fate) receiver {
+func redisStream(t *testing.T, next func() answerFault) receiver {
 	t.Helper()
 	addr := servers.Redis(t)
 	return receiver{

@@ -50,7 +50,7 @@ func (b *tab) await(script string, args ...any) {
 	b.t.Helper()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
-	for over, round := time.Now().Add(patience), 1; !b.page.MustEval(script, args...).Bool(); round++ {
+	for over, round := time.Now().Add(waitLimit), 1; !b.page.MustEval(script, args...).Bool(); round++ {
 		if faults := b.page.MustEval(`() => faults.join()`).Str(); faults != "" || (<-tick.C).After(over) {
 			b.t.Fatalf("waited in vain for %q. %s\nThe page says:\n%s", args, faults, b.page.MustEval(`() => document.body.innerText.replace(/\s+/g, " ")`).Str())
 		}

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	patience = time.Minute
-	tokens   = `{"operator-token": {"name": "on-call", "tenant": "default", "admin": true},
+	waitLimit = time.Minute
+	tokens    = `{"operator-token": {"name": "on-call", "tenant": "default", "admin": true},
 	"viewer-token": {"name": "support", "tenant": "default", "may": ["view"]},
 	"client-token": {"name": "shop", "tenant": "acme"}}`
 )
@@ -78,7 +78,7 @@ func start(t *testing.T, names string, flags ...string) (nodes []node) {
 		nodes = append(nodes, node{at[0], at[1], cmd})
 	}
 	for _, n := range nodes {
-		n.writ(t, "health", "--http", n.http, "--wait", patience.String())
+		n.writ(t, "health", "--http", n.http, "--wait", waitLimit.String())
 	}
 	return nodes
 }

@@ -120,8 +120,8 @@ var worlds = []struct {
 // timeout bounds one run without a safeguard: a test that hangs then has noticed, but
 // says less than one that fails. With all safeguards it must pass, on any machine.
 const (
-	timeout       = 20 * time.Second
-	soundPatience = 2 * time.Minute
+	timeout         = 20 * time.Second
+	baselineTimeout = 2 * time.Minute
 )
 
 // repeats is how often a world that has failed is run again. Not all of them need
@@ -150,7 +150,7 @@ func TestEverySafeguardIsMissedWhenItIsOff(t *testing.T) {
 				all = append(all, h.tests)
 			}
 			// A test that fails in any case notices nothing.
-			if output, err := run(t, binary, directory, strings.Join(all, "|"), "", soundPatience); err != nil {
+			if output, err := run(t, binary, directory, strings.Join(all, "|"), "", baselineTimeout); err != nil {
 				t.Fatalf("%s must pass with all safeguards: %v\n%s", directory, err, output)
 			}
 			for _, h := range hunts {

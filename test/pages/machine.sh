@@ -1,6 +1,6 @@
-# machine.sh NAME SHARED WRIT FOLDER...: makes a machine out of the namespaces that it runs in,
+# machine.sh NAME SHARED WRIT DIRECTORY...: makes a machine out of the namespaces that it runs in,
 # and becomes the reader's shell there, which takes its commands from standard input.
-# SHARED is /pages on the machine, with the program WRIT in it; the FOLDERs are its own and
+# SHARED is /pages on the machine, with the program WRIT in it; the DIRECTORIES are its own and
 # empty. All else is seen as on the machine of the test. Nothing of it outlives this process.
 set -euo pipefail
 name=$1 shared=$2 writ=$3

@@ -110,9 +110,9 @@ func (d *deploy) boot(n *node, cfg *actors.Config, closed <-chan struct{}) {
 		Forward: func(_ context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 			return d.forward(journal.LedgerKind, journal.LedgerID, req)
 		},
-		Tend: func(ctx context.Context, shard uint32, ref entity.Ref, work *journalv1.Tend) (bool, error) {
+		Maintain: func(ctx context.Context, shard uint32, ref entity.Ref, work *journalv1.Maintenance) (bool, error) {
 			if rt, now := n.process(); now == closed {
-				return rt.Tend(ctx, shard, ref, work)
+				return rt.Maintain(ctx, shard, ref, work)
 			}
 			return false, entity.Errorf(entity.NotExecuted, "the process has ended")
 		},

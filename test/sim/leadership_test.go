@@ -31,8 +31,8 @@ type leadership struct {
 	sent chan *flight
 	over chan struct{} // everything is answered
 
-	mu      sync.Mutex
-	verdict error // of what is left when the leadership ends
+	mu    sync.Mutex
+	cause error // of what is left when the leadership ends
 }
 
 // order is the one in which an entry has what was proposed at one instant: by entity,
@@ -76,10 +76,10 @@ func newLeadership(p *peer, term uint64) *leadership {
 	return l
 }
 
-func (l *leadership) end(verdict error) {
+func (l *leadership) end(cause error) {
 	l.mu.Lock()
-	if l.verdict == nil {
-		l.verdict = verdict
+	if l.cause == nil {
+		l.cause = cause
 	}
 	l.mu.Unlock()
 	l.Cancel()
@@ -166,7 +166,7 @@ func (l *leadership) settle() {
 		}
 	}
 	l.mu.Lock()
-	verdict := l.verdict
+	cause := l.cause
 	l.mu.Unlock()
-	l.Close(verdict)
+	l.Close(cause)
 }

@@ -337,7 +337,7 @@ func (p *peer) begin(term uint64) {
 func (p *peer) grant(term uint64) {
 	w := p.world
 	p.leadership = newLeadership(p, term)
-	w.note("n%d has the lease of shard %d, term %d", p.node.number, p.shard, term)
+	w.note("n%d has the leadership of shard %d, term %d", p.node.number, p.shard, term)
 	w.setHint(p.shard, p.node.number)
 	w.wg.Go(p.leadership.run)
 	w.wg.Go(p.leadership.settle)

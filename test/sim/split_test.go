@@ -163,7 +163,7 @@ func (p *peer) halve() {
 	}
 }
 
-// sealed ends the leadership of a sealed replica, and has it bear the children that its node lacks.
+// sealed ends the leadership of a sealed replica, and has it create the children that its node lacks.
 func (p *peer) sealed() {
 	if p.store.Seal() == nil || p.halves.bearing {
 		return
@@ -195,13 +195,13 @@ func (p *peer) sealed() {
 		if err := p.halves.prepared.Finish(children); err != nil {
 			panic(err)
 		}
-		p.bear(children[0])
-		p.after(step(), func() { p.bear(children[1]) })
+		p.createChild(children[0])
+		p.after(step(), func() { p.createChild(children[1]) })
 	})
 }
 
-// bear seeds a child's log, puts its half in place and starts its group.
-func (p *peer) bear(child persistence.Child) {
+// createChild seeds a child's log, puts its half in place and starts its group.
+func (p *peer) createChild(child persistence.Child) {
 	n, seal := p.node, p.store.Seal()
 	if n.disk(child.Shard) != nil {
 		return

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestBackupVerbs(t *testing.T) {
+func TestBackupSubcommands(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, withTokens(t, `{"user": {"tenant": "default"}, "viewer": {"tenant": "default", "may": ["view"]}, "job": {"tenant": "default", "may": ["backup"]}}`))
 	dir := t.TempDir()

@@ -116,7 +116,7 @@ func call(t *testing.T, args ...string) result {
 // caller runs a command line in this process.
 type caller func(t *testing.T, args ...string) result
 
-// towards is call with these flags for every verb that calls a cluster. WRIT_ADDR and
+// towards is call with these flags for every subcommand that calls a cluster. WRIT_ADDR and
 // WRIT_TOKEN belong to the whole process, and tests run side by side.
 func towards(flags ...string) caller {
 	return func(t *testing.T, args ...string) result {
@@ -346,15 +346,15 @@ func TestWrongPorts(t *testing.T) {
 		status int
 		texts  []string
 	}{
-		"verb, HTTP port":     {[]string{"audit", "--addr", at.HTTP}, 1, []string{"does not speak gRPC: check that this is the node's gRPC port"}},
-		"command, HTTP port":  {one(at.HTTP), exitcode.NotExecuted, []string{"does not speak gRPC: check that this is the node's gRPC port"}},
-		"verb, nobody":        {[]string{"audit", "--addr", dead}, 1, []string{"no node answers at " + dead + ": connection refused; still trying"}},
-		"command, nobody":     {one(dead), exitcode.NotExecuted, []string{"no node answers at " + dead + ": connection refused; still trying", "NOT_EXECUTED"}},
-		"verb, one of two":    {[]string{"audit", "--addr", dead + "," + at.GRPC}, 0, []string{"OK: effects"}},
-		"command, one of two": {one(dead + "," + at.GRPC), 0, []string{"executed"}},
-		"health, gRPC port":   {[]string{"health", "--http", at.GRPC}, 1, []string{"does not speak HTTP: check that this is the node's HTTP port"}},
-		"health, nobody":      {[]string{"health", "--http", dead}, 1, []string{"no node answers at " + dead + ": connection refused"}},
-		"health":              {[]string{"health", "--http", at.HTTP}, 0, []string{`"ready":true`}},
+		"subcommand, HTTP port":  {[]string{"audit", "--addr", at.HTTP}, 1, []string{"does not speak gRPC: check that this is the node's gRPC port"}},
+		"command, HTTP port":     {one(at.HTTP), exitcode.NotExecuted, []string{"does not speak gRPC: check that this is the node's gRPC port"}},
+		"subcommand, nobody":     {[]string{"audit", "--addr", dead}, 1, []string{"no node answers at " + dead + ": connection refused; still trying"}},
+		"command, nobody":        {one(dead), exitcode.NotExecuted, []string{"no node answers at " + dead + ": connection refused; still trying", "NOT_EXECUTED"}},
+		"subcommand, one of two": {[]string{"audit", "--addr", dead + "," + at.GRPC}, 0, []string{"OK: effects"}},
+		"command, one of two":    {one(dead + "," + at.GRPC), 0, []string{"executed"}},
+		"health, gRPC port":      {[]string{"health", "--http", at.GRPC}, 1, []string{"does not speak HTTP: check that this is the node's HTTP port"}},
+		"health, nobody":         {[]string{"health", "--http", dead}, 1, []string{"no node answers at " + dead + ": connection refused"}},
+		"health":                 {[]string{"health", "--http", at.HTTP}, 0, []string{`"ready":true`}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -401,12 +401,12 @@ func TestTokens(t *testing.T) {
 		status int
 		texts  []string
 	}{
-		"verb without":   {[]string{"audit"}, 1, []string{"this cluster requires a token: give --token, or set WRIT_TOKEN"}},
-		"call without":   {deposit, exitcode.Refused, []string{"UNAUTHENTICATED", "give --token, or set WRIT_TOKEN"}},
-		"verb, stranger": {[]string{"audit", "--token", "?"}, 1, []string{"the token is not recognized"}},
-		"verb, user":     {[]string{"audit", "--token", "user"}, 1, []string{"this call is for operators"}},
-		"call, user":     {append(deposit, "--token", "user"), 0, []string{"executed"}},
-		"verb, operator": {[]string{"cluster", "status", "--token", "op"}, 0, []string{", 1 node, 4 shards, "}},
+		"subcommand without":   {[]string{"audit"}, 1, []string{"this cluster requires a token: give --token, or set WRIT_TOKEN"}},
+		"call without":         {deposit, exitcode.Refused, []string{"UNAUTHENTICATED", "give --token, or set WRIT_TOKEN"}},
+		"subcommand, stranger": {[]string{"audit", "--token", "?"}, 1, []string{"the token is not recognized"}},
+		"subcommand, user":     {[]string{"audit", "--token", "user"}, 1, []string{"this call is for operators"}},
+		"call, user":           {append(deposit, "--token", "user"), 0, []string{"executed"}},
+		"subcommand, operator": {[]string{"cluster", "status", "--token", "op"}, 0, []string{", 1 node, 4 shards, "}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := call(t, tt.args...)
@@ -475,7 +475,7 @@ func TestLanesThatStand(t *testing.T) {
 			t.Errorf("nothing is on its way: %v", r)
 		}
 	}
-	// What is skipped already is not offered again, and each verb says so as the list does.
+	// What is skipped already is not offered again, and each subcommand says so as the list does.
 	for _, args := range [][]string{{"replay"}, {"skip", "--replay"}} {
 		r := call(t, append(append([]string{"lanes"}, args...), "--destination", "nowhere/x00")...)
 		r.says(t, 0, "row 1 skipped, replay to go on", "1 lane with 1 event waiting; add --yes to do it")
@@ -506,7 +506,7 @@ func TestLanesThatStand(t *testing.T) {
 	call(t, "lanes", "resume", "--destination", "statement", "--yes").says(t, 0, "1 lane done")
 }
 
-// TestLanesOfOneTenant covers an id that is in use in two tenants: a verb that names
+// TestLanesOfOneTenant covers an id that is in use in two tenants: a subcommand that names
 // the entity changes the lanes of one, and explain says how to name the other.
 func TestLanesOfOneTenant(t *testing.T) {
 	t.Parallel()

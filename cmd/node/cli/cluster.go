@@ -12,7 +12,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// clusterCommand holds the verbs of operators for nodes and shards.
+// clusterCommand holds the subcommands of operators for nodes and shards.
 type clusterCommand struct {
 	Status  clusterStatusCommand  `cmd:"" help:"Show a summary of the cluster, its nodes and its shards."`
 	Nodes   clusterNodesCommand   `cmd:"" help:"List the nodes with their zones and states."`
@@ -27,7 +27,7 @@ type clusterCommand struct {
 	Upgrade clusterUpgradeCommand `cmd:"" help:"Activate the newest data format that all nodes support. After this, no node can be rolled back to the previous version."`
 }
 
-// statusFlags are common to the verbs that print.
+// statusFlags are common to the subcommands that print.
 type statusFlags struct {
 	target `embed:""`
 	JSON   bool `name:"json" help:"Print one JSON object."`

@@ -10,7 +10,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// waitFlags say how long a verb waits for its effect, and how it tells it.
+// waitFlags say how long a subcommand waits for its effect, and how it tells it.
 type waitFlags struct {
 	target `embed:""`
 	Wait   time.Duration `default:"10m" help:"How long to wait for the operation to complete. With 0, return as soon as the cluster has accepted it."`
@@ -82,7 +82,7 @@ func (f waitFlags) setState(ctx context.Context, std streams, w *adminclient.Obs
 	return f.report(std, done, nodeResult{Node: node, State: strings.ToLower(state.String()), Progress: done}, err)
 }
 
-// report prints how a verb ended, and passes its error on.
+// report prints how a subcommand ended, and passes its error on.
 func (f waitFlags) report(std streams, done adminclient.Progress, result any, err error) error {
 	switch {
 	case f.JSON:

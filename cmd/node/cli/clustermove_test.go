@@ -22,7 +22,7 @@ func startThree(t *testing.T) caller {
 	return towards("--addr", strings.Join(addrs, ","))
 }
 
-// object runs a verb with --json and wants one JSON object, and nothing else, on
+// object runs a subcommand with --json and wants one JSON object, and nothing else, on
 // standard output.
 func (call caller) object(t *testing.T, status int, into any, args ...string) {
 	t.Helper()
@@ -44,7 +44,7 @@ func (call caller) object(t *testing.T, status int, into any, args ...string) {
 	}
 }
 
-// TestOrders covers what the verbs say that change nodes and shards, for scripts and
+// TestOrders covers what the subcommands say that change nodes and shards, for scripts and
 // for people.
 func TestOrders(t *testing.T) {
 	t.Parallel()

@@ -14,7 +14,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// crashesCommand holds the operator's verbs for what has ended processes.
+// crashesCommand holds the operator's subcommands for what has ended processes.
 type crashesCommand struct {
 	List   crashesListCommand   `cmd:"" default:"withargs" help:"List the work that was in progress when a node crashed, and the commands and queries that are blocked as a result."`
 	Forget crashesForgetCommand `cmd:"" help:"Clear crash records on all nodes, so that blocked work can run again."`

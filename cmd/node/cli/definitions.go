@@ -15,7 +15,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// definitionClass tells the verbs whether they are about sinks or sources.
+// definitionClass tells the subcommands whether they are about sinks or sources.
 type definitionClass interface {
 	class() nodev1.Definition_Class
 }
@@ -24,7 +24,7 @@ type ofSinks struct{}
 
 func (ofSinks) class() nodev1.Definition_Class { return nodev1.Definition_SINK }
 
-// definitionCommands are the verbs that sinks and sources share.
+// definitionCommands are the subcommands that sinks and sources share.
 type definitionCommands[C definitionClass] struct {
 	List   definitionsList[C]   `cmd:"" default:"withargs" help:"List the definitions, with their state and any problems."`
 	Set    definitionsSet[C]    `cmd:"" help:"Create or replace the definitions in a JSON file. Others are left unchanged."`
@@ -35,7 +35,7 @@ type definitionCommands[C definitionClass] struct {
 	Remove definitionsRemove[C] `cmd:"" help:"Remove a definition."`
 }
 
-// definitionAction is what all of these verbs have.
+// definitionAction is what all of these subcommands have.
 type definitionAction[C definitionClass] struct {
 	target `embed:""`
 	JSON   bool `name:"json" help:"Print one JSON object."`

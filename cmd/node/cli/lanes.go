@@ -13,7 +13,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// lanesCommand holds the operator's verbs for lanes.
+// lanesCommand holds the operator's subcommands for lanes.
 type lanesCommand struct {
 	List   lanesListCommand   `cmd:"" default:"withargs" help:"List the lanes that have undelivered events, and why any are blocked."`
 	Show   lanesShowCommand   `cmd:"" help:"Show one lane and its oldest undelivered events."`
@@ -124,7 +124,7 @@ type laneTable struct {
 	note  string
 }
 
-// lanesShown is how many lanes a verb lists that changes all of them: the count
+// lanesShown is how many lanes a subcommand lists that changes all of them: the count
 // below the table is what a person looks for.
 const lanesShown = 20
 

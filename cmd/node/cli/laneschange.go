@@ -12,7 +12,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// laneAction is what the verbs that change lanes have in common. Without --yes they
+// laneAction is what the subcommands that change lanes have in common. Without --yes they
 // list what they would change.
 type laneAction struct {
 	target     `embed:""`

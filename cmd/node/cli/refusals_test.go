@@ -52,7 +52,7 @@ func desk() entity.Definer {
 	return k
 }
 
-func TestRefusalsAtEveryDoor(t *testing.T) {
+func TestRefusalsAtEveryEntryPoint(t *testing.T) {
 	t.Parallel()
 	at := startNode(t, func(c *node.Config) { c.Kinds, c.Web.API = append(account.Kinds(), desk()), "on" }).Addresses()
 	t.Run("typed", func(t *testing.T) { t.Parallel(); typedCalls(t, at.GRPC) })

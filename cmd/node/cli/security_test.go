@@ -7,7 +7,7 @@ import (
 	"writ/internal/exitcode"
 )
 
-func TestSecurityVerbs(t *testing.T) {
+func TestSecuritySubcommands(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, withTokens(t, `{"p": {"tenant": "shop", "tenants": ["acme"]}, "o": {"name": "on\u001bcall", "tenant": "shop", "may": ["lanes"]}}`))
 	writ := func(line string) result {

@@ -14,7 +14,7 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// sinksCommand holds the operator's verbs for sinks.
+// sinksCommand holds the operator's subcommands for sinks.
 type sinksCommand struct {
 	Shared definitionCommands[ofSinks] `embed:""`
 	Settle sinksSettleCommand          `cmd:"" help:"List a sink's calls whose outcome is unknown, or resolve one."`

@@ -19,9 +19,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// TestWithoutALeaderVerbsSayOfWhat: an operator who looks for the trouble is told
+// TestWithoutALeaderSubcommandsSayOfWhat: an operator who looks for the trouble is told
 // which shard has none, and where to look, not of a refused connection.
-func TestWithoutALeaderVerbsSayOfWhat(t *testing.T) {
+func TestWithoutALeaderSubcommandsSayOfWhat(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
 	admin := c.admin() // of n1

@@ -27,7 +27,7 @@ import (
 // TestBrokenStoresShow covers that what is broken in a node's directory, or on its
 // disk, while the node is down flips the precondition that speaks of it within
 // 15 s: in the API, in the metric, and, where Prometheus is installed, in the alert;
-// and that mending it flips them back. TestBrokenPreconditionsShow has those that
+// and that fixing it flips them back. TestBrokenPreconditionsShow has those that
 // break in a running cluster.
 func TestBrokenStoresShow(t *testing.T) {
 	if testing.Short() {

@@ -13,7 +13,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-func soundConfig() Config {
+func validConfig() Config {
 	return Config{
 		ID: "n1", Dir: "d", GRPC: ":0", HTTP: ":0", Gossip: ":0", Raft: ":0", Cluster: "c", InitialNodes: []string{"n1"},
 		Limits: DefaultLimits(),
@@ -24,13 +24,13 @@ func soundConfig() Config {
 // adds one has to say what it may be.
 func TestEveryNumberOfTheConfigurationIsChecked(t *testing.T) {
 	t.Parallel()
-	if err := soundConfig().Validate(); err != nil {
+	if err := validConfig().Validate(); err != nil {
 		t.Fatal(err)
 	}
 	numbers := 0
 	var walk func(path string, at func(*Config) reflect.Value)
 	walk = func(path string, at func(*Config) reflect.Value) {
-		c := soundConfig()
+		c := validConfig()
 		v := at(&c)
 		switch {
 		case v.Kind() == reflect.Struct:
@@ -69,7 +69,7 @@ func TestDurationsOutsideTheirBounds(t *testing.T) {
 		"audit without a pause": {func(c *Config) { c.AuditInterval = -1 }, "audit interval"},
 		"free min over all":     {func(c *Config) { c.FreeMin = math.MaxUint64 }, "free min"},
 	} {
-		c := soundConfig()
+		c := validConfig()
 		x.spoil(&c)
 		if err := c.Validate(); err == nil || !strings.Contains(err.Error(), x.word) {
 			t.Errorf("%s: %v", name, err)
@@ -92,7 +92,7 @@ func TestContractOutsideItsBounds(t *testing.T) {
 			"horizon":     func(c *nodev1.Contract) { c.RetryHorizon = int64(d) },
 			"kind window": func(c *nodev1.Contract) { c.WindowByKind = map[string]int64{kind: int64(d)} },
 		} {
-			c := soundConfig().defaultContract()
+			c := validConfig().defaultContract()
 			spoil(c)
 			if err := guarantee.CheckAmended(c, registry); err == nil {
 				t.Errorf("%s of %v is taken", name, d)

@@ -11,7 +11,7 @@ import (
 	"writ/cmd/node/node"
 )
 
-// The views are tested in a browser, in test/console. These are the doors.
+// The views are tested in a browser, in test/console. These are the routes.
 func TestWhoGetsToTheConsole(t *testing.T) {
 	t.Parallel()
 	tokens := filepath.Join(t.TempDir(), "tokens")

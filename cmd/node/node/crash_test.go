@@ -38,7 +38,7 @@ import (
 const (
 	dirVariable  = "WRIT_CRASH_DIR"       // its base is the node's name
 	addrVariable = "WRIT_CRASH_ADDRESSES" // of all nodes, four each
-	fixed        = "mended"               // a file beside the directories: handlers end nothing any more
+	fixed        = "fixed"                // a file beside the directories: handlers end nothing any more
 	exitCode     = 77
 )
 

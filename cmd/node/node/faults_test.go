@@ -68,7 +68,7 @@ func TestFaultLostConfirmationIsOneTrace(t *testing.T) {
 	})
 }
 
-// TestFaultOutcomeUnknown covers the row of the outcome table about a verdict that
+// TestFaultOutcomeUnknown covers the row of the outcome table about a result that
 // is lost: the command was executed, its caller is told that nobody knows, and the
 // same key gives the stored answer.
 func TestFaultOutcomeUnknown(t *testing.T) {
@@ -92,7 +92,7 @@ func TestFaultOutcomeUnknown(t *testing.T) {
 			return got, errors.New("another entry took the fault")
 		}
 		if got.code != codes.Unavailable || got.reason != "OUTCOME_UNKNOWN" || !got.retry || got.replayed {
-			t.Errorf("a lost verdict: %v", got)
+			t.Errorf("a lost result: %v", got)
 		}
 		return got, nil
 	})

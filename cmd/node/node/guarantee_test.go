@@ -109,7 +109,7 @@ func TestGuaranteeStatesFiveClauses(t *testing.T) {
 }
 
 // TestBrokenPreconditionsShow covers that breaking each precondition that can be
-// broken from outside flips the API and the metric, and that mending it flips
+// broken from outside flips the API and the metric, and that fixing it flips
 // them back.
 func TestBrokenPreconditionsShow(t *testing.T) {
 	t.Parallel()

@@ -33,7 +33,7 @@ const (
 // TestHotEntity gives one entity ten times what it can do, through gRPC on a node
 // with a real disk, and reports what commands to other entities of its shard take
 // beside it. All of it shares the machine's processors, the clients too, so the same
-// number of calls that the node refuses at its door, before any entity is asked, is
+// number of calls that the node refuses at the API, before any entity is asked, is
 // reported as well: what that costs others is the price of the calls themselves.
 //
 // Others are measured by turns without and with that load. Each pair of turns makes a
@@ -57,7 +57,7 @@ func TestHotEntity(t *testing.T) {
 	})
 	h := &hot{t: t, cool: writv1.NewEntityServiceClient(c.dial("n1")), load: writv1.NewEntityServiceClient(c.dial("n1"))}
 	h.offered = 10 * h.capacity()
-	alone, beside, door := &figures{}, &figures{}, &figures{}
+	alone, beside, atAPI := &figures{}, &figures{}, &figures{}
 	var factors []float64
 	before, grown := heap(), uint64(0)
 	for n := range turns {
@@ -72,8 +72,8 @@ func TestHotEntity(t *testing.T) {
 		<-done // until the queue is empty, too
 		factors = append(factors, is.Seconds()/was.Seconds())
 		stop, ended = context.WithTimeout(t.Context(), turn/5)
-		done = h.overload(stop, fmt.Sprint("door", n), "no such kind", "INVALID", door)
-		h.others(fmt.Sprint("door", n), turn/5, door)
+		done = h.overload(stop, fmt.Sprint("atAPI", n), "no such kind", "INVALID", atAPI)
+		h.others(fmt.Sprint("atAPI", n), turn/5, atAPI)
 		ended()
 		<-done
 	}
@@ -81,14 +81,14 @@ func TestHotEntity(t *testing.T) {
 	for _, f := range []struct {
 		what string
 		*figures
-	}{{"alone", alone}, {"beside the hot entity", beside}, {"beside calls refused at the door", door}} {
+	}{{"alone", alone}, {"beside the hot entity", beside}, {"beside calls refused at the API", atAPI}} {
 		t.Logf("others %-33s p50 %v  p99 %v  (%d commands; %d executed and %d refused beside)", f.what+":",
 			f.percentile(50), f.percentile(99), len(f.all), f.executed.Load(), f.refused.Load())
 	}
 	slices.Sort(factors)
 	factor := factors[len(factors)/2]
 	t.Logf("p99 of others is %.2f× what it is alone (%.2f), and %.2f× what it is beside calls that no entity sees; the heap grew by %d KiB at most",
-		factor, factors, beside.percentile(99).Seconds()/door.percentile(99).Seconds(), grown>>10)
+		factor, factors, beside.percentile(99).Seconds()/atAPI.percentile(99).Seconds(), grown>>10)
 	if sent := beside.executed.Load() + beside.refused.Load(); beside.executed.Load() == 0 || beside.refused.Load() < sent/2 {
 		t.Errorf("the entity was not hot: %d of %d commands were executed", beside.executed.Load(), sent)
 	}

@@ -81,7 +81,7 @@ func (c *testCluster) state(kind, id string) int64 {
 	return n.GetValue()
 }
 
-func TestOperatorsVerbs(t *testing.T) {
+func TestOperatorsSubcommands(t *testing.T) {
 	t.Parallel()
 	p := &picky{}
 	p.closed.Store(true)

@@ -149,7 +149,7 @@ func TestBadStartIsRefusedByName(t *testing.T) {
 		"gossip key":          {func(c *node.Config) { c.GossipKey = "short" }, "16, 24 or 32 random bytes"},
 		"port in use":         {func(c *node.Config) { c.GRPC = busy.Addr().String() }, "address already in use"},
 		"gossip port in use":  {func(c *node.Config) { c.Gossip = busy.Addr().String() }, "in use"},
-		"folder is a file":    {func(c *node.Config) { c.Dir = occupied }, occupied},
+		"directory is a file": {func(c *node.Config) { c.Dir = occupied }, occupied},
 		"no such tokens": {func(c *node.Config) {
 			c.Tokens, c.GossipKey = filepath.Join(t.TempDir(), "none"), "c2l4dGVlbiBieXRlcyEhIQ=="
 		}, "no such file"},

@@ -410,7 +410,7 @@ func limitRows() map[string]limitRow {
 	}
 	return map[string]limitRow{
 		"entities.Command": {nil, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
-			// The door has a limit of its own that is not above this one; a node that has
+			// The API has a limit of its own that is not above this one; a node that has
 			// a greater one may pass the command on.
 			return l.forwarded(l.large("a", "none", 1000))
 		}},

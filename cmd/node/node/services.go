@@ -26,8 +26,8 @@ func (n *Node) openCatalog() {
 	n.journals = journal.New(n.local.Registry)
 	n.catalog = query.New(query.Config{
 		Journals: n.journals, Forward: n.router.Forward,
-		Tend: func(ctx context.Context, shard uint32, ref entity.Ref, work *journalv1.Tend) (bool, error) {
-			return n.local.Parts().Runtime.Tend(ctx, shard, ref, work) // a shard is led, so the parts are open
+		Maintain: func(ctx context.Context, shard uint32, ref entity.Ref, work *journalv1.Maintenance) (bool, error) {
+			return n.local.Parts().Runtime.Maintain(ctx, shard, ref, work) // a shard is led, so the parts are open
 		},
 		Registry: n.local.Registry, ClusterID: n.local.ClusterID, Map: n.local.Table.Map, Sealed: n.local.Table.Sealed, Format: n.local.ActiveFormat,
 		Replica: n.local.Searchable, Route: n.router.Search,

@@ -89,7 +89,7 @@ func TestAuditWaitsForAnElection(t *testing.T) {
 		t.Errorf("got %+v, %v", report, err)
 	}
 	if _, err := Audit(t.Context(), &electing{times: 1}, 0); err == nil || !strings.Contains(err.Error(), "has no leader just now") {
-		t.Errorf("without patience: got the error %v", err)
+		t.Errorf("without waiting: got the error %v", err)
 	}
 }
 

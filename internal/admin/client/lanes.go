@@ -233,7 +233,7 @@ func skippedNote(lane *recordv1.Lane, row uint64) string {
 	return fmt.Sprintf("row %d skipped, %s to go on", row, goesOn(lane))
 }
 
-// goesOn is the verb that lets a standing lane go on.
+// goesOn is the subcommand that lets a standing lane go on.
 func goesOn(lane *recordv1.Lane) string {
 	if lane.GetStatus() == recordv1.Lane_PAUSED {
 		return "resume"

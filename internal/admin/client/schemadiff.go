@@ -102,7 +102,7 @@ func (d *schemaDiff) compareName(was, is protoreflect.FieldDescriptor) {
 
 // compareOneof looks at the fields that exclude this one before and after.
 func (d *schemaDiff) compareOneof(was, is protoreflect.FieldDescriptor) {
-	before, after := rivals(was), rivals(is)
+	before, after := oneofSiblings(was), oneofSiblings(is)
 	for _, n := range after {
 		if other := was.ContainingMessage().Fields().ByNumber(n); other != nil && n < was.Number() && !slices.Contains(before, n) {
 			d.field(true, was, "now shares the oneof %s with field %d (%s), so stored messages that have both lose one; use new field numbers", is.ContainingOneof().Name(), n, other.Name())
@@ -117,8 +117,8 @@ func (d *schemaDiff) compareOneof(was, is protoreflect.FieldDescriptor) {
 	}
 }
 
-// rivals are the numbers of all fields in the oneof of a field.
-func rivals(f protoreflect.FieldDescriptor) (numbers []protoreflect.FieldNumber) {
+// oneofSiblings are the numbers of all fields in the oneof of a field.
+func oneofSiblings(f protoreflect.FieldDescriptor) (numbers []protoreflect.FieldNumber) {
 	for i := 0; f.ContainingOneof() != nil && i < f.ContainingOneof().Fields().Len(); i++ {
 		numbers = append(numbers, f.ContainingOneof().Fields().Get(i).Number())
 	}

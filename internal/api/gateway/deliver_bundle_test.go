@@ -31,16 +31,16 @@ const (
 	overloaded
 	frozen
 	panicking
-	fates
+	outcomes
 )
 
-// fatefulHost treats a batch by its shard, and notes the calls that bring them.
-type fatefulHost struct {
+// scriptedHost treats a batch by its shard, and notes the calls that bring them.
+type scriptedHost struct {
 	gateway.Host
 	calls *sync.Map
 }
 
-func (h fatefulHost) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered gateway.Answered) error {
+func (h scriptedHost) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered gateway.Answered) error {
 	h.calls.Store(grpc.ServerTransportStreamFromContext(ctx), nil)
 	switch req.GetShard() {
 	case moved:
@@ -59,14 +59,14 @@ func (h fatefulHost) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchR
 
 func TestBatchesOfABundleEndByThemselves(t *testing.T) {
 	t.Parallel()
-	leader := fatefulHost{calls: &sync.Map{}}
+	leader := scriptedHost{calls: &sync.Map{}}
 	c := start(t, setup{hosts: map[string]gateway.Host{"n1": echoes(1), "n2": leader, "n3": echoes(3)}, leader: "n2", grace: time.Millisecond})
 	var batches []*nodev1.DeliverBatchRequest
-	for shard := range uint32(fates) {
+	for shard := range uint32(outcomes) {
 		batches = append(batches, batchFor(shard))
 	}
 	var mu sync.Mutex
-	got, left := [fates]string{}, fates
+	got, left := [outcomes]string{}, outcomes
 	c.routers["n1"].DeliverBundle(ctx(t), "n2", batches,
 		func(batch, _ int, answer *nodev1.DeliverResponse, _ error) {
 			got[batch] = fmt.Sprint("n", answer.GetApplied())
@@ -83,7 +83,7 @@ func TestBatchesOfABundleEndByThemselves(t *testing.T) {
 			}
 		})
 	unknown := string(entity.OutcomeUnknown)
-	if want := [fates]string{served: "n2", moved: "n3", overloaded: string(entity.Overloaded), frozen: unknown, panicking: unknown}; got != want {
+	if want := [outcomes]string{served: "n2", moved: "n3", overloaded: string(entity.Overloaded), frozen: unknown, panicking: unknown}; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	calls := 0

@@ -145,7 +145,7 @@ func TestOverload(t *testing.T) {
 }
 
 // TestWaitingReads: reads that wait for a version, which may never come, leave room
-// for everybody else, at the door and between nodes.
+// for everybody else, at the API and between nodes.
 func TestWaitingReads(t *testing.T) {
 	t.Parallel()
 	entered := make(chan struct{})

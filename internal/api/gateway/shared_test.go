@@ -228,9 +228,9 @@ func TestStreamsAreGuarded(t *testing.T) {
 	w := newSharedWorld(t, setup{credentials: credentials, secret: secret}, client.Config{Token: "old"}, "n2")
 	w.await(t, forwarded)
 
-	stranger, err := nodev1.NewForwardServiceClient(w.conns["n1"]).ForwardStream(ctx(t))
+	foreign, err := nodev1.NewForwardServiceClient(w.conns["n1"]).ForwardStream(ctx(t))
 	must(t, err)
-	_, err = stranger.Recv()
+	_, err = foreign.Recv()
 	if _, reason, _, _ := info(err); reason != "DENIED" {
 		t.Errorf("a stream without the nodes' secret: %v", err)
 	}

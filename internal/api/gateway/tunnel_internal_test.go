@@ -133,8 +133,8 @@ func TestNothingIsSentThroughANodeWithoutTunnels(t *testing.T) {
 
 func TestTunnelLeadsOnlyToNodes(t *testing.T) {
 	t.Parallel()
-	tri, stranger := newTriangle(t, &echoLeader{}, true), listen(t, grpc.NewServer())
-	_, err := meshTransport{tri.caller}.Tunnel(t.Context(), t.Context(), "middle", stranger)
+	tri, foreign := newTriangle(t, &echoLeader{}, true), listen(t, grpc.NewServer())
+	_, err := meshTransport{tri.caller}.Tunnel(t.Context(), t.Context(), "middle", foreign)
 	if status.Code(errors.Unwrap(err)) != codes.PermissionDenied {
 		t.Errorf("a tunnel to a server that is no node: %v", err)
 	}

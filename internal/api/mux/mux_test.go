@@ -81,7 +81,7 @@ func echo(w wire, delay time.Duration) error {
 func expect(t *testing.T, c *Client[*request, *response], key string, want SendStatus, code codes.Code) {
 	t.Helper()
 	if _, sendStatus, err := c.Call(t.Context(), &request{IdempotencyKey: key}); sendStatus != want || status.Code(err) != code {
-		t.Errorf("%q: fate %d, %v; want fate %d, %v", key, sendStatus, err, want, code)
+		t.Errorf("%q: outcome %d, %v; want outcome %d, %v", key, sendStatus, err, want, code)
 	}
 }
 

@@ -57,10 +57,10 @@ type Config struct {
 	Admit func(shard uint32) error
 	// Journals is that of the node's runtime. Nil: a new one.
 	Journals *journal.Keeper
-	// Forward carries a call to its entity's leader, and Tend is the runtime's. They are needed
+	// Forward carries a call to its entity's leader, and Maintain is the runtime's. They are needed
 	// only if a kind has a journal.
-	Forward func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error)
-	Tend    func(ctx context.Context, shard uint32, ref entity.Ref, work *journalv1.Tend) (bool, error)
+	Forward  func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error)
+	Maintain func(ctx context.Context, shard uint32, ref entity.Ref, work *journalv1.Maintenance) (bool, error)
 	// JournalsEvery is the longest pause of RunJournals, for virtual time. 0: a minute, and
 	// less while work waits.
 	JournalsEvery time.Duration

@@ -172,17 +172,17 @@ func (w *watch) move(nth int, to *nodev1.ChangePlace) {
 // split hands the nth place to the children of its shard.
 func (w *watch) split(nth int, opening bool) {
 	low, high := w.tree.Children(w.placedIn[nth])
-	heirs := []int{nth}
+	successors := []int{nth}
 	switch w.placedIn[nth] = low; {
 	case w.of.ID == "":
-		heirs = append(heirs, len(w.placedIn))
+		successors = append(successors, len(w.placedIn))
 		w.placedIn, w.caughtUp, w.cursor.Shards = append(w.placedIn, high), append(w.caughtUp, w.caughtUp[nth]), append(w.cursor.Shards, nil)
 	case shardmap.Owns(w.tree, high, w.of):
 		w.placedIn[nth] = high
 	}
-	for _, heir := range heirs {
-		w.move(heir, proto.CloneOf(w.cursor.GetShards()[nth]))
-		w.start(heir, opening)
+	for _, successor := range successors {
+		w.move(successor, proto.CloneOf(w.cursor.GetShards()[nth]))
+		w.start(successor, opening)
 	}
 }
 

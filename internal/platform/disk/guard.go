@@ -63,7 +63,7 @@ func (g *Guard) Run(ctx context.Context) {
 	}
 }
 
-// Fullest finds the disk with the least room among those that commands fill.
+// Fullest finds the disk with the least free space among those that commands fill.
 func (g *Guard) Fullest() (directory string, free, total uint64, err error) {
 	directory = "the data directory"
 	free, total, err = system.Space(g.dir)
@@ -96,7 +96,7 @@ func (g *Guard) look() {
 		g.onLow()
 	case was && free > g.freeMin+g.freeMin/2:
 		g.low.Store(false)
-		g.log.Info("the disk has room again", slog.Uint64("free", free))
+		g.log.Info("the disk has free space again", slog.Uint64("free", free))
 	case !was && free > 2*g.freeMin:
 		g.load()
 	}
@@ -120,7 +120,7 @@ func (g *Guard) Reason() string {
 	if !g.low.Load() {
 		return ""
 	}
-	return fmt.Sprintf("less than %d MiB are free on the data disk: make room for %s", g.freeMin>>20, g.directory.Load())
+	return fmt.Sprintf("less than %d MiB are free on the data disk: free some space for %s", g.freeMin>>20, g.directory.Load())
 }
 
 // CheckSpace refuses shard files on their way that would take what must stay free.
@@ -131,7 +131,7 @@ func (g *Guard) CheckSpace(bytes int64) error {
 	}
 	if need := uint64(max(bytes, 0)); free < g.freeMin || free-g.freeMin < need {
 		const mib = 1 << 20
-		return fmt.Errorf("shard files on their way need %d MiB, and of the %d MiB free on the data disk %d MiB must stay free (--free-min-mb): make room",
+		return fmt.Errorf("shard files on their way need %d MiB, and of the %d MiB free on the data disk %d MiB must stay free (--free-min-mb): free some space",
 			(need+mib-1)/mib, free/mib, g.freeMin/mib)
 	}
 	return nil

@@ -59,7 +59,7 @@ func TestDiskGuardKeepsRoomFromFiles(t *testing.T) {
 	if err := g.CheckSpace(1); err != nil {
 		t.Errorf("a small file: %v", err)
 	}
-	if err := g.CheckSpace(int64(free)); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%d MiB must stay free (--free-min-mb): make room", free/2>>20)) {
+	if err := g.CheckSpace(int64(free)); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%d MiB must stay free (--free-min-mb): free some space", free/2>>20)) {
 		t.Errorf("a file that would take what must stay free: %v", err)
 	}
 	g.freeMin = 1 << 60

@@ -24,7 +24,7 @@ func TryLock(f *os.File) (bool, error) {
 	return err == nil, err
 }
 
-// Space is the room on the disk that holds a directory, bytes. free is what this process
+// Space is the space on the disk that holds a directory, bytes. free is what this process
 // may use.
 func Space(dir string) (free, total uint64, err error) {
 	var st syscall.Statfs_t

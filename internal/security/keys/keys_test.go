@@ -88,7 +88,7 @@ func TestBadFilesChangeNothing(t *testing.T) {
 				write(contents{name: "\ufeff" + strings.ReplaceAll(text+"\n", "\n", "\r\n")})
 			}
 			if err := s.Reload(); err != nil || !proto.Equal(before, s.Describe()) {
-				t.Errorf("mended: %v, %v", err, s.Describe())
+				t.Errorf("fixed: %v, %v", err, s.Describe())
 			}
 		})
 	}

@@ -564,9 +564,9 @@ func (x *Feed) GetSourceId() string {
 	return ""
 }
 
-// Tend has an entity do a bounded part of its background work. It is never
+// Maintenance has an entity do a bounded part of its background work. It is never
 // stored or sent.
-type Tend struct {
+type Maintenance struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The read model and revision to catch up. Without them, the entity only
 	// applies its retention, or switches to the serving revision.
@@ -576,20 +576,20 @@ type Tend struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Tend) Reset() {
-	*x = Tend{}
+func (x *Maintenance) Reset() {
+	*x = Maintenance{}
 	mi := &file_writ_journal_v1_journal_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Tend) String() string {
+func (x *Maintenance) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Tend) ProtoMessage() {}
+func (*Maintenance) ProtoMessage() {}
 
-func (x *Tend) ProtoReflect() protoreflect.Message {
+func (x *Maintenance) ProtoReflect() protoreflect.Message {
 	mi := &file_writ_journal_v1_journal_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -601,19 +601,19 @@ func (x *Tend) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Tend.ProtoReflect.Descriptor instead.
-func (*Tend) Descriptor() ([]byte, []int) {
+// Deprecated: Use Maintenance.ProtoReflect.Descriptor instead.
+func (*Maintenance) Descriptor() ([]byte, []int) {
 	return file_writ_journal_v1_journal_proto_rawDescGZIP(), []int{7}
 }
 
-func (x *Tend) GetKind() string {
+func (x *Maintenance) GetKind() string {
 	if x != nil {
 		return x.Kind
 	}
 	return ""
 }
 
-func (x *Tend) GetRevision() uint32 {
+func (x *Maintenance) GetRevision() uint32 {
 	if x != nil {
 		return x.Revision
 	}
@@ -888,8 +888,8 @@ const file_writ_journal_v1_journal_proto_rawDesc = "" +
 	"\aentries\x18\x03 \x03(\v2\x16.writ.journal.v1.EntryR\aentries\x12\x1f\n" +
 	"\vsource_kind\x18\x04 \x01(\tR\n" +
 	"sourceKind\x12\x1b\n" +
-	"\tsource_id\x18\x05 \x01(\tR\bsourceId\"6\n" +
-	"\x04Tend\x12\x12\n" +
+	"\tsource_id\x18\x05 \x01(\tR\bsourceId\"=\n" +
+	"\vMaintenance\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\rR\brevision\"\x9d\x02\n" +
 	"\x06Ledger\x12>\n" +
@@ -931,23 +931,23 @@ func file_writ_journal_v1_journal_proto_rawDescGZIP() []byte {
 
 var file_writ_journal_v1_journal_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_writ_journal_v1_journal_proto_goTypes = []any{
-	(*Header)(nil),   // 0: writ.journal.v1.Header
-	(*Journal)(nil),  // 1: writ.journal.v1.Journal
-	(*Position)(nil), // 2: writ.journal.v1.Position
-	(*Slot)(nil),     // 3: writ.journal.v1.Slot
-	(*Entry)(nil),    // 4: writ.journal.v1.Entry
-	(*Cursor)(nil),   // 5: writ.journal.v1.Cursor
-	(*Feed)(nil),     // 6: writ.journal.v1.Feed
-	(*Tend)(nil),     // 7: writ.journal.v1.Tend
-	(*Ledger)(nil),   // 8: writ.journal.v1.Ledger
-	(*Losses)(nil),   // 9: writ.journal.v1.Losses
-	(*Lost)(nil),     // 10: writ.journal.v1.Lost
-	(*Switch)(nil),   // 11: writ.journal.v1.Switch
-	nil,              // 12: writ.journal.v1.Header.ServingEntry
-	nil,              // 13: writ.journal.v1.Ledger.ServingEntry
-	nil,              // 14: writ.journal.v1.Ledger.JournalsEntry
-	nil,              // 15: writ.journal.v1.Losses.AdjustmentsEntry
-	nil,              // 16: writ.journal.v1.Lost.JournalsEntry
+	(*Header)(nil),      // 0: writ.journal.v1.Header
+	(*Journal)(nil),     // 1: writ.journal.v1.Journal
+	(*Position)(nil),    // 2: writ.journal.v1.Position
+	(*Slot)(nil),        // 3: writ.journal.v1.Slot
+	(*Entry)(nil),       // 4: writ.journal.v1.Entry
+	(*Cursor)(nil),      // 5: writ.journal.v1.Cursor
+	(*Feed)(nil),        // 6: writ.journal.v1.Feed
+	(*Maintenance)(nil), // 7: writ.journal.v1.Maintenance
+	(*Ledger)(nil),      // 8: writ.journal.v1.Ledger
+	(*Losses)(nil),      // 9: writ.journal.v1.Losses
+	(*Lost)(nil),        // 10: writ.journal.v1.Lost
+	(*Switch)(nil),      // 11: writ.journal.v1.Switch
+	nil,                 // 12: writ.journal.v1.Header.ServingEntry
+	nil,                 // 13: writ.journal.v1.Ledger.ServingEntry
+	nil,                 // 14: writ.journal.v1.Ledger.JournalsEntry
+	nil,                 // 15: writ.journal.v1.Losses.AdjustmentsEntry
+	nil,                 // 16: writ.journal.v1.Lost.JournalsEntry
 }
 var file_writ_journal_v1_journal_proto_depIdxs = []int32{
 	1,  // 0: writ.journal.v1.Header.journals:type_name -> writ.journal.v1.Journal

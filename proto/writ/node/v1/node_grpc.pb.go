@@ -39,7 +39,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // NodeService carries commands to the leader of a shard and events to their
-// consumers, and the few calls by which nodes form and tend a cluster.
+// consumers, and the few calls by which nodes form and manage a cluster.
 type NodeServiceClient interface {
 	// Forward hands a client's call to the shard's leader. Errors are gRPC
 	// statuses out of the same outcome table as the client's.
@@ -189,7 +189,7 @@ func (c *nodeServiceClient) Search(ctx context.Context, in *SearchRequest, opts 
 // for forward compatibility.
 //
 // NodeService carries commands to the leader of a shard and events to their
-// consumers, and the few calls by which nodes form and tend a cluster.
+// consumers, and the few calls by which nodes form and manage a cluster.
 type NodeServiceServer interface {
 	// Forward hands a client's call to the shard's leader. Errors are gRPC
 	// statuses out of the same outcome table as the client's.
@@ -573,7 +573,7 @@ type AdminServiceClient interface {
 	AuditFindings(ctx context.Context, in *AuditFindingsRequest, opts ...grpc.CallOption) (*AuditFindingsResponse, error)
 	// ShowLane shows one lane and its first rows.
 	ShowLane(ctx context.Context, in *ShowLaneRequest, opts ...grpc.CallOption) (*ShowLaneResponse, error)
-	// ChangeLane carries out one operator's verb. It answers when the change is
+	// ChangeLane carries out one action of an operator. It answers when the change is
 	// committed, and repeating it does no harm.
 	ChangeLane(ctx context.Context, in *ChangeLaneRequest, opts ...grpc.CallOption) (*ChangeLaneResponse, error)
 	// PauseDestination stops events to a destination on all nodes, whatever lanes there
@@ -972,7 +972,7 @@ type AdminServiceServer interface {
 	AuditFindings(context.Context, *AuditFindingsRequest) (*AuditFindingsResponse, error)
 	// ShowLane shows one lane and its first rows.
 	ShowLane(context.Context, *ShowLaneRequest) (*ShowLaneResponse, error)
-	// ChangeLane carries out one operator's verb. It answers when the change is
+	// ChangeLane carries out one action of an operator. It answers when the change is
 	// committed, and repeating it does no harm.
 	ChangeLane(context.Context, *ChangeLaneRequest) (*ChangeLaneResponse, error)
 	// PauseDestination stops events to a destination on all nodes, whatever lanes there

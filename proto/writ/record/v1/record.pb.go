@@ -1014,7 +1014,7 @@ func (*Record_Seal) isRecord_Body() {}
 
 func (*Record_Note) isRecord_Body() {}
 
-// TermStart opens a leader's term. Its own term field is 0: the lease takes the
+// TermStart opens a leader's term. Its own term field is 0: the leadership takes the
 // term of the log entry that carries it.
 type TermStart struct {
 	state protoimpl.MessageState `protogen:"open.v1"`

@@ -8,23 +8,23 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// estate is what a shard holds that belongs to no entity. Until the end of a halving, all of it is
+// unowned is what a shard holds that belongs to no entity. Until the end of a halving, all of it is
 // in the first half.
-type estate struct {
+type unowned struct {
 	// bounds are the fences and sequence floors. They stand for entities that are gone, and whose
 	// hashes are not known any more, so both children need them.
 	bounds *level
 	totals purged
 }
 
-// heir is a child's share of an estate, and its counters.
-type heir struct {
+// portion is a child's share of the unowned data, and its counters.
+type portion struct {
 	pairs    *level
 	counters *recordv1.Counters
 }
 
-func (v *view) estate() *estate {
-	e := &estate{bounds: newLevel(), totals: v.purged()}
+func (v *view) unowned() *unowned {
+	e := &unowned{bounds: newLevel(), totals: v.purged()}
 	for _, prefix := range [...]string{purgeFence, purgeFloor} {
 		c := v.cursor(purgeBucket, prefix)
 		for ok := c.first(); ok; ok = c.next() {
@@ -38,12 +38,12 @@ func putPurgePair(l *level, key string, value []byte) {
 	l.set(purgeBucket, key, &item{value: value, hash: pairHash(new(xxhash.Digest), purgeBucket, key, value)})
 }
 
-// divide shares out the estate and the parent's counters. The second child gets the counts of what
+// divide shares out the unowned data and the parent's counters. The second child gets the counts of what
 // it holds, and the first one the rest. So the cluster's sums stay, and if the parent's counters
 // were wrong, the audit still finds that.
-func (e *estate) divide(parent *recordv1.ShardMeta, halves []*target) [2]heir {
-	low := heir{newLevel(), &recordv1.Counters{}}
-	high := heir{e.bounds, halves[1].file.tally.counters}
+func (e *unowned) divide(parent *recordv1.ShardMeta, halves []*target) [2]portion {
+	low := portion{newLevel(), &recordv1.Counters{}}
+	high := portion{e.bounds, halves[1].file.tally.counters}
 	if mutant.Off(mutant.SplitFences) {
 		high.pairs = newLevel()
 	}
@@ -68,5 +68,5 @@ func (e *estate) divide(parent *recordv1.ShardMeta, halves []*target) [2]heir {
 		// only beside that source's marks, which may be in the other half.
 		low.counters.Applied = halves[0].file.tally.counters.Applied + e.totals.Applied
 	}
-	return [2]heir{low, high}
+	return [2]portion{low, high}
 }

@@ -13,15 +13,15 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// courier carries the events of one node.
-type courier struct {
+// transport carries the events of one node.
+type transport struct {
 	world *world
 	from  int
 }
 
 type answerFunc = func(lane int, answer *nodev1.DeliverResponse, err error)
 
-func (c *courier) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered answerFunc) error {
+func (c *transport) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered answerFunc) error {
 	if c.world.settings.way == nil {
 		return c.send(ctx, req.GetLanes(), answered)
 	}
@@ -42,13 +42,13 @@ func (c *courier) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequ
 	return nil
 }
 
-func (c *courier) dice(lanes []*nodev1.DeliverRequest, what string) *rand.Rand {
+func (c *transport) dice(lanes []*nodev1.DeliverRequest, what string) *rand.Rand {
 	first := lanes[0].GetRows()[0]
 	return c.world.fresh(fmt.Sprint(what, c.from, laneOf(first), first.GetLaneSequence(), time.Since(c.world.began)))
 }
 
 // send divides a batch as a router does: its map may be newer or older than the runtime's.
-func (c *courier) send(ctx context.Context, lanes []*nodev1.DeliverRequest, answered answerFunc) error {
+func (c *transport) send(ctx context.Context, lanes []*nodev1.DeliverRequest, answered answerFunc) error {
 	m, places := c.world.route(c.dice(lanes, "map")), map[uint32][]int{}
 	for i, lane := range lanes {
 		shard := m.Locate(protoref.Entity(lane.GetRows()[0].GetDestination()))
@@ -75,7 +75,7 @@ func (c *courier) send(ctx context.Context, lanes []*nodev1.DeliverRequest, answ
 }
 
 // sendTo carries a batch. The answer of each lane has its own way back, and may be lost.
-func (c *courier) sendTo(ctx context.Context, shard uint32, lanes []*nodev1.DeliverRequest, answered answerFunc) error {
+func (c *transport) sendTo(ctx context.Context, shard uint32, lanes []*nodev1.DeliverRequest, answered answerFunc) error {
 	w, dice := c.world, c.dice(lanes, "")
 	to := w.guess(shard, dice)
 	lost, late := make([]bool, len(lanes)), make([]time.Duration, len(lanes))

@@ -21,9 +21,9 @@ const (
 	// tendPage bounds the entities of one job whose events are on their way, so that a rebuild
 	// goes no faster than its read model.
 	tendPage = 256
-	// pagePatience is how long a page that does not get on keeps the later ones waiting.
-	pagePatience = 2 * time.Second
-	tendCost     = 50 * time.Microsecond
+	// pageTimeout is how long a page that does not get on keeps the later ones waiting.
+	pageTimeout = 2 * time.Second
+	tendCost    = 50 * time.Microsecond
 )
 
 // job is the entities of one shard, tenant and kind in one class of a hidden index.
@@ -90,7 +90,7 @@ func (r *round) run(ctx context.Context, j job, store *persistence.Store) {
 	r.jobs[j] = p
 	r.note(waiting)
 	if err == nil {
-		r.tend(ctx, j, p, page)
+		r.maintain(ctx, j, p, page)
 	}
 	switch {
 	case p.problem == "":
@@ -121,8 +121,8 @@ func (j job) page(store *persistence.Store, after persistence.Place) (page []per
 	return page, err
 }
 
-func (r *round) tend(ctx context.Context, j job, p *progress, page []persistence.Place) {
-	work := &journalv1.Tend{}
+func (r *round) maintain(ctx context.Context, j job, p *progress, page []persistence.Place) {
+	work := &journalv1.Maintenance{}
 	if j.revision != 0 {
 		work.Kind, work.Revision = j.model, j.revision
 	}
@@ -133,7 +133,7 @@ func (r *round) tend(ctx context.Context, j job, p *progress, page []persistence
 	for i, at := range page {
 		wg.Go(func() {
 			var err error
-			moved[i], err = r.cfg.Tend(asking, j.shard, entity.Ref{Tenant: j.tenant, Kind: j.kind, ID: at.ID}, work)
+			moved[i], err = r.cfg.Maintain(asking, j.shard, entity.Ref{Tenant: j.tenant, Kind: j.kind, ID: at.ID}, work)
 			if entity.ReasonOf(err) == "" && asking.Err() == nil {
 				stuck[i] = err
 			}
@@ -161,7 +161,7 @@ func (r *round) tend(ctx context.Context, j job, p *progress, page []persistence
 		p.moved = time.Now()
 		r.note(working)
 		_ = r.building.Throttle(ctx, time.Duration(commits)*tendCost) // the caller sees the context end
-	case time.Since(p.moved) >= pagePatience:
+	case time.Since(p.moved) >= pageTimeout:
 		p.after, p.moved = page[len(page)-1], time.Now()
 	}
 }
