@@ -9,6 +9,7 @@
 //	security/   TLS, gossip keys and token files
 //	telemetry/  metrics and traces
 //	verify/     the consistency check behind "writ audit"
+//	journal/    journals and the read models that are computed from them
 //	crashloop/  detection of handlers that crash the process
 //	platform/   disk, memory and operating system
 //

@@ -1,5 +1,6 @@
-// Package replica runs the Raft groups of one node: one for each shard of which the node
-// holds a replica, and the meta group.
+// Package replica replicates the results of commands with Raft. It runs the groups of one
+// node: one for each shard of which the node holds a replica, and the meta group. Package
+// actors proposes the records, and package persistence stores them once they are committed.
 //
 // A [Host] owns what the groups share: one event loop, one log store (a pebble database),
 // the connections to other nodes, and the directory of shard files. A [Replica] is one
