@@ -100,7 +100,7 @@ linters:
           files:
             - "**/sharding/*.go"
             - "!$test"
-          allow: [$gostd, writ/actors/entity$, github.com/cespare/xxhash/v2]
+          allow: [$gostd, writ/actors/entity$, writ/internal/mutant$, github.com/cespare/xxhash/v2]
           deny: [{pkg: net, desc: placement is arithmetic}, {pkg: math/rand, desc: nodes must agree}]
         shardmap: # The shard map of a meta state.
           list-mode: strict
@@ -184,7 +184,7 @@ linters:
           files:
             - "**/connectors/**"
             - "!$test"
-          allow: [writ/connectors$, writ/connectors/, writ/internal/awsauth$, writ/internal/format$, writ/internal/truncate$]
+          allow: [writ/connectors$, writ/connectors/, writ/internal/awsauth$, writ/internal/format$, writ/internal/mutant$, writ/internal/truncate$]
           deny: *other-layers
         sink: # Decisions about outgoing calls, without actors or log.
           list-mode: strict

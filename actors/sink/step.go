@@ -199,7 +199,7 @@ func (k *sink) admit(a *Attempt) (time.Duration, string) {
 }
 
 func (k *sink) repeatsExhausted(call *sinkv1.Call) bool {
-	return k.promise.MaxRepeats > 0 && int(call.GetUnknownAttempts()) > k.promise.MaxRepeats
+	return k.promise.MaxRepeats > 0 && int(call.GetUnknownAttempts()) > k.promise.MaxRepeats && !mutant.Off(mutant.MailRepeats)
 }
 
 // repeatable says for how much longer the receiver recognises a guarded call, or why it

@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/journal"
+	"writ/internal/mutant"
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
@@ -192,7 +193,7 @@ func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
 		in.Ignored++
 		in.resolve(own, sourcev1.Problem_IGNORED)
 	case sourcev1.Report_UNREADABLE:
-		if reply.ExecutedBefore = in.seenKey(r.GetIdentity()) != nil; reply.GetExecutedBefore() {
+		if reply.ExecutedBefore = in.seenKey(r.GetIdentity()) != nil && !mutant.Off(mutant.ExecutedWebhook); reply.GetExecutedBefore() {
 			in.Duplicates++
 			in.resolve(own, sourcev1.Problem_EXECUTED)
 		} else {

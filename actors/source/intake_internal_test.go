@@ -1,17 +1,26 @@
 package source
 
 import (
+	"cmp"
+	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"writ/actors/entity"
+	"writ/connectors"
+	"writ/internal/format"
+	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
+	writv1 "writ/proto/writ/v1"
 )
 
 // bench runs the handlers of an intake and its pages under a clock of its own.
@@ -88,6 +97,36 @@ func (b *bench) handle(m proto.Message) error {
 	return nil
 }
 
+// sources are those of a node whose only source, "in", has the bench as its intake.
+func (b *bench) sources() *Sources {
+	s := newSources(b.t, &nodev1.MetaState{ActiveFormat: format.SafeDefaults, Sources: map[string]*nodev1.Definition{
+		"in": {Json: "{" + someRoutes + "}", CreatedFormat: format.SafeDefaults},
+	}})
+	s.cfg.Forwarder, s.cfg.Logger = b, slog.New(slog.DiscardHandler)
+	return s
+}
+
+func (b *bench) Forward(_ context.Context, req *nodev1.ForwardRequest) (_ *nodev1.ForwardResponse, err error) {
+	var m proto.Message = b.state
+	switch ref, query := req.GetRead().GetEntity(), new(sourcev1.ListProblems); {
+	case req.GetSubmit() != nil:
+		if m, err = req.GetSubmit().GetCommand().UnmarshalNew(); err == nil {
+			err = b.handle(m)
+		}
+		return nil, err
+	case ref.GetKind() == problemsKind:
+		m = cmp.Or(b.pages[ref.GetId()], &sourcev1.Problems{})
+	case req.GetRead().GetQuery().UnmarshalTo(query) == nil:
+		c := entity.NewContext(entity.Ref{}, entity.Ref{}, b.now)
+		c.SetTables(b)
+		if m, err = listProblems(c, b.state, query); err != nil {
+			return nil, err
+		}
+	}
+	state, err := anypb.New(m)
+	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Read{Read: &writv1.ReadResponse{State: state}}}, err
+}
+
 func (b *bench) must(m proto.Message) {
 	b.t.Helper()
 	if err := b.handle(m); err != nil {
@@ -150,6 +189,110 @@ func TestOlderFormatKeepsProblemsInPages(t *testing.T) {
 	}
 	b.advance(time.Hour)
 	b.expect(0, 0, 60)
+}
+
+// A paused cluster fires no timers, so the problems of an older format stay in their pages.
+func TestProblemsAreListedWhileTimersWait(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	s := b.sources()
+	expect := func(when string, from, first, last uint64) {
+		t.Helper()
+		var got, want []uint64
+		for more := true; more; {
+			res, err := s.Status(t.Context(), &sourcev1.StatusRequest{Name: "in", From: from})
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, p := range res.GetProblems() {
+				got, from = append(got, p.GetNumber()), p.GetNumber()+1
+			}
+			more = len(res.GetProblems()) > 0 && len(got) < 100
+		}
+		for n := first; n <= last; n++ {
+			want = append(want, n)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: listed %v, want %d to %d", when, got, first, last)
+		}
+	}
+	b.batch(45)
+	expect("before the upgrade", 1, 1, 45)
+	b.must(&sourcev1.Report{Retention: shortRetention})
+	b.batch(2)
+	expect("in pages and in the list", 1, 1, 47)
+	expect("from the middle of a page", 43, 43, 47)
+	expect("only in the list", 46, 46, 47)
+	expect("the latest", 0, 28, 47)
+	b.must(&sourcev1.Forget{Retention: shortRetention, All: true})
+	b.batch(1)
+	if len(b.pages) != 3 {
+		t.Fatalf("%d pages wait for the timer, want 3", len(b.pages))
+	}
+	expect("after the others were forgotten", 1, 48, 48)
+}
+
+func TestExecutedWebhookIsNoOpenProblem(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	report := func(id string, outcome sourcev1.Report_Outcome) {
+		b.must(&sourcev1.Report{Retention: shortRetention, Outcome: outcome, Identity: webhookIdentity(id), Problem: &sourcev1.Problem{Identity: webhookIdentity(id)}})
+	}
+	report("early", sourcev1.Report_EXECUTED)
+	report("late", sourcev1.Report_UNREADABLE)
+	b.expect(1, 1, 0)
+	report("late", sourcev1.Report_EXECUTED) // the route has changed, and the sender retries both
+	b.expect(1, 0, 0)
+	report("early", sourcev1.Report_UNREADABLE)
+	b.expect(1, 0, 0)
+}
+
+func TestEventThatASinkWroteTwiceIsExecutedOnce(t *testing.T) {
+	t.Parallel()
+	b, d := newBench(t), define(t, format.SafeDefaults, someRoutes)
+	for _, sequence := range []string{"1", "1", "2"} {
+		headers := map[string]string{"id": "event " + sequence, "writ-sequence": sequence}
+		c, _ := d.convert(connectors.Record{Key: "a", Type: "plain", Body: []byte(fiveEuros), Headers: headers}, smallLimits, true)
+		b.batch(0, c)
+	}
+	if len(b.sent) != 2 {
+		t.Errorf("%d commands were sent, want 2", len(b.sent))
+	}
+}
+
+// stopsOnce is a system whose symptom goes away, like a replaced server that catches up.
+type stopsOnce struct {
+	connectors.Seeker
+	reads int
+}
+
+func (r *stopsOnce) Read(ctx context.Context, _ map[string]string, _ func([]connectors.Record) error) error {
+	if r.reads++; r.reads == 1 {
+		return connectors.Stop("the server has lost commits")
+	}
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestStopOutlastsItsCause(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b, reader := newBench(t), &stopsOnce{}
+		s := b.sources()
+		d, err := s.definition(s.cfg.Meta(), "in")
+		if err != nil {
+			t.Fatal(err)
+		}
+		d.reader = reader
+		for range 2 { // the second time as after a restart
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			s.serve(ctx, s.cfg.Meta(), "in")
+			cancel()
+		}
+		if reader.reads != 1 || !isStop(b.state.GetFailure()) {
+			t.Errorf("the source was read %d times, and its failure is %q", reader.reads, b.state.GetFailure())
+		}
+	})
 }
 
 func TestProblemsLeaveNothingBehind(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"writ/actors/entity"
+	"writ/internal/mutant"
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
@@ -138,7 +139,7 @@ func (in *intake) setState(p *sourcev1.Problem, state sourcev1.Problem_State) {
 }
 
 func (in *intake) resolve(p *sourcev1.Problem, state sourcev1.Problem_State) {
-	if isOpen(p) {
+	if isOpen(p) && !mutant.Off(mutant.ResolvedProblem) {
 		in.setState(p, state)
 	}
 }

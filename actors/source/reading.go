@@ -15,6 +15,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/connectors"
+	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 )
@@ -105,7 +106,7 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		if d.system == "webhook" || state.GetSources()[name].GetPaused() {
 			return
 		}
-		if isStop(in.GetFailure()) {
+		if isStop(in.GetFailure()) && !mutant.Off(mutant.LastingStop) {
 			wait = stoppedPoll / 2
 			continue
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"writ/connectors"
+	"writ/internal/mutant"
 )
 
 const (
@@ -45,7 +46,7 @@ func OpenTxidReader(settings []byte, secrets connectors.Secrets) (connectors.Rea
 }
 
 func openReader(settings []byte, secrets connectors.Secrets, byTxid bool) (*reader, error) {
-	r := &reader{Start: "earliest", secrets: secrets, byTxid: byTxid}
+	r := &reader{Start: "earliest", secrets: secrets, byTxid: byTxid || mutant.Off(mutant.CommitOrder)}
 	if err := connectors.Decode(settings, r); err != nil {
 		return r, err
 	}

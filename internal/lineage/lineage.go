@@ -4,6 +4,7 @@ import (
 	"strconv"
 	"strings"
 
+	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -17,7 +18,12 @@ func Latest(s *nodev1.MetaState) *nodev1.Restore {
 
 // FenceTime is the time until which the former cluster may have been running, in Unix
 // nanoseconds; 0 if r is nil. Until the cluster is resumed, that is the time of the restore.
-func FenceTime(r *nodev1.Restore) int64 { return max(r.GetRestoredAt(), r.GetResumedAt()) }
+func FenceTime(r *nodev1.Restore) int64 {
+	if mutant.Off(mutant.ResumeFence) {
+		return r.GetRestoredAt()
+	}
+	return max(r.GetRestoredAt(), r.GetResumedAt())
+}
 
 // TimersHeld reports whether timers must wait. Older releases stored only the pause.
 func TimersHeld(r *nodev1.Restore) bool { return r.GetPaused() || r.GetTimersHeld() }

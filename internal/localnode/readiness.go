@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"writ/internal/mutant"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
@@ -47,7 +48,7 @@ func (n *Node) Readiness() Readiness {
 			lost++
 		}
 	}
-	r.Ready = len(r.Shards) == lost && lost < len(placed)
+	r.Ready = len(r.Shards) == lost && lost < len(placed) && (lost == 0 || !mutant.Off(mutant.ReadyWithoutMajority))
 	return r
 }
 

@@ -142,6 +142,70 @@ const (
 	SequenceFloor Safeguard = "sequence floor"
 	// A key whose hash matches is compared in full.
 	WholeKey Safeguard = "whole key compared"
+	// An outbox table is read by snapshots, so rows written under one lock arrive in commit order.
+	CommitOrder Safeguard = "commit order of an outbox"
+	// A replaced server, or one that has lost commits, is noticed even after it has caught up.
+	Continuity Safeguard = "continuity of an outbox"
+	// Row-level security stops a source.
+	RowSecurity Safeguard = "stop at row-level security"
+	// A row with another server's transaction id stops a source.
+	RestoredRows Safeguard = "stop at restored rows"
+	// A source stays stopped until an operator decides.
+	LastingStop Safeguard = "lasting stop of a source"
+	// A source executes an event once that a Writ sink has written twice.
+	SinkEventID Safeguard = "key from a sink's event id"
+	// A route can name the idempotency key of its records.
+	RouteKey Safeguard = "idempotency key of a route"
+	// A route applies only if its condition holds.
+	RouteCondition Safeguard = "condition of a route"
+	// A structured or binary key does not become an entity id.
+	PlainKey Safeguard = "structured key listed"
+	// A record without a type does not take the route for all other types.
+	RecordType Safeguard = "record without a type listed"
+	// A null field does not make a record unreadable.
+	NullField Safeguard = "null field left unset"
+	// Nor does a field that the sender adds.
+	AddedField Safeguard = "added field ignored"
+	// A listed webhook that is executed later says so.
+	ResolvedProblem Safeguard = "executed problem resolved"
+	// A webhook that was executed is never listed as unreadable.
+	ExecutedWebhook Safeguard = "executed webhook not listed"
+	// An idempotency key that looks like equal headers joined with commas is refused.
+	JoinedKey Safeguard = "joined key refused"
+	// A subcommand uses the token's tenant unless it names another.
+	TokenTenant Safeguard = "token's tenant by default"
+	// A definition must name its tenant if the caller's is not the default one.
+	NamedTenant Safeguard = "tenant named in a definition"
+	// A duplicate that NATS has not stored is an unknown outcome.
+	StoredDuplicate Safeguard = "duplicate without a sequence unknown"
+	// The Redis script adds no entry that it could not record.
+	RedisPermission Safeguard = "permission tested before XADD"
+	// A status that a wrong URL can cause does not decline a call.
+	DeclinedStatus Safeguard = "only listed statuses decline"
+	// A 409 is unknown only if an earlier attempt may still be running.
+	FirstConflict Safeguard = "conflict at the first attempt declines"
+	// A quota or an unverified sender does not decline a mail.
+	MailDecline Safeguard = "only the recipient or size declines"
+	// A mail whose outcome is unknown is repeated only a few times.
+	MailRepeats Safeguard = "bound on repeats of a mail"
+	// The checkout example reads from the body whether a payment has succeeded.
+	PaymentStatus Safeguard = "payment status from the body"
+	// The former cluster counts as running until the restored one is resumed.
+	ResumeFence Safeguard = "fence at the resume"
+	// PostgreSQL and Redis refuse events from a cluster that was replaced.
+	ReceiverFence Safeguard = "epoch fence at the receiver"
+	// A forced restore takes a damaged shard from an older backup.
+	OlderBackup Safeguard = "damaged shard from an older backup"
+	// A forced restore repairs lanes whose ends disagree.
+	ForcedLanes Safeguard = "lanes repaired by a forced restore"
+	// A backup warns if the ends of lanes disagree.
+	LanesWarning Safeguard = "warning of lanes that disagree"
+	// A shard that has lost its majority does not make a node unready.
+	ReadyWithoutMajority Safeguard = "readiness beside a lost majority"
+	// One replica moves if all replicas of a shard are on draining nodes.
+	DrainMove Safeguard = "replica moved for a drain"
+	// A drain that cannot finish says why.
+	DrainReason Safeguard = "reason of a blocked drain"
 )
 
 // All are all safeguards.
@@ -156,6 +220,11 @@ func All() []Safeguard {
 		DropAtRestore, MonotonicTime, Sync, LogFloor, InFlightKey, AnswerPerLane, OutdatedAnswer, ActiveFormat, Attempt, SkipThere,
 		CallBeforeMark, StableID, KeyWindow, FormerID, DoubtAfterRestore, CutCauses, CursorAcrossSplit, ParentTail, ChildBeatsParent,
 		Mirror, Checksum, WholeKey, Fence, LateClose, MarkBeforeLane, SequenceFloor,
+		CommitOrder, Continuity, RowSecurity, RestoredRows, LastingStop,
+		SinkEventID, RouteKey, RouteCondition, PlainKey, RecordType, NullField, AddedField, ResolvedProblem, ExecutedWebhook,
+		JoinedKey, TokenTenant, NamedTenant,
+		StoredDuplicate, RedisPermission, DeclinedStatus, FirstConflict, MailDecline, MailRepeats, PaymentStatus,
+		ResumeFence, ReceiverFence, OlderBackup, ForcedLanes, LanesWarning, ReadyWithoutMajority, DrainMove, DrainReason,
 	}
 }
 

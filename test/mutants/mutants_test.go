@@ -96,6 +96,43 @@ var hunts = []hunt{
 	{mutant.Replaced, "sharding/cluster", "TestReplacedNodeDoesNotStartAgain"},
 	{mutant.StableID, "actors", "TestSinkChargesOnce"},
 	{mutant.KeyWindow, "actors", "TestSinkParksWhatItCannotRepeat"},
+	{mutant.LastingStop, "actors/source", "TestStopOutlastsItsCause"},
+	{mutant.SinkEventID, "actors/source", "TestEventThatASinkWroteTwiceIsExecutedOnce"},
+	{mutant.RouteKey, "actors/source", "TestLocationsAndConditions"},
+	{mutant.RouteCondition, "actors/source", "TestLocationsAndConditions"},
+	{mutant.PlainKey, "actors/source", "TestTranslate"},
+	{mutant.RecordType, "actors/source", "TestTranslate"},
+	{mutant.NullField, "actors/source", "TestTranslate"},
+	{mutant.AddedField, "actors/source", "TestTranslate"},
+	{mutant.ResolvedProblem, "actors/source", "TestExecutedWebhookIsNoOpenProblem"},
+	{mutant.ExecutedWebhook, "actors/source", "TestExecutedWebhookIsNoOpenProblem"},
+	{mutant.DeclinedStatus, "actors/sink", "TestDefinitionsAcrossTheUpgrade"},
+	{mutant.FirstConflict, "actors/sink", "TestConflictIsUnknownOnlyAfterAnAttemptInDoubt"},
+	{mutant.MailRepeats, "actors/sink", "TestMailIsRepeatedAFewTimes"},
+	{mutant.ResumeFence, "actors/sink", "TestCommandDuringThePause"},
+	{mutant.MailDecline, "connectors/mail", "TestOnlyTheRecipientOrTheSizeDeclines"},
+	{mutant.DrainMove, "sharding/cluster", "TestDrainOfAllNodesOfAShard"},
+	{mutant.TokenTenant, "cmd/node/cli", "TestSubcommandsUseTheTokensTenant"},
+	{mutant.NamedTenant, "cmd/node/cli", "TestSubcommandsUseTheTokensTenant"},
+	{mutant.OlderBackup, "cmd/node/cli", "TestDamagedBackupIsStillUseful"},
+	{mutant.ForcedLanes, "cmd/node/cli", "TestBackupOfLanesThatDisagree"},
+}
+
+// longHunts need a real server, another large test binary or much time. They run with WRIT_LONG=1.
+var longHunts = []hunt{
+	{mutant.CommitOrder, "connectors/postgres", "TestOutbox/row_lock"},
+	{mutant.Continuity, "connectors/postgres", "TestOutbox/failover"},
+	{mutant.Continuity, "connectors/postgres", "TestOutbox/replaced_server"},
+	{mutant.RowSecurity, "connectors/postgres", "TestOutbox/row_security"},
+	{mutant.RestoredRows, "connectors/postgres", "TestOutbox/restored_dump"},
+	{mutant.StoredDuplicate, "test/connectors", "TestNATSDuplicateThatIsNotStored"},
+	{mutant.RedisPermission, "test/connectors", "TestRedisPermissions"},
+	{mutant.ReceiverFence, "test/connectors", "TestRedisRefusesReplacedClusters"},
+	{mutant.PaymentStatus, "examples/checkout", "TestTheBodyDecidesWhetherAnOrderIsPaid"},
+	{mutant.JoinedKey, "internal/api/gateway", "TestSubmitForm"},
+	{mutant.DrainReason, "internal/admin/client", "TestDrainSaysWhyItCannotFinish"},
+	{mutant.LanesWarning, "cmd/node/cli", "TestBackupOfLanesThatDisagree"},
+	{mutant.ReadyWithoutMajority, "cmd/node/cli", "TestNodeStaysReadyBesideAShardWithoutMajority"},
 }
 
 // worlds are the safeguards without which the simulation fails, and the number of
@@ -132,12 +169,22 @@ const repeats = 20
 // run beside each other.
 func TestEverySafeguardIsMissedWhenItIsOff(t *testing.T) {
 	t.Parallel()
+	known, chosen := slices.Concat(hunts, longHunts), regexp.MustCompile(os.Getenv("MUTANTS"))
 	in := map[string][]hunt{}
-	for _, h := range hunts {
-		in[h.directory] = append(in[h.directory], h)
+	for i, h := range known {
+		switch {
+		case !chosen.MatchString(string(h.safeguard)):
+		case i >= len(hunts) && os.Getenv("WRIT_LONG") == "":
+			t.Logf("without the %s: runs with WRIT_LONG=1 only", h.safeguard)
+		default:
+			in[h.directory] = append(in[h.directory], h)
+		}
+	}
+	if len(in) == 0 {
+		t.Errorf("MUTANTS=%s leaves nothing to run", chosen)
 	}
 	for _, s := range mutant.All() {
-		if !slices.ContainsFunc(hunts, func(h hunt) bool { return h.safeguard == s }) {
+		if !slices.ContainsFunc(known, func(h hunt) bool { return h.safeguard == s }) {
 			t.Errorf("nothing is said to notice when the %s is off", s)
 		}
 	}
@@ -169,12 +216,14 @@ func (h hunt) missed(t *testing.T, binary string) {
 	output, err := run(t, binary, h.directory, h.tests, h.safeguard, timeout)
 	caught := failures(output)
 	switch {
+	case err == nil && strings.Contains(output, "--- SKIP"):
+		t.Errorf("the test that must notice that the %s is off was skipped: %s", h.safeguard, lastWords(output))
 	case err == nil:
 		t.Errorf("nobody has noticed that the %s is off", h.safeguard)
 	case len(caught) == 0:
 		t.Errorf("no test has failed, but: %v\n%s", err, output)
 	default:
-		t.Logf("without the %s: caught by %s in %s", h.safeguard, strings.Join(caught, ", "), h.directory)
+		t.Logf("without the %s: caught by %s in %s: %s", h.safeguard, strings.Join(caught, ", "), h.directory, lastWords(output))
 	}
 }
 
@@ -190,6 +239,9 @@ func TestSimulationMissesSafeguards(t *testing.T) {
 		t.Fatalf("worlds must pass with all safeguards: %v\n%s", err, output)
 	}
 	for _, w := range worlds {
+		if !regexp.MustCompile(os.Getenv("MUTANTS")).MatchString(string(w.safeguard)) {
+			continue
+		}
 		t.Run(strings.ReplaceAll(string(w.safeguard), " ", "-"), func(t *testing.T) {
 			output, _ := simulate(t, binary, w.safeguard, fmt.Sprint("SIM_SEEDS=", w.seeds))
 			failed := failedSeed.FindStringSubmatch(output)
@@ -242,7 +294,11 @@ func simulate(t *testing.T, binary string, off mutant.Safeguard, env ...string) 
 func build(t *testing.T, directory string) string {
 	t.Helper()
 	to := filepath.Join(t.TempDir(), "tests")
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-tags", "mutants", "-o", to, "./"+directory)
+	args := []string{"test", "-c", "-tags", "mutants", "-o", to}
+	if directory == "examples/checkout" {
+		args = append(args, "-overlay", checkoutOverlay(t))
+	}
+	cmd := exec.CommandContext(t.Context(), "go", append(args, "./"+directory)...)
 	cmd.Dir = filepath.Join("..", "..")
 	if output, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build tests of %s: %v\n%s", directory, err, output)
@@ -250,11 +306,31 @@ func build(t *testing.T, directory string) string {
 	return to
 }
 
+// checkoutOverlay adds the example's switch for one build. Users copy examples, so their source
+// cannot import an internal package.
+func checkoutOverlay(t *testing.T) string {
+	t.Helper()
+	const file, function = "examples/checkout/kinds.go", "func paymentStatus(answer *sinkv1.Answer) string {"
+	text, err := os.ReadFile(filepath.Join("..", "..", file))
+	if err != nil {
+		t.Fatal(err)
+	}
+	patch := strings.NewReplacer("import (", `import ("writ/internal/mutant"`,
+		function, function+`if answer.GetTaken() && mutant.Off(mutant.PaymentStatus) { return "succeeded" }`)
+	patched, overlay := filepath.Join(t.TempDir(), "kinds.go"), filepath.Join(t.TempDir(), "overlay.json")
+	if err := errors.Join(os.WriteFile(patched, []byte(patch.Replace(string(text))), 0o600),
+		os.WriteFile(overlay, fmt.Appendf(nil, `{"Replace": {%q: %q}}`, file, patched), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	return overlay
+}
+
 func run(t *testing.T, binary, directory, tests string, off mutant.Safeguard, limit time.Duration) (string, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*limit)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, binary, "-test.run", "^("+tests+")", "-test.timeout", limit.String(), "-test.v")
+	pattern := "^" + strings.ReplaceAll(tests, "|", "|^") // in parentheses, "/" would not name a subtest
+	cmd := exec.CommandContext(ctx, binary, "-test.run", pattern, "-test.timeout", limit.String(), "-test.v")
 	cmd.Dir = filepath.Join("..", "..", directory)
 	cmd.Env = append(os.Environ(), mutant.Variable+"="+string(off))
 	var output bytes.Buffer
@@ -264,6 +340,18 @@ func run(t *testing.T, binary, directory, tests string, off mutant.Safeguard, li
 		err = errors.New("no test has run")
 	}
 	return output.String(), err
+}
+
+var message = regexp.MustCompile(`\w+_test\.go:\d+: .{0,160}|panic: .{0,160}`)
+
+// lastWords lets a reader see whether a test has failed for the right reason, or only ran out of time.
+func lastWords(output string) (last string) {
+	for _, last = range message.FindAllString(output, -1) {
+		if strings.HasPrefix(last, "panic: ") {
+			break
+		}
+	}
+	return last
 }
 
 var failed = regexp.MustCompile(`(?m)^--- FAIL: (\w+)|^panic: test timed out|^\s+(Test\w+) \(`)

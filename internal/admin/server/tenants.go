@@ -13,6 +13,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/api/gateway"
 	"writ/internal/definitions"
+	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -22,7 +23,7 @@ import (
 // or misplace its commands. A stored definition without a tenant may be replaced by another such.
 func (s *Server) checkTenantsNamed(ctx context.Context, req *nodev1.ChangeDefinitionsRequest) error {
 	id, err := s.Keys.Credentials.Authenticate(ctx)
-	if err != nil || id.Tenant == gateway.DefaultTenant {
+	if err != nil || id.Tenant == gateway.DefaultTenant || mutant.Off(mutant.NamedTenant) {
 		return err
 	}
 	field, example, stored := "tenants", "[%q]", s.MetaState().GetSinks()
