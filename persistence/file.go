@@ -58,6 +58,7 @@ type shardFile struct {
 	empty   bool
 	keys    []*keyIndex // of a packed file, by generation
 	filters *filterCache
+	misses  *misses // of these keys
 	// written is the size of the pages that the last flush wrote.
 	written int64
 	// tally counts what is written, in the target of a compaction only.
@@ -95,7 +96,7 @@ var errInUse = errors.New("file is in use by another process")
 // before bbolt looks at it. Every commit is fsynced: a bbolt file written without
 // it does not survive a power cut, whatever log stands beside it.
 func openBolt(path string, check func(*os.File) error) (*shardFile, error) {
-	f := &shardFile{mapped: mapFor(path), closing: make(chan struct{})}
+	f := &shardFile{mapped: mapFor(path), closing: make(chan struct{}), misses: &misses{}}
 	options := &bolt.Options{
 		Timeout:         lockTimeout,
 		NoFreelistSync:  true, // each flush decides; without a stored list, opening scans the file

@@ -93,7 +93,7 @@ func (v *view) findKey(gs generations, tuple []byte) []byte {
 				continue
 			}
 			v.key = append(appendNumber(v.key[:0], n), tuple...)
-			if it, ok := l.trees[idemBucket].Get(string(v.key)); ok {
+			if it, ok := l.get(idemBucket, string(v.key)); ok {
 				return it.value
 			}
 		}

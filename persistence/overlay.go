@@ -3,6 +3,7 @@ package persistence
 import (
 	"slices"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/tidwall/btree"
 	bolt "go.etcd.io/bbolt"
 )
@@ -27,10 +28,20 @@ type level struct {
 	records     int
 	logged      int  // bytes of the entries
 	shared      bool // a snapshot uses the same items
+	// filter is a Bloom filter of the keys, except those of the outbox, which come and go. Most
+	// lookups miss, and a large tree takes many cache misses to say so. nil: ask the tree.
+	filter []byte
 }
 
 // itemOverhead is about what an item costs in memory beside key and value.
 const itemOverhead = 96
+
+// A level gets its filter when one of its trees has levelFilterFrom items. With more than
+// 100,000 keys the filter saves less and less, but stays correct.
+const (
+	levelFilterFrom  = 2048
+	levelFilterBytes = 128 << 10
+)
 
 func newLevel() *level {
 	l := &level{}
@@ -46,9 +57,42 @@ func (l *level) set(b bucket, key string, it *item) {
 	l.bytes += int64(len(it.value))
 	if replaced {
 		l.bytes -= int64(len(old.value))
-	} else {
-		l.bytes += int64(len(key)) + itemOverhead
+		return
 	}
+	l.bytes += int64(len(key)) + itemOverhead
+	switch {
+	case b == outboxBucket:
+	case l.filter != nil:
+		levelProbe(b, key).set(l.filter)
+	case l.trees[b].Len() >= levelFilterFrom:
+		l.buildFilter()
+	}
+}
+
+func levelProbe(b bucket, key string) probe { return probeOf(xxhash.Sum64String(key) + uint64(b)) }
+
+func (l *level) buildFilter() {
+	l.filter = make([]byte, levelFilterBytes)
+	l.bytes += levelFilterBytes
+	for _, b := range buckets {
+		l.trees[b].Scan(func(key string, _ *item) bool {
+			levelProbe(b, key).set(l.filter)
+			return true
+		})
+	}
+}
+
+// get finds the item under a key. l may be nil.
+func (l *level) get(b bucket, key string) (*item, bool) {
+	if l == nil {
+		return nil, false
+	}
+	if l.filter != nil && b != outboxBucket {
+		if p := levelProbe(b, key); !p.isSet(p.lineIn(l.filter)) {
+			return nil, false
+		}
+	}
+	return l.trees[b].Get(key)
 }
 
 func (l *level) addGeneration(n uint64) {
@@ -153,13 +197,11 @@ func (v *view) bucket(b bucket) *bolt.Bucket {
 
 // get looks a key up, newest level first.
 func (v *view) get(b bucket, key string) found {
-	if it, ok := v.active.trees[b].Get(key); ok {
+	if it, ok := v.active.get(b, key); ok {
 		return found{it.value, inActive, it}
 	}
-	if v.frozen != nil {
-		if it, ok := v.frozen.trees[b].Get(key); ok {
-			return found{it.value, inFrozen, it}
-		}
+	if it, ok := v.frozen.get(b, key); ok {
+		return found{it.value, inFrozen, it}
 	}
 	if value := v.fromFile(b, key); value != nil {
 		return found{value, inFile, nil}

@@ -94,14 +94,13 @@ func (p probe) set(filter []byte) {
 	}
 }
 
-func (p probe) isSet(filter []byte) bool {
-	line := p.lineIn(filter)
-	for word, bits := uint64(0), p.bits; word < filterLine; word, bits = word+8, bits>>6 {
-		if line[word+bits>>3&7]&(1<<(bits&7)) == 0 {
-			return false
-		}
+// isSet has no branch that depends on the line, so the CPU can fetch several lines at once.
+func (p probe) isSet(line *[filterLine]byte) bool {
+	all := uint64(1)
+	for word, bits := 0, p.bits; word < filterLine; word, bits = word+8, bits>>6 {
+		all &= binary.LittleEndian.Uint64(line[word:]) >> (bits & 63)
 	}
-	return true
+	return all != 0
 }
 
 // run is what is known of a run without reading the file.
@@ -191,24 +190,50 @@ func (v *view) filter(x *keyIndex, r *run, n int) []byte {
 	return stored
 }
 
+// misses remembers hashes that no filter of a file holds. A leader looks each new key up twice,
+// before it decides and in Apply, and each lookup costs a cache miss per run.
+type misses [256]atomic.Uint64
+
+func (m *misses) slot(hash uint64) *atomic.Uint64 { return &m[hash%uint64(len(m))] }
+
+// candidate is a segment whose range of hashes includes the one that is looked for.
+type candidate struct {
+	index  *keyIndex
+	run, n uint32
+	line   *[filterLine]byte
+}
+
 // storedKey looks for the KeyRecord of a tuple in a packed file, from a generation on.
 func (v *view) storedKey(oldest uint64, tuple []byte) []byte {
 	hash := keyHash(tuple)
-	probe := probeOf(hash)
+	miss := v.file.misses.slot(hash)
+	if hash != 0 && miss.Load() == hash {
+		return nil
+	}
+	probe, nowhere := probeOf(hash), true
+	candidates := make([]candidate, 0, 32)
 	for _, x := range slices.Backward(v.file.keys) {
 		if x.generation < oldest {
+			nowhere = false
 			break
 		}
 		for _, r := range x.runs {
 			for n := r.firstSegment(hash); n < len(r.fences) && r.fences[n] <= hash; n++ {
-				if !probe.isSet(v.filter(x, r, n)) {
-					continue
-				}
-				if record := v.parts(x).lookUp(r.id, uint32(n), hash, tuple); record != nil {
-					return record
-				}
+				candidates = append(candidates, candidate{x, r.id, uint32(n), probe.lineIn(v.filter(x, r, n))})
 			}
 		}
+	}
+	for _, c := range candidates {
+		if !probe.isSet(c.line) {
+			continue
+		}
+		nowhere = false
+		if record := v.parts(c.index).lookUp(c.run, c.n, hash, tuple); record != nil {
+			return record
+		}
+	}
+	if nowhere {
+		miss.Store(hash)
 	}
 	return nil
 }

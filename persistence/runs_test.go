@@ -139,3 +139,31 @@ func TestBytesPerKey(t *testing.T) {
 		t.Error("that is more than 200")
 	}
 }
+
+// A lookup that has missed must not hide what is written afterwards: not in a level that is large
+// enough to have a filter, and not in the file.
+func TestMissesAreNotRemembered(t *testing.T) {
+	t.Parallel()
+	s := newShard(t, create(t, config(t)))
+	s.must(s.command(ref("first"), "k"))
+	flush(t, s.Store)
+	const entities = 5000
+	want := func(when string, exists bool) {
+		t.Helper()
+		for i := range entities {
+			on := ref(fmt.Sprint(i))
+			key, keyErr := s.Key(on, "test.Do", []byte("k"))
+			record, err := s.Entity(on)
+			if keyErr != nil || err != nil || (key != nil) != exists || (record != nil) != exists {
+				t.Fatalf("%s: entity %d has the key %v (%v) and the record %v (%v)", when, i, key, keyErr, record, err)
+			}
+		}
+	}
+	want("before the commands", false)
+	for i := range entities {
+		s.must(s.command(ref(fmt.Sprint(i)), "k"))
+	}
+	want("in memory", true)
+	flush(t, s.Store)
+	want("in the file", true)
+}
