@@ -81,10 +81,12 @@ func (t *client) want() {
 			w.firstOfChildren[shard] = first
 		}
 	}
-	for _, s := range t.cut.Sealed {
-		keep(s.Shard, 0)
-	}
+	tree := t.cut.tree()
 	for _, s := range t.cut.Shards {
+		// Not only those in Sealed: a node keeps the log of a shard that is not named.
+		for above, ok := tree.Parent(s.Shard); ok; above, ok = tree.Parent(above) {
+			keep(above, 0)
+		}
 		if s.Parent != nil && s.LogBytes == 0 { // a child's log begins after the index that it is born with
 			s.Index++
 		}
@@ -94,11 +96,16 @@ func (t *client) want() {
 }
 
 // keep asks all nodes to keep their logs. One that does not hear it costs a copy at worst.
-func (t *client) keep(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, keepEvery)
+func (t *client) keep(ctx context.Context) { t.tell(ctx, t.wanted.Load()) }
+
+// release follows the last keep. A node that does not hear it keeps its logs for keepFor.
+func (t *client) release(ctx context.Context) { t.tell(ctx, &wanted{nodes: t.wanted.Load().nodes}) }
+
+// tell cannot be cancelled, because a request that was abandoned could arrive after the release.
+func (t *client) tell(ctx context.Context, w *wanted) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), keepEvery)
 	defer cancel()
 	var wg sync.WaitGroup
-	w := t.wanted.Load()
 	for name, node := range w.nodes {
 		if node.GetState() != nodev1.NodeEntry_REMOVED {
 			wg.Go(func() {

@@ -66,7 +66,16 @@ func (o Options) withDefaults() Options {
 
 // Create makes a backup. Its cut is taken at the end, when all files are copied.
 func (a *Archive) Create(ctx context.Context, o Options) (*Cut, error) {
-	o = o.withDefaults()
+	t, err := a.create(ctx, o.withDefaults())
+	if err != nil {
+		return nil, err
+	}
+	t.release(ctx)
+	return t.cut, nil
+}
+
+// create returns a client at the backup's cut, for which the nodes still keep their logs.
+func (a *Archive) create(ctx context.Context, o Options) (_ *client, err error) {
 	meta, err := o.readMeta(ctx, 0)
 	if err != nil {
 		return nil, err
@@ -99,7 +108,12 @@ func (a *Archive) Create(ctx context.Context, o Options) (*Cut, error) {
 			c.cut.forget(s.Shard)
 		}
 	}
-	defer repeat(ctx, keepEvery, c.keep)()
+	stopKeeping := repeat(ctx, keepEvery, c.keep)
+	defer func() {
+		if stopKeeping(); err != nil {
+			c.release(ctx)
+		}
+	}()
 	for _, step := range []func(context.Context) error{c.takeOver, c.complete, c.check} {
 		if err := step(ctx); err != nil {
 			a.discard(ctx, id)
@@ -111,7 +125,7 @@ func (a *Archive) Create(ctx context.Context, o Options) (*Cut, error) {
 		return nil, err
 	}
 	c.announce(ctx, &nodev1.BackupTimes{Backup: c.cut.Time.UnixNano()})
-	return c.cut, nil
+	return c.client, nil
 }
 
 // begin says in the archive that a backup runs, until end. See Prune.

@@ -108,7 +108,7 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 	if last != nil {
 		last.Meta, last.MetaFile = meta, File{}
 		due = p.Schedule(l.Backups[len(l.Backups)-1].Until)
-		broken, stop = a.follow(ctx, o, last, p.LogEvery)
+		broken, stop = a.newClient(o, *last).follow(ctx, p.LogEvery)
 	}
 	retry := backoff.ExponentialBackOff{InitialInterval: againLeast, Multiplier: 2, MaxInterval: maxAgain}
 	for {
@@ -122,7 +122,7 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 		case err := <-broken:
 			o.Remark(fmt.Sprintf("%v; a new backup closes the gap", err))
 		}
-		switch made, err := a.Create(ctx, o); { // points go on meanwhile
+		switch made, err := a.create(ctx, o); { // points go on meanwhile
 		case ctx.Err() != nil:
 			return nil
 		case err != nil && last == nil, refused(err):
@@ -132,10 +132,10 @@ func (a *Archive) Run(ctx context.Context, o Options, p Plan) error {
 			due = time.Now().Add(retry.NextBackOff())
 		default:
 			stop()
-			broken, stop = a.follow(ctx, o, made, p.LogEvery)
-			last, due = made, p.Schedule(made.Until)
+			last, due = made.cut, p.Schedule(made.cut.Until)
+			broken, stop = made.follow(ctx, p.LogEvery)
 			retry.Reset()
-			p.Made(made)
+			p.Made(last)
 		}
 	}
 }
@@ -147,14 +147,15 @@ func refused(err error) bool {
 	return code == codes.Unauthenticated || code == codes.PermissionDenied || code == codes.InvalidArgument
 }
 
-// follow adds points behind a cut until stop, or until it tells why no more can follow.
-func (a *Archive) follow(ctx context.Context, o Options, from *Cut, every time.Duration) (_ <-chan error, stop func()) {
+// follow adds points behind the cut until stop, or until it tells why no more can follow. Stop
+// releases the logs unless the context has ended: a process that restarts needs them.
+func (t *client) follow(running context.Context, every time.Duration) (_ <-chan error, stop func()) {
 	if every == 0 {
+		t.release(running)
 		return nil, func() {}
 	}
 	broken := make(chan error, 1)
-	t := a.newClient(o, *from)
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(running)
 	var announced time.Time
 	stopKeeping := repeat(ctx, keepEvery, t.keep)
 	stopPoints := repeat(ctx, every, func(ctx context.Context) {
@@ -165,7 +166,7 @@ func (a *Archive) follow(ctx context.Context, o Options, from *Cut, every time.D
 			broken <- fmt.Errorf("the archived log has a gap from %s on: %w", t.cut.Until.Format(TimeLayout), err)
 			cancel()
 		case err != nil:
-			o.Remark(fmt.Sprintf("the log is archived only up to %s: %v", t.cut.Until.Format(TimeLayout), err))
+			t.Remark(fmt.Sprintf("the log is archived only up to %s: %v", t.cut.Until.Format(TimeLayout), err))
 		case time.Since(announced) > announceEvery:
 			announced = time.Now()
 			t.announce(ctx, &nodev1.BackupTimes{Log: t.cut.Time.UnixNano()})
@@ -174,7 +175,9 @@ func (a *Archive) follow(ctx context.Context, o Options, from *Cut, every time.D
 	return broken, func() {
 		cancel()
 		stopPoints()
-		stopKeeping()
+		if stopKeeping(); running.Err() == nil {
+			t.release(running)
+		}
 	}
 }
 

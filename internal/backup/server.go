@@ -60,6 +60,8 @@ func (g *Server) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest) {
 			r.KeepLog(req.GetHolder(), first, keepFor)
 		} else if int(r.Shard()) < len(req.GetFirst()) {
 			r.KeepLog(req.GetHolder(), req.GetFirst()[r.Shard()], keepFor)
+		} else if len(req.GetFirst()) == 0 {
+			r.KeepLog(req.GetHolder(), 0, 0)
 		} else { // the backup has not heard of this split yet
 			r.RenewLog(req.GetHolder(), keepFor)
 		}

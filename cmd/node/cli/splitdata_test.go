@@ -283,7 +283,49 @@ func TestRecoveryAcrossASplit(t *testing.T) {
 	}
 }
 
-// A backup has just ended, so the node still has the sealed parent when it is killed.
+// A finished backup keeps no parent, and log archiving keeps one only until it has read the seal.
+func TestBackupsReleaseParents(t *testing.T) {
+	skipIfShort(t)
+	dir := t.TempDir()
+	c := operate(t, 1, account.Kinds, twoShards, on(dir))
+	split := func(shard string, files int) {
+		t.Helper()
+		c.writ("cluster", "split", shard)
+		ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second) // a hold expires after a minute
+		defer cancel()
+		noError(t, wait.Poll(ctx, "the removal of shard "+shard, func(context.Context) error {
+			if found, _ := filepath.Glob(filepath.Join(dir, "shards", "*.db")); len(found) != files {
+				return fmt.Errorf("the files are %v", found)
+			}
+			return nil
+		}))
+	}
+	c.depositRound()
+	c.backUp(t.TempDir())
+	split("0", 3)
+
+	o := c.backupOptions(func(req any) {
+		if keep, ok := req.(*nodev1.KeepLogRequest); ok && len(keep.GetFirst()) == 0 {
+			t.Error("the logs were released between a backup and its points, or before a restart")
+		}
+	})
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	archive, _ := openArchive(t)
+	daily, _ := backup.ParseSchedule("24h")
+	running.Go(func() {
+		if err := archive.Run(ctx, o, backup.Plan{Schedule: daily, LogEvery: 100 * time.Millisecond, Made: func(*backup.Cut) {}}); err != nil {
+			t.Error(err)
+		}
+	})
+	nextPoint(t, archive)
+	split("2", 4)
+	nextPoint(t, archive)
+}
+
+// A backup keeps the log, so the node still has the sealed parent when it is killed.
 func TestSealedParentThatOutlivesItsNode(t *testing.T) {
 	skipIfShort(t)
 	dir, survivor := t.TempDir(), t.TempDir()
@@ -291,6 +333,8 @@ func TestSealedParentThatOutlivesItsNode(t *testing.T) {
 	c.depositRound()
 	archive, place := openArchive(t)
 	c.backUp(place)
+	_, err := c.backupOptions(func(any) {}).Cluster.KeepLog(t.Context(), &nodev1.KeepLogRequest{Holder: "another backup", First: []uint64{1, 1}})
+	noError(t, err)
 	c.writ("cluster", "split", "0")
 	c.Kill("n1")
 	noError(t, os.CopyFS(survivor, os.DirFS(dir)))

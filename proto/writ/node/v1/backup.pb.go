@@ -614,7 +614,8 @@ type KeepLogRequest struct {
 	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	// A request replaces the previous one with the same holder.
 	Holder string `protobuf:"bytes,2,opt,name=holder,proto3" json:"holder,omitempty"`
-	// The first index to keep, by initial shard; 0: none.
+	// The first index to keep, by initial shard; 0: none. An empty list releases
+	// the logs of all shards.
 	First []uint64 `protobuf:"varint,3,rep,packed,name=first,proto3" json:"first,omitempty"`
 	// The same for shards that come from splits. One that is not named keeps what
 	// it has inherited from its parent.
