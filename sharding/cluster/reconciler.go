@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -52,9 +53,11 @@ type Reconciler struct {
 	config ReconcilerConfig
 	notice *notice
 	shards sharding.Map // see retireParents
-	// own are the placements in the state ownOf that concern this node. Both belong to Step.
-	own   []*nodev1.ShardPlacement
-	ownOf *nodev1.MetaState
+	// own are the placements in the state ownOf that concern this node, while the shards in
+	// ownOpen are open here. All three belong to Step.
+	own     []*nodev1.ShardPlacement
+	ownOf   *nodev1.MetaState
+	ownOpen map[uint32]bool
 
 	mu       sync.Mutex            // guards what follows
 	answers  map[string]time.Time  // by node: since when it has answered without a break
@@ -131,17 +134,17 @@ type pass struct {
 }
 
 // own lists the shards that are placed here, open here, or kept on this node's disk. Only a
-// new state can add to them.
+// new state can add to them, or a split that this node completes late.
 func (p *pass) own() []*nodev1.ShardPlacement {
 	r := p.r
-	if r.ownOf == p.state {
-		return r.own
-	}
 	open := make(map[uint32]bool, len(p.local))
 	for _, here := range p.local {
 		open[here.GetShard()] = true
 	}
-	r.own, r.ownOf = nil, p.state
+	if r.ownOf == p.state && maps.Equal(r.ownOpen, open) {
+		return r.own
+	}
+	r.own, r.ownOf, r.ownOpen = nil, p.state, open
 	for _, place := range p.state.GetShards() {
 		if open[place.GetShard()] || p.localReplica(place) != nil || r.config.Replicas.Kept(place.GetShard(), place.GetEpoch()) != 0 {
 			r.own = append(r.own, place)

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -331,6 +332,7 @@ func TestAutomaticSplits(t *testing.T) {
 	}
 	for name, tt := range map[string]struct {
 		initial        uint32
+		nodes          int // 3 if 0
 		report         func(shard)
 		change         func(*splitRig)
 		want, withheld int
@@ -349,13 +351,19 @@ func TestAutomaticSplits(t *testing.T) {
 		}},
 		"the only shard has one large entity": {initial: 1, want: 1, report: func(s shard) { s.LiveBytes, s.QuieterHalfPercent = 5000*mib, 0 }},
 		"busy":                                {initial: 4, report: hotRate(3000, 45), want: 5},
-		"one hot entity":                      {initial: 4, report: hotRate(9000, 5), want: 4},
-		"all are as busy":                     {initial: 4, report: func(s shard) { s.rate(3000) }, want: 4},
+		"busy, on a single core":              {initial: 4, nodes: 1, report: hotRate(3000, 45), change: func(r *splitRig) { r.cores = 1 }, want: 4},
+		"busy, on a single node":              {initial: 4, nodes: 1, report: hotRate(3000, 45), want: 5},
+		"large and busy, on a single node": {initial: 8, nodes: 1, want: 16, report: func(s shard) {
+			s.LiveBytes = 1025 * mib >> s.depth
+			s.rate(3000 >> s.depth)
+		}},
+		"one hot entity":  {initial: 4, report: hotRate(9000, 5), want: 4},
+		"all are as busy": {initial: 4, report: func(s shard) { s.rate(3000) }, want: 4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				r, tree := newSplitRig(t, 3, tt.initial), sharding.Tree(tt.initial)
+				r, tree := newSplitRig(t, cmp.Or(tt.nodes, 3), tt.initial), sharding.Tree(tt.initial)
 				r.order(autoSplit(&nodev1.AutoSplitChange{BusyFor: new(int64(30 * time.Second))})) // they are on by default
 				r.edit = func(_ string, s *nodev1.ShardStatus) bool {
 					tt.report(shard{s, tree.Range(s.GetShard()).First == 0, tree.Depth(s.GetShard()), func(perSecond uint64) {
@@ -373,5 +381,21 @@ func TestAutomaticSplits(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// A slow node can start a child after the child has moved to other nodes.
+func TestChildThatIsBornLateIsDropped(t *testing.T) {
+	t.Parallel()
+	host := &fakeHost{ready: true, state: &nodev1.MetaState{ClusterId: "c", ReplicaGeneration: 3, Shards: []*nodev1.ShardPlacement{
+		{Shard: 1, Formed: true, Replicas: []*nodev1.ReplicaPlacement{{Node: "n1", Generation: 3}}},
+	}}}
+	leader := reporter{"n1": {{Shard: 1, Local: true, State: stateServing, Leader: "n1", Term: 5, Voters: []string{"n1"}}}}
+	r := NewReconciler(ReconcilerConfig{Node: "me", Incarnation: "i", Placements: host, Replicas: host, Reporter: leader})
+	for drops := range 2 {
+		if _, err := r.Step(t.Context()); err != nil || host.drops != drops {
+			t.Errorf("dropped %d times, want %d: %v", host.drops, drops, err)
+		}
+		host.status = []*nodev1.ShardStatus{{Shard: 1, Local: true, State: stateServing, ReplicaGeneration: 2}}
 	}
 }

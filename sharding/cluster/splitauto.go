@@ -104,8 +104,7 @@ func (c *Controller) wantedSplits(s *nodev1.MetaState, seen *observation, now ti
 	}
 	c.splits.busy = busy
 	c.withhold(withheld)
-	if nodes := activeNodes(s, seen); len(wanted) == 0 && plannedShards(s) < nodes*int(auto.GetShardsPerNode()) {
-		missing := nodes*int(auto.GetShardsPerNode()) - plannedShards(s)
+	if missing := u.nodes*int(auto.GetShardsPerNode()) - plannedShards(s); len(wanted) == 0 && missing > 0 {
 		for _, place := range widest(s) {
 			if size := u.divisibleBytes(place.GetShard()); len(wanted) < missing && size > 0 && size >= auto.GetMinBytes() && splitObstacle(s, seen, place) == "" {
 				wanted = append(wanted, wantedSplit{place, fmt.Sprintf("the cluster has fewer than %d shards per node", auto.GetShardsPerNode())})
@@ -127,13 +126,13 @@ func (c *Controller) withhold(reasons []string) {
 	c.splits.notice.set("automatic splits: " + reasons[0])
 }
 
-func activeNodes(s *nodev1.MetaState, seen *observation) (n int) {
+func activeNodes(s *nodev1.MetaState, seen *observation) (nodes, cores int) {
 	for name, e := range s.GetNodes() {
 		if e.GetState() == nodev1.NodeEntry_ACTIVE && !seen.dead[name] {
-			n++
+			nodes, cores = nodes+1, cores+max(1, seen.meta[name].cores)
 		}
 	}
-	return n
+	return nodes, cores
 }
 
 // calm reports whether every replica serves where it should. Repairs and moves need the disks more.
@@ -175,10 +174,13 @@ type shardUsage struct {
 	usualBytes int64
 	totalLoad  float64
 	shards     int
+	// nodes and cores count the active nodes.
+	nodes, cores int
 }
 
 func newShardUsage(s *nodev1.MetaState, seen *observation) shardUsage {
 	u := shardUsage{seen: seen, tree: shardmap.Tree(s), shards: len(s.GetShards())}
+	u.nodes, u.cores = activeNodes(s, seen)
 	sizes := make([]int64, u.shards)
 	for i, place := range s.GetShards() {
 		usage := seen.usage[place.GetShard()]
@@ -201,5 +203,7 @@ func (u shardUsage) divisibleBytes(shard uint32) int64 {
 func (u shardUsage) busy(shard uint32, auto *nodev1.AutoSplit) bool {
 	load := u.seen.usage[shard].Load
 	others := (u.totalLoad - load) / float64(max(1, u.shards-1))
-	return load >= float64(auto.GetMaxRate()) && load >= busyFactor*others && u.seen.leader(shard).GetQuieterHalfPercent() >= quieterHalfMin
+	// Up to one core's share of the load, moving the shard does as much as splitting it.
+	needsCores := load*float64(u.cores) > u.totalLoad
+	return load >= float64(auto.GetMaxRate()) && load >= busyFactor*others && needsCores && u.seen.leader(shard).GetQuieterHalfPercent() >= quieterHalfMin
 }

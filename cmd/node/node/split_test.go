@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net/http"
@@ -337,4 +338,47 @@ func TestShardsSplitForANewNode(t *testing.T) {
 	if commands, effects := load.check(c), c.auditSplit(c.awaitShards(4)); effects != commands {
 		t.Errorf("%d effects of %d commands", effects, commands)
 	}
+}
+
+// The shard that outgrows the maximum size splits. The one that has a hot entity does not.
+func TestSizeSplitsAShardAndAHotEntityDoesNot(t *testing.T) {
+	t.Parallel()
+	const maxBytes, blobBytes = 4 << 20, 64 << 10
+	blobs := entity.NewKind[*wrapperspb.BytesValue]("blob")
+	entity.Handle(blobs, func(_ *entity.Context, _, cmd *wrapperspb.BytesValue) (*wrapperspb.BytesValue, error) {
+		return cmd, nil
+	})
+	c := newCluster(t, 1, func(cfg *node.Config) { cfg.Kinds, cfg.Shards = []entity.Definer{blobs}, 2 })
+	c.orderSplit(&nodev1.SplitRequest{Order: &nodev1.SplitRequest_Auto{Auto: &nodev1.AutoSplitChange{
+		MaxBytes: new(int64(maxBytes)), MinBytes: new(int64(0)), ShardsPerNode: new(uint32(0)), MaxRate: new(uint32(1)), BusyFor: new(int64(0)),
+	}}})
+	cl, next := c.client(), 0
+	entityIn := func(shard uint32) string {
+		for next++; sharding.Locate(2, entity.Ref{Tenant: "default", Kind: "blob", ID: fmt.Sprint(next)}) != shard; {
+			next++
+		}
+		return fmt.Sprint(next)
+	}
+	write := func(id string, bytes int) {
+		value := make([]byte, bytes)
+		_, _ = rand.Read(value) // so that it cannot be compressed
+		if _, err := cl.Submit(t.Context(), "blob", id, rand.Text(), wrapperspb.Bytes(value), client.SubmitOptions{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	hot := entityIn(0)
+	for range 500 {
+		write(hot, 1)
+	}
+	// Both need data, because a shard counts only up to twice the size of a typical one.
+	for shard, bytes := range []int{maxBytes * 5 / 8, maxBytes * 5 / 4} {
+		for range bytes / blobBytes {
+			write(entityIn(uint32(shard)), blobBytes)
+		}
+	}
+	meta := c.awaitShards(3)
+	if shards, err := shardmap.Of(meta); err != nil || !slices.Equal(shards.Shards(), []uint32{0, 4, 5}) {
+		t.Fatalf("want shard 0 and the children of shard 1: %v, %v", shards.Shards(), err)
+	}
+	c.auditSplit(meta)
 }
