@@ -2,7 +2,7 @@
 import {get} from "./api.js";
 import {badge, count, empty, entityLink, field, filters, h, heading, href, nameOf, section, tone} from "./parts.js";
 
-const roles = {command: "Command with the key", event: "Event", sink: "Sink", receiver: "Call to the outside, with the id"};
+const roles = {command: "Command with the key", event: "Event", sink: "Sink", receiver: "External call, with the id"};
 const unfoldedMost = 4;
 
 const waits = (stop) => stop.from && stop.state !== "confirmed";
@@ -19,7 +19,7 @@ function words(text) {
     aside = line.startsWith("    ") && (aside || / has emitted \d+ events? to /.test(line));
     (aside ? besides : own).push(h(line.startsWith(" ") ? "p.further" : "p", dated(line)));
   }
-  return [own, besides.length > 0 && h("details", h("summary", `${count(besides.length, "line")} on what may come of other commands`), besides)];
+  return [own, besides.length > 0 && h("details", h("summary", `${count(besides.length, "line")} that may belong to other commands`), besides)];
 }
 
 function draw(stop) {
