@@ -118,17 +118,8 @@ func (s Splitter) Crash(ctx context.Context, p *Process, shard uint32, point str
 			return nil, err
 		}
 	}
-	version, err := s.Begin(ctx, shard)
-	if err != nil {
-		return nil, err
-	}
 	reached := func(node string) bool { return count(node) > before[node] }
-	if err := eventually(ctx, "the point "+point, func(context.Context) error {
-		if !slices.ContainsFunc(armed, reached) {
-			return fmt.Errorf("none of %v has reached it", armed)
-		}
-		return nil
-	}); err != nil {
+	if err := s.beginUntil(ctx, shard, point, func() bool { return slices.ContainsFunc(armed, reached) }); err != nil {
 		return nil, err
 	}
 	if killed = armed; held {
@@ -148,18 +139,58 @@ func (s Splitter) Crash(ctx context.Context, p *Process, shard uint32, point str
 		err = errors.Join(err, Arm(p, node, point, "none", 0))
 	}
 	if err == nil && who == AFollower && point != "halve" {
-		err = s.Await(ctx, version)
+		err = s.awaitSplit(ctx, shard)
 	}
 	for _, node := range killed {
 		err = errors.Join(err, p.Start(node))
 	}
 	if err == nil {
-		err = s.Await(ctx, version)
+		err = s.awaitSplit(ctx, shard)
 	}
 	if err != nil {
 		return killed, err
 	}
 	return killed, s.AwaitDropped(ctx, p)
+}
+
+// beginUntil orders a split and waits for a point. It does not wait for the answer to the order:
+// the nodes may crash at the point before they give it.
+func (s Splitter) beginUntil(ctx context.Context, shard uint32, point string, reached func() bool) error {
+	ordering, stop := context.WithCancel(ctx)
+	ordered := make(chan error, 1)
+	go func() {
+		_, err := s.Begin(ordering, shard)
+		ordered <- err
+	}()
+	err := eventually(ctx, "the point "+point, func(context.Context) error {
+		if !reached() {
+			return errors.New("no armed node has reached it")
+		}
+		return nil
+	})
+	stop()
+	if orderErr := <-ordered; err != nil {
+		return errors.Join(err, orderErr)
+	}
+	return nil
+}
+
+// awaitSplit waits until every running node knows that a shard's split is finished.
+func (s Splitter) awaitSplit(ctx context.Context, shard uint32) error {
+	var meta *nodev1.MetaState
+	if err := eventually(ctx, fmt.Sprint("the end of shard ", shard), func(ctx context.Context) (err error) {
+		if meta, err = s.Meta(ctx); err == nil && hasShard(meta, shard) {
+			err = errors.New("it is still in the map")
+		}
+		return err
+	}); err != nil {
+		return err
+	}
+	return s.Await(ctx, meta.GetVersion())
+}
+
+func hasShard(meta *nodev1.MetaState, shard uint32) bool {
+	return slices.ContainsFunc(meta.GetShards(), func(place *nodev1.ShardPlacement) bool { return place.GetShard() == shard })
 }
 
 func (v Victims) of(replicas []string, leader string) []string {
@@ -208,7 +239,7 @@ func (s Splitter) AwaitDropped(ctx context.Context, p *Process) error {
 			for _, file := range files {
 				var shard uint32
 				_, _ = fmt.Sscanf(filepath.Base(file), "shard-%d-", &shard)
-				if !slices.ContainsFunc(meta.GetShards(), func(place *nodev1.ShardPlacement) bool { return place.GetShard() == shard }) {
+				if !hasShard(meta, shard) {
 					return fmt.Errorf("%s is still there", file)
 				}
 			}
