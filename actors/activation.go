@@ -43,8 +43,6 @@ type activation struct {
 	replies       *replies
 	shared        sharedRecord
 	out           outbox
-	// half is the half of its shard's range that the entity is in.
-	half uint8
 	// outCalls are a sink's calls under way, by emitter. It is nil until the ledger is read.
 	outCalls map[entity.Ref]*outCall
 
@@ -56,6 +54,8 @@ type activation struct {
 	idle    bool  // ends because it is not used
 	// announce: tell the shard actor when the state is read.
 	announce bool
+	// half is the half of its shard's range that the entity is in.
+	half uint8
 }
 
 // snapshot is a state at a version. The message is never changed: handlers work

@@ -315,8 +315,9 @@ func (a *activation) decide(c *call, s *submit) {
 	}
 	span := a.commitSpan(s)
 	ctx := entity.NewContext(a.ref, entity.Ref{}, now.UTC())
-	ctx.SetCaller(s.caller)
-	d, commit, result, err := a.execute(s.handler, ctx, s.command, hand, nil, origin{acceptedAt: accepted, trace: traceAfter(span, s.trace), hops: 1, command: s})
+	ctx.SetCaller(&s.caller)
+	d := &decision{}
+	commit, result, err := a.execute(d, s.handler, ctx, s.command, hand, origin{acceptedAt: accepted, trace: traceAfter(span, s.trace), hops: 1, command: s})
 	if err != nil {
 		a.undecided(c, err, span)
 		return

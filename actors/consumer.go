@@ -221,7 +221,7 @@ func (a *activation) refuseRow(c *call, d *delivery, sequence uint64, refusal *n
 // is not the row's. What is proposed ends the span, if there is one.
 func (a *activation) apply(s *source, row *recordv1.Row, span trace.Span) (*nodev1.Refusal, error) {
 	commit, state, timers := a.emptyCommit(), a.current.state, (*timerChanges)(nil)
-	var d *decision
+	d := &decision{}
 	if row.GetEvent() != nil { // else an operator skipped it: only the mark moves
 		hand := eventEntry(a.ref, row)
 		h, event, refusal := a.openEvent(row, hand)
@@ -232,8 +232,8 @@ func (a *activation) apply(s *source, row *recordv1.Row, span trace.Span) (*node
 		from.trace = traceAfter(span, from.trace)
 		ctx := entity.NewContext(a.ref, protoref.Entity(row.GetSource()), a.rt.cfg.Clock().UTC())
 		a.offerReplies(ctx, from.awaited)
-		var err error
-		if d, err = a.run(h, ctx, event, hand); err == nil {
+		err := a.run(d, h, ctx, event, hand)
+		if err == nil {
 			commit, err = a.compose(d, from)
 		}
 		if mustWait(err) {

@@ -17,7 +17,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// decision is what a handler made of a message.
+// decision is what a handler made of a message. It lives on the stack: no closure may capture it.
 type decision struct {
 	state   proto.Message
 	reply   *recordv1.Payload // nil for an event
@@ -66,11 +66,11 @@ const (
 
 func (f *handlerError) Error() string { return f.text }
 
-// run calls a handler on a clone of the current state; the given journal entry
+// run calls a handler on a clone of the current state, and fills in d; the given journal entry
 // identifies the message while it runs. The error is a *entity.Rejection that
 // may be stored, a *handlerError, or an *entity.Error for the caller.
-func (a *activation) run(h *entity.Handler, ctx *entity.Context, message proto.Message, hand string) (*decision, error) {
-	d := &decision{state: proto.Clone(a.current.state), now: ctx.Time()}
+func (a *activation) run(d *decision, h *entity.Handler, ctx *entity.Context, message proto.Message, hand string) error {
+	d.state, d.now = proto.Clone(a.current.state), ctx.Time()
 	a.handles = string(message.ProtoReflect().Descriptor().FullName())
 	leave, running := a.rt.cfg.Hands.Take(hand), a.rt.handlings.begin(a.shard, a.ref, a.handles)
 	ctx.SetTables(currentTables{a})
@@ -87,10 +87,10 @@ func (a *activation) run(h *entity.Handler, ctx *entity.Context, message proto.M
 		if entity.ReasonOf(failure) == "" {
 			failure = a.handlerFailed("%v", failure)
 		}
-		return nil, failure
+		return failure
 	}
 	if err != nil {
-		return nil, a.sortOut(err)
+		return a.sortOut(err)
 	}
 	d.emitted, d.timers, d.deleted = ctx.Emitted(), ctx.Timers(), ctx.Deleted()
 	d.entries, d.logged = ctx.Entries(), ctx.Logged()
@@ -99,12 +99,10 @@ func (a *activation) run(h *entity.Handler, ctx *entity.Context, message proto.M
 		d.state = a.def.NewState()
 	}
 	if ctx.Source() != (entity.Ref{}) || reply == nil {
-		return d, nil
+		return nil
 	}
-	if d.reply, err = a.encodeReply(reply); err != nil {
-		return nil, err
-	}
-	return d, nil
+	d.reply, err = a.encodeReply(reply)
+	return err
 }
 
 func (a *activation) encodeReply(reply proto.Message) (*recordv1.Payload, error) {
@@ -126,33 +124,33 @@ func (a *activation) reject(result *recordv1.Outcome, rejected *entity.Rejection
 	return err
 }
 
-// execute runs the handler of a command, a client's or that of the timer fired, and
+// execute runs the handler of a command, a client's or that of the timer d.fired, and
 // makes the commit and the outcome of what it decided: a rejection is a decision
 // that changes nothing. The error is none of these: it is one of run or compose, and
 // there is nothing to store.
-func (a *activation) execute(h *entity.Handler, ctx *entity.Context, command proto.Message, hand string, fired *firedTimer, from origin) (
-	*decision, *recordv1.Commit, *recordv1.Outcome, error,
+func (a *activation) execute(d *decision, h *entity.Handler, ctx *entity.Context, command proto.Message, hand string, from origin) (
+	*recordv1.Commit, *recordv1.Outcome, error,
 ) {
 	result := &recordv1.Outcome{Version: a.current.version + 1}
 	a.offerReplies(ctx, from.awaited)
-	d, err := a.run(h, ctx, command, hand)
+	err := a.run(d, h, ctx, command, hand)
 	if rejected, ok := errors.AsType[*entity.Rejection](err); ok {
 		if err := a.reject(result, rejected); err != nil {
-			return nil, nil, nil, err
+			return nil, nil, err
 		}
-		return &decision{state: a.current.state, now: ctx.Time(), fired: fired}, a.emptyCommit(), result, nil
+		*d = decision{state: a.current.state, now: d.now, fired: d.fired}
+		return a.emptyCommit(), result, nil
 	}
 	if err != nil {
-		return nil, nil, nil, err
+		return nil, nil, err
 	}
-	d.fired = fired
 	commit, err := a.compose(d, from)
 	if err != nil {
-		return nil, nil, nil, err
+		return nil, nil, err
 	}
 	result.Decision, result.Reply = recordv1.Outcome_EXECUTED, d.reply
 	result.Rows, result.Emitted = emitted(commit.GetRows())
-	return d, commit, result, nil
+	return commit, result, nil
 }
 
 // call runs user code.

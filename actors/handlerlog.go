@@ -9,9 +9,9 @@ import (
 )
 
 // logOnCommit has a handler's lines written if its proposal is committed. It is called before
-// the proposal is merged with others. d may be nil.
+// the proposal is merged with others.
 func (a *activation) logOnCommit(p *proposal, d *decision) {
-	if d == nil || len(d.logged) == 0 {
+	if len(d.logged) == 0 {
 		return
 	}
 	attrs := []slog.Attr{a.attr(), slog.String("handler", a.handles), slog.Uint64("version", p.after.version)}

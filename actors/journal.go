@@ -151,7 +151,8 @@ func (a *activation) maintain(c *call, work *journalv1.Maintenance) {
 	}
 	var stuck error
 	ctx := entity.NewContext(a.ref, entity.Ref{}, a.rt.cfg.Clock().UTC())
-	d, err := a.run(entity.NewHandler(func(ctx *entity.Context, state proto.Message, work *journalv1.Maintenance) error {
+	d := &decision{}
+	err := a.run(d, entity.NewHandler(func(ctx *entity.Context, state proto.Message, work *journalv1.Maintenance) error {
 		stuck = a.journalTurn(ctx).Maintain(state, work)
 		if _, isStuck := errors.AsType[*journal.StuckError](stuck); stuck != nil && !isStuck {
 			ctx.Abort(entity.Errorf(entity.NotExecuted, "aborted")) // drops the changes without a log line

@@ -440,9 +440,10 @@ func (a *activation) fireCommand(c *call, fired *firedTimer, now time.Time, late
 	}
 	ctx := entity.NewContext(a.ref, entity.Ref{}, now.UTC())
 	ctx.SetDue(time.Unix(0, timer.GetDue()).UTC())
-	ctx.SetCaller(entity.Caller{Timer: fired.name})
+	ctx.SetCaller(&entity.Caller{Timer: fired.name})
 	fired.span = a.fireSpan(fired.name, timer)
-	d, commit, result, err := a.execute(h, ctx, command, hand, fired, a.firingOrigin(fired, now))
+	d := &decision{fired: fired}
+	commit, result, err := a.execute(d, h, ctx, command, hand, a.firingOrigin(fired, now))
 	if err != nil {
 		endSpan(fired.span, err)
 		a.unfired(c, fired, now, err)
@@ -512,26 +513,27 @@ func (a *activation) unknownTimer(c *call, fired *firedTimer, now time.Time, lat
 // handler made brings its changes of timers along; any other has its timer set
 // again, or removed.
 func (a *activation) concludeTimer(c *call, d *decision, commit *recordv1.Commit, late int64, as Counter) {
+	fired := d.fired
 	if d.changes == nil {
 		if err := a.composeTimers(commit, d, origin{}); err != nil {
-			endSpan(d.fired.span, err)
+			endSpan(fired.span, err)
 			c.refuse(err)
 			return
 		}
 	}
 	p := &proposal{commit: commit, after: snapshot{commit.GetBaseVersion() + 1, d.state}, timers: d.changes}
 	a.logOnCommit(p, d)
-	if d.fired.span != nil {
-		p.then = append(p.then, d.fired.span.End)
+	if fired.span != nil {
+		p.then = append(p.then, fired.span.End)
 	}
 	p.then = append(p.then, func(err error) {
 		if err == nil {
 			a.rt.cfg.Metrics.Add(as, lateness(late), 1)
 			a.rt.cfg.Metrics.Add(TimerLateness, "", int(late/int64(time.Millisecond)))
 		}
-		if err == nil && d.fired.rejection != "" {
+		if err == nil && fired.rejection != "" {
 			a.rt.cfg.Metrics.Add(TimersRejected, "", 1)
-			a.rt.log.Warn(LogTimerRejected, a.attr(), slog.String("timer", d.fired.name), slog.String("reason", d.fired.rejection))
+			a.rt.log.Warn(LogTimerRejected, a.attr(), slog.String("timer", fired.name), slog.String("reason", fired.rejection))
 		}
 		c.answer(nil, err)
 	})

@@ -43,7 +43,12 @@ type Caller struct {
 
 // Caller is who sent the command being handled. It is zero in an event and in a query; for the
 // emitter of an event, see [Context.Source].
-func (c *Context) Caller() Caller { return c.caller }
+func (c *Context) Caller() Caller {
+	if c.caller == nil {
+		return Caller{}
+	}
+	return *c.caller
+}
 
-// SetCaller is for the runtime.
-func (c *Context) SetCaller(from Caller) { c.caller = from }
+// SetCaller is for the runtime. The caller must not be changed afterwards.
+func (c *Context) SetCaller(from *Caller) { c.caller = from }

@@ -14,20 +14,38 @@ import (
 type Context struct {
 	self    Ref
 	source  Ref
-	caller  Caller
+	caller  *Caller
 	now     time.Time
 	due     time.Time
 	emitted []Emission
 	timers  []TimerChange
-	replies []ReplyChange
 	stored  StoredReplies
 	deleted bool
 	tables  Entries
 	entries changedEntries
 	failure error
-	logged  []slog.Record
+	rare    *rareChanges // nil: none
+}
 
+// rareChanges are what few handlers produce. They are kept apart because every message allocates a Context.
+type rareChanges struct {
+	logged    []slog.Record
+	replies   []ReplyChange
 	journaled []JournalChange
+}
+
+func (c *Context) readRare() rareChanges {
+	if c.rare == nil {
+		return rareChanges{}
+	}
+	return *c.rare
+}
+
+func (c *Context) writeRare() *rareChanges {
+	if c.rare == nil {
+		c.rare = &rareChanges{}
+	}
+	return c.rare
 }
 
 // Emission is an event that a handler wants sent.

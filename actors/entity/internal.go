@@ -33,6 +33,9 @@ func (r *Registry) Carry(event proto.Message, fn func(def *Definition, c *Contex
 func (c *Context) Try(h *Handler, state, command proto.Message) error {
 	before, saved := *c, proto.Clone(state)
 	c.entries = slices.Clone(c.entries)
+	if c.rare != nil {
+		c.rare = new(*c.rare)
+	}
 	c.source = Ref{} // as in any command
 	_, err := h.call(c, state, command)
 	c.source = before.source

@@ -97,13 +97,13 @@ func (j Journal[S, E]) Append(c *Context, event E) {
 	if err != nil {
 		c.fail(fmt.Errorf("journal %s: %w", j.name, err))
 	}
-	c.journaled = append(c.journaled, JournalChange{Kind: j.Kind(), Journal: j.name, Type: string(proto.MessageName(event)), Data: data})
+	c.writeRare().journaled = append(c.Journaled(), JournalChange{Kind: j.Kind(), Journal: j.name, Type: string(proto.MessageName(event)), Data: data})
 }
 
 // Clear has all entries so far removed in the background. Later entries continue the numbering.
 // Use it before you delete an entity that has more entries than one deletion may remove.
 func (j Journal[S, E]) Clear(c *Context) {
-	c.journaled = append(c.journaled, JournalChange{Kind: j.Kind(), Journal: j.name})
+	c.writeRare().journaled = append(c.Journaled(), JournalChange{Kind: j.Kind(), Journal: j.name})
 }
 
 // JournalEntry is an event in the journal of one entity.
@@ -145,7 +145,7 @@ type JournalChange struct {
 }
 
 // Journaled is for the runtime: what was done to journals, in order.
-func (c *Context) Journaled() []JournalChange { return c.journaled }
+func (c *Context) Journaled() []JournalChange { return c.readRare().journaled }
 
 // FirstEntry is for the runtime: it is [Entries.First] on the tables as the handler has left them.
 func (c *Context) FirstEntry(from, to string) (*Entry, error) {

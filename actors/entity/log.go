@@ -13,7 +13,7 @@ import (
 func (c *Context) Log() *slog.Logger { return slog.New(heldLog{c: c}) }
 
 // Logged is for the runtime: the lines so far.
-func (c *Context) Logged() []slog.Record { return c.logged }
+func (c *Context) Logged() []slog.Record { return c.readRare().logged }
 
 // heldLog keeps lines in a context.
 type heldLog struct {
@@ -47,7 +47,7 @@ func (l heldLog) Handle(_ context.Context, r slog.Record) error {
 	}
 	line := slog.NewRecord(r.Time, r.Level, r.Message, r.PC)
 	line.AddAttrs(frozen(attrs)...)
-	l.c.logged = append(l.c.logged, line)
+	l.c.writeRare().logged = append(l.c.Logged(), line)
 	return nil
 }
 

@@ -46,7 +46,7 @@ const PendingUntil = "pending_until"
 //
 // A client's command that is [AtLeastOnce] cannot be deferred, since a retry could not find it.
 func (c *Context) ReplyLater(within time.Duration) error {
-	c.replies = append(c.replies, ReplyChange{Within: within})
+	c.writeRare().replies = append(c.Replies(), ReplyChange{Within: within})
 	return nil
 }
 
@@ -123,12 +123,12 @@ func (p *Pending[C, R]) RejectWith(details Details, code Code, reason, format st
 func (p *Pending[C, R]) complete(change ReplyChange) {
 	if p != nil && !p.c.completed(p.name) {
 		change.Name = p.name
-		p.c.replies = append(p.c.replies, change)
+		p.c.writeRare().replies = append(p.c.Replies(), change)
 	}
 }
 
 func (c *Context) completed(name string) bool {
-	return slices.ContainsFunc(c.replies, func(r ReplyChange) bool { return r.Name == name })
+	return slices.ContainsFunc(c.Replies(), func(r ReplyChange) bool { return r.Name == name })
 }
 
 // ReplyChange is for the runtime: a reply that a handler has deferred or completed.
@@ -163,16 +163,16 @@ type StoredReplies interface {
 func (c *Context) SetReplies(stored StoredReplies) { c.stored = stored }
 
 // Replies is for the runtime: what was done to replies, in order.
-func (c *Context) Replies() []ReplyChange { return c.replies }
+func (c *Context) Replies() []ReplyChange { return c.readRare().replies }
 
 // deferral is the change that defers the handled command's reply, nil if there is none.
 func (c *Context) deferral() *ReplyChange {
-	if c == nil { // a query needs no context
+	if c == nil || c.rare == nil { // a query needs no context
 		return nil
 	}
-	for i := range c.replies {
-		if c.replies[i].Name == "" {
-			return &c.replies[i]
+	for i := range c.rare.replies {
+		if c.rare.replies[i].Name == "" {
+			return &c.rare.replies[i]
 		}
 	}
 	return nil

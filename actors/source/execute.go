@@ -32,7 +32,7 @@ func execute(def *entity.Definition, c *entity.Context, state, event proto.Messa
 	if err := h.Admit(from); err != nil {
 		return c.Reject(entity.PermissionDenied, "PRIVATE_COMMAND", "source %s may not send the private command %s", from.Source, name)
 	}
-	c.SetCaller(from)
+	c.SetCaller(&from)
 	err = c.Try(h, state, command)
 	intake := entity.To(intakeKind, c.Source().ID)
 	switch rejection, isRejection := errors.AsType[*entity.Rejection](err); {
