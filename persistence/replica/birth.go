@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -24,6 +25,9 @@ const (
 	campaignInterval = 5 * time.Millisecond
 	campaignLimit    = time.Second
 )
+
+// maxRetireDelay bounds how long a backup keeps a parent: one that is stuck must not fill the disk.
+const maxRetireDelay = time.Hour
 
 // half is a finished file in the temporary directory, at an index and term.
 type half struct {
@@ -215,7 +219,8 @@ func (h *Host) Held() []uint32 {
 }
 
 // Retire deletes this node's replica of a shard whose split is finished, whether it is open or
-// not. While a backup still has to read its log, it does nothing and returns false.
+// not. While a backup still has to read its log, for up to maxRetireDelay, it does nothing and
+// returns false.
 func (h *Host) Retire(shard uint32) (gone bool, err error) {
 	if r := h.Replica(shard); r != nil && r.Store() != nil {
 		last := uint64(math.MaxUint64)
@@ -223,7 +228,10 @@ func (h *Host) Retire(shard uint32) (gone bool, err error) {
 			last = seal.Index
 		}
 		if r.log.keeps(last) {
-			return false, nil
+			if r.splitter.retiringFor() < maxRetireDelay {
+				return false, nil
+			}
+			r.logger.Warn("dropping a shard that has split, although a backup has not read all of its log")
 		}
 	}
 	if err := h.config.splitPoint(fault.DropParent); err != nil {
@@ -239,6 +247,14 @@ func (h *Host) Retire(shard uint32) (gone bool, err error) {
 		}
 	}
 	return err == nil, err
+}
+
+// retiringFor is the time since it was first called.
+func (s *splitter) retiringFor() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.retiring = cmp.Or(s.retiring, time.Now())
+	return time.Since(s.retiring)
 }
 
 // keeps reports whether a backup still needs an entry up to an index.

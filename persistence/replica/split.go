@@ -147,6 +147,8 @@ type splitter struct {
 	sealAt  time.Time // from when a leader may propose the seal
 	running bool
 	status  SplitStatus
+	// retiring is since when only a backup keeps the replica.
+	retiring time.Time
 
 	halves *persistence.Halving // of the goroutine; nil unless they are ready
 }

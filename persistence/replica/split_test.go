@@ -245,6 +245,15 @@ func TestSplitUnderWrites(t *testing.T) {
 	if _, left := os.Stat(path); !gone || err != nil || left == nil || !slices.Equal(h.Held(), []uint32{1, 2}) {
 		t.Errorf("retired: %t, %v; file: %v; held: %v", gone, err, left, h.Held())
 	}
+
+	// A backup that is stuck does not keep it for good.
+	h = s.host("b")
+	parent = h.Replica(0)
+	parent.KeepLog("backup", seal, time.Hour)
+	parent.splitter.retiring = time.Now().Add(-maxRetireDelay)
+	if gone, err := h.Retire(0); !gone || err != nil {
+		t.Errorf("retired after the longest delay: %t, %v", gone, err)
+	}
 }
 
 func TestBarrierBehindTheSeal(t *testing.T) {
@@ -419,6 +428,10 @@ func TestChildIsBornOnce(t *testing.T) {
 	s.await(SplitBorn, "c")
 	if h = s.host("c"); h.Replica(1).Status().State != Quarantined || h.Replica(2) != nil {
 		t.Errorf("the child without a file: %+v; the dropped one: %v", h.Replica(1).Status(), h.Replica(2))
+	}
+	// A second birth can end in quarantine too, if the log happens to contradict the new file.
+	if _, err := os.Stat(lost); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the child has got a file again: %v", err)
 	}
 }
 
