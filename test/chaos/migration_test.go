@@ -11,30 +11,40 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	nodev1 "writ/proto/writ/node/v1"
 )
 
-// firstRelease is the commit of version 0.1, which has replication protocol 1.
-const firstRelease = "6e52adc"
+const (
+	// firstRelease is the commit of version 0.1, which has replication protocol 1.
+	firstRelease = "6e52adc"
+	// unsplitRelease is the commit of the release with format 3, the last one without splits.
+	unsplitRelease = "2e14838"
+)
 
-// buildFirst builds its program from the repository's history; WRIT_FIRST_NODE names one
-// that exists.
+// buildFirst builds the first release, unless WRIT_FIRST_NODE names its binary.
 var buildFirst = sync.OnceValues(func() (string, error) {
 	if path := os.Getenv("WRIT_FIRST_NODE"); path != "" {
 		return filepath.Abs(path)
 	}
-	path, err := filepath.Abs("../../dist/test/node-" + firstRelease)
+	return buildRelease(firstRelease)
+})
+
+// buildRelease builds a binary from the repository's history, unless an earlier run has.
+func buildRelease(commit string) (string, error) {
+	path, err := filepath.Abs("../../dist/test/node-" + commit)
 	if _, missing := os.Stat(path); err != nil || missing == nil {
 		return path, err
 	}
 	cmd := exec.Command("sh", "-ec", `d=$(mktemp -d); trap 'rm -rf "$d"' EXIT
-		git -C ../.. archive "$0" | tar -x -C "$d"; CGO_ENABLED=0 go build -C "$d" -o "$1" ./cmd/node`, firstRelease, path)
+		git -C ../.. archive "$0" | tar -x -C "$d"; CGO_ENABLED=0 go build -C "$d" -o "$1" ./cmd/node`, commit, path)
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build %s: %w: %s", firstRelease, err, out)
+		return "", fmt.Errorf("build %s: %w: %s", commit, err, out)
 	}
 	return path, nil
-})
+}
 
-// migration is a cluster of the first release under load, which goes on through all that
+// migration is a cluster of an earlier release under load, which goes on through all that
 // is done to it.
 type migration struct {
 	*rig
@@ -49,6 +59,12 @@ func startMigration(t *testing.T, config ProcessConfig) migration {
 	var err error
 	config.Binary, err = buildFirst()
 	must(t, err)
+	return startRelease(t, config)
+}
+
+// startRelease starts the nodes with the binary that the configuration names.
+func startRelease(t *testing.T, config ProcessConfig) migration {
+	t.Helper()
 	r := start(t, config)
 	w, hedge := r.load(WorkloadConfig{Seed: seed(t), Clients: 4, Accounts: 20, Registers: 4, Think: 20 * time.Millisecond})
 	loading, stop := context.WithCancel(t.Context())
@@ -98,6 +114,35 @@ func (m migration) refuses(node, words string) {
 		m.t.Fatalf("%s: exit code %d, %v", node, code, err)
 	}
 	m.says(node, words)
+}
+
+// Shards that were written in format 3 split under load, once the cluster is upgraded.
+func TestProcessSplitAfterUpgrade(t *testing.T) {
+	beside(t)
+	if exec.Command("git", "cat-file", "-e", unsplitRelease).Run() != nil {
+		t.Skip("SKIP: needs the repository's history")
+	}
+	binary, err := buildRelease(unsplitRelease)
+	must(t, err)
+	m, ctx := startRelease(t, ProcessConfig{Binary: binary, Args: []string{"--shards", "2"}}), within(t, 5*time.Minute)
+	nodes := m.cluster.Nodes()
+	m.kill(nodes...)
+	m.upgrade(nodes...)
+	must(t, AwaitReady(ctx, m.cluster, nodes...))
+	m.rig.refuses("writ cluster upgrade", "cluster", "split", "0", "--addr", m.addr())
+	must(t, eventually(ctx, "the upgrade", func(ctx context.Context) error {
+		_, err := m.links.Admin(nodes[0]).Upgrade(ctx, &nodev1.UpgradeRequest{})
+		return err
+	}))
+	splitter := Splitter{m.cluster, m.links}
+	version, err := splitter.Order(ctx, &nodev1.SplitRequest{Order: &nodev1.SplitRequest_Total{Total: 4}})
+	must(t, err)
+	must(t, splitter.Await(ctx, version))
+	must(t, splitter.AwaitDropped(ctx, m.process))
+	if meta, err := splitter.Meta(ctx); len(meta.GetShards()) != 4 {
+		t.Errorf("%d shards, want 4: %v", len(meta.GetShards()), err)
+	}
+	m.finish()
 }
 
 // Directories that the first release has left, in whatever state, are taken over with every
