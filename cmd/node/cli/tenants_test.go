@@ -25,10 +25,11 @@ func TestSubcommandsUseTheTokensTenant(t *testing.T) {
 	const id = "x\x1b[2K\raccount/bob\nforged\u009b\u202e"
 	call(t, "submit", "--kind", "shop", "--id", id, "--key", "k", "--command", "writ.testing.v1.Act", "--json", `{"what": "emit", "to_id": "b", "text": "\u009b2J"}`).says(t, 0)
 	eventually(t, func() bool {
-		return strings.Contains(call(t, "lanes", "list", "--parked", "--entity", "shop/"+id).out, "PARKED")
+		return strings.Contains(call(t, "lanes", "list", "--parked", "--tenant", "acme").out, "PARKED")
 	})
 	for want, args := range map[string][]string{
 		"writ lanes skip --tenant acme": {"explain", "--entity", "shop/" + id, "--key", "k"},
+		"PARKED":                        {"lanes", "list", "--parked", "--entity", "shop/" + id},
 		"tenant acme":                   {"outbox", "list", "--entity", "shop/" + id},
 		`"acme"`:                        {"outbox", "list", "--json"},
 		`\u009b2J`:                      {"lanes", "show", "shop/" + id, "nowhere/b", "--payloads"},
@@ -41,6 +42,13 @@ func TestSubcommandsUseTheTokensTenant(t *testing.T) {
 		if all := res.out + res.err; strings.ContainsAny(all, "\x1b\r\u009b\u202e") || strings.Contains(all, "\nforged") {
 			t.Errorf("%q prints a user's text raw: %q", args, all)
 		}
+	}
+
+	// Without a tenant, the source would credit the accounts of the default one.
+	source := filepath.Join(t.TempDir(), "source.json")
+	noError(t, os.WriteFile(source, []byte(`{"in": {"webhook": {"secret": "secret:s", "retry_horizon": "1h"}, "routes": {"*": "ignore"}}}`), 0o600))
+	if res := call(t, "sources", "set", "-f", source); res.status == 0 || !strings.Contains(res.err, "names no tenant") {
+		t.Errorf("a source without a tenant: %v", res)
 	}
 
 	// A withdrawal must wait for the transfer that funds it.
