@@ -150,6 +150,7 @@ func (a *activation) start(c actor.Context) {
 	a.self = c.Self()
 	if err := a.load(); err != nil {
 		a.rt.log.Error("cannot read an entity", a.attr(), slog.Any("error", err))
+		a.rt.cfg.Metrics.Add(LoadFailures, "", 1)
 		a.unread = err
 		a.breakOff()
 	}
@@ -158,7 +159,14 @@ func (a *activation) start(c actor.Context) {
 	}
 }
 
-func (a *activation) load() error {
+// load turns a panic into an error. Otherwise the waiting calls would be bounced to the next
+// activation, which would panic too, without a pause.
+func (a *activation) load() (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
+		}
+	}()
 	rec, err := a.shard.store.Entity(a.ref)
 	if err != nil {
 		return fmt.Errorf("read entity: %w", err)

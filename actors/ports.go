@@ -120,6 +120,7 @@ const (
 	Passivations Counter = "passivations"
 
 	HandlersHung Counter = "handlers_hung"
+	LoadFailures Counter = "entity_load_failures"
 
 	EntitiesExpired Counter = "entities_expired"
 	PurgeSteps      Counter = "purge_steps"

@@ -138,6 +138,12 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Shard {{ $labels.shard }} has not been recounted for {{ $value }} s
+      - alert: WritEntityUnreadable
+        expr: rate(writ_entity_load_failures_total[2m]) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: Node {{ $labels.instance }} cannot read some entities
       - alert: WritPurgeFailing
         expr: rate(writ_purge_failures_total[2m]) > 0
         for: 15m

@@ -376,6 +376,17 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1}
             exp_annotations: {summary: Node n1 has given up most of its caches to stay within its memory budget}
+  - name: an entity that stays unreadable
+    interval: 1m
+    input_series:
+      - {series: 'writ_entity_load_failures_total{instance="n1"}', values: 0+12x8}
+      - {series: 'writ_entity_load_failures_total{instance="n2"}', values: 0 1x7}
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: WritEntityUnreadable
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1}
+            exp_annotations: {summary: Node n1 cannot read some entities}
   - name: purges that keep failing
     interval: 1m
     input_series:
