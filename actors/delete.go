@@ -3,7 +3,10 @@ package actors
 import (
 	"context"
 
+	"google.golang.org/protobuf/proto"
+
 	"writ/actors/entity"
+	journalv1 "writ/proto/writ/journal/v1"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -11,7 +14,7 @@ import (
 type forcedDeletion struct{}
 
 // Delete deletes an entity of a shard that this node leads, without running a handler. It returns
-// when the deletion is committed.
+// when the deletion is committed. A ledger of journals only forgets its counts of missing entries.
 func (r *Runtime) Delete(ctx context.Context, number uint32, ref entity.Ref) (err error) {
 	c := newCall(ctx)
 	c.work = forcedDeletion{}
@@ -32,13 +35,18 @@ func (a *activation) deleteForced(c *call) {
 
 // deleteWithoutHandler commits what Context.Delete would, and calls committed before it answers.
 func (a *activation) deleteWithoutHandler(c *call, committed func()) {
-	d := &decision{state: a.def.NewState(), deleted: true}
-	from, err := a.deleteJournals(d)
-	if err != nil {
+	d := &decision{state: a.def.NewState(), deleted: true, now: a.rt.cfg.Clock().UTC()}
+	if ledger, ok := a.current.state.(*journalv1.Ledger); ok { // nodes rely on its revisions never falling
+		d.state, d.deleted = &journalv1.Ledger{Serving: ledger.GetServing()}, false
+	}
+	if err := a.deleteJournals(d); err != nil {
 		c.refuse(err)
 		return
 	}
-	commit, err := a.compose(d, from)
+	commit, err := a.compose(d, origin{acceptedAt: d.now.UnixNano(), hops: 1})
+	if size := proto.Size(commit); err == nil && size > a.rt.cfg.Limits.Record { // it holds the outcomes of all pending replies
+		err = tooLarge("record", "Record", size, a.rt.cfg.Limits.Record)
+	}
 	if err != nil {
 		c.refuse(err)
 		return

@@ -27,7 +27,7 @@ func (a *activation) journalTurn(ctx *entity.Context) *journal.Turn {
 	return &journal.Turn{
 		Keeper: cfg.Journals, Plan: cfg.Journals.Plan(a.ref.Kind), Context: ctx, Version: a.current.version + 1, Sequence: a.sequence,
 		Limits:    journal.Limits{Events: cfg.Limits.Rows, Entries: cfg.Limits.Entries, Bytes: min(feedBytes, cfg.Limits.journalEntry()), Name: cfg.Limits.Name},
-		Delivered: a.delivered,
+		Delivered: a.delivered, Congested: a.entry.pending.Load() > int64(cfg.Limits.Outbox/2),
 	}
 }
 
@@ -76,16 +76,16 @@ func (a *activation) committedJournals() {
 }
 
 // deleteJournals is keepJournals for a deletion that no handler has made.
-func (a *activation) deleteJournals(d *decision) (origin, error) {
+func (a *activation) deleteJournals(d *decision) error {
 	if !usesJournals(a.def) {
-		return origin{}, nil
+		return nil
 	}
-	ctx := entity.NewContext(a.ref, entity.Ref{}, a.rt.cfg.Clock().UTC())
+	ctx := entity.NewContext(a.ref, entity.Ref{}, d.now)
 	ctx.SetTables(currentTables{a})
 	ctx.Delete()
 	a.keepJournals(ctx, d)
 	d.emitted = ctx.Emitted()
-	return origin{acceptedAt: ctx.Time().UnixNano(), hops: 1}, ctx.Failure()
+	return ctx.Failure()
 }
 
 // feedHandler is the handler of an event that brings journal entries to a read model; nil for

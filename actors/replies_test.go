@@ -376,3 +376,44 @@ func TestRepliesThatCannotBeDeferred(t *testing.T) {
 		t.Errorf("the record is %v", rec)
 	}
 }
+
+func TestForcedDeletionWithTooManyOutcomes(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, worldConfig{kinds: deskKinds(), change: func(c *actors.Config) {
+		c.Limits = actors.DefaultLimits()
+		c.Limits.Command, c.Limits.State, c.Limits.Event, c.Limits.Reply, c.Limits.Record = 512, 512, 512, 512, 2048
+	}})
+	for i := range 20 {
+		w.begin(fmt.Sprint(i), "wait")
+	}
+	wantReason(t, w.rt.Delete(t.Context(), 0, desk), entity.TooLarge)
+}
+
+// The age of waiting events, and so its alert, rests on that time.
+func TestForcedDeletionDatesItsReports(t *testing.T) {
+	t.Parallel()
+	intake := kind("intake", hooks{command: func(c *entity.Context, _ *num, _ string) error {
+		c.Emit(entity.To(desk.Kind, desk.ID), &flag{})
+		return nil
+	}})
+	w := newWorld(t, worldConfig{kinds: append(deskKinds(), intake), change: func(c *actors.Config) {
+		c.Registry.SetReport(func(proto.Message, *entity.Rejection) proto.Message { return &num{} })
+		c.Registry.Carry(&flag{}, func(def *entity.Definition, c *entity.Context, state, event proto.Message) error {
+			defer c.DeferCarried(event)
+			return c.Try(def.Command(string(proto.MessageName(&text{}))), state, &text{})
+		})
+	}})
+	w.must(ref("intake", "i"), "1", &text{})
+	w.drained(ref("intake", "i"), desk, 1)
+	var accepted atomic.Int64
+	w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+		accepted.Store(req.GetRows()[0].GetAcceptedAt())
+		return deliver()
+	})
+	if err := w.rt.Delete(t.Context(), 0, desk); err != nil {
+		t.Fatal(err)
+	}
+	if w.drained(desk, ref("intake", "i"), 1); accepted.Load() == 0 {
+		t.Error("the report has no time")
+	}
+}

@@ -54,7 +54,7 @@ func (t *Turn) record() error {
 			most := 2 * n
 			if deleted {
 				most = max(most, batchEntries)
-			} else if findPosition(j, to).GetSent() == 0 && before > 0 {
+			} else if t.Congested || findPosition(j, to).GetSent() == 0 && before > 0 {
 				continue
 			}
 			at := t.position(j, to)

@@ -29,6 +29,9 @@ type Turn struct {
 	// Delivered reports whether the entity's events up to a sequence have been applied by the
 	// entities of these kinds.
 	Delivered func(through uint64, kinds ...string) (bool, error)
+	// Congested keeps new entries in the journal until maintenance sends them. Otherwise a read
+	// model that takes no events would fill the outbox, and the entity's commands would be refused.
+	Congested bool
 
 	header  *journalv1.Header
 	changed bool // the header
