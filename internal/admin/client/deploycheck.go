@@ -59,17 +59,19 @@ type deployCheck struct {
 	// deployed finds a message as the cluster defines it; nil if it does not.
 	deployed func(protoreflect.FullName) (protoreflect.MessageDescriptor, error)
 	kinds    []string // of the cluster
-	stored   map[storedType]tally
+	// schemas are those of the cluster's kinds. Version 0.1 does not send them.
+	schemas map[string]*nodev1.KindSchema
+	stored  map[storedType]tally
 }
 
-// CheckDeploy compares the kinds of this binary with a running cluster. It needs only listings
+// CheckDeploy compares the kinds of this binary with a running cluster. It works with only listings
 // and server reflection, which every release has.
 func CheckDeploy(ctx context.Context, admin nodev1.AdminServiceClient, types *Types, registry *entity.Registry) (*DeployReport, error) {
-	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
+	status, err := admin.Status(ctx, &nodev1.StatusRequest{Schemas: true})
 	if err != nil {
 		return nil, err
 	}
-	c := &deployCheck{DeployReport: DeployReport{Changes: []SchemaChange{}}, registry: registry, kinds: status.GetKinds(), stored: map[storedType]tally{}}
+	c := &deployCheck{DeployReport: DeployReport{Changes: []SchemaChange{}}, registry: registry, kinds: status.GetKinds(), schemas: status.GetSchemas(), stored: map[storedType]tally{}}
 	c.deployed = func(name protoreflect.FullName) (protoreflect.MessageDescriptor, error) {
 		t, err := types.remote(name)
 		if IsUnknownType(err) {
@@ -166,6 +168,10 @@ func (c *deployCheck) states() error {
 			c.Changes = append(c.Changes, SchemaChange{Subject: "kind " + kind, Text: "it is not in this binary; its entities stay stored, but take no commands or events"})
 			continue
 		}
+		if schema := c.schemas[kind]; schema != nil {
+			c.Changes = append(c.Changes, compareKind(schema, def)...)
+			continue
+		}
 		state, known := def.NewState().ProtoReflect().Descriptor().FullName(), false
 		for _, name := range append(def.FormerStates(), string(state)) {
 			d, err := c.deployed(protoreflect.FullName(name))
@@ -179,6 +185,47 @@ func (c *deployCheck) states() error {
 		}
 	}
 	return nil
+}
+
+// compareKind lists how a kind's state, handlers and journals differ from those that are deployed.
+func compareKind(old *nodev1.KindSchema, def *entity.Definition) []SchemaChange {
+	d := &schemaDiff{subject: protoreflect.FullName("kind " + def.Name())}
+	state := string(def.NewState().ProtoReflect().Descriptor().FullName())
+	readable := append(def.FormerStates(), state)
+	if !slices.Contains(readable, old.GetState()) {
+		d.add(true, "its state changes from %s to %s; convert the former one with entity.Upgrade", old.GetState(), state)
+	}
+	for _, former := range old.GetFormerStates() {
+		if !slices.Contains(readable, former) {
+			d.add(false, "it no longer upgrades %s; entities that are still stored as one cannot be read", former)
+		}
+	}
+	d.compareHandlers("command", old.GetCommands(), def.Command)
+	d.compareHandlers("query", old.GetQueries(), def.Query)
+	for _, event := range old.GetEvents() {
+		if def.Event(event) == nil {
+			d.add(false, "it no longer handles event %s; lanes that still bring one are parked", event)
+		}
+	}
+	for name, event := range old.GetJournals() {
+		if j := def.Journal(name); j == nil {
+			d.add(false, "it no longer keeps journal %q; the entries stay stored, but cannot be read", name)
+		} else if next := j.Type.Descriptor().FullName(); string(next) != event {
+			d.add(true, "the event of journal %q changes from %s to %s, so stored entries cannot be folded; use a new journal", name, event, next)
+		}
+	}
+	return d.changes
+}
+
+func (d *schemaDiff) compareHandlers(what string, replies map[string]string, find func(string) *entity.Handler) {
+	for name, reply := range replies {
+		switch h := find(name); {
+		case h == nil || h.Private():
+			d.add(false, "it no longer takes %s %s from clients; those that still send it are refused", what, name)
+		case reply != "" && h.Reply != nil && string(h.Reply.Descriptor().FullName()) != reply:
+			d.add(false, "the reply to %s changes from %s to %s; clients may expect the former", name, reply, h.Reply.Descriptor().FullName())
+		}
+	}
 }
 
 // messages compares every message that the kinds may store or exchange.
@@ -231,8 +278,8 @@ func linkedMessage(name protoreflect.FullName) protoreflect.MessageDescriptor {
 }
 
 // kindMessages are all messages in the files that define the kinds' states, commands, events,
-// queries, replies and calls to sinks. Kinds do not declare their table entries, but those are
-// usually in the same files.
+// queries, replies, journals and calls to sinks. Kinds do not declare their table entries, but those
+// are usually in the same files.
 func kindMessages(registry *entity.Registry) messageSet {
 	all := messageSet{}
 	addFile := func(d protoreflect.MessageDescriptor) { all.addNested(d.ParentFile().Messages()) }
@@ -241,6 +288,9 @@ func kindMessages(registry *entity.Registry) messageSet {
 			continue
 		}
 		addFile(def.NewState().ProtoReflect().Descriptor())
+		for _, j := range def.Journals() {
+			addFile(j.Type.Descriptor())
+		}
 		for _, name := range slices.Concat(def.Commands(), def.Events(), def.Queries(), def.FormerStates(), def.SinkMessages()) {
 			addFile(linkedMessage(protoreflect.FullName(name))) // the registry has checked that it is linked
 			if h := cmp.Or(def.Command(name), def.Query(name)); h != nil && h.Reply != nil {

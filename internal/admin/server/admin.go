@@ -43,6 +43,9 @@ func (a *admin) Status(ctx context.Context, req *nodev1.StatusRequest) (*nodev1.
 	readiness := n.Readiness()
 	res := &nodev1.StatusResponse{Node: n.ID, ClusterId: n.ClusterID(), Version: n.Version, Ready: readiness.Ready, FormatMax: format.Max, Kinds: n.Registry.Kinds()}
 	res.Process, res.ProcessorNanos = process, int64(system.ProcessorTime())
+	if req.GetSchemas() {
+		res.Schemas = kindSchemas(n.Registry)
+	}
 	for _, m := range n.Gossip.Members() {
 		res.Members = append(res.Members, memberStatus(m))
 	}
