@@ -8,15 +8,26 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
+
+	grpcstatus "google.golang.org/grpc/status"
 
 	"writ/actors/client"
+	"writ/actors/entity"
 	adminclient "writ/internal/admin/client"
+	"writ/internal/journal"
 	"writ/internal/plural"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// removePage is how many entities one request deletes.
-const removePage = 1000
+const (
+	// removePage is how many entities one request deletes.
+	removePage = 1000
+	// removePasses bounds the passes over a tenant that is still being written to.
+	removePasses = 10
+	// removeWait is how long a pass waits for the events that its deletions have emitted.
+	removeWait, removePoll = time.Minute, 100 * time.Millisecond
+)
 
 type tenantsRemoveCommand struct {
 	target `embed:""`
@@ -37,26 +48,20 @@ func (c *tenantsRemoveCommand) Run(ctx context.Context, std streams, cluster *ad
 	if err := c.checkUnused(ctx, cluster.Admin(), status.GetMeta().GetSources()); err != nil {
 		return err
 	}
-	cl, err := cluster.Client()
-	if err != nil {
-		return err
-	}
+	counts := map[string]uint64{}
+	err = c.remove(ctx, cluster, status.GetKinds(), counts)
 	var total uint64
 	var byKind []string
 	for _, kind := range status.GetKinds() {
-		if kind == "writ.journals" { // it tracks the deletion of the journals
-			continue
+		if n := counts[kind]; n > 0 {
+			total, byKind = total+n, append(byKind, fmt.Sprintf("%d of kind %s", n, kind))
 		}
-		n, err := c.removeKind(ctx, cluster, cl, kind)
-		if total += n; err != nil {
-			if c.Yes {
-				fmt.Fprintf(std.err, "stopped after %d deletions: run the command again to continue\n", total)
-			}
-			return err
+	}
+	if err != nil {
+		if c.Yes {
+			fmt.Fprintf(std.err, "stopped after %d deletions: run the command again to continue\n", total)
 		}
-		if n > 0 {
-			byKind = append(byKind, fmt.Sprintf("%d of kind %s", n, kind))
-		}
+		return err
 	}
 	summary := fmt.Sprintf("%s of tenant %s: %s", plural.Of(total, "entity", "entities"), oneLine(c.Name), strings.Join(byKind, ", "))
 	switch {
@@ -78,12 +83,63 @@ func (c *tenantsRemoveCommand) checkUnused(ctx context.Context, admin nodev1.Adm
 			return fmt.Errorf("source %q feeds tenant %q: remove it first, with \"writ sources remove\"", name, c.Name)
 		}
 	}
+	return c.checkDelivered(ctx, admin)
+}
+
+func (c *tenantsRemoveCommand) checkDelivered(ctx context.Context, admin nodev1.AdminServiceClient) error {
 	return adminclient.EachShard(ctx, admin, func(shard uint32) error {
 		rows, err := admin.ListOutbox(ctx, &nodev1.ListOutboxRequest{Shard: shard, Filter: &nodev1.LaneFilter{Tenant: c.Name}, Limit: 1})
 		return adminclient.Drain(rows, err, func(*nodev1.OutboxRow) error {
 			return fmt.Errorf("events of tenant %q are waiting: let them be delivered, or skip them; \"writ outbox list --tenant\" shows them", c.Name)
 		})
 	})
+}
+
+// remove adds to counts what it deletes, or without --yes would delete. It repeats until it finds
+// nothing, because a journal sends its last entries when it is deleted, and those recreate read models.
+func (c *tenantsRemoveCommand) remove(ctx context.Context, cluster *adminclient.Cluster, kinds []string, counts map[string]uint64) error {
+	cl, err := cluster.Client()
+	if err != nil {
+		return err
+	}
+	for range removePasses {
+		found := false
+		for _, kind := range kinds {
+			n, err := c.removeKind(ctx, cluster, cl, kind)
+			if counts[kind] += n; err != nil {
+				return err
+			}
+			found = found || n > 0
+		}
+		switch {
+		case !c.Yes:
+			return nil
+		case !found:
+			return c.resetLedger(ctx, cluster.Admin())
+		}
+		if err := c.awaitDelivery(ctx, cluster.Admin()); err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("tenant %q keeps getting new entities: remove its tokens first", c.Name)
+}
+
+func (c *tenantsRemoveCommand) awaitDelivery(ctx context.Context, admin nodev1.AdminServiceClient) error {
+	for over := time.Now().Add(removeWait); ; <-time.After(removePoll) {
+		if err := c.checkDelivered(ctx, admin); err == nil || ctx.Err() != nil || time.Now().After(over) {
+			return err
+		}
+	}
+}
+
+// resetLedger forgets the deleted journal entries. They would count as missing in every rebuild
+// of a later tenant with this name.
+func (c *tenantsRemoveCommand) resetLedger(ctx context.Context, admin nodev1.AdminServiceClient) error {
+	_, err := admin.DeleteEntities(ctx, &nodev1.DeleteEntitiesRequest{Tenant: c.Name, Kind: journal.LedgerKind, Ids: []string{journal.LedgerID}})
+	if adminclient.ReasonOf(grpcstatus.Convert(err)) == string(entity.Invalid) { // no kind has a journal
+		return nil
+	}
+	return err
 }
 
 // removeKind deletes the tenant's entities of one kind, or without --yes only counts them.
