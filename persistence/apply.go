@@ -180,7 +180,7 @@ func (s *Store) commit(c *commit) {
 	s.putEntity(v)
 	for i := range c.rows {
 		row := &c.rows[i]
-		// The number has never been used in this lane, so nothing lies below it.
+		// No row has this number: even one of a removed lane between the same entities is deleted.
 		s.put(outboxBucket, s.rowKey(p.lanes[p.laneOf[i]].key, row.lane), clone(row.raw), found{})
 	}
 	for i := range p.lanes {
@@ -238,8 +238,12 @@ func (s *Store) put(b bucket, key string, value []byte, old found) uint64 {
 	s.meta.Hashes[b-1] += hash - s.oldHash(b, key, old)
 	if old.origin == inActive {
 		s.active.change(b, key, old.item, value, hash)
-	} else {
-		s.active.set(b, key, &item{value: value, hash: hash, fresh: old.origin == absent})
+		return hash
+	}
+	it := &item{value: value, hash: hash, fresh: old.origin == absent}
+	// A caller that knows that the key does not exist has not looked for a deletion of it.
+	if deleted := s.active.set(b, key, it); deleted != nil {
+		it.fresh = deleted.fresh
 	}
 	return hash
 }

@@ -389,6 +389,25 @@ func TestPurgesAcrossASplit(t *testing.T) {
 	}
 }
 
+// A lane that was removed begins again at 1. Its rows must not bring back those of the lane before,
+// whose deletion may not have reached the file.
+func TestRemovedLaneLeavesNoRowBehind(t *testing.T) {
+	t.Parallel()
+	s, from, to := newShard(t, create(t, config(t))), ref("from"), ref("to")
+	s.must(s.command(from, "first", to))
+	flush(t, s.Store)
+	s.must(s.confirm(from, to, 1))
+	for _, step := range []recordv1.Purge_Step{recordv1.Purge_CLOSE_LANE, recordv1.Purge_REMOVE_LANE} {
+		s.must(s.purgeStep(&recordv1.Purge{Step: step, Entity: refOf(from), Other: refOf(to), Number: 1}))
+	}
+	clear(s.lanes)
+	s.must(s.command(from, "second", to), s.confirm(from, to, 1))
+	flush(t, s.Store)
+	if rows, err := s.Rows(from, to, 0, 0, 0); len(rows) > 0 || err != nil {
+		t.Errorf("the outbox holds %v (%v)", rows, err)
+	}
+}
+
 // A stream's place in the parent holds in both children.
 func TestChangesAcrossASplit(t *testing.T) {
 	t.Parallel()

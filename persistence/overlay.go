@@ -51,13 +51,13 @@ func newLevel() *level {
 	return l
 }
 
-// set puts an item under a key.
-func (l *level) set(b bucket, key string, it *item) {
+// set puts an item under a key, and returns the one that was there, or nil.
+func (l *level) set(b bucket, key string, it *item) *item {
 	old, replaced := l.trees[b].Set(key, it)
 	l.bytes += int64(len(it.value))
 	if replaced {
 		l.bytes -= int64(len(old.value))
-		return
+		return old
 	}
 	l.bytes += int64(len(key)) + itemOverhead
 	switch {
@@ -67,6 +67,7 @@ func (l *level) set(b bucket, key string, it *item) {
 	case l.trees[b].Len() >= levelFilterFrom:
 		l.buildFilter()
 	}
+	return nil
 }
 
 func levelProbe(b bucket, key string) probe { return probeOf(xxhash.Sum64String(key) + uint64(b)) }
