@@ -10,6 +10,7 @@ import (
 
 	"writ/internal/format"
 	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
 )
 
 // everyRecord has every field of every kind of record set.
@@ -24,7 +25,7 @@ func everyRecord() []*recordv1.Record {
 		{Epoch: 1, Body: &recordv1.Record_TermStart{TermStart: &recordv1.TermStart{Node: "n", HashIndex: 7, Hash: []byte("hash")}}},
 		{Epoch: 1, Term: 2, Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
 			Entity: ref("a"), BaseVersion: 3,
-			Mutations: []*recordv1.Mutation{{Bucket: 1, Value: data}, {Bucket: 6, Entity: ref("a"), Subkey: []byte("s"), Delete: true}},
+			Mutations: []*recordv1.Mutation{{Bucket: 1, Value: data, Indexed: []byte("i")}, {Bucket: 6, Entity: ref("a"), Subkey: []byte("s"), Delete: true}},
 			Key:       &recordv1.Key{CommandType: "C", Key: []byte("key"), FingerprintAlgorithm: 1, Fingerprint: []byte("f"), AcceptedAt: -4, ExpiresAt: 5},
 			Outcome:   &recordv1.Outcome{Decision: 2, Code: 9, Reason: "R", Message: "m", Reply: data, Version: 4},
 			Rows: []*recordv1.Row{{
@@ -32,7 +33,8 @@ func everyRecord() []*recordv1.Record {
 				Parent: &recordv1.EventId{Source: ref("c"), Epoch: 1, Sequence: 2}, Hops: 3, Trace: "trace",
 			}},
 			Applied:   []*recordv1.AppliedMark{{Source: ref("c"), Epoch: 1, LaneSequence: 11, Skipped: true}},
-			Tombstone: true, FurtherVersions: 1,
+			Tombstone: true, FurtherVersions: 1, PurgeAt: 13, ExpireAt: 14, SequenceFloor: 15,
+			Completed: []*recordv1.KeyRecord{{Key: &recordv1.Key{CommandType: "D", Key: []byte("late")}, Outcome: &recordv1.Outcome{Decision: 1}}},
 		}}},
 		lane(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Confirm{Confirm: 1}}),
 		lane(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Attempt{Attempt: &recordv1.Attempt{LaneSequence: 1, Count: 2, Reason: "r"}}}),
@@ -42,6 +44,11 @@ func everyRecord() []*recordv1.Record {
 		lane(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Pause{Pause: &recordv1.Pause{Reason: "r"}}}),
 		{Epoch: 1, Term: 2, Body: &recordv1.Record_Expire{Expire: &recordv1.Expire{ThroughGeneration: 12}}},
 		{Epoch: 1, Term: 2, Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{Audit: "a"}}},
+		{Epoch: 1, Term: 2, Body: &recordv1.Record_Reindex{Reindex: &recordv1.Reindex{Entity: ref("a"), Changed: 3, Indexed: []byte("i")}}},
+		{Epoch: 1, Term: 2, Body: &recordv1.Record_Purge{Purge: &recordv1.Purge{
+			Step: 3, Entity: ref("a"), Other: ref("b"), Number: 4, Due: 5, Fence: []byte("f"), SourceFirst: 6, SourceLast: 7,
+		}}},
+		{Epoch: 1, Term: 2, Body: &recordv1.Record_Seal{Seal: &recordv1.Seal{Index: 1}}},
 	}
 }
 
@@ -56,6 +63,12 @@ func fromProto(t *testing.T, r *recordv1.Record) record {
 		}
 		return b
 	}
+	key := func(k *recordv1.Key) idemKey {
+		if k == nil {
+			return idemKey{}
+		}
+		return idemKey{[]byte(k.CommandType), k.Key, k.AcceptedAt, k.ExpiresAt, raw(k)}
+	}
 	d := record{epoch: r.Epoch, term: r.Term}
 	switch b := r.Body.(type) {
 	case *recordv1.Record_TermStart:
@@ -64,9 +77,12 @@ func fromProto(t *testing.T, r *recordv1.Record) record {
 	case *recordv1.Record_Commit:
 		c := b.Commit
 		d.body = bodyCommit
-		d.commit = commit{entity: n(c.Entity), base: c.BaseVersion, tombstone: c.Tombstone, further: c.FurtherVersions}
+		d.commit = commit{
+			entity: n(c.Entity), base: c.BaseVersion, tombstone: c.Tombstone, further: c.FurtherVersions,
+			key: key(c.Key), hasKey: c.Key != nil, outcome: raw(c.Outcome), purgeAt: c.PurgeAt, expireAt: c.ExpireAt, floor: c.SequenceFloor,
+		}
 		for _, m := range c.Mutations {
-			u := mutation{bucket: m.Bucket, subkey: m.Subkey, delete: m.Delete, present: m.Value != nil}
+			u := mutation{bucket: m.Bucket, subkey: m.Subkey, delete: m.Delete, present: m.Value != nil, indexed: m.Indexed}
 			if m.Entity != nil {
 				e := n(m.Entity)
 				u.entity = &e
@@ -76,12 +92,8 @@ func fromProto(t *testing.T, r *recordv1.Record) record {
 			}
 			d.commit.mutations = append(d.commit.mutations, u)
 		}
-		if c.Key != nil {
-			d.commit.hasKey = true
-			d.commit.key = idemKey{[]byte(c.Key.CommandType), c.Key.Key, c.Key.AcceptedAt, c.Key.ExpiresAt, raw(c.Key)}
-		}
-		if c.Outcome != nil {
-			d.commit.outcome = raw(c.Outcome)
+		for _, k := range c.Completed {
+			d.commit.completed = append(d.commit.completed, completion{key: key(k.Key), outcome: raw(k.Outcome)})
 		}
 		for _, r := range c.Rows {
 			d.commit.rows = append(d.commit.rows, row{n(r.Source), n(r.Destination), r.Epoch, r.Sequence, r.LaneSequence, raw(r)})
@@ -96,6 +108,16 @@ func fromProto(t *testing.T, r *recordv1.Record) record {
 		d.body, d.through = bodyExpire, b.Expire.ThroughGeneration
 	case *recordv1.Record_Checkpoint:
 		d.body, d.audit = bodyCheckpoint, []byte(b.Checkpoint.Audit)
+	case *recordv1.Record_Reindex:
+		d.body, d.reindex = bodyReindex, reindex{n(b.Reindex.Entity), b.Reindex.Changed, b.Reindex.Indexed}
+	case *recordv1.Record_Purge:
+		p := b.Purge
+		d.body = bodyPurge
+		d.purge = purge{p.Step, n(p.Entity), n(p.Other), p.Number, p.Due, p.Fence, sharding.Range{First: p.SourceFirst, Last: p.SourceLast}}
+	case *recordv1.Record_Seal:
+		d.body, d.seal = bodySeal, raw(b.Seal)
+	case *recordv1.Record_Note:
+		d.body = bodyNote
 	}
 	return d
 }
