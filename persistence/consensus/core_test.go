@@ -78,7 +78,7 @@ func TestAGroupRestsUntilAnAnswerIsMissing(t *testing.T) {
 			return int(followers[0].core.Status().Contacts - before)
 		}
 		role := leader.core.Status().Role
-		if n := beats(); n > 100/quiescentTicks || leader.core.Status().Role != role {
+		if n := beats(); n > 100/QuiescentTicks || leader.core.Status().Role != role {
 			t.Errorf("seed %d: %d heartbeats at rest, and the role is %+v", seed, n, leader.core.Status().Role)
 		}
 		w.isolate(followers[1])
@@ -88,7 +88,7 @@ func TestAGroupRestsUntilAnAnswerIsMissing(t *testing.T) {
 		clear(w.cut)
 		beats()
 		w.isolate(leader)
-		if w.run((quiescentTicks + 2*quorumTicks + 1) * tick); leader.core.Status().Leads {
+		if w.run((QuiescentTicks + 2*quorumTicks + 1) * tick); leader.core.Status().Leads {
 			t.Errorf("seed %d: it leads on without a majority", seed)
 		}
 	}

@@ -26,8 +26,8 @@ const (
 	// retryTicks is the pause between two rounds of pre-votes, which disturb nobody, and
 	// the head start of each voter over the next when the leader is lost.
 	retryTicks = 2
-	// quiescentTicks is the time between the heartbeats of a group at rest. One may be lost.
-	quiescentTicks = 4
+	// QuiescentTicks is the time between the heartbeats of a group at rest. One may be lost.
+	QuiescentTicks = 4
 	// spreadTicks is the most that chance adds, so that two seldom stand at once.
 	spreadTicks = 3
 	// maxBackoff is how often a candidate's wait for votes doubles. The longest wait is above
@@ -67,7 +67,7 @@ func (c *Core) Tick(number uint64) {
 		c.seen, c.still = c.status.Commit, 0
 	}
 	if c.status.Leads {
-		if c.contact = c.now; number%quiescentTicks == 0 || !c.rests() {
+		if c.contact = c.now; number%QuiescentTicks == 0 || !c.rests() {
 			c.beat = c.now
 			c.raft.Tick()
 			c.advance()
@@ -86,6 +86,16 @@ func (c *Core) Tick(number uint64) {
 	if c.now >= c.standAt {
 		c.Campaign()
 	}
+}
+
+// Quiescent reports that the ticks before the next multiple of QuiescentTicks would only count
+// time. The driver may put them off until then, or until just before its next call.
+func (c *Core) Quiescent() bool {
+	if c.status.Leads {
+		return c.seen == c.status.Commit && c.rests()
+	}
+	until := c.now + QuiescentTicks
+	return c.status.Leader.Node != "" && until-c.contact <= SilenceTicks && until <= c.standAt
 }
 
 // rests reports whether a leader has had nothing to tell for a while, and every member has

@@ -155,7 +155,9 @@ func (n *node) start() {
 	}})
 	var beat func()
 	beat = func() {
+		idle, before := n.core.Quiescent() && n.core.now%QuiescentTicks != 0, n.core.Status()
 		n.core.Tick(uint64(n.core.now))
+		require(!idle || len(n.core.out.Send)+len(n.core.out.Writes) == 0 && n.core.Status() == before, "a tick that could be put off has had an effect")
 		n.later(n.now+tick+n.delay(), beat)
 	}
 	n.later(n.now+n.dice.IntN(tick), beat)

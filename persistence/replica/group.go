@@ -34,6 +34,7 @@ type group struct {
 	// Of the loop's goroutine.
 	core    *consensus.Core
 	touched bool
+	ticks   uint64           // the last one that the core has got; 0 before its first step
 	sending map[Server]bool  // to whom a snapshot is on its way
 	refused map[Server]int64 // size of the last snapshot that a follower did not get
 

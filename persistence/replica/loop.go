@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,6 +29,10 @@ type loop struct {
 	// Of the loop's goroutine.
 	groups  map[uint32]*group
 	touched []*group // in this turn: those with group.touched set
+	ticks   uint64
+	// restless are the groups that need every tick. The others get several at once, so that an idle
+	// node does not pull hundreds of cores through the CPU's caches at each tick.
+	restless map[*group]struct{}
 }
 
 // groupWrite is a write on its way to the shared log.
@@ -49,14 +54,13 @@ func (l *loop) post(ctx context.Context, f func()) {
 func (l *loop) run() {
 	ticker := time.NewTicker(l.host.config.Timing.ElectionTimeout / consensus.SilenceTicks)
 	defer ticker.Stop()
-	var ticks uint64
+	l.ticks, l.restless = 1, map[*group]struct{}{}
 	for {
 		select {
 		case f := <-l.inbox:
 			f()
 		case <-ticker.C:
-			ticks++
-			l.stepAll(func(c *consensus.Core) { c.Tick(ticks) })
+			l.tick()
 		case <-l.host.ctx.Done():
 			return
 		}
@@ -70,6 +74,18 @@ func (l *loop) run() {
 	}
 }
 
+func (l *loop) tick() {
+	onlyTicks := func(*consensus.Core) {}
+	if l.ticks++; l.ticks%consensus.QuiescentTicks == 0 {
+		l.stepAll(onlyTicks)
+	}
+	for g := range l.restless {
+		if l.step(g, onlyTicks); g.ctx.Err() != nil {
+			delete(l.restless, g)
+		}
+	}
+}
+
 func (l *loop) stepAll(f func(*consensus.Core)) {
 	for shard, g := range l.groups {
 		if l.step(g, f); g.ctx.Err() != nil {
@@ -78,7 +94,7 @@ func (l *loop) stepAll(f func(*consensus.Core)) {
 	}
 }
 
-// step tells a group's core something. A core that panics fails its replica alone.
+// step gives a group's core the ticks that it has missed, and tells it something. A core that panics fails its replica alone.
 func (l *loop) step(g *group, f func(*consensus.Core)) {
 	if g.ctx.Err() != nil {
 		return
@@ -87,6 +103,10 @@ func (l *loop) step(g *group, f func(*consensus.Core)) {
 		g.touched, l.touched = true, append(l.touched, g)
 	}
 	err := guarded(func() error {
+		for g.ticks = cmp.Or(g.ticks, l.ticks); g.ticks < l.ticks; {
+			g.ticks++
+			g.core.Tick(g.ticks)
+		}
 		f(g.core)
 		return nil
 	})
@@ -115,6 +135,11 @@ func (l *loop) finishTurn() {
 	for _, g := range l.touched {
 		if g.touched = false; g.ctx.Err() != nil {
 			continue
+		}
+		if g.core.Quiescent() {
+			delete(l.restless, g)
+		} else {
+			l.restless[g] = struct{}{}
 		}
 		out := g.core.Output()
 		g.show(g.core.Status(), now)
