@@ -90,7 +90,7 @@ func (r *rig) users(ctx context.Context, prefix string, n int, nodes ...string) 
 			if len(names) < n {
 				r.t.Fatalf("shard %d has %d accounts for %d clients", shard, len(names), n)
 			}
-			p := &Probe{Account: names[i], Caller: &Library{Client: c}, Every: 50 * time.Millisecond, Timeout: 20 * time.Second, Prefix: prefix}
+			p := &Probe{Account: names[i], Door: &Library{Client: c}, Every: 50 * time.Millisecond, Patience: 20 * time.Second, Prefix: prefix}
 			u.probes[shard] = append(u.probes[shard], p)
 			wg.Go(func() { p.Run(ctx) })
 		}

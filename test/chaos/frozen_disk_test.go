@@ -43,7 +43,7 @@ func TestProcessFrozenDisk(t *testing.T) {
 			leaders, err := r.links.Leaders(ctx, nodes)
 			must(t, err)
 			node := leaders[home[account]]
-			w, hedge := r.load(WorkloadConfig{Seed: random.Uint64(), Clients: 4, Accounts: 20, Registers: 4, Think: 20 * time.Millisecond, Timeout: 40 * time.Second})
+			w, hedge := r.load(WorkloadConfig{Seed: random.Uint64(), Clients: 4, Accounts: 20, Registers: 4, Think: 20 * time.Millisecond, Patience: 40 * time.Second})
 			loading, stop := context.WithCancel(ctx)
 			var wg sync.WaitGroup
 			wg.Go(func() { w.Run(loading) })
@@ -62,7 +62,7 @@ func TestProcessFrozenDisk(t *testing.T) {
 			// The others serve, and the frozen node does not contradict them.
 			f := &frozen{rig: r, node: node, account: account, key: "while-frozen"}
 			op := Op{Action: Deposit, Account: account, Key: f.key, Amount: 7}
-			if a := (&Rounds{Links: r.links, Nodes: others(r.cluster, node), Timeout: 20 * time.Second}).Do(ctx, op); a.Verdict != Executed {
+			if a := (&Rounds{Links: r.links, Nodes: others(r.cluster, node), Patience: 20 * time.Second}).Do(ctx, op); a.Verdict != Executed {
 				t.Fatalf("write while %s is frozen: %+v", node, a)
 			} else {
 				op.Answer = a
@@ -154,7 +154,7 @@ func TestProcessStopOnAFrozenDisk(t *testing.T) {
 	r := startWith(t, ProcessConfig{}, binary)
 	ctx := within(t, 8*time.Minute)
 	nodes := r.cluster.Nodes()
-	w, hedge := r.load(WorkloadConfig{Seed: random.Uint64(), Clients: 4, Accounts: 20, Registers: 4, Think: 100 * time.Millisecond, Timeout: 40 * time.Second})
+	w, hedge := r.load(WorkloadConfig{Seed: random.Uint64(), Clients: 4, Accounts: 20, Registers: 4, Think: 100 * time.Millisecond, Patience: 40 * time.Second})
 	loading, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { w.Run(loading) })

@@ -297,13 +297,13 @@ func (r *rig) audit() AuditReport {
 	return report
 }
 
-// load makes a workload through all callers: most through the Go client, some
+// load makes a workload through all doors: most through the Go client, some
 // hedged, some with a lost first answer.
 func (r *rig) load(config WorkloadConfig) (*Workload, *Hedge) {
 	nodes := r.cluster.Nodes()
 	library := &Library{Client: r.client}
 	hedge := &Hedge{Links: r.links, Nodes: nodes}
-	return NewWorkload(config, []WeightedCaller{
+	return NewWorkload(config, []WeightedDoor{
 		{library, 80}, {hedge, 10}, {&Hasty{Links: r.links, Nodes: nodes, Then: library}, 10},
 	}), hedge
 }

@@ -36,7 +36,7 @@ func TestProcessFrozenLeader(t *testing.T) {
 		f.read(ctx, 20)
 
 		// One patient call: its node must not wait for the frozen one.
-		a := (&Rounds{Links: r.links, Nodes: others(r.cluster, old), Timeout: time.Minute}).Do(ctx, Op{Action: Deposit, Account: account, Key: f.key, Amount: 7})
+		a := (&Rounds{Links: r.links, Nodes: others(r.cluster, old), Patience: time.Minute}).Do(ctx, Op{Action: Deposit, Account: account, Key: f.key, Amount: 7})
 		if a.Verdict != Executed {
 			t.Fatalf("round %d: write while %s is frozen: %+v", round, old, a)
 		}

@@ -61,8 +61,8 @@ func (b *bank) wantProgress(nodes ...string) {
 			}
 		}
 	}
-	through := func(i int) Caller {
-		return &Rounds{Links: b.links, Nodes: []string{nodes[i%len(nodes)]}, Timeout: 10 * time.Second}
+	through := func(i int) Door {
+		return &Rounds{Links: b.links, Nodes: []string{nodes[i%len(nodes)]}, Patience: 10 * time.Second}
 	}
 	b.each(len(ops), func(i int) error {
 		if a := through(i).Do(ctx, ops[i]); a.Verdict != Executed {
@@ -222,7 +222,7 @@ func TestProcessNetworkHeldFaults(t *testing.T) {
 		must(t, fault.begin())
 		b.wantProgress(all...)
 		r.awaitStatus("n1", contains(fault.status))
-		must(t, n.Reset())
+		must(t, n.Mend())
 		r.awaitStatus("n1", func(text string) bool { return !strings.Contains(text, "cannot reach") })
 	}
 
@@ -233,7 +233,7 @@ func TestProcessNetworkHeldFaults(t *testing.T) {
 	b.wantProgress("n2", "n3")
 	r.awaitPoint(within(t, time.Minute), archive, time.Now())
 	r.succeeds("backup", "create", "--to", t.TempDir(), "--share", "100", "--addr", r.addr())
-	must(t, n.Reset())
+	must(t, n.Mend())
 	must(t, AwaitReady(within(t, progressLimit), r.cluster, all...))
 	r.audit()
 }

@@ -271,7 +271,7 @@ func (n *Nemesis) wire(ctx context.Context, s Step) error {
 		}
 		return fmt.Errorf("%s does not spoil a wire", s.Fault)
 	}
-	return n.hold(ctx, s, string(s.Fault)+" of", spoil, func(string) error { return w.Reset() })
+	return n.hold(ctx, s, string(s.Fault)+" of", spoil, func(string) error { return w.Mend() })
 }
 
 func (n *Nemesis) storm(ctx context.Context, s Step, random *rand.Rand) error {

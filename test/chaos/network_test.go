@@ -96,8 +96,8 @@ func TestDriverNetwork(t *testing.T) {
 	must(t, err)
 	t.Logf("a slow link: %s", how)
 	must(t, n.inside("a", "sh", "-c", "tc qdisc show dev eth0 | grep -E 'netem|tbf'"))
-	must(t, n.Reset())
-	must(t, n.Reset()) // nothing to reset, no error
+	must(t, n.Mend())
+	must(t, n.Mend()) // nothing to reset, no error
 	awaitBothHear()
 	if n.inside("a", "sh", "-c", "tc qdisc show dev eth0 | grep -E 'netem|tbf'") == nil {
 		t.Error("the link is still slow")
@@ -276,7 +276,7 @@ func (r *rig) formApart(n *Networked, random *rand.Rand, lost [][2]int, late, ap
 		pause(until, pollInterval)
 	}
 	before := len(ids)
-	must(t, n.Reset())
+	must(t, n.Mend())
 	begin := time.Now()
 	must(t, AwaitReady(within(t, time.Minute), r.cluster, nodes...))
 	look(ctx)

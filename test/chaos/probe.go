@@ -13,9 +13,9 @@ import (
 // clients see it.
 type Probe struct {
 	Account string
-	Caller  Caller
-	// Every is the time between two commands; Timeout is how long one may take.
-	Every, Timeout time.Duration
+	Door    Door
+	// Every is the time between two commands; Patience is how long one may take.
+	Every, Patience time.Duration
 	// Prefix makes keys of several probes differ.
 	Prefix string
 
@@ -38,9 +38,9 @@ func (p *Probe) Run(ctx context.Context) {
 		case <-tick.C:
 		}
 		op := Op{Action: Deposit, Account: p.Account, Amount: 1, Key: fmt.Sprintf("%s-%s-%d", p.Prefix, p.Account, n)}
-		one, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.Timeout)
+		one, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.Patience)
 		op.Call = time.Since(p.epoch)
-		op.Answer = p.Caller.Do(one, op)
+		op.Answer = p.Door.Do(one, op)
 		op.Return = time.Since(p.epoch)
 		cancel()
 		p.mu.Lock()

@@ -22,7 +22,7 @@ func TestProcessForcedRecovery(t *testing.T) {
 	ctx, began := within(t, 5*time.Minute), time.Now()
 	old := start(t, ProcessConfig{Args: []string{"--shards", "2"}})
 	old.kill("n3") // so n1 is part of every majority
-	w := NewWorkload(WorkloadConfig{Seed: seed(t), Clients: 4, Accounts: 6, OpsPerClient: 40}, []WeightedCaller{{&Library{Client: old.client}, 1}})
+	w := NewWorkload(WorkloadConfig{Seed: seed(t), Clients: 4, Accounts: 6, OpsPerClient: 40}, []WeightedDoor{{&Library{Client: old.client}, 1}})
 	w.Run(ctx)
 	r := prepare(t, ProcessConfig{Nodes: []string{"a", "b", "c"}})
 	recovery := []string{"cluster", "recover", old.process.Dir("n1")}

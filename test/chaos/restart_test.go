@@ -130,14 +130,14 @@ func TestProcessKillAllUnderLoad(t *testing.T) {
 }
 
 // probes starts one probe for each shard; the function ends them.
-func (r *rig) probes(ctx context.Context, prefix string, caller Caller) (map[uint32]*Probe, func()) {
+func (r *rig) probes(ctx context.Context, prefix string, door Door) (map[uint32]*Probe, func()) {
 	r.t.Helper()
 	home := onePerShard(r.deposits(ctx, prefix, 64))
 	probes := map[uint32]*Probe{}
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	for shard, account := range home {
-		p := &Probe{Account: account, Caller: caller, Every: 50 * time.Millisecond, Timeout: 10 * time.Second, Prefix: prefix}
+		p := &Probe{Account: account, Door: door, Every: 50 * time.Millisecond, Patience: 10 * time.Second, Prefix: prefix}
 		probes[shard] = p
 		wg.Go(func() { p.Run(ctx) })
 	}

@@ -42,7 +42,7 @@ func TestProcessSplitPauses(t *testing.T) {
 		var all []*Probe
 		for account, at := range home {
 			if at == shard && len(all) < probes {
-				p := &Probe{Account: account, Caller: &Library{Client: r.client}, Every: every, Timeout: 10 * time.Second, Prefix: fmt.Sprint(shard)}
+				p := &Probe{Account: account, Door: &Library{Client: r.client}, Every: every, Patience: 10 * time.Second, Prefix: fmt.Sprint(shard)}
 				all = append(all, p)
 				wg.Go(func() { p.Run(probing) })
 			}

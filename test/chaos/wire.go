@@ -20,8 +20,8 @@ type Wire interface {
 	Lose(node string) error
 	// Throttle makes the node's link slow, and says how.
 	Throttle(node string) (how string, err error)
-	// Reset undoes all of it.
-	Reset() error
+	// Mend undoes all of it.
+	Mend() error
 }
 
 // WireTools says why wires cannot be spoiled here; nil if they can.
@@ -101,7 +101,7 @@ func (w wires) Throttle(node string) (how string, err error) {
 	return "tc tbf " + slowTBF + " and a loss of 2%, for this kernel has no netem", w.do(node, "iptables -w -A INPUT "+slowLoss)
 }
 
-func (w wires) Reset() error {
+func (w wires) Mend() error {
 	var errs []error
 	for _, node := range w.of.wired() {
 		errs = append(errs, w.do(node, "iptables -w -F INPUT"), w.do(node, "iptables -w -F OUTPUT"))

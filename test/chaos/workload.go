@@ -23,9 +23,9 @@ type WorkloadConfig struct {
 	OpsPerClient int
 	// Think is the mean pause between two operations of a client.
 	Think time.Duration
-	// Timeout is how long a client goes on with one operation before it
+	// Patience is how long a client goes on with one operation before it
 	// records it as unknown; 0 means 20 s.
-	Timeout time.Duration
+	Patience time.Duration
 	// Prefix makes keys and names of several loads on one cluster differ.
 	Prefix string
 }
@@ -34,35 +34,35 @@ type WorkloadConfig struct {
 type Workload struct {
 	config  WorkloadConfig
 	history *History
-	// caller chooses the way of one operation.
-	caller func(random *rand.Rand) Caller
+	// door chooses the way of one operation.
+	door func(random *rand.Rand) Door
 }
 
-// NewWorkload prepares a load through the callers; each operation takes one of
+// NewWorkload prepares a load through the doors; each operation takes one of
 // them at random, each as likely as its weight.
-func NewWorkload(config WorkloadConfig, callers []WeightedCaller) *Workload {
-	if config.Timeout == 0 {
-		config.Timeout = 20 * time.Second
+func NewWorkload(config WorkloadConfig, doors []WeightedDoor) *Workload {
+	if config.Patience == 0 {
+		config.Patience = 20 * time.Second
 	}
 	total := 0
-	for _, d := range callers {
+	for _, d := range doors {
 		total += d.Weight
 	}
-	choose := func(random *rand.Rand) Caller {
+	choose := func(random *rand.Rand) Door {
 		at := random.IntN(total)
-		for _, d := range callers {
+		for _, d := range doors {
 			if at -= d.Weight; at < 0 {
-				return d.Caller
+				return d.Door
 			}
 		}
-		return callers[0].Caller
+		return doors[0].Door
 	}
-	return &Workload{config: config, history: check.NewHistory(), caller: choose}
+	return &Workload{config: config, history: check.NewHistory(), door: choose}
 }
 
-// WeightedCaller is a caller and how often it is taken.
-type WeightedCaller struct {
-	Caller Caller
+// WeightedDoor is a door and how often it is taken.
+type WeightedDoor struct {
+	Door   Door
 	Weight int
 }
 
@@ -98,19 +98,19 @@ func (w *Workload) client(ctx context.Context, id int) {
 	random := rand.New(rand.NewPCG(w.config.Seed, uint64(id)))
 	for n := 0; ctx.Err() == nil && (w.config.OpsPerClient == 0 || n < w.config.OpsPerClient); n++ {
 		op := w.next(random, id, n)
-		caller := w.caller(random)
-		w.do(context.WithoutCancel(ctx), caller, op)
+		door := w.door(random)
+		w.do(context.WithoutCancel(ctx), door, op)
 		if w.config.Think > 0 {
 			pause(ctx, time.Duration(random.Int64N(int64(2*w.config.Think))))
 		}
 	}
 }
 
-func (w *Workload) do(ctx context.Context, caller Caller, op Op) {
-	ctx, cancel := context.WithTimeout(ctx, w.config.Timeout)
+func (w *Workload) do(ctx context.Context, door Door, op Op) {
+	ctx, cancel := context.WithTimeout(ctx, w.config.Patience)
 	defer cancel()
 	op.Call = w.history.Now()
-	op.Answer = caller.Do(ctx, op)
+	op.Answer = door.Do(ctx, op)
 	op.Return = w.history.Now()
 	w.history.Add(op)
 }

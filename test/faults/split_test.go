@@ -67,7 +67,7 @@ func (w *town) split(shard uint32, point string, who chaos.Victims) {
 	t.Logf("seed %d", seed)
 	library, hedge := &chaos.Library{Client: cl}, &chaos.Hedge{Links: w.links, Nodes: w.nodes.Nodes()}
 	load := chaos.NewWorkload(chaos.WorkloadConfig{Seed: seed, Clients: 6, Accounts: 32, Think: 20 * time.Millisecond, Prefix: point},
-		[]chaos.WeightedCaller{{Caller: library, Weight: 3}, {Caller: hedge, Weight: 1}})
+		[]chaos.WeightedDoor{{Door: library, Weight: 3}, {Door: hedge, Weight: 1}})
 	running, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { load.Run(running) })

@@ -24,9 +24,9 @@ import (
 	"writ/test/check"
 )
 
-// Caller sends an operation to the cluster. The answer's verdict is Unknown if none came
+// Door sends an operation to the cluster. The answer's verdict is Unknown if none came
 // before ctx ended; it never fails otherwise.
-type Caller interface {
+type Door interface {
 	Do(ctx context.Context, op Op) Answer
 }
 
@@ -127,20 +127,20 @@ func infoOf(st *spb.Status) *errdetails.ErrorInfo {
 	return nil
 }
 
-// Rounds is a caller that tries one node after the other with the same key until
+// Rounds is a door that tries one node after the other with the same key until
 // a definite answer comes.
 type Rounds struct {
 	Links *Links
 	Nodes []string
-	// Timeout is how long one call may take; 0 means 2 s.
-	Timeout time.Duration
+	// Patience is how long one call may take; 0 means 2 s.
+	Patience time.Duration
 	// Issued is when the commands were first sent; zero means now.
 	Issued time.Time
 }
 
-// Do implements [Caller].
+// Do implements [Door].
 func (r *Rounds) Do(ctx context.Context, op Op) Answer {
-	timeout := r.Timeout
+	timeout := r.Patience
 	if timeout == 0 {
 		timeout = 2 * time.Second
 	}
@@ -157,7 +157,7 @@ func (r *Rounds) Do(ctx context.Context, op Op) Answer {
 	}
 }
 
-// Hedge is a caller that sends the same command to two nodes at once, over and
+// Hedge is a door that sends the same command to two nodes at once, over and
 // over, and takes the first definite answer; a second one must say the same.
 type Hedge struct {
 	Links *Links
@@ -167,7 +167,7 @@ type Hedge struct {
 	differences []error
 }
 
-// Do implements [Caller].
+// Do implements [Door].
 func (h *Hedge) Do(ctx context.Context, op Op) Answer {
 	first := rand.IntN(len(h.Nodes))
 	var total Answer
@@ -212,15 +212,15 @@ func (h *Hedge) Differences() error {
 	return errors.Join(h.differences...)
 }
 
-// Hasty is a caller that gives up its first call after a moment, so that the
+// Hasty is a door that gives up its first call after a moment, so that the
 // answer is lost, and then goes through another.
 type Hasty struct {
 	Links *Links
 	Nodes []string
-	Then  Caller
+	Then  Door
 }
 
-// Do implements [Caller].
+// Do implements [Door].
 func (h *Hasty) Do(ctx context.Context, op Op) Answer {
 	one, cancel := context.WithTimeout(ctx, time.Duration(rand.IntN(3000))*time.Microsecond)
 	a := call(one, h.Links.Entity(h.Nodes[rand.IntN(len(h.Nodes))]), op)
@@ -233,12 +233,12 @@ func (h *Hasty) Do(ctx context.Context, op Op) Answer {
 	return a
 }
 
-// Library is the caller that users have: the Go client.
+// Library is the door that users have: the Go client.
 type Library struct {
 	Client *client.Client
 }
 
-// Do implements [Caller].
+// Do implements [Door].
 func (l *Library) Do(ctx context.Context, op Op) Answer {
 	if op.Action == Read {
 		state, err := l.Client.Read(ctx, "account", op.Account, client.ReadOptions{})
@@ -286,7 +286,7 @@ func clientFailure(err error) Answer {
 
 // Resend sends every command of a history once more, to any node, with its key.
 // The answers are by key.
-func Resend(ctx context.Context, caller Caller, ops []Op) map[string]Answer {
+func Resend(ctx context.Context, door Door, ops []Op) map[string]Answer {
 	const workers = 32
 	var (
 		wg      sync.WaitGroup
@@ -297,7 +297,7 @@ func Resend(ctx context.Context, caller Caller, ops []Op) map[string]Answer {
 	for range workers {
 		wg.Go(func() {
 			for op := range queue {
-				a := caller.Do(ctx, op)
+				a := door.Do(ctx, op)
 				mu.Lock()
 				answers[op.Key] = a
 				mu.Unlock()
