@@ -97,7 +97,7 @@ func TestDriverNetwork(t *testing.T) {
 	t.Logf("a slow link: %s", how)
 	must(t, n.inside("a", "sh", "-c", "tc qdisc show dev eth0 | grep -E 'netem|tbf'"))
 	must(t, n.Mend())
-	must(t, n.Mend()) // nothing to reset, no error
+	must(t, n.Mend()) // no fault to undo, no error
 	awaitBothHear()
 	if n.inside("a", "sh", "-c", "tc qdisc show dev eth0 | grep -E 'netem|tbf'") == nil {
 		t.Error("the link is still slow")
