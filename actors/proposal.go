@@ -67,7 +67,7 @@ func (a *activation) handOver(p *proposal) {
 		p.then = nil
 	}
 	a.schedulePurge(p.commit)
-	a.shard.commits.count(a.half)
+	a.shard.changes.count(a.half, p.commit)
 	rec := &recordv1.Record{Body: &recordv1.Record_Commit{Commit: p.commit}}
 	if len(p.commit.GetApplied()) > 0 {
 		// No client waits for a handled event, so it can be batched with a

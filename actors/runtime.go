@@ -54,7 +54,7 @@ type shard struct {
 	activations atomic.Int64 // that have not terminated
 	states      atomic.Int64 // encoded bytes of the states in memory
 	sinkCalls   sinkGate
-	commits     halves
+	changes     halves
 	// crowded is written by the shard actor and read by the entry point.
 	crowded crowded
 	// transientErrors is written by relays and read for operators.

@@ -7,6 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/shardmap"
+	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
 
@@ -53,15 +54,17 @@ func (r *Runtime) HoldSinkCalls(ctx context.Context, number uint32) (open int, r
 	return int(s.sinkCalls.open.Load()), func() { s.sinkCalls.holds.Add(-1) }
 }
 
-// halves counts the recent commits in the two halves of a shard's range. The counts are
+// halves counts the recent changes in the two halves of a shard's range. The counts are
 // approximate: they only tell whether a split would divide the load.
 type halves [2]atomic.Uint32
 
-// halvesWindow is the count at which both are halved, so that old commits fade.
+// halvesWindow is the count at which both are halved, so that old changes fade.
 const halvesWindow = 1 << 13
 
-func (h *halves) count(half uint8) {
-	if h[half].Add(1) >= halvesWindow {
+// count weighs a commit as the shard's load does, by its versions: a hot entity applies hundreds
+// of events in one commit.
+func (h *halves) count(half uint8, commit *recordv1.Commit) {
+	if h[half].Add(1+uint32(commit.GetFurtherVersions())) >= halvesWindow {
 		h[0].Store(h[0].Load() / 2)
 		h[1].Store(h[1].Load() / 2)
 	}
@@ -76,13 +79,13 @@ func (r *Runtime) halfOf(shard uint32, ref entity.Ref) uint8 {
 	return uint8(tree.At(tree.Depth(shard)+1, sharding.Hash(ref)) & 1)
 }
 
-// QuieterHalf is the percentage of a shard's recent commits on this node that went to the less
+// QuieterHalf is the percentage of a shard's recent changes on this node that went to the less
 // busy half of its range: near 50 under an even load, and 0 if one entity has them all.
 func (r *Runtime) QuieterHalf(number uint32) uint32 {
 	s := r.shard(number)
 	if s == nil {
 		return 0
 	}
-	a, b := s.commits[0].Load(), s.commits[1].Load()
+	a, b := s.changes[0].Load(), s.changes[1].Load()
 	return 100 * min(a, b) / max(1, a+b)
 }

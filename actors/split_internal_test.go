@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"writ/actors/entity"
+	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
 
@@ -18,14 +19,24 @@ func TestQuieterHalfTellsAHotEntityFromABusyShard(t *testing.T) {
 		ref := entity.Ref{Tenant: "t", Kind: "k", ID: fmt.Sprint(i)}
 		if owns, _ := r.owns(number, ref); owns {
 			owned = append(owned, ref)
-			s.commits.count(r.halfOf(number, ref))
+			s.changes.count(r.halfOf(number, ref), &recordv1.Commit{})
 		}
 	}
 	if got := r.QuieterHalf(number); got < 45 {
 		t.Errorf("under an even load, the quieter half has %d%%", got)
 	}
+	// The hot entity takes its events in batches, so it has few of the commits.
+	for i := range halvesWindow {
+		s.changes.count(r.halfOf(number, owned[i%len(owned)]), &recordv1.Commit{})
+		if i%10 == 0 {
+			s.changes.count(r.halfOf(number, owned[0]), &recordv1.Commit{FurtherVersions: 79})
+		}
+	}
+	if got := r.QuieterHalf(number); got > 10 {
+		t.Errorf("with eight of nine changes in one entity, the quieter half has %d%%", got)
+	}
 	for range 4 * halvesWindow {
-		s.commits.count(r.halfOf(number, owned[0]))
+		s.changes.count(r.halfOf(number, owned[0]), &recordv1.Commit{})
 	}
 	if got := r.QuieterHalf(number); got != 0 {
 		t.Errorf("with one hot entity, the quieter half has %d%%", got)

@@ -3053,7 +3053,7 @@ type ShardStatus struct {
 	ByLeader bool `protobuf:"varint,17,opt,name=by_leader,json=byLeader,proto3" json:"by_leader,omitempty"`
 	// Set while the local replica takes part in a split.
 	Split *SplitProgress `protobuf:"bytes,60,opt,name=split,proto3" json:"split,omitempty"`
-	// Set by the leader: the share of the recent commits, from 0 to 50, that went to the less busy
+	// Set by the leader: the share of the recent changes, from 0 to 50, that went to the less busy
 	// half of the range.
 	QuieterHalfPercent uint32 `protobuf:"varint,62,opt,name=quieter_half_percent,json=quieterHalfPercent,proto3" json:"quieter_half_percent,omitempty"`
 	unknownFields      protoimpl.UnknownFields
