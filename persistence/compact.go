@@ -38,6 +38,10 @@ type compaction struct {
 	bucket bucket
 	next   string
 	block  uint32
+	// blocks is how many blocks of each generation a packed file had at the beginning; nil for a
+	// plain file. Only those are copied, and flushes write all later keys to the targets. Keys are
+	// appended, so a paced copy that followed them might never catch up.
+	blocks map[uint64]uint32
 
 	ended bool
 	err   error
@@ -128,6 +132,12 @@ func (s *Store) beginCompaction(c *compaction) error {
 	if s.flushNow(); c.last == nil && !c.ended {
 		s.endCompaction(ErrFailed)
 	}
+	if s.file.packed {
+		c.blocks = make(map[uint64]uint32, len(s.file.keys))
+		for _, x := range s.file.keys {
+			c.blocks[x.generation] = x.blocks
+		}
+	}
 	return c.err
 }
 
@@ -172,7 +182,7 @@ func (s *Store) mirror(flushed *batch) {
 	b.level = newLevel()
 	for _, in := range buckets {
 		flushed.level.trees[in].Scan(func(key string, it *item) bool {
-			copied := in < c.bucket || in == c.bucket && key < c.next
+			copied := in < c.bucket || in == c.bucket && key < c.next || in == idemBucket && c.blocks != nil
 			if copied && !mutant.Off(mutant.Mirror) {
 				b.level.add(in, key, it)
 			}
@@ -280,6 +290,14 @@ func (f *shardFile) writtenHash(b bucket) (sum uint64) {
 	return sum
 }
 
+// end is the block of a generation at which its copy ends.
+func (c *compaction) end(x *keyIndex) uint32 {
+	if c.blocks == nil { // the file was empty, and a flush has packed it since
+		return x.blocks
+	}
+	return c.blocks[x.generation]
+}
+
 // read collects the pairs of one step, and moves the position.
 func (c *compaction) read(from *view) *level {
 	l := newLevel()
@@ -314,7 +332,7 @@ func (c *compaction) read(from *view) *level {
 			if prefix > c.next {
 				c.next, c.block = prefix, 0
 			}
-			for ; stored != nil && c.block < stored.blocks; c.block++ {
+			for ; stored != nil && c.block < c.end(stored); c.block++ {
 				if l.bytes >= c.step {
 					return l
 				}

@@ -91,6 +91,38 @@ func TestCompactionBesideFlushes(t *testing.T) {
 	}
 }
 
+// A busy node paces the copy, so more keys may arrive between two steps than one step copies.
+func TestCompactionEndsThoughKeysArriveFaster(t *testing.T) {
+	t.Parallel()
+	cfg := config(t)
+	s := newShard(t, create(t, cfg))
+	s.format = format.Blocks
+	flushes := 0
+	arrive := func() error {
+		if flushes++; flushes > 50 {
+			return errors.New("the copy does not end")
+		}
+		for range 2 { // each flush ends a block, and a step this small copies one
+			r, c := s.commit(ref("hot"))
+			s.key(c, fmt.Sprint("key", s.ChangeNumber()))
+			s.must(r)
+			flush(t, s.Store)
+		}
+		return nil
+	}
+	_ = arrive()
+	if err := s.CompactInSteps(t.Context(), 1, arrive); err != nil {
+		t.Fatal(err)
+	}
+	want := s.Dump()
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if open(t, cfg).Dump() != want {
+		t.Error("the content differs after a restart")
+	}
+}
+
 func TestCompactionReturnsSpaceAndErases(t *testing.T) {
 	t.Parallel()
 	cfg, secret := config(t), bytes.Repeat([]byte("secret "), 1000)

@@ -310,9 +310,10 @@ func (s *splitter) prepare(children [2]persistence.Child) error {
 	}
 	resumed := time.Now()
 	if err := halves.Copy(r.ctx, func() error {
-		written := min(halves.Bytes(), live)
-		reserved.use(written - (live - reserved.left))
-		s.report(func(st *SplitStatus) { st.Percent = uint32(99 * written / max(live, 1)) })
+		written := halves.Bytes()
+		reserved.use(min(written, live) - (live - reserved.left))
+		_, grown := r.store.FileBytes()
+		s.report(func(st *SplitStatus) { st.Percent = max(st.Percent, uint32(99*min(written, grown)/max(grown, 1))) })
 		_ = r.host.halving.Throttle(s.unsealed, time.Since(resumed)) // it fails at the seal
 		resumed = time.Now()
 		if wanted, _ := s.order(); wanted == nil && r.store.Seal() == nil {
