@@ -272,8 +272,12 @@ soak-short: build ## Three minutes of load on a million entities in a 512 MiB co
 	go run ./test/soak -rows keys -keys 2000000 -duration 3m -memory-mb 512 -survival -out dist/soak-short
 
 # What "make ci" runs after "make test", two stages at a time; scripts/stages explains + and -.
-# The first stage mostly waits, so it starts early. Tests that judge wall-clock time run nightly.
-CI := chaos-beside lint test-slow test-next faults mutants -sim -model -check-generate -compat pages console +race
+# Tests that judge wall-clock time run nightly. These stages need the machine to themselves:
+# - test-slow has many clusters in one process, which beside dozens of node processes gets too
+#   little CPU time to keep its leaders.
+# - pages runs commands with their default timeouts.
+# - console: Chromium cancels its requests whenever Docker adds or removes a network interface.
+CI := chaos-beside lint test-next -sim -model -check-generate -compat +test-slow faults mutants +pages +console +race
 
 .PHONY: ci
 ci: tools build ## Everything that must pass for each change

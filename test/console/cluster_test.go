@@ -2,6 +2,8 @@ package console
 
 import (
 	"encoding/json"
+	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -10,6 +12,8 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -42,12 +46,20 @@ func file(t *testing.T, text string) string {
 	return path
 }
 
-// addresses are free, and differ.
+// firstPort is below the ports that the system hands out, so that a browser or another test's
+// server cannot take one before its node listens.
+const firstPort = 9400
+
+var portsTried atomic.Int32
+
+// addresses are free, and each is returned only once.
 func addresses(n int) (list []string) {
-	for range n {
-		l := must(net.Listen("tcp", "127.0.0.1:0"))
-		defer func() { _ = l.Close() }()
-		list = append(list, l.Addr().String())
+	for len(list) < n {
+		address := fmt.Sprint("127.0.0.1:", firstPort+portsTried.Add(1))
+		if l, err := net.Listen("tcp", address); !errors.Is(err, syscall.EADDRINUSE) {
+			_ = must(l, err).Close()
+			list = append(list, address)
+		}
 	}
 	return list
 }

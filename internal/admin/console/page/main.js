@@ -58,12 +58,17 @@ function frame(current, params) {
 
 async function show() {
   const mine = ++turn;
+  clearTimeout(timer);
   dialog.close();
   notify("");
   try {
     if (!caller.who) Object.assign(caller, await get("caller"));
   } catch (error) {
-    return error.status === 401 ? signIn(error) : fill(main, failure(error.message));
+    if (mine !== turn) return;
+    if (error.status === 401) return signIn(error);
+    fill(main, failure(error.message));
+    timer = setTimeout(show, pause);
+    return;
   }
   if (mine !== turn) return;
   const [, path, search] = location.hash.match(/^#?\/?([^?]*)(.*)/);
