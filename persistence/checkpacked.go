@@ -86,7 +86,7 @@ func (r *reading) part(g *generation, head *recordv1.Generation, key, stored []b
 	case key[0] == fencesPart:
 		n.runs++
 		n.fences += len(body)/8 - 1
-	case key[0] == filterPart:
+	case key[0] == filterPart || key[0] == secondFilterPart:
 		n.filters++
 	case key[0] == segmentPart:
 		n.segments++
@@ -106,7 +106,7 @@ func (r *reading) finishPacked() error {
 	}
 	for generation, n := range r.blocks.generations {
 		head := r.heads[generation]
-		if n.unindexed != 0 || n.blocks != int(head.Blocks) || n.runs != len(head.Runs) || n.filters != n.fences || n.segments != n.fences {
+		if n.unindexed != 0 || n.blocks != int(head.Blocks) || n.runs != len(head.Runs) || n.filters != 2*n.fences || n.segments != n.fences {
 			return fmt.Errorf("the runs of generation %d do not match its keys", generation)
 		}
 	}

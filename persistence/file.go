@@ -99,8 +99,8 @@ func openBolt(path string, check func(*os.File) error) (*shardFile, error) {
 	f := &shardFile{mapped: mapFor(path), closing: make(chan struct{}), misses: &misses{}}
 	options := &bolt.Options{
 		Timeout:         lockTimeout,
-		NoFreelistSync:  true, // each flush decides; without a stored list, opening scans the file
-		FreelistType:    bolt.FreelistMapType,
+		NoFreelistSync:  true,                   // each flush decides; without a stored list, opening scans the file
+		FreelistType:    bolt.FreelistArrayType, // reuses the lowest pages, so the busy ones fit the page cache
 		InitialMmapSize: f.mapped,
 		OpenFile: func(path string, _ int, _ os.FileMode) (_ *os.File, err error) {
 			f.raw, err = openChecked(path, check)
@@ -191,7 +191,7 @@ func createFile(path string, head *recordv1.ShardMeta) error {
 	if err := os.Remove(temp); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	db, err := bolt.Open(temp, fileMode, &bolt.Options{Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bolt.FreelistMapType})
+	db, err := bolt.Open(temp, fileMode, &bolt.Options{Timeout: lockTimeout, NoFreelistSync: true})
 	if err != nil {
 		return err
 	}

@@ -12,10 +12,11 @@ import (
 // never changed: blocks of outcomes, and the runs that index them (runs.go). The key of a part
 // is its type and two numbers.
 const (
-	filterPart  = 'f' // run, segment
-	fencesPart  = 'h' // run, 0
-	outcomePart = 'o' // 0, block
-	segmentPart = 'r' // run, segment
+	filterPart       = 'f' // run, segment
+	secondFilterPart = 'g' // run, segment
+	fencesPart       = 'h' // run, 0
+	outcomePart      = 'o' // 0, block
+	segmentPart      = 'r' // run, segment
 
 	partKeySize = 1 + 4 + 4
 	// outcomeBlock is the size of a block of outcomes before compression, which is what
@@ -126,7 +127,7 @@ func (p parts) put(key, body []byte) error {
 func (p parts) deleteRun(id uint32) error {
 	var keys [][]byte // first: a cursor does not survive deletions
 	c := p.bucket.Cursor()
-	for _, part := range []byte{filterPart, fencesPart, segmentPart} {
+	for _, part := range []byte{filterPart, secondFilterPart, fencesPart, segmentPart} {
 		first := partKey(part, id, 0)
 		for key, _ := c.Seek(first); bytes.HasPrefix(key, first[:5]); key, _ = c.Next() {
 			keys = append(keys, key)

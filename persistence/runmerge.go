@@ -2,13 +2,14 @@ package persistence
 
 import (
 	"encoding/binary"
+	"errors"
 	"slices"
 	"sync/atomic"
 
 	"writ/internal/fault"
 )
 
-// maxRun bounds the entries of a merged run, and so the memory of a flush: 28 MiB.
+// maxRun bounds the entries of a merged run, and so the memory of a flush: 32 MiB.
 const maxRun = 1 << 21
 
 // mergePolicy says when the newest runs of a generation become one: if there are enough of
@@ -119,16 +120,12 @@ func (w *runWriter) endSegment() error {
 	if len(s) == 0 {
 		return nil
 	}
-	filter := make([]byte, (s.len()*filterBytesPerKey+filterLine-1)/filterLine*filterLine)
-	for i := range s.len() {
-		probeOf(s.at(i).hash).set(filter)
-	}
 	n := uint32(len(r.fences))
 	r.fences, r.entries, w.segment = append(r.fences, s.at(0).hash), r.entries+s.len(), s[:0]
-	if err := w.put(partKey(filterPart, r.id, n), filter); err != nil {
-		return err
-	}
-	return w.put(partKey(segmentPart, r.id, n), s)
+	return errors.Join(
+		w.put(partKey(filterPart, r.id, n), s.filter(probeOf)),
+		w.put(partKey(secondFilterPart, r.id, n), s.filter(secondProbeOf)),
+		w.put(partKey(segmentPart, r.id, n), s))
 }
 
 func (w *runWriter) end() error {

@@ -16,7 +16,9 @@ import (
 
 // A run is an immutable, sorted list of (hash of a key, block of its outcome). Each flush adds
 // one to a generation, and runs of similar size are merged (runmerge.go). A run is cut into
-// segments, each with a Bloom filter, so that a new key is rarely looked up in the file.
+// segments, each with a Bloom filter, so that a new key is rarely looked up in the file. With a
+// day of generations, one new key in thirty still passes a filter. A second, independent filter,
+// which is not kept in memory, then rules it out with one page read where the segment takes four.
 //
 // Runs depend on when a replica flushed. The state hash covers the keys, never the runs.
 const (
@@ -60,6 +62,14 @@ func (s segment) blocks(to []uint32, first, last uint64) []uint32 {
 	return to
 }
 
+func (s segment) filter(probeOf func(hash uint64) probe) []byte {
+	filter := make([]byte, (s.len()*filterBytesPerKey+filterLine-1)/filterLine*filterLine)
+	for i := range s.len() {
+		probeOf(s.at(i).hash).set(filter)
+	}
+	return filter
+}
+
 // keyHash begins with the hash of the entity, so that an entity's keys stand together in a run.
 func keyHash(tuple []byte) uint64 {
 	return entityHash(tuple[:nameSize(tuple)]) | xxhash.Sum64(tuple)>>32
@@ -75,6 +85,8 @@ func probeOf(hash uint64) probe {
 	line := mix(hash)
 	return probe{line >> 32, mix(line)}
 }
+
+func secondProbeOf(hash uint64) probe { return probeOf(^hash) }
 
 // mix is the finalizer of SplitMix64.
 func mix(x uint64) uint64 {
@@ -240,6 +252,9 @@ func (v *view) storedKey(oldest uint64, tuple []byte) []byte {
 
 // lookUp compares whole tuples: a hash that matches by chance must not replay another key.
 func (p parts) lookUp(run, n uint32, hash uint64, tuple []byte) (record []byte) {
+	if second := secondProbeOf(hash); !second.isSet(second.lineIn(p.get(secondFilterPart, run, n))) {
+		return nil
+	}
 	for _, block := range segment(p.get(segmentPart, run, n)).blocks(nil, hash, hash) {
 		p.outcomes(block, func(stored, value []byte) bool {
 			if bytes.Equal(stored, tuple) || mutant.Off(mutant.WholeKey) && keyHash(stored) == hash {

@@ -15,11 +15,19 @@ type Pause func() error
 
 // Scrub checks all of the file as a full [Open] does, while Apply goes on. It does not fill the
 // page cache. If it finds a *[Damage] the store has failed.
+//
+// Flushes cannot reuse pages meanwhile, so a busy file grows. Once that has cost a quarter of its
+// size, the scrub no longer pauses.
 func (s *Store) Scrub(ctx context.Context, pause Pause) error {
 	var checked *shardFile
 	if err := s.scanned(ctx, func(c *scan) error {
 		checked = c.file
-		return c.checkFile(s.cfg, pause)
+		return c.checkFile(s.cfg, func() error {
+			if c.heldBytes() > c.tx.Size()/4 {
+				return nil
+			}
+			return pause()
+		})
 	}); err != nil {
 		return fmt.Errorf("scrub: %w", err)
 	}
@@ -34,6 +42,11 @@ func (s *Store) Verified() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.state.verified
+}
+
+// heldBytes is the size of the pages that flushes have replaced and cannot reuse yet.
+func (c *scan) heldBytes() int64 {
+	return int64(c.file.db.Stats().PendingPageN) * int64(c.file.db.Info().PageSize)
 }
 
 func (c *scan) checkFile(want Config, pause Pause) error {

@@ -28,6 +28,30 @@ func answers(s *persistence.Store) (list []proto.Message, err error) {
 	return list, err
 }
 
+func TestScrubHurriesWhenTheFileGrows(t *testing.T) {
+	t.Parallel()
+	s := newShard(t, create(t, config(t)))
+	const entities = 400
+	rewrite := func(n int) {
+		for i := range n {
+			r, c := s.commit(ref(fmt.Sprint(i)))
+			c.Mutations[0].Value.Data = make([]byte, 10<<10)
+			s.must(r)
+		}
+		flush(t, s.Store)
+	}
+	rewrite(entities)
+	pauses := func(meanwhile func()) (n int) {
+		if err := s.Scrub(t.Context(), func() error { n++; meanwhile(); return nil }); err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+	if idle, busy := pauses(func() {}), pauses(func() { rewrite(entities / 10) }); idle < 10 || busy < 2 || busy > 4 {
+		t.Errorf("%d pauses in an idle file, and %d in one that grows by a tenth during each", idle, busy)
+	}
+}
+
 // A file that is opened without a full check answers correctly or not at all, whichever bit is
 // wrong. A scrub finds all that a full check does.
 func TestNoAnswerFromDamagedData(t *testing.T) {
