@@ -38,7 +38,6 @@ type usage struct {
 	Seconds, Commands                float64
 	Anonymous, Disk, Written, Stored float64 // bytes
 	Pressure                         float64
-	MachineSpeed                     float64 // see probe
 }
 
 // load runs "writ bench", which fails unless its audit passes, and samples the node meanwhile.
@@ -65,7 +64,6 @@ func (n *node) load(ctx context.Context, entities int, duration time.Duration) (
 }
 
 func (n *node) sample(ctx context.Context, t *trace, duration, every time.Duration) error {
-	machine := newProbe()
 	began, tick := time.Now(), time.NewTicker(every)
 	defer tick.Stop()
 	for i := 1; time.Since(began) < duration; i++ {
@@ -85,7 +83,6 @@ func (n *node) sample(ctx context.Context, t *trace, duration, every time.Durati
 		u := usage{
 			Seconds: time.Since(began).Seconds(), Commands: metrics["writ_executed_total"], Pressure: metrics["writ_memory_pressure"],
 			Anonymous: anonymousKB * 1024, Disk: n.diskBytes(), Written: written, Stored: metrics["writ_shard_file_live_bytes"],
-			MachineSpeed: machine.speed(),
 		}
 		if t.Usage = append(t.Usage, u); i%10 == 0 {
 			log.Printf("%4.0f s: %.0f commands, memory %.0f MB, pressure %.2f, disk %.0f MB, written %.0f MB",
@@ -96,22 +93,13 @@ func (n *node) sample(ctx context.Context, t *trace, duration, every time.Durati
 }
 
 // rate is the mean throughput between two fractions of the run.
-func (t *trace) rate(from, to float64) float64 {
-	return mean(t.Intervals, from, to, func(in interval) float64 { return in.PerSecond })
-}
-
-// machineSpeed is the mean speed of the probe between two fractions of the run.
-func (t *trace) machineSpeed(from, to float64) float64 {
-	return mean(t.Usage, from, to, func(u usage) float64 { return u.MachineSpeed })
-}
-
-func mean[T any](samples []T, from, to float64, value func(T) float64) (sum float64) {
-	n := float64(len(samples))
-	part := samples[int(from*n):max(int(to*n), int(from*n)+1)]
-	for _, sample := range part {
-		sum += value(sample)
+func (t *trace) rate(from, to float64) (mean float64) {
+	n := float64(len(t.Intervals))
+	part := t.Intervals[int(from*n):max(int(to*n), int(from*n)+1)]
+	for _, in := range part {
+		mean += in.PerSecond / float64(len(part))
 	}
-	return sum / float64(len(part))
+	return mean
 }
 
 // writtenPerCommand is measured over the second half of the run, when the files are largest.

@@ -39,8 +39,7 @@ func manyKeys(ctx context.Context, o options) ([]result, error) {
 		case err != nil:
 			return nil, err
 		default:
-			results = append(results, result{"throughput ÷ that of the row steady", t.PerSecond / empty.PerSecond, "≥", 0.8, true},
-				result{name: "the same ratio for the speed of the machine", value: t.machineSpeed(0, 1) / empty.machineSpeed(0, 1)})
+			results = append(results, result{"throughput ÷ that of the row steady", t.PerSecond / empty.PerSecond, "≥", 0.8, true})
 		}
 		return results, save(o.out, "keys", t)
 	})
@@ -100,7 +99,6 @@ func (n *node) loadAndKill(ctx context.Context, o options) (*trace, []result, er
 		{name: "peak anonymous memory, MB", value: t.peakMemory() / 1e6},
 		{"commands that were refused or retried", t.Retries + t.Failed, "≤", 0, false},
 		{"throughput of the last quarter ÷ that from 5 % to 30 % of the run", t.rate(0.75, 1) / t.rate(0.05, 0.3), "≥", 0.9, true},
-		{name: "the same ratio for the speed of the machine", value: t.machineSpeed(0.75, 1) / t.machineSpeed(0.05, 0.3)},
 		{"bytes written per command", t.writtenPerCommand(), "≤", 8000, true},
 		{"ready after SIGKILL, s", ready.Seconds(), "≤", 8, true},
 	}, err

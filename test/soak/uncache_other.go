@@ -2,11 +2,6 @@
 
 package main
 
-import (
-	"errors"
-	"time"
-)
+import "errors"
 
 func uncache(string) error { return errors.New("the soak runs on Linux only") }
-
-func threadTime() time.Duration { return time.Duration(time.Now().UnixNano()) }
