@@ -38,6 +38,9 @@ func withNode(ctx context.Context, o options, experiment func(*node) ([]result, 
 	if n.writ, err = filepath.Abs(o.writ); err != nil {
 		return nil, err
 	}
+	if _, err := exec.LookPath(n.writ); err != nil { // Docker would create a directory of that name
+		return nil, fmt.Errorf("%w: run \"make build\", or name the binary with -writ", err)
+	}
 	if n.root, err = os.MkdirTemp(o.dir, "writ-soak-"); err != nil {
 		return nil, err
 	}
