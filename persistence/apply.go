@@ -14,7 +14,7 @@ import (
 // applier is what Apply works with. Its buffers are used again for every entry.
 type applier struct {
 	entry  entry
-	view   view
+	view   *view // while an entry is applied
 	plan   plan
 	digest *xxhash.Digest
 	key    []byte
@@ -61,11 +61,8 @@ func (s *Store) Apply(index, term uint64, entry []byte) (results []error, err er
 
 func (s *Store) applyEntry(index, term uint64) []error {
 	a := &s.apply
-	a.view.active, a.view.frozen, a.view.file = s.active, s.frozen, s.file
-	defer func() {
-		a.view.close()
-		a.view.active, a.view.frozen = nil, nil // an idle store must not keep what was flushed
-	}()
+	a.view = s.view()
+	defer a.view.release()
 	sealed := s.meta.Seal != nil
 	if a.entry.changes() && (!sealed || mutant.Off(mutant.SealedTime)) {
 		s.meta.LogTime = max(s.meta.LogTime, a.entry.logTime)
@@ -240,9 +237,8 @@ func (s *Store) put(b bucket, key string, value []byte, old found) uint64 {
 		s.active.change(b, key, old.item, value, hash)
 		return hash
 	}
-	it := &item{value: value, hash: hash, fresh: old.origin == absent}
 	// A caller that knows that the key does not exist has not looked for a deletion of it.
-	if deleted := s.active.set(b, key, it); deleted != nil {
+	if it, deleted := s.active.put(b, key, item{value: value, hash: hash, fresh: old.origin == absent}); deleted != nil {
 		it.fresh = deleted.fresh
 	}
 	return hash
@@ -256,7 +252,7 @@ func (s *Store) delete(b bucket, key string, old found) {
 	s.meta.Hashes[b-1] -= s.oldHash(b, key, old)
 	switch {
 	case old.origin != inActive:
-		s.active.set(b, key, &item{})
+		s.active.put(b, key, item{})
 	case old.item.fresh:
 		s.active.forget(b, key)
 	default:

@@ -134,7 +134,8 @@ func (c *cursor) settle() bool {
 		}
 		c.key, c.value = key, c.fileValue
 		if at < 2 {
-			c.value = c.levels[at].iter.Value().value
+			// Callers keep parts of the key, which must not keep the level's slab.
+			c.key, c.value = strings.Clone(key), c.levels[at].iter.Value().value
 		}
 		if c.value != nil {
 			return true

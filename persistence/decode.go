@@ -25,8 +25,11 @@ const (
 	bodySeal       body = 50
 )
 
-// rowEvent is the number of Row.event.
-const rowEvent protowire.Number = 6
+// Numbers of Row.event and Row.accepted_at.
+const (
+	rowEvent      protowire.Number = 6
+	rowAcceptedAt protowire.Number = 7
+)
 
 // entry is a decoded log entry. Its slices are views into the entry's bytes, and
 // are used again for the next entry.

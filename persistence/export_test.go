@@ -249,3 +249,10 @@ func KeyHash(ref entity.Ref, commandType, key string) uint64 {
 func (s *Store) BeginHalvingInSteps(children [2]Child, step int64) (*Halving, error) {
 	return s.beginHalving(children, step)
 }
+
+// OpenReads is the number of read transactions on the file.
+func (s *Store) OpenReads() int {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.file.db.Stats().OpenTxN
+}

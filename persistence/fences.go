@@ -25,7 +25,7 @@ func (v *view) fenceAt(hash uint64) []byte {
 
 // raiseFence makes the fence at least a stamp for all hashes of a range.
 func (s *Store) raiseFence(sources sharding.Range, stamp []byte) {
-	v := &s.apply.view
+	v := s.apply.view
 	endStep := func(hash uint64) {
 		if !v.get(purgeBucket, fenceKey(hash)).exists() {
 			s.setPurge(fenceKey(hash), v.fenceAt(hash))

@@ -59,6 +59,7 @@ type shardFile struct {
 	keys    []*keyIndex // of a packed file, by generation
 	filters *filterCache
 	misses  *misses // of these keys
+	views   *viewPool
 	// written is the size of the pages that the last flush wrote.
 	written int64
 	// tally counts what is written, in the target of a compaction only.
@@ -71,6 +72,7 @@ func (f *shardFile) close() error {
 	default:
 		close(f.closing)
 	}
+	f.views.drain()
 	return f.db.Close()
 }
 
@@ -96,7 +98,7 @@ var errInUse = errors.New("file is in use by another process")
 // before bbolt looks at it. Every commit is fsynced: a bbolt file written without
 // it does not survive a power cut, whatever log stands beside it.
 func openBolt(path string, check func(*os.File) error) (*shardFile, error) {
-	f := &shardFile{mapped: mapFor(path), closing: make(chan struct{}), misses: &misses{}}
+	f := &shardFile{mapped: mapFor(path), closing: make(chan struct{}), misses: &misses{}, views: &viewPool{}}
 	options := &bolt.Options{
 		Timeout:         lockTimeout,
 		NoFreelistSync:  true,                   // each flush decides; without a stored list, opening scans the file
@@ -145,7 +147,7 @@ func (s *Store) growMap() error {
 		return err
 	}
 	next := *s.file
-	next.db, next.raw, next.mapped, next.closing = opened.db, opened.raw, opened.mapped, opened.closing
+	next.db, next.raw, next.mapped, next.closing, next.views = opened.db, opened.raw, opened.mapped, opened.closing, opened.views
 	s.file = &next
 	return nil
 }

@@ -5,7 +5,6 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/tidwall/btree"
-	bolt "go.etcd.io/bbolt"
 )
 
 // item is a value in memory. Once a level is shared with a reader or the flusher,
@@ -28,9 +27,10 @@ type level struct {
 	records     int
 	logged      int  // bytes of the entries
 	shared      bool // a snapshot uses the same items
-	// filter is a Bloom filter of the keys, except those of the outbox, which come and go. Most
+	// filter is a Bloom filter of the keys, except transient ones. Most
 	// lookups miss, and a large tree takes many cache misses to say so. nil: ask the tree.
 	filter []byte
+	slabs  slabs
 }
 
 // itemOverhead is about what an item costs in memory beside key and value.
@@ -56,18 +56,40 @@ func (l *level) set(b bucket, key string, it *item) *item {
 	old, replaced := l.trees[b].Set(key, it)
 	l.bytes += int64(len(it.value))
 	if replaced {
-		l.bytes -= int64(len(old.value))
+		l.bytes -= freed(b, old.value)
 		return old
 	}
 	l.bytes += int64(len(key)) + itemOverhead
 	switch {
-	case b == outboxBucket:
+	case transient(b):
 	case l.filter != nil:
 		levelProbe(b, key).set(l.filter)
 	case l.trees[b].Len() >= levelFilterFrom:
 		l.buildFilter()
 	}
 	return nil
+}
+
+// put is set for Apply: what stays until the flush moves into the slabs.
+func (l *level) put(b bucket, key string, it item) (stored, old *item) {
+	if transient(b) {
+		stored = new(it)
+	} else {
+		key, it.value = l.slabs.key(key), l.slabs.value(it.value)
+		stored = l.slabs.item(it)
+	}
+	return stored, l.set(b, key, stored)
+}
+
+// transient reports that most pairs of a bucket are deleted before the flush.
+func transient(b bucket) bool { return b == outboxBucket }
+
+// freed is the memory that a level gets back when it drops a value.
+func freed(b bucket, value []byte) int64 {
+	if transient(b) || len(value) > maxInSlab {
+		return int64(len(value))
+	}
+	return 0
 }
 
 func levelProbe(b bucket, key string) probe { return probeOf(xxhash.Sum64String(key) + uint64(b)) }
@@ -88,7 +110,7 @@ func (l *level) get(b bucket, key string) (*item, bool) {
 	if l == nil {
 		return nil, false
 	}
-	if l.filter != nil && b != outboxBucket {
+	if l.filter != nil && !transient(b) {
 		if p := levelProbe(b, key); !p.isSet(p.lineIn(l.filter)) {
 			return nil, false
 		}
@@ -109,14 +131,20 @@ func (l *level) change(b bucket, key string, it *item, value []byte, hash uint64
 		l.set(b, key, &item{value: value, hash: hash, fresh: it.fresh})
 		return
 	}
-	l.bytes += int64(len(value) - len(it.value))
+	if !transient(b) {
+		value = l.slabs.value(value)
+	}
+	l.bytes += int64(len(value)) - freed(b, it.value)
 	it.value, it.hash = value, hash
 }
 
-// forget removes a fresh key without a trace.
+// forget removes a fresh key, so that the flush has nothing to write for it.
 func (l *level) forget(b bucket, key string) {
 	if old, ok := l.trees[b].Delete(key); ok {
-		l.bytes -= int64(len(key)+len(old.value)) + itemOverhead
+		l.bytes -= freed(b, old.value)
+		if transient(b) {
+			l.bytes -= int64(len(key)) + itemOverhead
+		}
 	}
 }
 
@@ -128,99 +156,4 @@ func (l *level) snapshot() *level {
 		c.trees[b] = l.trees[b].Copy()
 	}
 	return c
-}
-
-// origin says where a lookup ended.
-type origin uint8
-
-const (
-	absent origin = iota
-	inActive
-	inFrozen
-	inFile
-)
-
-// found is the result of a lookup.
-type found struct {
-	value  []byte // nil: nowhere, or deleted
-	origin origin
-	item   *item // in a level
-}
-
-func (f found) exists() bool { return f.value != nil }
-
-// view is the store's content at one moment: two levels over the file. Its
-// methods panic when the file cannot be read (bbolt itself does when a page is
-// damaged), so all use of a view happens inside guard. Values are valid until
-// close.
-type view struct {
-	active, frozen *level
-	file           *shardFile
-	tx             *bolt.Tx
-	buckets        [bucketCount + 1]*bolt.Bucket
-	key            []byte                       // used again for every lookup in the file
-	blocks         [bucketCount + 1]blockCursor // as well
-}
-
-// close ends the read transaction, if one was needed.
-func (v *view) close() {
-	if v.tx != nil {
-		_ = v.tx.Rollback() // fails only if the transaction has ended
-		v.tx = nil
-		for b, in := range v.buckets {
-			if in != nil {
-				v.buckets[b], v.blocks[b].blocks = nil, nil
-			}
-		}
-	}
-}
-
-// open begins the read transaction. It pins the file's pages until close.
-func (v *view) open() {
-	if v.tx != nil {
-		return
-	}
-	tx, err := v.file.db.Begin(false)
-	if err != nil {
-		panic(err)
-	}
-	v.tx = tx
-}
-
-// bucket is a bucket of the file.
-func (v *view) bucket(b bucket) *bolt.Bucket {
-	if v.buckets[b] == nil {
-		v.open()
-		v.buckets[b] = v.tx.Bucket([]byte(bucketNames[b]))
-	}
-	return v.buckets[b]
-}
-
-// get looks a key up, newest level first.
-func (v *view) get(b bucket, key string) found {
-	if it, ok := v.active.get(b, key); ok {
-		return found{it.value, inActive, it}
-	}
-	if it, ok := v.frozen.get(b, key); ok {
-		return found{it.value, inFrozen, it}
-	}
-	if value := v.fromFile(b, key); value != nil {
-		return found{value, inFile, nil}
-	}
-	return found{}
-}
-
-func (v *view) fromFile(b bucket, key string) []byte {
-	v.key = append(v.key[:0], key...)
-	switch {
-	case v.file.empty:
-		return nil
-	case !v.file.packed:
-		return v.plainValue(b, v.key)
-	}
-	c := &v.blocks[b]
-	if c.blocks == nil {
-		c.blocks, c.seed = v.bucket(b).Cursor(), uint32(b)
-	}
-	return c.get(v.key)
 }

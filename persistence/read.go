@@ -21,16 +21,8 @@ func (s *Store) access(access func(*view) error) error {
 		return err
 	}
 	return guard(s.cfg.Path, func() error {
-		v, _ := s.views.Get().(*view)
-		if v == nil {
-			v = &view{}
-		}
-		v.active, v.frozen, v.file = s.active, s.frozen, s.file
-		defer func() {
-			v.close()
-			v.active, v.frozen, v.file = nil, nil, nil
-			s.views.Put(v)
-		}()
+		v := s.view()
+		defer v.release()
 		return access(v)
 	})
 }

@@ -36,8 +36,8 @@ func (o Orphan) edit(change func() error) error {
 	}
 	o.noteChange()
 	return guard(o.cfg.Path, func() error {
-		o.apply.view = view{active: o.active, frozen: o.frozen, file: o.file}
-		defer o.apply.view.close()
+		o.apply.view = o.view()
+		defer o.apply.view.release()
 		return change()
 	})
 }

@@ -132,35 +132,18 @@ func (s *Store) walk(b bucket, prefix string, first, second entity.Ref, limit in
 }
 
 // OldestRow is the earliest acceptance time among the first rows of all lanes that
-// are active, Unix nanoseconds; 0 if no row waits. It reads one row per lane and
-// blocks nobody.
+// are active, Unix nanoseconds; 0 if no row waits. It reads one row per lane. It is called
+// often, so it takes no snapshot, which would have Apply copy all that it then changes.
 func (s *Store) OldestRow(ctx context.Context) (acceptedAt int64, err error) {
-	if err := s.checkReadable(); err != nil {
-		return 0, err
-	}
-	err = s.scanned(ctx, func(c *scan) error {
-		rows := c.cursor(outboxBucket, "")
-		for ok := rows.first(); ok; {
-			if err := c.step(); err != nil {
-				return err
+	err = s.inSteps(outboxBucket, "", "", func(v *view, c *cursor) (string, error) {
+		lane := c.key[:len(c.key)-numberSize]
+		active, err := v.activeLane(lane)
+		for row := (scanner{rest: c.value}); active && row.next(); {
+			if at := int64(row.value); row.number == rowAcceptedAt && (acceptedAt == 0 || at < acceptedAt) {
+				acceptedAt = at
 			}
-			lane := rows.key[:len(rows.key)-numberSize]
-			active, err := c.activeLane(lane)
-			if err != nil {
-				return err
-			}
-			if active {
-				row := &recordv1.Row{}
-				if err := proto.Unmarshal(rows.value, row); err != nil {
-					return err
-				}
-				if acceptedAt == 0 || row.GetAcceptedAt() < acceptedAt {
-					acceptedAt = row.GetAcceptedAt()
-				}
-			}
-			ok = rows.behind(lane)
 		}
-		return nil
+		return after(lane), cmp.Or(err, ctx.Err())
 	})
 	return acceptedAt, err
 }

@@ -30,8 +30,6 @@ var ErrFailed = errors.New("store has failed")
 // state machine. All other methods are safe for concurrent use. A goroutine of
 // the store, the flusher, is the only writer of the file; Close waits for it.
 type Store struct {
-	views sync.Pool // of *view, for short reads
-
 	cfg Config
 	// scans is held by each long read, so that the file can be closed without waiting under mu.
 	scans sync.RWMutex

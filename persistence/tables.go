@@ -96,7 +96,7 @@ func (p *pinnedEntity) First(from, to string) (e *entity.Entry, err error) {
 // dropTables removes all entries of the entity whose tombstone is applied. The leader has
 // bounded their number.
 func (s *Store) dropTables() {
-	v := &s.apply.view
+	v := s.apply.view
 	var keys []string // first: a cursor does not survive a change of its level
 	c := v.cursor(tablesBucket, string(s.apply.plan.name))
 	for ok := c.first(); ok; ok = c.next() {

@@ -35,13 +35,14 @@ type transaction struct {
 
 // write puts a batch into the file in one fsynced transaction, and returns the file's new state.
 func (f *shardFile) write(b *batch) (*shardFile, error) {
+	f.views.drain()
 	if mutant.Off(mutant.IndexWithContent) && !f.empty {
 		if err := f.db.Update(func(tx *bolt.Tx) error { return putHead(tx, b.head) }); err != nil {
 			return nil, err
 		}
 	}
 	next := *f
-	next.misses = &misses{}
+	next.misses, next.views = &misses{}, &viewPool{}
 	next.packed = f.packed || f.empty && b.head.Format >= format.Blocks
 	next.empty = !next.packed && holdsNothing(b.head)
 	next.keys = slices.DeleteFunc(slices.Clone(f.keys), func(x *keyIndex) bool { return x.generation <= b.head.ExpiredGeneration })
