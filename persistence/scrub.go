@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"os"
+	"sync"
 
 	"writ/internal/platform/system"
 )
@@ -22,11 +24,15 @@ func (s *Store) Scrub(ctx context.Context, pause Pause) error {
 	var checked *shardFile
 	if err := s.scanned(ctx, func(c *scan) error {
 		checked = c.file
+		hurry := sync.OnceFunc(func() {
+			s.cfg.Logger.Info("the scrub runs at full speed, because the shard file grows until it ends", slog.Uint64("shard", uint64(s.cfg.Shard)))
+		})
 		return c.checkFile(s.cfg, func() error {
-			if c.heldBytes() > c.tx.Size()/4 {
-				return nil
+			if c.heldBytes() <= c.tx.Size()/4 {
+				return pause()
 			}
-			return pause()
+			hurry()
+			return nil
 		})
 	}); err != nil {
 		return fmt.Errorf("scrub: %w", err)
