@@ -297,7 +297,7 @@ ci-rest: tools build ## "make ci" without "make test", after that has just run
 # - race: also the stores, the replicas and the slow tests
 # - timing, chaos-alone, backup-cost, long: limits on latency, pauses and CPU, on an idle machine
 # - soak-short: a node under load in a small container
-NIGHTLY := +chaos-beside faults -mutants -sim -fuzz -ship -portable race +timing +chaos-alone +backup-cost +long +soak-short
+NIGHTLY := +chaos-beside faults mutants -sim -fuzz -ship -portable race +timing +chaos-alone +backup-cost +long +soak-short
 nightly-names  = $(patsubst +%,%,$(patsubst -%,%,$(NIGHTLY)))
 nightly-stages = $(if $(STAGES),$(filter $(foreach s,$(STAGES),$(s) +$(s) -$(s)),$(NIGHTLY)),$(NIGHTLY))
 nightly-typos  = $(filter-out $(nightly-names),$(STAGES))

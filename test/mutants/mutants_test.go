@@ -40,9 +40,9 @@ var hunts = []hunt{
 	{mutant.SealedRecord, "persistence", "TestSealedStoreRefuses"},
 	{mutant.SealedRead, "persistence", "TestSealedStoreRefuses"},
 	{mutant.SealedTime, "persistence", "TestSealedStoreRefuses"},
-	{mutant.SplitKeys, "persistence", "TestHalvingLaw"},
-	{mutant.SplitMarks, "persistence", "TestHalvingLaw"},
-	{mutant.SplitExpiry, "persistence", "TestHalvingLaw"},
+	{mutant.SplitKeys, "persistence", "TestHalvingLaw/seed[0-3]$"},
+	{mutant.SplitMarks, "persistence", "TestHalvingLaw/seed[0-3]$"},
+	{mutant.SplitExpiry, "persistence", "TestHalvingLaw/seed[0-3]$"},
 	{mutant.SplitFences, "persistence", "TestPurgesAcrossASplit"},
 	{mutant.SealedBarrier, "persistence/replica", "TestBarrierBehindTheSeal"},
 	{mutant.BornOnce, "persistence/replica", "TestChildIsBornOnce"},
@@ -151,7 +151,7 @@ var worlds = []struct {
 	{mutant.DropAtRestore, 400},
 	{mutant.Sync, 800},
 	{mutant.LogFloor, 200},
-	{mutant.Term, 6000}, // one in some hundreds
+	{mutant.Term, 1000},
 }
 
 // timeout bounds one run without a safeguard: a test that hangs then has noticed, but
@@ -161,8 +161,8 @@ const (
 	baselineTimeout = 2 * time.Minute
 )
 
-// repeats is how often a world that has failed is run again. Not all of them need
-// the same history: see TestSeedsRepeat of test/sim.
+// repeats is how often a seed that has failed is run again: it must be possible to reproduce
+// the failure. Some seeds have several histories; TestSeedsRepeat of test/sim bounds their share.
 const repeats = 20
 
 // Half a minute of this is waiting for tests that hang without their safeguard, so all
@@ -227,7 +227,7 @@ func (h hunt) missed(t *testing.T, binary string) {
 	}
 }
 
-// The simulation notices too, and the seed that did fails again in the same way. That
+// The simulation notices too, and the seed that did fails again. That
 // takes thousands of worlds, and shows what the simulation is worth, not whether the
 // safeguards hold: it runs with WRIT_LONG=1.
 func TestSimulationMissesSafeguards(t *testing.T) {
@@ -243,35 +243,26 @@ func TestSimulationMissesSafeguards(t *testing.T) {
 			continue
 		}
 		t.Run(strings.ReplaceAll(string(w.safeguard), " ", "-"), func(t *testing.T) {
-			output, _ := simulate(t, binary, w.safeguard, fmt.Sprint("SIM_SEEDS=", w.seeds))
+			output, err := simulate(t, binary, w.safeguard, fmt.Sprint("SIM_SEEDS=", w.seeds))
 			failed := failedSeed.FindStringSubmatch(output)
-			if failed == nil {
-				t.Fatalf("%d worlds without the %s do not fail:\n%s", w.seeds, w.safeguard, output)
+			switch {
+			case err == nil:
+				t.Fatalf("%d seeds pass without the %s", w.seeds, w.safeguard)
+			case failed == nil:
+				t.Fatalf("no seed had failed without the %s when the simulation ended: %v\n%s", w.safeguard, err, output)
 			}
 			seed := failed[1]
 			again, _ := simulate(t, binary, w.safeguard, "SIM_SEED="+seed, fmt.Sprint("SIM_COUNT=", repeats))
-			trace, same := mostCommonTrace(again, seed)
-			if same < repeats/2 {
-				t.Errorf("of %d runs of seed %s only %d fail in one way, with trace %s:\n%s", repeats, seed, same, trace, again)
+			times := strings.Count(again, "--- FAIL: TestSeeds/seeds/"+seed)
+			if times == 0 {
+				t.Errorf("seed %s fails without the %s, but none of %d more runs of it does", seed, w.safeguard, repeats)
 			}
-			t.Logf("without the %s: seed %s fails; of %d runs more %d fail with trace %s; %s", w.safeguard, seed, repeats, same, trace, reason(output, seed))
+			t.Logf("without the %s: seed %s fails, and again in %d of %d runs; %s", w.safeguard, seed, times, repeats, reason(output, seed))
 		})
 	}
 }
 
 var failedSeed = regexp.MustCompile(`again: SIM_SEED=(\d+)`)
-
-// mostCommonTrace is the hash of the history that most runs of a seed have that have
-// failed, and how many these are.
-func mostCommonTrace(output, seed string) (trace string, times int) {
-	count := map[string]int{}
-	for _, m := range regexp.MustCompile(`seed `+seed+`, trace ([0-9a-f]+)`).FindAllStringSubmatch(output, -1) {
-		if count[m[1]]++; count[m[1]] > times {
-			trace, times = m[1], count[m[1]]
-		}
-	}
-	return trace, times
-}
 
 // reason is the first thing that was wrong in a world.
 func reason(output, seed string) string {

@@ -99,6 +99,9 @@ func (l *ledger) applied(p *peer, e consensus.Entry, results []error) {
 		if l.sealed[p.shard] {
 			p.fail("a record takes effect after the seal, at index %d", e.Index)
 		}
+		if r.GetTermStart() == nil && r.GetTerm() != e.Term {
+			p.fail("a record from a leader of term %d takes effect in term %d, at index %d", r.GetTerm(), e.Term, e.Index)
+		}
 		l.sealed[p.shard] = r.GetSeal() != nil
 		l.commit(p, e.Index, r.GetCommit())
 		if r.GetExpire() != nil {
