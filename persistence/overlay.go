@@ -70,7 +70,7 @@ func (l *level) set(b bucket, key string, it *item) *item {
 	return nil
 }
 
-// put is set for Apply: what stays until the flush moves into the slabs.
+// put stores a pair as set does, but first copies it into the slabs unless it is transient.
 func (l *level) put(b bucket, key string, it item) (stored, old *item) {
 	if transient(b) {
 		stored = new(it)
