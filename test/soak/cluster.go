@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	adminclient "writ/internal/admin/client"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -59,9 +60,7 @@ func startCluster(ctx context.Context, nodes []*node, shards int) error {
 	defer func() { _ = conn.Close() }()
 	return nodes[0].await(ctx, 250*time.Millisecond, func() bool {
 		status, err := nodev1.NewAdminServiceClient(conn).Status(ctx, &nodev1.StatusRequest{})
-		return err == nil && slices.EqualFunc(status.GetMeta().GetShards(), status.GetShards(), func(p *nodev1.ShardPlacement, s *nodev1.ShardStatus) bool {
-			return p.GetPreferred() == s.GetLeader()
-		})
+		return err == nil && adminclient.LeadersSettled(status)
 	})
 }
 

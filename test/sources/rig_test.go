@@ -48,6 +48,14 @@ func newRig(t *testing.T, size int) *rig {
 		cfg.Limits.Entities.Rows = 10 // small batches, so that a kill comes between two of them
 	})
 	r.connect()
+	// A webhook that meets a change of leader is sent or reported again, and then counts twice.
+	r.await(func(ctx context.Context) error {
+		status, err := r.admin.Status(ctx, &nodev1.StatusRequest{})
+		if err == nil && !adminclient.LeadersSettled(status) {
+			err = errors.New("leaders are still moving to their preferred nodes")
+		}
+		return err
+	})
 	return r
 }
 

@@ -327,7 +327,7 @@ func (c *devCommand) settle(ctx context.Context, std streams, ready readyFile) e
 	defer tick.Stop()
 	for {
 		s, err := admin.Status(ctx, &nodev1.StatusRequest{})
-		if err == nil && settled(s) {
+		if err == nil && adminclient.LeadersSettled(s) {
 			fmt.Fprint(std.err, c.ignored(int(shardmap.Tree(s.GetMeta()))))
 			return nil
 		}
@@ -346,19 +346,6 @@ func (c *devCommand) ignored(shards int) string {
 		return ""
 	}
 	return fmt.Sprintf("the cluster was formed with %s; --shards %d is ignored: \"writ cluster split\" adds shards\n", count(shards, "shard"), c.Shards)
-}
-
-func settled(s *nodev1.StatusResponse) bool {
-	leader := map[uint32]string{}
-	for _, sh := range s.GetShards() {
-		leader[sh.GetShard()] = sh.GetLeader()
-	}
-	for _, p := range s.GetMeta().GetShards() {
-		if p.GetPreferred() != "" && leader[p.GetShard()] != p.GetPreferred() {
-			return false
-		}
-	}
-	return true
 }
 
 func (c *devCommand) announce(out io.Writer, ready readyFile, kinds definers) error {

@@ -17,7 +17,6 @@ import (
 	"writ/actors/account"
 	"writ/actors/entity"
 	"writ/cmd/node/node"
-	nodev1 "writ/proto/writ/node/v1"
 	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/chaos"
 )
@@ -258,24 +257,6 @@ func TestDevShardsIgnored(t *testing.T) {
 		c := devCommand{clusterFlags: clusterFlags{Shards: tt.given}}
 		if got := c.ignored(tt.has); got != tt.want {
 			t.Errorf("--shards %d of %d: %q, want %q", tt.given, tt.has, got, tt.want)
-		}
-	}
-}
-
-func TestSettled(t *testing.T) {
-	t.Parallel()
-	status := func(preferred, leader string) *nodev1.StatusResponse {
-		return &nodev1.StatusResponse{
-			Meta:   &nodev1.MetaState{Shards: []*nodev1.ShardPlacement{{Shard: 1, Preferred: preferred}}},
-			Shards: []*nodev1.ShardStatus{{Shard: 1, Leader: leader}},
-		}
-	}
-	for _, tt := range []struct {
-		preferred, leader string
-		want              bool
-	}{{"n1", "n1", true}, {"n1", "n2", false}, {"n1", "", false}, {"", "n2", true}} {
-		if got := settled(status(tt.preferred, tt.leader)); got != tt.want {
-			t.Errorf("preferred %q, leader %q: %v", tt.preferred, tt.leader, got)
 		}
 	}
 }

@@ -95,6 +95,17 @@ func ShardOf(s *nodev1.StatusResponse, shard uint32) *nodev1.ShardStatus {
 	return nil
 }
 
+// LeadersSettled reports whether every shard is led by its preferred node. In a new cluster, that
+// takes a few seconds longer than readiness.
+func LeadersSettled(s *nodev1.StatusResponse) bool {
+	for _, p := range s.GetMeta().GetShards() {
+		if p.GetPreferred() != "" && ShardOf(s, p.GetShard()).GetLeader() != p.GetPreferred() {
+			return false
+		}
+	}
+	return true
+}
+
 // Move moves a replica of a shard to another node. If From is empty, only the leadership moves.
 type Move struct {
 	Shard    uint32

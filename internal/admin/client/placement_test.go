@@ -171,3 +171,21 @@ func TestDrainSaysWhyItCannotFinish(t *testing.T) {
 		}
 	}
 }
+
+func TestLeadersSettled(t *testing.T) {
+	t.Parallel()
+	status := func(preferred, leader string) *nodev1.StatusResponse {
+		return &nodev1.StatusResponse{
+			Meta:   &nodev1.MetaState{Shards: []*nodev1.ShardPlacement{{Shard: 1, Preferred: preferred}}},
+			Shards: []*nodev1.ShardStatus{{Shard: 1, Leader: leader}},
+		}
+	}
+	for _, tt := range []struct {
+		preferred, leader string
+		want              bool
+	}{{"n1", "n1", true}, {"n1", "n2", false}, {"n1", "", false}, {"", "n2", true}} {
+		if got := LeadersSettled(status(tt.preferred, tt.leader)); got != tt.want {
+			t.Errorf("preferred %q, leader %q: %v", tt.preferred, tt.leader, got)
+		}
+	}
+}
