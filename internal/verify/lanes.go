@@ -78,10 +78,10 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 	}
 	w.sources, w.marks = nil, nil
 	if len(lanes) == laneSlice {
-		w.sources = &lanes[laneSlice-1].LaneName
+		w.sources = new(lanes[laneSlice-1].LaneName) // a copy: a pointer would keep the whole slice
 	}
 	if len(marks) == laneSlice {
-		w.marks = &marks[laneSlice-1].LaneName
+		w.marks = new(marks[laneSlice-1].LaneName)
 	}
 	if w.over() && w.hash == s.hash && len(s.recount)+len(s.replicas)+len(s.lanes) == 0 {
 		s.healthyHash, s.healthyAt = s.hash, time.Now()
