@@ -181,7 +181,7 @@ func (s *Store) mirror(flushed *batch) {
 	b := *flushed
 	b.level = newLevel()
 	for _, in := range buckets {
-		flushed.level.trees[in].Scan(func(key string, it *item) bool {
+		flushed.level.sorted(in).Scan(func(key string, it *item) bool {
 			copied := in < c.bucket || in == c.bucket && key < c.next || in == idemBucket && c.blocks != nil
 			if copied && !mutant.Off(mutant.Mirror) {
 				b.level.add(in, key, it)

@@ -40,8 +40,11 @@ type levelCursor struct {
 func (v *view) cursor(b bucket, prefix string) *cursor {
 	c := &cursor{prefix: prefix}
 	for i, l := range []*level{v.active, v.frozen} {
-		if l != nil && l.trees[b].Len() > 0 {
-			c.levels[i] = levelCursor{iter: l.trees[b].Iter(), used: true}
+		if l == nil {
+			continue
+		}
+		if tree := l.sorted(b); tree.Len() > 0 {
+			c.levels[i] = levelCursor{iter: tree.Iter(), used: true}
 		}
 	}
 	if v.file.empty || v.file.packed && b == idemBucket {
@@ -125,10 +128,13 @@ func (c *cursor) settle() bool {
 				at, key = i, l.iter.Key()
 			}
 		}
+		if rest := c.prefix[c.strip:]; len(c.fileKey) < len(rest) || string(c.fileKey[:len(rest)]) != rest {
+			c.fileKey = nil
+		}
 		if c.fileKey != nil && (at < 0 || string(c.fileKey) < key[c.strip:]) {
 			at, key = 2, c.prefix[:c.strip]+string(c.fileKey)
 		}
-		if at < 0 || !strings.HasPrefix(key, c.prefix) || c.end != "" && key >= c.end {
+		if at < 0 || c.end != "" && key >= c.end {
 			c.key, c.value = "", nil
 			return false
 		}

@@ -44,7 +44,7 @@ func (s *Store) dump(raft bool) string {
 	}
 	defer c.close()
 	for _, bucket := range buckets {
-		pairs := newLevel().trees[bucket]
+		pairs := newLevel().sorted(bucket)
 		keep := func(key string, value []byte) error {
 			pairs.Set(key, &item{value: value})
 			return nil

@@ -212,7 +212,7 @@ func (c *compaction) divide(l *level) [2]*level {
 	halves := [2]*level{newLevel(), newLevel()}
 	for _, b := range buckets {
 		stays := b == idemBucket && mutant.Off(mutant.SplitKeys) || b == appliedBucket && mutant.Off(mutant.SplitMarks)
-		l.trees[b].Scan(func(key string, it *item) bool {
+		l.sorted(b).Scan(func(key string, it *item) bool {
 			if hash, owned := ownerOf(b, key); owned && hash > c.middle && !stays {
 				halves[1].add(b, key, it)
 			} else {

@@ -3,7 +3,6 @@ package persistence
 import (
 	"slices"
 
-	"github.com/cespare/xxhash/v2"
 	"github.com/tidwall/btree"
 )
 
@@ -20,54 +19,38 @@ type item struct {
 // level is what was applied since some point: the active level takes changes,
 // the frozen one, below it, is being written to the file.
 type level struct {
-	trees [bucketCount + 1]*btree.Map[string, *item] // by number of the bucket
+	tables [bucketCount + 1]memtable // by number of the bucket
 	// generations are those of its idempotency keys.
 	generations []uint64
 	bytes       int64
 	records     int
 	logged      int  // bytes of the entries
 	shared      bool // a snapshot uses the same items
-	// filter is a Bloom filter of the keys, except transient ones. Most
-	// lookups miss, and a large tree takes many cache misses to say so. nil: ask the tree.
-	filter []byte
-	slabs  slabs
+	slabs       slabs
 }
 
 // itemOverhead is about what an item costs in memory beside key and value.
-const itemOverhead = 96
-
-// A level gets its filter when one of its trees has levelFilterFrom items. With more than
-// 100,000 keys the filter saves less and less, but stays correct.
-const (
-	levelFilterFrom  = 2048
-	levelFilterBytes = 128 << 10
-)
+const itemOverhead = 112
 
 func newLevel() *level {
 	l := &level{}
 	for _, b := range buckets {
-		l.trees[b] = btree.NewMap[string, *item](0)
+		l.tables[b].tree, l.tables[b].hashed = btree.NewMap[string, *item](0), !transient(b)
 	}
 	return l
 }
 
 // set puts an item under a key, and returns the one that was there, or nil.
 func (l *level) set(b bucket, key string, it *item) *item {
-	old, replaced := l.trees[b].Set(key, it)
+	old := l.tables[b].set(key, it)
 	l.bytes += int64(len(it.value))
-	if replaced {
+	if old != nil {
 		l.bytes -= freed(b, old.value)
-		return old
 	}
-	l.bytes += int64(len(key)) + itemOverhead
-	switch {
-	case transient(b):
-	case l.filter != nil:
-		levelProbe(b, key).set(l.filter)
-	case l.trees[b].Len() >= levelFilterFrom:
-		l.buildFilter()
+	if old == nil || !transient(b) {
+		l.bytes += int64(len(key)) + itemOverhead
 	}
-	return nil
+	return old
 }
 
 // put stores a pair as set does, but first copies it into the slabs unless it is transient.
@@ -92,31 +75,17 @@ func freed(b bucket, value []byte) int64 {
 	return 0
 }
 
-func levelProbe(b bucket, key string) probe { return probeOf(xxhash.Sum64String(key) + uint64(b)) }
-
-func (l *level) buildFilter() {
-	l.filter = make([]byte, levelFilterBytes)
-	l.bytes += levelFilterBytes
-	for _, b := range buckets {
-		l.trees[b].Scan(func(key string, _ *item) bool {
-			levelProbe(b, key).set(l.filter)
-			return true
-		})
-	}
-}
-
 // get finds the item under a key. l may be nil.
 func (l *level) get(b bucket, key string) (*item, bool) {
 	if l == nil {
 		return nil, false
 	}
-	if l.filter != nil && !transient(b) {
-		if p := levelProbe(b, key); !p.isSet(p.lineIn(l.filter)) {
-			return nil, false
-		}
-	}
-	return l.trees[b].Get(key)
+	it := l.tables[b].get(key)
+	return it, it != nil
 }
+
+// sorted returns the pairs of a bucket in key order.
+func (l *level) sorted(b bucket) *btree.Map[string, *item] { return l.tables[b].sorted() }
 
 func (l *level) addGeneration(n uint64) {
 	if !slices.Contains(l.generations, n) {
@@ -140,11 +109,15 @@ func (l *level) change(b bucket, key string, it *item, value []byte, hash uint64
 
 // forget removes a fresh key, so that the flush has nothing to write for it.
 func (l *level) forget(b bucket, key string) {
-	if old, ok := l.trees[b].Delete(key); ok {
-		l.bytes -= freed(b, old.value)
-		if transient(b) {
-			l.bytes -= int64(len(key)) + itemOverhead
-		}
+	old := l.tables[b].set(key, nil)
+	if old == nil {
+		return
+	}
+	l.bytes -= freed(b, old.value)
+	if transient(b) {
+		l.bytes -= int64(len(key)) + itemOverhead
+	} else {
+		l.bytes += int64(len(key)) + itemOverhead // a removal is one more write
 	}
 }
 
@@ -153,7 +126,7 @@ func (l *level) snapshot() *level {
 	c := &level{generations: slices.Clip(l.generations)}
 	l.shared = true
 	for _, b := range buckets {
-		c.trees[b] = l.trees[b].Copy()
+		l.tables[b].copyTo(&c.tables[b])
 	}
 	return c
 }

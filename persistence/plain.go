@@ -11,7 +11,7 @@ import (
 
 func (t transaction) writePlainBuckets() error {
 	for _, b := range buckets {
-		if b == idemBucket || t.level.trees[b].Len() == 0 {
+		if b == idemBucket || t.level.sorted(b).Len() == 0 {
 			continue
 		}
 		to, err := t.tx.CreateBucketIfNotExists([]byte(bucketNames[b]))
@@ -21,7 +21,7 @@ func (t transaction) writePlainBuckets() error {
 		if b == outboxBucket {
 			to.FillPercent = ascendingFill
 		}
-		t.level.trees[b].Scan(func(key string, it *item) bool {
+		t.level.sorted(b).Scan(func(key string, it *item) bool {
 			if it.value == nil {
 				err = to.Delete([]byte(key))
 			} else {
@@ -40,7 +40,7 @@ func (t transaction) writePlainBuckets() error {
 func (t transaction) writePlainKeys() (err error) {
 	var to *bolt.Bucket
 	current := ""
-	t.level.trees[idemBucket].Scan(func(key string, it *item) bool {
+	t.level.sorted(idemBucket).Scan(func(key string, it *item) bool {
 		generation, n := key[:numberSize], number(key)
 		if n <= t.head.ExpiredGeneration {
 			return true // forgotten before it was written

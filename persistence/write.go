@@ -42,7 +42,7 @@ func (f *shardFile) write(b *batch) (*shardFile, error) {
 		}
 	}
 	next := *f
-	next.misses, next.views = &misses{}, &viewPool{}
+	next.misses, next.lookups, next.views = &misses{}, &lookups{}, &viewPool{}
 	next.packed = f.packed || f.empty && b.head.Format >= format.Blocks
 	next.empty = !next.packed && holdsNothing(b.head)
 	next.keys = slices.DeleteFunc(slices.Clone(f.keys), func(x *keyIndex) bool { return x.generation <= b.head.ExpiredGeneration })
@@ -110,12 +110,12 @@ func (t transaction) writeBuckets() error {
 		if counted := t.file.tally; counted != nil {
 			w.to.FillPercent = ascendingFill
 			w.replaced = func(key, value []byte) { counted.remove(b, string(key), value) }
-			t.level.trees[b].Scan(func(key string, it *item) bool {
+			t.level.sorted(b).Scan(func(key string, it *item) bool {
 				counted.add(b, key, it)
 				return true
 			})
 		}
-		if err := w.write(t.level.trees[b]); err != nil {
+		if err := w.write(t.level.sorted(b)); err != nil {
 			return err
 		}
 	}
@@ -168,7 +168,7 @@ func (t transaction) writeGeneration(x *keyIndex, from int) (err error) {
 	}
 	x.merged = nil
 	var tuple []byte
-	t.level.trees[idemBucket].Ascend(string(prefix), func(key string, it *item) bool {
+	t.level.sorted(idemBucket).Ascend(string(prefix), func(key string, it *item) bool {
 		if key[:numberSize] != string(prefix) {
 			return false
 		}
