@@ -43,7 +43,7 @@
 //
 // # Memory
 //
-// Activations are a cache of the store. An entity that is used once is evicted
+// Activations are a cache of the store. An entity that is rarely used is evicted
 // soon, and idle ones stay within [Config.IdleBytes] (passivation.go). A relay
 // exists only while there are events to send. If more entities wait for a
 // destination than fit into memory, they take turns (backlog.go).

@@ -17,10 +17,13 @@ import (
 // their results. The next activation starts only after Terminated.
 
 const (
-	// probationSize is the number of entities per shard that stay in memory after a single use.
+	// probationSize is the number of entities per shard that stay in memory although they are rarely used.
 	// When there are far more entities than fit, a large cache would rarely be hit, and the
 	// garbage collector would have to scan it all the same.
 	probationSize = 512
+	// probationUses is how often an entity must be used to stay. Among a million entities, a second
+	// use by chance or by a retry is common enough to double the size of the cache.
+	probationUses = 3
 	// activationBytes is about the heap that an idle activation takes beside its state, and
 	// stateFactor how much larger a state is in memory than encoded.
 	activationBytes = 1536
@@ -29,7 +32,8 @@ const (
 
 // touch notes that an entity has work.
 func (g *shardActor) touch(e *entry) {
-	if e.state == serving && e.list == &g.probation && !e.usedAt.Equal(g.now) {
+	e.uses, e.recurs = min(e.uses+1, probationUses), e.recurs || !e.usedAt.Equal(g.now)
+	if e.uses == probationUses && e.recurs && e.state == serving && e.list == &g.probation {
 		g.probation.Remove(e.place)
 		e.list, e.place = &g.used, g.used.PushBack(e)
 	}

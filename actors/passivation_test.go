@@ -15,22 +15,28 @@ import (
 
 func (w *world) live() int { return w.metrics.get("activations") - w.metrics.get("passivations") }
 
-// Entities that are used once neither fill memory nor displace one that is used repeatedly.
-func TestSingleUseIsNotCached(t *testing.T) {
+// Entities that are used twice neither fill memory nor displace one that is used more often.
+func TestRareUseIsNotCached(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		w := newWorld(t, worldConfig{})
 		regular := ref("counter", "regular")
 		w.must(regular, "1", &num{Value: 1})
 		<-time.After(2 * time.Second)
 		w.must(regular, "2", &num{Value: 1})
-		const once = 1500
-		for i := range once {
-			w.must(ref("counter", fmt.Sprint(i)), "k", &num{Value: 1})
-		}
 		w.must(regular, "3", &num{Value: 1})
+		const rare, together = 1500, 100
+		for first := 0; first < rare; first += together {
+			for _, key := range []string{"1", "2"} {
+				for i := range together {
+					w.must(ref("counter", fmt.Sprint(first+i)), key, &num{Value: 1})
+				}
+				<-time.After(2 * time.Second)
+			}
+		}
+		w.must(regular, "4", &num{Value: 1})
 		synctest.Wait()
-		if all := w.metrics.get("activations"); w.live() > 520 || all != once+1 {
-			t.Errorf("%d entities are in memory after %d activations of %d entities", w.live(), all, once+1)
+		if all := w.metrics.get("activations"); w.live() > 520 || all != rare+1 {
+			t.Errorf("%d entities are in memory after %d activations of %d entities", w.live(), all, rare+1)
 		}
 	})
 }

@@ -28,7 +28,7 @@ type shardActor struct {
 	// those of terms that have ended.
 	children map[string]*entry
 	// probation and used hold the entries that are serving, least recently used first. An entity starts on
-	// probation, and moves to used when it gets work again in a later tick.
+	// probation, and moves to used when it has had probationUses pieces of work, and not all in one tick.
 	probation, used list.List
 	// busy and busyBytes are how many of the entries are busy, and their bytes then.
 	busy      int
@@ -65,6 +65,8 @@ type entry struct {
 	workedAt time.Time  // of its last work, or of its start
 	list     *list.List // probation or used
 	place    *list.Element
+	uses     uint8 // pieces of work, up to probationUses
+	recurs   bool  // has had work in a later tick than that of its start
 	starting bool  // counts against the bound of takeover
 	busy     bool  // ends, or would not end when it was last asked, and has had no call since
 	heavy    int64 // its bytes in busyBytes
