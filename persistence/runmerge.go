@@ -133,7 +133,7 @@ func (w *runWriter) end() error {
 		return err
 	}
 	r := w.run
-	r.filters = make([]atomic.Pointer[[]byte], len(r.fences))
+	r.filters = make([]atomic.Pointer[cachedFilter], len(r.fences))
 	b := binary.BigEndian.AppendUint64(nil, uint64(r.entries))
 	for _, fence := range r.fences {
 		b = binary.BigEndian.AppendUint64(b, fence)

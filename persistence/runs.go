@@ -62,8 +62,12 @@ func (s segment) blocks(to []uint32, first, last uint64) []uint32 {
 	return to
 }
 
+func filterSize(entries int) int {
+	return (entries*filterBytesPerKey + filterLine - 1) / filterLine * filterLine
+}
+
 func (s segment) filter(probeOf func(hash uint64) probe) []byte {
-	filter := make([]byte, (s.len()*filterBytesPerKey+filterLine-1)/filterLine*filterLine)
+	filter := make([]byte, filterSize(s.len()))
 	for i := range s.len() {
 		probeOf(s.at(i).hash).set(filter)
 	}
@@ -121,9 +125,13 @@ type run struct {
 	entries int
 	fences  []uint64 // the first hash of each segment
 	// filters are read at their first use, so that opening a file costs nothing per key.
-	filters []atomic.Pointer[[]byte]
+	filters []atomic.Pointer[cachedFilter]
 	cached  atomic.Int64 // bytes of them
 }
+
+// cachedFilter has room for the filter of a full segment, which all but a run's last one are. A
+// slice would cost each lookup another cache miss per run.
+type cachedFilter [segmentEntries * filterBytesPerKey]byte
 
 // readRun decodes a run's fences, which follow its number of entries.
 func readRun(p parts, id uint32) *run {
@@ -132,14 +140,20 @@ func readRun(p parts, id uint32) *run {
 	for b = b[8:]; len(b) > 0; b = b[8:] {
 		r.fences = append(r.fences, binary.BigEndian.Uint64(b))
 	}
-	r.filters = make([]atomic.Pointer[[]byte], len(r.fences))
+	r.filters = make([]atomic.Pointer[cachedFilter], len(r.fences))
 	return r
 }
 
 // firstSegment is the first segment that can hold a hash or a higher one.
 func (r *run) firstSegment(hash uint64) int {
-	i, _ := slices.BinarySearch(r.fences, hash)
-	return max(i-1, 0)
+	// Hashes are spread evenly unless a few entities have most keys, so a guess is usually close.
+	from, to := 0, len(r.fences)
+	guess := int(hash >> 32 * uint64(to) >> 32)
+	if low, high := max(guess-2, 0), min(guess+2, to-1); low < high && r.fences[low] < hash && hash <= r.fences[high] {
+		from, to = low, high
+	}
+	i, _ := slices.BinarySearch(r.fences[from:to], hash)
+	return max(from+i-1, 0)
 }
 
 // keyIndex is what a packed file holds of one generation. It does not change once a reader
@@ -190,11 +204,12 @@ func (v *view) parts(x *keyIndex) parts { return partsOf(v.bucket(idemBucket), x
 
 func (v *view) filter(x *keyIndex, r *run, n int) []byte {
 	if filter := r.filters[n].Load(); filter != nil {
-		return *filter
+		return filter[:filterSize(min(segmentEntries, r.entries-n*segmentEntries))]
 	}
 	stored, cache := v.parts(x).get(filterPart, r.id, uint32(n)), v.file.filters
-	if size := int64(len(stored)); cache.bytes.Load()+size <= cache.limit() {
-		if filter := bytes.Clone(stored); r.filters[n].CompareAndSwap(nil, &filter) {
+	if size := int64(len(cachedFilter{})); cache.bytes.Load()+size <= cache.limit() {
+		filter := new(cachedFilter)
+		if copy(filter[:], stored); r.filters[n].CompareAndSwap(nil, filter) {
 			r.cached.Add(size)
 			cache.bytes.Add(size)
 		}
