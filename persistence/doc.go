@@ -17,8 +17,8 @@
 //
 // The Raft log is the write-ahead log. Apply changes an overlay in memory: an
 // active level and, during a flush, a frozen one. A level finds keys by hash, and
-// sorts them only for scans and the flush (memtable.go). The flusher goroutine writes
-// the frozen level and its Raft index in one synced bbolt transaction. Reads
+// sorts them only for scans and the flush (memtable.go). The flusher goroutine
+// writes the frozen level and its Raft index in one synced bbolt transaction. Reads
 // see the levels over the file. After a crash the file is as the last flush
 // left it, and the log is applied again from the index in it. Apply never waits
 // for a flush: the caller bounds [Store.UnflushedBytes] at admission.
