@@ -28,7 +28,7 @@ func TestMemtableAgreesWithAMap(t *testing.T) {
 	}
 	for _, b := range []bucket{stateBucket, outboxBucket} {
 		l, want := newLevel(), map[string]*item{}
-		m := &l.tables[b]
+		m := &l.memtables[b]
 		var readers sync.WaitGroup
 		for step := range 10_000 {
 			key, it := fmt.Sprint(random.IntN(500)), &item{}
@@ -46,7 +46,7 @@ func TestMemtableAgreesWithAMap(t *testing.T) {
 				check(m, want)
 			case 1: // a snapshot is read while writes go on
 				snapshot, then := l.snapshot(), maps.Clone(want)
-				readers.Go(func() { check(&snapshot.tables[b], then) })
+				readers.Go(func() { check(&snapshot.memtables[b], then) })
 			}
 		}
 		for range 2 { // as the flusher and a reader share a frozen level

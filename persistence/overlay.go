@@ -19,7 +19,7 @@ type item struct {
 // level is what was applied since some point: the active level takes changes,
 // the frozen one, below it, is being written to the file.
 type level struct {
-	tables [bucketCount + 1]memtable // by number of the bucket
+	memtables [bucketCount + 1]memtable // by number of the bucket
 	// generations are those of its idempotency keys.
 	generations []uint64
 	bytes       int64
@@ -35,14 +35,14 @@ const itemOverhead = 112
 func newLevel() *level {
 	l := &level{}
 	for _, b := range buckets {
-		l.tables[b].tree, l.tables[b].hashed = btree.NewMap[string, *item](0), !transient(b)
+		l.memtables[b].tree, l.memtables[b].hashed = btree.NewMap[string, *item](0), !transient(b)
 	}
 	return l
 }
 
 // set puts an item under a key, and returns the one that was there, or nil.
 func (l *level) set(b bucket, key string, it *item) *item {
-	old := l.tables[b].set(key, it)
+	old := l.memtables[b].set(key, it)
 	l.bytes += int64(len(it.value))
 	if old != nil {
 		l.bytes -= freed(b, old.value)
@@ -80,12 +80,12 @@ func (l *level) get(b bucket, key string) (*item, bool) {
 	if l == nil {
 		return nil, false
 	}
-	it := l.tables[b].get(key)
+	it := l.memtables[b].get(key)
 	return it, it != nil
 }
 
 // sorted returns the pairs of a bucket in key order.
-func (l *level) sorted(b bucket) *btree.Map[string, *item] { return l.tables[b].sorted() }
+func (l *level) sorted(b bucket) *btree.Map[string, *item] { return l.memtables[b].sorted() }
 
 func (l *level) addGeneration(n uint64) {
 	if !slices.Contains(l.generations, n) {
@@ -109,7 +109,7 @@ func (l *level) change(b bucket, key string, it *item, value []byte, hash uint64
 
 // forget removes a fresh key, so that the flush has nothing to write for it.
 func (l *level) forget(b bucket, key string) {
-	old := l.tables[b].set(key, nil)
+	old := l.memtables[b].set(key, nil)
 	if old == nil {
 		return
 	}
@@ -126,7 +126,7 @@ func (l *level) snapshot() *level {
 	c := &level{generations: slices.Clip(l.generations)}
 	l.shared = true
 	for _, b := range buckets {
-		l.tables[b].copyTo(&c.tables[b])
+		l.memtables[b].copyTo(&c.memtables[b])
 	}
 	return c
 }
