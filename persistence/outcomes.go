@@ -12,8 +12,8 @@ import (
 // never changed: blocks of outcomes, and the runs that index them (runs.go). The key of a part
 // is its type and two numbers.
 const (
-	filterPart       = 'f' // run, segment
-	secondFilterPart = 'g' // run, segment
+	filterPart       = 'd' // run, segment
+	secondFilterPart = 'e' // run, segment
 	fencesPart       = 'h' // run, 0
 	outcomePart      = 'o' // 0, block
 	segmentPart      = 'r' // run, segment

@@ -104,9 +104,10 @@ func (gs generations) addSeen(g *generation, tuple []byte) {
 // false alarm costs a lookup in the file, and a fresh key meets every layer of every
 // generation: their rates add up.
 const (
-	filterKeysMin = 1 << 12
-	filterRate    = 0.001
-	filterHashes  = 7
+	filterKeysMin     = 1 << 12
+	filterRate        = 0.001
+	filterHashes      = 7
+	filterBytesPerKey = 2
 )
 
 // filter answers "surely never seen" for the keys of one generation, so that a

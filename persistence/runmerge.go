@@ -123,8 +123,8 @@ func (w *runWriter) endSegment() error {
 	n := uint32(len(r.fences))
 	r.fences, r.entries, w.segment = append(r.fences, s.at(0).hash), r.entries+s.len(), s[:0]
 	return errors.Join(
-		w.put(partKey(filterPart, r.id, n), s.filter(probeOf)),
-		w.put(partKey(secondFilterPart, r.id, n), s.filter(secondProbeOf)),
+		w.put(partKey(filterPart, r.id, n), newRibbon(s, probeOf)),
+		w.put(partKey(secondFilterPart, r.id, n), newRibbon(s, secondProbeOf)),
 		w.put(partKey(segmentPart, r.id, n), s))
 }
 

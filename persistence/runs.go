@@ -16,8 +16,8 @@ import (
 
 // A run is an immutable, sorted list of (hash of a key, block of its outcome). Each flush adds
 // one to a generation, and runs of similar size are merged (runmerge.go). A run is cut into
-// segments, each with a Bloom filter, so that a new key is rarely looked up in the file. With a
-// day of generations, one new key in thirty still passes a filter. A second, independent filter,
+// segments, each with a filter (ribbon.go), so that a new key is rarely looked up in the file. With
+// a day of generations, one new key in 250 still passes a filter. A second, independent filter,
 // which is not kept in memory, then rules it out with one page read where the segment takes four.
 //
 // Runs depend on when a replica flushed. The state hash covers the keys, never the runs.
@@ -25,10 +25,6 @@ const (
 	entrySize = 8 + 4
 	// segmentEntries makes two filters fill a page.
 	segmentEntries = 960
-	// A filter has 16 bits per key, and sets 8 of them within one cache line: about one
-	// false positive in a thousand.
-	filterBytesPerKey = 2
-	filterLine        = 64
 )
 
 type runEntry struct {
@@ -62,18 +58,6 @@ func (s segment) blocks(to []uint32, first, last uint64) []uint32 {
 	return to
 }
 
-func filterSize(entries int) int {
-	return (entries*filterBytesPerKey + filterLine - 1) / filterLine * filterLine
-}
-
-func (s segment) filter(probeOf func(hash uint64) probe) []byte {
-	filter := make([]byte, filterSize(s.len()))
-	for i := range s.len() {
-		probeOf(s.at(i).hash).set(filter)
-	}
-	return filter
-}
-
 // keyHash begins with the hash of the entity, so that an entity's keys stand together in a run.
 func keyHash(tuple []byte) uint64 {
 	return entityHash(tuple[:nameSize(tuple)]) | xxhash.Sum64(tuple)>>32
@@ -81,43 +65,6 @@ func keyHash(tuple []byte) uint64 {
 
 // entityHash takes the low half: the high one chooses the shard, and varies less within it.
 func entityHash(name []byte) uint64 { return xxhash.Sum64(name) << 32 }
-
-// probe is where a hash stands in any filter.
-type probe struct{ line, bits uint64 }
-
-func probeOf(hash uint64) probe {
-	line := mix(hash)
-	return probe{line >> 32, mix(line)}
-}
-
-func secondProbeOf(hash uint64) probe { return probeOf(^hash) }
-
-// mix is the finalizer of SplitMix64.
-func mix(x uint64) uint64 {
-	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
-	x = (x ^ x>>27) * 0x94d049bb133111eb
-	return x ^ x>>31
-}
-
-func (p probe) lineIn(filter []byte) *[filterLine]byte {
-	return (*[filterLine]byte)(filter[p.line*uint64(len(filter)/filterLine)>>32*filterLine:])
-}
-
-func (p probe) set(filter []byte) {
-	line := p.lineIn(filter)
-	for word, bits := uint64(0), p.bits; word < filterLine; word, bits = word+8, bits>>6 {
-		line[word+bits>>3&7] |= 1 << (bits & 7)
-	}
-}
-
-// isSet has no branch that depends on the line, so the CPU can fetch several lines at once.
-func (p probe) isSet(line *[filterLine]byte) bool {
-	all := uint64(1)
-	for word, bits := 0, p.bits; word < filterLine; word, bits = word+8, bits>>6 {
-		all &= binary.LittleEndian.Uint64(line[word:]) >> (bits & 63)
-	}
-	return all != 0
-}
 
 // run is what is known of a run without reading the file.
 type run struct {
@@ -131,7 +78,7 @@ type run struct {
 
 // cachedFilter has room for the filter of a full segment, which all but a run's last one are. A
 // slice would cost each lookup another cache miss per run.
-type cachedFilter [segmentEntries * filterBytesPerKey]byte
+type cachedFilter [maxBands * bandBytes]byte
 
 // readRun decodes a run's fences, which follow its number of entries.
 func readRun(p parts, id uint32) *run {
@@ -202,14 +149,14 @@ func (c *filterCache) recount(indexes []*keyIndex) {
 
 func (v *view) parts(x *keyIndex) parts { return partsOf(v.bucket(idemBucket), x.generation) }
 
-func (v *view) filter(x *keyIndex, r *run, n int) []byte {
-	if filter := r.filters[n].Load(); filter != nil {
-		return filter[:filterSize(min(segmentEntries, r.entries-n*segmentEntries))]
+func (v *view) filter(x *keyIndex, r *run, n int) ribbon {
+	if cached := r.filters[n].Load(); cached != nil {
+		return cached[:filterSize(min(segmentEntries, r.entries-n*segmentEntries))]
 	}
 	stored, cache := v.parts(x).get(filterPart, r.id, uint32(n)), v.file.filters
 	if size := int64(len(cachedFilter{})); cache.bytes.Load()+size <= cache.limit() {
-		filter := new(cachedFilter)
-		if copy(filter[:], stored); r.filters[n].CompareAndSwap(nil, filter) {
+		cached := new(cachedFilter)
+		if copy(cached[:], stored); r.filters[n].CompareAndSwap(nil, cached) {
 			r.cached.Add(size)
 			cache.bytes.Add(size)
 		}
@@ -227,7 +174,7 @@ func (m *misses) slot(hash uint64) *atomic.Uint64 { return &m[hash%uint64(len(m)
 type candidate struct {
 	index  *keyIndex
 	run, n uint32
-	line   *[filterLine]byte
+	filter ribbon
 }
 
 // storedKey looks for the KeyRecord of a tuple in a packed file, from a generation on.
@@ -246,12 +193,12 @@ func (v *view) storedKey(oldest uint64, tuple []byte) []byte {
 		}
 		for _, r := range x.runs {
 			for n := r.firstSegment(hash); n < len(r.fences) && r.fences[n] <= hash; n++ {
-				candidates = append(candidates, candidate{x, r.id, uint32(n), probe.lineIn(v.filter(x, r, n))})
+				candidates = append(candidates, candidate{x, r.id, uint32(n), v.filter(x, r, n)})
 			}
 		}
 	}
 	for _, c := range candidates {
-		if !probe.isSet(c.line) {
+		if !c.filter.mayHold(probe) {
 			continue
 		}
 		nowhere = false
@@ -267,7 +214,7 @@ func (v *view) storedKey(oldest uint64, tuple []byte) []byte {
 
 // lookUp compares whole tuples: a hash that matches by chance must not replay another key.
 func (p parts) lookUp(run, n uint32, hash uint64, tuple []byte) (record []byte) {
-	if second := secondProbeOf(hash); !second.isSet(second.lineIn(p.get(secondFilterPart, run, n))) {
+	if !ribbon(p.get(secondFilterPart, run, n)).mayHold(secondProbeOf(hash)) {
 		return nil
 	}
 	for _, block := range segment(p.get(segmentPart, run, n)).blocks(nil, hash, hash) {
