@@ -62,7 +62,6 @@ func (s *Store) Apply(index, term uint64, entry []byte) (results []error, err er
 func (s *Store) applyEntry(index, term uint64) []error {
 	a := &s.apply
 	a.view = s.view()
-	a.view.lookups = s.file.lookups
 	defer a.view.release()
 	sealed := s.meta.Seal != nil
 	if a.entry.changes() && (!sealed || mutant.Off(mutant.SealedTime)) {

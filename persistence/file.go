@@ -59,7 +59,6 @@ type shardFile struct {
 	keys    []*keyIndex // of a packed file, by generation
 	filters *filterCache
 	misses  *misses // of these keys
-	lookups *lookups
 	views   *viewPool
 	// written is the size of the pages that the last flush wrote.
 	written int64
@@ -99,7 +98,7 @@ var errInUse = errors.New("file is in use by another process")
 // before bbolt looks at it. Every commit is fsynced: a bbolt file written without
 // it does not survive a power cut, whatever log stands beside it.
 func openBolt(path string, check func(*os.File) error) (*shardFile, error) {
-	f := &shardFile{mapped: mapFor(path), closing: make(chan struct{}), misses: &misses{}, lookups: &lookups{}, views: &viewPool{}}
+	f := &shardFile{mapped: mapFor(path), closing: make(chan struct{}), misses: &misses{}, views: &viewPool{}}
 	options := &bolt.Options{
 		Timeout:         lockTimeout,
 		NoFreelistSync:  true,                   // each flush decides; without a stored list, opening scans the file

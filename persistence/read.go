@@ -31,9 +31,6 @@ func (s *Store) access(access func(*view) error) error {
 func (s *Store) value(b bucket, key string, to proto.Message) (ok bool, err error) {
 	err = s.read(func(v *view) error {
 		f := v.get(b, key)
-		if f.item == nil {
-			v.file.lookups.keep(b, key, f.value)
-		}
 		if ok = f.exists(); !ok {
 			return nil
 		}

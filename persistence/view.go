@@ -32,7 +32,6 @@ func (f found) exists() bool { return f.value != nil }
 type view struct {
 	active, frozen *level
 	file           *shardFile
-	lookups        *lookups // of the file, in Apply only
 	tx             *bolt.Tx
 	buckets        [bucketCount + 1]*bolt.Bucket
 	key            []byte                       // used again for every lookup in the file
@@ -88,11 +87,6 @@ func (v *view) get(b bucket, key string) found {
 }
 
 func (v *view) fromFile(b bucket, key string) []byte {
-	if v.lookups != nil {
-		if value, ok := v.lookups.get(b, key); ok {
-			return value
-		}
-	}
 	v.key = append(v.key[:0], key...)
 	switch {
 	case v.file.empty:
@@ -137,7 +131,7 @@ func (s *Store) view() (v *view) {
 // release returns a view to the pool that it came from.
 func (v *view) release() {
 	p := v.file.views
-	v.active, v.frozen, v.file, v.lookups = nil, nil, nil, nil // an idle store must not keep what was flushed
+	v.active, v.frozen, v.file = nil, nil, nil // an idle store must not keep what was flushed
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	keep := len(p.idle) < maxIdleViews

@@ -42,7 +42,7 @@ func (f *shardFile) write(b *batch) (*shardFile, error) {
 		}
 	}
 	next := *f
-	next.misses, next.lookups, next.views = &misses{}, &lookups{}, &viewPool{}
+	next.misses, next.views = &misses{}, &viewPool{}
 	next.packed = f.packed || f.empty && b.head.Format >= format.Blocks
 	next.empty = !next.packed && holdsNothing(b.head)
 	next.keys = slices.DeleteFunc(slices.Clone(f.keys), func(x *keyIndex) bool { return x.generation <= b.head.ExpiredGeneration })
