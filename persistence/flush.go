@@ -141,6 +141,9 @@ func (s *Store) flushNow() {
 		if err = fault.Point(fault.BeforeFlush); err == nil {
 			file, err = s.file.write(b)
 		}
+		if err == nil && file.packed {
+			err = file.touch(b.level)
+		}
 		return err
 	})
 	if err == nil {
