@@ -102,7 +102,7 @@ func idle(ctx context.Context, o options) ([]result, error) {
 			case <-time.After(wait):
 			}
 			for _, n := range nodes {
-				cpu, err := n.cpuTime()
+				cpu, err := cpuTime(n.pid)
 				if err = errors.Join(err, n.alive()); err != nil {
 					return nil, err
 				}
@@ -113,9 +113,9 @@ func idle(ctx context.Context, o options) ([]result, error) {
 	})
 }
 
-// cpuTime adds up the node's threads, whose times are more precise than that of the process.
-func (n *node) cpuTime() (sum time.Duration, _ error) {
-	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", n.pid))
+// cpuTime adds up a process's threads, whose times are more precise than that of the process.
+func cpuTime(pid int) (sum time.Duration, _ error) {
+	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
 	for _, file := range files {
 		text, readErr := os.ReadFile(file)
 		var nanos int64

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"os"
 	"os/exec"
 	"strconv"
 	"time"
@@ -38,6 +39,7 @@ type usage struct {
 	Seconds, Commands                float64
 	Anonymous, Disk, Written, Stored float64 // bytes
 	Pressure                         float64
+	ClientCPU                        time.Duration
 }
 
 // load runs "writ bench", which fails unless its audit passes, and samples the node meanwhile.
@@ -53,7 +55,7 @@ func (n *node) load(ctx context.Context, entities int, duration time.Duration) (
 		return nil, err
 	}
 	t := &trace{}
-	err := n.sample(ctx, t, duration, every)
+	err := n.sample(ctx, t, bench.Process, duration, every)
 	if err != nil {
 		cancel()
 	}
@@ -63,7 +65,7 @@ func (n *node) load(ctx context.Context, entities int, duration time.Duration) (
 	return t, errors.Join(json.Unmarshal(out.Bytes(), t), n.alive())
 }
 
-func (n *node) sample(ctx context.Context, t *trace, duration, every time.Duration) error {
+func (n *node) sample(ctx context.Context, t *trace, client *os.Process, duration, every time.Duration) error {
 	began, tick := time.Now(), time.NewTicker(every)
 	defer tick.Stop()
 	for i := 1; time.Since(began) < duration; i++ {
@@ -84,6 +86,7 @@ func (n *node) sample(ctx context.Context, t *trace, duration, every time.Durati
 			Seconds: time.Since(began).Seconds(), Commands: metrics["writ_executed_total"], Pressure: metrics["writ_memory_pressure"],
 			Anonymous: anonymousKB * 1024, Disk: n.diskBytes(), Written: written, Stored: metrics["writ_shard_file_live_bytes"],
 		}
+		u.ClientCPU, _ = cpuTime(client.Pid) // a client that has ended reports its own error
 		if t.Usage = append(t.Usage, u); i%10 == 0 {
 			log.Printf("%4.0f s: %.0f commands, memory %.0f MB, pressure %.2f, disk %.0f MB, written %.0f MB",
 				u.Seconds, u.Commands, u.Anonymous/1e6, u.Pressure, u.Disk/1e6, u.Written/1e6)
@@ -100,6 +103,14 @@ func (t *trace) rate(from, to float64) (mean float64) {
 		mean += in.PerSecond / float64(len(part))
 	}
 	return mean
+}
+
+// clientCost is the client's CPU time per command between two fractions of the run, in µs. Its work
+// does not depend on what the node stores, so a change mostly shows that of the machine's speed.
+func (t *trace) clientCost(from, to float64) float64 {
+	last := float64(max(len(t.Usage)-2, 0)) // the client may have ended before the last sample
+	a, b := t.Usage[int(from*last)], t.Usage[int(to*last)]
+	return float64((b.ClientCPU - a.ClientCPU).Microseconds()) / max(b.Commands-a.Commands, 1)
 }
 
 // writtenPerCommand is measured over the second half of the run, when the files are largest.

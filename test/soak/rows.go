@@ -84,7 +84,7 @@ func (n *node) loadAndKill(ctx context.Context, o options) (*trace, []result, er
 	if err := more.Start(); err != nil {
 		return nil, nil, err
 	}
-	err = n.sample(ctx, &trace{}, min(o.duration/2, o.brief/2), time.Second)
+	err = n.sample(ctx, &trace{}, more.Process, min(o.duration/2, o.brief/2), time.Second)
 	n.stop(ctx, syscall.SIGKILL)
 	stopLoad()
 	_ = more.Wait() // reports its cancellation
@@ -99,6 +99,8 @@ func (n *node) loadAndKill(ctx context.Context, o options) (*trace, []result, er
 		{name: "peak anonymous memory, MB", value: t.peakMemory() / 1e6},
 		{"commands that were refused or retried", t.Retries + t.Failed, "≤", 0, false},
 		{"throughput of the last quarter ÷ that from 5 % to 30 % of the run", t.rate(0.75, 1) / t.rate(0.05, 0.3), "≥", 0.9, true},
+		{name: "the client's CPU time per command from 5 % to 30 % of the run, µs", value: t.clientCost(0.05, 0.3)},
+		{name: "the same in the last quarter", value: t.clientCost(0.75, 1)},
 		{"bytes written per command", t.writtenPerCommand(), "≤", 8000, true},
 		{"ready after SIGKILL, s", ready.Seconds(), "≤", 8, true},
 	}, err
