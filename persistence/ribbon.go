@@ -9,7 +9,7 @@ import (
 // practically smaller than Bloom and Xor", 2021). It is a matrix of bits with a row per slot. A
 // hash selects some of 64 consecutive rows, and the matrix is chosen so that they add up to zero
 // (by exclusive or) for every hash of the segment. For any other hash, each column does so by
-// chance, so one in 2^filterColumns passes. A Bloom filter of the same size passes one in 650.
+// chance, so one in 2^filterColumns passes: far fewer than with a Bloom filter of the same size.
 //
 // The matrix is stored in bands of 64 rows, with one little-endian word per column.
 const (
