@@ -42,25 +42,28 @@ func TestDevOnANarrowHost(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = dev.Wait() })
 	call(t, "health", "--http", at(1), "--wait", "60s").says(t, 0)
-	for range files {
-		conn, err := net.Dial("tcp", at(1))
-		if err != nil {
-			t.Fatal(err)
+	// Silent connections time out, so the open files are counted after each new one.
+	peak := 0
+	flood := func(address, greeting string) {
+		for range files {
+			conn, err := net.Dial("tcp", address)
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = conn.Close() })
+			_, _ = conn.Write([]byte(greeting))
+			_, _ = conn.Read(make([]byte, 1)) // it is answered or turned away
+			open, err := os.ReadDir("/proc/" + strconv.Itoa(dev.Process.Pid) + "/fd")
+			if err != nil {
+				t.Fatal(err)
+			}
+			peak = max(peak, len(open))
 		}
-		t.Cleanup(func() { _ = conn.Close() })
 	}
+	flood(at(1), "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
 	call(t, "read", "--addr", at(0), "--kind", "account", "--id", "a").says(t, 0)
-	for range files {
-		conn, err := net.Dial("tcp", at(0))
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = conn.Close() })
-		_, _ = conn.Write([]byte("PRI * HTTP/2.0\r\n"))
-		_, _ = conn.Read(make([]byte, 1)) // it is greeted or turned away
-	}
-	open, err := os.ReadDir("/proc/" + strconv.Itoa(dev.Process.Pid) + "/fd")
-	if err != nil || len(open) > files*3/4 || !strings.Contains(log.String(), "ulimit -n") || strings.Contains(log.String(), "too many open files") {
-		t.Errorf("%d files are open (%v), and it logs:\n%s", len(open), err, log.String())
+	flood(at(0), "PRI * HTTP/2.0\r\n")
+	if peak > files*7/8 || !strings.Contains(log.String(), "ulimit -n") || strings.Contains(log.String(), "too many open files") {
+		t.Errorf("up to %d files were open, and it logs:\n%s", peak, log.String())
 	}
 }

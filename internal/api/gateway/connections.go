@@ -24,6 +24,9 @@ const (
 	reclaimIdle = time.Second
 	// operatorReserve is the number of connections that operators get beyond the limit.
 	operatorReserve = 16
+	// Anonymous connections get one in spareShare of the process's open files beyond the limit.
+	// A fixed minimum would let them take the last ones of a process that has few.
+	spareShare, maxSpare = 16, 1024
 	// greeting is the least that a client says in gRPC's handshake, in bytes: HTTP/2's
 	// preface and the head of one frame.
 	greeting = 24 + 9
@@ -59,7 +62,7 @@ type ConnectionStats struct {
 // NewConnections makes an empty set with the service's credentials and limit.
 func (s *EntityService) NewConnections() *Connections {
 	return &Connections{
-		max: s.limits.Connections, spare: min(max(system.OpenFilesMax()/16, 64), 1024),
+		max: s.limits.Connections, spare: min(system.OpenFilesMax()/spareShare, maxSpare),
 		credentials: s.credentials, tenants: map[string]map[*Conn]bool{},
 	}
 }
