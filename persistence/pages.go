@@ -282,6 +282,10 @@ func within(page []byte, element int, position, size uint64) ([]byte, error) {
 // noFreelist says that bbolt finds the free pages by a scan.
 const noFreelist = math.MaxUint64
 
+// freelistPages is the size of a stored list of so many free pages. bbolt sizes the list before
+// it takes the list's own pages from it, so it may be one page longer.
+func freelistPages(free, pageSize int64) int64 { return (pageHead+8*free)/pageSize + 1 }
+
 // checkFreelist checks that the stored free pages exist, and that no walk has reached one: bbolt
 // would overwrite it.
 func (p *pages) checkFreelist() error {

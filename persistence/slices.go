@@ -149,7 +149,7 @@ func (s *Store) OldestRow(ctx context.Context) (acceptedAt int64, err error) {
 }
 
 // FileBytes is the size of the shard file and how much of it holds content. The
-// rest are free pages, which later flushes use again.
+// rest are free pages, which later flushes use again, and the list of them.
 func (s *Store) FileBytes() (total, live int64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -162,8 +162,12 @@ func (s *Store) FileBytes() (total, live int64) {
 			return err
 		}
 		total = tx.Size()
-		stats := s.file.db.Stats()
-		live = total - int64(stats.FreePageN+stats.PendingPageN)*int64(s.file.db.Info().PageSize)
+		stats, pageSize := s.file.db.Stats(), int64(s.file.db.Info().PageSize)
+		free := int64(stats.FreePageN + stats.PendingPageN)
+		if s.file.packed {
+			free += freelistPages(free, pageSize)
+		}
+		live = total - free*pageSize
 		return tx.Rollback()
 	})
 	if err != nil {

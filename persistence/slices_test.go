@@ -2,6 +2,7 @@ package persistence_test
 
 import (
 	"fmt"
+	"os"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -194,5 +195,26 @@ func TestFileBytesAndFlushHook(t *testing.T) {
 	}
 	if total, _ := s.FileBytes(); total != 0 {
 		t.Errorf("closed: %d", total)
+	}
+}
+
+// The list of free pages grows with the largest size that a file ever had, not with its content.
+func TestLiveBytesDoNotDependOnFreePages(t *testing.T) {
+	t.Parallel()
+	liveAfterDeleting := func(stateBytes int) int64 {
+		s := newShard(t, create(t, config(t)))
+		for _, deleted := range []bool{false, true} {
+			r, c := s.commit(ref("a"))
+			if c.Mutations[0].Value.Data = make([]byte, stateBytes); deleted {
+				c.Mutations, c.Tombstone = nil, true
+			}
+			s.must(r)
+			flush(t, s.Store)
+		}
+		_, live := s.FileBytes()
+		return live
+	}
+	if small, large := liveAfterDeleting(10), liveAfterDeleting(12<<20); large > small+int64(os.Getpagesize()) {
+		t.Errorf("%d bytes are live after a large entity was deleted, and %d after a small one", large, small)
 	}
 }

@@ -72,7 +72,7 @@ func shardMetrics() []shardMetric {
 		metric("writ_shard_term", "Raft term of the local replica.", gauge, false, always(func(s *shardScrape) float64 { return float64(s.status.Term) })),
 		metric("writ_shard_applied_index", "Raft index applied by the local replica.", gauge, false, always(func(s *shardScrape) float64 { return float64(s.status.AppliedIndex) })),
 		metric("writ_shard_file_bytes", "Size of the shard file.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.total) })),
-		metric("writ_shard_file_live_bytes", "Part of the shard file that holds content; the rest are free pages.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.live) })),
+		metric("writ_shard_file_live_bytes", "Part of the shard file that holds content; the rest are free pages and the list of them.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.live) })),
 		metric("writ_shard_scrubbed_timestamp_seconds", "Unix time of the last full verification of the local shard file; 0 if there was none since it was opened.", gauge, false, stored(func(s *shardScrape) float64 { return float64(max(0, s.replica.Checked().Unix())) })),
 		metric("writ_shard_unflushed_bytes", "Applied changes that are in memory and in the Raft log, but not yet flushed to the shard file.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.unflushed) })),
 		metric("writ_effects_total", "Commands executed or rejected with an idempotency key, as counted by the store of each shard that this node leads.", counter, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetDecided()) })),

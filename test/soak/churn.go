@@ -49,24 +49,27 @@ func churn(ctx context.Context, o options) (_ []result, err error) {
 		if _, err := n.start(ctx); err != nil {
 			return nil, err
 		}
-		var results []result
+		var results, files []result
 		for round := 1; round <= 3; round++ {
-			stored, err := n.churnRound(ctx, round)
+			m, err := n.churnRound(ctx, round)
 			if err != nil {
 				return nil, err
 			}
+			stored := m["writ_shard_file_live_bytes"]
 			log.Printf("round %d leaves %.0f kB", round, stored/1e3)
 			results = append(results, result{name: fmt.Sprintf("stored after round %d, kB", round), value: stored / 1e3})
+			files = append(files, result{name: fmt.Sprintf("files with their free pages after round %d, MB", round), value: m["writ_shard_file_bytes"] / 1e6})
 		}
-		return append(results, result{"stored after round 3 ÷ after round 1", results[2].value / results[0].value, "≤", 1.1, false}), nil
+		results = append(results, result{"stored after round 3 ÷ after round 1", results[2].value / results[0].value, "≤", 1.1, false})
+		return append(results, files...), nil
 	})
 }
 
-// churnRound returns the bytes that are stored once the window has passed.
-func (n *node) churnRound(ctx context.Context, round int) (_ float64, err error) {
+// churnRound returns the node's metrics once the window has passed.
+func (n *node) churnRound(ctx context.Context, round int) (_ map[string]float64, err error) {
 	cl, err := n.client()
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	defer func() { err = errors.Join(err, cl.Close()) }()
 	const clients = 64
@@ -80,7 +83,7 @@ func (n *node) churnRound(ctx context.Context, round int) (_ float64, err error)
 		})
 	}
 	if err := work.Wait(); err != nil {
-		return 0, err
+		return nil, err
 	}
 	// Nothing is left to do when no key is remembered and a whole window changes no shard.
 	var m map[string]float64
@@ -89,11 +92,10 @@ func (n *node) churnRound(ctx context.Context, round int) (_ float64, err error)
 		m, _ = n.metrics(ctx)
 		return before > 0 && m["writ_shard_applied_index"] == before && m["writ_idempotency_keys_live"]+m["writ_outbox_rows"] == 0
 	}); err != nil {
-		return 0, fmt.Errorf("wait for keys and entities to be forgotten: %w", err)
+		return nil, fmt.Errorf("wait for keys and entities to be forgotten: %w", err)
 	}
 	if applied := m["writ_events_applied_total"]; applied != float64(n.churn) {
-		return 0, fmt.Errorf("%.0f events were applied, want %d", applied, n.churn)
+		return nil, fmt.Errorf("%.0f events were applied, want %d", applied, n.churn)
 	}
-	m, err = n.flushed(ctx)
-	return m["writ_shard_file_live_bytes"], err
+	return n.flushed(ctx)
 }
