@@ -33,9 +33,10 @@ type Config struct {
 	FlushRecords  int
 	// FlushBytes is the size of unflushed data at which a flush begins at once. The flush
 	// itself holds up to six times as much while it runs. FilterBytes is how much of the
-	// filters of idempotency keys stays in memory; the rest is read from the file. Both are
-	// called often, and may change at any time. Nil: no limit.
-	FlushBytes, FilterBytes func() int64
+	// filters of idempotency keys stays in memory; the rest is read from the file. CacheBytes is
+	// the size of the file above which new outcomes are dropped from the page cache. All three
+	// are called often, and may change at any time. Nil: no limit.
+	FlushBytes, FilterBytes, CacheBytes func() int64
 	// FlushSlot staggers the flushes of a node's stores: a flush begins when a
 	// value could be sent, and takes one out when it ends. Nil: no stagger.
 	FlushSlot chan struct{}
@@ -72,6 +73,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.FilterBytes == nil {
 		c.FilterBytes = unlimited
+	}
+	if c.CacheBytes == nil {
+		c.CacheBytes = unlimited
 	}
 	if c.FlushDue == nil {
 		c.FlushDue = func() {}

@@ -142,7 +142,7 @@ func (s *Store) flushNow() {
 			file, err = s.file.write(b)
 		}
 		if err == nil && file.packed {
-			err = file.touch(b.level)
+			err = file.manageCache(s.file, b.level, s.cfg.CacheBytes())
 		}
 		return err
 	})

@@ -215,26 +215,3 @@ func (t transaction) dropGenerations() error {
 	}
 	return nil
 }
-
-// touch reads the pages that a flush has written a level's blocks to. Linux does not count a write
-// as a use: a reused page keeps the age of its former content, and would be evicted from a full
-// page cache before the next command needs it.
-func (f *shardFile) touch(l *level) error {
-	return f.db.View(func(tx *bolt.Tx) error {
-		var key []byte
-		for _, b := range buckets {
-			if b == idemBucket { // few outcomes are ever read
-				continue
-			}
-			blocks, bound := tx.Bucket([]byte(bucketNames[b])).Cursor(), []byte(nil)
-			l.sorted(b).Scan(func(changed string, _ *item) bool {
-				if changed >= string(bound) {
-					key = append(key[:0], changed...)
-					bound, _ = blocks.Seek(key)
-				}
-				return true
-			})
-		}
-		return nil
-	})
-}

@@ -17,6 +17,9 @@ func (n *Node) FlushBytes() int64 {
 	return min(max(n.perStore(n.Memory.UnflushedBytes()), minFlushBytes), max(n.MaxUnflushed/4, 1))
 }
 
+// CacheBytes is the size up to which a store's whole file may stay in the page cache.
+func (n *Node) CacheBytes() int64 { return n.perStore(n.Memory.CacheBytes()) }
+
 // FilterBytes is the memory that a store may take for its filters.
 func (n *Node) FilterBytes() int64 { return n.perStore(n.Memory.FilterBytes()) }
 

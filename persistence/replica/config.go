@@ -75,8 +75,8 @@ type StoreConfig struct {
 	// FlushInterval and FlushRecords: see persistence.Config.
 	FlushInterval time.Duration
 	FlushRecords  int
-	// FlushBytes and FilterBytes hold for each store: see persistence.Config.
-	FlushBytes, FilterBytes func() int64
+	// FlushBytes, FilterBytes and CacheBytes hold for each store: see persistence.Config.
+	FlushBytes, FilterBytes, CacheBytes func() int64
 	// Flushing is called when a flush begins, and what it returns when it has
 	// ended; may be nil.
 	Flushing func() (ended func())

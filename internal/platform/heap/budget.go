@@ -73,6 +73,15 @@ func (b *Budget) FilterBytes() int64 {
 	return int64(b.bytes / filterShare)
 }
 
+// CacheBytes is the page cache that the shard files can count on. It is not part of the budget:
+// the default budget leaves as much again, which the files share with the Raft log.
+func (b *Budget) CacheBytes() int64 {
+	if b.bytes == 0 {
+		return math.MaxInt64
+	}
+	return int64(b.bytes / 2)
+}
+
 func (b *Budget) scaled(share uint64) int64 {
 	if b.bytes == 0 {
 		return math.MaxInt64

@@ -40,6 +40,17 @@ func ReadUncached(f *os.File, b []byte, at int64) (int, error) {
 	return cached + n, err
 }
 
+// Evict advises the kernel to drop the pages that hold a part of a synced file from the page cache.
+// Mapping is the address at which this process has mapped the file. Reads are not affected, except
+// that they go to the disk.
+func Evict(f *os.File, mapping uintptr, at, size int64) {
+	page := int64(os.Getpagesize())
+	at, size = at-at%page, (at%page+size+page-1)/page*page
+	// The first call covers the pages that were read through the mapping, the second the others.
+	_, _, _ = unix.Syscall(unix.SYS_MADVISE, mapping+uintptr(at), uintptr(size), unix.MADV_PAGEOUT)
+	_ = unix.Fadvise(int(f.Fd()), at, size, unix.FADV_DONTNEED)
+}
+
 // SyncAndEvict makes a file durable and drops it from the page cache.
 func SyncAndEvict(f *os.File) error {
 	err := f.Sync()

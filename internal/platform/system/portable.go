@@ -14,5 +14,8 @@ func SyncData(f *os.File) error { return f.Sync() }
 // ReadUncached is f.ReadAt: there is no portable way around the page cache.
 func ReadUncached(f *os.File, b []byte, at int64) (int, error) { return f.ReadAt(b, at) }
 
+// Evict does nothing.
+func Evict(*os.File, uintptr, int64, int64) {}
+
 // SyncAndEvict makes a file durable.
 func SyncAndEvict(f *os.File) error { return f.Sync() }
