@@ -100,12 +100,13 @@ func (c *Client[Req, Resp]) Replace() {
 
 // replace retires a stream before its time, and makes the next one due.
 func (c *Client[Req, Resp]) replace(s *stream[Req, Resp]) {
-	s.retire()
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	if c.current.CompareAndSwap(s, nil) {
 		c.next = time.Time{}
 	}
+	c.mu.Unlock()
+	// Last: an idle stream ends at once, and run would clear current without making the next one due.
+	s.retire()
 }
 
 // Prepare opens a stream in the background, if one is due. Call it when a unary call has
