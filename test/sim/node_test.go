@@ -78,6 +78,7 @@ func (n *node) start() {
 			continue
 		}
 		if peers[s] = n.openPeer(s, closed); peers[s] == nil {
+			close(closed)
 			n.end(rt, peers)
 			return
 		}
