@@ -60,26 +60,18 @@ linters:
             - "**/internal/catalogjson/*.go"
             - "**/internal/commandjson/*.go"
             - "**/internal/definitions/*.go"
-            - "**/internal/fakeleader/*.go"
             - "**/internal/fault/*.go"
             - "**/internal/format/*.go"
             - "**/internal/lineage/*.go"
             - "**/internal/metachange/*.go"
-            - "**/internal/mutant/*.go"
             - "**/internal/platform/**"
-            - "**/internal/plural/*.go"
-            - "**/internal/protoref/*.go"
             - "**/internal/scaffold/*.go"
-            - "**/internal/awsauth/*.go"
-            - "**/internal/trace/*.go"
-            - "**/internal/truncate/*.go"
-            - "**/internal/userjson/*.go"
-            - "**/internal/wait/*.go"
+            - "**/internal/util/**"
             - "!$test"
           allow: [
-            writ/actors/entity$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
-            writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
-            writ/internal/userjson$, writ/proto/,
+            writ/actors/entity$, writ/internal/fault$, writ/internal/format$,
+            writ/internal/platform/, writ/internal/util/,
+            writ/proto/,
           ]
           deny: *other-layers
         journal: # Journals and projections inside an entity's turn, without I/O.
@@ -87,7 +79,7 @@ linters:
           files:
             - "**/internal/journal/*.go"
             - "!$test"
-          allow: [$gostd, writ/actors/entity$, writ/internal/mutant$, writ/proto/writ/journal/v1$, google.golang.org/protobuf]
+          allow: [$gostd, writ/actors/entity$, writ/proto/writ/journal/v1$, google.golang.org/protobuf]
         account: # The built-in example kinds.
           list-mode: strict
           files:
@@ -100,7 +92,7 @@ linters:
           files:
             - "**/sharding/*.go"
             - "!$test"
-          allow: [$gostd, writ/actors/entity$, writ/internal/mutant$, github.com/cespare/xxhash/v2]
+          allow: [$gostd, writ/actors/entity$, github.com/cespare/xxhash/v2]
           deny: [{pkg: net, desc: placement is arithmetic}, {pkg: math/rand, desc: nodes must agree}]
         shardmap: # The shard map of a meta state.
           list-mode: strict
@@ -123,8 +115,8 @@ linters:
             - "**/sharding/membership/*.go"
             - "!$test"
           allow: [
-            writ/internal/fault$, writ/internal/format$, writ/internal/mutant$, writ/internal/platform/,
-            writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$,
+            writ/internal/fault$, writ/internal/format$, writ/internal/platform/,
+            writ/internal/util/,
           ]
           deny: *other-layers
         cluster: # Cluster formation and placement. It sees replicas and gossip through its own interfaces.
@@ -133,9 +125,9 @@ linters:
             - "**/sharding/cluster/*.go"
             - "!$test"
           allow: [
-            $gostd, writ/actors/entity$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
-            writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
-            writ/internal/userjson$, writ/proto/writ/node/v1$, writ/sharding$, github.com/cenkalti/backoff/v5,
+            $gostd, writ/actors/entity$, writ/internal/fault$, writ/internal/format$,
+            writ/internal/platform/, writ/internal/util/,
+            writ/proto/writ/node/v1$, writ/sharding$, github.com/cenkalti/backoff/v5,
             github.com/gofrs/flock, google.golang.org/protobuf,
             writ/internal/shardmap$,
           ]
@@ -146,9 +138,9 @@ linters:
             - "**/persistence/*.go"
             - "!$test"
           allow: [
-            $gostd, writ/actors/entity$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
-            writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
-            writ/internal/userjson$, writ/proto/writ/record/v1$, writ/sharding$, github.com/bits-and-blooms/bloom/v3,
+            $gostd, writ/actors/entity$, writ/internal/fault$, writ/internal/format$,
+            writ/internal/platform/, writ/internal/util/,
+            writ/proto/writ/record/v1$, writ/sharding$, github.com/bits-and-blooms/bloom/v3,
             github.com/cespare/xxhash/v2, github.com/tidwall/btree, go.etcd.io/bbolt, google.golang.org/protobuf,
             github.com/klauspost/compress/s2,
           ]
@@ -159,7 +151,7 @@ linters:
             - "**/persistence/consensus/*.go"
             - "!$test"
           allow: [
-            $gostd, writ/internal/mutant$, writ/sharding$, github.com/hashicorp/go-msgpack, go.etcd.io/raft,
+            $gostd, writ/sharding$, github.com/hashicorp/go-msgpack, go.etcd.io/raft,
             google.golang.org/protobuf,
           ]
           deny:
@@ -173,9 +165,9 @@ linters:
             - "**/persistence/replica/*.go"
             - "!$test"
           allow: [
-            writ/actors/entity$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
-            writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
-            writ/internal/userjson$, writ/persistence$, writ/persistence/consensus$, writ/proto/, writ/sharding$,
+            writ/actors/entity$, writ/internal/fault$, writ/internal/format$,
+            writ/internal/platform/, writ/internal/util/,
+            writ/persistence$, writ/persistence/consensus$, writ/proto/, writ/sharding$,
             writ/internal/metachange$,
           ]
           deny: *other-layers
@@ -184,7 +176,7 @@ linters:
           files:
             - "**/connectors/**"
             - "!$test"
-          allow: [writ/connectors$, writ/connectors/, writ/internal/awsauth$, writ/internal/format$, writ/internal/mutant$, writ/internal/truncate$]
+          allow: [writ/connectors$, writ/connectors/, writ/internal/util/awsauth$, writ/internal/format$, writ/internal/util/]
           deny: *other-layers
         sink: # Decisions about outgoing calls, without actors or log.
           list-mode: strict
@@ -193,8 +185,8 @@ linters:
             - "!$test"
           allow: [
             $gostd, writ/actors/entity$, writ/connectors$, writ/internal/definitions$, writ/internal/fault$,
-            writ/internal/format$, writ/internal/lineage$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
-            writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/proto/, google.golang.org/protobuf,
+            writ/internal/format$, writ/internal/lineage$, writ/internal/platform/, writ/internal/util/,
+            writ/proto/, google.golang.org/protobuf,
           ]
         runtime: # The entity runtime. It sees storage and routing through its own interfaces.
           list-mode: lax
@@ -202,9 +194,9 @@ linters:
             - "**/actors/*.go"
             - "!$test"
           allow: [
-            writ/actors/entity$, writ/actors/sink$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$, writ/internal/mutant$,
-            writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
-            writ/internal/userjson$, writ/proto/, writ/sharding$,
+            writ/actors/entity$, writ/actors/sink$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$,
+            writ/internal/platform/, writ/internal/util/,
+            writ/proto/, writ/sharding$,
             writ/internal/shardmap$,
             writ/internal/journal$,
           ]
@@ -218,8 +210,8 @@ linters:
             - "**/internal/security/tlsnet/*.go"
             - "!$test"
           allow: [
-            writ/internal/fault$, writ/internal/format$, writ/internal/mutant$, writ/internal/platform/,
-            writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/proto/,
+            writ/internal/fault$, writ/internal/format$, writ/internal/platform/,
+            writ/internal/util/, writ/proto/,
           ]
           deny: *other-layers
         client: # The Go client. Its dependencies become those of every user.
@@ -243,8 +235,8 @@ linters:
           allow: [
             writ/actors/entity$, writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/api/mesh$, writ/internal/api/mux$,
             writ/internal/catalogjson$, writ/internal/commandjson$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$,
-            writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$, writ/internal/security/tlsnet$,
-            writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/proto/, writ/sharding$,
+            writ/internal/platform/, writ/internal/util/, writ/internal/security/tlsnet$,
+            writ/proto/, writ/sharding$,
             writ/internal/shardmap$,
           ]
           deny: *other-layers
@@ -255,9 +247,9 @@ linters:
             - "!$test"
           allow: [
             writ/actors/entity$, writ/connectors$, writ/connectors/, writ/internal/api/gateway$, writ/internal/commandjson$,
-            writ/internal/definitions$, writ/internal/fault$, writ/internal/format$, writ/internal/mutant$,
-            writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
-            writ/internal/userjson$, writ/proto/,
+            writ/internal/definitions$, writ/internal/fault$, writ/internal/format$,
+            writ/internal/platform/, writ/internal/util/,
+            writ/proto/,
             writ/internal/journal$,
           ]
           deny: *other-layers
@@ -274,8 +266,8 @@ linters:
             - "!$test"
           allow: [
             writ/actors$, writ/actors/entity$, writ/actors/sink$, writ/internal/backup/objectstore$, writ/internal/fault$,
-            writ/internal/format$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
-            writ/internal/awsauth$, writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$,
+            writ/internal/format$, writ/internal/platform/, writ/internal/util/,
+            writ/internal/util/awsauth$,
             writ/internal/verify$, writ/persistence$, writ/persistence/, writ/proto/, writ/sharding$,
             writ/internal/shardmap$, writ/internal/shardwalk$,
             writ/internal/journal$,
@@ -287,9 +279,9 @@ linters:
             - "**/internal/backup/restore/*.go"
             - "!$test"
           allow: [
-            writ/actors/entity$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$, writ/internal/mutant$,
-            writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
-            writ/internal/userjson$, writ/internal/verify$, writ/persistence$, writ/persistence/replica$, writ/proto/,
+            writ/actors/entity$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$,
+            writ/internal/platform/, writ/internal/util/,
+            writ/internal/verify$, writ/persistence$, writ/persistence/replica$, writ/proto/,
             writ/sharding$, writ/sharding/cluster$,
             writ/internal/shardmap$,
           ]
@@ -301,9 +293,9 @@ linters:
             - "!$test"
           allow: [
             writ/actors$, writ/actors/entity$, writ/internal/admin/guarantee$, writ/internal/api/mesh$, writ/internal/api/query$,
-            writ/internal/backup/restore$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$, writ/internal/mutant$,
-            writ/internal/platform/, writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$,
-            writ/internal/userjson$, writ/persistence$, writ/persistence/replica$, writ/proto/, writ/sharding$,
+            writ/internal/backup/restore$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$,
+            writ/internal/platform/, writ/internal/util/,
+            writ/persistence$, writ/persistence/replica$, writ/proto/, writ/sharding$,
             writ/sharding/,
             writ/internal/shardmap$,
           ]
@@ -318,9 +310,9 @@ linters:
             writ/actors$, writ/actors/entity$, writ/actors/sink$, writ/actors/source$, writ/connectors$,
             writ/internal/admin/auditlog$, writ/internal/admin/guarantee$, writ/internal/api/, writ/internal/backup$,
             writ/internal/backup/restore$, writ/internal/crashloop$, writ/internal/definitions$, writ/internal/fault$,
-            writ/internal/format$, writ/internal/lineage$, writ/internal/localnode$, writ/internal/mutant$, writ/internal/platform/,
-            writ/internal/protoref$, writ/internal/security/, writ/internal/trace$, writ/internal/truncate$,
-            writ/internal/userjson$, writ/internal/verify$, writ/persistence$, writ/persistence/replica$, writ/proto/,
+            writ/internal/format$, writ/internal/lineage$, writ/internal/localnode$, writ/internal/platform/,
+            writ/internal/util/, writ/internal/security/,
+            writ/internal/verify$, writ/persistence$, writ/persistence/replica$, writ/proto/,
             writ/sharding$, writ/sharding/,
             writ/internal/shardmap$, writ/internal/shardwalk$,
           ]
@@ -335,11 +327,11 @@ linters:
             - "**/internal/exitcode/*.go"
             - "!$test"
           allow: [
-            writ/internal/bulk$, writ/internal/exitcode$, writ/internal/plural$,
+            writ/internal/bulk$, writ/internal/exitcode$, writ/internal/util/,
             writ/actors/client$, writ/actors/entity$, writ/actors/sink$, writ/internal/admin/client$,
             writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/catalogjson$, writ/internal/commandjson$, writ/internal/fault$,
-            writ/internal/format$, writ/internal/lineage$, writ/internal/mutant$, writ/internal/platform/, writ/internal/protoref$,
-            writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$, writ/proto/,
+            writ/internal/format$, writ/internal/lineage$, writ/internal/platform/,
+            writ/proto/,
             writ/internal/shardmap$, writ/internal/shardwalk$, writ/sharding$,
           ]
           deny: *other-layers
@@ -350,9 +342,9 @@ linters:
             - "!$test"
           allow: [
             writ/actors$, writ/actors/client$, writ/actors/entity$, writ/actors/sink$, writ/actors/source$,
-            writ/connectors$, writ/internal/api/gateway$, writ/internal/api/query$, writ/internal/definitions$, writ/internal/fakeleader$,
-            writ/internal/fault$, writ/internal/format$, writ/internal/mutant$, writ/internal/platform/,
-            writ/internal/protoref$, writ/internal/trace$, writ/internal/truncate$, writ/internal/userjson$,
+            writ/connectors$, writ/internal/api/gateway$, writ/internal/api/query$, writ/internal/definitions$, writ/internal/util/fakeleader$,
+            writ/internal/fault$, writ/internal/format$, writ/internal/platform/,
+            writ/internal/util/,
             writ/persistence$, writ/proto/, writ/sharding$,
             writ/internal/journal$,
           ]
@@ -383,7 +375,7 @@ linters:
             - "**/test/chaos/*.go"
             - "**/test/check/*.go"
           allow: [
-            writ/actors/client$, writ/connectors$, writ/connectors/, writ/internal/format$, writ/internal/wait$,
+            writ/actors/client$, writ/connectors$, writ/connectors/, writ/internal/format$, writ/internal/util/wait$,
             writ/proto/, writ/test/,
           ]
           deny: *other-layers
@@ -404,7 +396,7 @@ linters:
             - "!$test"
           allow: [
             writ/actors/account$, writ/actors/entity$, writ/cmd/node/cli$, writ/connectors$, writ/internal/fault$,
-            writ/internal/wait$, writ/proto/, writ/test/,
+            writ/internal/util/wait$, writ/proto/, writ/test/,
           ]
           deny: *other-layers
         # --- one heavy dependency, one importer --------------------------------------------
@@ -439,8 +431,8 @@ linters:
           deny: [{pkg: github.com/jackc/pgx, desc: only connectors/postgres}]
         aws-in-awsauth:
           list-mode: lax
-          files: [$all, "!**/internal/awsauth/*.go"]
-          deny: [{pkg: github.com/aws, desc: only internal/awsauth}]
+          files: [$all, "!**/internal/util/awsauth/*.go"]
+          deny: [{pkg: github.com/aws, desc: only internal/util/awsauth}]
         nats-in-its-connector:
           list-mode: lax
           files: [$all, "!$test", "!**/connectors/nats/*.go", "!**/test/**"]
@@ -448,7 +440,7 @@ linters:
         opentelemetry-in-telemetry:
           list-mode: lax
           files: [$all, "!$test", "!**/internal/telemetry/*.go"]
-          deny: [{pkg: go.opentelemetry.io, desc: "only internal/telemetry; others use internal/trace"}]
+          deny: [{pkg: go.opentelemetry.io, desc: "only internal/telemetry; others use internal/util/trace"}]
         age-in-backup:
           list-mode: lax
           files: [$all, "!**/internal/backup/*.go"]

@@ -17,7 +17,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/internal/format"
-	"writ/internal/trace"
+	"writ/internal/util/trace"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

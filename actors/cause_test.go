@@ -12,7 +12,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/internal/format"
-	"writ/internal/wait"
+	"writ/internal/util/wait"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

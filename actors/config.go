@@ -13,7 +13,7 @@ import (
 	"writ/actors/sink"
 	"writ/internal/format"
 	"writ/internal/journal"
-	"writ/internal/trace"
+	"writ/internal/util/trace"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 )

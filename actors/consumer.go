@@ -9,9 +9,9 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/fault"
-	"writ/internal/protoref"
-	"writ/internal/trace"
-	"writ/internal/truncate"
+	"writ/internal/util/protoref"
+	"writ/internal/util/trace"
+	"writ/internal/util/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"writ/internal/truncate"
+	"writ/internal/util/truncate"
 )
 
 type runFunc func()

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/protoref"
-	"writ/internal/truncate"
+	"writ/internal/util/protoref"
+	"writ/internal/util/truncate"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"strings"
 
-	"writ/internal/protoref"
+	"writ/internal/util/protoref"
 )
 
 // logOnCommit has a handler's lines written if its proposal is committed. It is called before

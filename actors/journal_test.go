@@ -10,7 +10,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/internal/journal"
-	"writ/internal/wait"
+	"writ/internal/util/wait"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/readmodel"

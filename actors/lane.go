@@ -10,7 +10,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/mutant"
-	"writ/internal/truncate"
+	"writ/internal/util/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/fakeleader"
 	"writ/internal/format"
+	"writ/internal/util/fakeleader"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )

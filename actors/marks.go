@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"writ/internal/mutant"
-	"writ/internal/protoref"
+	"writ/internal/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/truncate"
+	"writ/internal/util/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"

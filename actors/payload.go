@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/truncate"
+	"writ/internal/util/truncate"
 )
 
 // decodePayload decodes a client's command or query; the gateway does not look into

@@ -15,7 +15,7 @@ import (
 	"writ/internal/fault"
 	"writ/internal/format"
 	"writ/internal/mutant"
-	"writ/internal/protoref"
+	"writ/internal/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -13,8 +13,8 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/protoref"
-	"writ/internal/wait"
+	"writ/internal/util/protoref"
+	"writ/internal/util/wait"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

@@ -13,7 +13,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/journal"
-	"writ/internal/truncate"
+	"writ/internal/util/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )

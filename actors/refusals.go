@@ -9,7 +9,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
-	"writ/internal/truncate"
+	"writ/internal/util/truncate"
 )
 
 // unstored is the answer to a handler that has returned Invalid or NotYet; nil for any other error.

@@ -9,7 +9,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"writ/actors/entity"
-	"writ/internal/protoref"
+	"writ/internal/util/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -17,7 +17,7 @@ import (
 	"writ/internal/fault"
 	"writ/internal/format"
 	"writ/internal/mutant"
-	"writ/internal/protoref"
+	"writ/internal/util/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

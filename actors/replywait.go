@@ -11,7 +11,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/fault"
 	"writ/internal/mutant"
-	"writ/internal/trace"
+	"writ/internal/util/trace"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

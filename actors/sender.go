@@ -15,7 +15,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/fault"
 	"writ/internal/mutant"
-	"writ/internal/trace"
+	"writ/internal/util/trace"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

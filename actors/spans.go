@@ -5,8 +5,8 @@ import (
 	"log/slog"
 
 	"writ/actors/entity"
-	"writ/internal/protoref"
-	"writ/internal/trace"
+	"writ/internal/util/protoref"
+	"writ/internal/util/trace"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -13,9 +13,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/protoref"
-	"writ/internal/trace"
-	"writ/internal/truncate"
+	"writ/internal/util/protoref"
+	"writ/internal/util/trace"
+	"writ/internal/util/truncate"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -8,9 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/fakeleader"
 	"writ/internal/format"
-	"writ/internal/protoref"
+	"writ/internal/util/fakeleader"
+	"writ/internal/util/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -12,8 +12,8 @@ import (
 	"writ/actors/source"
 	"writ/connectors"
 	"writ/internal/api/query"
-	"writ/internal/fakeleader"
 	journals "writ/internal/journal"
+	"writ/internal/util/fakeleader"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )

@@ -18,8 +18,8 @@ import (
 
 	"writ/connectors"
 	"writ/connectors/internal/oauth"
-	"writ/internal/awsauth"
 	"writ/internal/format"
+	"writ/internal/util/awsauth"
 )
 
 // Cluster is the settings that say how to reach the brokers.

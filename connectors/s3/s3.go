@@ -18,8 +18,8 @@ import (
 
 	"writ/connectors"
 	"writ/connectors/internal/web"
-	"writ/internal/awsauth"
 	"writ/internal/format"
+	"writ/internal/util/awsauth"
 )
 
 type bucket struct {

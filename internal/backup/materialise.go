@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/platform/durable"
-	"writ/internal/protoref"
+	"writ/internal/util/protoref"
 	"writ/internal/verify"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"

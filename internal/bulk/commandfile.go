@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/text/encoding/unicode"
 
-	"writ/internal/userjson"
+	"writ/internal/util/userjson"
 )
 
 // objectMax bounds one object of a command file, in bytes.

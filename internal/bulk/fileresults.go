@@ -11,7 +11,7 @@ import (
 	"writ/actors/client"
 	adminclient "writ/internal/admin/client"
 	"writ/internal/exitcode"
-	"writ/internal/userjson"
+	"writ/internal/util/userjson"
 	writv1 "writ/proto/writ/v1"
 )
 

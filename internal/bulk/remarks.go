@@ -5,7 +5,7 @@ import (
 	"io"
 	"strings"
 
-	"writ/internal/userjson"
+	"writ/internal/util/userjson"
 )
 
 // remarks collects messages about lines. A message that applies to many lines is printed once.

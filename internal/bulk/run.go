@@ -11,7 +11,7 @@ import (
 	"writ/actors/client"
 	adminclient "writ/internal/admin/client"
 	"writ/internal/exitcode"
-	"writ/internal/plural"
+	"writ/internal/util/plural"
 )
 
 // Config describes one run. The fields match the flags of "writ submit --file".

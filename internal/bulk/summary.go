@@ -8,7 +8,7 @@ import (
 
 	"writ/actors/client"
 	"writ/internal/exitcode"
-	"writ/internal/plural"
+	"writ/internal/util/plural"
 )
 
 // Summary is the result of a file of commands.

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"writ/internal/userjson"
+	"writ/internal/util/userjson"
 )
 
 // Value is a JSON value as it was written: numbers keep their digits, and objects

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"writ/internal/format"
-	"writ/internal/userjson"
+	"writ/internal/util/userjson"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

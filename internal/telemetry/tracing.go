@@ -18,7 +18,7 @@ import (
 	oteltrace "go.opentelemetry.io/otel/trace"
 
 	"writ/actors/entity"
-	"writ/internal/trace"
+	"writ/internal/util/trace"
 )
 
 // Tracing joins the steps of commands with OpenTelemetry: what they tell becomes

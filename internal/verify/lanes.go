@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/protoref"
 	"writ/internal/shardmap"
 	"writ/internal/shardwalk"
+	"writ/internal/util/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/format"
-	"writ/internal/protoref"
+	"writ/internal/util/protoref"
 	"writ/persistence"
 	"writ/persistence/consensus"
 	nodev1 "writ/proto/writ/node/v1"

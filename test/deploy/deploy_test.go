@@ -23,7 +23,7 @@ import (
 	"writ/examples/billing/processor"
 	v1 "writ/examples/billing/proto/billing/v1"
 	"writ/examples/billing/report"
-	"writ/internal/wait"
+	"writ/internal/util/wait"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/chaos"
 )

@@ -12,7 +12,7 @@ import (
 	"writ/actors/client"
 	"writ/cmd/node/node"
 	"writ/internal/fault"
-	"writ/internal/wait"
+	"writ/internal/util/wait"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/check"
 	"writ/test/faults"

@@ -17,7 +17,7 @@ import (
 	"writ/cmd/node/node"
 	adminclient "writ/internal/admin/client"
 	"writ/internal/fault"
-	"writ/internal/wait"
+	"writ/internal/util/wait"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/faults"
 )

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/fakeleader"
 	"writ/internal/mutant"
+	"writ/internal/util/fakeleader"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

@@ -23,7 +23,7 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	adminclient "writ/internal/admin/client"
-	"writ/internal/wait"
+	"writ/internal/util/wait"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"

@@ -10,7 +10,7 @@ import (
 	"writ/actors/source"
 	"writ/connectors/all"
 	adminclient "writ/internal/admin/client"
-	"writ/internal/plural"
+	"writ/internal/util/plural"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

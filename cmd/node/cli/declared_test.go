@@ -21,7 +21,7 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	"writ/internal/exitcode"
-	"writ/internal/wait"
+	"writ/internal/util/wait"
 	testingv1 "writ/proto/writ/testing/v1"
 )
 

@@ -16,7 +16,7 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	"writ/internal/exitcode"
-	"writ/internal/wait"
+	"writ/internal/util/wait"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/readmodel"
 )

@@ -11,7 +11,7 @@ import (
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
 	adminclient "writ/internal/admin/client"
-	"writ/internal/wait"
+	"writ/internal/util/wait"
 )
 
 func TestNodeStaysReadyBesideAShardWithoutMajority(t *testing.T) {

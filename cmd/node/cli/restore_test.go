@@ -18,7 +18,7 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	"writ/internal/backup/restore"
-	"writ/internal/wait"
+	"writ/internal/util/wait"
 	"writ/persistence"
 	accountv1 "writ/proto/writ/account/v1"
 	testingv1 "writ/proto/writ/testing/v1"

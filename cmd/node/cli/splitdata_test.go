@@ -25,7 +25,7 @@ import (
 	"writ/cmd/node/node"
 	"writ/internal/backup"
 	"writ/internal/backup/restore"
-	"writ/internal/wait"
+	"writ/internal/util/wait"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	adminclient "writ/internal/admin/client"
-	"writ/internal/plural"
-	"writ/internal/userjson"
+	"writ/internal/util/plural"
+	"writ/internal/util/userjson"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

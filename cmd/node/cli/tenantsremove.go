@@ -16,7 +16,7 @@ import (
 	"writ/actors/entity"
 	adminclient "writ/internal/admin/client"
 	"writ/internal/journal"
-	"writ/internal/plural"
+	"writ/internal/util/plural"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

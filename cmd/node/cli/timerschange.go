@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	adminclient "writ/internal/admin/client"
-	"writ/internal/plural"
+	"writ/internal/util/plural"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

@@ -15,7 +15,7 @@ import (
 	"writ/actors/client"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
-	"writ/internal/wait"
+	"writ/internal/util/wait"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )

@@ -13,7 +13,7 @@ import (
 	"writ/connectors/all"
 	"writ/internal/definitions"
 	"writ/internal/localnode"
-	"writ/internal/protoref"
+	"writ/internal/util/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

@@ -12,7 +12,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/internal/api/gateway"
-	"writ/internal/userjson"
+	"writ/internal/util/userjson"
 )
 
 // Limits are all limits of a node that can be set; docs/limits.md lists them. The

@@ -21,7 +21,7 @@ import (
 	"writ/cmd/node/node"
 	"writ/connectors"
 	"writ/internal/shardmap"
-	"writ/internal/wait"
+	"writ/internal/util/wait"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"

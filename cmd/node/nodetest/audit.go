@@ -9,9 +9,9 @@ import (
 
 	"writ/actors/entity"
 	adminclient "writ/internal/admin/client"
-	"writ/internal/protoref"
 	"writ/internal/shardmap"
-	"writ/internal/wait"
+	"writ/internal/util/protoref"
+	"writ/internal/util/wait"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

@@ -18,7 +18,7 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	adminclient "writ/internal/admin/client"
-	"writ/internal/wait"
+	"writ/internal/util/wait"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/userjson"
+	"writ/internal/util/userjson"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

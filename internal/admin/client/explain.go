@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/userjson"
+	"writ/internal/util/userjson"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )

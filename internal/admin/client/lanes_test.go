@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc"
 
 	"writ/internal/api/gateway"
-	"writ/internal/protoref"
 	"writ/internal/shardmap"
+	"writ/internal/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

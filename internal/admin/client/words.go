@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"writ/internal/plural"
-	"writ/internal/userjson"
+	"writ/internal/util/plural"
+	"writ/internal/util/userjson"
 	recordv1 "writ/proto/writ/record/v1"
 )
 

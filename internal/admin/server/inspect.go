@@ -8,7 +8,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/api/gateway"
 	"writ/internal/lineage"
-	"writ/internal/protoref"
+	"writ/internal/util/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 )

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"writ/internal/protoref"
+	"writ/internal/util/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

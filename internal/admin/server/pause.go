@@ -8,7 +8,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/localnode"
-	"writ/internal/truncate"
+	"writ/internal/util/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

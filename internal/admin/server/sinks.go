@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"writ/internal/api/gateway"
-	"writ/internal/protoref"
+	"writ/internal/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 )
 

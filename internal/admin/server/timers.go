@@ -6,7 +6,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/internal/api/gateway"
-	"writ/internal/protoref"
+	"writ/internal/util/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

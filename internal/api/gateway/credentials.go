@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
-	"writ/internal/userjson"
+	"writ/internal/util/userjson"
 )
 
 // TenantHeader names the tenant of a call, with escapes as in a URL: metadata is ASCII.

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
-	"writ/internal/trace"
+	"writ/internal/util/trace"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )

@@ -16,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/awsauth"
+	"writ/internal/util/awsauth"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"writ/internal/mutant"
-	"writ/internal/protoref"
 	"writ/internal/shardmap"
+	"writ/internal/util/protoref"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"

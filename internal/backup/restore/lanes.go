@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"writ/actors/entity"
-	"writ/internal/protoref"
+	"writ/internal/util/protoref"
 	"writ/internal/verify"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"writ/cmd/node/node"
-	"writ/internal/wait"
+	"writ/internal/util/wait"
 )
 
 // logShown is how many bytes of a node's log a failed test prints.

@@ -3,7 +3,7 @@ package truncate_test
 import (
 	"testing"
 
-	"writ/internal/truncate"
+	"writ/internal/util/truncate"
 )
 
 func TestUTF8(t *testing.T) {
