@@ -176,7 +176,7 @@ linters:
           files:
             - "**/connectors/**"
             - "!$test"
-          allow: [writ/connectors$, writ/connectors/, writ/internal/util/awsauth$, writ/internal/format$, writ/internal/util/]
+          allow: [writ/connectors$, writ/connectors/, writ/internal/format$, writ/internal/util/]
           deny: *other-layers
         sink: # Decisions about outgoing calls, without actors or log.
           list-mode: strict
@@ -267,7 +267,6 @@ linters:
           allow: [
             writ/actors$, writ/actors/entity$, writ/actors/sink$, writ/internal/backup/objectstore$, writ/internal/fault$,
             writ/internal/format$, writ/internal/platform/, writ/internal/util/,
-            writ/internal/util/awsauth$,
             writ/internal/verify$, writ/persistence$, writ/persistence/, writ/proto/, writ/sharding$,
             writ/internal/shardmap$, writ/internal/shardwalk$,
             writ/internal/journal$,
@@ -342,7 +341,7 @@ linters:
             - "!$test"
           allow: [
             writ/actors$, writ/actors/client$, writ/actors/entity$, writ/actors/sink$, writ/actors/source$,
-            writ/connectors$, writ/internal/api/gateway$, writ/internal/api/query$, writ/internal/definitions$, writ/internal/util/fakeleader$,
+            writ/connectors$, writ/internal/api/gateway$, writ/internal/api/query$, writ/internal/definitions$,
             writ/internal/fault$, writ/internal/format$, writ/internal/platform/,
             writ/internal/util/,
             writ/persistence$, writ/proto/, writ/sharding$,

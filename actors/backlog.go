@@ -41,7 +41,8 @@ func (g *shardActor) rotateBacklog() {
 		case e.relaying.Load() == 0:
 			g.takeover.release(e)
 		default:
-			if waiting++; e.unused() && g.now.Sub(e.workedAt) >= turn {
+			waiting++
+			if e.unused() && g.now.Sub(e.workedAt) >= turn {
 				done = append(done, e)
 			}
 		}

@@ -71,7 +71,8 @@ func TestEventsShareARecord(t *testing.T) {
 	t.Parallel()
 	const rejects, panics, deletes, emits, times = -1, -2, -3, 10, 100
 	consumer := func(c *entity.Context, s *num, n int64) error {
-		switch s.Value += n; n {
+		s.Value += n
+		switch n {
 		case rejects:
 			return c.Reject(entity.NotFound, "NO", "never")
 		case panics:
@@ -236,7 +237,8 @@ func (s *sendTracer) Follow(_ string, step trace.Step, _ ...slog.Attr) trace.Spa
 }
 
 func (s sendSpan) End(err error) {
-	if s.of.open.Add(-1); err == nil {
+	s.of.open.Add(-1)
+	if err == nil {
 		s.of.good.Add(1)
 	} else {
 		s.of.bad.Add(1)

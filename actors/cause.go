@@ -83,7 +83,8 @@ func (a *activation) causedAt(from origin) int64 {
 // which differs after a restore, so occurrences count from there. Only a timer that repeats at
 // fixed times has the same due times in both clusters.
 func (a *activation) setTimerCause(timer *recordv1.Timer, fixedTimes bool, now time.Time, from origin) {
-	if timer.Cause = from.cause; timer.Cause == nil {
+	timer.Cause = from.cause
+	if timer.Cause == nil {
 		return
 	}
 	if !fixedTimes {

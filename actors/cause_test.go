@@ -39,7 +39,8 @@ func payerKind() *entity.Kind[*num] {
 			c.SetTimer("t", entity.Timer{Every: time.Millisecond, CatchUp: entity.CatchUpAll, Command: &text{Value: "tick"}})
 		case "tick":
 			c.Emit(out, &num{Value: 1})
-			if s.Value++; s.GetValue() >= 3 {
+			s.Value++
+			if s.GetValue() >= 3 {
 				c.CancelTimer("t")
 			}
 		}
@@ -70,7 +71,8 @@ func TestSameCauseSameKey(t *testing.T) {
 	if !slices.Equal(old, restored) {
 		t.Errorf("the same causes gave the keys\n%v and\n%v", old, restored)
 	}
-	if slices.Sort(old); len(slices.Compact(old)) != len(restored) {
+	slices.Sort(old)
+	if len(slices.Compact(old)) != len(restored) {
 		t.Errorf("different events share a key: %v", restored)
 	}
 }

@@ -118,7 +118,8 @@ func (s *sender) depart(node string, parcels []*parcel) {
 			bytes += parcels[n].bytes
 		}
 		call := parcels[:n]
-		if parcels = parcels[n:]; len(parcels) == 0 {
+		parcels = parcels[n:]
+		if len(parcels) == 0 {
 			s.carry(node, call...)
 		} else {
 			s.wg.Go(func() { s.carry(node, call...) })

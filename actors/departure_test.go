@@ -71,7 +71,8 @@ func TestShardsOfOneNodeShareACall(t *testing.T) {
 					}
 				}
 				c.w.must(ref("a", "1"), "1", &text{Value: destinations("b", 0, lanes)})
-				if expect("at first", func(uint32) uint64 { return 1 }); c.calls.Load() != calls {
+				expect("at first", func(uint32) uint64 { return 1 })
+				if c.calls.Load() != calls {
 					t.Errorf("%d calls, want %d", c.calls.Load(), calls)
 				}
 				c.refused.Store(0)

@@ -399,7 +399,8 @@ func TestMarksFail(t *testing.T) {
 	w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{event: func(c *entity.Context, s *num, n int64) error {
 		mu.Lock()
 		defer mu.Unlock()
-		if tries++; tries%3 == 1 {
+		tries++
+		if tries%3 == 1 {
 			return c.Reject(entity.NotFound, "NO", "not now")
 		}
 		s.Value += n

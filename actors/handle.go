@@ -233,7 +233,8 @@ func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error)
 	if size := len(state.GetData()); size > limits.State {
 		return nil, tooLarge("state", "State", size, limits.State)
 	}
-	if commit.Tombstone = d.deleted; !d.deleted {
+	commit.Tombstone = d.deleted
+	if !d.deleted {
 		commit.Mutations = []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: state, Indexed: d.indexed}}
 	}
 	d.trace = from.trace

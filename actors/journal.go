@@ -69,7 +69,8 @@ func (a *activation) checkJournaled(changes []entity.JournalChange) error {
 // committedJournals wakes the background work once the store shows it.
 func (a *activation) committedJournals() {
 	if a.maintainAfter != 0 {
-		if a.rt.cfg.Journals.Wake(); a.committed.version >= a.maintainAfter {
+		a.rt.cfg.Journals.Wake()
+		if a.committed.version >= a.maintainAfter {
 			a.maintainAfter = 0
 		}
 	}

@@ -160,7 +160,8 @@ func (r *relay) sent(j *job) {
 	case j.outdated.Load() && !mutant.Off(mutant.OutdatedAnswer):
 	case errors.Is(j.err, errRowGone):
 		// A later leader may have confirmed it.
-		if r.reload(l); l.state.confirmed < j.from {
+		r.reload(l)
+		if l.state.confirmed < j.from {
 			r.decide(l, &decisionOnRow{sequence: j.from, park: true, reason: errRowGone.Error()})
 		}
 	case j.err != nil:
@@ -194,7 +195,8 @@ func halfSkipped(store Store, source, destination entity.Ref, sequence uint64) (
 
 // a transient error says nothing about the row: it costs time, not an attempt.
 func (r *relay) trouble(l *lane, err error) {
-	if r.retries(l).failures++; l.retry.failures == 1 {
+	r.retries(l).failures++
+	if l.retry.failures == 1 {
 		r.rt.log.Debug("a delivery failed with a transient error", r.attr(), errAttr(err))
 	}
 	var asked time.Duration

@@ -127,7 +127,8 @@ func (a *activation) wakeRelay(c actor.Context) {
 // relay until that has had nothing to do for relayTicks.
 func (a *activation) startRelay(c actor.Context) {
 	r := &relay{rt: a.rt, shard: a.shard, leadership: a.leadership, entry: a.entry, ref: a.ref, name: a.name, owner: a.self, reports: !a.out.again}
-	if a.out.used = a.out.again; a.out.again {
+	a.out.used = a.out.again
+	if a.out.again {
 		a.checkRelayLater()
 	}
 	if l := a.out.first; l != nil {

@@ -153,7 +153,8 @@ func (g *shardActor) markBusy(e *entry, busy bool) {
 	if e.busy == busy {
 		return
 	}
-	if e.busy = busy; busy {
+	e.busy = busy
+	if busy {
 		e.heavy = e.bytes.Load()
 		g.busy, g.busyBytes = g.busy+1, g.busyBytes+e.heavy
 	} else {

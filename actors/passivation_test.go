@@ -105,7 +105,8 @@ func TestBacklogTakesTurns(t *testing.T) {
 		<-time.After(5 * time.Second)
 		downExcept("1")
 		for range 60 {
-			if <-time.After(time.Second); w.live() > most {
+			<-time.After(time.Second)
+			if w.live() > most {
 				t.Fatalf("%d of %d sources are in memory", w.live(), sources)
 			}
 		}

@@ -82,7 +82,8 @@ func (g *shardActor) passEnded(m *purged) {
 	if m.leadership != g.leadership {
 		return
 	}
-	if g.purger = (purger{behind: m.behind}); m.more && g.leads() {
+	g.purger = (purger{behind: m.behind})
+	if m.more && g.leads() {
 		g.purge()
 	}
 }
@@ -120,7 +121,8 @@ func (p *purgePass) plan() error {
 		p.behind, queued = laneName{source, destination}, queued+1
 		p.lanes[p.behind] = 0
 	})
-	if p.more = queued == purgePage; !p.more {
+	p.more = queued == purgePage
+	if !p.more {
 		p.behind = laneName{}
 	}
 	var due []entity.Ref
@@ -284,7 +286,8 @@ func (p *purgePass) send(ctx context.Context, requests []*nodev1.DeliverRequest)
 	}
 	shards.Wait()
 	for i, err := range results {
-		if failed = cmp.Or(failed, err); err == nil {
+		failed = cmp.Or(failed, err)
+		if err == nil {
 			done = append(done, requests[i])
 		}
 	}

@@ -29,7 +29,8 @@ func purgeKinds(options ...entity.KindOption) []entity.Definer {
 	order, ledger := entity.NewKind[*num]("order", append(options, entity.Window(purgeWindow))...), entity.NewKind[*num]("ledger")
 	report := func(c *entity.Context, s, n *num) error {
 		s.Value++
-		if c.Emit(entity.To("ledger", "all"), n); n.GetValue()%2 == 1 {
+		c.Emit(entity.To("ledger", "all"), n)
+		if n.GetValue()%2 == 1 {
 			c.Delete()
 		}
 		return nil

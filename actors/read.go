@@ -51,7 +51,8 @@ func (r *Runtime) newQuery(shard uint32, tenant string, body *writv1.ReadRequest
 		return q, nil
 	}
 	name := typeName(body.GetQuery())
-	if q.handler = def.Query(name); q.handler == nil {
+	q.handler = def.Query(name)
+	if q.handler == nil {
 		return nil, entity.Errorf(entity.Invalid, "kind %q has no query %q", def.Name(), truncate.UTF8(name, 256))
 	}
 	if size := len(body.GetQuery().GetValue()); size > r.cfg.Limits.Command {

@@ -58,7 +58,8 @@ func TestEventsAndTimersWaitForNotYet(t *testing.T) {
 		t.Helper()
 		opens, tries := time.Now().Add(20*time.Second), 0
 		add := func(c *entity.Context, s *num, n int64) error {
-			if s.Value += n; n > 1 && c.Time().Before(opens) {
+			s.Value += n
+			if n > 1 && c.Time().Before(opens) {
 				tries++
 				return c.NotYet(time.Second, "SHUT", "not open")
 			}

@@ -88,7 +88,8 @@ func (r *relay) work(message any) {
 		r.taken()
 	case *laneChange:
 		l := r.lane(m.to)
-		if l.changes = append(l.changes, m); l.writing {
+		l.changes = append(l.changes, m)
+		if l.writing {
 			r.flushNow()
 		}
 		r.step(l)

@@ -60,7 +60,8 @@ func TestChain(t *testing.T) {
 			ids[at] = id
 		}
 		first := fmt.Sprint(req.GetRows()[0].GetSource(), req.GetRows()[0].GetLaneSequence())
-		if lost[first]++; lost[first] <= 1+len(lost)%2 {
+		lost[first]++
+		if lost[first] <= 1+len(lost)%2 {
 			return nil, errors.New("the answer is lost")
 		}
 		return answer, err
@@ -298,7 +299,8 @@ func TestRefusedForAWhile(t *testing.T) {
 		kind("b", hooks{event: func(c *entity.Context, _ *num, n int64) error {
 			mu.Lock()
 			defer mu.Unlock()
-			if tries++; n == 3 && tries < 6 {
+			tries++
+			if n == 3 && tries < 6 {
 				return c.Reject(entity.NotFound, "NO", "not yet")
 			}
 			seen = append(seen, n)

@@ -346,7 +346,8 @@ func (a *activation) report(d *decision, carrier proto.Message, source entity.Re
 
 // addReplies puts planned changes into a commit that has its rows, and into its changes of timers.
 func addReplies(commit *recordv1.Commit, planned *replyChanges, changes *timerChanges) error {
-	if changes.replies = planned; planned == nil {
+	changes.replies = planned
+	if planned == nil {
 		return nil
 	}
 	var harm error

@@ -58,7 +58,8 @@ func deskKinds(options ...entity.KindOption) []entity.Definer {
 		case "delete-and-wait":
 			c.Delete()
 		}
-		if s.Value++; action == "fallback" {
+		s.Value++
+		if action == "fallback" {
 			return s, c.ReplyLater(within)
 		}
 		return nil, c.ReplyLater(within)
@@ -154,7 +155,8 @@ func TestRepliesFollowTheirEvents(t *testing.T) {
 		wantReply(t, first, value, false)
 		seen[value] = true
 		again := w.must(desk, fmt.Sprint(i), &text{Value: "clerk"})
-		if first.answer.Replayed = true; !proto.Equal(first.answer, again) {
+		first.answer.Replayed = true
+		if !proto.Equal(first.answer, again) {
 			t.Errorf("first %v, then %v", first.answer, again)
 		}
 	}
@@ -413,7 +415,8 @@ func TestForcedDeletionDatesItsReports(t *testing.T) {
 	if err := w.rt.Delete(t.Context(), 0, desk); err != nil {
 		t.Fatal(err)
 	}
-	if w.drained(desk, ref("intake", "i"), 1); accepted.Load() == 0 {
+	w.drained(desk, ref("intake", "i"), 1)
+	if accepted.Load() == 0 {
 		t.Error("the report has no time")
 	}
 }

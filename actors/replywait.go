@@ -53,7 +53,8 @@ func (a *activation) pendingReply(id keyID) (r namedReply, err error) {
 		return r, nil
 	}
 	r.name = entity.ReplyTimer(id.commandType, id.key)
-	if r.timer = a.replies.closing[r.name]; r.timer == nil {
+	r.timer = a.replies.closing[r.name]
+	if r.timer == nil {
 		r.timer, err = a.timer(r.name)
 	}
 	return r, err
@@ -161,7 +162,8 @@ func (a *activation) endWait(w *replyWait) {
 	if at < 0 {
 		return // answered already
 	}
-	if a.replies.waits[w.name] = slices.Delete(waits, at, at+1); len(waits) == 1 {
+	a.replies.waits[w.name] = slices.Delete(waits, at, at+1)
+	if len(waits) == 1 {
 		delete(a.replies.waits, w.name)
 	}
 	w.stop()

@@ -132,7 +132,8 @@ func (s *sender) queue(j *job) {
 		}
 		s.routes[key] = r
 	}
-	if j.recipient = r.recipients[j.to]; j.recipient == nil {
+	j.recipient = r.recipients[j.to]
+	if j.recipient == nil {
 		j.recipient = &recipient{}
 		r.recipients[j.to] = j.recipient
 	}
@@ -201,7 +202,8 @@ func shift[T any](queue *[]T) T {
 	q := *queue
 	first := q[0]
 	clear(q[:1])
-	if *queue = q[1:]; len(q) == 1 {
+	*queue = q[1:]
+	if len(q) == 1 {
 		*queue = q[:0] // keeps its room
 	}
 	return first
@@ -316,7 +318,8 @@ func compareRefs(a, b *entity.Ref) int {
 
 // finish frees a job's capacity and hands it back to its relay.
 func (s *sender) finish(r *route, j *job, answer *nodev1.DeliverResponse, err error) {
-	if j.err = err; err == nil {
+	j.err = err
+	if err == nil {
 		j.answer = answer
 	}
 	endSends(j.spans, j.rows, answer, err)

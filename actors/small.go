@@ -30,7 +30,8 @@ func (q *fifo[T]) push(item T) {
 		q.items, q.head = q.items[:n], 0
 	}
 	outgrown := len(q.items) == cap(q.items)
-	if q.items = append(q.items, item); outgrown {
+	q.items = append(q.items, item)
+	if outgrown {
 		clear(q.inline[:])
 	}
 }
@@ -40,8 +41,10 @@ func (q *fifo[T]) pop() T {
 	var zero T
 	item := q.items[q.head]
 	q.items[q.head] = zero
-	if q.head++; q.head == len(q.items) {
-		if q.items, q.head = q.items[:0], 0; cap(q.items) > fifoKept {
+	q.head++
+	if q.head == len(q.items) {
+		q.items, q.head = q.items[:0], 0
+		if cap(q.items) > fifoKept {
 			q.items = nil
 		}
 	}

@@ -26,7 +26,8 @@ type sinkGate struct{ holds, open atomic.Int64 }
 
 // enter counts first, so that a holder either sees the call or stops it.
 func (g *sinkGate) enter() bool {
-	if g.open.Add(1); g.holds.Load() > 0 {
+	g.open.Add(1)
+	if g.holds.Load() > 0 {
 		g.leave()
 		return false
 	}

@@ -376,7 +376,8 @@ func effective(timer *recordv1.Timer, term uint64, skew time.Duration) int64 {
 
 // timerWaits leaves a timer to be tried again, and stores the reason once, for operators.
 func (a *activation) timerWaits(c *call, fired *firedTimer, reason string) {
-	if reason = truncate.UTF8(reason, a.rt.cfg.Limits.Text); fired.timer.GetReason() == reason {
+	reason = truncate.UTF8(reason, a.rt.cfg.Limits.Text)
+	if fired.timer.GetReason() == reason {
 		c.refuse(entity.Errorf(entity.NotExecuted, "%s", reason))
 		return
 	}

@@ -524,7 +524,8 @@ func TestFarTimers(t *testing.T) {
 				case "far":
 					s.Value += once
 				case "near":
-					if s.Value++; s.GetValue()%once < near {
+					s.Value++
+					if s.GetValue()%once < near {
 						c.SetTimer("near", entity.Timer{After: time.Millisecond, Command: &text{Value: "near"}})
 					}
 				case "set":

@@ -186,7 +186,8 @@ func (t *timers) goOn(g *shardActor) {
 	for ref := range t.slow {
 		room += t.fires[ref]
 	}
-	if t.stalled = room < 0; !t.stalled {
+	t.stalled = room < 0
+	if !t.stalled {
 		t.read(g)
 		return
 	}
@@ -268,7 +269,8 @@ func (g *shardActor) timerDone(m *timerDone) {
 	if m.err == nil {
 		delete(t.uncompared, m.id)
 	}
-	if t.fires[m.id.ref]--; t.fires[m.id.ref] == 0 {
+	t.fires[m.id.ref]--
+	if t.fires[m.id.ref] == 0 {
 		met = met || t.slow[m.id.ref]
 		delete(t.fires, m.id.ref)
 		delete(t.slow, m.id.ref)

@@ -44,7 +44,8 @@ func (c Certificates) TLSConfig(secrets Secrets) (*tls.Config, error) {
 	}
 	config := &tls.Config{}
 	if ca != "" {
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM([]byte(ca)) {
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM([]byte(ca)) {
 			return nil, fmt.Errorf(`"ca": the secret %s holds no PEM certificate`, c.CA)
 		}
 	}

@@ -82,7 +82,8 @@ func (t Text) Read(secrets Secrets) (string, error) {
 // receivers quote the request.
 func Redact(text string, values ...string) string {
 	for _, value := range values {
-		if value = strings.TrimSpace(value); value == "" { // as a header is trimmed on its way
+		value = strings.TrimSpace(value)
+		if value == "" { // as a header is trimmed on its way
 			continue
 		}
 		// Base64 has "/", "+" and "=", which URLs and the JSON of PHP, .NET and Gson escape.

@@ -385,13 +385,15 @@ func TestADeletedEntityKeepsItsCounters(t *testing.T) {
 	c.Mutations = nil
 	s.key(c, "rejected")
 	s.must(rejected)
-	if got, _ = s.Entity(a); !got.Deleted {
+	got, _ = s.Entity(a)
+	if !got.Deleted {
 		t.Error("a rejection undeleted the entity")
 	}
 	for i := range 10 {
 		s.must(s.command(a, fmt.Sprint("again", i), x))
 	}
-	if got, _ = s.Entity(a); got.Deleted || got.Version != 22 || got.SourceSequence != 20 {
+	got, _ = s.Entity(a)
+	if got.Deleted || got.Version != 22 || got.SourceSequence != 20 {
 		t.Errorf("after coming back: %v", got)
 	}
 	rows, err := s.Rows(a, x, 1, 0, 0)

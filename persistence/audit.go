@@ -168,7 +168,8 @@ func (a *auditor) keys() error {
 			keys += stored.keys
 			a.hashes[idemBucket] += stored.hash
 		}
-		if hash = a.hashes[idemBucket] - hash; keys != head.Keys || hash != head.Hash {
+		hash = a.hashes[idemBucket] - hash
+		if keys != head.Keys || hash != head.Hash {
 			a.find("generation %d holds %d keys with hash %016x, its head says %d, %016x", n, keys, hash, head.Keys, head.Hash)
 		}
 		a.KeysLive += keys

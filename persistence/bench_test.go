@@ -87,9 +87,11 @@ func BenchmarkGrowthKeys(b *testing.B) {
 				if known, err := s.Key(on, "test.Do", []byte(key)); known != nil || err != nil {
 					b.Fatal(known, err)
 				}
-				if records = append(records, s.command(on, key)); len(records) == 50 {
+				records = append(records, s.command(on, key))
+				if len(records) == 50 {
 					s.must(records...)
-					if records = records[:0]; s.index%400 == 0 {
+					records = records[:0]
+					if s.index%400 == 0 {
 						flush(b, s.Store)
 					}
 				}

@@ -106,10 +106,12 @@ type blockReader struct {
 
 // open verifies a block. Until the first step, key is the block's low.
 func (r *blockReader) open(seed uint32, bound, stored []byte) error {
-	if r.rest, r.err = unseal(seed, bound, stored); r.err != nil {
+	r.rest, r.err = unseal(seed, bound, stored)
+	if r.err != nil {
 		return r.err
 	}
-	if r.key = append(r.key[:0], bound...); !r.next() {
+	r.key = append(r.key[:0], bound...)
+	if !r.next() {
 		r.err = errBadBlock
 	}
 	return r.err

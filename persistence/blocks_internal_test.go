@@ -67,7 +67,8 @@ func randomChanges(random *rand.Rand, model map[string][]byte, shrinking, all bo
 		changes.Set(randomKey(random), it)
 	}
 	changes.Scan(func(key string, it *item) bool {
-		if model[key] = it.value; it.value == nil {
+		model[key] = it.value
+		if it.value == nil {
 			delete(model, key)
 		}
 		return true

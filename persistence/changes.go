@@ -91,7 +91,8 @@ func (st *Step) allChanged(v *view, kind string, at *ChangePlace, changed Visito
 	if err := st.byID(v, kind, Selection{Deleted: true}, at.ID, changed); err != nil {
 		return err
 	}
-	if at.ID = st.Last.ID; !st.More {
+	at.ID = st.Last.ID
+	if !st.More {
 		at.Next, at.ID, at.Then = at.Then, "", 0
 		st.More = at.Next <= at.Seen
 	}
@@ -104,7 +105,8 @@ func (st *Step) recentlyChanged(v *view, r *recent, kind []byte, at *ChangePlace
 		if !bytes.HasPrefix(raw, kind) {
 			continue
 		}
-		if st.More = !wantsMore || st.Looked == stepLength; st.More {
+		st.More = !wantsMore || st.Looked == stepLength
+		if st.More {
 			at.Next = number
 			return nil
 		}

@@ -87,7 +87,8 @@ func readFile(f io.ReaderAt, length int64, quick bool) (*content, error) {
 		}
 		return r.pair(path, key, value)
 	})
-	if r.verified = err == nil; r.verified || errors.Is(err, errEnough) {
+	r.verified = err == nil
+	if r.verified || errors.Is(err, errEnough) {
 		err = r.finish()
 	}
 	if err == nil {

@@ -129,7 +129,8 @@ func (s *Store) beginCompaction(c *compaction) error {
 			return err
 		}
 	}
-	if s.flushNow(); c.last == nil && !c.ended {
+	s.flushNow()
+	if c.last == nil && !c.ended {
 		s.endCompaction(ErrFailed)
 	}
 	if s.file.packed {
@@ -195,7 +196,8 @@ func (s *Store) mirror(flushed *batch) {
 }
 
 func (l *level) add(b bucket, key string, it *item) {
-	if l.set(b, key, it); b == idemBucket {
+	l.set(b, key, it)
+	if b == idemBucket {
 		l.addGeneration(number(key))
 	}
 }

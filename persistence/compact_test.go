@@ -34,7 +34,8 @@ func (s *shard) churn(random *rand.Rand) {
 			timer.Delete, timer.Value = false, payload("timer")
 		}
 		c.Mutations = append(c.Mutations, timer)
-		if records = append(records, r); random.IntN(2) == 0 {
+		records = append(records, r)
+		if random.IntN(2) == 0 {
 			records = append(records, s.confirm(from, to, c.Rows[0].LaneSequence))
 		}
 	}
@@ -56,7 +57,8 @@ func TestCompactionBesideFlushes(t *testing.T) {
 			step := func() error {
 				s.churn(ours)
 				other.churn(theirs)
-				if steps++; steps%3 != 0 {
+				steps++
+				if steps%3 != 0 {
 					flush(t, s.Store)
 				}
 				return nil
@@ -69,7 +71,8 @@ func TestCompactionBesideFlushes(t *testing.T) {
 					t.Fatalf("an older version must be able to read the file: %v", err)
 				}
 				s.format, other.format = format.Blocks, format.Blocks
-				if _ = step(); !s.NeedsPacking() {
+				_ = step()
+				if !s.NeedsPacking() {
 					t.Error("the file need not be packed")
 				}
 			}
@@ -99,7 +102,8 @@ func TestCompactionEndsThoughKeysArriveFaster(t *testing.T) {
 	s.format = format.Blocks
 	flushes := 0
 	arrive := func() error {
-		if flushes++; flushes > 50 {
+		flushes++
+		if flushes > 50 {
 			return errors.New("the copy does not end")
 		}
 		for range 2 { // each flush ends a block, and a step this small copies one
@@ -130,7 +134,8 @@ func TestCompactionReturnsSpaceAndErases(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		for i := range 200 {
 			r, c := s.commit(ref(fmt.Sprint(i)))
-			if c.Mutations[0].Value.Data = secret; deleted {
+			c.Mutations[0].Value.Data = secret
+			if deleted {
 				c.Mutations, c.Tombstone = nil, true
 			}
 			s.must(r)
@@ -187,7 +192,8 @@ func TestMapGrowsBesideAScrub(t *testing.T) {
 	s.submitKeys(20_000, 1, 5000)
 	pauses := 0
 	if err := s.Scrub(t.Context(), func() error {
-		if pauses++; pauses == 1 {
+		pauses++
+		if pauses == 1 {
 			flush(t, s.Store)
 		}
 		return nil

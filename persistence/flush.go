@@ -177,7 +177,8 @@ func (s *Store) publish(file *shardFile, b *batch) {
 
 // useFile takes a file with the same content as the one before. The caller holds mu.
 func (s *Store) useFile(file *shardFile) {
-	if s.file = file; file.packed {
+	s.file = file
+	if file.packed {
 		for _, g := range s.generations {
 			g.seen = filter{}
 		}

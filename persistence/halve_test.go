@@ -120,7 +120,8 @@ func TestHalvingLaw(t *testing.T) {
 			goOn := func() error {
 				next := min(at+dice.IntN(8), sealAt)
 				l.play(t, parent, at, next)
-				if at = next; dice.IntN(2) == 0 {
+				at = next
+				if dice.IntN(2) == 0 {
 					return halving.Sync()
 				}
 				return nil
@@ -288,7 +289,8 @@ func TestSealRefused(t *testing.T) {
 	} {
 		r := sealIn(1, childrenOf(t))
 		c.spoil(r.GetSeal())
-		if s.format = c.format; persistence.Refused(s.try(r)[0]) != "record" || s.Seal() != nil {
+		s.format = c.format
+		if persistence.Refused(s.try(r)[0]) != "record" || s.Seal() != nil {
 			t.Fatalf("%s: not refused", c.name)
 		}
 	}
@@ -380,7 +382,8 @@ func TestPurgesAcrossASplit(t *testing.T) {
 			t.Errorf("child %d: fence %v (%v), floor %d (%v)", i, fence, err, floor, err2)
 		}
 		a := audit(t, child)
-		if purged += a.Purged; a.Entities != 0 || a.KeysLive != 1 || a.Effects != 1 || a.KeysExpired != 0 {
+		purged += a.Purged
+		if a.Entities != 0 || a.KeysLive != 1 || a.Effects != 1 || a.KeysExpired != 0 {
 			t.Errorf("child %d: %+v", i, a)
 		}
 	}
@@ -424,7 +427,8 @@ func TestChangesAcrossASplit(t *testing.T) {
 				told = append(told, e.ID)
 				return true
 			})
-			if more = step.More; err != nil {
+			more = step.More
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -45,7 +45,8 @@ func (c *IndexStats) add(v entityValue, n int64) {
 		if *to == nil {
 			*to = map[Index]int64{}
 		}
-		if (*to)[v.Index] += n; (*to)[v.Index] == 0 {
+		(*to)[v.Index] += n
+		if (*to)[v.Index] == 0 {
 			delete(*to, v.Index)
 		}
 	}

@@ -38,7 +38,8 @@ func TestMemtableAgreesWithAMap(t *testing.T) {
 			if m.get(key) != want[key] || m.set(key, it) != want[key] {
 				t.Fatalf("bucket %v, step %d: key %q does not have its latest item", b, step, key)
 			}
-			if want[key] = it; it == nil {
+			want[key] = it
+			if it == nil {
 				delete(want, key)
 			}
 			switch random.IntN(400) {

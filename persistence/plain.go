@@ -69,7 +69,8 @@ func (v *view) plainValue(b bucket, key []byte) []byte {
 	if b != idemBucket {
 		return in.Get(key)
 	}
-	if in = in.Bucket(key[:numberSize]); in == nil {
+	in = in.Bucket(key[:numberSize])
+	if in == nil {
 		return nil
 	}
 	return in.Get(key[numberSize:])

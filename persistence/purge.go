@@ -305,7 +305,8 @@ func (s *Store) DueEntities(logTime int64, limit int) (refs []entity.Ref, err er
 // QueuedLanes yields lanes that are closing or should be closed, after a position.
 func (s *Store) QueuedLanes(source, destination entity.Ref, limit int, yield func(source, destination entity.Ref)) error {
 	return s.inSteps(purgeBucket, purgeLane, purgeLane+laneKey(source, destination)+"\x00", func(_ *view, c *cursor) (string, error) {
-		if limit--; limit < 0 {
+		limit--
+		if limit < 0 {
 			return "", nil
 		}
 		source, destination, _, err := cutLane(c.key[len(purgeLane):])
@@ -342,7 +343,8 @@ func (a *auditor) purges() error {
 	t := a.purged()
 	a.Purged, a.Effects, a.versions = t.Entities, a.Effects+t.Decided, a.versions+t.Versions
 	a.Numbered, a.Confirmed, a.Skipped = a.Numbered+t.Numbered, a.Confirmed+t.Numbered, a.Skipped+t.Skipped
-	if a.Applied += t.Applied; t.Applied > 0 {
+	a.Applied += t.Applied
+	if t.Applied > 0 {
 		a.epochs = max(a.epochs, a.meta.Epoch) // that of a removed mark is not known
 	}
 	return err

@@ -31,7 +31,8 @@ func (s *Store) access(access func(*view) error) error {
 func (s *Store) value(b bucket, key string, to proto.Message) (ok bool, err error) {
 	err = s.read(func(v *view) error {
 		f := v.get(b, key)
-		if ok = f.exists(); !ok {
+		ok = f.exists()
+		if !ok {
 			return nil
 		}
 		return proto.Unmarshal(f.value, to)

@@ -108,7 +108,8 @@ func (r *recent) leave(key string, w *changeWait) bool {
 	if r.waits[key] != w {
 		return false
 	}
-	if w.waiters--; w.waiters == 0 {
+	w.waiters--
+	if w.waiters == 0 {
 		delete(r.waits, key)
 	}
 	return true

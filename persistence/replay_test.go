@@ -180,7 +180,8 @@ func (g *generator) someMutation() *recordv1.Mutation {
 	if g.IntN(2) == 0 {
 		m.Bucket = recordv1.Bucket_STATE
 	}
-	if m.Delete = g.IntN(3) == 0; !m.Delete {
+	m.Delete = g.IntN(3) == 0
+	if !m.Delete {
 		m.Value = payload(fmt.Sprint("value", g.IntN(100)))
 	}
 	return m

@@ -58,7 +58,8 @@ func newRibbon(s segment, probeOf func(hash uint64) probe) ribbon {
 		p := probeOf(s.at(i).hash)
 		first, rows := p.firstRow(f), p.rows
 		for rows != 0 && equations[first] != 0 {
-			if rows ^= equations[first]; rows != 0 {
+			rows ^= equations[first]
+			if rows != 0 {
 				skip := bits.TrailingZeros64(rows)
 				first, rows = first+uint64(skip), rows>>skip
 			}

@@ -46,7 +46,8 @@ func TestRibbonPassesFewOtherHashes(t *testing.T) {
 			first, second := newRibbon(s, probeOf), newRibbon(s, secondProbeOf)
 			for range tries {
 				if hash := random.Uint64(); first.mayHold(probeOf(hash)) {
-					if passed++; second.mayHold(secondProbeOf(hash)) {
+					passed++
+					if second.mayHold(secondProbeOf(hash)) {
 						both++
 					}
 				}

@@ -34,7 +34,8 @@ func (p mergePolicy) from(runs []*run, entries int) int {
 		if entries+r.entries > maxRun {
 			break
 		}
-		if count++; count >= p.runs && float64(r.entries) <= p.multiple*float64(entries) {
+		count++
+		if count >= p.runs && float64(r.entries) <= p.multiple*float64(entries) {
 			from = i
 		}
 		entries += r.entries
@@ -109,7 +110,8 @@ type runWriter struct {
 }
 
 func (w *runWriter) add(e runEntry) error {
-	if w.segment = w.segment.with(e); w.segment.len() < segmentEntries {
+	w.segment = w.segment.with(e)
+	if w.segment.len() < segmentEntries {
 		return nil
 	}
 	return w.endSegment()

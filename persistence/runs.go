@@ -156,7 +156,8 @@ func (v *view) filter(x *keyIndex, r *run, n int) ribbon {
 	stored, cache := v.parts(x).get(filterPart, r.id, uint32(n)), v.file.filters
 	if size := int64(len(cachedFilter{})); cache.bytes.Load()+size <= cache.limit() {
 		cached := new(cachedFilter)
-		if copy(cached[:], stored); r.filters[n].CompareAndSwap(nil, cached) {
+		copy(cached[:], stored)
+		if r.filters[n].CompareAndSwap(nil, cached) {
 			r.cached.Add(size)
 			cache.bytes.Add(size)
 		}

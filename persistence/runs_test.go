@@ -69,7 +69,8 @@ func TestKeysInRuns(t *testing.T) {
 			}, func() bool { return false }); err != nil {
 				t.Fatal(err)
 			}
-			if slices.Sort(versions); len(slices.Compact(versions)) != (keys+entities-1)/entities {
+			slices.Sort(versions)
+			if len(slices.Compact(versions)) != (keys+entities-1)/entities {
 				t.Errorf("the entity has keys of the versions %v", versions)
 			}
 
@@ -135,7 +136,8 @@ func TestBytesPerKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	size := info.Size() / (flushes * perFlush)
-	if t.Logf("%d bytes per key", size); size > 200 {
+	t.Logf("%d bytes per key", size)
+	if size > 200 {
 		t.Error("that is more than 200")
 	}
 }

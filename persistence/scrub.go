@@ -96,15 +96,18 @@ func (c *scan) pin(pause Pause) (*pinnedFile, error) {
 
 // Write takes the meta pages from the beginning of a transaction's copy, and ends the copy.
 func (f *pinnedFile) Write(b []byte) (int, error) {
-	if f.metas = append(f.metas, b...); len(f.metas) == cap(f.metas) {
+	f.metas = append(f.metas, b...)
+	if len(f.metas) == cap(f.metas) {
 		return len(b), errEnough
 	}
 	return len(b), nil
 }
 
 func (f *pinnedFile) ReadAt(b []byte, at int64) (int, error) {
-	if f.read += len(b); f.read >= pauseBytes {
-		if f.read, f.stopped = 0, f.scan.ended(); f.stopped == nil && f.pause != nil {
+	f.read += len(b)
+	if f.read >= pauseBytes {
+		f.read, f.stopped = 0, f.scan.ended()
+		if f.stopped == nil && f.pause != nil {
 			f.stopped = f.pause()
 		}
 	}

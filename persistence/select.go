@@ -89,7 +89,8 @@ func (s *Store) Select(sel Selection, behind Place, visit Visitor) (step Step, e
 			step.Unindexed, step.Failed = n.Live-n.Indexed[sel.Index], n.Failed[sel.Index]
 			return step.byIndex(v, kind, sel, behind, visit)
 		case visit == nil && sel.Prefix == "" && behind == Place{}:
-			if step.Count = int(n.Live); sel.Deleted {
+			step.Count = int(n.Live)
+			if sel.Deleted {
 				step.Count += int(n.Deleted)
 			}
 			return nil
@@ -145,10 +146,12 @@ func (st *Step) byIndex(v *view, kind string, sel Selection, behind Place, visit
 	wantsMore := true
 	for ok := c.seek(from); ok; ok = c.next() {
 		value, rest, _ := strings.Cut(c.key[len(index):], valueEnd)
-		if value = strings.ReplaceAll(value, valueZero, "\x00"); sel.To != "" && value >= sel.To {
+		value = strings.ReplaceAll(value, valueZero, "\x00")
+		if sel.To != "" && value >= sel.To {
 			break
 		}
-		if st.More = !wantsMore || st.Looked == stepLength; st.More {
+		st.More = !wantsMore || st.Looked == stepLength
+		if st.More {
 			break
 		}
 		id, _, err := cutPart(rest)
@@ -156,10 +159,12 @@ func (st *Step) byIndex(v *view, kind string, sel Selection, behind Place, visit
 			return err
 		}
 		st.Last = Place{value, id}
-		if st.Looked++; !strings.HasPrefix(id, sel.Prefix) {
+		st.Looked++
+		if !strings.HasPrefix(id, sel.Prefix) {
 			continue
 		}
-		if st.Count++; visit != nil {
+		st.Count++
+		if visit != nil {
 			e, ok, err := selected(st.Last, v.get(stateBucket, kind+rest).value)
 			if !ok {
 				return cmp.Or(err, errors.New("an index refers to an entity that does not exist"))

@@ -163,7 +163,8 @@ func TestOlderDataIsIndexedAndTold(t *testing.T) {
 	} {
 		got := ""
 		_, err := s.Changes(ref(""), &at, func(e persistence.Selected) bool { got += fmt.Sprint(e.ID, e.Version); return true })
-		if got += fmt.Sprint(err); got != want {
+		got += fmt.Sprint(err)
+		if got != want {
 			t.Errorf("up to %+v: %s, want %s", at, got, want)
 		}
 	}

@@ -115,12 +115,14 @@ func (s *Store) marks(prefix string, at LaneName, limit int) (list []MarkState, 
 func (s *Store) walk(b bucket, prefix string, first, second entity.Ref, limit int, visit func(v *view, first, second entity.Ref, value []byte) error) error {
 	from := ""
 	if second != (entity.Ref{}) {
-		if from = after(laneKey(first, second)); from == "" {
+		from = after(laneKey(first, second))
+		if from == "" {
 			return nil // there is no key behind it
 		}
 	}
 	return s.inSteps(b, prefix, from, func(v *view, c *cursor) (next string, err error) {
-		if limit--; limit < 0 {
+		limit--
+		if limit < 0 {
 			return "", nil
 		}
 		first, second, _, err := cutLane(c.key)

@@ -205,7 +205,8 @@ func TestLiveBytesDoNotDependOnFreePages(t *testing.T) {
 		s := newShard(t, create(t, config(t)))
 		for _, deleted := range []bool{false, true} {
 			r, c := s.commit(ref("a"))
-			if c.Mutations[0].Value.Data = make([]byte, stateBytes); deleted {
+			c.Mutations[0].Value.Data = make([]byte, stateBytes)
+			if deleted {
 				c.Mutations, c.Tombstone = nil, true
 			}
 			s.must(r)

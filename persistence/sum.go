@@ -39,7 +39,8 @@ func readSummed(key string, value []byte, entry proto.Message) error {
 		return errors.New("does not begin with a checksum")
 	}
 	sum := binary.LittleEndian.Uint64(value[len(sumTag):])
-	if value = value[sumSize:]; entrySum(key, value) != sum {
+	value = value[sumSize:]
+	if entrySum(key, value) != sum {
 		return errors.New("does not match its checksum")
 	}
 	if err := proto.Unmarshal(value, entry); err != nil {

@@ -22,7 +22,8 @@ func (s *Store) FirstEntry(ref entity.Ref, from, to string) (e *entity.Entry, er
 func (v *view) firstEntry(ref entity.Ref, from, to string) (*entity.Entry, error) {
 	prefix := string(appendRef(make([]byte, 0, keyCapacity), ref))
 	c := v.cursor(tablesBucket, prefix)
-	if c.end = prefix + to; !c.seek(prefix + from) {
+	c.end = prefix + to
+	if !c.seek(prefix + from) {
 		return nil, nil
 	}
 	p := &recordv1.Payload{}
@@ -35,7 +36,8 @@ func (v *view) firstEntry(ref entity.Ref, from, to string) (*entity.Entry, error
 // CountEntries counts the entries of an entity's tables, up to most.
 func (s *Store) CountEntries(ref entity.Ref, maximum int) (n int, err error) {
 	err = s.inSteps(tablesBucket, string(appendRef(nil, ref)), "", func(_ *view, c *cursor) (string, error) {
-		if n++; n >= maximum {
+		n++
+		if n >= maximum {
 			return "", nil
 		}
 		return c.key + "\x00", nil

@@ -61,7 +61,8 @@ func nextOf(payload []byte) int64 {
 			}
 			return int64(v)
 		}
-		if n = protowire.ConsumeFieldValue(number, wire, data); n < 0 {
+		n = protowire.ConsumeFieldValue(number, wire, data)
+		if n < 0 {
 			return 0
 		}
 		data = data[n:]
@@ -82,7 +83,8 @@ func bytesField(b []byte, want protowire.Number) []byte {
 			v, _ := protowire.ConsumeBytes(b)
 			return v
 		}
-		if n = protowire.ConsumeFieldValue(number, wire, b); n < 0 {
+		n = protowire.ConsumeFieldValue(number, wire, b)
+		if n < 0 {
 			return nil
 		}
 		b = b[n:]
@@ -186,7 +188,8 @@ func (s *Store) DueTimers(behind string, until int64, limit int, yield func(posi
 				next = at
 				return nil
 			}
-			if n++; n > limit {
+			n++
+			if n > limit {
 				return nil
 			}
 			key := c.key[1+numberSize:]

@@ -162,7 +162,8 @@ func Steps(v View, limit int, nextGeneration func() uint64) (changes []Change) {
 			}
 			change.Placement.Replicas = replicas
 			p.set(s, change.Placement)
-			if changes = append(changes, change); len(changes) == limit {
+			changes = append(changes, change)
+			if len(changes) == limit {
 				return changes
 			}
 		}
@@ -231,7 +232,8 @@ func newPlanner(v View) *planner {
 			zones[n.Zone] = len(zones)
 		}
 		h := &host{Node: n, zone: zones[n.Zone], listed: true, usable: !n.Draining && !n.Dead}
-		if p.hosts[n.Name] = h; h.usable {
+		p.hosts[n.Name] = h
+		if h.usable {
 			p.usable = append(p.usable, h)
 			if !slices.Contains(p.zones, h.zone) {
 				p.zones = append(p.zones, h.zone)
@@ -285,7 +287,8 @@ func (p *planner) resolve(s *shard) {
 		}
 		m := member{Replica: r, host: h, registered: h.listed && h.Incarnation == r.Incarnation}
 		m.healthy = m.registered && !h.Dead && !p.Broken[r.Generation]
-		if s.members[i] = m; r.Node == s.Preferred && m.mayLead() {
+		s.members[i] = m
+		if r.Node == s.Preferred && m.mayLead() {
 			s.preferred = h
 		}
 	}

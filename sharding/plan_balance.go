@@ -104,7 +104,8 @@ func (p *planner) movable(from, to *host) (best *shard, replica member, possible
 		if i < 0 {
 			continue
 		}
-		if possible = true; p.mayMove(s) && (best == nil || cmp.Or(
+		possible = true
+		if p.mayMove(s) && (best == nil || cmp.Or(
 			cmp.Compare(rest(s), rest(best)),
 			compareBool(s.Preferred == from.Name, best.Preferred == from.Name),
 			cmp.Compare(score(best.Shard, to.Name), score(s.Shard, to.Name)),

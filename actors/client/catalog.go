@@ -129,7 +129,8 @@ func List[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S], 
 					return
 				}
 			}
-			if o.PageToken = page.Next; page.Next == "" {
+			o.PageToken = page.Next
+			if page.Next == "" {
 				return
 			}
 		}

@@ -23,7 +23,8 @@ func ExampleWatch() {
 			log.Fatal(err, "; go on at ", cursor)
 		}
 		for _, e := range batch.Entities {
-			if balances[e.ID] = e.State.GetAmountMinor(); e.Deleted {
+			balances[e.ID] = e.State.GetAmountMinor()
+			if e.Deleted {
 				delete(balances, e.ID)
 			}
 		}

@@ -91,7 +91,8 @@ func ReadJournal[S, E proto.Message](ctx context.Context, c *Client, journal ent
 					return
 				}
 			}
-			if o.Cursor, o.From = page.Cursor, 0; !page.More() {
+			o.Cursor, o.From = page.Cursor, 0
+			if !page.More() {
 				return
 			}
 		}

@@ -145,7 +145,8 @@ func Await[S proto.Message](ctx context.Context, c *Client, kind entity.Name[S],
 			if e.Deleted {
 				return state, fmt.Errorf("await %s/%q: %w", kind, id, ErrDeleted)
 			}
-			if state = e.State; met(state) {
+			state = e.State
+			if met(state) {
 				return state, nil
 			}
 		}

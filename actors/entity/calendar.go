@@ -65,7 +65,8 @@ func (c *Calendar) After(t time.Time) time.Time {
 				wall = wall.AddDate(4, 0, 0)
 				continue
 			}
-			if wall = next; c.instant(wall).After(t) {
+			wall = next
+			if c.instant(wall).After(t) {
 				return c.instant(wall)
 			}
 		}

@@ -31,7 +31,8 @@ func TestCalendar(t *testing.T) {
 		}
 		for _, text := range times[1:] {
 			want, _ := time.Parse(time.RFC3339, text)
-			if at = calendar.After(at); !at.Equal(want) {
+			at = calendar.After(at)
+			if !at.Equal(want) {
 				t.Errorf("%+v: %v, want %v", tt.timer, at, want)
 			}
 		}

@@ -73,7 +73,8 @@ func (i index) of(state proto.Message) (value string, err error) {
 	if state == nil {
 		return "", fmt.Errorf("index %q has no state to read", i.name)
 	}
-	if value = i.value(state); !utf8.ValidString(value) {
+	value = i.value(state)
+	if !utf8.ValidString(value) {
 		return "", fmt.Errorf("the value for index %q is not UTF-8", i.name)
 	}
 	return IndexValue(value), nil

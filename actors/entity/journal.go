@@ -69,7 +69,8 @@ type JournalOption func(*KeptJournal) error
 // of the age at a time.
 func RetainFor(age time.Duration) JournalOption {
 	return func(j *KeptJournal) error {
-		if j.MaxAge = age; age < time.Second || age > maxRetention {
+		j.MaxAge = age
+		if age < time.Second || age > maxRetention {
 			return fmt.Errorf("RetainFor is %v: it must be between 1s and 100 years", age)
 		}
 		return nil

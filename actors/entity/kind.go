@@ -245,7 +245,8 @@ func (d *Definition) add(what string, to map[protoreflect.FullName]*Handler, h *
 	if missing {
 		d.wrong("the handler of %s %s is nil", what, name)
 	}
-	if h.Reply = messageType(reply); reply != nil && !linked(h.Reply) {
+	h.Reply = messageType(reply)
+	if reply != nil && !linked(h.Reply) {
 		d.wrong("the reply to %s %s must be a generated message that is linked into the program", what, name)
 	}
 	if _, twice := to[name]; twice {

@@ -14,7 +14,8 @@ func PurgeDeleted() KindOption { return func(def *Definition) { def.purgesDelete
 // [PurgeDeleted] to leave nothing behind.
 func ExpireIdle(after time.Duration) KindOption {
 	return func(def *Definition) {
-		if def.idleExpiry = after; after < time.Second {
+		def.idleExpiry = after
+		if after < time.Second {
 			def.wrong("ExpireIdle is %v: it must be at least 1s", after)
 		}
 	}

@@ -73,7 +73,8 @@ func (d *Definition) DecodeState(message string, data []byte) (state proto.Messa
 		}
 	}()
 	for ; h != nil; h = d.upgrades[proto.MessageName(state)] {
-		if state, _ = h.call(nil, state, nil); !state.ProtoReflect().IsValid() {
+		state, _ = h.call(nil, state, nil)
+		if !state.ProtoReflect().IsValid() {
 			return nil, fmt.Errorf("the upgrade of %s returned nil", h.name())
 		}
 	}

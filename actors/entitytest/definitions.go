@@ -89,7 +89,8 @@ func (o *outside) publish(registry *entity.Registry) {
 		o.declined.Store(name, all.HTTP.Declined)
 		all.Receiver = name
 		kept, _ := json.Marshal(all.simulated) // it was decoded from JSON
-		if state.Sinks[name] = o.state.Load().GetSinks()[name]; state.GetSinks()[name].GetJson() != string(kept) {
+		state.Sinks[name] = o.state.Load().GetSinks()[name]
+		if state.GetSinks()[name].GetJson() != string(kept) {
 			state.Sinks[name] = &nodev1.Definition{Json: string(kept), Revision: state.GetSinks()[name].GetRevision() + 1}
 		}
 	}

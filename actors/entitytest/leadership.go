@@ -40,7 +40,8 @@ func (l *leadership) end(round []*proposal) {
 	l.Cancel()
 	for {
 		synctest.Wait()
-		if round = append(round, l.take()...); len(round) == 0 {
+		round = append(round, l.take()...)
+		if len(round) == 0 {
 			return
 		}
 		for _, p := range round {
@@ -114,7 +115,8 @@ func (w *World) crashes(round []*proposal, where string) bool {
 
 // apply gives a record a log entry of its own.
 func (w *World) apply(l *leadership, rec *recordv1.Record) error {
-	if rec.Epoch = epoch; rec.GetTermStart() == nil {
+	rec.Epoch = epoch
+	if rec.GetTermStart() == nil {
 		rec.Term = l.Term()
 	}
 	entry, err := proto.Marshal(&recordv1.Entry{Format: format.Max, LogTime: l.LogTime(), Records: []*recordv1.Record{rec}})

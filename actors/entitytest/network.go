@@ -158,7 +158,8 @@ func (n *network) carry(ctx context.Context, req *nodev1.DeliverRequest) (*nodev
 	answer, err := n.deliver(ctx, &nodev1.DeliverRequest{Rows: rows[:len(rows)-int(lot%uint64(len(rows)))], Stamp: req.GetStamp()})
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if delete(n.putOff, lane); entity.ReasonOf(err) == entity.NotYet {
+	delete(n.putOff, lane)
+	if entity.ReasonOf(err) == entity.NotYet {
 		n.putOff[lane] = notYet{n.world.changes(), err}
 	}
 	return answer, err

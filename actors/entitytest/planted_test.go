@@ -75,7 +75,8 @@ func TestFindsASideEffectOfAHandler(t *testing.T) {
 	mails := 0
 	found(t, "2 mails", doing(func(*entity.Context) { mails++ }), func(t *testing.T, w *entitytest.World) {
 		mails = 0
-		if entitytest.Call(t, w.Client(), act, "a", &text{}); mails != 1 {
+		entitytest.Call(t, w.Client(), act, "a", &text{})
+		if mails != 1 {
 			t.Errorf("%d mails", mails)
 		}
 	})
@@ -136,7 +137,8 @@ func TestWhatANodeRefusesFailsTheTest(t *testing.T) {
 		"planted_test.go":             doing(func(*entity.Context) { panic("with its stack") }),
 		"registered twice":            func() []entity.Definer { return append(account.Kinds(), account.Account()) },
 		"a timer is parked": script(func(c *entity.Context, _ *num, _ string) error {
-			if c.SetTimer("now", entity.Timer{Command: &text{}}); c.Due().IsZero() {
+			c.SetTimer("now", entity.Timer{Command: &text{}})
+			if c.Due().IsZero() {
 				return nil
 			}
 			return os.ErrNotExist

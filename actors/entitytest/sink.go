@@ -70,7 +70,8 @@ func (r *Receiver) receive(e *connectors.Event) connectors.Result {
 			a = own
 		}
 	}
-	if result.Outcome = connectors.Taken; !a.GetTaken() {
+	result.Outcome = connectors.Taken
+	if !a.GetTaken() {
 		result = connectors.Refused.Because("the receiver has refused with status %d", a.GetStatus())
 	}
 	result.Answer = &connectors.Answer{Status: int(a.GetStatus()), Headers: a.GetHeaders(), Body: a.GetBody()}

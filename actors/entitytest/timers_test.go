@@ -68,7 +68,8 @@ func TestMonthlyTimerOutlivesARejection(t *testing.T) {
 		entitytest.Run(t, renewing(func(c *entity.Context) {
 			c.SetTimer("renew", entity.Timer{Months: 1, CatchUp: entity.CatchUpAll, Command: &testingv1.Renew{}})
 		}, func(c *entity.Context, s *num) error {
-			if due = append(due, c.Due().Format("Jan 2")); c.Due().Month() == time.March {
+			due = append(due, c.Due().Format("Jan 2"))
+			if c.Due().Month() == time.March {
 				return c.Reject(entity.FailedPrecondition, "NO_CARD", "no card")
 			}
 			return increment(c, s)

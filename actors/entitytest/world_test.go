@@ -43,7 +43,8 @@ func (do script) kinds() []entity.Definer {
 		return s, nil
 	})
 	added.On(k, func(c *entity.Context, s, n *num) error {
-		if s.Value += n.GetValue(); s.GetValue() < 0 {
+		s.Value += n.GetValue()
+		if s.GetValue() < 0 {
 			return c.NotYet(5*time.Minute, "TOO_FEW", "%d", s.GetValue())
 		}
 		return nil

@@ -137,7 +137,8 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 		default:
 			call.State = sinkv1.Call_REFUSED
 			d.keep(call)
-			if step.Refusal = refusal(nodev1.Refusal_REJECTED, "%s", r.Reason); r.Park {
+			step.Refusal = refusal(nodev1.Refusal_REJECTED, "%s", r.Reason)
+			if r.Park {
 				step.Refusal.Kind = nodev1.Refusal_UNDELIVERABLE
 			}
 			return step
@@ -157,7 +158,8 @@ func knowsKey(reply *connectors.Answer) bool {
 func (k *sink) postpone(d draft, call *sinkv1.Call, r connectors.Result) error {
 	wait := max(backoff(call.GetAttempts(), k.promise), min(r.RetryAfter, retryAfterMax))
 	if r.Outcome == connectors.Unknown && k.promise.MaxRepeats > 0 {
-		if call.UnknownAttempts++; !k.repeatsExhausted(call) {
+		call.UnknownAttempts++
+		if !k.repeatsExhausted(call) {
 			wait = max(wait, min(k.promise.RepeatAfter, retryAfterMax))
 		}
 	}

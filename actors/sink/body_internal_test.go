@@ -16,11 +16,13 @@ func TestBodiesAreBounded(t *testing.T) {
 	first, second := &sinkv1.Call{SourceId: "a"}, &sinkv1.Call{SourceId: "b"}
 	d.keepBody(first, e)
 	d.keep(first)
-	if d.keepBody(second, e); first.GetBody() == nil || second.GetBody() != nil {
+	d.keepBody(second, e)
+	if first.GetBody() == nil || second.GetBody() != nil {
 		t.Errorf("kept %d and %d bytes", len(first.GetBody()), len(second.GetBody()))
 	}
 	d.end(first, sinkv1.Call_TAKEN)
-	if d.keepBody(second, e); first.GetBody() != nil || second.GetBody() == nil {
+	d.keepBody(second, e)
+	if first.GetBody() != nil || second.GetBody() == nil {
 		t.Errorf("after the first call has ended: %d and %d bytes", len(first.GetBody()), len(second.GetBody()))
 	}
 }

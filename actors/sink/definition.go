@@ -66,7 +66,8 @@ func (s *Set) parsePart(text string) (definition, error) {
 	var errs []error
 	take := func(name string, into any, example string) (ok bool) {
 		value, given := fields[name]
-		if ok = given && string(value) != "null" && json.Unmarshal(value, into) == nil; given && !ok {
+		ok = given && string(value) != "null" && json.Unmarshal(value, into) == nil
+		if given && !ok {
 			errs = append(errs, fmt.Errorf("%q must look like %s", name, example))
 		}
 		delete(fields, name)

@@ -51,7 +51,8 @@ func (h *health) called(r connectors.Result) {
 		h.failures, h.callFailure, h.checkError, h.verified = 0, "", "", time.Now()
 	case r.Outcome == connectors.Refused && !r.Setup: // concerns one event
 	default:
-		if h.failures++; h.failures >= failuresUnready || r.Setup {
+		h.failures++
+		if h.failures >= failuresUnready || r.Setup {
 			if h.callFailure == "" {
 				h.failingSince = time.Now()
 			}

@@ -131,7 +131,8 @@ func (d draft) end(call *sinkv1.Call, state sinkv1.Call_State) {
 
 // decide ends a call that was taken, or refused for good.
 func (d draft) decide(call *sinkv1.Call, state sinkv1.Call_State) {
-	if call.InDoubt = false; state == sinkv1.Call_TAKEN {
+	call.InDoubt = false
+	if state == sinkv1.Call_TAKEN {
 		d.Counts.Taken++
 	} else {
 		d.Counts.Declined++

@@ -237,7 +237,8 @@ func TestWhoWaitsAfterRetryAfter(t *testing.T) {
 			if took := r.drain("acme", 1); laneOnly && took > 0 || !laneOnly && took < 10*time.Minute {
 				t.Errorf("lane only %v: another lane of the tenant waited for %v", laneOnly, took)
 			}
-			if busy.Wait(); time.Since(start) < 10*time.Minute {
+			busy.Wait()
+			if time.Since(start) < 10*time.Minute {
 				t.Errorf("the lane itself waited for %v", time.Since(start))
 			}
 		})
@@ -255,10 +256,12 @@ func TestMailIsRepeatedAFewTimes(t *testing.T) {
 		var sent []time.Time
 		failures := 10 // these sent nothing, and do not count
 		r.promise, r.send = mailer.Promise(), func(*connectors.Event) connectors.Result {
-			if failures--; failures >= 0 {
+			failures--
+			if failures >= 0 {
 				return connectors.Trouble.Because("no connection")
 			}
-			if sent = append(sent, time.Now()); len(sent) > 20 {
+			sent = append(sent, time.Now())
+			if len(sent) > 20 {
 				return connectors.Result{Outcome: connectors.Taken}
 			}
 			return connectors.Unknown.Because("EOF")
@@ -271,7 +274,8 @@ func TestMailIsRepeatedAFewTimes(t *testing.T) {
 		}
 		call := step.Ledger.GetPending()[0]
 		settled, err := Settle(step.Ledger, &nodev1.SettleCallRequest{EventId: call.GetEventId(), Attempts: call.GetAttempts(), Verdict: sinkv1.Call_OPEN})
-		if r.lane(settled, "default", "alice"); err != nil || len(sent) != 8 {
+		r.lane(settled, "default", "alice")
+		if err != nil || len(sent) != 8 {
 			t.Errorf("sent %d times after --not-happened: %v", len(sent), err)
 		}
 	})

@@ -78,11 +78,13 @@ func TestCallsAfterARestore(t *testing.T) {
 		if c.parks == "" {
 			continue
 		}
-		if step = s.Begin(step.Ledger, rows); step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
+		step = s.Begin(step.Ledger, rows)
+		if step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
 			t.Fatalf("%s, replayed without a verdict: %+v", name, step)
 		}
 		settled, err := Settle(step.Ledger, &nodev1.SettleCallRequest{EventId: step.Ledger.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_OPEN})
-		if step = s.Begin(settled, rows); err != nil || step.Attempt == nil {
+		step = s.Begin(settled, rows)
+		if err != nil || step.Attempt == nil {
 			t.Errorf("%s, settled as not happened: %+v, %v", name, step, err)
 		}
 	}
@@ -185,7 +187,8 @@ func TestSalvagedRowsParkWithEveryConnector(t *testing.T) {
 				t.Fatalf("%s, %v: %+v", connector, how, step)
 			}
 			settled, err := Settle(step.Ledger, &nodev1.SettleCallRequest{EventId: step.Ledger.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_OPEN})
-			if step = s.Begin(settled, rows); err != nil || step.Attempt == nil {
+			step = s.Begin(settled, rows)
+			if err != nil || step.Attempt == nil {
 				t.Fatalf("%s, %v, settled as not happened: %+v, %v", connector, how, step, err)
 			}
 			if e := step.Attempt.events[0]; e.ID != eventID("present", 100, rows[0]) || e.Cluster != "present" || e.Epoch != 100 {

@@ -109,7 +109,8 @@ func (s *Set) view() *view {
 func (s *Set) open(name string, state *nodev1.MetaState) *sink {
 	k := &sink{cfg: &s.cfg, name: name, stored: state.GetSinks()[name], lineage: state, nodes: sharers(state)}
 	k.declared = s.Declarations().Applies(state, name)
-	if k.definition, k.out, k.broken = s.connect(s.Declarations().Complete(state, name, k.stored.GetJson())); k.broken == nil {
+	k.definition, k.out, k.broken = s.connect(s.Declarations().Complete(state, name, k.stored.GetJson()))
+	if k.broken == nil {
 		if legacy, ok := k.out.(connectors.Legacy); ok && k.stored.GetCreatedFormat() < format.SafeDefaults {
 			k.warnings = legacy.UseLegacyDefaults()
 		}

@@ -227,12 +227,14 @@ func (s *Sources) Describe(name, text string, state *nodev1.MetaState) (*nodev1.
 	keyed := slices.ContainsFunc(d.allRoutes(), func(r *route) bool { return r.Key != nil })
 	if d.verifier != nil {
 		info.Target, info.Secrets = "POST /in/"+name, connectors.Names(d.verifier.Secret)
-		if info.Promise = "once for each id, within the window"; keyed {
+		info.Promise = "once for each id, within the window"
+		if keyed {
 			info.Promise = "once for each id or idempotency key, within the window"
 		}
 	} else {
 		info.Target, info.Secrets = d.reader.Describe()
-		if info.Promise = "once for each record, for ever"; keyed {
+		info.Promise = "once for each record, for ever"
+		if keyed {
 			info.Promise += fmt.Sprintf("; once for each idempotency key, within %v", d.retention.GetKeys().AsDuration())
 		}
 	}

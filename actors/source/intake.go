@@ -86,7 +86,8 @@ func (in *intake) takeBatch(b *sourcev1.Batch) error {
 		in.Positions = map[string]string{}
 	}
 	for stream, position := range b.GetPositions() {
-		if in.Positions[stream] = position; position == "" {
+		in.Positions[stream] = position
+		if position == "" {
 			delete(in.Positions, stream)
 		}
 	}
@@ -193,7 +194,8 @@ func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
 		in.Ignored++
 		in.resolve(own, sourcev1.Problem_IGNORED)
 	case sourcev1.Report_UNREADABLE:
-		if reply.ExecutedBefore = in.seenKey(r.GetIdentity()) != nil && !mutant.Off(mutant.ExecutedWebhook); reply.GetExecutedBefore() {
+		reply.ExecutedBefore = in.seenKey(r.GetIdentity()) != nil && !mutant.Off(mutant.ExecutedWebhook)
+		if reply.GetExecutedBefore() {
 			in.Duplicates++
 			in.resolve(own, sourcev1.Problem_EXECUTED)
 		} else {

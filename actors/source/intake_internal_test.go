@@ -73,7 +73,8 @@ func (b *bench) handle(m proto.Message) error {
 		}
 	}
 	for _, change := range c.Timers() {
-		if b.timer = (time.Time{}); change.Set != nil {
+		b.timer = (time.Time{})
+		if change.Set != nil {
 			b.timer = change.Set.At
 		}
 	}
@@ -184,7 +185,8 @@ func TestOlderFormatKeepsProblemsInPages(t *testing.T) {
 	b.must(&sourcev1.Report{Retention: shortRetention})
 	b.advance(time.Minute)
 	b.must(&sourcev1.Report{Retention: shortRetention, Outcome: sourcev1.Report_EXECUTED, Identity: webhookIdentity("7")})
-	if b.expect(61, 60, 0); len(b.pages) > 0 {
+	b.expect(61, 60, 0)
+	if len(b.pages) > 0 {
 		t.Errorf("%d pages are left", len(b.pages))
 	}
 	b.advance(time.Hour)
@@ -267,7 +269,8 @@ type stopsOnce struct {
 }
 
 func (r *stopsOnce) Read(ctx context.Context, _ map[string]string, _ func([]connectors.Record) error) error {
-	if r.reads++; r.reads == 1 {
+	r.reads++
+	if r.reads == 1 {
 		return connectors.Stop("the server has lost commits")
 	}
 	<-ctx.Done()
@@ -328,12 +331,14 @@ func TestKeys(t *testing.T) {
 	b := newBench(t)
 	b.must(&sourcev1.Report{Retention: shortRetention})
 	b.batch(0, keyed("k", "5"), keyed("k", "5"), keyed("k", "6"))
-	if b.expect(1, 1, 0); len(b.sent) != 1 || b.state.GetDuplicates() != 1 {
+	b.expect(1, 1, 0)
+	if len(b.sent) != 1 || b.state.GetDuplicates() != 1 {
 		t.Fatalf("%d commands were sent: %v", len(b.sent), b.state)
 	}
 	// An outage, however long, is when duplicates come.
 	b.advance(1000 * time.Hour)
-	if b.batch(0, keyed("k", "5")); len(b.sent) != 1 {
+	b.batch(0, keyed("k", "5"))
+	if len(b.sent) != 1 {
 		t.Fatal("the key expired while nothing was read")
 	}
 	for range 2 {
@@ -357,7 +362,8 @@ func TestRefusedCommandIsRetriedOnce(t *testing.T) {
 		t.Fatalf("%v, then %v, with %d events", first, second, len(b.sent))
 	}
 	b.must(rejected(b.sent[1], &entity.Rejection{}))
-	if b.expect(1, 1, 0); b.handle(retry) == nil {
+	b.expect(1, 1, 0)
+	if b.handle(retry) == nil {
 		t.Error("a late copy of the first retry was taken")
 	}
 	retry.Retries++

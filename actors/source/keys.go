@@ -87,7 +87,8 @@ func (in *intake) ageKeys(adding int) {
 	for entry := range keysByAge.Range(in.c, "", ordered(in.GetKeyClock()-window)) {
 		keysByAge.Delete(in.c, entry)
 		seenKeys.Delete(in.c, entry[len(ordered(0)):])
-		if budget--; budget == 0 {
+		budget--
+		if budget == 0 {
 			return
 		}
 	}

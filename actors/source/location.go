@@ -81,7 +81,8 @@ func (m *message) parseBody(maxSize int) {
 		m.badBody = fmt.Errorf("it has %d bytes, and the limit is %d", len(m.Body), maxSize)
 		return
 	}
-	if m.body, m.badBody = commandjson.Body(m.Body); m.badBody != nil && m.embedded {
+	m.body, m.badBody = commandjson.Body(m.Body)
+	if m.badBody != nil && m.embedded {
 		if v, err := commandjson.ParseAny(m.Body); err == nil && v.Embedded().Sort == commandjson.Object {
 			m.body, m.badBody = v.Embedded(), nil
 		}

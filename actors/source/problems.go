@@ -247,7 +247,8 @@ func (in *intake) takePage(page *sourcev1.Problems) error {
 func (in *intake) forget(f *sourcev1.Forget) (*sourcev1.ForgetResponse, error) {
 	res := &sourcev1.ForgetResponse{}
 	if f.GetAll() {
-		if res.Forgotten = in.GetList().GetStored(); in.GetList() == nil {
+		res.Forgotten = in.GetList().GetStored()
+		if in.GetList() == nil {
 			res.Forgotten = problemCount(in.Intake)
 		}
 	}
@@ -275,7 +276,8 @@ func listProblems(c *entity.Context, s *sourcev1.Intake, q *sourcev1.ListProblem
 	}
 	const maxListed = 200
 	for _, p := range problemTable.Range(c, ordered(firstListed(s, q.GetFrom())), "") {
-		if res.Problems = append(res.Problems, public(p)); len(res.GetProblems()) == maxListed {
+		res.Problems = append(res.Problems, public(p))
+		if len(res.GetProblems()) == maxListed {
 			break
 		}
 	}

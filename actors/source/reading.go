@@ -52,7 +52,8 @@ func (s *Sources) Run(ctx context.Context) {
 				continue
 			}
 			v := version{name, stored.GetRevision(), stored.GetJson(), stored.GetPaused(), extended(state)}
-			if wanted[v] = running[v]; wanted[v] == nil {
+			wanted[v] = running[v]
+			if wanted[v] == nil {
 				own, stop := context.WithCancel(ctx)
 				wanted[v] = stop
 				workers.Go(func() { s.serve(own, state, name) })

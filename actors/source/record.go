@@ -68,7 +68,8 @@ func (d *definition) convert(r connectors.Record, limits Limits, extended bool) 
 	c := t.carried(r.Name)
 	if extended {
 		c.Original = keep(r, limits)
-		if c.Key = t.scopedKey(t.key); c.Key != nil {
+		c.Key = t.scopedKey(t.key)
+		if c.Key != nil {
 			command, _ := t.command.UnmarshalNew() // it has just been marshalled
 			c.Fingerprint, c.Identity = entity.Fingerprint(command), identity(r)
 		}

@@ -71,7 +71,8 @@ func (d *definition) choose(m *message) (*route, error) {
 		}
 	}
 	if !known {
-		if routes, known = d.routes[anyType]; !known {
+		routes, known = d.routes[anyType]
+		if !known {
 			return nil, fmt.Errorf("there is no route for its type, %.100q", recordType)
 		}
 	}
@@ -99,7 +100,8 @@ func (d *definition) typeOf(m *message) (string, error) {
 }
 
 func (d *definition) entityID(r *route, m *message, maxSize int) (id string, err error) {
-	if id = m.Key; r.ID.text != "" {
+	id = m.Key
+	if r.ID.text != "" {
 		if id, err = m.name(r.ID, "entity id"); err != nil {
 			return "", err
 		}

@@ -143,7 +143,8 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 	if err != nil && !unreadable(err) {
 		return nil, err
 	}
-	if h.refusal = err; err != nil && t.addressed {
+	h.refusal = err
+	if err != nil && t.addressed {
 		// An earlier copy may have been executed under other routes. Then the sender must hear so.
 		if h.answer, err = s.earlierOutcome(ctx, d.intake.Tenant, t, key); err != nil {
 			return nil, err

@@ -68,7 +68,8 @@ func Open(object []byte, secrets connectors.Secrets) (connectors.Connector, erro
 
 // UseLegacyDefaults implements [connectors.Legacy].
 func (c *caller) UseLegacyDefaults() []string {
-	if c.legacy = c.Declined == nil; !c.legacy {
+	c.legacy = c.Declined == nil
+	if !c.legacy {
 		return nil
 	}
 	return []string{`a 404 or 405 from a wrong URL counts as declined by the receiver: list the statuses that mean that, such as "declined": [400, 402, 409, 422]`}

@@ -60,7 +60,8 @@ func checkTopic(ctx context.Context, client *kgo.Client, pattern string) error {
 			continue
 		}
 		if matches, _ := path.Match(pattern, *topic.Topic); matches {
-			if problem = writable(topic); problem == nil {
+			problem = writable(topic)
+			if problem == nil {
 				return nil
 			}
 		}

@@ -43,10 +43,11 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 		return nil, errors.New(`"topic": ` + topicRule)
 	}
 	var known bool
-	if p.codec, known = map[string]kgo.CompressionCodec{
+	p.codec, known = map[string]kgo.CompressionCodec{
 		"": kgo.NoCompression(), "none": kgo.NoCompression(), "gzip": kgo.GzipCompression(),
 		"snappy": kgo.SnappyCompression(), "lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
-	}[p.Compression]; !known {
+	}[p.Compression]
+	if !known {
 		return nil, errors.New(`"compression": write "none", "gzip", "snappy", "lz4" or "zstd"`)
 	}
 	p.client = sync.OnceValues(func() (*kgo.Client, error) {

@@ -47,7 +47,8 @@ func TestReader(t *testing.T) {
 		err := reader.Read(ctx, positions, func(records []connectors.Record) error {
 			for _, r := range records {
 				positions[r.Stream] = r.Position
-				if got += string(r.Body); r.Err != nil {
+				got += string(r.Body)
+				if r.Err != nil {
 					got += "(" + r.Name + ")"
 				}
 			}

@@ -211,7 +211,8 @@ func (t *topic) find(ctx context.Context, to place) (offsets map[int32]int64, er
 		return t.offsetsAt(ctx, to.at)
 	}
 	firsts, ends, err := t.bounds(ctx)
-	if offsets = to.offsets; err == nil && to.group != "" {
+	offsets = to.offsets
+	if err == nil && to.group != "" {
 		offsets, err = t.groupOffsets(ctx, to.group, firsts, ends)
 	}
 	if err != nil {

@@ -110,7 +110,8 @@ func (c *cursor) page(ctx context.Context, t *tableState) ([]connectors.Record, 
 			t.quoted, added), from).Scan(&first, &last); err != nil {
 			return nil, err
 		}
-		if c.last, c.bounded = math.MinInt64, true; first != nil {
+		c.last, c.bounded = math.MinInt64, true
+		if first != nil {
 			from, c.last = *first-1, *last
 		}
 	}
@@ -118,7 +119,8 @@ func (c *cursor) page(ctx context.Context, t *tableState) ([]connectors.Record, 
 		return nil, nil
 	}
 	return c.fetch(ctx, t, fmt.Sprintf("%s and id > %d and id <= %d order by o.id", added, from, c.last), func(_, id int64) {
-		if c.at.id = id; id == c.last {
+		c.at.id = id
+		if id == c.last {
 			c.at.done = c.at.reading
 		}
 	})
@@ -149,7 +151,8 @@ func (c *cursor) fetch(ctx context.Context, t *tableState, selection string, adv
 		}
 		row.checksum = crc32.ChecksumIEEE(r.Body)
 		advance(row.txid, row.id)
-		if c.at.latest = row; row.id >= c.at.highest.id {
+		c.at.latest = row
+		if row.id >= c.at.highest.id {
 			c.at.highest = row
 		}
 		r.Name, r.Position = fmt.Sprintf("%s id %d", t.quoted, row.id), c.at.String()

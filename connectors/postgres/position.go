@@ -111,7 +111,8 @@ func parsePosition(text string) (position, error) {
 	case 16:
 		var bad, worse error
 		p.done, bad = parseSnapshot(done)
-		if p.reading, worse = parseSnapshot(reading); bad == nil && worse == nil {
+		p.reading, worse = parseSnapshot(reading)
+		if bad == nil && worse == nil {
 			return p, nil
 		}
 	}

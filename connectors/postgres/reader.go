@@ -120,7 +120,8 @@ func (r *reader) open(ctx context.Context, positions map[string]string) (*cursor
 	if err != nil {
 		return nil, err
 	}
-	switch c.stored = positions[outboxStream]; {
+	c.stored = positions[outboxStream]
+	switch {
 	case c.stored != "":
 		c.at, err = parsePosition(c.stored)
 		c.at.byTxid = c.at.byTxid && r.byTxid

@@ -83,7 +83,8 @@ func (o *outbox) read() (payloads []string, err error) {
 	defer c.close(o.t.Context())
 	records, _, err := c.next(o.t.Context())
 	for _, r := range records {
-		if o.positions[r.Stream] = r.Position; r.Name != "" {
+		o.positions[r.Stream] = r.Position
+		if r.Name != "" {
 			payloads = append(payloads, string(r.Body))
 		}
 	}
@@ -154,7 +155,8 @@ func lateCommits(o *outbox) {
 
 	idle := o.positions[outboxStream]
 	b("select pg_current_xact_id()")
-	if o.expect(""); o.positions[outboxStream] != idle {
+	o.expect("")
+	if o.positions[outboxStream] != idle {
 		o.t.Errorf("an idle table moved the position from %s to %s", idle, o.positions[outboxStream])
 	}
 	var txid int
@@ -256,7 +258,8 @@ func earlierRelease(o *outbox) {
 		got, err := o.read()
 		o.must(err)
 		more, err := o.read()
-		if o.must(err); strings.Join(append(got, more...), "") != "234" {
+		o.must(err)
+		if strings.Join(append(got, more...), "") != "234" {
 			o.t.Errorf("by txid %t: read %q and %q", o.byTxid, got, more)
 		}
 		o.expect("")
@@ -370,7 +373,8 @@ func caughtUp(o *outbox) {
 		readWhenTold = read
 		stop()
 	}), o.positions, func(records []connectors.Record) error {
-		if read += len(records); read > 2*backlog {
+		read += len(records)
+		if read > 2*backlog {
 			stop()
 		}
 		o.add(1, "2")

@@ -66,7 +66,8 @@ func (s *statement) UnmarshalText(text []byte) error {
 	if err != nil {
 		return err
 	}
-	if s.sql = sql; strings.Count(sql, "@idempotency_key") < strings.Count(string(text), "@idempotency_key") {
+	s.sql = sql
+	if strings.Count(sql, "@idempotency_key") < strings.Count(string(text), "@idempotency_key") {
 		s.format = keyFormat
 	}
 	for _, argument := range used {

@@ -57,7 +57,8 @@ func (k key) verifyV1a(c claim, body []byte) bool {
 		if signature, err := base64.StdEncoding.DecodeString(text); err == nil && ed25519.Verify(k.public, content, signature) {
 			return true
 		}
-		if tried++; tried == maxV1a {
+		tried++
+		if tried == maxV1a {
 			break
 		}
 	}

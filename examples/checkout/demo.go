@@ -104,7 +104,8 @@ func (s *stage) order(ctx context.Context) {
 				order.Card = "expired"
 			}
 			reply, _, err := client.Call(ctx, writ, placing(), fmt.Sprint("order-", n), "place", order)
-			if told[n], errs[n] = reply.GetStatus(), err; err == nil && told[n] != checkoutv1.Order_CHARGING && (told[n] == checkoutv1.Order_DECLINED) != (n%10 == 0) {
+			told[n], errs[n] = reply.GetStatus(), err
+			if err == nil && told[n] != checkoutv1.Order_CHARGING && (told[n] == checkoutv1.Order_DECLINED) != (n%10 == 0) {
 				errs[n] = fmt.Errorf("order %d with the %s card is %v", n, order.GetCard(), told[n])
 			}
 		})

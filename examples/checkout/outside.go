@@ -50,7 +50,8 @@ func (p *processor) execute(r *http.Request, amount int) (status int, replayed b
 	if status, known := p.statuses[key]; known {
 		return status, true
 	}
-	switch status = http.StatusOK; {
+	status = http.StatusOK
+	switch {
 	case r.URL.Path == "/refunds":
 		p.refunds++
 		p.cents -= amount

@@ -77,7 +77,8 @@ func TestPruneLeavesWhatIsNeededOrForeign(t *testing.T) {
 		must(t, a.store.Put(t.Context(), name, writing(nil)))
 	}
 	p, err := a.Prune(t.Context(), Retention{Count: 1})
-	if must(t, err); len(p.Removed) != 2 || p.Bytes != 0 || p.Deferred == "" {
+	must(t, err)
+	if len(p.Removed) != 2 || p.Bytes != 0 || p.Deferred == "" {
 		t.Fatalf("beside a running backup: %+v", p)
 	}
 	must(t, os.Chtimes(filepath.Join(a.url, running), time.Time{}, time.Now().Add(-deadAfter)))
@@ -135,7 +136,8 @@ func TestKeyFiles(t *testing.T) {
 	first, _ := age.GenerateX25519Identity()
 	second, _ := age.GenerateX25519Identity()
 	k, err := parseKeys(fmt.Sprintf("\ufeff# new\r\n %s \r\n\r\n%s", first.Recipient(), second))
-	if must(t, err); k.public != first.Recipient().String() || k.secret[second.Recipient().String()] == nil {
+	must(t, err)
+	if k.public != first.Recipient().String() || k.secret[second.Recipient().String()] == nil {
 		t.Errorf("read as %v", k)
 	}
 	for _, text := range []string{"", first.String() + "X", fmt.Sprint(first, "\n", second.Recipient())} {

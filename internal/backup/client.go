@@ -179,7 +179,8 @@ func (o Options) readMeta(ctx context.Context, version uint64) (meta *nodev1.Met
 		ctx, cancel := context.WithTimeout(ctx, callFor)
 		defer cancel()
 		res, err := o.Cluster.ReadMeta(ctx, &nodev1.ReadMetaRequest{})
-		if meta = res.GetMeta(); err == nil && (meta.GetVersion() < version || len(meta.GetShards()) == 0) {
+		meta = res.GetMeta()
+		if err == nil && (meta.GetVersion() < version || len(meta.GetShards()) == 0) {
 			return status.Error(codes.Unavailable, "the leader of the meta group is behind")
 		}
 		return err

@@ -110,7 +110,8 @@ func (a *Archive) create(ctx context.Context, o Options) (_ *client, err error) 
 	}
 	stopKeeping := repeat(ctx, keepEvery, c.keep)
 	defer func() {
-		if stopKeeping(); err != nil {
+		stopKeeping()
+		if err != nil {
 			c.release(ctx)
 		}
 	}()

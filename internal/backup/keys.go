@@ -63,7 +63,8 @@ func readKeys(path string) (k keys, err error) {
 func parseKeys(text string) (keys, error) {
 	k := keys{secret: map[string]age.Identity{}}
 	for i, line := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
 			continue
 		}
 		public, err := age.ParseX25519Recipient(line)

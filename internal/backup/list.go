@@ -72,7 +72,8 @@ type Summary struct {
 func (c *Cut) Summary() Summary {
 	s := Summary{ID: c.ID, Cluster: c.Cluster, Time: c.Time, Until: c.Until, Key: c.Key, Shards: len(c.Shards)}
 	for _, f := range c.Files() {
-		if s.Bytes += f.Bytes; path.Dir(f.Name) == c.Backup {
+		s.Bytes += f.Bytes
+		if path.Dir(f.Name) == c.Backup {
 			s.NewBytes += f.Bytes
 		}
 		if strings.HasPrefix(f.Name, c.Backup+"/shard-") {

@@ -106,7 +106,8 @@ func (c *Cut) forget(shard uint32) {
 	}
 	var logs []Log
 	for _, l := range c.Logs {
-		if l.Shards = slices.DeleteFunc(slices.Clone(l.Shards), func(s uint32) bool { return s == shard || c.shard(s) == nil }); len(l.Shards) > 0 {
+		l.Shards = slices.DeleteFunc(slices.Clone(l.Shards), func(s uint32) bool { return s == shard || c.shard(s) == nil })
+		if len(l.Shards) > 0 {
 			logs = append(logs, l)
 		}
 	}

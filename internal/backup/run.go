@@ -175,7 +175,8 @@ func (t *client) follow(running context.Context, every time.Duration) (_ <-chan 
 	return broken, func() {
 		cancel()
 		stopPoints()
-		if stopKeeping(); running.Err() == nil {
+		stopKeeping()
+		if running.Err() == nil {
 			t.release(running)
 		}
 	}

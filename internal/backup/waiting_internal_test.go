@@ -26,7 +26,8 @@ func TestTimeoutRestartsAfterWork(t *testing.T) {
 			left := tt.failures
 			err := Options{}.withDefaults().insist(t.Context(), func() error {
 				wait(t.Context(), tt.takes)
-				if left--; left < 0 {
+				left--
+				if left < 0 {
 					return nil
 				}
 				return status.Error(codes.Unavailable, "no leader")
@@ -62,7 +63,8 @@ func TestPointsAreReadTogether(t *testing.T) {
 		a.store = farStore{a.store}
 		began := time.Now()
 		got, err := a.resolve(t.Context(), l, c.Backup, c.ID)
-		if must(t, err); len(got.Logs) != points || time.Since(began) != 2*time.Second {
+		must(t, err)
+		if len(got.Logs) != points || time.Since(began) != 2*time.Second {
 			t.Errorf("%d logs after %v", len(got.Logs), time.Since(began))
 		}
 		must(t, a.store.Remove(t.Context(), manifestOf(c.Backup, c.After)))

@@ -332,7 +332,8 @@ func (l *load) client(ctx, sendCtx context.Context, cl *client.Client) {
 	wait := l.rateLimiter()
 	text := strings.Repeat("x", l.config.Payload)
 	for {
-		if wait(sendCtx); sendCtx.Err() != nil {
+		wait(sendCtx)
+		if sendCtx.Err() != nil {
 			return
 		}
 		id := l.anyAccount()

@@ -182,7 +182,8 @@ func (s *sender) arrive(ctx context.Context, from, w *sending) {
 
 // release removes one of a line's dependencies.
 func (s *sender) release(w *sending) {
-	if w.waits--; w.waits == 0 && !s.ended {
+	w.waits--
+	if w.waits == 0 && !s.ended {
 		s.ready <- w
 	}
 }

@@ -171,7 +171,8 @@ func (r *fileRun) send(whole context.Context, cl *client.Client) error {
 	m := r.NewMeter(r.check.lines, "sent")
 	var cutOff []*sending // by the end of the run: only those count behind which one was sent
 	for w := range s.outcomes(ctx) {
-		if cutOff = append(cutOff, w); w.cutOff {
+		cutOff = append(cutOff, w)
+		if w.cutOff {
 			continue
 		}
 		for _, w := range cutOff {

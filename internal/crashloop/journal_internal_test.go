@@ -146,7 +146,8 @@ func TestStoredCounts(t *testing.T) {
 	h.Close()
 	h.Take("b")()
 	h.keepChanges()
-	if h = g.start(t, dir); h.Known() != 1 || h.Crashes("b") != 1 {
+	h = g.start(t, dir)
+	if h.Known() != 1 || h.Crashes("b") != 1 {
 		t.Errorf("after a restart: %v", h.List())
 	}
 	if n, err := h.Forget(t.Context(), ""); n != 2 || err != nil || len(g.state.GetCrashes()) > 0 {

@@ -65,7 +65,8 @@ func overlay(declared, given map[string]any, parent string) (overridden []string
 		if isDeclared && !reflect.DeepEqual(old, given[name]) {
 			overridden = append(overridden, parent+name)
 		}
-		if declared[name] = given[name]; isDeclared && given[name] == nil {
+		declared[name] = given[name]
+		if isDeclared && given[name] == nil {
 			delete(declared, name)
 		}
 	}

@@ -35,7 +35,8 @@ func Secrets(dir string) func(name string) (string, error) {
 		r, ok := found.(reading)
 		if !ok || time.Since(r.at) >= secretFresh {
 			r.at = time.Now()
-			if r.value, r.err = readSecret(dir, name); r.err != nil {
+			r.value, r.err = readSecret(dir, name)
+			if r.err != nil {
 				r.err = fmt.Errorf("secret %.70q: %w", name, r.err)
 			}
 			latest.Store(name, r)

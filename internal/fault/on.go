@@ -101,7 +101,8 @@ func (b *board) take(name Name) hit {
 	if a == nil {
 		return hit{action: None}
 	}
-	if a.hit--; a.hit > 0 {
+	a.hit--
+	if a.hit > 0 {
 		return hit{action: None}
 	}
 	if a.action != Drop && a.action != Delay && a.action != Hold {

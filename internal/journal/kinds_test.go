@@ -45,7 +45,8 @@ func (p program) kinds() []entity.Definer {
 	shop := shops.Kind(p.shop...)
 	sales.Keep(shop, p.retention...)
 	sell.Handle(shop, func(c *entity.Context, s *sum, o *order) (*sum, error) {
-		if sales.Append(c, o); o.GetAmountMinor() < 0 {
+		sales.Append(c, o)
+		if o.GetAmountMinor() < 0 {
 			return nil, c.Reject(entity.OutOfRange, "NEGATIVE", "no")
 		}
 		s.Orders++

@@ -215,7 +215,8 @@ func (t *Turn) tendModel(state proto.Message, revision uint32) error {
 			break
 		}
 		fold, events, err := t.open(feed)
-		if stuck = err; stuck != nil {
+		stuck = err
+		if stuck != nil {
 			break
 		}
 		if err := t.fold(state, slot, feed, fold, events); err != nil {

@@ -46,7 +46,8 @@ func (d *digest) turn(binary uint32, do func(*journal.Turn) error) {
 		d.t.Fatal(err)
 	}
 	for _, e := range c.Entries() {
-		if d.tables[e.Key] = e; e.Type == "" {
+		d.tables[e.Key] = e
+		if e.Type == "" {
 			delete(d.tables, e.Key)
 		}
 	}

@@ -54,7 +54,8 @@ func (r Reader) Page(sel Selection) (*Page, error) {
 		if err != nil {
 			return nil, err
 		}
-		if size += proto.Size(e); size > sel.Bytes && len(page.Entries) > 0 {
+		size += proto.Size(e)
+		if size > sel.Bytes && len(page.Entries) > 0 {
 			break
 		}
 		page.Entries, page.Next = append(page.Entries, e), CursorOf(e)

@@ -95,7 +95,8 @@ func (t *Turn) append() (map[string]int, error) {
 			j = &journalv1.Journal{Name: change.Journal}
 			t.header.Journals = append(t.header.Journals, j)
 		}
-		if t.changed = true; change.Type == "" {
+		t.changed = true
+		if change.Type == "" {
 			j.Cleared = j.GetLast()
 			continue
 		}

@@ -43,7 +43,8 @@ func (p *Parts) CaughtUp() (ok bool, reason string) {
 	if p.Meta == nil {
 		return false, "it is starting"
 	}
-	if ok, reason = p.Meta.Ready(); ok {
+	ok, reason = p.Meta.Ready()
+	if ok {
 		p.caughtUp.Store(true)
 	}
 	return ok, reason

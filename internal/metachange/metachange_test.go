@@ -62,7 +62,8 @@ func mutate(r *rand.Rand, m protoreflect.Message, depth int) {
 		m.Clear(field)
 	case field.IsMap():
 		entries, key := m.Mutable(field).Map(), value(field, field.MapKey().Default()).MapKey()
-		if entries.Set(key, value(field, entries.NewValue())); r.IntN(3) == 0 {
+		entries.Set(key, value(field, entries.NewValue()))
+		if r.IntN(3) == 0 {
 			entries.Clear(key)
 		}
 	case field.IsList():
@@ -71,7 +72,8 @@ func mutate(r *rand.Rand, m protoreflect.Message, depth int) {
 		i, j := r.IntN(list.Len()), list.Len()-1
 		a, b := list.Get(i), list.Get(j)
 		list.Set(i, value(field, b))
-		if list.Set(j, a); r.IntN(3) == 0 {
+		list.Set(j, a)
+		if r.IntN(3) == 0 {
 			list.Truncate(j)
 		}
 	case field.Message() != nil:
@@ -130,7 +132,8 @@ func TestSmallChangesOfALargeState(t *testing.T) {
 		},
 	} {
 		_, command := change(t, state, edit)
-		if t.Logf("%s: %d bytes, of a state of %d", name, len(command), proto.Size(state)); len(command) > 2000 {
+		t.Logf("%s: %d bytes, of a state of %d", name, len(command), proto.Size(state))
+		if len(command) > 2000 {
 			t.Errorf("%s takes more than 2 kB", name)
 		}
 	}

@@ -86,7 +86,8 @@ func (h *History) take(now time.Time, interval time.Duration, backlog uint64) {
 func percentile(counts []uint64, total, percent uint64) float32 {
 	var seen uint64
 	for i, n := range counts {
-		if seen += n; n > 0 && 100*seen >= percent*total {
+		seen += n
+		if n > 0 && 100*seen >= percent*total {
 			return float32(minLatency.Seconds() * math.Exp2((float64(i)+0.5)/bucketsPerDoubling))
 		}
 	}

@@ -135,7 +135,8 @@ func (l *meteredLeadership) enter(at time.Time) {
 func (l *meteredLeadership) leave() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.pending = l.pending[1:]; len(l.pending) == 0 {
+	l.pending = l.pending[1:]
+	if len(l.pending) == 0 {
 		l.pending = nil
 	}
 }

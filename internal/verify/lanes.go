@@ -48,7 +48,8 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 	if w.marks != nil && err == nil {
 		marks, err = p.store.MarksAfter(*w.marks, laneSlice)
 	}
-	if p.worked += time.Since(began); err != nil {
+	p.worked += time.Since(began)
+	if err != nil {
 		return err
 	}
 	here := map[laneEnd]uint64{}

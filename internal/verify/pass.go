@@ -27,7 +27,8 @@ type pass struct {
 
 // inTurn does the pass's work when no other one is at its shard.
 func (p *pass) inTurn(ctx context.Context, work func() error) error {
-	if p.store = p.replica.Store(); p.store == nil {
+	p.store = p.replica.Store()
+	if p.store == nil {
 		return entity.Errorf(entity.NotExecuted, "shard %d is not open on node %s any more", p.replica.Shard(), p.node)
 	}
 	p.known = p.state(p.replica.Shard(), p.leadership.Term())
@@ -92,7 +93,8 @@ func (p *pass) recount(ctx context.Context) (*nodev1.AuditShardResponse, error) 
 		count = p.store.Audit
 	}
 	found, err := count(ctx)
-	if p.worked += time.Since(began); err != nil {
+	p.worked += time.Since(began)
+	if err != nil {
 		return nil, err
 	}
 	res := &nodev1.AuditShardResponse{

@@ -238,7 +238,8 @@ func (c *Core) Applied(index uint64) {
 
 // Trim gives up the entries below an index, up to which the state machine is durable.
 func (c *Core) Trim(index uint64) {
-	if index = min(index, c.raft.BasicStatus().Applied); index > c.log.base() {
+	index = min(index, c.raft.BasicStatus().Applied)
+	if index > c.log.base() {
 		c.log.trim(index)
 		c.disk = append(c.disk, diskStep{write: Write{Trim: index}})
 		c.advance()

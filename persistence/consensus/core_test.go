@@ -88,7 +88,8 @@ func TestAGroupRestsUntilAnAnswerIsMissing(t *testing.T) {
 		clear(w.cut)
 		beats()
 		w.isolate(leader)
-		if w.run((QuiescentTicks + 2*quorumTicks + 1) * tick); leader.core.Status().Leads {
+		w.run((QuiescentTicks + 2*quorumTicks + 1) * tick)
+		if leader.core.Status().Leads {
 			t.Errorf("seed %d: it leads on without a majority", seed)
 		}
 	}
@@ -100,7 +101,8 @@ func TestChangesThatCouldSplitAGroupAreRefused(t *testing.T) {
 	refused := func(what string, base uint64, next Members) {
 		t.Helper()
 		before := n.core.Configuration().Index
-		if n.core.Change(base, next, n.call("")); n.core.Configuration().Index != before {
+		n.core.Change(base, next, n.call(""))
+		if n.core.Configuration().Index != before {
 			t.Fatalf("taken: %s", what)
 		}
 		n.drive()
@@ -117,7 +119,8 @@ func TestChangesThatCouldSplitAGroupAreRefused(t *testing.T) {
 	}
 	refused("before a commit in the own term", first.Index, more)
 	w.run(tick)
-	if n.core.Change(first.Index, more, n.call("")); n.core.Configuration().Index == first.Index {
+	n.core.Change(first.Index, more, n.call(""))
+	if n.core.Configuration().Index == first.Index {
 		t.Fatal("a sound change is refused")
 	}
 	refused("before the last one is committed", n.core.Configuration().Index, more.WithVoter(w.nodes[4].self))

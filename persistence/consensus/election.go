@@ -63,11 +63,13 @@ func (e *election) standIn(ticks int) { e.standAt = e.now + ticks + e.dice.IntN(
 // so the heartbeats of those that rest leave together.
 func (c *Core) Tick(number uint64) {
 	c.now++
-	if c.still++; c.seen != c.status.Commit {
+	c.still++
+	if c.seen != c.status.Commit {
 		c.seen, c.still = c.status.Commit, 0
 	}
 	if c.status.Leads {
-		if c.contact = c.now; number%QuiescentTicks == 0 || !c.rests() {
+		c.contact = c.now
+		if number%QuiescentTicks == 0 || !c.rests() {
 			c.beat = c.now
 			c.raft.Tick()
 			c.advance()
@@ -139,7 +141,8 @@ func (c *Core) Lost(node string) {
 	}
 	rank := slices.Index(c.tracked.Without(c.status.Leader).Voters, c.self)
 	c.standAt = c.now + 1 + rank*retryTicks
-	if c.forgetLeader(); rank == 0 && c.orphan {
+	c.forgetLeader()
+	if rank == 0 && c.orphan {
 		c.Campaign()
 	}
 }

@@ -223,7 +223,8 @@ func (s *storage) Entries(from, to, bytes uint64) (entries []*pb.Entry, err erro
 	if first := s.last + 1 - uint64(len(s.cache)); from >= first {
 		size := uint64(0)
 		for _, e := range s.cache[from-first : to-first] {
-			if size += uint64(len(e.GetData())); size > bytes && len(entries) > 0 {
+			size += uint64(len(e.GetData()))
+			if size > bytes && len(entries) > 0 {
 				break
 			}
 			entries = append(entries, e)

@@ -296,7 +296,8 @@ func (n *node) apply(e Committed) {
 	} else if e.Kind == KindConfiguration && e.Index > n.state.Configuration.Index {
 		c, err := DecodeConfiguration(e.Index, e.Data)
 		must(err)
-		if n.state.Configuration = c; first {
+		n.state.Configuration = c
+		if first {
 			n.members = c
 			n.tally["configurations"]++
 		}

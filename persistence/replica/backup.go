@@ -32,7 +32,8 @@ func (r *Replica) Copy() (file io.ReadCloser, index uint64, size int64, err erro
 // Entries gives applied entries from first on: up to last, or about so many bytes. The
 // replica must have a store.
 func (r *Replica) Entries(first, last uint64, bytes int) ([]consensus.Entry, error) {
-	if last = min(last, r.Store().Meta().GetIndex()); first > last {
+	last = min(last, r.Store().Meta().GetIndex())
+	if first > last {
 		return nil, ErrNotInLog
 	}
 	entries, err := r.log.read(first, last+1, bytes)

@@ -205,7 +205,8 @@ func (b *batcher) take() *batch {
 		n++
 	}
 	next.items = b.queue[:n:n]
-	if b.queue = b.queue[n:]; len(b.queue) == 0 {
+	b.queue = b.queue[n:]
+	if len(b.queue) == 0 {
 		b.queue = nil
 	}
 	return next
@@ -303,7 +304,8 @@ func (b *batcher) wait(next *batch) []error {
 	}
 	if r.err != nil {
 		var lost bool
-		if next.err, lost = answerTo(r.err); lost {
+		next.err, lost = answerTo(r.err)
+		if lost {
 			b.leadership.end(errLost)
 		}
 	}

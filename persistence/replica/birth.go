@@ -131,7 +131,8 @@ func (h *Host) openChild(c ShardConfig, from *half, stand bool) error {
 
 func (g *group) campaignEarly() {
 	for until := time.Now().Add(campaignLimit); g.view().Leader.Node == "" && time.Now().Before(until); {
-		if g.do((*consensus.Core).CampaignIfNew); !pause(g.ctx, campaignInterval) {
+		g.do((*consensus.Core).CampaignIfNew)
+		if !pause(g.ctx, campaignInterval) {
 			return
 		}
 	}
@@ -163,7 +164,8 @@ func (h *Host) unborn(l *groupLog) bool {
 // means that the node has lost its votes.
 func (r *Replica) moveIn() (newborn bool, err error) {
 	point := r.host.config.splitPoint
-	if newborn = r.half != nil && r.host.unborn(r.log); newborn {
+	newborn = r.half != nil && r.host.unborn(r.log)
+	if newborn {
 		r.log.seed(r.half.index, r.half.term)
 		for holder, k := range r.half.kept {
 			r.log.keep(holder, k.first, time.Until(k.until))

@@ -39,7 +39,8 @@ func (h *throttle) release() { close(h.open) }
 func (h *throttle) pass(n int, closed chan struct{}) {
 	h.mu.Lock()
 	over := h.left <= 0
-	if h.left -= n; h.left <= 0 && !over {
+	h.left -= n
+	if h.left <= 0 && !over {
 		close(h.shut)
 	}
 	over = h.left <= 0
@@ -269,7 +270,8 @@ type stallingConn struct {
 
 func (c *stallingConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b[:min(len(b), 4<<10)])
-	if c.got += n; c.got > partOfFile {
+	c.got += n
+	if c.got > partOfFile {
 		c.stall.once.Do(func() {
 			c.stuck = true
 			close(c.stall.begun)

@@ -81,7 +81,8 @@ func (l *groupLog) scan(from, to uint64, visit func(consensus.Entry) (more bool)
 			if err != nil && !isNewer(err) {
 				return cmp.Or(it.Close(), fmt.Errorf("shard %d index %d: %w", l.key.shard, from, err))
 			}
-			if own = err; own != nil || !visit(e) {
+			own = err
+			if own != nil || !visit(e) {
 				break
 			}
 			it.Next()

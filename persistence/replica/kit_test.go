@@ -222,7 +222,8 @@ func (c *cluster) moveTo(node string) (l *Leadership) {
 	defer cancel()
 	eventually(c.t, node+" to lead", func() bool {
 		var leader string
-		if leader, l = c.leadership(0, 0); leader != node {
+		leader, l = c.leadership(0, 0)
+		if leader != node {
 			_ = c.host(leader).Replica(0).TransferLeadership(ctx, node)
 		}
 		return leader == node

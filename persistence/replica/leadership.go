@@ -137,7 +137,8 @@ func (r *Replica) lead(term uint64) {
 	deposed := func(now consensus.Role) bool { return !now.Leads || now.Term != term }
 	// The view shows a later term before the applier gets an entry of it: so either this
 	// sees it, or supersede sees the leadership.
-	if r.leadership.Store(l); deposed(r.view().Role) {
+	r.leadership.Store(l)
+	if deposed(r.view().Role) {
 		return
 	}
 	r.logger.Info("leading", slog.Uint64("epoch", l.epoch), slog.Uint64("term", term))

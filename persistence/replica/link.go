@@ -42,7 +42,8 @@ func parseEnvelope(b []byte, said hello) (e envelope, err error) {
 	var numbers [4]uint64
 	for i := range numbers {
 		var size int
-		if numbers[i], size = binary.Uvarint(b); size <= 0 {
+		numbers[i], size = binary.Uvarint(b)
+		if size <= 0 {
 			return e, errors.New("the header of a message cannot be read")
 		}
 		b = b[size:]
@@ -127,7 +128,8 @@ func (l *links) carry(to route, q *queue[envelope]) {
 	for messages := range q.batches(ctx) {
 		b := l.host.rollbackDetector.tell(kept, to, &said)
 		for i, m := range messages {
-			if b = appendPacket(b, m.encode); len(b) >= chunkBytes || i == len(messages)-1 {
+			b = appendPacket(b, m.encode)
+			if len(b) >= chunkBytes || i == len(messages)-1 {
 				if _, err := conn.Write(b); err != nil {
 					return
 				}

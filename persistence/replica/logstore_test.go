@@ -228,7 +228,8 @@ func TestStableValues(t *testing.T) {
 		if err := errors.Join(tryWrite(l, consensus.Write{Vote: &vote}), l.node.close()); err != nil {
 			t.Fatal(err)
 		}
-		if l = newGroupLog(openTestLog(t, dir), l.key); l.vote() != vote {
+		l = newGroupLog(openTestLog(t, dir), l.key)
+		if l.vote() != vote {
 			t.Errorf("the vote is %v, want %v", l.vote(), vote)
 		}
 	}

@@ -76,11 +76,13 @@ func (l *loop) run() {
 
 func (l *loop) tick() {
 	onlyTicks := func(*consensus.Core) {}
-	if l.ticks++; l.ticks%consensus.QuiescentTicks == 0 {
+	l.ticks++
+	if l.ticks%consensus.QuiescentTicks == 0 {
 		l.stepAll(onlyTicks)
 	}
 	for g := range l.restless {
-		if l.step(g, onlyTicks); g.ctx.Err() != nil {
+		l.step(g, onlyTicks)
+		if g.ctx.Err() != nil {
 			delete(l.restless, g)
 		}
 	}
@@ -88,7 +90,8 @@ func (l *loop) tick() {
 
 func (l *loop) stepAll(f func(*consensus.Core)) {
 	for shard, g := range l.groups {
-		if l.step(g, f); g.ctx.Err() != nil {
+		l.step(g, f)
+		if g.ctx.Err() != nil {
 			delete(l.groups, shard)
 		}
 	}
@@ -133,7 +136,8 @@ func (l *loop) finishTurn() {
 	var writes []groupWrite
 	now := time.Now()
 	for _, g := range l.touched {
-		if g.touched = false; g.ctx.Err() != nil {
+		g.touched = false
+		if g.ctx.Err() != nil {
 			continue
 		}
 		if g.core.Quiescent() {

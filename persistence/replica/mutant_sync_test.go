@@ -92,7 +92,8 @@ func TestAnsweredRecordsSurviveAPowerCutOfAllNodes(t *testing.T) {
 		for i := range 3 { // any two are enough
 			name := c.nodes[(round+i)%3]
 			c.start(name)
-			if c.open(name, shardConfig(0, 1, nil)); i > 0 {
+			c.open(name, shardConfig(0, 1, nil))
+			if i > 0 {
 				c.wantEverywhere(0, "e", fmt.Sprint(round))
 			}
 		}

@@ -103,7 +103,8 @@ func (r *Replica) openStore() error {
 	case exists && born == nil:
 		return quarantineErrorf("the log of shard file %s is missing, so this replica's votes are lost", config.Path)
 	case exists:
-		if config.QuickOpen = r.host.quickOpen(r.key); newborn {
+		config.QuickOpen = r.host.quickOpen(r.key)
+		if newborn {
 			config.QuickOpen = 1 // commands are waiting, and the halving has verified it
 		}
 		r.store, err = persistence.Open(config)

@@ -17,7 +17,8 @@ func TestRounds(t *testing.T) {
 		}
 		want := func(when string, entries int) {
 			t.Helper()
-			if synctest.Wait(); len(proposed) != entries {
+			synctest.Wait()
+			if len(proposed) != entries {
 				t.Fatalf("%s: %d entries are in flight, want %d", when, len(proposed), entries)
 			}
 		}

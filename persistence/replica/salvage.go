@@ -198,7 +198,8 @@ func (h *Host) replay(key groupKey, at consensus.Snapshot, apply func(e consensu
 		_, last := l.bounds()
 		committed := l.number(stableCommitted)
 		err := l.scan(at.Index+1, max(last, at.Index)+1, func(e consensus.Entry) bool {
-			if failed = apply(e, e.Index <= committed); failed == nil {
+			failed = apply(e, e.Index <= committed)
+			if failed == nil {
 				end = End{e.Term, e.Index}
 			}
 			return failed == nil

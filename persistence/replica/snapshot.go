@@ -64,7 +64,8 @@ func (g *group) beginSending(to Server, term uint64) {
 		}
 		g.do(func(c *consensus.Core) {
 			delete(g.sending, to)
-			if g.refused[to] = refused; refused == 0 {
+			g.refused[to] = refused
+			if refused == 0 {
 				delete(g.refused, to)
 			}
 			c.SnapshotSent(to)
@@ -162,7 +163,8 @@ func (g *group) receive(conn idleTimeoutConn, o offer) (err error) {
 	on := &reception{size: o.Head.Size}
 	if g.key.shard != metaShard { // that one is small, and a node with a full disk needs it too
 		on.reserved, err = g.host.diskSpace.reserve(on.size)
-		if g.short.note(g.logger, err); err != nil {
+		g.short.note(g.logger, err)
+		if err != nil {
 			return err
 		}
 		defer on.reserved.end()

@@ -57,7 +57,8 @@ func TestFilesAreSentWhenThereIsSpace(t *testing.T) {
 		fewTrailingLogs(config)
 		node := strings.Index("ab", config.Node)
 		config.CheckSpace = func(bytes int64) error {
-			if asked[node].Store(bytes); full[node].Load() {
+			asked[node].Store(bytes)
+			if full[node].Load() {
 				attempts[node].Add(1)
 				return fmt.Errorf("%s is full", config.Node)
 			}

@@ -163,7 +163,8 @@ func (s *splitter) want(split *Split) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	before := s.wanted
-	if s.wanted = split; (before == nil) == (split == nil) && (split == nil || before.Seal == split.Seal) {
+	s.wanted = split
+	if (before == nil) == (split == nil) && (split == nil || before.Seal == split.Seal) {
 		return
 	}
 	s.sealAt = time.Now().Add(sealNotice)

@@ -426,7 +426,8 @@ func TestChildIsBornOnce(t *testing.T) {
 	}
 	s.restart("c")
 	s.await(SplitBorn, "c")
-	if h = s.host("c"); h.Replica(1).Status().State != Quarantined || h.Replica(2) != nil {
+	h = s.host("c")
+	if h.Replica(1).Status().State != Quarantined || h.Replica(2) != nil {
 		t.Errorf("the child without a file: %+v; the dropped one: %v", h.Replica(1).Status(), h.Replica(2))
 	}
 	// A second birth can end in quarantine too, if the log happens to contradict the new file.

@@ -420,7 +420,8 @@ func (n *fakeNode) Reopen(c ReplicaConfig) (bool, error) {
 	if r.newer {
 		return false, nil
 	}
-	if r.opened++; r.opened > r.hard {
+	r.opened++
+	if r.opened > r.hard {
 		r.failed = false
 	}
 	return true, nil

@@ -61,7 +61,8 @@ func (c *Controller) plan(now *situation) plan {
 		Placements: make([]sharding.Placement, len(shards)), Weights: map[uint32]sharding.Weight{},
 	}
 	for i, p := range shards {
-		if v.Placements[i] = placementOf(p); weightOf(p) != (sharding.Weight{}) {
+		v.Placements[i] = placementOf(p)
+		if weightOf(p) != (sharding.Weight{}) {
 			v.Weights[p.GetShard()] = weightOf(p)
 		}
 	}

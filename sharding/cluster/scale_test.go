@@ -66,7 +66,8 @@ func (w *world) until(what string, done func() bool) (peak int) {
 				w.t.Errorf("%d shards move on %s", n, node)
 			}
 		}
-		if peak = max(peak, total); version != w.state.GetVersion() {
+		peak = max(peak, total)
+		if version != w.state.GetVersion() {
 			still = 0
 		}
 		if w.t.Failed() || time.Since(began) > 2*time.Hour {
@@ -164,7 +165,8 @@ func TestWeightsFollowWhatLasts(t *testing.T) {
 		}
 		hot := w.groups[0]
 		unchanged("a burst", 420, func(round int) {
-			if hot.rate = 0; round < 30 {
+			hot.rate = 0
+			if round < 30 {
 				hot.rate = 5000
 			}
 		})

@@ -24,7 +24,8 @@ func DescribeSplits(ctx context.Context, s *nodev1.MetaState, reporter Reporter)
 	answers, errs := make([][]*nodev1.ShardStatus, len(nodes)), make([]error, len(nodes))
 	each(len(nodes), func(i int) { answers[i], errs[i] = reporter.Shards(ctx, nodes[i]) })
 	for i, node := range nodes {
-		if reports[node] = answers[i]; errs[i] != nil {
+		reports[node] = answers[i]
+		if errs[i] != nil {
 			delete(reports, node)
 		}
 	}
@@ -68,7 +69,8 @@ func describeSplit(s *nodev1.MetaState, split *nodev1.Split, reports map[string]
 	default:
 		what = "a leader, and for all replicas to be healthy and in place"
 	}
-	if status.WaitingFor = what; len(waits) > 0 {
+	status.WaitingFor = what
+	if len(waits) > 0 {
 		status.WaitingFor += " (" + strings.Join(waits, "; ") + ")"
 	}
 	return status

@@ -52,7 +52,8 @@ func (c *Controller) stepSplits(ctx context.Context, state *nodev1.MetaState, se
 	}
 	var p *splitPass
 	changed, err = c.update(ctx, func(s *nodev1.MetaState) error {
-		if p = nil; s.GetVersion() != state.GetVersion() {
+		p = nil
+		if s.GetVersion() != state.GetVersion() {
 			return errNothing // the reports may be older than the change that came in between
 		}
 		p = &splitPass{c: c, s: s, seen: seen, now: now, majority: map[splitPhase]time.Time{}}

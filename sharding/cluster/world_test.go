@@ -46,7 +46,8 @@ func (w *world) settle(what string) {
 		if w.t.Failed() {
 			w.t.Fatalf("%s: broken on the way", what)
 		}
-		if problem = w.problem(); problem == "" {
+		problem = w.problem()
+		if problem == "" {
 			return
 		}
 	}

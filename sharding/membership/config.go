@@ -141,7 +141,8 @@ func resolve(ctx context.Context, host string) ([]netip.Addr, error) {
 	}
 	var v4, v6 []netip.Addr
 	for _, ip := range found {
-		if ip = ip.Unmap(); ip.Is4() {
+		ip = ip.Unmap()
+		if ip.Is4() {
 			v4 = append(v4, ip)
 		} else {
 			v6 = append(v6, ip)

@@ -41,7 +41,8 @@ func BenchmarkBackupCost(b *testing.B) {
 	check(AwaitReady(b.Context(), p, p.Nodes()...))
 	backup := func(args ...string) string {
 		res, err := CLI{binary}.Run(b.Context(), append([]string{"backup"}, args...)...)
-		if check(err); res.Code != 0 {
+		check(err)
+		if res.Code != 0 {
 			b.Fatalf("%v: %s", args, res.Stderr)
 		}
 		line, _, _ := strings.Cut(string(res.Stdout), "\n")

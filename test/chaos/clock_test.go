@@ -51,7 +51,8 @@ func TestProcessClockSteps(t *testing.T) {
 	led := map[string]int{}
 	wrong := r.cluster.Nodes()[0]
 	for _, seen := range before {
-		if led[seen.GetLeader()]++; led[seen.GetLeader()] > led[wrong] {
+		led[seen.GetLeader()]++
+		if led[seen.GetLeader()] > led[wrong] {
 			wrong = seen.GetLeader()
 		}
 	}

@@ -77,7 +77,8 @@ func (r *rig) neverGone(ctx context.Context, nodes []string, d time.Duration) {
 			if a.Verdict != Executed {
 				continue
 			}
-			if answers++; a.Balance.Amount != 105 {
+			answers++
+			if a.Balance.Amount != 105 {
 				r.t.Errorf("an acknowledged write is gone: %s answers %+v", node, a)
 			}
 		}

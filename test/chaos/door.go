@@ -190,7 +190,8 @@ func (h *Hedge) Do(ctx context.Context, op Op) Answer {
 		if op.Key != "" && a.Verdict != Unknown && b.Verdict != Unknown && !a.Same(b) {
 			h.differ(fmt.Errorf("key %q sent to two nodes at once: %+v and %+v", op.Key, a, b))
 		}
-		if total = a; a.Verdict != Unknown {
+		total = a
+		if a.Verdict != Unknown {
 			return a
 		}
 		first++

@@ -238,7 +238,8 @@ func (r *rig) readiness(ctx context.Context, node string) (ready bool, text stri
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	must(r.t, eventually(ctx, "an answer of "+node, func(ctx context.Context) error {
-		if ready, text = Ready(ctx, r.cluster, node); !ready && !strings.HasPrefix(text, "{") {
+		ready, text = Ready(ctx, r.cluster, node)
+		if !ready && !strings.HasPrefix(text, "{") {
 			return errors.New(text)
 		}
 		return nil

@@ -115,7 +115,8 @@ func (r *rig) metric(ctx context.Context, node, name string) float64 {
 	var text string
 	must(r.t, eventually(ctx, "metrics of "+node, func(ctx context.Context) error {
 		ok := false
-		if ok, text = get(ctx, r.cluster.Addrs(node).HTTP, "/metrics"); !ok {
+		ok, text = get(ctx, r.cluster.Addrs(node).HTTP, "/metrics")
+		if !ok {
 			return errors.New(text)
 		}
 		return nil

@@ -246,7 +246,8 @@ func (r *rig) awaitPreferredLeaders() {
 		status, err := r.links.Status(ctx, r.running()[0])
 		leaders := map[string]bool{}
 		for i, place := range status.GetMeta().GetShards() {
-			if leaders[place.GetPreferred()] = true; status.GetShards()[i].GetLeader() != place.GetPreferred() {
+			leaders[place.GetPreferred()] = true
+			if status.GetShards()[i].GetLeader() != place.GetPreferred() {
 				return fmt.Errorf("shard %d is not led by %s", place.GetShard(), place.GetPreferred())
 			}
 		}
@@ -293,7 +294,8 @@ func TestProcessShardWithoutMajority(t *testing.T) {
 	var nodes []string
 	must(t, eventually(ctx, "the end of the move", func(ctx context.Context) error {
 		status, err := r.links.Status(ctx, "n1")
-		if nodes = holders(); err != nil || !status.GetShards()[0].GetByLeader() || len(status.GetShards()[0].GetVoters()) != len(nodes) {
+		nodes = holders()
+		if err != nil || !status.GetShards()[0].GetByLeader() || len(status.GetShards()[0].GetVoters()) != len(nodes) {
 			return fmt.Errorf("shard 0 is at %v: %w", status.GetShards(), err)
 		}
 		return nil

@@ -184,7 +184,8 @@ func TestProcessMigration(t *testing.T) {
 		for i, node := range all {
 			_, _, err := m.cluster.Stop(within(t, time.Minute), node)
 			must(t, err)
-			if m.upgrade(node); i == 0 {
+			m.upgrade(node)
+			if i == 0 {
 				m.says(node, "stop those of the older version")
 			}
 			m.deposits(within(t, time.Minute), node+"-", 32)

@@ -131,7 +131,8 @@ func (n *Nemesis) Run(ctx context.Context) error {
 		n.Ready = time.Minute
 	}
 	for _, step := range n.Steps {
-		if pause(ctx, step.After); ctx.Err() != nil {
+		pause(ctx, step.After)
+		if ctx.Err() != nil {
 			break
 		}
 		if err := n.step(context.WithoutCancel(ctx), step); err != nil {

@@ -258,7 +258,8 @@ func (r *rig) formApart(n *Networked, random *rand.Rand, lost [][2]int, late, ap
 	ids := map[string]bool{}
 	look := func(ctx context.Context) {
 		for id, by := range r.clusterIDs(ctx) {
-			if ids[id] = true; len(ids) > 1 {
+			ids[id] = true
+			if len(ids) > 1 {
 				t.Fatalf("%v have formed a second cluster: %v", by, ids)
 			}
 		}

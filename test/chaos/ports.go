@@ -42,7 +42,8 @@ func (p *Ports) Take(n int) ([]int, error) {
 		if !held {
 			continue
 		}
-		if ports = append(ports, port); len(ports) == n {
+		ports = append(ports, port)
+		if len(ports) == n {
 			return ports, nil
 		}
 	}

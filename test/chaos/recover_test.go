@@ -201,7 +201,8 @@ func TestProcessRecoveryOfAnUncommittedEntry(t *testing.T) {
 	r.resume()
 	var id string
 	must(t, eventually(ctx, "the parked call", func(context.Context) error {
-		if id = regexp.MustCompile(`[0-9a-f-]{36}`).FindString(r.succeeds("sinks", "settle", "hook", "--addr", r.addr())); id == "" {
+		id = regexp.MustCompile(`[0-9a-f-]{36}`).FindString(r.succeeds("sinks", "settle", "hook", "--addr", r.addr()))
+		if id == "" {
 			return errors.New("none is listed")
 		}
 		return nil

@@ -240,7 +240,8 @@ func TestProcessRestoreChargesOnce(t *testing.T) {
 	}
 	id := regexp.MustCompile(`[0-9a-f-]{36}`).FindString(r.succeeds("sinks", "settle", "pay", "--addr", r.addr()))
 	r.succeeds("sinks", "settle", "pay", id, "--happened", "--addr", r.addr())
-	if r.audit(); charges.Load() != 2 {
+	r.audit()
+	if charges.Load() != 2 {
 		t.Errorf("%d calls for 2 deposits", charges.Load())
 	}
 }

@@ -169,7 +169,8 @@ func (in *inbox) compare(cluster string, epoch uint64) (repeated, fresh int, err
 	defer in.mu.Unlock()
 	for id, body := range in.events[cluster] {
 		if !strings.Contains(body, fmt.Sprintf(`"epoch":%d,`, epoch)) {
-			if repeated++; in.events["old"][id] != body {
+			repeated++
+			if in.events["old"][id] != body {
 				err = errors.Join(err, fmt.Errorf("id %s is %s, and was %q", id, body, in.events["old"][id]))
 			}
 			continue
@@ -189,7 +190,8 @@ func (r *rig) depositEverywhere(ctx context.Context, accounts []string) (ops []O
 	r.t.Helper()
 	for _, account := range accounts {
 		op := Op{Action: Deposit, Account: account, Key: "new-" + account, Amount: 7}
-		if op.Answer = (&Library{Client: r.client}).Do(ctx, op); op.Answer.Verdict != Executed {
+		op.Answer = (&Library{Client: r.client}).Do(ctx, op)
+		if op.Answer.Verdict != Executed {
 			r.t.Fatalf("a new command: %+v", op)
 		}
 		ops = append(ops, op)

@@ -122,7 +122,8 @@ func (s Splitter) Crash(ctx context.Context, p *Process, shard uint32, point str
 	if err := s.beginUntil(ctx, shard, point, func() bool { return slices.ContainsFunc(armed, reached) }); err != nil {
 		return nil, err
 	}
-	if killed = armed; held {
+	killed = armed
+	if held {
 		killed = who.of(replicas, armed[slices.IndexFunc(armed, reached)])
 	} else {
 		// The last replica may never get there without the others.

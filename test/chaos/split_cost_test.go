@@ -61,7 +61,8 @@ func TestProcessSplitPauses(t *testing.T) {
 		must(t, err)
 		var longest time.Duration
 		for _, p := range all {
-			if longest = max(longest, p.Pause(began)); p.Executed() != len(p.Ops()) {
+			longest = max(longest, p.Pause(began))
+			if p.Executed() != len(p.Ops()) {
 				t.Errorf("shard %d: %d commands have failed", shard, len(p.Ops())-p.Executed())
 			}
 		}

@@ -132,7 +132,8 @@ func (r *rig) conserved(accounts int, want int64) {
 	}
 	var sum int64
 	for name, b := range r.balances(ctx, names) {
-		if sum += b.Amount; b.Pending != 0 || b.InFlight != 0 || b.Amount < 0 {
+		sum += b.Amount
+		if b.Pending != 0 || b.InFlight != 0 || b.Amount < 0 {
 			r.t.Errorf("%s: %+v", name, b)
 		}
 	}

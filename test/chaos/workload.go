@@ -51,7 +51,8 @@ func NewWorkload(config WorkloadConfig, doors []WeightedDoor) *Workload {
 	choose := func(random *rand.Rand) Door {
 		at := random.IntN(total)
 		for _, d := range doors {
-			if at -= d.Weight; at < 0 {
+			at -= d.Weight
+			if at < 0 {
 				return d.Door
 			}
 		}

@@ -193,7 +193,8 @@ func (l *life) happens(m moment, e happening) (bool, moment) {
 		return false, m
 	}
 	var ok bool
-	if next.done, ok = advance(m.done, e.lane, e.place); !ok {
+	next.done, ok = advance(m.done, e.lane, e.place)
+	if !ok {
 		return false, m
 	}
 	if e.credit {

@@ -71,7 +71,8 @@ func (c *cluster) writ(args ...string) (out []byte) {
 	c.until(within(c.tb), func() string {
 		result, err := c.cli.Run(c.tb.Context(), append(args, "--addr", c.addrs)...)
 		must(c.tb, err)
-		if out = result.Stdout; result.Code != 0 {
+		out = result.Stdout
+		if result.Code != 0 {
 			return fmt.Sprintf("writ %v: %s%s", args, out, result.Stderr)
 		}
 		return ""

@@ -41,7 +41,8 @@ func TestKilledLeaders(t *testing.T) {
 	sinks, lost := map[string]receiver{}, map[string]*atomic.Int64{}
 	for name, start := range receivers {
 		var answers, losses atomic.Int64
-		switch lost[name] = &losses; name {
+		lost[name] = &losses
+		switch name {
 		case leftOut:
 		case "http":
 			sinks[name] = hostileProcessor(t, &losses)
@@ -111,13 +112,15 @@ func (c *cluster) killAt(point fault.Name, load func()) {
 	must(c.tb, err)
 	victim, led := "", map[string]int{}
 	for _, node := range leaders {
-		if led[node]++; led[node] > led[victim] {
+		led[node]++
+		if led[node] > led[victim] {
 			victim = node
 		}
 	}
 	armed := chaos.Arm(c, victim, string(point), string(fault.Crash), 0) // it may die before it answers
 	c.until(within(c.tb), func() string {
-		if load(); c.Running(victim) {
+		load()
+		if c.Running(victim) {
 			return fmt.Sprintf("%s has not reached %s (%v)", victim, point, armed)
 		}
 		return ""
@@ -149,7 +152,8 @@ func hostileProcessor(t *testing.T, failures *atomic.Int64) receiver {
 			w.WriteHeader(http.StatusTooManyRequests)
 			return
 		}
-		switch charge(httptest.NewRecorder(), r); {
+		charge(httptest.NewRecorder(), r)
+		switch {
 		case n%1000 == 1:
 			<-r.Context().Done()
 		case n%10 == 5:
@@ -181,7 +185,8 @@ func forgottenKey(t *testing.T, c *cluster) {
 	c.deposit("late", 1, 2)
 	var id string
 	c.until(within(t), func() string {
-		if id = string(uuid.Find(c.writ("sinks", "settle", "forgetful", "--json"))); id == "" {
+		id = string(uuid.Find(c.writ("sinks", "settle", "forgetful", "--json")))
+		if id == "" {
 			return "no call is listed as unknown"
 		}
 		return ""

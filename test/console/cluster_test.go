@@ -83,7 +83,8 @@ func start(t *testing.T, names string, flags ...string) (nodes []node) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() {
-			if _ = cmd.Wait(); t.Failed() {
+			_ = cmd.Wait()
+			if t.Failed() {
 				t.Logf("the end of the log of %s: %s", id, log.String()[max(0, log.Len()-1000):])
 			}
 		})

@@ -251,7 +251,8 @@ func (b *business) checkBooks() {
 				net += in.GetAmountMinor()
 			}
 		}
-		if renewals += len(all) - 1; units != b.units[i] {
+		renewals += len(all) - 1
+		if units != b.units[i] {
 			t.Errorf("%s is billed for %d units, but used %d", customer(i), units, b.units[i])
 		}
 	}

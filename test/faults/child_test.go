@@ -55,7 +55,8 @@ func TestChild(t *testing.T) {
 		}
 		req := httptest.NewRequestWithContext(context.Background(), http.MethodPost, "/debug/fault?action=none&point="+point, nil)
 		answer := httptest.NewRecorder()
-		if fault.Handler().ServeHTTP(answer, req); answer.Code != http.StatusOK {
+		fault.Handler().ServeHTTP(answer, req)
+		if answer.Code != http.StatusOK {
 			panic("the point is not disarmed: " + answer.Body.String()) // ends the child, which would hang
 		}
 	}()

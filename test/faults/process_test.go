@@ -476,7 +476,8 @@ func (w *town) strike(c faults.Case, action fault.Action, led string, lines []st
 		defer close(load)
 		done, err = w.trySubmit(lines...)
 	}()
-	if hit = w.awaitAction(victim, watched, c.Point, action, before); hit {
+	hit = w.awaitAction(victim, watched, c.Point, action, before)
+	if hit {
 		w.outlast(victim, led, c.Point, action, c.Outcomes[action], load)
 	} else {
 		w.arm(victim, c.Point, fault.None)

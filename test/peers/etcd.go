@@ -138,7 +138,8 @@ func (s *etcdStore) audit(ctx context.Context) (a audit, _ error) {
 		if err != nil {
 			return a, err
 		}
-		if *c.count = found.Count; a.Outbox > 0 {
+		*c.count = found.Count
+		if a.Outbox > 0 {
 			return a, nil // the rest would hold up a relay that is behind
 		}
 	}

@@ -174,7 +174,8 @@ func (s *jetStreamStore) audit(ctx context.Context) (a audit, _ error) {
 	if err != nil {
 		return a, err
 	}
-	if a.Outbox = int64(outbox.NumPending) + int64(outbox.NumAckPending); a.Outbox > 0 {
+	a.Outbox = int64(outbox.NumPending) + int64(outbox.NumAckPending)
+	if a.Outbox > 0 {
 		return a, nil
 	}
 	for i, sum := range []*tally{&a.Accounts, &a.Statements} {

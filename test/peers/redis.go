@@ -111,7 +111,8 @@ func (s *redisStore) audit(ctx context.Context) (audit, error) {
 			return a, err
 		}
 		a.Accounts, a.Statements, a.Keys = a.Accounts.plus(tally{n[1], n[2]}), a.Statements.plus(tally{n[3], n[4]}), a.Keys+n[5]
-		if cursor = n[0]; cursor == 0 {
+		cursor = n[0]
+		if cursor == 0 {
 			return a, nil
 		}
 	}

@@ -78,7 +78,8 @@ func deskDefinitions() []entity.Definer {
 			return fmt.Errorf("the answer to %v has found %v", m, p.Command())
 		}
 		q, err := inquiryOf(m)
-		if s.Value += " completed:" + q.key; q.within%3 == 0 {
+		s.Value += " completed:" + q.key
+		if q.within%3 == 0 {
 			p.Reject(entity.OutOfRange, "NO", "after %d bytes", len(s.GetValue()))
 		} else {
 			p.Reply(s)
@@ -116,7 +117,8 @@ func (w *world) caller(c int, history *check.Deferred) {
 			}
 			g := check.Glimpse{Key: q.key, Earliest: earliest, Call: w.history.Now()}
 			g.Told, g.Answer = w.inquire(dice, fmt.Sprint(q.key, "-", try), id, q)
-			if g.Return = w.history.Now(); g.Told != 0 {
+			g.Return = w.history.Now()
+			if g.Told != 0 {
 				w.note("caller: %s is told %d", q.key, g.Told)
 				history.Add(g)
 			}

@@ -240,7 +240,8 @@ func (l *ledger) commit(p *peer, index uint64, c *recordv1.Commit) {
 	}
 	for _, r := range c.GetRows() {
 		lane := laneOf(r)
-		if l.rows[lane]++; r.GetLaneSequence() != l.rows[lane] {
+		l.rows[lane]++
+		if r.GetLaneSequence() != l.rows[lane] {
 			p.fail("lane %s: row %d follows %d", lane, r.GetLaneSequence(), l.rows[lane]-1)
 		}
 	}
@@ -249,7 +250,8 @@ func (l *ledger) commit(p *peer, index uint64, c *recordv1.Commit) {
 		if l.restarts(lane) && m.GetLaneSequence() == 1 {
 			l.marks[lane] = 0
 		}
-		if l.marks[lane]++; m.GetLaneSequence() != l.marks[lane] {
+		l.marks[lane]++
+		if m.GetLaneSequence() != l.marks[lane] {
 			p.fail("lane %s: %d is applied behind %d", lane, m.GetLaneSequence(), l.marks[lane]-1)
 		}
 	}

@@ -77,7 +77,8 @@ func (n *node) start() {
 		if n.disk(s) == nil {
 			continue
 		}
-		if peers[s] = n.openPeer(s, closed); peers[s] == nil {
+		peers[s] = n.openPeer(s, closed)
+		if peers[s] == nil {
 			close(closed)
 			n.end(rt, peers)
 			return

@@ -204,7 +204,8 @@ func (p *peer) durably(change func(*logState), then func()) {
 		p.do(then)
 		then = func() {}
 	}
-	if p.waiting = append(p.waiting, then); len(p.waiting) == 1 {
+	p.waiting = append(p.waiting, then)
+	if len(p.waiting) == 1 {
 		p.sync()
 	}
 }
@@ -217,7 +218,8 @@ func (p *peer) sync() {
 	held, _ := p.world.network.slowness(p.node.number, p.node.number)
 	p.after(delay+held, func() {
 		p.disk.sync(len(done))
-		if p.waiting = p.waiting[len(done):]; len(p.waiting) > 0 {
+		p.waiting = p.waiting[len(done):]
+		if len(p.waiting) > 0 {
 			p.sync()
 		}
 		for _, then := range done {

@@ -76,7 +76,8 @@ func (w *world) orders() action {
 			defer mu.Unlock()
 			got := strings.Fields(kept.GetValue())
 			slices.Sort(got)
-			if slices.Sort(placed); !slices.Equal(got, placed) {
+			slices.Sort(placed)
+			if !slices.Equal(got, placed) {
 				w.fail("the till has %v, placed were %v", got, placed)
 			}
 		},
@@ -97,7 +98,8 @@ func (w *world) placeOrders() {
 		for i := range 3 {
 			id := fmt.Sprint(w.roll(dice, orderIDs))
 			v := visiting{kind: orderKind, id: id, key: fmt.Sprintf("%s-%d-%d", id, burst, i), issued: time.Now()}
-			if v.text = v.key; w.roll(dice, 3) == 0 {
+			v.text = v.key
+			if w.roll(dice, 3) == 0 {
 				v.kind, v.id = tillKind, tillID
 			}
 			w.admit(dice, v)

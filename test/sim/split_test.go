@@ -135,7 +135,8 @@ func (p *peer) prepare() {
 	w.mu.Lock()
 	ordered, sealing := w.splits.ordered[p.shard], w.splits.sealing[p.shard]
 	w.mu.Unlock()
-	if p.sealed(); !ordered || p.halves.bearing {
+	p.sealed()
+	if !ordered || p.halves.bearing {
 		return
 	}
 	if p.halves.prepared == nil && p.dice.IntN(12) == 0 {

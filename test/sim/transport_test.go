@@ -80,7 +80,8 @@ func (c *transport) sendTo(ctx context.Context, shard uint32, lanes []*nodev1.De
 	to := w.guess(shard, dice)
 	lost, late := make([]bool, len(lanes)), make([]time.Duration, len(lanes))
 	for i, lane := range lanes {
-		if w.keep(lane); lane.GetPurge() == nil {
+		w.keep(lane)
+		if lane.GetPurge() == nil {
 			w.ledgers[locateRef(lane.GetRows()[0].GetSource())].send(w, lane.GetRows())
 		}
 		lost[i], late[i] = w.lucky(dice, 25), 100*time.Microsecond+w.span(dice, time.Millisecond)
@@ -104,7 +105,8 @@ func (c *transport) sendTo(ctx context.Context, shard uint32, lanes []*nodev1.De
 		defer back.Wait()
 		return rt.DeliverBatch(ctx, &nodev1.DeliverBatchRequest{Shard: shard, Lanes: lanes}, func(i int, answer *nodev1.DeliverResponse, err error) {
 			back.Go(func() {
-				if pause(late[i]); lost[i] || !w.reach(to, c.from) {
+				pause(late[i])
+				if lost[i] || !w.reach(to, c.from) {
 					return
 				}
 				mu.Lock()

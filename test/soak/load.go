@@ -87,7 +87,8 @@ func (n *node) sample(ctx context.Context, t *trace, client *os.Process, duratio
 			Anonymous: anonymousKB * 1024, Disk: n.diskBytes(), Written: written, Stored: metrics["writ_shard_file_live_bytes"],
 		}
 		u.ClientCPU, _ = cpuTime(client.Pid) // a client that has ended reports its own error
-		if t.Usage = append(t.Usage, u); i%10 == 0 {
+		t.Usage = append(t.Usage, u)
+		if i%10 == 0 {
 			log.Printf("%4.0f s: %.0f commands, memory %.0f MB, pressure %.2f, disk %.0f MB, written %.0f MB",
 				u.Seconds, u.Commands, u.Anonymous/1e6, u.Pressure, u.Disk/1e6, u.Written/1e6)
 		}

@@ -198,7 +198,8 @@ func (s *suite) removedSource() {
 	s.awaitStatus("in", "open=1")
 	s.change(&nodev1.ChangeDefinitionsRequest{Remove: []string{"in"}})
 	res, err := s.sources.Forget(s.t.Context(), &sourcev1.ForgetRequest{Name: "in", All: true})
-	if s.must(err); res.GetForgotten() != 2 {
+	s.must(err)
+	if res.GetForgotten() != 2 {
 		s.t.Errorf("%d problems were forgotten, want 2", res.GetForgotten())
 	}
 	s.route("")

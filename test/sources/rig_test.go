@@ -93,7 +93,8 @@ func (r *rig) setSecret(name, value string) {
 
 func (r *rig) change(req *nodev1.ChangeDefinitionsRequest) {
 	r.t.Helper()
-	if req.Confirmed = true; req.GetClass() != nodev1.Definition_SINK {
+	req.Confirmed = true
+	if req.GetClass() != nodev1.Definition_SINK {
 		req.Class = nodev1.Definition_SOURCE
 	}
 	_, err := r.admin.ChangeDefinitions(r.t.Context(), req)

@@ -38,7 +38,8 @@ type backupFlags struct {
 func (c *backupFlags) with(ctx context.Context, std streams, cluster *adminclient.Cluster, do func(*backup.Archive, backup.Options) error) error {
 	place := backup.Place{URL: c.To}
 	if c.KeyFile != nil {
-		if place.KeyFile = *c.KeyFile; place.KeyFile == "" { // as from a variable that is not set
+		place.KeyFile = *c.KeyFile
+		if place.KeyFile == "" { // as from a variable that is not set
 			return usage("--key-file is empty: name a file, or leave it out for a backup that is not encrypted")
 		}
 	}

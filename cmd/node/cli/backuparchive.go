@@ -44,7 +44,8 @@ type backupPoint struct {
 // from a variable that is not set, must not stand for the newest state.
 func (p *backupPoint) open(ctx context.Context) (_ *backup.Archive, point backup.Point, err error) {
 	if p.Backup != nil {
-		if point.ID = strings.Trim(*p.Backup, " /"); point.ID == "" {
+		point.ID = strings.Trim(*p.Backup, " /")
+		if point.ID == "" {
 			return nil, point, usage("--backup is empty: give an ID from \"writ backup list\"")
 		}
 	}

@@ -40,7 +40,8 @@ func (c *clusterCompactCommand) Run(ctx context.Context, std streams, cluster *a
 		if err != nil {
 			return fmt.Errorf("compacted %d of %s: %w", i, count(len(replicas), "replica"), err)
 		}
-		if r.BytesBefore, r.BytesAfter = res.GetBytesBefore(), res.GetBytesAfter(); !c.JSON {
+		r.BytesBefore, r.BytesAfter = res.GetBytesBefore(), res.GetBytesAfter()
+		if !c.JSON {
 			fmt.Fprintf(std.out, "shard %d on %s: %.1f MiB, was %.1f MiB\n", r.Shard, r.Node, float64(r.BytesAfter)/(1<<20), float64(r.BytesBefore)/(1<<20))
 		}
 	}
@@ -62,7 +63,8 @@ func (c *clusterCompactCommand) purgeLogs(ctx context.Context, std streams, admi
 		if _, err := admin.PurgeLog(ctx, &nodev1.PurgeLogRequest{Node: r.Node}); err != nil {
 			return fmt.Errorf("the shard files are compacted, but the logs are not purged: %w", err)
 		}
-		if purged[r.Node] = true; !c.JSON {
+		purged[r.Node] = true
+		if !c.JSON {
 			fmt.Fprintf(std.out, "log of %s: purged\n", r.Node)
 		}
 	}

@@ -228,8 +228,10 @@ func (c *entitiesWatchCommand) Run(ctx context.Context, std streams, cl *client.
 		if err != nil {
 			break
 		}
-		if cursor = batch.Cursor; batch.CaughtUp {
-			if c.cluster.Answered(); c.Once {
+		cursor = batch.Cursor
+		if batch.CaughtUp {
+			c.cluster.Answered()
+			if c.Once {
 				break
 			}
 		}

@@ -54,7 +54,8 @@ func TestEntities(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if res.Body.Close(); res.StatusCode != http.StatusForbidden {
+		res.Body.Close()
+		if res.StatusCode != http.StatusForbidden {
 			t.Errorf("%s: %s", req.URL, res.Status)
 		}
 	}

@@ -11,7 +11,8 @@ func TestHelpGroupsEverySubcommand(t *testing.T) {
 	t.Parallel()
 	var names []string
 	for _, command := range kong.Must(&commands{}, kong.NamedMapper("word", kong.MapperFunc(wordAsWritten)), kong.Vars{"version": ""}).Model.Children {
-		if names = append(names, command.Name); command.Group == nil {
+		names = append(names, command.Name)
+		if command.Group == nil {
 			t.Errorf("%s has no group", command.Name)
 		}
 	}

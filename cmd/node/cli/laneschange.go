@@ -130,7 +130,8 @@ func (c laneAction) change(ctx context.Context, std streams, admin nodev1.AdminS
 			beforeRows += l.Waiting()
 		case c.Yes:
 			if table.note, err = change.Apply(ctx, admin, &l); err != nil {
-				if failed++; failed <= lanesShown {
+				failed++
+				if failed <= lanesShown {
 					fmt.Fprintln(std.err, oneLine(fmt.Sprintf("%s to %s: %v", nameOf(l.Info.GetSource()), nameOf(l.Info.GetDestination()), err)))
 				}
 				continue

@@ -14,7 +14,8 @@ type logFlags struct {
 
 // AfterApply refuses a format that there is not.
 func (f *logFlags) AfterApply() error {
-	if f.LogFormat = strings.ToLower(f.LogFormat); f.LogFormat != "text" && f.LogFormat != "json" {
+	f.LogFormat = strings.ToLower(f.LogFormat)
+	if f.LogFormat != "text" && f.LogFormat != "json" {
 		return usage("--log-format is %q: give text or json", f.LogFormat)
 	}
 	return nil

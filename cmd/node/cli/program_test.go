@@ -38,7 +38,8 @@ func TestOwnFlags(t *testing.T) {
 		entity.Handle(k, func(c *entity.Context, s *testingv1.Sum, a *testingv1.Act) (*testingv1.Sum, error) {
 			if strings.Contains(out.String(), "Ctrl-C") {
 				c.Log().Info("heard")
-				if s.Orders++; s.GetOrders() == 3 {
+				s.Orders++
+				if s.GetOrders() == 3 {
 					heard(fmt.Errorf("%s of %s", a.GetText(), c.Tenant()))
 				}
 			}

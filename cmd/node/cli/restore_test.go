@@ -49,7 +49,8 @@ func on(dir string) func(*node.Config) {
 func (o operated) writ(args ...string) result {
 	o.t.Helper()
 	res := call(o.t, append(args, "--addr", o.Addresses("n1").GRPC)...)
-	if res.says(o.t, 0); o.t.Failed() {
+	res.says(o.t, 0)
+	if o.t.Failed() {
 		o.t.FailNow()
 	}
 	return res
@@ -103,7 +104,8 @@ func TestTimersWaitForWhatWouldCancelThem(t *testing.T) {
 	kinds := func() []entity.Definer {
 		k := order.Kind()
 		act.Handle(k, func(c *entity.Context, s *testingv1.Told, a *testingv1.Act) (*testingv1.Told, error) {
-			if s.Text += a.GetWhat() + " "; a.GetWhat() == "placed" {
+			s.Text += a.GetWhat() + " "
+			if a.GetWhat() == "placed" {
 				c.SetTimer("timeout", entity.Timer{After: time.Hour, Command: &testingv1.Act{What: "expired"}})
 			} else {
 				c.CancelTimer("timeout")
@@ -188,7 +190,8 @@ func TestOldClusterIsFenced(t *testing.T) {
 	case err = <-n.Failed():
 	case <-time.After(wait.Timeout):
 	}
-	if noError(t, n.Kill()); !strings.Contains(fmt.Sprint(err), replaced) {
+	noError(t, n.Kill())
+	if !strings.Contains(fmt.Sprint(err), replaced) {
 		t.Fatalf("the old node has met the new cluster: %v", err)
 	}
 	cfg.Join = nil
@@ -261,7 +264,8 @@ func TestBackupOfLanesThatDisagree(t *testing.T) {
 
 	c := operate(t, 1, account.Kinds, on(dir), func(cfg *node.Config) { cfg.AuditInterval = time.Second })
 	wait.For(t, func(context.Context) (res result, err error) {
-		if res = c.writ("backup", "create", "--to", archive); !strings.Contains(res.err, "WARNING: the ends of some lanes disagree") {
+		res = c.writ("backup", "create", "--to", archive)
+		if !strings.Contains(res.err, "WARNING: the ends of some lanes disagree") {
 			err = fmt.Errorf("no warning: %v", res)
 		}
 		return res, err

@@ -82,7 +82,8 @@ func (p *processor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	p.keys[key] = true
-	if p.booked[payment.Text]++; card && p.random.IntN(20) == 0 {
+	p.booked[payment.Text]++
+	if card && p.random.IntN(20) == 0 {
 		panic(http.ErrAbortHandler)
 	}
 }
@@ -146,7 +147,8 @@ func payUnderFaults(t *testing.T, seed uint64, backups int) *lostCluster {
 	}
 	down := ""
 	for range backups {
-		if pay(); down == "" {
+		pay()
+		if down == "" {
 			down = fmt.Sprint("n", 2+random.IntN(2))
 			old.Kill(down)
 		} else if random.IntN(2) == 0 {
@@ -174,7 +176,8 @@ func (o operated) awaitRest() (parked map[string]int) {
 	return wait.For(o.t, func(ctx context.Context) (map[string]int, error) {
 		parked := map[string]int{}
 		err := adminclient.EachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l adminclient.Lane) error {
-			if parked[l.Info.GetDestination().GetKind()]++; l.Info.GetLane().GetStatus() != recordv1.Lane_PARKED {
+			parked[l.Info.GetDestination().GetKind()]++
+			if l.Info.GetLane().GetStatus() != recordv1.Lane_PARKED {
 				return fmt.Errorf("events wait: %v", l.Info)
 			}
 			return nil
@@ -183,7 +186,8 @@ func (o operated) awaitRest() (parked map[string]int) {
 			timers, err := admin.ListTimers(ctx, &nodev1.ListTimersRequest{Shard: shard})
 			return adminclient.Drain(timers, err, func(timer *nodev1.TimerInfo) error { return fmt.Errorf("a timer waits: %v", timer) })
 		}))
-		if calm++; err != nil {
+		calm++
+		if err != nil {
 			calm = 0
 		} else if calm < 3 {
 			err = errors.New("work may have moved between the shards")
@@ -268,7 +272,8 @@ func TestRandomRestoresBookNoPaymentTwice(t *testing.T) {
 		})
 	}
 	rounds.Wait()
-	if t.Logf("%d restores: the processor recognized %d repeated calls, and %d calls were parked", restores, replays.Load(), parked.Load()); replays.Load() == 0 {
+	t.Logf("%d restores: the processor recognized %d repeated calls, and %d calls were parked", restores, replays.Load(), parked.Load())
+	if replays.Load() == 0 {
 		t.Error("no call was repeated, so nothing was tested")
 	}
 }

@@ -88,7 +88,8 @@ var listsAsWritten = kong.TypeMapper(reflect.TypeFor[[]string](), kong.MapperFun
 	}
 	list, _ := reflect.TypeAssert[[]string](target)
 	for _, item := range strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ';' || r == '\n' }) {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			list = append(list, item)
 		}
 	}

@@ -188,7 +188,8 @@ func (c *sourceRetryCommand) Run(ctx context.Context, std streams, cluster *admi
 	var failure error
 	for numbers := range slices.Chunk(c.Numbers, problemsPerCall) {
 		part, err := service.Retry(ctx, &sourcev1.RetryRequest{Name: c.Name, Numbers: numbers})
-		if failure = err; err != nil {
+		failure = err
+		if err != nil {
 			break
 		}
 		res.Problems = append(res.Problems, part.GetProblems()...)

@@ -187,7 +187,8 @@ func TestPointsBeforeBetweenAndAfterSplits(t *testing.T) {
 		r.Kill("n1")
 	}
 	next, err := archive.Create(t.Context(), o)
-	if noError(t, err); len(next.Sealed) > 0 || next.Summary().Copied != 6 {
+	noError(t, err)
+	if len(next.Sealed) > 0 || next.Summary().Copied != 6 {
 		t.Errorf("the next backup must give each child a file, and not need the parents: %+v", next)
 	}
 }
@@ -209,7 +210,8 @@ func TestBackupWhileShardsSplit(t *testing.T) {
 	once := sync.OnceFunc(func() { c.writ("cluster", "split", "1") })
 	o.Progress = func(backup.Progress) { once() }
 	cut, err := archive.Create(t.Context(), o)
-	if noError(t, err); len(cut.Shards) != 4 || len(cut.Sealed) != 1 || cut.Summary().Copied != 3 {
+	noError(t, err)
+	if len(cut.Shards) != 4 || len(cut.Sealed) != 1 || cut.Summary().Copied != 3 {
 		t.Fatalf("want files of shards 0, 4 and 5, and shards 2 and 3 made from 0: %+v", cut)
 	}
 	dir, _ := restoreBackup(t, place)
@@ -278,7 +280,8 @@ func TestRecoveryAcrossASplit(t *testing.T) {
 		t.Errorf("want shard 2 from the newer directory and shard 3 from its parent: %+v", report.Shards)
 	}
 	r = resumed(t, dir)
-	if r.Audit(); len(r.balances()) != splitAccounts {
+	r.Audit()
+	if len(r.balances()) != splitAccounts {
 		t.Errorf("the accounts: %v", r.balances())
 	}
 }

@@ -106,7 +106,8 @@ func (c *tenantsRemoveCommand) remove(ctx context.Context, cluster *adminclient.
 		found := false
 		for _, kind := range kinds {
 			n, err := c.removeKind(ctx, cluster, cl, kind)
-			if counts[kind] += n; err != nil {
+			counts[kind] += n
+			if err != nil {
 				return err
 			}
 			found = found || n > 0

@@ -31,7 +31,8 @@ func withMemos(index func(memo) string, options ...entity.IndexOption) func(*nod
 	return func(cfg *node.Config) {
 		k := memos.Kind()
 		entity.Handle(k, func(c *entity.Context, s memo, a *testingv1.Act) (memo, error) {
-			switch s.Text = a.GetText(); s.GetText() {
+			s.Text = a.GetText()
+			switch s.GetText() {
 			case "reject":
 				return nil, c.Reject(entity.FailedPrecondition, "NO", "not today")
 			case "delete":
@@ -231,10 +232,12 @@ func TestCatalogStreamResumes(t *testing.T) {
 			}
 			seen[e.ID], versions[e.ID] = e.State.GetText(), e.Version
 		}
-		if cursor = batch.Cursor; !batch.CaughtUp || slices.ContainsFunc(ids, func(id string) bool { return seen[id] != fmt.Sprint(round) }) {
+		cursor = batch.Cursor
+		if !batch.CaughtUp || slices.ContainsFunc(ids, func(id string) bool { return seen[id] != fmt.Sprint(round) }) {
 			continue
 		}
-		if round++; round == 3 {
+		round++
+		if round == 3 {
 			break
 		}
 		if round == 2 {

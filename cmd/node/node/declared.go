@@ -70,7 +70,8 @@ func (n *Node) resumeLanes(ctx context.Context, p *localnode.Parts) {
 		case <-n.metaChanged:
 		}
 		before := names
-		if names = slices.Sorted(maps.Keys(n.local.CurrentMeta().GetSinks())); !due && slices.Equal(names, before) {
+		names = slices.Sorted(maps.Keys(n.local.CurrentMeta().GetSinks()))
+		if !due && slices.Equal(names, before) {
 			continue
 		}
 		var reading time.Duration
@@ -89,12 +90,14 @@ func (n *Node) resumeShard(ctx context.Context, p *localnode.Parts, shard uint32
 	for at := (persistence.LaneName{}); ctx.Err() == nil; {
 		began := time.Now()
 		page, err := store.LanesOf(persistence.StandingLanes, at, resumedAtOnce)
-		if reading += time.Since(began); err != nil || len(page) == 0 {
+		reading += time.Since(began)
+		if err != nil || len(page) == 0 {
 			break
 		}
 		var resuming sync.WaitGroup
 		for _, l := range page {
-			if at = l.LaneName; sink.AwaitsDefinition(l.Destination.Kind, l.Lane) && n.sinks.Find(l.Destination.Kind) == nil {
+			at = l.LaneName
+			if sink.AwaitsDefinition(l.Destination.Kind, l.Lane) && n.sinks.Find(l.Destination.Kind) == nil {
 				resuming.Go(func() {
 					_ = p.Runtime.UpdateLane(ctx, shard, &recordv1.LaneUpdate{
 						Source: protoref.Of(l.Source), Destination: protoref.Of(l.Destination), Change: &recordv1.LaneUpdate_Resume{Resume: true},

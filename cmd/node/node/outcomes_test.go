@@ -336,7 +336,8 @@ func TestQuorumLost(t *testing.T) {
 	// All of these may have been under leaderships that had not ended; later ones are not.
 	eventually(t, func(ctx context.Context) (answer, error) {
 		got := submit(ctx, cl, command(t, "actor", "later", client.NewKey(), &testingv1.Act{What: "ok"}))
-		if check(got); got.reason != "NOT_EXECUTED" {
+		check(got)
+		if got.reason != "NOT_EXECUTED" {
 			return got, fmt.Errorf("%v", got)
 		}
 		return got, nil

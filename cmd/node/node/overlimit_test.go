@@ -43,7 +43,8 @@ func TestOverLimit(t *testing.T) {
 		for field := range part.Type.Fields() {
 			name := part.Tag.Get("json") + "." + field.Name
 			row, there := rows[name]
-			if delete(rows, name); !there {
+			delete(rows, name)
+			if !there {
 				t.Errorf("%s has no row here", name)
 				continue
 			}

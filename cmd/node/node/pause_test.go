@@ -67,7 +67,8 @@ func TestAStormIsPaused(t *testing.T) {
 			if n := applied(ctx); n != last {
 				last, same = n, 0
 			}
-			if same++; same < 10 {
+			same++
+			if same < 10 {
 				return last, fmt.Errorf("%d events applied, and more come", last)
 			}
 			return last, nil

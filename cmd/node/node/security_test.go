@@ -178,7 +178,8 @@ func (g guarded) http(t *testing.T) {
 			}
 			res, err := http.DefaultClient.Do(req)
 			g.must(t, err)
-			if res.Body.Close(); allowed && res.StatusCode == http.StatusServiceUnavailable {
+			res.Body.Close()
+			if allowed && res.StatusCode == http.StatusServiceUnavailable {
 				continue // it was let in, and met a change of leader
 			}
 			if res.StatusCode != map[bool]int{true: 200, false: 403}[allowed] {

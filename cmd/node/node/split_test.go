@@ -96,7 +96,8 @@ func (c *testCluster) startPayers() *payers {
 				for again := max(0, round-1); again <= round && err == nil; again++ {
 					_, err = cl.Submit(ctx, "account", payer(i), fmt.Sprint("out", again), transfer, client.SubmitOptions{})
 				}
-				if cancel(); err != nil {
+				cancel()
+				if err != nil {
 					c.t.Errorf("%s, round %d: %v", payer(i), round, err)
 					return
 				}

@@ -199,7 +199,8 @@ func (r *trial) await(name string, attrs map[string]string) span {
 	r.t.Helper()
 	found := eventually(r.t, func(ctx context.Context) ([]span, error) {
 		found := r.col.find(r.trace, name, attrs)
-		if r.void = r.void || len(found) == 0 && !r.calm(ctx); len(found) == 0 && !r.void {
+		r.void = r.void || len(found) == 0 && !r.calm(ctx)
+		if len(found) == 0 && !r.void {
 			return nil, fmt.Errorf("no span %s %v in trace %s:\n%v", name, attrs, r.trace, r.col.all(r.trace))
 		}
 		return found, nil

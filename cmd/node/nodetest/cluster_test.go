@@ -63,7 +63,8 @@ func TestMistakesEndTheTestWithTheirCause(t *testing.T) {
 	} {
 		var ended sync.WaitGroup
 		ended.Go(do)
-		if ended.Wait(); !strings.Contains(d.cause, want) {
+		ended.Wait()
+		if !strings.Contains(d.cause, want) {
 			t.Errorf("ended with %q, want %q", d.cause, want)
 		}
 	}

@@ -70,7 +70,8 @@ func revenue() entity.Definer {
 	k := Days.Kind()
 	date := func(e entity.JournalEntry[*v1.Posting]) string { return e.Time.UTC().Format(time.DateOnly) }
 	entity.Project(k, 2, entity.Fold(Postings, date, func(_ *entity.Context, d *v1.Day, p *v1.Posting) error {
-		if d.Postings++; d.NetMinor == nil {
+		d.Postings++
+		if d.NetMinor == nil {
 			d.NetMinor = map[string]int64{}
 		}
 		if p.Refund {

@@ -115,7 +115,8 @@ func end(c *entity.Context, s *v1.Subscription) {
 func invoice(c *entity.Context, s *v1.Subscription, begins time.Time) {
 	s.Invoiced++
 	invoices.Put(c, row(s.Invoiced), &v1.Invoice{Month: s.Invoiced, BeginsAt: timestamppb.New(begins), AmountMinor: s.Plan.MonthlyMinor + s.Units*s.Plan.UnitMinor})
-	if s.Units = 0; s.Paid+1 == s.Invoiced { // else the answer to an earlier charge leads here
+	s.Units = 0
+	if s.Paid+1 == s.Invoiced { // else the answer to an earlier charge leads here
 		collect(c, s)
 	}
 }

@@ -73,7 +73,8 @@ func onReservation(c *entity.Context, o *shopv1.Order, r *shopv1.Reservation) er
 		o.Why = "sold out: " + c.Source().ID
 		end(c, o, shopv1.Order_CANCELLED, &shopv1.Totals{Cancelled: 1})
 	default:
-		if o.Granted++; int(o.GetGranted()) == len(o.GetLines()) {
+		o.Granted++
+		if int(o.GetGranted()) == len(o.GetLines()) {
 			o.Status = shopv1.Order_UNPAID
 		}
 	}

@@ -61,7 +61,8 @@ func field(f protoreflect.FieldDescriptor, v protoreflect.Value) string {
 			if f.MapValue().Kind() != protoreflect.StringKind {
 				item += "=" + value(f.MapValue(), v)
 			}
-			if items = append(items, item); len(items) == requestBytes {
+			items = append(items, item)
+			if len(items) == requestBytes {
 				break
 			}
 		}

@@ -46,7 +46,8 @@ func dropOne(log *nodev1.AuditLog, refused bool, budget int) bool {
 		if !refused {
 			like.method = o.GetMethod()
 		}
-		if counts[like]++; counts[like] == 1 {
+		counts[like]++
+		if counts[like] == 1 {
 			oldest[like] = i
 		}
 		if counts[like] > counts[most] {

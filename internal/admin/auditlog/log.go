@@ -146,7 +146,8 @@ func (l *Log) add(like call, from, method, request string, calls uint64) uint64 
 		l.last = max(now, l.last+1)
 		o = &nodev1.Order{First: l.last, Node: l.node, Who: like.who, From: from, Method: method, Outcome: like.outcome}
 	}
-	if o.Last, o.Count = now, o.GetCount()+calls; request != "" && len(o.GetRequests()) < requestsMax {
+	o.Last, o.Count = now, o.GetCount()+calls
+	if request != "" && len(o.GetRequests()) < requestsMax {
 		o.Requests = append(o.Requests, request)
 	}
 	l.recent[like] = o

@@ -34,7 +34,8 @@ func TestAuditTellsUnequalFromUnreachable(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := &AuditReport{ReplicasEqual: true}
 			r.addShard(&nodev1.AuditShardResponse{Effects: 2, KeysLive: 2, Replicas: test.replicas})
-			if r.conclude(); r.OK || r.ReplicasEqual {
+			r.conclude()
+			if r.OK || r.ReplicasEqual {
 				t.Errorf("ok %v, replicas equal %v: not all were compared", r.OK, r.ReplicasEqual)
 			}
 			if got := r.Healthy() && len(r.Unreachable) > 0; got != test.incomplete {
@@ -51,7 +52,8 @@ func TestAuditAddsUpLanes(t *testing.T) {
 	for range 2 {
 		r.addShard(&nodev1.AuditShardResponse{ReplicasEqual: true, Lanes: &nodev1.LaneComparison{Phantoms: 1, Lost: 2, Paused: 3, Findings: []string{"x"}, Unlisted: 1}})
 	}
-	if r.conclude(); r.OK || r.Phantoms != 2 || r.Lost != 4 || r.Paused != 6 || len(r.Findings) != 4 {
+	r.conclude()
+	if r.OK || r.Phantoms != 2 || r.Lost != 4 || r.Paused != 6 || len(r.Findings) != 4 {
 		t.Errorf("got %+v", r)
 	}
 }
@@ -67,7 +69,8 @@ func (e *electing) Status(context.Context, *nodev1.StatusRequest, ...grpc.CallOp
 }
 
 func (e *electing) ListLanes(context.Context, *nodev1.ListLanesRequest, ...grpc.CallOption) (grpc.ServerStreamingClient[nodev1.LaneInfo], error) {
-	if e.times--; e.times >= 0 {
+	e.times--
+	if e.times >= 0 {
 		return nil, gateway.ToStatus(entity.Errorf(entity.NotExecuted, "shard 0 has no leader just now"))
 	}
 	return nothing[nodev1.LaneInfo]{}, nil

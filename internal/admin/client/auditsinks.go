@@ -35,7 +35,8 @@ func (r *AuditReport) compareSinks(before, after map[string]*sinkv1.Counts, mark
 		s := SinkAudit{Sink: name, Declined: last.GetDeclined(), Ratio: 1}
 		s.Dropped = min(max(marks[name]-min(marks[name], least), first.GetDiscarded()+first.GetSkipped()), dropped, marks[name])
 		s.Marked = marks[name] - s.Dropped
-		if s.Taken = min(max(s.Marked, least), most); s.Taken != s.Marked {
+		s.Taken = min(max(s.Marked, least), most)
+		if s.Taken != s.Marked {
 			s.Ratio = float64(s.Taken) / float64(max(s.Marked, 1))
 			r.Findings = append(r.Findings, fmt.Sprintf("sink %s: its ledgers record %d calls, but %d events were consumed", name, s.Taken, s.Marked))
 		}

@@ -104,7 +104,8 @@ func (c *Conn) pick(ctx context.Context) (*nodeConn, error) {
 func (c *Conn) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closed = true; c.node == nil {
+	c.closed = true
+	if c.node == nil {
 		return nil
 	}
 	return c.node.Close()
@@ -157,7 +158,8 @@ func (c *Cluster) connect(ctx context.Context, first int, probe Probe) (*nodeCon
 		if last != nil && ctx.Err() != nil {
 			return nil, last
 		}
-		if last = errors.Join(errs...); hopeless || time.Now().After(deadline) {
+		last = errors.Join(errs...)
+		if hopeless || time.Now().After(deadline) {
 			return nil, last
 		}
 		c.notice.retrying(errs[0])

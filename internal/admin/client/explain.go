@@ -37,7 +37,8 @@ func Explain(ctx context.Context, admin nodev1.AdminServiceClient, q Question, o
 		x.key(ctx, ref, q.Key, seen)
 		return commandStop(q.Key, seen, x.decision, first), nil
 	case q.About.GetSequence() != 0:
-		if x.event(ctx, q.About, seen); x.decision != "" {
+		x.event(ctx, q.About, seen)
+		if x.decision != "" {
 			first.Next = []*Hop{{Role: "event", Name: fmt.Sprint("Event ", q.About.GetSequence()), Text: x.decision}}
 		}
 	default:

@@ -140,7 +140,8 @@ func EachLane(ctx context.Context, admin nodev1.AdminServiceClient, which *nodev
 			last[shard] = last[parent]
 		}
 		req := proto.CloneOf(which)
-		if req.Shard = shard; last[shard] != nil {
+		req.Shard = shard
+		if last[shard] != nil {
 			req.After = &nodev1.LaneName{Source: last[shard].GetSource(), Destination: last[shard].GetDestination()}
 		}
 		stream, err := admin.ListLanes(ctx, req)

@@ -64,7 +64,8 @@ func TestEachLaneOnceThoughItsShardSplits(t *testing.T) {
 		got = append(got, l.Info.GetSource().GetId())
 		return nil
 	})
-	if slices.Sort(got); err != nil || !slices.Equal(got, cluster.ids) {
+	slices.Sort(got)
+	if err != nil || !slices.Equal(got, cluster.ids) {
 		t.Errorf("%v, %v", got, err)
 	}
 }

@@ -101,7 +101,8 @@ func (o *Overview) health(g *writv1.Guarantee) {
 func (o *Overview) lanes(s Survey) {
 	o.Partial = s.Cut || len(s.Missed) > 0
 	for _, g := range s.Groups() {
-		if o.Waiting += g.Events; g.State == Waiting {
+		o.Waiting += g.Events
+		if g.State == Waiting {
 			continue
 		}
 		c := Warning{Urgent: g.State == Unknown || g.State == Parked, Lanes: g.Destination, State: g.State}

@@ -32,7 +32,8 @@ func DrainLeft(s *nodev1.StatusResponse, node string) (left int, blocked error) 
 	for _, p := range s.GetMeta().GetShards() {
 		var holders, lost []string
 		for _, r := range p.GetReplicas() {
-			if holders = append(holders, r.GetNode()); down(r.GetNode()) {
+			holders = append(holders, r.GetNode())
+			if down(r.GetNode()) {
 				lost = append(lost, r.GetNode())
 			}
 		}

@@ -40,7 +40,8 @@ func Shards(cluster *nodev1.StatusResponse, g *writv1.Guarantee) (shards []Shard
 		if want := min(int(cluster.GetMeta().GetReplication()), len(cluster.GetMeta().GetNodes())); len(s.Replicas) < want {
 			s.Why = append(s.Why, fmt.Sprintf("It has %d of %d replicas: add a node.", len(s.Replicas), want))
 		}
-		if s.Why = append(s.Why, findings(g, s.Shard)...); len(s.Why) > 0 {
+		s.Why = append(s.Why, findings(g, s.Shard)...)
+		if len(s.Why) > 0 {
 			s.State = "degraded"
 		}
 		if !answers(cluster, g, s.Leader) {

@@ -44,7 +44,8 @@ func SurveyLanes(ctx context.Context, admin nodev1.AdminServiceClient, cluster *
 			left := surveyed
 			stream, err := admin.ListLanes(ctx, &nodev1.ListLanesRequest{Shard: shard, Filter: filter, ParkedOnly: standing})
 			err = Drain(stream, err, func(info *nodev1.LaneInfo) error {
-				if left--; left < 0 {
+				left--
+				if left < 0 {
 					return errEnough
 				}
 				if standing || info.GetLane().GetStatus() == recordv1.Lane_ACTIVE {

@@ -103,7 +103,8 @@ func (x *explainer) drawRow(l *nodev1.InspectedLane, row *recordv1.Row, there *d
 	}
 	stop.event = row.GetEvent().GetType()
 	stop.State, stop.Via, stop.why = stateOf(l.GetLane(), there.trouble), stop.event, x.why(l, row, there)
-	if stop.Text = stop.why; !standsSkipped(l) {
+	stop.Text = stop.why
+	if !standsSkipped(l) {
 		stop.Text = cmp.Or(there.trouble, l.GetLane().GetReason(), stop.why)
 	}
 	if call := pendingCall(there.seen.GetLedger(), row); call != nil {

@@ -67,7 +67,8 @@ func (c *console) lanes(ctx context.Context, q url.Values) (any, error) {
 	}
 	list, counts, more := []object{}, map[adminclient.State]int{}, 0
 	for _, l := range survey.Lanes {
-		switch counts[l.State()]++; {
+		counts[l.State()]++
+		switch {
 		case q.Has("state") && q.Get("state") != string(l.State()):
 		case len(list) < lanesShown:
 			list = append(list, laneJSON(l))

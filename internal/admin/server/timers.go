@@ -44,7 +44,8 @@ func ListTimers(store *persistence.Store, req *nodev1.ListTimersRequest, now int
 			if err := send(timerInfo(t, now)); err != nil {
 				return err
 			}
-			if left--; left == 0 {
+			left--
+			if left == 0 {
 				return nil
 			}
 		}

@@ -113,7 +113,8 @@ func (n *Server) observe() guarantee.Observation {
 	} else if p.Meta.Leader() == "" {
 		o.Meta = "the meta group has no leader"
 	}
-	if o.Contract = state.GetContract(); o.Contract != nil {
+	o.Contract = state.GetContract()
+	if o.Contract != nil {
 		o.Drift, o.Windows = guarantee.Drift(o.Contract, n.Window, n.RetryHorizon), guarantee.Windows(o.Contract, n.Registry)
 	}
 	o.Replicate = guarantee.WantedReplicas(state)
@@ -139,7 +140,8 @@ func (n *Server) observeShard(p *localnode.Parts, shard uint32) guarantee.Observ
 	if st.State != replica.Serving && st.State != replica.Opening {
 		s.Trouble = string(st.State) + ": " + st.Reason
 	}
-	if s.Leads = r.Leadership() != nil; !s.Leads {
+	s.Leads = r.Leadership() != nil
+	if !s.Leads {
 		return s
 	}
 	s.Voters = len(st.Voters)

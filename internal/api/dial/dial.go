@@ -75,7 +75,8 @@ func (l lookup) nodes(ctx context.Context, host string) []netip.Addr {
 	}
 	var v4, v6 []netip.Addr
 	for _, ip := range found {
-		if ip = ip.Unmap(); ip.Is4() {
+		ip = ip.Unmap()
+		if ip.Is4() {
 			v4 = append(v4, ip)
 		} else {
 			v6 = append(v6, ip)

@@ -189,7 +189,8 @@ type monitoredConn struct {
 func (c *monitoredConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if missing := frameTypeEnd - len(c.head); missing > 0 {
-		if c.head = append(c.head, b[:min(n, missing)]...); len(c.head) == frameTypeEnd {
+		c.head = append(c.head, b[:min(n, missing)]...)
+		if len(c.head) == frameTypeEnd {
 			c.greeted(c.head[frameTypeEnd-1])
 		}
 	}

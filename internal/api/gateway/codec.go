@@ -24,7 +24,8 @@ func (c lenientCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	if !ok {
 		return c.CodecV2.Unmarshal(data, v)
 	}
-	if in.err = c.CodecV2.Unmarshal(data, in.message); in.err != nil {
+	in.err = c.CodecV2.Unmarshal(data, in.message)
+	if in.err != nil {
 		in.tag = findVarint(data.Materialize(), in.message.ProtoReflect().Descriptor().Fields().ByName("tag").Number())
 	}
 	return nil

@@ -143,7 +143,8 @@ func (cs *Connections) remove(c *Conn) {
 		cs.stats.Nodes--
 	case c.owner.tenant != "":
 		cs.stats.Clients--
-		if delete(cs.tenants[c.owner.tenant], c); len(cs.tenants[c.owner.tenant]) == 0 {
+		delete(cs.tenants[c.owner.tenant], c)
+		if len(cs.tenants[c.owner.tenant]) == 0 {
 			delete(cs.tenants, c.owner.tenant)
 		}
 	}
@@ -156,7 +157,8 @@ func (cs *Connections) makeSpace(who owner) (surplus *Conn, err error) {
 	if !full && (!cs.credentials.shared(who.tenant) || !overShare(len(cs.tenants[who.tenant]), cs.max-cs.stats.Clients, fairShare)) {
 		return nil, nil //nolint:nilnil // there is space
 	}
-	if surplus = cs.idlest(len(cs.tenants[who.tenant])); surplus != nil {
+	surplus = cs.idlest(len(cs.tenants[who.tenant]))
+	if surplus != nil {
 		cs.remove(surplus)
 		cs.stats.Reclaimed++
 		return surplus, nil

@@ -162,7 +162,8 @@ func (t *tokenTable) add(dec *json.Decoder) error {
 	case id.Name == "": // not by its hash, from which a weak token could be guessed
 		id.Name = fmt.Sprintf("entry %d (%s)", len(t.byHash)+1, id.Tenant)
 	}
-	if t.byHash[hash] = id; len(token) < shortToken {
+	t.byHash[hash] = id
+	if len(token) < shortToken {
 		t.short = append(t.short, id.Name)
 	}
 	if limits == nil {

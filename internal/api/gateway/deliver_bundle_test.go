@@ -77,7 +77,8 @@ func TestBatchesOfABundleEndByThemselves(t *testing.T) {
 			if err != nil {
 				got[batch] += string(entity.ReasonOf(err))
 			}
-			if left--; left == 1 { // the frozen one has held up no other
+			left--
+			if left == 1 { // the frozen one has held up no other
 				c.table.lead("n3", 2)
 				c.routers["n1"].Wake()
 			}

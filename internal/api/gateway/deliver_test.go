@@ -66,7 +66,8 @@ func TestEachLaneHasItsAnswer(t *testing.T) {
 		if !good {
 			t.Errorf("lane %d: %v, %v", lane, answer, err)
 		}
-		if answers++; answers == 2 {
+		answers++
+		if answers == 2 {
 			close(leader.let)
 		}
 	}))

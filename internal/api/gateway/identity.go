@@ -92,7 +92,8 @@ func (id Identity) naming(tenant string) (Identity, error) {
 	if tenant != id.own && (tenant == allTenants || strings.ContainsFunc(tenant, unicode.IsControl)) {
 		return Identity{}, entity.Errorf(entity.Invalid, "the tenant %q cannot be named: name one tenant, without control characters", tenant)
 	}
-	if id.Tenant = tenant; !id.actsForTenant() && !id.May(View) {
+	id.Tenant = tenant
+	if !id.actsForTenant() && !id.May(View) {
 		return Identity{}, id.errTenant()
 	}
 	return id, nil

@@ -67,7 +67,8 @@ func TestRefusalsAreLoggedWithinARate(t *testing.T) {
 		}
 		<-time.After(time.Minute)
 		out.Reset()
-		if refuse("noisy"); !strings.Contains(out.String(), "from=noisy") || strings.Contains(out.String(), "unlogged_before=0") {
+		refuse("noisy")
+		if !strings.Contains(out.String(), "from=noisy") || strings.Contains(out.String(), "unlogged_before=0") {
 			t.Errorf("a minute later: %s", &out)
 		}
 	})

@@ -31,7 +31,8 @@ type echoLeader struct {
 }
 
 func (l *echoLeader) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
-	if l.calls.Add(1); l.hang != nil {
+	l.calls.Add(1)
+	if l.hang != nil {
 		close(l.hang)
 		<-ctx.Done()
 	}

@@ -127,7 +127,8 @@ func (a *API) check(r *http.Request, rt route, parts []string) (*call, error) {
 		}
 		return nil, invalid(http.StatusNotFound, "%v", err)
 	}
-	if c.handler = find(name); rt.keyed {
+	c.handler = find(name)
+	if rt.keyed {
 		if err := c.handler.Admit(entity.Caller{}); err != nil {
 			return nil, err
 		}

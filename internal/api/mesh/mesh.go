@@ -236,7 +236,8 @@ func (m *Mesh) check(ctx context.Context, l *link) {
 	direct := m.works(ctx, "", l.address)
 	m.mu.Lock()
 	current := l.via
-	if l.successes++; !direct {
+	l.successes++
+	if !direct {
 		l.successes = 0
 	}
 	stable := l.successes >= recoveryProbes
@@ -303,7 +304,8 @@ func (m *Mesh) findIntermediary(ctx context.Context, l *link) string {
 func (m *Mesh) set(l *link, state nodev1.Link_State, via string) (rerouted bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if l.checking = false; state != l.state {
+	l.checking = false
+	if state != l.state {
 		l.state, l.since = state, time.Now()
 	}
 	if via == l.via {

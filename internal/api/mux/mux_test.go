@@ -178,7 +178,8 @@ func TestOldStreamFinishesBesideItsSuccessor(t *testing.T) {
 		c.Prepare()
 		synctest.Wait()
 		expect(t, c, "on the next", Sent, codes.OK)
-		if synctest.Wait(); ended.Load() != 2 {
+		synctest.Wait()
+		if ended.Load() != 2 {
 			t.Errorf("%d of 2 streams have ended", ended.Load())
 		}
 	})
@@ -192,7 +193,8 @@ func TestStreamsStayWithinAProxysLimitForRequests(t *testing.T) {
 			accept(w, 8)
 			bytes := 0
 			for req, err := w.Recv(); err == nil; req, err = w.Recv() {
-				if bytes += proto.Size(req); bytes > 1<<20 {
+				bytes += proto.Size(req)
+				if bytes > 1<<20 {
 					return status.Error(codes.Internal, "too large a body")
 				}
 				_ = w.Send(&response{Tag: req.GetTag()})
@@ -231,7 +233,8 @@ func TestClosingNodeIsLeftAtOnce(t *testing.T) {
 		})
 		expect(t, c, "in flight", Sent, codes.OK)
 		expect(t, c, "later", Declined, codes.OK)
-		if synctest.Wait(); !left.Load() {
+		synctest.Wait()
+		if !left.Load() {
 			t.Error("the stream is still open")
 		}
 	})

@@ -122,7 +122,8 @@ func (s *stream[Req, Resp]) note(notice *writv1.StreamNotice) {
 func (s *stream[Req, Resp]) call(ctx context.Context, req Req) (none Resp, _ SendStatus, _ error) {
 	tag, control := s.tags.Add(1), &writv1.StreamControl{}
 	if deadline, ok := ctx.Deadline(); ok {
-		if control.TimeoutNanos = int64(time.Until(deadline)); control.TimeoutNanos <= 0 {
+		control.TimeoutNanos = int64(time.Until(deadline))
+		if control.TimeoutNanos <= 0 {
 			return none, Declined, nil
 		}
 	}

@@ -143,7 +143,8 @@ func (b *builder) sample() (map[string]bool, error) {
 		if err != nil {
 			return nil, err
 		}
-		if changed[n.Kind] = len(records) > 0; changed[n.Kind] {
+		changed[n.Kind] = len(records) > 0
+		if changed[n.Kind] {
 			b.cfg.Logger.Warn("an index function returns different values than before, and queries may miss entities: give it a new entity.Revision",
 				slog.Uint64("shard", uint64(b.shard)), slog.String("kind", n.Kind))
 		}
@@ -231,7 +232,8 @@ func (w *walk) next(store *persistence.Store, maximum int) (records []*recordv1.
 			indexed, failure = keepStored(w.def, stored[i].Indexed, unread)
 		}
 		if failure != nil {
-			if w.failed++; w.failed <= 10 {
+			w.failed++
+			if w.failed <= 10 {
 				w.failures = append(w.failures, e.GetId()+": "+failure.Error())
 			}
 		}
@@ -263,7 +265,8 @@ func keepStored(def *entity.Definition, stored []byte, unread error) (indexed []
 		if i := slices.IndexFunc(had.GetValues(), func(h *recordv1.IndexValue) bool { return h.GetName() == name && h.GetRevision() == revision }); i >= 0 {
 			v = had.GetValues()[i]
 		}
-		if kept.Values = append(kept.Values, v); v.GetFailed() {
+		kept.Values = append(kept.Values, v)
+		if v.GetFailed() {
 			failure = unread
 		}
 	}

@@ -56,7 +56,8 @@ func TestLifeOfAnIndex(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		must := func(err error) {
-			if t.Helper(); err != nil {
+			t.Helper()
+			if err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -80,7 +81,8 @@ func TestLifeOfAnIndex(t *testing.T) {
 			if upgrade {
 				entity.Upgrade(k, func(a *testingv1.Act) *testingv1.Told { return &testingv1.Told{Text: a.GetText()} })
 			}
-			if deployed.Store(k); index != "" {
+			deployed.Store(k)
+			if index != "" {
 				entity.Index(k, index, (*testingv1.Told).GetText)
 			}
 			registry, err := entity.NewRegistry(k)

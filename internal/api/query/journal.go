@@ -73,7 +73,8 @@ func (c *Service) searchJournal(ctx context.Context, store *persistence.Store, t
 	scope := scopeOf("journal", tenant, ref.Kind, ref.ID, req.GetJournal())
 	sel := journal.Selection{Journal: req.GetJournal(), From: req.GetFromSequence(), Entries: int(min(cmp.Or(req.GetPageSize(), pageDefault), maxPage)), Bytes: c.bytes}
 	if req.GetCursor() != "" {
-		if sel.After = (&journalv1.Cursor{}); !scope.read(req.GetCursor(), sel.After) {
+		sel.After = (&journalv1.Cursor{})
+		if !scope.read(req.GetCursor(), sel.After) {
 			return nil, entity.Errorf(entity.Invalid, "the cursor is invalid or belongs to another journal: pass it unchanged, with the same entity and journal")
 		}
 	}

@@ -67,7 +67,8 @@ func (c *Service) gather(ctx context.Context, tenant string, shards sharding.Map
 	if list.Revision, err = c.checkSelection(list.GetSelection()); err != nil {
 		return nil, nil, err
 	}
-	if list.Selection = proto.CloneOf(list.GetSelection()); list.Selection.Value != nil {
+	list.Selection = proto.CloneOf(list.GetSelection())
+	if list.Selection.Value != nil {
 		list.Selection.Value = new(entity.IndexValue(list.GetSelection().GetValue()))
 	}
 	if parts, err = shardwalk.All(ctx, shards, func(ctx context.Context, shard uint32) (*nodev1.SearchResponse, error) {
@@ -175,7 +176,8 @@ func merge(parts []*nodev1.SearchResponse, size, bytes int) (page []*writv1.Enti
 		if last != nil && at(e).Compare(placeOf(last)) > 0 {
 			return page[:i], last
 		}
-		if bytes -= sizeOf(e); i == size || i > 0 && bytes < 0 {
+		bytes -= sizeOf(e)
+		if i == size || i > 0 && bytes < 0 {
 			return page[:i], &nodev1.ListPlace{Value: page[i-1].GetIndexValue(), Id: page[i-1].GetId()}
 		}
 	}

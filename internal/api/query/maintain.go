@@ -145,7 +145,8 @@ func (r *round) maintain(ctx context.Context, j job, p *progress, page []persist
 		if moved[i] {
 			commits++
 		}
-		if leading = leading && stuck[i] != nil; leading {
+		leading = leading && stuck[i] != nil
+		if leading {
 			p.after = at
 		}
 		if stuck[i] != nil && !p.failed {

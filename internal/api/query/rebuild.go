@@ -92,7 +92,8 @@ func (c *Service) RunJournals(ctx context.Context) {
 		case working:
 			pause = roundPause
 		case waiting:
-			if pause = 2 * pause; pause > max(maxRoundPause, c.cfg.JournalsEvery) {
+			pause = 2 * pause
+			if pause > max(maxRoundPause, c.cfg.JournalsEvery) {
 				pause = max(maxRoundPause, c.cfg.JournalsEvery)
 			}
 		case idle:

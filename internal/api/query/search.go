@@ -164,7 +164,8 @@ func (c *Service) searchChanges(ctx context.Context, store *persistence.Store, t
 			return nil, err
 		}
 		p.looked += step.Looked
-		if more = step.More; !more && wait && len(p.entities) == 0 {
+		more = step.More
+		if !more && wait && len(p.entities) == 0 {
 			waiting, cancel := context.WithTimeout(ctx, maxWait)
 			stay := context.AfterFunc(c.serving, cancel)
 			store.AwaitChange(waiting, of, &at)

@@ -139,7 +139,8 @@ func (c *Service) shards() (sharding.Map, error) {
 func (c *Service) sealed(shard uint32) bool { return c.cfg.Sealed != nil && c.cfg.Sealed(shard) }
 
 func (c *Service) ask(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
-	if req.ClusterId = c.cfg.ClusterID(); c.cfg.Route == nil || c.sealed(req.GetShard()) { // no route may be left to it
+	req.ClusterId = c.cfg.ClusterID()
+	if c.cfg.Route == nil || c.sealed(req.GetShard()) { // no route may be left to it
 		return c.Search(ctx, req)
 	}
 	return c.cfg.Route(ctx, req, c.Search)

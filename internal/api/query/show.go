@@ -124,7 +124,8 @@ func (h *history) commands() error {
 	}
 	if err := h.store.KeysOf(h.ref, func(version uint64, encoded []byte) bool {
 		if version >= floor && version <= h.GetEntity().GetVersion() {
-			if latest = append(latest, key{version, bytes.Clone(encoded)}); len(latest) > 2*h.limit {
+			latest = append(latest, key{version, bytes.Clone(encoded)})
+			if len(latest) > 2*h.limit {
 				thin()
 			}
 		}

@@ -67,7 +67,8 @@ func newSplitting(t *testing.T, initial uint32, entities int) *splitting {
 }
 
 func (s *splitting) must(err error) {
-	if s.t.Helper(); err != nil {
+	s.t.Helper()
+	if err != nil {
 		s.t.Fatal(err)
 	}
 }
@@ -122,7 +123,8 @@ func (s *splitting) catchUp(req *writv1.WatchRequest) (ids []string, cursor stri
 		for _, e := range batch.GetEntities() {
 			ids = append(ids, e.GetId())
 		}
-		if cursor = batch.GetCursor(); batch.GetCaughtUp() {
+		cursor = batch.GetCursor()
+		if batch.GetCaughtUp() {
 			return errCaughtUp
 		}
 		return nil
@@ -154,10 +156,12 @@ func TestStoredCursorsHoldAcrossSplits(t *testing.T) {
 			}
 			s.write(want[6:]...)
 			var got []string
-			if got, kind = s.catchUp(&writv1.WatchRequest{Kind: "memo", Cursor: kind}); !slices.Equal(got, want) {
+			got, kind = s.catchUp(&writv1.WatchRequest{Kind: "memo", Cursor: kind})
+			if !slices.Equal(got, want) {
 				t.Errorf("round %d: the kind's stream has %v, want %v", round, got, want)
 			}
-			if got, one = s.catchUp(&writv1.WatchRequest{Kind: "memo", Id: "001", Cursor: one}); len(got) != 1 {
+			got, one = s.catchUp(&writv1.WatchRequest{Kind: "memo", Id: "001", Cursor: one})
+			if len(got) != 1 {
 				t.Errorf("round %d: the entity's stream has %v, want its one change", round, got)
 			}
 		}
@@ -214,7 +218,8 @@ func TestListsAndCountsAcrossSplits(t *testing.T) {
 		for _, e := range page.GetEntities() {
 			got = append(got, e.GetId())
 		}
-		if req.PageToken = page.GetNextPageToken(); req.GetPageToken() == "" {
+		req.PageToken = page.GetNextPageToken()
+		if req.GetPageToken() == "" {
 			break
 		}
 		if len(next) > 0 {

@@ -42,7 +42,8 @@ func (h *history) entries(table string, from []byte) error {
 			return err
 		}
 		key := []byte(e.Key[len(prefix):])
-		if size += len(e.Key) + len(e.Data); len(h.Entries) == h.limit || len(h.Entries) > 0 && size > entriesBytes {
+		size += len(e.Key) + len(e.Data)
+		if len(h.Entries) == h.limit || len(h.Entries) > 0 && size > entriesBytes {
 			h.NextKey, h.More = key, append(h.More, "entries")
 			return nil
 		}

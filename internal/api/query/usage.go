@@ -158,7 +158,8 @@ func (s *usageScan) tables(sum *nodev1.TenantStorage) (done bool, err error) {
 		if err != nil {
 			return false, err
 		}
-		if s.entry = ""; e != nil {
+		s.entry = ""
+		if e != nil {
 			sum.TableBytes += uint64(len(e.Key) + len(e.Data))
 			s.entry, s.looked = e.Key+"\x00", s.looked+len(e.Data)>>12
 		}

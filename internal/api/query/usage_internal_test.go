@@ -22,7 +22,8 @@ import (
 func TestUsageCountsEverythingOnce(t *testing.T) {
 	t.Parallel()
 	must := func(err error) {
-		if t.Helper(); err != nil {
+		t.Helper()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -36,7 +37,8 @@ func TestUsageCountsEverythingOnce(t *testing.T) {
 	value, want := &recordv1.Payload{Type: "t", Data: []byte("123")}, map[string]*nodev1.TenantStorage{}
 	put := func(tenant, kind, id string, entries int, deleted bool) {
 		commit, sum := &recordv1.Commit{Entity: &recordv1.Ref{Tenant: tenant, Kind: kind, Id: id}, Tombstone: deleted}, storageOf(want, tenant)
-		if sum.StateBytes += uint64(len(id)); deleted {
+		sum.StateBytes += uint64(len(id))
+		if deleted {
 			sum.Deleted++
 		} else {
 			sum.Entities, sum.StateBytes = sum.GetEntities()+1, sum.GetStateBytes()+3

@@ -138,7 +138,8 @@ func (w *watch) beginNow(ctx context.Context, shards sharding.Map, existing bool
 		if err != nil {
 			return nil, err
 		}
-		if res.Place.Shard = shard; existing {
+		res.Place.Shard = shard
+		if existing {
 			res.Place.Next = 0
 		}
 		return res.GetPlace(), nil
@@ -163,7 +164,8 @@ func (w *watch) beginNow(ctx context.Context, shards sharding.Map, existing bool
 // move sets the nth place. It names its shard only if its position does not tell it, so the
 // cursors of a cluster that has never split are those that earlier versions read and write.
 func (w *watch) move(nth int, to *nodev1.ChangePlace) {
-	if to.Shard = 0; w.of.ID == "" && w.placedIn[nth] != uint32(nth) {
+	to.Shard = 0
+	if w.of.ID == "" && w.placedIn[nth] != uint32(nth) {
 		to.Shard = w.placedIn[nth]
 	}
 	w.cursor.Shards[nth] = to
@@ -173,7 +175,8 @@ func (w *watch) move(nth int, to *nodev1.ChangePlace) {
 func (w *watch) split(nth int, opening bool) {
 	low, high := w.tree.Children(w.placedIn[nth])
 	successors := []int{nth}
-	switch w.placedIn[nth] = low; {
+	w.placedIn[nth] = low
+	switch {
 	case w.of.ID == "":
 		successors = append(successors, len(w.placedIn))
 		w.placedIn, w.caughtUp, w.cursor.Shards = append(w.placedIn, high), append(w.caughtUp, w.caughtUp[nth]), append(w.cursor.Shards, nil)

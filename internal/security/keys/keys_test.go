@@ -81,7 +81,8 @@ func TestBadFilesChangeNothing(t *testing.T) {
 			if !strings.Contains(fmt.Sprint(after.GetProblems()), says) || strings.Count(log.String(), "level=ERROR") != 1 || strings.Contains(log.String(), "QQQQ") {
 				t.Errorf("problems %q, log %s", after.GetProblems(), &log)
 			}
-			if after.Problems = nil; !proto.Equal(before, after) {
+			after.Problems = nil
+			if !proto.Equal(before, after) {
 				t.Errorf("%v became %v", before, after)
 			}
 			for name, text := range healthy { // as an editor on Windows leaves them

@@ -74,7 +74,8 @@ func (s *Set) useRing(contents [][]byte) error {
 	if err != nil {
 		return err
 	}
-	if s.ring = ring; s.Secret == nil {
+	s.ring = ring
+	if s.Secret == nil {
 		s.Secret = new(gateway.NodeSecret)
 	}
 	return s.Secret.Use(ring)

@@ -71,7 +71,8 @@ func parsePEM(text []byte) (all []*x509.Certificate, err error) {
 	begun := bytes.Count(text, []byte("-----BEGIN"))
 	block, rest := pem.Decode(unmarked(text))
 	for ; block != nil; block, rest = pem.Decode(rest) {
-		if begun--; block.Type != "CERTIFICATE" {
+		begun--
+		if block.Type != "CERTIFICATE" {
 			continue
 		}
 		certificate, err := x509.ParseCertificate(block.Bytes)

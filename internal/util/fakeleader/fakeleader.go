@@ -117,7 +117,8 @@ func (l *Leadership) Close(err error) {
 	for {
 		l.mu.Lock()
 		batch := l.queue
-		if l.queue = nil; len(batch) == 0 {
+		l.queue = nil
+		if len(batch) == 0 {
 			l.closed = err
 		}
 		l.mu.Unlock()

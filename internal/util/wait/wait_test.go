@@ -24,7 +24,8 @@ func TestPoll(t *testing.T) {
 				defer cancel()
 				checks := 0
 				err := Poll(ctx, "it", func(ctx context.Context) error {
-					if checks++; checks < 3 {
+					checks++
+					if checks < 3 {
 						return errNotYet
 					}
 					return tt.third(ctx)
