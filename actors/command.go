@@ -18,7 +18,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
-	"writ/internal/mutant"
 	"writ/internal/util/trace"
 	"writ/internal/util/truncate"
 	nodev1 "writ/proto/writ/node/v1"
@@ -127,7 +126,7 @@ func traceparent(header string) string {
 // follows may change between versions and retries.
 func (a *activation) submit(c *call, s *submit) {
 	if !s.handler.AtLeastOnce {
-		if p := a.keys.get(s.id); p != nil && !mutant.Off(mutant.InFlightKey) {
+		if p := a.keys.get(s.id); p != nil {
 			a.join(c, s, p)
 			return
 		}

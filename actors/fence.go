@@ -6,7 +6,6 @@ import (
 	"math/bits"
 
 	"writ/actors/entity"
-	"writ/internal/mutant"
 )
 
 // An applied mark absorbs late copies of its lane's events. When a purge removes the mark, a fence
@@ -48,7 +47,7 @@ func (a *activation) laneOf(c *call, d *delivery) *source {
 	switch {
 	case err != nil:
 		a.unreadable(c, "applied mark", err)
-	case bytes.Compare(d.stamp, fence) < 0 && !mutant.Off(mutant.Fence):
+	case bytes.Compare(d.stamp, fence) < 0:
 		c.refuse(entity.Errorf(entity.NotExecuted, "the delivery was sent before a purge, and must be sent again"))
 	default:
 		return s

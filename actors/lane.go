@@ -9,7 +9,6 @@ import (
 	"github.com/cenkalti/backoff/v5"
 
 	"writ/actors/entity"
-	"writ/internal/mutant"
 	"writ/internal/util/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -133,9 +132,6 @@ func (r *relay) send(l *lane, fresh []*recordv1.Row) {
 		j.rows = fresh // the common case needs no look into the store
 	}
 	l.sending = j
-	if mutant.Off(mutant.SendBeforeMark) {
-		l.acked = j.from
-	}
 	r.rt.sender.queue(j)
 }
 
@@ -157,7 +153,7 @@ func (r *relay) sent(j *job) {
 		l.acked = max(l.acked, through)
 	}
 	switch applied := j.answer.GetApplied(); {
-	case j.outdated.Load() && !mutant.Off(mutant.OutdatedAnswer):
+	case j.outdated.Load():
 	case errors.Is(j.err, errRowGone):
 		// A later leader may have confirmed it.
 		r.reload(l)

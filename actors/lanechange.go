@@ -5,7 +5,6 @@ import (
 	"context"
 
 	"writ/actors/entity"
-	"writ/internal/mutant"
 	"writ/internal/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -33,7 +32,7 @@ func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv
 		return entity.Errorf(entity.Invalid, "the lane's source is not a valid entity name")
 	}
 	destination := protoref.Entity(update.GetDestination())
-	if sequence := update.GetSkip(); sequence != 0 && !mutant.Off(mutant.SkipThere) {
+	if sequence := update.GetSkip(); sequence != 0 {
 		taken, err := r.skipThere(ctx, number, source, destination, sequence)
 		if err != nil {
 			return err

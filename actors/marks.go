@@ -4,7 +4,6 @@ import (
 	"log/slog"
 	"time"
 
-	"writ/internal/mutant"
 	"writ/internal/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -74,9 +73,6 @@ func (r *relay) settle(l *lane, d *decisionOnRow) {
 	case d.park || int(l.state.attempts) >= r.most(d):
 		park := &recordv1.Park{LaneSequence: d.sequence, Reason: d.reason}
 		r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Park{Park: park}})
-	case mutant.Off(mutant.Attempt):
-		l.decision = nil
-		r.backOff(l, 0)
 	default:
 		attempt := &recordv1.Attempt{LaneSequence: d.sequence, Count: l.state.attempts + 1, Reason: d.reason}
 		r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Attempt{Attempt: attempt}})

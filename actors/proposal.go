@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/mutant"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -60,12 +59,6 @@ func (a *activation) propose(p *proposal) {
 
 // handOver proposes a commit that is in the queue.
 func (a *activation) handOver(p *proposal) {
-	if mutant.Off(mutant.OutputGate) {
-		for _, then := range p.then {
-			then(nil)
-		}
-		p.then = nil
-	}
 	a.schedulePurge(p.commit)
 	a.shard.changes.count(a.half, p.commit)
 	rec := &recordv1.Record{Body: &recordv1.Record_Commit{Commit: p.commit}}
@@ -89,10 +82,6 @@ const (
 // barrier calls then once all earlier proposals have their results and
 // leadership has been confirmed after the call.
 func (a *activation) barrier(then func(error)) {
-	if mutant.Off(mutant.ReadBarrier) {
-		then(nil)
-		return
-	}
 	a.proposeShared()
 	p := &proposal{then: []func(error){then}}
 	a.queue.push(p)

@@ -14,7 +14,6 @@ import (
 	"writ/actors/sink"
 	"writ/internal/fault"
 	"writ/internal/format"
-	"writ/internal/mutant"
 	"writ/internal/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -241,9 +240,6 @@ func (p *purgePass) closeLanes(ctx context.Context, fence []byte) error {
 		return err
 	}
 	removed, failed := p.send(ctx, requests)
-	if mutant.Off(mutant.MarkBeforeLane) {
-		removed = requests
-	}
 	if err := fault.Point(fault.MarkRemoved); err != nil {
 		return err
 	}

@@ -16,7 +16,6 @@ import (
 	"writ/actors/entity"
 	"writ/internal/fault"
 	"writ/internal/format"
-	"writ/internal/mutant"
 	"writ/internal/util/protoref"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -131,7 +130,7 @@ func (a *activation) awaitedReply(awaited *recordv1.Awaited) ([]namedReply, erro
 		return nil, a.unreadTimer(err)
 	case timer == nil:
 		return nil, nil
-	case timer.GetDue() != awaited.GetDeadline() && !mutant.Off(mutant.SameDeferral): // the key was forgotten and used again
+	case timer.GetDue() != awaited.GetDeadline(): // the key was forgotten and used again
 		return nil, nil
 	}
 	return []namedReply{{awaited.GetTimer(), timer}}, nil
@@ -176,7 +175,7 @@ func (a *activation) planReplies(d *decision, from origin) (*recordv1.Awaited, e
 			deferral = &d.replies[i]
 		}
 	}
-	if d.deleted && !mutant.Off(mutant.RepliesEndWithEntity) {
+	if d.deleted {
 		if err := a.abandonReplies(d); err != nil {
 			return nil, err
 		}
@@ -405,9 +404,7 @@ func (a *activation) proposedReplies(changes *replyChanges) {
 	}
 	for _, done := range changes.completed {
 		a.replies.count--
-		if !mutant.Off(mutant.ClosingKey) {
-			a.replies.closing[done.name] = done.timer
-		}
+		a.replies.closing[done.name] = done.timer
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/fault"
-	"writ/internal/mutant"
 	"writ/internal/util/trace"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -49,7 +48,7 @@ func (r *replies) waited() bool { return r != nil && len(r.waits) > 0 }
 // pendingReply finds the reply that is pending under a key, or that a commit in flight completes.
 // Its timer is nil if there is none.
 func (a *activation) pendingReply(id keyID) (r namedReply, err error) {
-	if a.replies == nil || a.replies.count+len(a.replies.closing) == 0 || mutant.Off(mutant.PendingKey) {
+	if a.replies == nil || a.replies.count+len(a.replies.closing) == 0 {
 		return r, nil
 	}
 	r.name = entity.ReplyTimer(id.commandType, id.key)

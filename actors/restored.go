@@ -5,7 +5,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/lineage"
-	"writ/internal/mutant"
 )
 
 // lostInRestore is the answer for a key that is not stored, if a former cluster may have
@@ -26,5 +25,5 @@ func (a *activation) lostInRestore(issued time.Time) error {
 // timersHeld reports whether a restore keeps timers from firing. A timeout must not overtake the
 // waiting event or the unread record that would have cancelled it.
 func (c *Config) timersHeld() bool {
-	return lineage.TimersHeld(c.Restore()) && !mutant.Off(mutant.HeldTimers)
+	return lineage.TimersHeld(c.Restore())
 }

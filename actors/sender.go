@@ -14,7 +14,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/fault"
-	"writ/internal/mutant"
 	"writ/internal/util/trace"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -278,8 +277,6 @@ func (s *sender) end(p *parcel, err error) {
 	for _, j := range p.jobs {
 		switch {
 		case j == nil:
-		case mutant.Off(mutant.AnswerPerLane) && slices.Contains(p.jobs, nil):
-			s.finish(p.route, j, &nodev1.DeliverResponse{Applied: j.last}, nil)
 		default:
 			s.finish(p.route, j, nil, cmp.Or(err, errNoAnswer))
 		}

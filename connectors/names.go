@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-
-	"writ/internal/mutant"
 )
 
 // Escape percent-encodes every byte except ASCII letters, digits, "-", "_" and
@@ -48,9 +46,6 @@ const KeyHeader = "writ-idempotency-key"
 // of a lineage, next to its lane positions, and this sender's epoch as a
 // sortable string. The name cannot collide with a lane's.
 func (e *Event) Fence() (name, epoch string) {
-	if mutant.Off(mutant.ReceiverFence) {
-		return "fence", "0"
-	}
 	return "fence/" + Escape(e.Lineage, "."), fmt.Sprintf("%020d", e.SenderEpoch)
 }
 

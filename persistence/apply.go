@@ -8,7 +8,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
-	"writ/internal/mutant"
 )
 
 // applier is what Apply works with. Its buffers are used again for every entry.
@@ -64,11 +63,8 @@ func (s *Store) applyEntry(index, term uint64) []error {
 	a.view = s.view()
 	defer a.view.release()
 	sealed := s.meta.Seal != nil
-	if a.entry.changes() && (!sealed || mutant.Off(mutant.SealedTime)) {
+	if a.entry.changes() && !sealed {
 		s.meta.LogTime = max(s.meta.LogTime, a.entry.logTime)
-		if mutant.Off(mutant.MonotonicTime) {
-			s.meta.LogTime = a.entry.logTime
-		}
 	}
 	// The file follows the log: it becomes newer than a reader only through an
 	// entry that this reader has refused.
@@ -103,13 +99,13 @@ func (e *entry) changes() bool {
 }
 
 func (s *Store) applyRecord(r *record, index, term uint64) error {
-	if s.meta.Seal != nil && !mutant.Off(mutant.SealedRecord) {
+	if s.meta.Seal != nil {
 		return s.CheckSeal()
 	}
 	if r.body == bodyTermStart {
 		term = 0 // it opens the term of its entry
 	}
-	if (r.epoch != s.meta.Epoch || r.term != term) && !mutant.Off(mutant.Term) {
+	if r.epoch != s.meta.Epoch || r.term != term {
 		return refuse("term", "record of epoch %d, term %d in an entry of epoch %d, term %d", r.epoch, r.term, s.meta.Epoch, term)
 	}
 	switch r.body {

@@ -8,8 +8,6 @@ import (
 	"slices"
 
 	bolt "go.etcd.io/bbolt"
-
-	"writ/internal/mutant"
 )
 
 // In a packed file a bbolt value is a block: all pairs of a bucket whose keys lie in a range
@@ -60,7 +58,7 @@ func unseal(seed uint32, key, value []byte) ([]byte, error) {
 	switch {
 	case value == nil:
 		return nil, errNoBlock
-	case len(value) < crcSize || binary.LittleEndian.Uint32(value) != checksum(seed, key, value[crcSize:]) && !mutant.Off(mutant.Checksum):
+	case len(value) < crcSize || binary.LittleEndian.Uint32(value) != checksum(seed, key, value[crcSize:]):
 		return nil, errChecksum
 	}
 	return value[crcSize:], nil

@@ -4,7 +4,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"writ/internal/format"
-	"writ/internal/mutant"
 )
 
 // plan is what a commit will change, worked out by its checks so that nothing is
@@ -63,7 +62,7 @@ func (s *Store) checkEntity(c *commit) error {
 	if err := s.planEntity(c.entity); err != nil {
 		return err
 	}
-	if version := s.apply.plan.value.version; c.base != version && !mutant.Off(mutant.Version) {
+	if version := s.apply.plan.value.version; c.base != version {
 		return refuse("version", "entity is at version %d, the record is based on %d", version, c.base)
 	}
 	if (c.purgeAt != 0 || c.expireAt != 0) && (s.meta.Format < format.Purge || len(s.apply.plan.key)+2*numberSize > maxKeySize) {
@@ -122,7 +121,7 @@ func (s *Store) checkKey(c *commit) error {
 	if len(p.tuple) > maxKeySize {
 		return refuse("size", "the idempotency key is too long")
 	}
-	if s.apply.view.findKey(s.generations, p.tuple) != nil && !mutant.Off(mutant.Key) {
+	if s.apply.view.findKey(s.generations, p.tuple) != nil {
 		return refuse("key", "the idempotency key is in use")
 	}
 	p.generation = generationOf(c.key.expiresAt, s.meta.GenerationWidth)
@@ -158,7 +157,7 @@ func (s *Store) checkRows(c *commit) error {
 		if lane.closing {
 			return refuse("lane", "row %d goes into a lane that is closing", i)
 		}
-		if row.lane != lane.numbered+1 && !mutant.Off(mutant.Lane) {
+		if row.lane != lane.numbered+1 {
 			return refuse("lane", "row %d has lane sequence %d, the lane's last is %d", i, row.lane, lane.numbered)
 		}
 		lane.numbered++
@@ -224,7 +223,7 @@ func (s *Store) checkMarks(c *commit) error {
 		next := last.sequence + 1
 		fits := m.lane == next && m.epoch >= last.epoch
 		restored := m.epoch > last.epoch && m.lane >= 1 && m.lane < next
-		if !fits && !restored && !mutant.Off(mutant.Applied) {
+		if !fits && !restored {
 			return refuse("applied", "mark %d has epoch %d, lane sequence %d; applied is epoch %d, %d", i, m.epoch, m.lane, last.epoch, last.sequence)
 		}
 		if last.sequence == 0 {

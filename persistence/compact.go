@@ -12,7 +12,6 @@ import (
 
 	"writ/internal/fault"
 	"writ/internal/format"
-	"writ/internal/mutant"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -184,7 +183,7 @@ func (s *Store) mirror(flushed *batch) {
 	for _, in := range buckets {
 		flushed.level.sorted(in).Scan(func(key string, it *item) bool {
 			copied := in < c.bucket || in == c.bucket && key < c.next || in == idemBucket && c.blocks != nil
-			if copied && !mutant.Off(mutant.Mirror) {
+			if copied {
 				b.level.add(in, key, it)
 			}
 			return copied

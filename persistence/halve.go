@@ -12,7 +12,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/format"
-	"writ/internal/mutant"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -178,9 +177,6 @@ func (t *target) finish(parent *batch, share portion, child Child) error {
 	head.ConfigurationIndex, head.Configuration = head.Index, child.Configuration
 	head.Shard, head.RangeFirst, head.RangeLast, head.ReplicaGeneration = child.Shard, child.Range.First, child.Range.Last, child.Generation
 	head.Counters, head.ChangeOffset = share.counters, changeNumber(parent.head)-share.counters.Changes
-	if mutant.Off(mutant.SplitExpiry) {
-		head.ExpiredThrough = 0
-	}
 	return t.write(&batch{
 		level: share.pairs, head: head, generations: parent.generations, stats: t.file.tally.stats.takeChanges(true),
 		last: func(tx *bolt.Tx, file *shardFile) error {
@@ -211,9 +207,8 @@ func packedHead(head *recordv1.ShardMeta) *recordv1.ShardMeta {
 func (c *compaction) divide(l *level) [2]*level {
 	halves := [2]*level{newLevel(), newLevel()}
 	for _, b := range buckets {
-		stays := b == idemBucket && mutant.Off(mutant.SplitKeys) || b == appliedBucket && mutant.Off(mutant.SplitMarks)
 		l.sorted(b).Scan(func(key string, it *item) bool {
-			if hash, owned := ownerOf(b, key); owned && hash > c.middle && !stays {
+			if hash, owned := ownerOf(b, key); owned && hash > c.middle {
 				halves[1].add(b, key, it)
 			} else {
 				halves[0].add(b, key, it)

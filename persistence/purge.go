@@ -7,7 +7,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
-	"writ/internal/mutant"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
@@ -200,7 +199,7 @@ func (s *Store) removeMark(key string, r *purge) error {
 	switch {
 	case !old.exists():
 		return nil
-	case bytes.Compare(mark.opened, r.fence) >= 0 && !mutant.Off(mutant.LateClose):
+	case bytes.Compare(mark.opened, r.fence) >= 0:
 		return nil // a late copy of this request: the mark is that of a newer lane
 	case mark.sequence != r.number:
 		return refuse("applied", "the lane has confirmed %d events, applied are %d", r.number, mark.sequence)
@@ -248,7 +247,7 @@ func (s *Store) removeEntity() {
 	s.moveInIndexes(indexKeys(p.key, v.indexed), nil)
 	s.indexStats.change(p.key, v, entityValue{})
 	s.delete(stateBucket, p.key, p.old)
-	if kind, _ := cutKind(p.key); v.sequence > s.apply.view.sequenceFloor(p.key) && !mutant.Off(mutant.SequenceFloor) {
+	if kind, _ := cutKind(p.key); v.sequence > s.apply.view.sequenceFloor(p.key) {
 		s.setPurge(purgeFloor+kind, appendNumber(nil, v.sequence))
 	}
 	s.countPurged(func(t *purged) {

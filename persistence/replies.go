@@ -5,7 +5,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
-	"writ/internal/mutant"
 )
 
 // A command whose reply is deferred has no stored key yet. A timer of its entity stands for it,
@@ -42,7 +41,7 @@ func (c *completion) decode(b []byte) (err error) {
 // checkReplies: a key is pending or stored, never both, and only a pending one is completed.
 func (s *Store) checkReplies(c *commit) error {
 	p := &s.apply.plan
-	if c.hasKey && p.value.replies > 0 && s.hasTimer(replyTimer(&c.key)) && !mutant.Off(mutant.PendingKeyCheck) {
+	if c.hasKey && p.value.replies > 0 && s.hasTimer(replyTimer(&c.key)) {
 		return refuse("key", "the idempotency key is pending")
 	}
 	if len(c.completed) == 0 {
@@ -57,7 +56,7 @@ func (s *Store) checkReplies(c *commit) error {
 	for i := range c.completed {
 		done := &c.completed[i]
 		name := replyTimer(&done.key)
-		if (s.meta.Format < format.Replies || !removed[name] || !s.hasTimer(name)) && !mutant.Off(mutant.PendingKeyCheck) {
+		if s.meta.Format < format.Replies || !removed[name] || !s.hasTimer(name) {
 			return refuse("key", "completion %d does not end a pending reply", i)
 		}
 		delete(removed, name)

@@ -10,7 +10,6 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"writ/internal/mutant"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -220,7 +219,7 @@ func (p parts) lookUp(run, n uint32, hash uint64, tuple []byte) (record []byte) 
 	}
 	for _, block := range segment(p.get(segmentPart, run, n)).blocks(nil, hash, hash) {
 		p.outcomes(block, func(stored, value []byte) bool {
-			if bytes.Equal(stored, tuple) || mutant.Off(mutant.WholeKey) && keyHash(stored) == hash {
+			if bytes.Equal(stored, tuple) {
 				record = value
 			}
 			return record == nil

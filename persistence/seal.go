@@ -7,7 +7,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
-	"writ/internal/mutant"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
@@ -65,7 +64,7 @@ func (s *Store) CheckSeal() error {
 
 // checkReadable refuses a read of a sealed store, because a child may have changed the entity since.
 func (s *Store) checkReadable() error {
-	if s.cfg.orphan || mutant.Off(mutant.SealedRead) {
+	if s.cfg.orphan {
 		return nil
 	}
 	return s.CheckSeal()

@@ -12,7 +12,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/format"
-	"writ/internal/mutant"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -143,9 +142,7 @@ func (s *Store) adopt(file *shardFile, c *content) {
 	s.indexStats = c.indexStats
 	s.seal.Store(c.head.Seal)
 	s.recent.reset(changeNumber(c.head))
-	if s.active == nil || !mutant.Off(mutant.DropAtRestore) {
-		s.active, s.frozen = newLevel(), nil
-	}
+	s.active, s.frozen = newLevel(), nil
 	s.state.flushed = position{change: s.state.change, index: c.head.Index, term: c.head.Term}
 }
 

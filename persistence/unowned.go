@@ -4,7 +4,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/internal/mutant"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -44,9 +43,6 @@ func putPurgePair(l *level, key string, value []byte) {
 func (e *unowned) divide(parent *recordv1.ShardMeta, halves []*target) [2]portion {
 	low := portion{newLevel(), &recordv1.Counters{}}
 	high := portion{e.bounds, halves[1].file.tally.counters}
-	if mutant.Off(mutant.SplitFences) {
-		high.pairs = newLevel()
-	}
 	n := high.counters
 	for _, x := range halves[1].file.keys {
 		n.KeysLive += x.keys

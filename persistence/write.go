@@ -9,7 +9,6 @@ import (
 
 	"writ/internal/fault"
 	"writ/internal/format"
-	"writ/internal/mutant"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -36,11 +35,6 @@ type transaction struct {
 // write puts a batch into the file in one fsynced transaction, and returns the file's new state.
 func (f *shardFile) write(b *batch) (*shardFile, error) {
 	f.views.drain()
-	if mutant.Off(mutant.IndexWithContent) && !f.empty {
-		if err := f.db.Update(func(tx *bolt.Tx) error { return putHead(tx, b.head) }); err != nil {
-			return nil, err
-		}
-	}
 	next := *f
 	next.misses, next.views = &misses{}, &viewPool{}
 	next.packed = f.packed || f.empty && b.head.Format >= format.Blocks

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-
-	"writ/internal/mutant"
 )
 
 // replaceLost gives a shard another replica for one that is lost. Without a
@@ -103,7 +101,7 @@ func (p *planner) fixLeader(yield func(*shard, Change) bool) {
 // one of those nodes would have to lead it, and its drain would never finish.
 func (p *planner) addLeader(yield func(*shard, Change) bool) {
 	for _, s := range p.shards {
-		if len(s.members) == 0 || slices.ContainsFunc(s.members, member.mayLead) || !p.mayMove(s) || mutant.Off(mutant.DrainMove) {
+		if len(s.members) == 0 || slices.ContainsFunc(s.members, member.mayLead) || !p.mayMove(s) {
 			continue
 		}
 		from := slices.MaxFunc(s.members, func(a, b member) int {

@@ -9,7 +9,6 @@ import (
 
 	"writ/connectors"
 	"writ/internal/fault"
-	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -104,9 +103,6 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 // End decides what follows from the receiver's answers. The ledger is the entity's as it is
 // now: other lanes have gone on meanwhile.
 func (a *Attempt) End(l *sinkv1.Ledger) Step {
-	if mutant.Off(mutant.CallBeforeMark) {
-		return Step{}
-	}
 	k, d := a.sink, edit(l)
 	step := Step{Ledger: d.Ledger}
 	for i, r := range a.results {

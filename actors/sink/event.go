@@ -2,7 +2,6 @@ package sink
 
 import (
 	"bytes"
-	"crypto/rand"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
@@ -21,7 +20,6 @@ import (
 	"writ/actors/entity"
 	"writ/connectors"
 	"writ/internal/lineage"
-	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -50,7 +48,7 @@ const maxKey = 255
 func idempotencyKey(s *nodev1.MetaState, row *recordv1.Row) string {
 	to := row.GetDestination()
 	switch {
-	case len(row.GetCause()) == 0 || mutant.Off(mutant.StableKey):
+	case len(row.GetCause()) == 0:
 		return ""
 	case row.GetKey() == "":
 		return uuid(appendTexts(make([]byte, 0, 128), "cause", lineage.Of(s).ID, string(row.GetCause()), to.GetKind(), to.GetId()))
@@ -90,9 +88,6 @@ func (k *sink) envelope(row *recordv1.Row) connectors.Event {
 		SourceKind: source.GetKind(), SourceID: source.GetId(), Epoch: epoch, Sequence: row.GetSequence(),
 		Type: row.GetEvent().GetType(), Time: time.Unix(0, row.GetAcceptedAt()).UTC(), TraceParent: row.GetTrace(),
 		IdempotencyKey: idempotencyKey(k.lineage, row), Lineage: own.ID, SenderEpoch: own.Epoch,
-	}
-	if mutant.Off(mutant.StableID) {
-		e.ID, e.IdempotencyKey = eventID(rand.Text(), epoch, row), ""
 	}
 	return e
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 
 	"writ/internal/lineage"
-	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -23,7 +22,7 @@ func birthplace(s *nodev1.MetaState, row *recordv1.Row) (cluster string, epoch u
 		case epoch >= r.GetEpoch():
 		case salvaged:
 			epoch, salvaged = r.GetEpoch(), false
-		case !mutant.Off(mutant.FormerID):
+		default:
 			return r.GetFormerClusterId(), epoch
 		}
 	}
@@ -33,9 +32,6 @@ func birthplace(s *nodev1.MetaState, row *recordv1.Row) (cluster string, epoch u
 // repeated reports whether the former cluster may have emitted the twin of a row of the restored one.
 func repeated(row *recordv1.Row, r *nodev1.Restore) bool {
 	at := cmp.Or(row.GetCausedAt(), row.GetAcceptedAt())
-	if mutant.Off(mutant.DoubtByCause) {
-		at = row.GetAcceptedAt()
-	}
 	return row.GetEpoch() >= r.GetEpoch() && at <= lineage.FenceTime(r)
 }
 
@@ -54,7 +50,7 @@ func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 func (k *sink) doubt(restores []*nodev1.Restore, call *sinkv1.Call, row *recordv1.Row) (park string) {
 	for _, r := range restores {
 		waited := row.GetEpoch() < r.GetEpoch()
-		if call.GetRestored() >= r.GetEpoch() || r.GetRepeatCalls() || mutant.Off(mutant.DoubtAfterRestore) {
+		if call.GetRestored() >= r.GetEpoch() || r.GetRepeatCalls() {
 			continue
 		}
 		if how := row.GetSalvaged(); r.GetCutAt() == 0 && (how == recordv1.Row_ITSELF && waited || how == recordv1.Row_ANCESTOR) {

@@ -13,7 +13,6 @@ import (
 	"writ/actors/entity"
 	"writ/connectors"
 	"writ/internal/format"
-	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -132,7 +131,7 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 	}
 	first.InDoubt = call.GetInDoubt()
 	a := &Attempt{sink: k, rows: rows, events: []connectors.Event{first}, call: call}
-	if guarded(call) && !mutant.Off(mutant.KeyWindow) {
+	if guarded(call) {
 		left, why := k.repeatable(call, &first, now)
 		if why != "" {
 			return k.unknown(d, call, why)
@@ -171,9 +170,6 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 	}
 	call.Attempts++
 	call.State, call.LastAt, call.Revision, call.Settled, call.RequestSha256 = sinkv1.Call_OPEN, now, k.stored.GetRevision(), false, nil
-	if mutant.Off(mutant.CallBeforeMark) {
-		return Step{Ledger: d.Ledger, Marks: []Mark{{Row: rows[0]}}, Attempt: a}
-	}
 	if !k.promise.OpenMark {
 		return Step{Attempt: a}
 	}
@@ -199,7 +195,7 @@ func (k *sink) admit(a *Attempt) (time.Duration, string) {
 }
 
 func (k *sink) repeatsExhausted(call *sinkv1.Call) bool {
-	return k.promise.MaxRepeats > 0 && int(call.GetUnknownAttempts()) > k.promise.MaxRepeats && !mutant.Off(mutant.MailRepeats)
+	return k.promise.MaxRepeats > 0 && int(call.GetUnknownAttempts()) > k.promise.MaxRepeats
 }
 
 // repeatable says for how much longer the receiver recognises a guarded call, or why it

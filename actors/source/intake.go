@@ -11,7 +11,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/journal"
-	"writ/internal/mutant"
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
@@ -194,7 +193,7 @@ func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
 		in.Ignored++
 		in.resolve(own, sourcev1.Problem_IGNORED)
 	case sourcev1.Report_UNREADABLE:
-		reply.ExecutedBefore = in.seenKey(r.GetIdentity()) != nil && !mutant.Off(mutant.ExecutedWebhook)
+		reply.ExecutedBefore = in.seenKey(r.GetIdentity()) != nil
 		if reply.GetExecutedBefore() {
 			in.Duplicates++
 			in.resolve(own, sourcev1.Problem_EXECUTED)

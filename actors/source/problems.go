@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"writ/actors/entity"
-	"writ/internal/mutant"
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
@@ -139,7 +138,7 @@ func (in *intake) setState(p *sourcev1.Problem, state sourcev1.Problem_State) {
 }
 
 func (in *intake) resolve(p *sourcev1.Problem, state sourcev1.Problem_State) {
-	if isOpen(p) && !mutant.Off(mutant.ResolvedProblem) {
+	if isOpen(p) {
 		in.setState(p, state)
 	}
 }

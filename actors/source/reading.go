@@ -15,7 +15,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/connectors"
-	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 )
@@ -107,7 +106,7 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		if d.system == "webhook" || state.GetSources()[name].GetPaused() {
 			return
 		}
-		if isStop(in.GetFailure()) && !mutant.Off(mutant.LastingStop) {
+		if isStop(in.GetFailure()) {
 			wait = stoppedPoll / 2
 			continue
 		}

@@ -17,7 +17,6 @@ import (
 	"writ/actors/entity"
 	"writ/connectors"
 	"writ/internal/commandjson"
-	"writ/internal/mutant"
 )
 
 // anyType names the routes of all types that have none of their own.
@@ -222,7 +221,7 @@ func (r *route) build(types commandjson.Types, given map[string]json.RawMessage)
 
 func (r *route) command(m *message) (*anypb.Any, error) {
 	var types commandjson.Types = protoregistry.GlobalTypes
-	if r.Unknown == "ignore" && !mutant.Off(mutant.AddedField) {
+	if r.Unknown == "ignore" {
 		types = commandjson.IgnoreUnknown(types)
 	}
 	if r.Fields.each == nil {
@@ -236,7 +235,7 @@ func (r *route) command(m *message) (*anypb.Any, error) {
 			return nil, err
 		case v != nil && v.Sort != commandjson.Null:
 			given[name] = v.Raw
-		case !optional && (v == nil || r.legacy || mutant.Off(mutant.NullField)):
+		case !optional && (v == nil || r.legacy):
 			return nil, fmt.Errorf(`%w: if that is normal, list %q in the route's "optional"`, errNothingAt(r.Fields.each[name]), name)
 		}
 	}

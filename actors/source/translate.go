@@ -12,7 +12,6 @@ import (
 
 	"writ/connectors"
 	"writ/internal/commandjson"
-	"writ/internal/mutant"
 )
 
 // translation is what the routes make of a record. After an error it holds as much as is known.
@@ -61,7 +60,7 @@ func (d *definition) choose(m *message) (*route, error) {
 		return nil, err
 	}
 	routes, known := d.routes[recordType]
-	if !known && !d.legacy && d.hasNamedRoutes() && !mutant.Off(mutant.RecordType) {
+	if !known && !d.legacy && d.hasNamedRoutes() {
 		// Such a record could be of any type, so "*" must neither ignore nor execute it.
 		if strings.TrimSpace(recordType) == "" {
 			return nil, fmt.Errorf(`it has no type at %s: say where the type is with the source's setting "type"`, cmp.Or(d.typeAt.text, "the default location"))
@@ -77,7 +76,7 @@ func (d *definition) choose(m *message) (*route, error) {
 		}
 	}
 	for _, r := range routes {
-		if holds, err := r.When.hold(m); holds || err != nil || mutant.Off(mutant.RouteCondition) {
+		if holds, err := r.When.hold(m); holds || err != nil {
 			return r, err
 		}
 	}
@@ -111,7 +110,7 @@ func (d *definition) entityID(r *route, m *message, maxSize int) (id string, err
 		return "", errors.New(`it has no key to serve as the entity's id: give the route an "id"`)
 	case len(id) > maxSize || !utf8.ValidString(id):
 		return "", fmt.Errorf("the id %.64q must be UTF-8 of at most %d bytes", id, maxSize)
-	case r.ID.text == "" && (id[0] == '"' || id[0] == 0 || !d.legacy && serialized(id) && !mutant.Off(mutant.PlainKey)):
+	case r.ID.text == "" && (id[0] == '"' || id[0] == 0 || !d.legacy && serialized(id)):
 		return "", fmt.Errorf(`the key %.64q is no plain text: give the route an "id", such as "key:/id" for a field of the key`, id)
 	case r.ID.part == inHeader && serialized(id):
 		return "", fmt.Errorf("the id at %s, %.64q, is no plain text", r.ID, id)
@@ -121,11 +120,8 @@ func (d *definition) entityID(r *route, m *message, maxSize int) (id string, err
 
 func (d *definition) idempotencyKey(r *route, m *message) (string, error) {
 	// A Writ sink may write an event to Kafka twice. Both copies have the event's id.
-	if r.Key == nil && !d.legacy && d.system == "kafka" && m.Headers["writ-sequence"] != "" && !mutant.Off(mutant.SinkEventID) {
+	if r.Key == nil && !d.legacy && d.system == "kafka" && m.Headers["writ-sequence"] != "" {
 		return m.Headers["id"], nil
-	}
-	if mutant.Off(mutant.RouteKey) {
-		return "", nil
 	}
 	parts := make([]string, len(r.Key))
 	for i, at := range r.Key {

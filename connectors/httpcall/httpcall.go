@@ -16,7 +16,6 @@ import (
 
 	"writ/connectors"
 	"writ/connectors/internal/web"
-	"writ/internal/mutant"
 )
 
 type settings struct {
@@ -133,7 +132,7 @@ func (c *caller) judge(reply *web.Reply, inDoubt bool) connectors.Result {
 		result.Park = reply.Replayed || retry == "false"
 		return result
 	case reply.Replayed: // the verdict on the first attempt, whatever its status
-	case status == http.StatusConflict && c.KeyWindow > 0 && retry != "false" && (inDoubt || again || c.legacy || mutant.Off(mutant.FirstConflict)):
+	case status == http.StatusConflict && c.KeyWindow > 0 && retry != "false" && (inDoubt || again || c.legacy):
 		return reply.Failure(connectors.Unknown) // a request with this key may still be running
 	case unread(status), retry == "true", status < 400, status == http.StatusForbidden && !slices.Contains(c.Declined, status),
 		again && retry != "false" && !c.legacy && (status == http.StatusConflict || !c.declines(status)):
@@ -163,7 +162,7 @@ func (c *caller) declines(status int) bool {
 	if c.Declined != nil {
 		return slices.Contains(c.Declined, status)
 	}
-	return c.legacy || mutant.Off(mutant.DeclinedStatus) || slices.Contains([]int{
+	return c.legacy || slices.Contains([]int{
 		http.StatusBadRequest, http.StatusPaymentRequired, http.StatusConflict, http.StatusPreconditionFailed, http.StatusUnprocessableEntity,
 	}, status)
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"writ/connectors"
-	"writ/internal/mutant"
 )
 
 // Servers use the same 5xx codes for an unknown recipient, an unverified sender and an exhausted
@@ -47,8 +46,6 @@ func failure(err error, at stage) connectors.Result {
 	quota := code == "5.4.5" || quotaText.MatchString(text) && (at != atRecipient || !fullText.MatchString(text) && code != "5.2.2")
 	result := connectors.Refused.Because("%v", err)
 	switch {
-	case reply.Code >= 500 && reply.Code != 530 && mutant.Off(mutant.MailDecline):
-		result.Answer = &connectors.Answer{Status: reply.Code}
 	case reply.Code < 500, reply.Code == 530, quota: // 530 asks for a login
 		result.Outcome, result.Throttled = connectors.Trouble, quota
 	case code == "5.2.3", code == "5.3.4", code == "" && reply.Code == 552, at == atRecipient && aboutRecipient(code, text):

@@ -15,7 +15,6 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"writ/connectors"
-	"writ/internal/mutant"
 )
 
 type publisher struct {
@@ -149,7 +148,7 @@ func (p *publisher) Send(ctx context.Context, events []connectors.Event) []conne
 		ack, err := stream.PublishMsg(message, nats.MsgId(e.ID), nats.Context(ctx), nats.RetryAttempts(0))
 		refusal, refused := errors.AsType[*nats.APIError](err)
 		switch {
-		case err == nil && ack.Duplicate && ack.Sequence == 0 && !mutant.Off(mutant.StoredDuplicate), refused && refusal.ErrorCode == duplicateInProcess:
+		case err == nil && ack.Duplicate && ack.Sequence == 0, refused && refusal.ErrorCode == duplicateInProcess:
 			// A replicated stream notes an id before it stores the message, and NATS 2.10 keeps
 			// the id if storing fails. A retry is stored once the duplicate window has passed.
 			return connectors.Unknown.Because("the stream knows the message's id but has not stored it, perhaps because it is full: retrying until its duplicate window has passed")

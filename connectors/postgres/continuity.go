@@ -12,7 +12,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"writ/connectors"
-	"writ/internal/mutant"
 )
 
 // This file finds out whether the table is still the one that a position describes. A position
@@ -89,7 +88,7 @@ func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 		return nil, errors.New("the table needs the column: txid xid8 not null default pg_current_xact_id()")
 	case !hasID:
 		return nil, errors.New("the table needs the column: id bigserial primary key")
-	case rowSecurity && !mutant.Off(mutant.RowSecurity):
+	case rowSecurity:
 		return nil, connectors.Stop("row-level security may hide rows of %s from this user: disable it for the table, or give the user BYPASSRLS", t.quoted)
 	case t.standby && !c.at.byTxid: // its snapshots do not list the running transactions
 		return nil, errors.New("the server is a standby, which cannot tell in which order transactions committed: connect to the primary")
@@ -108,7 +107,7 @@ func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 		t::oid::int8, coalesce(pg_relation_filenode(t)::int8, 0) from cast($1::text as regclass) t`, t.quoted).Scan(&t.newest, &o.table, &o.file); err != nil {
 		return nil, err
 	}
-	if t.newest >= 0 && !t.finished.has(t.newest) && !mutant.Off(mutant.RestoredRows) {
+	if t.newest >= 0 && !t.finished.has(t.newest) {
 		return nil, connectors.Stop("a row has txid %d, which this server has not committed, so rows were restored from another server: "+
 			"delete those that were already read, and renumber the rest with UPDATE %s SET txid = DEFAULT", t.newest, t.quoted)
 	}
@@ -122,7 +121,7 @@ func changed(was, is int64) bool { return was != 0 && is != 0 && was != is }
 func (c *cursor) verify(ctx context.Context, t *tableState) error {
 	was, is := c.at.origin, t.origin
 	switch {
-	case c.at.blank(), mutant.Off(mutant.Continuity) && t.finished.covers(c.at.reading):
+	case c.at.blank():
 		c.at.origin = is
 		return nil
 	case changed(was.server, is.server), changed(was.database, is.database):

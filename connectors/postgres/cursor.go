@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"writ/connectors"
-	"writ/internal/mutant"
 )
 
 const (
@@ -48,9 +47,6 @@ func (c *cursor) view(ctx context.Context, fn func(context.Context, *tableState)
 	}
 	// Without row_security, a policy that is added meanwhile raises an error instead of hiding rows.
 	begin := pgx.TxOptions{BeginQuery: "begin isolation level repeatable read read only; set local row_security = off"}
-	if mutant.Off(mutant.RowSecurity) {
-		begin.BeginQuery += "; reset row_security"
-	}
 	return pgx.BeginTxFunc(ctx, c.conn, begin, func(pgx.Tx) error {
 		t, err := c.inspect(ctx)
 		if err != nil {

@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"writ/connectors"
-	"writ/internal/mutant"
 )
 
 const (
@@ -46,7 +45,7 @@ func OpenTxidReader(settings []byte, secrets connectors.Secrets) (connectors.Rea
 }
 
 func openReader(settings []byte, secrets connectors.Secrets, byTxid bool) (*reader, error) {
-	r := &reader{Start: "earliest", secrets: secrets, byTxid: byTxid || mutant.Off(mutant.CommitOrder)}
+	r := &reader{Start: "earliest", secrets: secrets, byTxid: byTxid}
 	if err := connectors.Decode(settings, r); err != nil {
 		return r, err
 	}
@@ -150,9 +149,11 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 		case len(records) > 0 || held == nil:
 			err, free = take(records), time.Now()
 			// The first short page may only complete the snapshot of the stored position.
+			short++
 			if c.full {
 				short = 0
-			} else if short++; short > 1 && err == nil {
+			}
+			if short > 1 && err == nil {
 				connectors.CaughtUp(ctx)
 			}
 		case time.Since(free) > heldMax:

@@ -13,7 +13,6 @@ import (
 	"strings"
 
 	"writ/connectors"
-	"writ/internal/mutant"
 )
 
 // script adds an entry unless the lane has got that far. It runs as one step, so a stream
@@ -161,9 +160,6 @@ func (a *adder) command(e *connectors.Event) []string {
 	stream := a.Stream.Expand(e, func(value string) string { return connectors.Escape(value, ".@") })
 	fence, epoch := e.Fence()
 	command := []string{"EVAL", script, "2", stream, lanesKey(stream), e.Lane(), e.Position(), fence, epoch}
-	if mutant.Off(mutant.RedisPermission) {
-		command[1] = strings.Replace(script, "redis.call('HSET', KEYS[2], ARGV[1], reached)", "", 1)
-	}
 	if a.MaxLength > 0 {
 		command = append(command, "MAXLEN", "~", strconv.Itoa(a.MaxLength))
 	}

@@ -9,7 +9,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
-	"writ/internal/mutant"
 	"writ/internal/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -127,7 +126,7 @@ func (c *causes) cut(noted [][notes]uint64) ([]uint64, error) {
 		cut[shard] = n[noteSettled]
 		extend(position{shard, n[noteLeast]})
 	}
-	for ; len(unread) > 0 && !mutant.Off(mutant.CutCauses); unread = unread[1:] {
+	for ; len(unread) > 0; unread = unread[1:] {
 		if unread[0].index > noted[unread[0].shard][maxNote] {
 			return nil, errUnproven
 		}

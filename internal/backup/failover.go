@@ -8,7 +8,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -35,7 +34,7 @@ func (f *failover) pick(key string) (grpc.ClientConnInterface, func(error) error
 	defer f.mu.Unlock()
 	used := f.current[key]
 	return f.conns[used], func(err error) error {
-		if code := status.Code(err); (code == codes.Unavailable || code == codes.DeadlineExceeded) && !mutant.Off(mutant.BackupFailover) {
+		if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			if f.current[key] == used { // calls that fail together move once

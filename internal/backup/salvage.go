@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/mutant"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -68,7 +67,7 @@ func (a *Archive) Salvage(ctx context.Context, p Point, dir string, tell func(Pr
 	s.Time = chosen.Time
 	cuts := []*Cut{chosen}
 	for _, b := range slices.Backward(l.Backups) {
-		if b.ID != chosen.ID && !b.Until.After(chosen.Until) && b.Cluster == chosen.Cluster && b.cut.tree() == chosen.tree() && !mutant.Off(mutant.OlderBackup) {
+		if b.ID != chosen.ID && !b.Until.After(chosen.Until) && b.Cluster == chosen.Cluster && b.cut.tree() == chosen.tree() {
 			cuts = append(cuts, b.cut)
 		}
 	}

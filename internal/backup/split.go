@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/internal/mutant"
 	"writ/internal/shardwalk"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
@@ -103,10 +102,8 @@ func (t *client) followSplits(ctx context.Context, sealed []uint32) error {
 	for i, shard := range sealed {
 		to[shard] = max(seals[i], t.cut.shard(shard).Index) // a copy can be from after the seal
 	}
-	if !mutant.Off(mutant.ParentTail) {
-		if err := t.fetch(ctx, to); err != nil {
-			return err
-		}
+	if err := t.fetch(ctx, to); err != nil {
+		return err
 	}
 	for i, shard := range sealed {
 		t.cut.replace(shard, seals[i])

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/mutant"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
@@ -108,7 +107,7 @@ func (t *Turn) reportDeletion() {
 }
 
 func (t *Turn) report(lost map[string]*journalv1.Losses) {
-	if len(lost) > 0 && !mutant.Off(mutant.LossReported) {
+	if len(lost) > 0 {
 		t.Context.Emit(entity.To(LedgerKind, LedgerID), &journalv1.Lost{Journals: lost})
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/mutant"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
@@ -36,7 +35,7 @@ func (t *Turn) Take(state proto.Message, feed *journalv1.Feed) error {
 	if err := t.show(state); err != nil {
 		return err
 	}
-	if feed.GetRevision() < t.header.GetShown() && !mutant.Off(mutant.ReplacedRevision) {
+	if feed.GetRevision() < t.header.GetShown() {
 		return t.conclude()
 	}
 	slot := findSlot(t.header, feed.GetRevision())
@@ -46,7 +45,7 @@ func (t *Turn) Take(state proto.Message, feed *journalv1.Feed) error {
 	}
 	feed.SourceKind, feed.SourceId = t.Context.Source().Kind, t.Context.Source().ID
 	fold, events, err := t.open(feed)
-	if err != nil || waits(slot) && !mutant.Off(mutant.FeedOrder) {
+	if err != nil || waits(slot) {
 		slot.Stored, t.changed = slot.GetStored()+1, true
 		err = put(t.Context, feedKey(slot, slot.GetStored()), feed)
 	} else {
@@ -61,9 +60,6 @@ func (t *Turn) Take(state proto.Message, feed *journalv1.Feed) error {
 // open finds the fold of a feed and decodes its events.
 func (t *Turn) open(feed *journalv1.Feed) (*entity.JournalFold, []proto.Message, error) {
 	p := t.Plan.Def.Projection(feed.GetRevision())
-	if p == nil && mutant.Off(mutant.OwnRevision) {
-		p = Newest(t.Plan.Def)
-	}
 	fold := p.Fold(feed.GetSourceKind(), feed.GetJournal())
 	events := make([]proto.Message, len(feed.GetEntries()))
 	for i, e := range feed.GetEntries() {

@@ -6,7 +6,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/mutant"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
@@ -87,7 +86,7 @@ func (r Reader) start(j *journalv1.Journal, sel Selection) (*journalv1.Cursor, e
 		}
 		at.Stamp = stampOf(e)
 	}
-	if sel.After != nil && (at.GetSequence() > j.GetLast() || at.GetStamp() != sel.After.GetStamp() && !mutant.Off(mutant.JournalStamp)) {
+	if sel.After != nil && (at.GetSequence() > j.GetLast() || at.GetStamp() != sel.After.GetStamp()) {
 		return nil, expired("the cursor's entry no longer exists, because the entity was deleted or the cluster was restored")
 	}
 	return at, nil

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/mutant"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
@@ -150,9 +149,7 @@ func (t *Turn) position(j *journalv1.Journal, to Target) *journalv1.Position {
 // awaitDelivery keeps the entity in the target's index until its events so far have arrived, so
 // that the revision does not serve before it has them.
 func (t *Turn) awaitDelivery(at *journalv1.Position) {
-	if !mutant.Off(mutant.ReplayDelivered) {
-		at.Unconfirmed = t.Sequence + uint64(len(t.Context.Emitted()))
-	}
+	at.Unconfirmed = t.Sequence + uint64(len(t.Context.Emitted()))
 }
 
 // send emits the next entries, as many as the commit has room for, and moves the position.
@@ -221,9 +218,7 @@ func (t *Turn) trim(j *journalv1.Journal, most int) error {
 	}
 	sent := j.GetLast()
 	for _, to := range t.targets(j) {
-		if !mutant.Off(mutant.RetentionWaits) {
-			sent = min(sent, findPosition(j, to).GetSent())
-		}
+		sent = min(sent, findPosition(j, to).GetSent())
 	}
 	for most = t.removals(most); j.GetRemoved() < j.GetLast(); most-- {
 		e, err := t.tables().entry(j.GetName(), j.GetRemoved()+1)

@@ -4,7 +4,6 @@ import (
 	"strconv"
 	"strings"
 
-	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -19,9 +18,6 @@ func Latest(s *nodev1.MetaState) *nodev1.Restore {
 // FenceTime is the time until which the former cluster may have been running, in Unix
 // nanoseconds; 0 if r is nil. Until the cluster is resumed, that is the time of the restore.
 func FenceTime(r *nodev1.Restore) int64 {
-	if mutant.Off(mutant.ResumeFence) {
-		return r.GetRestoredAt()
-	}
 	return max(r.GetRestoredAt(), r.GetResumedAt())
 }
 

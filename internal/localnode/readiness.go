@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"writ/internal/mutant"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
@@ -48,7 +47,7 @@ func (n *Node) Readiness() Readiness {
 			lost++
 		}
 	}
-	r.Ready = len(r.Shards) == lost && lost < len(placed) && (lost == 0 || !mutant.Off(mutant.ReadyWithoutMajority))
+	r.Ready = len(r.Shards) == lost && lost < len(placed)
 	return r
 }
 

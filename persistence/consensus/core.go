@@ -13,7 +13,6 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
-	"writ/internal/mutant"
 	"writ/sharding"
 )
 
@@ -251,7 +250,7 @@ func (c *Core) Trim(index uint64) {
 // within catchUpTicks and is not behind the index limit.
 func (c *Core) NeededByFollowers(limit uint64) uint64 {
 	first := uint64(math.MaxUint64)
-	if !c.status.Leads || mutant.Off(mutant.FollowerLog) {
+	if !c.status.Leads {
 		return first
 	}
 	c.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {

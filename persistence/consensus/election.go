@@ -11,8 +11,6 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
-
-	"writ/internal/mutant"
 )
 
 // Times, in ticks. A leader sends heartbeats at every tick, unless its group rests. Safety
@@ -196,7 +194,7 @@ func (c *Core) observe(ready *raft.Ready) {
 		c.standIn(SilenceTicks + 1)
 		// A vote leaves only when it is synced. Without a backoff, a voter with a slow disk
 		// would always answer an election that its candidate has already given up.
-		if c.state == raft.StateCandidate && !mutant.Off(mutant.ElectionBackoff) {
+		if c.state == raft.StateCandidate {
 			c.standIn((SilenceTicks + 1) << min(c.stood, maxBackoff))
 			c.stood++
 		}

@@ -6,8 +6,6 @@ import (
 	"slices"
 
 	pb "go.etcd.io/raft/v3/raftpb"
-
-	"writ/internal/mutant"
 )
 
 // What becomes of a request that does not succeed. Only after ErrUnknown may it take
@@ -42,7 +40,7 @@ type request struct {
 // Propose appends a command, if this replica leads in the given term.
 func (c *Core) Propose(term uint64, data []byte, token any) {
 	switch {
-	case !c.status.Leads || term != c.status.Term && !mutant.Off(mutant.Term):
+	case !c.status.Leads || term != c.status.Term:
 		c.answer(token, ErrNotLeader)
 	case c.status.HandsOver:
 		c.answer(token, ErrBusy)

@@ -11,7 +11,6 @@ import (
 	"writ/actors/entity"
 	"writ/internal/fault"
 	"writ/internal/format"
-	"writ/internal/mutant"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -215,9 +214,6 @@ func (b *batcher) take() *batch {
 // encode makes the Entry of a batch.
 func (b *batcher) encode(next *batch) []byte {
 	active := b.leadership.format()
-	if mutant.Off(mutant.ActiveFormat) {
-		active = format.Max + 1
-	}
 	out := entryHeader(make([]byte, 0, next.bytes+8*len(next.items)+64), active, b.leadership.LogTime())
 	for _, it := range next.items {
 		if it.record != nil {
@@ -327,7 +323,7 @@ func (b *batcher) deliver(next *batch, results []error) {
 		case err == nil && it.record != nil:
 			err = b.result(results, at)
 			at++
-		case err == nil && !mutant.Off(mutant.SealedBarrier):
+		case err == nil:
 			// Raft still confirms the leader of a sealed shard, but a child may be ahead of it.
 			err = b.leadership.checkSeal()
 		}

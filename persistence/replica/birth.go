@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"writ/internal/fault"
-	"writ/internal/mutant"
 	"writ/internal/platform/durable"
 	"writ/persistence"
 	"writ/persistence/consensus"
@@ -157,7 +156,7 @@ func (h *Host) hasFile(key groupKey) bool {
 // unborn reports whether a replica may begin from a half: it has no file, has never voted or
 // acknowledged anything, and was not dropped.
 func (h *Host) unborn(l *groupLog) bool {
-	return !h.hasFile(l.key) && l.value(stableDropped) == nil && (l.pristine() || l.onlySeeded() || mutant.Off(mutant.BornOnce))
+	return !h.hasFile(l.key) && l.value(stableDropped) == nil && (l.pristine() || l.onlySeeded())
 }
 
 // moveIn makes a half the file of an unborn replica. The log comes first: a file without a log

@@ -9,7 +9,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/fault"
-	"writ/internal/mutant"
 	"writ/persistence/consensus"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -149,9 +148,6 @@ func (r *Replica) lead(term uint64) {
 
 // startTerm proposes a TermStart and waits until it is applied.
 func (r *Replica) startTerm(term uint64) error {
-	if mutant.Off(mutant.TermStart) {
-		return nil
-	}
 	hashIndex, hash := r.store.StateHash()
 	rec := &recordv1.Record{Epoch: r.key.epoch, Body: &recordv1.Record_TermStart{TermStart: &recordv1.TermStart{
 		Node: r.self.Node, HashIndex: hashIndex, Hash: hash,

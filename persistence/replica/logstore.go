@@ -16,7 +16,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"writ/internal/fault"
-	"writ/internal/mutant"
 )
 
 // Memory of the shared log store. Entries live for seconds: what is trimmed while
@@ -176,7 +175,7 @@ func (l *nodeLog) commit(b *pebble.Batch) {
 	defer l.appending.Store(0)
 	_ = fault.Point(fault.BeforeAppend)
 	l.must("commit", func() error {
-		if err := b.Commit(&pebble.WriteOptions{Sync: !mutant.Off(mutant.Sync)}); err != nil {
+		if err := b.Commit(pebble.Sync); err != nil {
 			return err
 		}
 		return b.Close()

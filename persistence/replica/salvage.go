@@ -11,7 +11,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/mutant"
 	"writ/persistence"
 	"writ/persistence/consensus"
 	nodev1 "writ/proto/writ/node/v1"
@@ -129,7 +128,7 @@ func (h *Host) salvageShard(r *Remains, path, to string) error {
 	found.End, err = h.replay(key, consensus.Snapshot{Index: head.GetIndex(), Term: head.GetTerm()}, func(e consensus.Entry, committed bool) (err error) {
 		switch {
 		case e.Kind != consensus.KindCommand:
-		case committed || mutant.Off(mutant.Uncommitted):
+		case committed:
 			_, err = store.Apply(e.Index, e.Term, e.Data)
 		default:
 			err = found.applyUncommitted(store, e)

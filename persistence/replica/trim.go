@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"writ/internal/mutant"
 	"writ/persistence/consensus"
 )
 
@@ -74,9 +73,7 @@ func (l *groupLog) firstNeeded(keep, floor uint64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	index := l.last + 1 - min(l.last, keep)
-	if !mutant.Off(mutant.LogFloor) {
-		index = min(index, floor)
-	}
+	index = min(index, floor)
 	if l.pinned > 0 && time.Now().Before(l.pinnedUntil) {
 		index = min(index, l.pinned)
 	}

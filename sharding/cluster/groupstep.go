@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"writ/internal/fault"
-	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -269,7 +268,7 @@ func (v groupView) preferredLeader() groupStep {
 	}
 	fit := func(s Server) bool { return s != v.self && v.wanted(s) && v.health(s) == caughtUp }
 	i := slices.IndexFunc(v.voters, func(s Server) bool { return s.Node == v.preferred && fit(s) })
-	if i < 0 && v.draining(v.self.Node) && !mutant.Off(mutant.DrainToAny) {
+	if i < 0 && v.draining(v.self.Node) {
 		i = slices.IndexFunc(v.voters, func(s Server) bool { return !v.draining(s.Node) && fit(s) })
 	}
 	if i < 0 || !v.steady(v.voters[i].Node) {

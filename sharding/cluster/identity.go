@@ -14,7 +14,6 @@ import (
 	"github.com/gofrs/flock"
 
 	"writ/internal/format"
-	"writ/internal/mutant"
 	"writ/internal/platform/durable"
 )
 
@@ -104,7 +103,7 @@ func (id *Identity) load(name string) error {
 		return id.create(name)
 	case err != nil:
 		return err
-	case record.ReplacedBy != "" && !mutant.Off(mutant.Replaced):
+	case record.ReplacedBy != "":
 		return errReplaced(id.dir, record)
 	case record.Name != name:
 		return fmt.Errorf("data directory %s belongs to node %q and this node is %q: give each node a directory of its own", id.dir, record.Name, name)

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/mutant"
 	"writ/internal/util/fakeleader"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -158,7 +157,7 @@ func (l *leadership) settle() {
 			if f.err == nil && p.Record != nil {
 				p.Done(f.results[0])
 				f.results = f.results[1:]
-			} else if f.err == nil && !mutant.Off(mutant.SealedBarrier) {
+			} else if f.err == nil {
 				p.Done(l.peer.store.CheckSeal())
 			} else {
 				p.Done(f.err)

@@ -15,7 +15,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
-	"writ/internal/mutant"
 	"writ/persistence"
 	"writ/persistence/consensus"
 	nodev1 "writ/proto/writ/node/v1"
@@ -200,10 +199,6 @@ func (p *peer) drive() {
 // waited for it to begin.
 func (p *peer) durably(change func(*logState), then func()) {
 	p.disk.change(change)
-	if mutant.Off(mutant.Sync) {
-		p.do(then)
-		then = func() {}
-	}
 	p.waiting = append(p.waiting, then)
 	if len(p.waiting) == 1 {
 		p.sync()
@@ -315,10 +310,6 @@ func (p *peer) begin(term uint64) {
 				p.begin(term)
 			})
 		})
-		return
-	}
-	if mutant.Off(mutant.TermStart) {
-		p.grant(term)
 		return
 	}
 	index, hash := p.store.StateHash()
@@ -458,9 +449,6 @@ func (p *peer) install(file shardFile) {
 func (p *peer) trim() {
 	applied := p.core.Status().Applied
 	floor, _ := p.store.FlushedIndex()
-	if mutant.Off(mutant.LogFloor) {
-		floor = applied
-	}
 	p.core.Trim(min(floor, applied-min(applied, p.dice.Uint64N(8))))
 }
 

@@ -16,7 +16,6 @@ import (
 	"writ/internal/backup"
 	"writ/internal/backup/restore"
 	"writ/internal/lineage"
-	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -200,7 +199,7 @@ func warnOfLanes(ctx context.Context, cluster *adminclient.Cluster, warn func(st
 		warn(fmt.Sprintf(`cannot tell whether the cluster's lanes agree (%s): "writ backup verify" checks the backup`, status.Convert(err).Message()))
 	}
 	for _, p := range g.GetPreconditions() {
-		if p.GetName() == "lanes_agree" && !p.GetMet() && !p.GetUnknown() && !mutant.Off(mutant.LanesWarning) {
+		if p.GetName() == "lanes_agree" && !p.GetMet() && !p.GetUnknown() {
 			warn(fmt.Sprintf(`WARNING: the ends of some lanes disagree, so only "writ backup restore --force" can restore this backup; see "writ audit --deep": %s`, strings.Join(p.GetReasons(), "; ")))
 		}
 	}

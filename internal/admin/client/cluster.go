@@ -15,7 +15,6 @@ import (
 
 	"writ/actors/client"
 	"writ/internal/api/gateway"
-	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -155,7 +154,7 @@ func (c *Cluster) TenantOr(ctx context.Context, named string) (string, error) {
 	switch own := c.ownTenant.Load(); {
 	case named != "":
 		return named, nil
-	case c.Token == "", mutant.Off(mutant.TokenTenant):
+	case c.Token == "":
 		return gateway.DefaultTenant, nil
 	case own != nil:
 		return *own, nil

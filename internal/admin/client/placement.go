@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -51,9 +50,6 @@ func DrainLeft(s *nodev1.StatusResponse, node string) (left int, blocked error) 
 		case leader == node && len(successors) > 0 && !slices.ContainsFunc(successors, func(name string) bool { return !down(name) }):
 			blocked = fmt.Errorf("every active node that could lead shard %d is down (%s)", p.GetShard(), strings.Join(successors, ", "))
 		}
-	}
-	if mutant.Off(mutant.DrainReason) {
-		return LeadsOf(s, node), nil
 	}
 	if blocked != nil {
 		blocked = fmt.Errorf("the drain of %s cannot finish: %w; it continues in the background once they are started again", node, blocked)

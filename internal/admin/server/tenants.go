@@ -13,7 +13,6 @@ import (
 	"writ/actors/entity"
 	"writ/internal/api/gateway"
 	"writ/internal/definitions"
-	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -23,7 +22,7 @@ import (
 // or misplace its commands. A stored definition without a tenant may be replaced by another such.
 func (s *Server) checkTenantsNamed(ctx context.Context, req *nodev1.ChangeDefinitionsRequest) error {
 	id, err := s.Keys.Credentials.Authenticate(ctx)
-	if err != nil || id.Tenant == gateway.DefaultTenant || mutant.Off(mutant.NamedTenant) {
+	if err != nil || id.Tenant == gateway.DefaultTenant {
 		return err
 	}
 	field, example, stored := "tenants", "[%q]", s.MetaState().GetSinks()

@@ -4,8 +4,6 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
-
-	"writ/internal/mutant"
 )
 
 // Bounds of what an error carries. An error travels in HTTP/2 trailers: its text
@@ -102,7 +100,7 @@ func boundDetails(details map[string]string) map[string]string {
 // Folded reports whether a header's value could be several equal headers joined with commas,
 // as in "k1, k1". Proxies and clients may do that, so such a value is ambiguous.
 func Folded(value string) bool {
-	if !strings.Contains(value, ",") || mutant.Off(mutant.JoinedKey) {
+	if !strings.Contains(value, ",") {
 		return false
 	}
 	parts := strings.Split(value, ",")

@@ -20,7 +20,6 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/mutant"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -277,9 +276,6 @@ func (m *Mesh) works(ctx context.Context, via, address string) bool {
 
 // findIntermediary tries the next few peers that are reached directly.
 func (m *Mesh) findIntermediary(ctx context.Context, l *link) string {
-	if mutant.Off(mutant.Tunnel) {
-		return ""
-	}
 	m.mu.Lock()
 	var candidates []string
 	for _, other := range m.links {

@@ -11,7 +11,6 @@ import (
 
 	"writ/internal/fault"
 	"writ/internal/journal"
-	"writ/internal/mutant"
 	"writ/persistence"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -285,7 +284,7 @@ func (r *round) advance(ctx context.Context, m journal.Model, held []holding) (_
 		b.ledgers[m.Tenant] = readLedger{ledger.Ledger, time.Now()}
 	}
 	p := judge(def, ledger.Ledger, parts)
-	complete := counted && p.GetBehind() == 0 || mutant.Off(mutant.CompleteRevision)
+	complete := counted && p.GetBehind() == 0
 	if !complete || p.GetState() != writv1.Projection_REBUILDING || p.GetServingRevision() == newest.Revision {
 		return p, nil
 	}

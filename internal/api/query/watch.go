@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/mutant"
 	"writ/internal/shardmap"
 	"writ/internal/shardwalk"
 	nodev1 "writ/proto/writ/node/v1"
@@ -201,9 +200,6 @@ func (w *watch) changes(ctx context.Context, shard uint32, question *nodev1.Sear
 
 // follow asks one shard again and again, until it has split. It is at most one answer ahead of the receiver.
 func (w *watch) follow(ctx context.Context, nth int, shard uint32, place *nodev1.ChangePlace, opening bool) error {
-	if _, child := w.tree.Parent(shard); child && mutant.Off(mutant.CursorAcrossSplit) {
-		place = nil
-	}
 	tell := func(res *nodev1.SearchResponse) {
 		select {
 		case w.changeBatch <- changeBatch{nth, opening, res}:

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"writ/internal/mutant"
 	"writ/internal/shardmap"
 	"writ/internal/util/protoref"
 	"writ/persistence"
@@ -80,7 +79,7 @@ func (c *coverer) add(s Shard) (err error) {
 func (c *coverer) choose(ctx context.Context, shard uint32) error {
 	low, high := c.placed.Tree().Children(shard)
 	s, found := c.found[shard]
-	switch split := c.hasSplit[shard] && !mutant.Off(mutant.ChildBeatsParent); {
+	switch split := c.hasSplit[shard]; {
 	case found && !split && s.head.GetSeal() == nil:
 		c.chosen = append(c.chosen, s)
 		return nil

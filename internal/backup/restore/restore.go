@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"writ/internal/lineage"
-	"writ/internal/mutant"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -102,7 +101,7 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 	if err != nil {
 		return nil, err
 	}
-	r, err := examine(ctx, m, shards, c.Force && !mutant.Off(mutant.ForcedLanes))
+	r, err := examine(ctx, m, shards, c.Force)
 	if err != nil || c.Preview {
 		return r, err
 	}
