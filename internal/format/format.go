@@ -54,7 +54,7 @@ const (
 	Splits uint32 = 4
 
 	// current is the format of this version.
-	current uint32 = 4
+	current uint32 = 5
 	// Max is the newest format that this program reads.
 	Max = current + next
 	// Note is the first format with recordv1.Note.
