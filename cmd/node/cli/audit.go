@@ -11,7 +11,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// auditCommand recounts the cluster.
+// auditCommand checks the consistency of the cluster's stored data.
 type auditCommand struct {
 	target `embed:""`
 	Deep   bool          `help:"List all findings (up to 1,000 lanes per shard) instead of the first 20, and include those of the background auditors."`
@@ -19,7 +19,7 @@ type auditCommand struct {
 	Wait   time.Duration `default:"10s" help:"How long to wait for in-flight events and for leader elections before counting. A node that has just restarted is awaited for at most 3s."`
 }
 
-// findingsShown bounds the list without --deep.
+// findingsShown is the number of findings that are listed without --deep.
 const findingsShown = 20
 
 // Run implements the subcommand.
@@ -63,9 +63,9 @@ func printAudit(w io.Writer, r *adminclient.AuditReport) error {
 	for _, s := range r.Sinks {
 		fmt.Fprintln(w, oneLine(fmt.Sprint(s)))
 	}
-	if standing := r.Parked + r.Paused; standing > 0 {
+	if blocked := r.Parked + r.Paused; blocked > 0 {
 		fmt.Fprintf(w, "%s (%d parked, %d paused), and their events are not being delivered: see writ lanes list\n",
-			number(standing, "lane is blocked", "lanes are blocked"), r.Parked, r.Paused)
+			number(blocked, "lane is blocked", "lanes are blocked"), r.Parked, r.Paused)
 	}
 	for _, f := range r.Findings {
 		fmt.Fprintln(w, "-", f)

@@ -23,7 +23,7 @@ type backupCommand struct {
 	Key      backupKeyCommand     `cmd:"" help:"Generate a key for encrypting backups."`
 }
 
-// backupFlags say how backups are made.
+// backupFlags are the flags of the subcommands that create backups.
 type backupFlags struct {
 	target         `embed:""`
 	To             string  `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"Destination: a local directory, or s3://BUCKET/PREFIX. S3 uses the AWS credential chain: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, a profile or a role. Set AWS_REGION and, outside AWS, AWS_ENDPOINT_URL."`
@@ -34,12 +34,12 @@ type backupFlags struct {
 	JSON           bool `name:"json" help:"Print one JSON object per backup."`
 }
 
-// with opens the archive and the connection for a subcommand.
+// with opens the archive, connects to the cluster, and calls do.
 func (c *backupFlags) with(ctx context.Context, std streams, cluster *adminclient.Cluster, do func(*backup.Archive, backup.Options) error) error {
 	place := backup.Place{URL: c.To}
 	if c.KeyFile != nil {
 		place.KeyFile = *c.KeyFile
-		if place.KeyFile == "" { // as from a variable that is not set
+		if place.KeyFile == "" { // probably an unset shell variable
 			return usage("--key-file is empty: name a file, or leave it out for a backup that is not encrypted")
 		}
 	}
@@ -64,8 +64,8 @@ func (c *backupFlags) with(ctx context.Context, std streams, cluster *adminclien
 	})
 }
 
-// made prunes behind a backup, and tells of both.
-func (c *backupFlags) made(ctx context.Context, out io.Writer, archive *backup.Archive, cut *backup.Cut) error {
+// pruneAndReport removes old backups after a new one was created, and reports both.
+func (c *backupFlags) pruneAndReport(ctx context.Context, out io.Writer, archive *backup.Archive, cut *backup.Cut) error {
 	var pruned *backup.Pruned
 	rules, err := c.retention()
 	if rules != (backup.Retention{}) {
@@ -100,7 +100,7 @@ func (c *backupCreateCommand) Run(ctx context.Context, std streams, cluster *adm
 			return fmt.Errorf("the backup is not finished: %w", cmp.Or(context.Cause(ctx), err))
 		}
 		warnOfLanes(ctx, cluster, o.Remark)
-		return c.made(ctx, std.out, archive, cut)
+		return c.pruneAndReport(ctx, std.out, archive, cut)
 	})
 }
 
@@ -122,7 +122,7 @@ func (c *backupRunCommand) Run(ctx context.Context, std streams, cluster *adminc
 	return c.with(ctx, std, cluster, func(archive *backup.Archive, o backup.Options) error {
 		return archive.Run(ctx, o, backup.Plan{Schedule: schedule, LogEvery: c.LogEvery, Made: func(cut *backup.Cut) {
 			warnOfLanes(ctx, cluster, o.Remark)
-			if err := c.made(ctx, std.out, archive, cut); err != nil {
+			if err := c.pruneAndReport(ctx, std.out, archive, cut); err != nil {
 				o.Remark(err.Error())
 			}
 		}})
@@ -148,8 +148,8 @@ func (c *backupKeyCommand) Run(std streams) error {
 	return err
 }
 
-// backupProgress tells in a line now and then. On a terminal the next output, which is
-// longer, takes the line's place.
+// backupProgress returns a function that prints a progress line at intervals. On a terminal, each line
+// overwrites the previous one.
 func backupProgress(w io.Writer, terminal bool) func(backup.Progress) {
 	every, end := meterEvery, "\n"
 	if terminal {

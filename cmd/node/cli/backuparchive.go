@@ -13,13 +13,14 @@ import (
 	"writ/internal/backup"
 )
 
-// The subcommands of backup that need no cluster.
+// This file has the backup subcommands that need no cluster.
 
 type backupPlace struct {
 	From string `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"Location of the backups: a directory, or s3://BUCKET/PREFIX."`
 }
 
-// list refuses a place without a trace of a backup: its name may be misspelt.
+// list opens and lists the archive. It fails if there is no backup at all, because the location may be
+// misspelled.
 func (p *backupPlace) list(ctx context.Context) (*backup.Archive, *backup.Listing, error) {
 	archive, err := backup.Open(ctx, backup.Place{URL: p.From})
 	if err != nil {
@@ -32,7 +33,7 @@ func (p *backupPlace) list(ctx context.Context) (*backup.Archive, *backup.Listin
 	return archive, l, err
 }
 
-// backupPoint names a cut.
+// backupPoint selects a backup or a point in time.
 type backupPoint struct {
 	backupPlace `embed:""`
 	KeyFile     string  `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"File with the secret key, if the backup is encrypted."`
@@ -40,8 +41,8 @@ type backupPoint struct {
 	At          *string `xor:"point" placeholder:"TIME" help:"Use the latest restore point that contains nothing after this time, e.g. 2026-03-01T14:30:00Z."`
 }
 
-// open gives the archive, and which of its cuts is meant. A flag that is empty, as
-// from a variable that is not set, must not stand for the newest state.
+// open returns the archive and the selected point. It refuses an empty flag, so that an unset shell variable
+// does not select the newest state.
 func (p *backupPoint) open(ctx context.Context) (_ *backup.Archive, point backup.Point, err error) {
 	if p.Backup != nil {
 		point.ID = strings.Trim(*p.Backup, " /")

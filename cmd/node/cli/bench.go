@@ -57,7 +57,7 @@ func (c *benchCommand) Run(ctx context.Context, std streams, cluster *adminclien
 	return err
 }
 
-// maxRate leaves a nanosecond between a client's commands.
+// maxRate is the highest --rate: one command per nanosecond.
 const maxRate = 1e9
 
 func (c *benchCommand) validate() error {
@@ -76,7 +76,7 @@ func (c *benchCommand) validate() error {
 		return usage("--duration must be positive")
 	case c.Every < 0:
 		return usage("--every must not be negative")
-	case !(c.Rate >= 0 && c.Rate <= maxRate): // so neither is what is no number
+	case !(c.Rate >= 0 && c.Rate <= maxRate): // negated so that NaN is refused too
 		return usage("--rate must be between 0 (no limit) and %g per second", float64(maxRate))
 	}
 	return nil

@@ -16,7 +16,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// checkDefinitions finds what a deploy of these kinds would do to the cluster's sinks and sources.
+// checkDefinitions adds to the report how a deploy of these kinds would affect the cluster's sinks and
+// sources.
 func checkDefinitions(ctx context.Context, admin nodev1.AdminServiceClient, registry *entity.Registry, report *adminclient.DeployReport) error {
 	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
 	if err != nil {
@@ -45,7 +46,7 @@ func checkDefinitions(ctx context.Context, admin nodev1.AdminServiceClient, regi
 	return nil
 }
 
-// definitionsDeploy compares the sinks, or the sources.
+// definitionsDeploy compares one class of definitions, sinks or sources, with this binary's declarations.
 type definitionsDeploy struct {
 	of       nodev1.Definition_Class
 	class    definitions.Class
@@ -60,7 +61,8 @@ func (c definitionsDeploy) add(breaks bool, name, text string) {
 
 func (c definitionsDeploy) compare(deployed *nodev1.DefinitionInfo) {
 	name, old := deployed.GetName(), adminclient.EffectiveJSON(deployed)
-	// A program that starts its nodes itself may give them connectors that the command line lacks.
+	// Skip sinks of unknown types: a program that embeds nodes can give them connectors that the command line
+	// lacks.
 	if foreign := c.of == nodev1.Definition_SINK && deployed.GetType() != "" && all.Connectors()[deployed.GetType()] == nil; foreign || deployed.GetMissing() {
 		return
 	}
@@ -68,7 +70,7 @@ func (c definitionsDeploy) compare(deployed *nodev1.DefinitionInfo) {
 	for _, warning := range info.GetWarnings() {
 		c.add(false, name, warning)
 	}
-	if len(info.GetProblems()) > 0 { // without a type, it is invalid in the cluster too
+	if len(info.GetProblems()) > 0 { // a definition without a type is invalid before the deploy too
 		c.add(deployed.GetType() != "", name, "its definition is not valid for this binary: "+info.GetProblems()[0])
 		return
 	}

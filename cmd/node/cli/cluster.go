@@ -12,7 +12,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// clusterCommand holds the subcommands of operators for nodes and shards.
+// clusterCommand groups the subcommands that manage nodes and shards.
 type clusterCommand struct {
 	Status  clusterStatusCommand  `cmd:"" help:"Show a summary of the cluster, its nodes and its shards."`
 	Nodes   clusterNodesCommand   `cmd:"" help:"List the nodes with their zones and states."`
@@ -27,13 +27,13 @@ type clusterCommand struct {
 	Upgrade clusterUpgradeCommand `cmd:"" help:"Activate the newest data format that all nodes support. After this, no node can be rolled back to the previous version."`
 }
 
-// statusFlags are common to the subcommands that print.
+// statusFlags are the flags of subcommands that print a status.
 type statusFlags struct {
 	target `embed:""`
 	JSON   bool `name:"json" help:"Print one JSON object."`
 }
 
-// clusterStatusCommand prints the whole view of one node.
+// clusterStatusCommand prints the cluster's status as one node sees it.
 type clusterStatusCommand struct {
 	statusFlags `embed:""`
 }
@@ -65,7 +65,7 @@ func (c *clusterStatusCommand) Run(ctx context.Context, std streams, cluster *ad
 	return printShards(std.out, s)
 }
 
-// clusterNodesCommand prints the registry.
+// clusterNodesCommand lists the nodes.
 type clusterNodesCommand struct {
 	statusFlags `embed:""`
 }
@@ -82,7 +82,7 @@ func (c *clusterNodesCommand) Run(ctx context.Context, std streams, cluster *adm
 	return printNodes(std.out, s)
 }
 
-// clusterShardsCommand prints the placement.
+// clusterShardsCommand lists the shards and their replicas.
 type clusterShardsCommand struct {
 	statusFlags `embed:""`
 }
@@ -130,7 +130,7 @@ func printNodes(w io.Writer, s *nodev1.StatusResponse) error {
 	return table.Flush()
 }
 
-// metaRole is a node's part in the meta group.
+// metaRole returns a node's role in the meta group.
 func metaRole(s *nodev1.StatusResponse, node string) string {
 	switch {
 	case slices.Contains(s.GetMetaVoters(), node):
@@ -156,7 +156,7 @@ func printShards(w io.Writer, s *nodev1.StatusResponse) error {
 		sh := local[p.GetShard()]
 		state := or(sh.GetState(), "elsewhere")
 		if state == "serving" && sh.GetLeader() == "" {
-			state = "no leader" // the replica is fine, and serves nobody
+			state = "no leader" // the replica is healthy, but the shard cannot serve
 		}
 		if sh.GetReason() != "" {
 			state += ": " + sh.GetReason()

@@ -10,22 +10,22 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// waitFlags say how long a subcommand waits for its effect, and how it tells it.
+// waitFlags set how long a subcommand waits for its operation, and how it prints the result.
 type waitFlags struct {
 	target `embed:""`
 	Wait   time.Duration `default:"10m" help:"How long to wait for the operation to complete. With 0, return as soon as the cluster has accepted it."`
 	JSON   bool          `name:"json" help:"Print one JSON object at the end. Progress goes to standard error."`
 }
 
-// nodeResult is the JSON of drain and remove.
+// nodeResult is the JSON output of drain and remove.
 type nodeResult struct {
 	Node  string `json:"node"`
 	State string `json:"state"`
 	adminclient.Progress
 }
 
-// moveResult is the JSON of move. From is empty if only the leadership moves; leader
-// and voters are while they are not known.
+// moveResult is the JSON output of move. From is empty if only the leadership moves. Leader and Voters are
+// empty while they are unknown.
 type moveResult struct {
 	Shard  uint32   `json:"shard"`
 	From   string   `json:"from"`
@@ -35,7 +35,7 @@ type moveResult struct {
 	adminclient.Progress
 }
 
-// clusterDrainCommand empties a node.
+// clusterDrainCommand moves all leaderships off a node.
 type clusterDrainCommand struct {
 	waitFlags `embed:""`
 	Node      string `arg:"" help:"Name of the node."`
@@ -44,13 +44,13 @@ type clusterDrainCommand struct {
 
 // Run implements the subcommand.
 func (c *clusterDrainCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	if c.Undo { // done as soon as it is ordered: nothing is taken back by force
+	if c.Undo { // there is nothing to wait for, because leaderships return gradually
 		return c.setState(ctx, std, cluster.Observe(""), c.Node, nodev1.NodeEntry_ACTIVE, nil)
 	}
 	return c.setState(ctx, std, cluster.Observe(""), c.Node, nodev1.NodeEntry_DRAINING, adminclient.DrainLeft)
 }
 
-// clusterRemoveCommand takes a node out.
+// clusterRemoveCommand removes a node from the cluster.
 type clusterRemoveCommand struct {
 	waitFlags `embed:""`
 	Node      string `arg:"" help:"Name of the node."`
@@ -63,26 +63,26 @@ func (c *clusterRemoveCommand) Run(ctx context.Context, std streams, cluster *ad
 	})
 }
 
-// setState sets a node's state and waits until left says 0, or for nothing without left.
+// setState sets a node's state, and waits until left returns 0. If left is nil, it does not wait.
 func (f waitFlags) setState(ctx context.Context, std streams, w *adminclient.Observer, node string, state nodev1.NodeEntry_State, left func(s *nodev1.StatusResponse, node string) (int, error)) error {
 	admin, err := w.Connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer w.Close()
-	ordered, err := admin.SetNodeState(ctx, &nodev1.SetNodeStateRequest{Node: node, State: state})
+	requested, err := admin.SetNodeState(ctx, &nodev1.SetNodeStateRequest{Node: node, State: state})
 	if err != nil {
 		return err
 	}
 	done := adminclient.Progress{Done: true, Left: new(0)}
 	if left != nil {
-		w.Require(ordered.GetVersion())
+		w.Require(requested.GetVersion())
 		done, err = f.await(ctx, std, "shards", w, func(s *nodev1.StatusResponse) (int, error) { return left(s, node) })
 	}
 	return f.report(std, done, nodeResult{Node: node, State: strings.ToLower(state.String()), Progress: done}, err)
 }
 
-// report prints how a subcommand ended, and passes its error on.
+// report prints the result of an operation, and returns err.
 func (f waitFlags) report(std streams, done adminclient.Progress, result any, err error) error {
 	switch {
 	case f.JSON:
@@ -100,7 +100,7 @@ func (f waitFlags) report(std streams, done adminclient.Progress, result any, er
 	return nil
 }
 
-// clusterMoveCommand moves one replica, or the leadership alone.
+// clusterMoveCommand moves one replica, or only the leadership.
 type clusterMoveCommand struct {
 	waitFlags `embed:""`
 	Shard     uint32 `arg:"" help:"Number of the shard."`
@@ -116,11 +116,11 @@ func (c *clusterMoveCommand) Run(ctx context.Context, std streams, cluster *admi
 		return err
 	}
 	defer w.Close()
-	ordered, err := admin.MoveShard(ctx, &nodev1.MoveShardRequest{Shard: c.Shard, From: c.From, To: c.To})
+	requested, err := admin.MoveShard(ctx, &nodev1.MoveShardRequest{Shard: c.Shard, From: c.From, To: c.To})
 	if err != nil {
 		return err
 	}
-	w.Require(ordered.GetVersion())
+	w.Require(requested.GetVersion())
 	move := adminclient.Move{Shard: c.Shard, From: c.From, To: c.To}
 	result := moveResult{Shard: c.Shard, From: c.From, To: c.To, Voters: []string{}}
 	done, err := c.await(ctx, std, "steps", w, func(s *nodev1.StatusResponse) (int, error) {

@@ -15,7 +15,7 @@ import (
 	"writ/sharding/cluster"
 )
 
-// clusterSplitCommand orders and cancels splits, and sets when the cluster orders them itself.
+// clusterSplitCommand starts and cancels splits, and configures automatic ones.
 type clusterSplitCommand struct {
 	waitFlags `embed:""`
 	Shard     *uint32 `arg:"" optional:"" help:"Number of the shard to split in two."`
@@ -30,7 +30,8 @@ type clusterSplitCommand struct {
 	BusyFor       *time.Duration `placeholder:"DURATION" help:"With --auto: how long a shard must stay above --max-rate. Initially 5m."`
 }
 
-// splitResult is the JSON of a split. Shards is the cluster's number at the last look, or 0.
+// splitResult is the JSON output of a split. Shards is the number of shards in the last status received, or
+// 0.
 type splitResult struct {
 	Shards int `json:"shards"`
 	adminclient.Progress
@@ -66,12 +67,12 @@ func (c *clusterSplitCommand) Run(ctx context.Context, std streams, nodes *admin
 }
 
 func (c *clusterSplitCommand) request() (*nodev1.SplitRequest, error) {
-	orders := slices.DeleteFunc([]bool{c.Shard != nil, c.To != nil, c.Cancel, c.Auto != ""}, func(given bool) bool { return !given })
+	requests := slices.DeleteFunc([]bool{c.Shard != nil, c.To != nil, c.Cancel, c.Auto != ""}, func(given bool) bool { return !given })
 	thresholds := c.MaxSizeMB != nil || c.MinSizeMB != nil || c.ShardsPerNode != nil || c.MaxRate != nil || c.BusyFor != nil
 	switch {
 	case thresholds && c.Auto == "":
 		return nil, usage("the thresholds of automatic splits need --auto on or --auto off")
-	case len(orders) != 1:
+	case len(requests) != 1:
 		return nil, usage("give exactly one of: a shard's number, --to, --cancel, --auto")
 	case c.Shard != nil:
 		return &nodev1.SplitRequest{Order: &nodev1.SplitRequest_Parent{Parent: *c.Shard}}, nil
@@ -94,10 +95,10 @@ func (c *clusterSplitCommand) request() (*nodev1.SplitRequest, error) {
 	}}}, nil
 }
 
-// splitReportEvery is the time between two reports on splits that take a while.
+// splitReportEvery is the interval between progress reports on slow splits.
 const splitReportEvery = 5 * time.Second
 
-// follow waits for the ordered splits, and says what they wait for.
+// follow waits for the requested splits, and reports what delays them.
 func (c *clusterSplitCommand) follow(ctx context.Context, std streams, w *adminclient.Observer) error {
 	var last *nodev1.MetaState
 	reported := time.Now()
@@ -120,15 +121,15 @@ func (c *clusterSplitCommand) follow(ctx context.Context, std streams, w *adminc
 	return c.report(std, done, splitResult{Shards: len(last.GetShards()), Progress: done}, err)
 }
 
-// left counts the ordered splits that have not finished.
+// left counts the requested splits that have not finished.
 func (c *clusterSplitCommand) left(s *nodev1.MetaState) (left int, err error) {
-	var ordered bool
+	var requested bool
 	if c.To != nil {
-		left, ordered = max(0, int(*c.To)-len(s.GetShards())), s.GetSplitTarget() >= *c.To
+		left, requested = max(0, int(*c.To)-len(s.GetShards())), s.GetSplitTarget() >= *c.To
 	} else if slices.ContainsFunc(s.GetShards(), func(p *nodev1.ShardPlacement) bool { return p.GetShard() == *c.Shard }) {
-		left, ordered = 1, slices.ContainsFunc(s.GetSplits(), func(split *nodev1.Split) bool { return split.GetParent() == *c.Shard })
+		left, requested = 1, slices.ContainsFunc(s.GetSplits(), func(split *nodev1.Split) bool { return split.GetParent() == *c.Shard })
 	}
-	if left > 0 && !ordered {
+	if left > 0 && !requested {
 		return left, errors.New("the split was cancelled, or replaced by another order: see writ cluster status")
 	}
 	return left, nil
@@ -156,7 +157,7 @@ func autoSplitLine(a *nodev1.AutoSplit) string {
 		a.GetMaxBytes()>>20, a.GetMaxRate(), time.Duration(a.GetBusyFor()), a.GetMinBytes()>>20, count(int(a.GetShardsPerNode()), "shard"))
 }
 
-// printSplitStatus prints the settings of splits, and those that have not finished.
+// printSplitStatus prints the settings for automatic splits, and the splits in progress.
 func printSplitStatus(w io.Writer, s *nodev1.StatusResponse) {
 	fmt.Fprintln(w, autoSplitLine(cluster.AutoSplitOf(s.GetMeta())))
 	printSplits(w, s)

@@ -29,7 +29,7 @@ func (c *clusterUpgradeCommand) Run(ctx context.Context, std streams, admin node
 	return err
 }
 
-// formatLine says which format the cluster writes, and what there is to do about it.
+// formatLine describes the active format, and whether it can be raised.
 func formatLine(s *nodev1.StatusResponse) string {
 	active := max(s.GetMeta().GetActiveFormat(), format.Base)
 	oldest, newest := uint32(0), active

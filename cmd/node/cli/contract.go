@@ -14,7 +14,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// contractCommand holds the subcommands for what the cluster promises.
+// contractCommand groups the subcommands that show the guarantee and change its settings.
 type contractCommand struct {
 	Show contractShowCommand `cmd:"" default:"withargs" help:"Show the five clauses of the guarantee and whether each holds. Exits with 1 unless all do."`
 	Set  contractSetCommand  `cmd:"" help:"Change the key retention window or the retry horizon."`

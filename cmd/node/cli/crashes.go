@@ -14,7 +14,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// crashesCommand holds the operator's subcommands for what has ended processes.
+// crashesCommand groups the subcommands for work that has crashed a node.
 type crashesCommand struct {
 	List   crashesListCommand   `cmd:"" default:"withargs" help:"List the work that was in progress when a node crashed, and the commands and queries that are blocked as a result."`
 	Forget crashesForgetCommand `cmd:"" help:"Clear crash records on all nodes, so that blocked work can run again."`
@@ -65,7 +65,7 @@ func (c *crashesListCommand) Run(ctx context.Context, std streams, admin nodev1.
 	return errors.Join(failed, table.Flush())
 }
 
-// crashesForgetCommand has nodes forget.
+// crashesForgetCommand clears crash records.
 type crashesForgetCommand struct {
 	target `embed:""`
 	What   string `arg:"" optional:"" help:"The record to clear, exactly as \"writ crashes list\" shows it."`
@@ -73,38 +73,38 @@ type crashesForgetCommand struct {
 	JSON   bool   `name:"json" help:"Print one JSON object per node."`
 }
 
-// Run implements the subcommand. Every node must forget: each keeps its own counts.
+// Run implements the subcommand. It asks every node, because each keeps its own crash counts.
 func (c *crashesForgetCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	if (c.What == "") == !c.All {
 		return usage("say what to forget, as writ crashes list shows it, or --all")
 	}
-	most := uint32(0)
+	forgotten := uint32(0)
 	err := eachNode(ctx, admin, std, func(node string) error {
 		res, err := admin.ForgetCrashes(ctx, &nodev1.ForgetCrashesRequest{Node: node, What: c.What})
 		if err != nil {
 			return err
 		}
-		most = max(most, res.GetForgotten())
+		forgotten = max(forgotten, res.GetForgotten())
 		if c.JSON {
 			return printLine(std.out, res)
 		}
 		_, err = fmt.Fprintf(std.out, "%s: %d forgotten\n", res.GetNode(), res.GetForgotten())
 		return err
 	})
-	if err == nil && most == 0 && c.What != "" {
+	if err == nil && forgotten == 0 && c.What != "" {
 		return errors.New("no node has such a crash record: nothing was changed")
 	}
 	return err
 }
 
-// eachNode visits the nodes of the registry. One that cannot be reached does not
-// keep the others; it is named.
+// eachNode calls visit for every node that has not been removed. If a call fails, it reports the node and
+// continues.
 func eachNode(ctx context.Context, admin nodev1.AdminServiceClient, std streams, visit func(node string) error) error {
 	st, err := admin.Status(ctx, &nodev1.StatusRequest{})
 	if err != nil {
 		return err
 	}
-	if err := adminclient.KnowsShards(st); err != nil { // nor does it know the nodes
+	if err := adminclient.KnowsShards(st); err != nil { // a node that does not know the shards does not know the nodes either
 		return adminclient.Readable(err)
 	}
 	failed := 0

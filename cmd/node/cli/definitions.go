@@ -35,7 +35,7 @@ type definitionCommands[C definitionClass] struct {
 	Remove definitionsRemove[C] `cmd:"" help:"Remove a definition."`
 }
 
-// definitionAction is what all of these subcommands have.
+// definitionAction holds the flags that all of these subcommands share.
 type definitionAction[C definitionClass] struct {
 	target `embed:""`
 	JSON   bool `name:"json" help:"Print one JSON object."`
@@ -119,10 +119,10 @@ func (c *definitionAction[C]) change(ctx context.Context, std streams, admin nod
 	if !res.GetDone() {
 		return errors.Join(err, errors.New("nothing was changed: add --yes to do it"))
 	}
-	if behind := res.GetBehind(); len(behind) > 0 {
-		fmt.Fprintf(std.err, "warning: %s may use the old definitions until the change is replicated to them\n", strings.Join(behind, ", "))
+	if lagging := res.GetBehind(); len(lagging) > 0 {
+		fmt.Fprintf(std.err, "warning: %s may use the old definitions until the change is replicated to them\n", strings.Join(lagging, ", "))
 	} else if len(req.GetSet()) > 0 {
-		list, _ := adminclient.Definitions(ctx, admin, c.of.class(), "", false) // the change is made, whatever comes of this
+		list, _ := adminclient.Definitions(ctx, admin, c.of.class(), "", false) // the change has succeeded, even if this call fails
 		printProblems(std.err, list)
 	}
 	return err
@@ -160,7 +160,7 @@ func printProblems(out io.Writer, list []*nodev1.DefinitionInfo) {
 	}
 }
 
-// lanes are those that bear on the state of the definitions.
+// lanes surveys the lanes, because a blocked lane affects the state shown for its sink.
 func (c *definitionAction[C]) lanes(ctx context.Context, admin nodev1.AdminServiceClient) adminclient.Survey {
 	if c.of.class() != nodev1.Definition_SINK {
 		return adminclient.Survey{}

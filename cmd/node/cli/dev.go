@@ -41,7 +41,7 @@ type devCommand struct {
 	kong.Plugins
 }
 
-// readyFile is what --ready-file holds.
+// readyFile is the content of --ready-file.
 type readyFile struct {
 	Nodes []readyNode `json:"nodes"`
 }
@@ -81,7 +81,7 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	}
 	fmt.Fprintf(std.err, "starting %s with data in %s\n", count(c.Nodes, "node"), c.Dir)
 	level := new(slog.LevelVar)
-	level.Set(slog.LevelError) // a cluster that forms warns of much that passes
+	level.Set(slog.LevelError) // a forming cluster logs many transient warnings
 	if c.Verbose {
 		level.Set(slog.LevelDebug)
 	}
@@ -93,7 +93,7 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	defer onHangUp(nodes...)()
 	if err := c.awaitUse(ctx, nodes, ready, wanted, std); err != nil {
 		if ctx.Err() != nil {
-			return nil // interrupted: to stop early is no failure
+			return nil // being interrupted is not a failure
 		}
 		return err
 	}
@@ -108,7 +108,7 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	select {
 	case <-ctx.Done():
 		if !c.Verbose {
-			level.Set(slog.LevelError) // nodes that stop miss each other
+			level.Set(slog.LevelError) // stopping nodes warn that their peers are gone
 		}
 		return nil
 	case err := <-failed:
@@ -116,13 +116,14 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	}
 }
 
-// awaitUse waits until all shards serve, sets the definitions, says so in the ready file,
-// and waits until the cluster has settled.
+// awaitUse waits until all shards serve, sets the definitions, writes the ready file, and waits until the
+// leaders have settled.
 func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, ready readyFile, wanted []*nodev1.ChangeDefinitionsRequest, std streams) error {
 	if err := awaitReady(ctx, nodes, std.err); err != nil {
 		return err
 	}
-	// Without a token, even a look at the definitions would be logged as a refused call.
+	// If the cluster requires tokens and none is given, listing the definitions would be logged as a refused
+	// call.
 	if c.Tokens == "" || c.Definitions != (devDefinitions{}) {
 		if err := define(ctx, std, ready.Nodes[0].GRPC, wanted); err != nil {
 			return err
@@ -137,8 +138,8 @@ func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, ready rea
 // maxNodes is the largest number of nodes that dev runs.
 const maxNodes = 5
 
-// checkDir refuses a directory with the data of more nodes than are to run: without
-// a majority of them nothing would ever serve.
+// checkDir refuses a directory that holds data of more nodes than --nodes, because that cluster might lack a
+// majority.
 func (c *devCommand) checkDir() error {
 	var names []string
 	held := 0
@@ -151,19 +152,19 @@ func (c *devCommand) checkDir() error {
 	if held <= c.Nodes {
 		return nil
 	}
-	held += 1 - held%2 // the directory of the last one may be lost
+	held += 1 - held%2 // round up to an odd number: the last node's directory may be lost
 	return usage("this directory holds a cluster of %s (%s): give --nodes %d, or another --dir", count(held, "node"), strings.Join(names[:held], ", "), held)
 }
 
-// Timing of what is said while nodes are not ready: a cluster that forms takes a
-// second or two.
+// These constants set when, and how often, dev reports nodes that are not ready. A cluster normally forms
+// within two seconds.
 const (
 	devNoticeAfter = 5 * time.Second
 	devNoticeEvery = time.Second
 )
 
-// awaitReady waits until all nodes are ready. If that takes long it says why, and
-// again whenever there is another reason: they may wait for a person.
+// awaitReady waits until all nodes are ready. If that takes long, it prints the reasons, and prints them
+// again when they change, because the user may have to act.
 func awaitReady(ctx context.Context, nodes []*node.Node, out io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -175,7 +176,7 @@ func awaitReady(ctx context.Context, nodes []*node.Node, out io.Writer) error {
 	}
 	next := time.NewTimer(devNoticeAfter)
 	defer next.Stop()
-	said := ""
+	printed := ""
 	for waiting := len(nodes); waiting > 0; {
 		select {
 		case err := <-ready:
@@ -189,17 +190,17 @@ func awaitReady(ctx context.Context, nodes []*node.Node, out io.Writer) error {
 			for _, n := range nodes {
 				text.WriteString(unready(n.Readiness()))
 			}
-			if text.String() != said {
-				said = text.String()
-				fmt.Fprint(out, said)
+			if text.String() != printed {
+				printed = text.String()
+				fmt.Fprint(out, printed)
 			}
 		}
 	}
 	return nil
 }
 
-// unready says what a node waits for, a line for each reason. Of shards it tells one:
-// mostly all wait for the same.
+// unready returns one line for each reason why a node is not ready. It names only one shard, because all
+// usually have the same reason.
 func unready(r node.Readiness) string {
 	var text strings.Builder
 	for _, part := range slices.Sorted(maps.Keys(r.Reasons)) {
@@ -214,7 +215,7 @@ func unready(r node.Readiness) string {
 
 // start starts all nodes at once: none of them can form the cluster alone.
 func (c *devCommand) start(ctx context.Context, kinds definers, logs io.Writer, level slog.Leveler) (readyFile, []*node.Node, error) {
-	if c.Tokens != "" && c.GossipKey == "" && c.GossipKeyFile == "" { // all nodes are here: none needs to be told
+	if c.Tokens != "" && c.GossipKey == "" && c.GossipKeyFile == "" { // all nodes run in this process, so a random key will do
 		c.GossipKey = base64.StdEncoding.EncodeToString([]byte(rand.Text())[:16])
 	}
 	var (
@@ -276,9 +277,8 @@ func (c *devCommand) logger(logs io.Writer, id string, level slog.Leveler) *slog
 	return slog.New(withoutRaft{log.Handler()})
 }
 
-// withoutRaft leaves out Raft's own warnings: on a machine that is busy with other
-// work there are many of them, and what they come to, a shard without a leader for
-// example, is a warning of Writ.
+// withoutRaft drops Raft's own warnings. They are frequent on a busy machine, and Writ logs its own warning
+// for any consequence, such as a shard without a leader.
 type withoutRaft struct{ slog.Handler }
 
 // Handle implements slog.Handler.
@@ -297,7 +297,7 @@ func (h withoutRaft) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return withoutRaft{h.Handler.WithAttrs(attrs)}
 }
 
-// handlerLines shows developers what their own handlers log, although Writ only warns.
+// handlerLines passes on the info-level messages of users' handlers, while Writ itself logs only warnings.
 type handlerLines struct{ slog.Handler }
 
 // Enabled implements slog.Handler.
@@ -308,12 +308,11 @@ func (h withoutRaft) WithGroup(name string) slog.Handler {
 	return withoutRaft{h.Handler.WithGroup(name)}
 }
 
-// settleFor bounds the wait for the leaderships to be where they belong.
+// settleFor limits the wait for leaderships to reach their preferred nodes.
 const settleFor = 10 * time.Second
 
-// settle waits until every shard is led by the node that is to lead it: the
-// cluster serves before, but moves leaderships under the first commands. Where
-// operators need a token it does not ask.
+// settle waits until every shard is led by its preferred node. The cluster serves earlier, but leaderships
+// would move during the user's first commands. It does not wait if the cluster requires tokens.
 func (c *devCommand) settle(ctx context.Context, std streams, ready readyFile) error {
 	if c.Tokens != "" {
 		return nil
@@ -339,8 +338,8 @@ func (c *devCommand) settle(ctx context.Context, std streams, ready readyFile) e
 	}
 }
 
-// ignored says that --shards was given in vain, for a cluster that has been formed
-// with another number; "" if it was not.
+// ignored returns a notice if --shards has no effect because the cluster was formed with another number, or
+// else "".
 func (c *devCommand) ignored(shards int) string {
 	if c.Shards == 0 || int(c.Shards) == shards {
 		return ""
@@ -354,7 +353,7 @@ func (c *devCommand) announce(out io.Writer, ready readyFile, kinds definers) er
 		addrs = append(addrs, n.GRPC)
 	}
 	all, first := strings.Join(addrs, ","), ready.Nodes[0]
-	// As it was called: the program need not be on the path.
+	// Show the binary as it was called, because it may not be on the PATH.
 	program := os.Args[0]
 	tokens := ""
 	if c.Tokens != "" {
@@ -411,7 +410,7 @@ func stopAll(nodes []*node.Node) error {
 	defer cancel()
 	var errs []error
 	for _, n := range nodes {
-		if err := n.Stop(ctx); !errors.Is(err, node.ErrUnfinished) { // see serve
+		if err := n.Stop(ctx); !errors.Is(err, node.ErrUnfinished) { // an unfinished shutdown loses nothing
 			errs = append(errs, err)
 		}
 	}

@@ -34,7 +34,7 @@ func (d devDefinitions) read() ([]*nodev1.ChangeDefinitionsRequest, error) {
 	return requests, nil
 }
 
-// define sets the definitions, and says which ones do not work or are still missing.
+// define sets the definitions, and reports those that do not work or are still missing.
 func define(ctx context.Context, std streams, address string, requests []*nodev1.ChangeDefinitionsRequest) error {
 	cluster := adminclient.NewCluster(adminclient.Config{Addresses: []string{address}, Token: os.Getenv("WRIT_TOKEN")})
 	defer cluster.Close()
@@ -49,7 +49,7 @@ func define(ctx context.Context, std streams, address string, requests []*nodev1
 				fmt.Fprintf(std.err, "%s %s is %s\n", noun, change.GetName(), change.GetWhat())
 			}
 		}
-		list, _ := adminclient.Definitions(ctx, cluster.Admin(), req.GetClass(), "", false) // the cluster serves, whatever comes of this
+		list, _ := adminclient.Definitions(ctx, cluster.Admin(), req.GetClass(), "", false) // the cluster serves even if this call fails
 		printProblems(std.err, list)
 	}
 	return nil

@@ -18,7 +18,7 @@ import (
 	"writ/internal/catalogjson"
 )
 
-// entitiesCommand tells what there is.
+// entitiesCommand groups the subcommands that list and inspect entities.
 type entitiesCommand struct {
 	List  entitiesListCommand  `cmd:"" help:"List the entities of a kind, by prefix or index."`
 	Count entitiesCountCommand `cmd:"" help:"Count the entities of a kind."`
@@ -26,10 +26,10 @@ type entitiesCommand struct {
 	Watch entitiesWatchCommand `cmd:"" help:"Stream the changes to a kind, or to one entity."`
 }
 
-// anyKind is a kind whose state this program need not know.
+// anyKind names a kind whose state type this binary may not have.
 type anyKind = entity.Name[proto.Message]
 
-// selectionFlags say which entities are meant.
+// selectionFlags select entities of a kind.
 type selectionFlags struct {
 	tenantTarget `embed:""`
 
@@ -46,7 +46,7 @@ type selectionFlags struct {
 	JSON    bool          `name:"json" help:"Print one JSON object."`
 }
 
-// Validate keeps a variable that the shell has left empty from selecting everything.
+// Validate refuses an empty --value, so that an unset shell variable does not select everything.
 func (f *selectionFlags) Validate() error {
 	if f.Value != nil && *f.Value == "" {
 		return errors.New("--value is empty: give one, or leave it out for any value")
@@ -61,7 +61,7 @@ func (f *selectionFlags) options() client.ListOptions {
 	}
 }
 
-// caveats says what an answer may lack.
+// caveats warns that a result may be stale or incomplete.
 func caveats(w io.Writer, stale bool, age time.Duration, unindexed uint64) {
 	if stale {
 		fmt.Fprintf(w, "this result was current %v ago\n", age.Round(time.Millisecond))
@@ -130,7 +130,7 @@ func (c *entitiesListCommand) Run(ctx context.Context, std streams, cl *client.C
 const listOpening = `{"entities":[`
 
 func (c *entitiesListCommand) print(to io.Writer, entities []catalogjson.Entity, first bool) error {
-	out := bufio.NewWriter(to) // it keeps the first error
+	out := bufio.NewWriter(to) // Flush returns the first write error
 	table := newTable(out)
 	for i, e := range entities {
 		switch opens := first && i == 0; {
@@ -176,7 +176,7 @@ func (c *entitiesListCommand) conclude(std streams, all client.Page[proto.Messag
 	return nil
 }
 
-// compactJSON is for values that can always be encoded.
+// compactJSON encodes a value on one line. It ignores errors, so pass only values that can be encoded.
 func compactJSON(v any) string {
 	text, _ := json.Marshal(v)
 	return string(text)
@@ -239,7 +239,7 @@ func (c *entitiesWatchCommand) Run(ctx context.Context, std streams, cl *client.
 	if cursor != "" && !c.JSON {
 		fmt.Fprintf(std.err, "continue with --cursor %s\n", cursor)
 	}
-	if errors.Is(err, context.Canceled) && !c.Once { // the usual end
+	if errors.Is(err, context.Canceled) && !c.Once { // Ctrl-C is the normal way to end a watch
 		return nil
 	}
 	return err
@@ -251,7 +251,7 @@ func (c *entitiesWatchCommand) print(to io.Writer, batch catalogjson.Changes) er
 	}
 	out := bufio.NewWriter(to)
 	for _, e := range batch.Entities {
-		_ = row(out, e.ID, e.Version, stateText(e)) // Flush tells
+		_ = row(out, e.ID, e.Version, stateText(e)) // Flush returns any error
 	}
 	return out.Flush()
 }

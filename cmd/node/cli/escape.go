@@ -8,15 +8,14 @@ import (
 	"unicode/utf8"
 )
 
-// escaping keeps text from controlling a terminal, whichever subcommand prints it. Ids, reasons
-// and payloads are anybody's text. It writes control characters as \uXXXX, which means the same
-// in a JSON string. It cannot tell a value's newline from the program's: pass values through
-// oneLine as well.
+// escaping is a writer that replaces control characters with \uXXXX, so that users' ids, reasons and payloads
+// cannot control the terminal. The escape has the same meaning inside a JSON string. Newlines pass through,
+// so callers must also pass each value through oneLine.
 type escaping struct {
 	to io.Writer
 
 	mu      sync.Mutex
-	partial []byte // the start of a character that the last write has cut
+	partial []byte // the first bytes of a character that was split across writes
 }
 
 func controlsTerminal(r rune) bool {
@@ -49,7 +48,8 @@ func (e *escaping) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// unescaped is for progress displays, which move the cursor and show no user's text.
+// unescaped returns the writer beneath an escaping one. Progress displays use it, because they move the
+// cursor and show no user text.
 func unescaped(w io.Writer) io.Writer {
 	if e, ok := w.(*escaping); ok {
 		return e.to

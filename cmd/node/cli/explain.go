@@ -8,8 +8,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// explainCommand walks from a command over its commit, rows, deliveries and marks
-// to the events that came of it, across nodes, and says what it finds.
+// explainCommand traces a command across nodes: its commit, its events, their delivery, and the events that
+// they caused.
 type explainCommand struct {
 	target  `embed:""`
 	Tenant  filterText `placeholder:"TENANT" help:"Tenant of the entity. Default: the token's own."`
@@ -32,8 +32,8 @@ func (c *explainCommand) Run(ctx context.Context, std streams, admin nodev1.Admi
 	return err
 }
 
-// subject is the entity that is asked about, and the number of the event, with its
-// epoch if one is given.
+// subject parses the flags into the entity to explain and, for --event, the event's sequence number and
+// optional epoch.
 func (c *explainCommand) subject() (asked *recordv1.EventId, err error) {
 	name := c.Entity
 	asked = &recordv1.EventId{}

@@ -19,8 +19,8 @@ import (
 	"writ/internal/exitcode"
 )
 
-// healthCommand asks a node whether it is ready; of use as a container's health
-// check, where there is no curl.
+// healthCommand asks a node whether it is ready. It serves as the health check of containers, which have no
+// curl.
 type healthCommand struct {
 	HTTP        string        `name:"http" env:"WRIT_HTTP" help:"HTTP address of the node. Default: the one in --address-file, else 127.0.0.1:7401."`
 	AddressFile string        `env:"WRIT_ADDRESS_FILE" type:"path" help:"File to which \"writ serve\" has written its HTTP address."`
@@ -28,7 +28,7 @@ type healthCommand struct {
 	Wait        time.Duration `help:"Wait up to this long for the node to become ready."`
 }
 
-// askTimeout bounds one question: a node that is frozen takes it and says nothing.
+// askTimeout limits one request, because a frozen node accepts the connection but never responds.
 const askTimeout = 5 * time.Second
 
 // Run implements the subcommand.
@@ -40,21 +40,21 @@ func (c *healthCommand) Run(ctx context.Context, std streams) error {
 	if err := client.CheckAddress(c.HTTP); err != nil {
 		return &exitcode.UsageError{Err: fmt.Errorf("--http: %w", err)}
 	}
-	log.SetOutput(io.Discard) // net/http writes there of servers that speak first
+	log.SetOutput(io.Discard) // net/http logs a line when a server sends data before the request
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.Wait, askTimeout))
 	defer cancel()
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
-	var said string // by the last answer, or the lack of one
-	var silence error
+	var lastBody string // the body of the last response
+	var lastErr error
 	for first := true; ; first = false {
 		ok, text, err := c.ask(ctx)
 		if ok {
 			fmt.Fprint(std.out, text)
 			return nil
 		}
-		if first || ctx.Err() == nil { // a question that the end has cut short says nothing of the node
-			said, silence = text, err
+		if first || ctx.Err() == nil { // keep the previous result if --wait ended during this request
+			lastBody, lastErr = text, err
 		}
 		if c.Wait > 0 {
 			select {
@@ -63,10 +63,10 @@ func (c *healthCommand) Run(ctx context.Context, std streams) error {
 				continue
 			}
 		}
-		if silence != nil {
-			return silence
+		if lastErr != nil {
+			return lastErr
 		}
-		fmt.Fprint(std.out, said)
+		fmt.Fprint(std.out, lastBody)
 		return errSilent
 	}
 }
@@ -78,12 +78,12 @@ func (c *healthCommand) ask(ctx context.Context) (ok bool, text string, err erro
 	if err != nil {
 		return false, "", err
 	}
-	res, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(req) // past the proxies of the environment
+	res, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(req) // a new transport ignores HTTP_PROXY
 	if err != nil {
 		if speaksFirst(ctx, c.HTTP) {
 			return false, "", fmt.Errorf("the server at %s does not speak HTTP: check that this is the node's HTTP port and not its gRPC port", c.HTTP)
 		}
-		if whole, ok := errors.AsType[*url.Error](err); ok { // its text repeats the request
+		if whole, ok := errors.AsType[*url.Error](err); ok { // unwrap it, because its text repeats the URL
 			err = whole.Err
 		}
 		return false, "", fmt.Errorf("no node answers at %s: %s", c.HTTP, strings.ReplaceAll(dial.Reason(err), context.DeadlineExceeded.Error(), "timed out"))
@@ -93,8 +93,8 @@ func (c *healthCommand) ask(ctx context.Context) (ok bool, text string, err erro
 	return res.StatusCode == http.StatusOK, string(body), err
 }
 
-// speaksFirst reports whether the server of an address begins with a frame of
-// HTTP/2, as that of a gRPC port does. A server of HTTP waits for the client.
+// speaksFirst reports whether the server at addr opens a connection by sending an HTTP/2 frame, as a gRPC
+// server does. An HTTP/1 server waits for the client.
 func speaksFirst(ctx context.Context, addr string) bool {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
@@ -102,7 +102,7 @@ func speaksFirst(ctx context.Context, addr string) bool {
 	}
 	defer func() { _ = conn.Close() }()
 	if deadline, ok := ctx.Deadline(); ok {
-		_ = conn.SetReadDeadline(deadline) // it fails on a connection that is closed, and so does the read
+		_ = conn.SetReadDeadline(deadline) // if this fails, so does the read
 	}
 	frame := make([]byte, 9) // a frame's header: three bytes of length, the type, flags, the stream
 	_, err = io.ReadFull(conn, frame)

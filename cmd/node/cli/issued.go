@@ -6,8 +6,8 @@ import (
 	"writ/internal/commandjson"
 )
 
-// issuedAt is when a command was first sent, as a person has written it. Zero: it was
-// not said.
+// issuedAt is the value of --issued-at: the time at which a command was first sent. It is zero if the flag is
+// not given.
 type issuedAt time.Time
 
 // UnmarshalText implements encoding.TextUnmarshaler.

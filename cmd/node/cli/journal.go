@@ -15,7 +15,7 @@ import (
 	"writ/internal/catalogjson"
 )
 
-// journalCommand reads the history that entities keep.
+// journalCommand groups the subcommands for journals.
 type journalCommand struct {
 	Read journalReadCommand `cmd:"" help:"Print the entries of an entity's journal, in order and without gaps."`
 }
@@ -61,7 +61,7 @@ func (c *journalReadCommand) Run(ctx context.Context, std streams, cl *client.Cl
 }
 
 func (c *journalReadCommand) print(to io.Writer, types *adminclient.Types, entries []client.JournalEntry[proto.Message]) error {
-	out := bufio.NewWriter(to) // it keeps the first error
+	out := bufio.NewWriter(to) // Flush returns the first write error
 	for _, e := range entries {
 		if event := types.JSON(e.Event); c.JSON {
 			fmt.Fprintln(out, compactJSON(catalogjson.JournalEntry{Sequence: e.Sequence, Time: e.Time, Version: e.Version, Event: event, Cursor: e.Cursor}))

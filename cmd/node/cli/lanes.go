@@ -13,7 +13,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// lanesCommand holds the operator's subcommands for lanes.
+// lanesCommand groups the subcommands that inspect and repair lanes.
 type lanesCommand struct {
 	List   lanesListCommand   `cmd:"" default:"withargs" help:"List the lanes that have undelivered events, and why any are blocked."`
 	Show   lanesShowCommand   `cmd:"" help:"Show one lane and its oldest undelivered events."`
@@ -23,7 +23,7 @@ type lanesCommand struct {
 	Resume lanesResumeCommand `cmd:"" help:"Resume paused lanes."`
 }
 
-// laneFilter picks lanes on the command line.
+// laneFilter holds the flags that select lanes.
 type laneFilter struct {
 	Tenant      filterText `placeholder:"TENANT" help:"Only lanes of this tenant. Default: all tenants, but with --entity the token's own."`
 	Entity      filterText `placeholder:"KIND/ID" help:"Only lanes from this entity."`
@@ -35,8 +35,8 @@ type laneFilter struct {
 // filterText is the value of a filter; "" if the filter is not given.
 type filterText string
 
-// UnmarshalText implements encoding.TextUnmarshaler, for filters that are given. An
-// empty one is a script's variable that is not set, and would pick everything.
+// UnmarshalText implements encoding.TextUnmarshaler. It refuses an empty filter, so that an unset shell
+// variable does not select everything.
 func (f *filterText) UnmarshalText(text []byte) error {
 	if len(text) == 0 {
 		return errors.New("it is empty: give a value, or leave the filter out")
@@ -62,8 +62,8 @@ func (f laneFilter) proto() (*nodev1.LaneFilter, error) {
 	return out, nil
 }
 
-// resolve is proto for a cluster. An id may be in use in every tenant, so an entity without
-// one is in the token's tenant.
+// resolve converts the filter to its message. If --entity is given without --tenant, it uses the token's
+// tenant, because the same id can exist in every tenant.
 func (f laneFilter) resolve(ctx context.Context, cluster *adminclient.Cluster) (*nodev1.LaneFilter, error) {
 	out, err := f.proto()
 	if err == nil && f.Entity != "" {
@@ -75,8 +75,7 @@ func (f laneFilter) resolve(ctx context.Context, cluster *adminclient.Cluster) (
 // empty reports whether the filter picks every lane.
 func (f laneFilter) empty() bool { return f == laneFilter{} }
 
-// parseEntity reads --entity of a list, beside which --tenant and --kind may be
-// given.
+// parseEntity parses --entity, and checks that it agrees with --kind.
 func parseEntity(tenant, kind, text string) (*recordv1.Ref, error) {
 	ref, err := parseRef("--entity", tenant, text)
 	if err == nil && kind != "" && kind != ref.GetKind() {
@@ -85,7 +84,7 @@ func parseEntity(tenant, kind, text string) (*recordv1.Ref, error) {
 	return ref, err
 }
 
-// lanesListCommand lists lanes with rows.
+// lanesListCommand lists lanes that have undelivered events.
 type lanesListCommand struct {
 	target     `embed:""`
 	laneFilter `embed:""`
@@ -113,19 +112,17 @@ func (c *lanesListCommand) Run(ctx context.Context, std streams, admin nodev1.Ad
 
 // laneTable prints lanes as a table or as lines of JSON.
 type laneTable struct {
-	out   io.Writer
-	table *tabwriter.Writer
-	json  bool
-	lanes int
-	rows  uint64
-	// shown bounds the lines of the table, 0 does not; note stands in place of the
-	// reason.
+	out    io.Writer
+	table  *tabwriter.Writer
+	json   bool
+	lanes  int
+	events uint64
+	// shown limits the number of lines; 0 means no limit. note, if set, replaces the reason of the next lane.
 	shown int
 	note  string
 }
 
-// lanesShown is how many lanes a subcommand lists that changes all of them: the count
-// below the table is what a person looks for.
+// lanesShown limits the lanes that are listed after a change, so that the summary below them stays visible.
 const lanesShown = 20
 
 func newLaneTable(out io.Writer, json bool) *laneTable {
@@ -139,7 +136,7 @@ func newLaneTable(out io.Writer, json bool) *laneTable {
 func (t *laneTable) add(l adminclient.Lane) error {
 	lane := l.Info.GetLane()
 	t.lanes++
-	t.rows += l.Waiting()
+	t.events += l.Waiting()
 	if t.json {
 		return printLine(t.out, l.Info)
 	}
@@ -199,7 +196,7 @@ func (c *lanesShowCommand) Run(ctx context.Context, std streams, admin nodev1.Ad
 		fmt.Fprintf(std.out, "the destination has applied %d\n", res.GetApplied())
 	}
 	for _, row := range res.GetRows() {
-		fmt.Fprintln(std.out, rowLine(row, uint64(len(row.GetEvent().GetData()))))
+		fmt.Fprintln(std.out, eventLine(row, uint64(len(row.GetEvent().GetData()))))
 		if c.Payloads && row.GetEvent() != nil {
 			fmt.Fprintf(std.out, "    %s\n", types.Payload(row.GetEvent()))
 		}
@@ -207,7 +204,7 @@ func (c *lanesShowCommand) Run(ctx context.Context, std streams, admin nodev1.Ad
 	return nil
 }
 
-// lane is the lane that is named.
+// lane parses the arguments into the name of a lane.
 func (c *lanesShowCommand) lane() (name *nodev1.LaneName, err error) {
 	name = &nodev1.LaneName{}
 	if name.Source, err = parseRef("the source", string(c.Tenant), c.From); err != nil {
@@ -220,8 +217,7 @@ func (c *lanesShowCommand) lane() (name *nodev1.LaneName, err error) {
 	return name, err
 }
 
-// parseRef reads the name of an entity. what says where it stands: a flag, or the
-// place of an argument.
+// parseRef parses KIND/ID. what names the flag or argument, for the error message.
 func parseRef(what, tenant, text string) (*recordv1.Ref, error) {
 	kind, id, ok := strings.Cut(text, "/")
 	if !ok || kind == "" || id == "" {

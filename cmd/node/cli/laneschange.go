@@ -12,8 +12,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// laneAction is what the subcommands that change lanes have in common. Without --yes they
-// list what they would change.
+// laneAction holds the flags of the subcommands that change lanes. Without --yes, those only list what they
+// would change.
 type laneAction struct {
 	target     `embed:""`
 	laneFilter `embed:""`
@@ -45,8 +45,8 @@ func (c *lanesReplayCommand) Run(ctx context.Context, std streams, admin nodev1.
 	return c.change(ctx, std, admin, "replay", "parked", adminclient.Change{Action: nodev1.ChangeLaneRequest_REPLAY})
 }
 
-// Run implements the subcommand. It skips the row that is the first when the
-// lanes are listed, and never another one.
+// Run implements the subcommand. It skips only the event that was first when the lane was listed, even if the
+// lane has advanced since.
 func (c *lanesSkipCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
 	return c.change(ctx, std, admin, "skip the first event of", "parked or paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_SKIP, GoOn: c.Replay})
 }
@@ -67,8 +67,8 @@ func (c *lanesResumeCommand) Run(ctx context.Context, std streams, admin nodev1.
 	return c.change(ctx, std, admin, "resume", "paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_RESUME})
 }
 
-// destination pauses or resumes a destination as a whole, where the filter names one
-// and nothing else. It comes before the lanes, of which there may be ever more.
+// destination pauses or resumes a whole destination, if the filter names only a destination. It runs before
+// the existing lanes are changed, because new lanes can keep appearing.
 func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.AdminServiceClient, req *nodev1.PauseDestinationRequest) error {
 	filter, err := c.resolve(ctx, c.cluster)
 	if err != nil {
@@ -83,7 +83,7 @@ func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.A
 	res, err := admin.PauseDestination(ctx, req)
 	switch code := status.Code(err); {
 	case code == codes.Unimplemented || code == codes.InvalidArgument:
-		return nil // a node of version 0.1, or a kind that is not defined: the lanes tell more
+		return nil // the node is of version 0.1, or the kind is unknown; listing the lanes reports more
 	case err != nil:
 		return err
 	}
@@ -93,8 +93,8 @@ func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.A
 	return nil
 }
 
-// change lists the lanes with a status that pass the filter and, with --yes,
-// changes each. One that fails does not keep the others.
+// change lists the lanes that have the status from and pass the filter. With --yes it changes each of them,
+// and continues if one fails.
 func (c laneAction) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient, what, from string, change adminclient.Change) error {
 	if c.empty() && !c.All {
 		return usage("say which lanes: --entity, --kind, --destination, --reason, --tenant, or --all")
@@ -114,12 +114,12 @@ func (c laneAction) change(ctx context.Context, std streams, admin nodev1.AdminS
 	table := newLaneTable(std.out, c.JSON)
 	table.shown = lanesShown
 	failed := 0
-	var before int // lanes whose first row had been skipped before
-	var beforeRows uint64
+	var before int // lanes whose first event has already been skipped
+	var skippedEvents uint64
 	for _, l := range lanes {
 		table.note = ""
 		if !c.Yes || change.SkipsOnly() {
-			// If it cannot be found out, a skip that is repeated does no harm.
+			// With --yes an error is ignored here, because repeating a skip is harmless.
 			if table.note, err = adminclient.SkippedFirst(ctx, admin, l); err != nil && !c.Yes {
 				return err
 			}
@@ -127,7 +127,7 @@ func (c laneAction) change(ctx context.Context, std streams, admin nodev1.AdminS
 		switch {
 		case table.note != "" && change.SkipsOnly():
 			before++
-			beforeRows += l.Waiting()
+			skippedEvents += l.Waiting()
 		case c.Yes:
 			if table.note, err = change.Apply(ctx, admin, &l); err != nil {
 				failed++
@@ -153,7 +153,7 @@ func (c laneAction) change(ctx context.Context, std streams, admin nodev1.AdminS
 		return fmt.Errorf("%d of %s not changed", failed, count(len(lanes), "lane"))
 	case before == len(lanes): // nothing is left to do
 	case !c.Yes:
-		fmt.Fprintf(std.err, "would %s %s with %s waiting; add --yes to do it\n", what, changed, count(table.rows-beforeRows, "event"))
+		fmt.Fprintf(std.err, "would %s %s with %s waiting; add --yes to do it\n", what, changed, count(table.events-skippedEvents, "event"))
 	default:
 		fmt.Fprintf(std.err, "%s: %s done\n", what, changed)
 	}

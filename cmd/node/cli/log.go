@@ -6,13 +6,13 @@ import (
 	"strings"
 )
 
-// logFlags say how nodes log.
+// logFlags configure the nodes' logs.
 type logFlags struct {
 	LogFormat string `type:"word" default:"text" env:"WRIT_LOG_FORMAT" placeholder:"text|json" help:"Log format: text or json."`
 	Verbose   bool   `env:"WRIT_VERBOSE" help:"Enable debug logging."`
 }
 
-// AfterApply refuses a format that there is not.
+// AfterApply refuses an unknown log format.
 func (f *logFlags) AfterApply() error {
 	f.LogFormat = strings.ToLower(f.LogFormat)
 	if f.LogFormat != "text" && f.LogFormat != "json" {

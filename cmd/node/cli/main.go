@@ -63,21 +63,20 @@ type streams struct {
 	out, err io.Writer
 }
 
-// usage is an error about the command line itself.
+// usage returns an error that marks the command line as invalid.
 func usage(format string, args ...any) error {
 	return &exitcode.UsageError{Err: fmt.Errorf(format, args...)}
 }
 
-// errSilent ends the process with status 1 when everything has been said already.
+// errSilent makes the process exit with status 1 without a further message.
 var errSilent = errors.New("")
 
-// definers are the kinds that nodes of this program host.
+// definers are the kinds that this binary's nodes host.
 type definers []entity.Definer
 
-// Main runs the subcommand that the process's arguments name, and ends the process:
-// with status 0, 2 if the arguments do not parse, or another one above 0 if it
-// failed; --help lists them. Nodes that it starts host these kinds. SIGINT and
-// SIGTERM end it in an orderly way.
+// Main runs the subcommand named in the process's arguments, and exits. The status is 0 on success, 2 if the
+// arguments do not parse, or another positive number on failure; --help lists them. Nodes that it starts host
+// the given kinds. SIGINT and SIGTERM shut it down gracefully.
 func Main(kinds ...entity.Definer) { withKinds(kinds).main() }
 
 func (e embedder) main() {
@@ -90,8 +89,8 @@ func (e embedder) main() {
 	os.Exit(exitcode.Of(err))
 }
 
-// withoutName drops the program's own name before a subcommand: a container whose entry
-// point is the program is also told "writ serve", or "node serve" as in version 0.1.
+// withoutName drops a leading "writ" or "node" from the arguments. Users often repeat the binary's name when
+// it is a container's entry point, and version 0.1 called it "node".
 func withoutName(args []string) []string {
 	if len(args) > 0 && (args[0] == "writ" || args[0] == "node") {
 		return args[1:]
@@ -101,7 +100,7 @@ func withoutName(args []string) []string {
 
 // run parses the arguments and runs one subcommand.
 func (e embedder) run(ctx context.Context, args []string, std streams) error {
-	if len(args) > 0 && args[0] == "help" { // as many programs have it
+	if len(args) > 0 && args[0] == "help" { // "writ help X" means "writ X --help"
 		args = append(args[1:len(args):len(args)], "--help")
 	}
 	out := &written{Writer: &escaping{to: std.out}}
@@ -158,11 +157,11 @@ func parse(parser *kong.Kong, args []string) error {
 	return adminclient.Readable(parsed.Run())
 }
 
-// negative is what the parser says of a number that begins like a flag. To write it
-// with "=", which it advises, does not help: no flag takes a negative number.
+// negative matches the parser's error for a negative number, which it mistakes for a flag. The parser advises
+// writing "=", but that would not help: no flag accepts a negative number.
 var negative = regexp.MustCompile(`^(--[a-z-]+): expected (?:duration|u?int|float) value but got "(-[0-9][^"]*)" .*`)
 
-// actionOf is the subcommand whose arguments do not parse, followed by a space.
+// actionOf returns the subcommand whose arguments did not parse, followed by a space.
 func actionOf(err error) string {
 	parse, ok := errors.AsType[*kong.ParseError](err)
 	if !ok || parse.Context == nil || parse.Context.Selected() == nil {

@@ -8,7 +8,7 @@ import (
 	"writ/internal/scaffold"
 )
 
-// newCommand writes a project to begin with.
+// newCommand creates a starter project.
 type newCommand struct {
 	Name   string `arg:"" type:"path" help:"Directory for the project, new or empty. Its last element is the project's name."`
 	Module string `type:"word" placeholder:"PATH" help:"Path of the Go module. Default: example.com/NAME."`

@@ -11,12 +11,12 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// outboxCommand looks into outboxes.
+// outboxCommand groups the subcommands for outboxes.
 type outboxCommand struct {
 	List outboxListCommand `cmd:"" default:"withargs" help:"List the events that their destinations have not acknowledged."`
 }
 
-// outboxListCommand lists rows.
+// outboxListCommand lists unacknowledged events.
 type outboxListCommand struct {
 	target     `embed:""`
 	laneFilter `embed:""`
@@ -37,7 +37,7 @@ func (c *outboxListCommand) Run(ctx context.Context, std streams, admin nodev1.A
 			if r := rows[i]; c.JSON {
 				err = printLine(std.out, r)
 			} else {
-				_, err = fmt.Fprintf(std.out, "%s  %s\n", rowLine(r.GetRow(), r.GetBytes()), r.GetStatus())
+				_, err = fmt.Fprintf(std.out, "%s  %s\n", eventLine(r.GetRow(), r.GetBytes()), r.GetStatus())
 			}
 			found = true
 		}
@@ -57,8 +57,8 @@ func (c *outboxListCommand) Run(ctx context.Context, std streams, admin nodev1.A
 	return err
 }
 
-// rowLine describes a row in one line: its id, where it goes and how old it is.
-func rowLine(row *recordv1.Row, bytes uint64) string {
+// eventLine describes an event in one line: its id, its destination and its age.
+func eventLine(row *recordv1.Row, bytes uint64) string {
 	event := row.GetEvent().GetType()
 	if row.GetEvent() == nil {
 		event = "(skipped)"

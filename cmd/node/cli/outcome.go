@@ -27,7 +27,7 @@ type keyResult struct {
 	State     string         `json:"state"`
 	Outcome   *submitResult  `json:"outcome,omitempty"`
 	Rejection *rejectionJSON `json:"rejection,omitempty"`
-	// Of a rejection.
+	// AcceptedAt and Version are set for a rejection.
 	AcceptedAt time.Time `json:"accepted_at,omitzero"`
 	Version    uint64    `json:"version,omitempty"`
 }
@@ -87,7 +87,7 @@ func (k keyFlags) print(std streams, types *adminclient.Types, res *client.KeyOu
 	return nil
 }
 
-// outcomeCommand tells what became of a key.
+// outcomeCommand looks up the outcome of an idempotency key.
 type outcomeCommand struct {
 	tenantTarget   `embed:""`
 	keyFlags       `embed:""`
@@ -105,7 +105,7 @@ func (c *outcomeCommand) Run(ctx context.Context, std streams, cl *client.Client
 	return c.print(std, types, res)
 }
 
-// cancelCommand forbids a key.
+// cancelCommand prevents a key from being executed.
 type cancelCommand struct {
 	tenantTarget   `embed:""`
 	keyFlags       `embed:""`

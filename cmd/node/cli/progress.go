@@ -10,7 +10,7 @@ import (
 	"golang.org/x/term"
 )
 
-// progress is a bar on a terminal and nothing elsewhere.
+// progress returns a progress bar that is visible only on a terminal.
 func progress(w io.Writer, total int, what string) *progressbar.ProgressBar {
 	return progressbar.NewOptions(total,
 		progressbar.OptionSetWriter(unescaped(w)),
@@ -22,8 +22,8 @@ func progress(w io.Writer, total int, what string) *progressbar.ProgressBar {
 		progressbar.OptionSetVisibility(isTerminal(w)))
 }
 
-// meter tells how far a file has come: by a bar on a terminal, elsewhere by a line now
-// and then, for who follows a log.
+// meter shows the progress of a file of commands: as a bar on a terminal, and otherwise as occasional log
+// lines.
 type meter struct {
 	out         io.Writer
 	bar         *progressbar.ProgressBar // nil without a terminal
@@ -32,10 +32,10 @@ type meter struct {
 	next        time.Time
 }
 
-// meterEvery is long enough that short runs say nothing in between.
+// meterEvery is the interval between progress lines. Short runs print none.
 const meterEvery = 10 * time.Second
 
-// newMeter begins a meter; total is below 1 if nobody knows it.
+// newMeter starts a meter. Pass a total below 1 if it is unknown.
 func newMeter(out io.Writer, total int, what string) *meter {
 	if total < 1 {
 		total = -1
@@ -53,7 +53,7 @@ func (m *meter) Add() {
 		_ = m.bar.Add(1)
 		return
 	}
-	if m.done%64 != 0 && m.total < 0 { // the clock costs more than a look at a line
+	if m.done%64 != 0 && m.total < 0 { // read the clock only for every 64th line, to save CPU
 		return
 	}
 	now := time.Now()
@@ -68,7 +68,7 @@ func (m *meter) Add() {
 	fmt.Fprintf(m.out, "%d%s commands %s\n", m.done, of, m.what)
 }
 
-// Aside lets something else be written to the terminal.
+// Aside clears the bar, and calls write to print something else.
 func (m *meter) Aside(write func()) {
 	if m.bar != nil {
 		_ = m.bar.Clear()

@@ -61,7 +61,7 @@ func printProjections(out io.Writer, all []catalogjson.Projection) error {
 		return err
 	}
 	table := newTable(out)
-	_ = row(table, "KIND", "STATE", "SERVING", "NEWEST", "ENTITIES", "BEHIND", "MISSING ENTRIES") // Flush tells
+	_ = row(table, "KIND", "STATE", "SERVING", "NEWEST", "ENTITIES", "BEHIND", "MISSING ENTRIES") // Flush returns any error
 	for _, p := range all {
 		_ = row(table, p.Kind, strings.ToLower(p.State), p.Serving, p.Revision, p.Entities, p.Behind, p.Missing)
 	}

@@ -66,7 +66,7 @@ func (c *readCommand) Run(ctx context.Context, std streams, cl *client.Client, t
 	return nil
 }
 
-// query makes the message of --query and --data; nil if there is none.
+// query builds the query from --query and --data. It returns nil if there is none.
 func (c *readCommand) query(ctx context.Context, cl *client.Client, types *adminclient.Types) (proto.Message, error) {
 	if c.Query == "" {
 		if c.Data != "" {

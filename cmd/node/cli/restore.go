@@ -19,7 +19,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// firstNodeFlags name the node that a new cluster begins with.
+// firstNodeFlags name the first node of a new cluster.
 type firstNodeFlags struct {
 	ID   string `required:"" name:"id" type:"word" env:"WRIT_ID" help:"Name of the first node of the new cluster. The other nodes start with empty directories and replicate from it."`
 	Dir  string `required:"" env:"WRIT_DIR" type:"path" help:"Empty data directory for that node, with enough free space for all shards."`
@@ -101,9 +101,9 @@ func (p *backupPoint) source(std streams) restore.Source {
 	}
 }
 
-// clusterRecoverCommand is forced recovery.
+// clusterRecoverCommand performs a forced recovery.
 type clusterRecoverCommand struct {
-	Dirs           []string `arg:"" name:"folder" type:"path" help:"Data directories of all surviving nodes. The nodes must be stopped. The directories are not modified."`
+	Dirs           []string `arg:"" name:"directory" type:"path" help:"Data directories of all surviving nodes. The nodes must be stopped. The directories are not modified."`
 	firstNodeFlags `embed:""`
 	Yes            bool   `help:"Perform the recovery. Without this flag, only report what may be lost."`
 	FillFrom       string `placeholder:"PLACE" help:"Location of backups. A shard is taken from the latest backup if the directories have no replica of it, or only an older one."`
@@ -150,7 +150,7 @@ func (c *clusterResumeCommand) Run(ctx context.Context, std streams, admin nodev
 	}
 	for res.GetTimersHeld() && time.Now().Before(end) && ctx.Err() == nil {
 		<-time.After(resumePoll)
-		// The cluster is resumed whatever becomes of this call. A node that lags still shows the pause.
+		// Ignore errors: the cluster has already been resumed. A lagging node may still report it as paused.
 		st, _ := admin.Status(ctx, &nodev1.StatusRequest{})
 		if r := lineage.Latest(st.GetMeta()); r != nil && !r.GetPaused() {
 			res.TimersHeld, res.WaitingFor = r.GetTimersHeld(), r.GetWaitingFor()
@@ -175,7 +175,7 @@ func heldTimers(waitingFor string) string {
 	return fmt.Sprintf(`TIMERS ARE HELD: they wait for %s; "writ cluster resume --timers" releases them now`, oneLine(waitingFor))
 }
 
-// restoredLine says where a cluster has come from, with a line break; "" if it began empty.
+// restoredLine returns a line that names the cluster from which this one was restored, or "" if it was not.
 func restoredLine(s *nodev1.MetaState) string {
 	r := lineage.Latest(s)
 	if r == nil {
@@ -190,7 +190,7 @@ func restoredLine(s *nodev1.MetaState) string {
 	return line + "\n"
 }
 
-// warnOfLanes says so if the cluster's audit has found lanes whose ends disagree: every backup inherits them.
+// warnOfLanes warns if the audit has found lanes whose ends disagree, because every backup inherits them.
 func warnOfLanes(ctx context.Context, cluster *adminclient.Cluster, warn func(string)) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

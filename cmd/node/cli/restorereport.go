@@ -12,7 +12,7 @@ import (
 	"writ/internal/backup/restore"
 )
 
-// printRestore writes the report of a restore or a forced recovery for a person.
+// printRestore prints the report of a restore or a forced recovery as text.
 func printRestore(out io.Writer, r *restore.Report, dir string) error {
 	w := &bytes.Buffer{}
 	operation, advice := "restore", "If an intact backup is recent enough, restore that with --backup or --at."
@@ -122,7 +122,7 @@ func printRepeated(w io.Writer, r *restore.Report) {
 	}
 }
 
-// exactly writes a time to the millisecond.
+// exactly formats a time to the millisecond.
 func exactly(t time.Time) string {
 	if t.IsZero() {
 		return "-"

@@ -57,7 +57,7 @@ func printKeys(w io.Writer, res *nodev1.KeysResponse) error {
 	table := newTable(w)
 	fmt.Fprintln(table, "NODE\tTLS\tPLAIN\tCERTIFICATE\tEXPIRES\tISSUER\tTRUSTS\tGOSSIP KEYS\tTOKENS")
 	for _, n := range res.GetNodes() {
-		if n.GetTls() == "" { // a problem names it
+		if n.GetTls() == "" { // the node did not answer, and is listed among the problems
 			continue
 		}
 		plain, expires := "all", "-"

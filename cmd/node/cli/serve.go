@@ -73,7 +73,7 @@ func (c *clusterFlags) limitMemory(log *slog.Logger) uint64 {
 	return limit.Bytes
 }
 
-// drainTimeout bounds an orderly stop; after it the process ends all the same.
+// drainTimeout limits a graceful shutdown. The process exits after it in any case.
 const drainTimeout = 8 * time.Second
 
 // Run implements the subcommand.
@@ -114,7 +114,7 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 	var last time.Time
 	for {
 		recreate, err := c.serve(ctx, config)
-		// To end the process would leave it to a supervisor, if there is one.
+		// Restart within the process, because there may be no supervisor to restart it.
 		if !recreate || ctx.Err() != nil || time.Since(last) < recreateDelay {
 			return err
 		}
@@ -123,11 +123,11 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 	}
 }
 
-// recreateDelay is the least time between two starts in one process.
+// recreateDelay is the minimum time between two starts in one process.
 const recreateDelay = time.Minute
 
-// serve runs one node until the context ends or the node fails. With again it may be
-// started again at once, in this process.
+// serve runs one node until the context ends or the node fails. recreate reports whether the node should be
+// started again in this process.
 func (c *serveCommand) serve(ctx context.Context, config node.Config) (recreate bool, err error) {
 	n, err := node.Start(ctx, config)
 	if err != nil {
@@ -148,14 +148,14 @@ func (c *serveCommand) serve(ctx context.Context, config node.Config) (recreate 
 	stopErr := n.Stop(stopCtx)
 	recreate = errors.Is(err, node.ErrMemoryLost) && stopErr == nil
 	if errors.Is(stopErr, node.ErrUnfinished) {
-		// Nothing is lost, so it is no failure: whoever has sent the signal goes on.
+		// An unfinished shutdown loses no data, so it is not reported as a failure.
 		config.Logger.Warn("exiting before the shutdown has completed", slog.Any("reason", stopErr))
 		stopErr = nil
 	}
 	return recreate, errors.Join(err, stopErr)
 }
 
-// loopback turns a listening address into one that can be dialled from here.
+// loopback turns a listen address into one that can be dialed from this machine.
 func loopback(addr string) string {
 	host, port, err := net.SplitHostPort(addr)
 	if ip := net.ParseIP(host); err != nil || host != "" && (ip == nil || !ip.IsUnspecified()) {

@@ -14,15 +14,14 @@ import (
 	"writ/cmd/node/node"
 )
 
-// Settings are taken as people write them in shells, in files of variables and in
-// compose files: a variable that is set but empty is not set, and spaces around what
-// has none inside are no part of it.
+// This file makes settings tolerant of how people write them in shells, env files and Compose files. An empty
+// variable counts as unset, and spaces around names and addresses are ignored.
 
-// secrets are variables that may stand in a file instead, named by the variable with
-// _FILE at its end: what is in the environment is seen by whoever inspects a container.
+// secrets lists the variables whose value can come from a file, named by the same variable with the suffix
+// _FILE. Anyone who inspects a container can see its environment.
 var secrets = []string{"WRIT_TOKEN"} //nolint:gochecknoglobals // a constant list
 
-// readSettings prepares the environment for the parser.
+// readSettings unsets empty variables and loads secrets from their files, before the flags are parsed.
 func readSettings() error {
 	for _, variable := range os.Environ() {
 		name, value, _ := strings.Cut(variable, "=")
@@ -55,7 +54,7 @@ func readSettings() error {
 	return nil
 }
 
-// checkKeyFile refuses as a wrong command line what readSettings refuses for other secrets.
+// checkKeyFile refuses a gossip key file that is missing or empty, or that is given together with a key.
 func (c clusterFlags) checkKeyFile() error {
 	const flag = "--gossip-key-file (WRIT_GOSSIP_KEY_FILE)"
 	switch info, err := os.Stat(c.GossipKeyFile); {
@@ -70,7 +69,7 @@ func (c clusterFlags) checkKeyFile() error {
 	return nil
 }
 
-// wordAsWritten reads a value that cannot hold spaces at its ends.
+// wordAsWritten parses a string flag, and trims the spaces around it.
 func wordAsWritten(ctx *kong.DecodeContext, target reflect.Value) error {
 	var text string
 	if err := ctx.Scan.PopValueInto("string", &text); err != nil {
@@ -80,7 +79,7 @@ func wordAsWritten(ctx *kong.DecodeContext, target reflect.Value) error {
 	return nil
 }
 
-// listsAsWritten reads lists of names and addresses: "n1, n2,".
+// listsAsWritten parses lists of names and addresses, and tolerates spaces and empty items, as in "n1, n2,".
 var listsAsWritten = kong.TypeMapper(reflect.TypeFor[[]string](), kong.MapperFunc(func(ctx *kong.DecodeContext, target reflect.Value) error { //nolint:gochecknoglobals // an option of the parser
 	var text string
 	if err := ctx.Scan.PopValueInto("list", &text); err != nil {
@@ -97,8 +96,8 @@ var listsAsWritten = kong.TypeMapper(reflect.TypeFor[[]string](), kong.MapperFun
 	return nil
 }))
 
-// givenOnce refuses a flag that was given twice and can take only one value: it would
-// be chance which of them counts.
+// givenOnce refuses a single-valued flag that is given twice, because one of the values would be ignored
+// silently.
 func givenOnce(parsed *kong.Context) error {
 	var seen []*kong.Flag
 	for _, part := range parsed.Path {
@@ -114,8 +113,7 @@ func givenOnce(parsed *kong.Context) error {
 	return nil
 }
 
-// onHangUp reads the tokens, keys and certificates of nodes again whenever SIGHUP comes, which ends
-// nothing then, until it is told to stop.
+// onHangUp makes SIGHUP reload the nodes' tokens, keys and certificates, until stop is called.
 func onHangUp(nodes ...*node.Node) (stop func()) {
 	hangUps := make(chan os.Signal, 1)
 	signal.Notify(hangUps, syscall.SIGHUP)
@@ -124,7 +122,7 @@ func onHangUp(nodes ...*node.Node) (stop func()) {
 		defer close(done)
 		for range hangUps {
 			for _, n := range nodes {
-				_ = n.ReloadTokens() // the node's log says why
+				_ = n.ReloadTokens() // the node logs any error
 			}
 		}
 	}()

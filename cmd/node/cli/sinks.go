@@ -14,13 +14,13 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// sinksCommand holds the operator's subcommands for sinks.
+// sinksCommand groups the subcommands for sinks.
 type sinksCommand struct {
 	Shared definitionCommands[ofSinks] `embed:""`
 	Settle sinksSettleCommand          `cmd:"" help:"List a sink's calls whose outcome is unknown, or resolve one."`
 }
 
-// printSink tells what a sink has done, and what waits for it.
+// printSink prints a sink's call counts and its backlog.
 func printSink(ctx context.Context, admin nodev1.AdminServiceClient, out io.Writer, name string) error {
 	sums, err := adminclient.CountCalls(ctx, admin)
 	if err != nil {
@@ -65,7 +65,7 @@ func (c *sinksSettleCommand) Run(ctx context.Context, std streams, admin nodev1.
 	}
 	at := slices.IndexFunc(calls, func(u adminclient.UnknownCall) bool {
 		id, typed := u.GetEventId(), strings.TrimSpace(c.Event)
-		return id == typed || id == strings.ToLower(typed) && strings.Count(id, "-") == 4 // a UUID, not a named key
+		return id == typed || id == strings.ToLower(typed) && strings.Count(id, "-") == 4 // ignore case in a UUID, but not in a key that the handler chose
 	})
 	if at < 0 {
 		return fmt.Errorf("no call of event %q is unknown; \"writ sinks settle %s\" lists those that are", c.Event, c.Name)

@@ -48,7 +48,7 @@ func (c *sourceStatusCommand) Run(ctx context.Context, std streams, cluster *adm
 	if c.JSON {
 		return printMessage(std.out, res)
 	}
-	// The nodes' own faults, such as a missing secret, are not part of the source's stored state.
+	// Problems of the nodes, such as a missing secret, are not part of the source's stored state.
 	list, err := adminclient.Definitions(ctx, cluster.Admin(), nodev1.Definition_SOURCE, c.Name, false)
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ func (c *sourceStatusCommand) Run(ctx context.Context, std streams, cluster *adm
 	if res.GetPaused() {
 		fmt.Fprintln(std.out, "paused")
 	}
-	for _, info := range list { // without what is printed here anyway
+	for _, info := range list { // drop messages that are printed elsewhere in this output
 		info.Problems = slices.DeleteFunc(info.GetProblems(), func(p string) bool { return failure != "" && strings.HasSuffix(p, failure) })
 		info.Warnings = slices.DeleteFunc(info.GetWarnings(), func(w string) bool { return strings.Contains(w, "writ sources status") })
 	}
@@ -71,7 +71,8 @@ func (c *sourceStatusCommand) Run(ctx context.Context, std streams, cluster *adm
 	return printSource(std.out, res)
 }
 
-// sourceStatus has all problems from a number on, or the latest ones for 0.
+// sourceStatus fetches a source's status with all problems numbered from on. If from is 0, it fetches only
+// the latest ones.
 func sourceStatus(ctx context.Context, service sourcev1.SourceServiceClient, name string, from uint64) (*sourcev1.StatusResponse, error) {
 	res, err := service.Status(ctx, &sourcev1.StatusRequest{Name: name, From: from})
 	total := res.GetIntake().GetUnreadable() + res.GetIntake().GetRejected()
@@ -141,7 +142,7 @@ type problemSelection struct {
 	JSON    bool     `name:"json" help:"Print one JSON object."`
 }
 
-// problemsPerCall is what a node takes in one request.
+// problemsPerCall is the most problems that a node accepts in one request.
 const problemsPerCall = 100
 
 func (s *problemSelection) check(all bool) error {

@@ -16,7 +16,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// sourceSendCommand stands in for the sender of a source's webhooks.
+// sourceSendCommand signs and posts a webhook, as its real sender would.
 type sourceSendCommand struct {
 	target  `embed:""`
 	Name    string   `arg:"" help:"Name of the source."`

@@ -12,20 +12,20 @@ const statusHelp = "Exit status: 0 success, 1 failure, 2 invalid command line. "
 	"3 rejected by the entity's rules, 4 refused as invalid (nothing was executed; fix the command), " +
 	"5 not executed (no node accepted it, or the entity is not ready for it; retry), 6 outcome unknown (retry with the same key)."
 
-// helpOfStatuses adds them to the help of a subcommand.
+// helpOfStatuses adds the exit statuses to the help of a subcommand.
 type helpOfStatuses struct{}
 
 // Help implements kong.HelpProvider.
 func (helpOfStatuses) Help() string { return statusHelp }
 
-// single are the subcommands about one command or entity. Their failures have a
-// status each, and are printed as an object where --json asks for one.
+// single reports whether a subcommand acts on one command or entity. Such subcommands have an exit status for
+// each kind of failure, and print failures as JSON if --json is given.
 func single(action string) bool {
 	return slices.Contains([]string{"submit", "read", "outcome", "cancel", "entities", "journal"}, action)
 }
 
-// wantsObject reports whether --json in these arguments asks for a result. In submit
-// it may carry the command's fields instead.
+// wantsObject reports whether the arguments ask for JSON output. In submit, --json with a value carries the
+// command's fields instead.
 func wantsObject(args []string) bool {
 	for i, arg := range args {
 		if arg == "--json" && (i+1 == len(args) || strings.HasPrefix(args[i+1], "-")) {
@@ -35,7 +35,7 @@ func wantsObject(args []string) bool {
 	return false
 }
 
-// written is an output that knows whether it was used.
+// written is a writer that records whether anything was written to it.
 type written struct {
 	io.Writer
 	any bool

@@ -99,7 +99,7 @@ func (c *submitCommand) runOne(ctx context.Context, std streams, cl *client.Clie
 	return nil
 }
 
-// rejectedText says what a rejection means for the next attempt.
+// rejectedText describes a rejection, and what it means for a retry.
 func rejectedText(r *client.RejectedError) string {
 	text := r.Error() + exitcode.DetailsText(r.Details())
 	if r.Replayed {
@@ -115,8 +115,8 @@ type jsonFlag struct {
 	output bool
 }
 
-// Decode implements kong.MapperValue. The subcommand has no arguments, so that
-// whatever follows the flag is its value.
+// Decode implements kong.MapperValue. The subcommand has no positional arguments, so any text after the flag
+// is its value.
 func (f *jsonFlag) Decode(ctx *kong.DecodeContext) error {
 	next := ctx.Scan.Peek()
 	text, isText := next.Value.(string)
@@ -163,8 +163,8 @@ func (c *submitCommand) command(types *adminclient.Types, std streams) (*anypb.A
 	return command, nil
 }
 
-// nameCommands has a node list the commands of the kind, for a name that nobody
-// knows. To ask what became of a key changes nothing.
+// nameCommands replaces the error for an unknown command with a node's refusal, which lists the kind's
+// commands. It gets that from the Outcome call, which changes nothing.
 func (c *submitCommand) nameCommands(ctx context.Context, cl *client.Client, err error) error {
 	if !adminclient.IsUnknownType(err) {
 		return err

@@ -10,7 +10,7 @@ import (
 	"writ/internal/bulk"
 )
 
-// fileFlags are those of submit that need --file.
+// fileFlags are the flags of submit that require --file.
 type fileFlags struct {
 	File      string `help:"Send the commands in this file, one per line: {\"kind\",\"id\",\"key\",\"command\":{\"@type\":…}}, optionally with \"issued_at\". Commands for the same entity keep their order. The whole file is checked before anything is sent. Use - for standard input; a pipe is checked and sent line by line."`
 	Check     bool   `help:"With --file: check the file, and send nothing."`
@@ -20,7 +20,7 @@ type fileFlags struct {
 	Clients   int    `default:"64" help:"With --file: number of commands in flight. With 1, all lines are sent in file order."`
 }
 
-// needsFile is a flag that is given though it needs --file, "" if there is none.
+// needsFile returns the first flag that is set and requires --file, or "".
 func (f *fileFlags) needsFile() string {
 	switch {
 	case f.Check:

@@ -16,7 +16,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// newTable aligns what is written to it in columns. Flush it at the end.
+// newTable returns a writer that aligns its input in columns. Flush it at the end.
 func newTable(out io.Writer) *tabwriter.Writer { return tabwriter.NewWriter(out, 0, 4, 2, ' ', 0) }
 
 // row writes one row of a table.

@@ -31,7 +31,7 @@ func (t *target) AfterApply() error {
 	return nil
 }
 
-// ProvideCluster gives access to services other than those of the providers below.
+// ProvideCluster returns the connection to the cluster, from which the other clients are made.
 func (t *target) ProvideCluster(std streams) (*adminclient.Cluster, error) {
 	if t.cluster == nil {
 		secure, err := t.config()
@@ -43,13 +43,13 @@ func (t *target) ProvideCluster(std streams) (*adminclient.Cluster, error) {
 	return t.cluster, nil
 }
 
-// ProvideAdmin gives the client for admin operations.
+// ProvideAdmin returns the client for admin operations.
 func (*target) ProvideAdmin(c *adminclient.Cluster) nodev1.AdminServiceClient { return c.Admin() }
 
-// ProvideClient gives the client for commands and queries.
+// ProvideClient returns the client for commands and queries.
 func (*target) ProvideClient(c *adminclient.Cluster) (*client.Client, error) { return c.Client() }
 
-// ProvideTypes gives the resolver for message types that this binary may lack.
+// ProvideTypes returns the resolver for message types that this binary may lack.
 func (*target) ProvideTypes(ctx context.Context, c *adminclient.Cluster) *adminclient.Types {
 	return c.Types(ctx)
 }
@@ -70,7 +70,7 @@ type tenantTarget struct {
 
 // ProvideCluster adds the tenant.
 func (t *tenantTarget) ProvideCluster(std streams) (*adminclient.Cluster, error) {
-	if t.Tenant != nil && *t.Tenant == "" { // as from a variable that is not set
+	if t.Tenant != nil && *t.Tenant == "" { // probably an unset shell variable
 		return nil, usage("--tenant is empty: name one, or leave it out for the token's own")
 	}
 	c, err := t.target.ProvideCluster(std)

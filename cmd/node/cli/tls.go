@@ -8,7 +8,7 @@ import (
 	"os"
 )
 
-// certFlags give a node TLS.
+// certFlags configure a node's TLS.
 type certFlags struct {
 	Cert     string `name:"tls-cert" env:"WRIT_TLS_CERT" type:"path" placeholder:"FILE" help:"PEM certificate of this node, for gRPC, HTTP and Raft. The certificate, key and CA files are reloaded when they change."`
 	Key      string `name:"tls-key" env:"WRIT_TLS_KEY" type:"path" placeholder:"FILE" help:"PEM private key for --tls-cert."`
@@ -17,7 +17,7 @@ type certFlags struct {
 	Optional bool   `name:"tls-optional" env:"WRIT_TLS_OPTIONAL" help:"Also accept and make plaintext connections, while migrating a running cluster to TLS."`
 }
 
-// tlsFlags say how to reach nodes, or a proxy, by TLS.
+// tlsFlags configure TLS for connections to nodes or to a proxy.
 type tlsFlags struct {
 	TLS     bool   `name:"tls" env:"WRIT_TLS" help:"Connect with TLS."`
 	CA      string `name:"ca" env:"WRIT_CA" type:"path" placeholder:"FILE" help:"PEM certificates of the CAs that verify the server. Default: the system's CAs. Implies --tls."`
@@ -25,7 +25,7 @@ type tlsFlags struct {
 	CertKey string `name:"cert-key" env:"WRIT_CERT_KEY" type:"path" placeholder:"FILE" help:"PEM private key for --cert, unless it is in the same file."`
 }
 
-// config is nil where TLS is not asked for.
+// config returns the TLS configuration, or nil if no TLS flag is given.
 func (f tlsFlags) config() (*tls.Config, error) {
 	if !f.TLS && f.CA == "" && f.Cert == "" && f.CertKey == "" {
 		return nil, nil

@@ -8,7 +8,7 @@ import (
 	"writ/internal/api/gateway"
 )
 
-// tokenCommand makes a token. It needs no cluster.
+// tokenCommand generates a token. It needs no cluster.
 type tokenCommand struct {
 	JSON bool `name:"json" help:"Print one JSON object."`
 }

@@ -8,7 +8,7 @@ import (
 	"writ/internal/format"
 )
 
-// versionCommand prints what this binary is.
+// versionCommand prints the binary's version.
 type versionCommand struct{}
 
 // Run implements the subcommand.
@@ -17,7 +17,7 @@ func (versionCommand) Run(std streams) error {
 	return err
 }
 
-// formatRange says which formats a program reads.
+// formatRange describes the formats that a binary reads, given the newest one.
 func formatRange(newest uint32) string {
 	if newest <= format.Base {
 		return fmt.Sprint(format.Base)
