@@ -15,6 +15,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"writ/internal/platform/socket"
 )
 
 // Decode reads a JSON object into the tagged fields of a struct, also those of
@@ -152,7 +154,7 @@ func (a Address) Dial(ctx context.Context, secure bool) (net.Conn, error) {
 	if secure {
 		return new(tls.Dialer).DialContext(ctx, "tcp", string(a))
 	}
-	return new(net.Dialer).DialContext(ctx, "tcp", string(a))
+	return socket.Dial(ctx, string(a))
 }
 
 // DialWith is Dial with a connector's certificates.

@@ -95,7 +95,7 @@ func create(ctx context.Context, c Config) (*Gossip, error) {
 	if err != nil {
 		return nil, err
 	}
-	if g.address, err = advertised(ctx, c, t.GetAutoBindPort()); err == nil {
+	if g.address, err = advertised(ctx, c, t.port); err == nil {
 		self := c.Self
 		self.Gossip = g.address.String()
 		host := g.address.Addr().String()

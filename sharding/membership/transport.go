@@ -12,14 +12,23 @@ import (
 
 	"github.com/hashicorp/go-sockaddr"
 	"github.com/hashicorp/memberlist"
+
+	"writ/internal/platform/socket"
 )
 
 // transport is memberlist's own one, whose dials end when the node closes, and
 // whose ways can be cut in tests.
 type transport struct {
-	*memberlist.NetTransport
+	memberlist.NodeAwareTransport
+	node  string
+	port  int             // the port that is bound
 	ctx   context.Context //nolint:containedctx // the library's dials take none
 	block func(addr string) bool
+}
+
+// gossipNetwork is a test's [socket.Network] that also carries gossip.
+type gossipNetwork interface {
+	ListenGossip(address string) (memberlist.NodeAwareTransport, error)
 }
 
 var errCut = errors.New("the link is cut")
@@ -32,8 +41,7 @@ func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	if t.block(a.Addr) {
 		return nil, errCut
 	}
-	d := net.Dialer{Timeout: timeout}
-	return d.DialContext(t.ctx, "tcp", a.Addr)
+	return socket.DialTimeout(socket.WithOrigin(t.ctx, t.node), a.Addr, timeout)
 }
 
 func (t *transport) WriteTo(b []byte, addr string) (time.Time, error) {
@@ -44,7 +52,7 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	if t.block(a.Addr) {
 		return time.Now(), nil // lost on the way, as datagrams are
 	}
-	return t.NetTransport.WriteToAddress(b, a)
+	return t.NodeAwareTransport.WriteToAddress(b, a)
 }
 
 // listen opens the gossip port for UDP and TCP.
@@ -52,6 +60,10 @@ func listen(ctx context.Context, c Config, logger *log.Logger) (*transport, erro
 	host, port, err := splitPort(c.Bind)
 	if err != nil {
 		return nil, err
+	}
+	if network, ok := socket.Replacement().(gossipNetwork); ok {
+		t, err := network.ListenGossip(c.Bind)
+		return &transport{NodeAwareTransport: t, node: c.Self.Name, port: port, ctx: ctx, block: c.block}, err
 	}
 	ip := "0.0.0.0"
 	if host != "" {
@@ -69,7 +81,7 @@ func listen(ctx context.Context, c Config, logger *log.Logger) (*transport, erro
 		var t *memberlist.NetTransport
 		t, err = memberlist.NewNetTransport(&memberlist.NetTransportConfig{BindAddrs: []string{ip}, BindPort: port, Logger: logger})
 		if err == nil {
-			return &transport{NetTransport: t, ctx: ctx, block: c.block}, nil
+			return &transport{NodeAwareTransport: t, node: c.Self.Name, port: t.GetAutoBindPort(), ctx: ctx, block: c.block}, nil
 		}
 	}
 	if strings.Contains(err.Error(), "address already in use") {

@@ -17,6 +17,7 @@ import (
 
 	"writ/connectors"
 	"writ/connectors/internal/oauth"
+	"writ/internal/platform/socket"
 )
 
 // Client makes single attempts. It follows no redirect, which would take the body and the
@@ -56,7 +57,7 @@ func (c *Client) current() (*http.Transport, error) {
 	}
 	c.pem, c.transport = pem, &http.Transport{
 		Proxy:                  http.ProxyFromEnvironment,
-		DialContext:            (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
+		DialContext:            dial,
 		TLSClientConfig:        config,
 		TLSHandshakeTimeout:    10 * time.Second,
 		DisableKeepAlives:      !c.reuse,
@@ -65,6 +66,10 @@ func (c *Client) current() (*http.Transport, error) {
 		MaxResponseHeaderBytes: 64 << 10,
 	}
 	return c.transport, nil
+}
+
+func dial(ctx context.Context, _, address string) (net.Conn, error) {
+	return socket.DialTimeout(ctx, address, 10*time.Second)
 }
 
 // Close ends the connections.

@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"writ/internal/platform/socket"
 )
 
 // eachMax bounds the attempt on one address of a name, so that a lost machine leaves
@@ -47,12 +49,12 @@ func (l lookup) nth(i int) func(ctx context.Context, address string) (net.Conn, 
 		}
 		nodes := l.nodes(ctx, host)
 		if len(nodes) < 2 {
-			return new(net.Dialer).DialContext(ctx, "tcp", address)
+			return socket.Dial(ctx, address)
 		}
 		var own error // the others are only asked for it
 		for n := range nodes {
 			at := net.JoinHostPort(nodes[(i+n)%len(nodes)].String(), port)
-			conn, err := (&net.Dialer{Timeout: eachMax}).DialContext(ctx, "tcp", at)
+			conn, err := socket.DialTimeout(ctx, at, eachMax)
 			if err == nil {
 				return conn, nil
 			}

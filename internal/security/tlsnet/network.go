@@ -12,6 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+
+	"writ/internal/platform/socket"
 )
 
 // Network makes the connections of one node. It is safe for concurrent use. A nil Network
@@ -44,7 +46,7 @@ func (n *Network) Summary() Summary { return n.current.Load().Summary }
 
 // Dial connects to a node.
 func (n *Network) Dial(ctx context.Context, address string) (net.Conn, error) {
-	raw, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	raw, err := socket.Dial(ctx, address)
 	if err != nil || n == nil {
 		return raw, err
 	}
@@ -65,7 +67,7 @@ func (n *Network) Dial(ctx context.Context, address string) (net.Conn, error) {
 		if !n.optional {
 			return nil, errors.New("it does not answer with TLS: until all nodes have certificates, start them with --tls-optional")
 		}
-		if raw, err = new(net.Dialer).DialContext(ctx, "tcp", address); err != nil {
+		if raw, err = socket.Dial(ctx, address); err != nil {
 			return nil, err
 		}
 		c = &conn{Conn: raw, wire: raw, network: n}

@@ -1,0 +1,22 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"writ/actors/entity"
+	"writ/internal/exitcode"
+)
+
+// Run runs one subcommand in this process and returns its exit status. It is [Main] for tests and
+// scripts: args holds the arguments after the binary's name, and cancelling ctx acts like SIGTERM.
+// Only --help and --version exit the process.
+func Run(ctx context.Context, args []string, stdout, stderr io.Writer, kinds ...entity.Definer) int {
+	err := withKinds(kinds).run(ctx, args, streams{out: stdout, err: stderr})
+	if err != nil && !errors.Is(err, errSilent) {
+		fmt.Fprintln(&escaping{to: stderr}, "writ:", err)
+	}
+	return exitcode.Of(err)
+}

@@ -1,0 +1,66 @@
+// Package socket opens the TCP connections and listeners of nodes, clients and HTTP sinks. It
+// exists so that a test can replace the operating system's network with one in memory, which lets
+// a whole cluster run under virtual time.
+package socket
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"time"
+)
+
+// Network is a replacement for the operating system's network.
+type Network interface {
+	Listen(address string) (net.Listener, error)
+	// Dial connects to an address. origin is the name of the calling node, or "" for any other caller.
+	Dial(ctx context.Context, origin, address string) (net.Conn, error)
+}
+
+var replacement atomic.Pointer[Network] //nolint:gochecknoglobals // a process has one network
+
+// Replace makes the whole process use another network. Only tests call it, before they open a socket.
+func Replace(n Network) { replacement.Store(&n) }
+
+// Replacement returns the network that was passed to Replace, or nil.
+func Replacement() Network {
+	if n := replacement.Load(); n != nil {
+		return *n
+	}
+	return nil
+}
+
+type originKey struct{}
+
+// WithOrigin records which node dials, so that a replacement can cut the links between nodes.
+func WithOrigin(ctx context.Context, node string) context.Context {
+	return context.WithValue(ctx, originKey{}, node)
+}
+
+// Listen listens on a TCP address.
+func Listen(address string) (net.Listener, error) {
+	if n := Replacement(); n != nil {
+		return n.Listen(address)
+	}
+	return net.Listen("tcp", address)
+}
+
+// Dial connects to a TCP address.
+func Dial(ctx context.Context, address string) (net.Conn, error) {
+	return DialTimeout(ctx, address, 0)
+}
+
+// DialTimeout is Dial with a time limit. A timeout of 0 means no limit.
+func DialTimeout(ctx context.Context, address string, timeout time.Duration) (net.Conn, error) {
+	n := Replacement()
+	if n == nil {
+		return (&net.Dialer{Timeout: timeout}).DialContext(ctx, "tcp", address)
+	}
+	if timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, timeout)
+		defer cancel()
+	}
+	origin, _ := ctx.Value(originKey{}).(string)
+	return n.Dial(ctx, origin, address)
+}
