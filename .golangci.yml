@@ -228,12 +228,20 @@ linters:
           list-mode: lax
           files:
             - "**/actors/gateway/*.go"
+            - "**/internal/api/admission/*.go"
+            - "**/internal/api/apilimits/*.go"
+            - "**/internal/api/auth/*.go"
             - "**/internal/api/gateway/*.go"
+            - "**/internal/api/grpcerr/*.go"
+            - "**/internal/api/header/*.go"
+            - "**/internal/api/route/*.go"
             - "**/internal/api/httpapi/*.go"
             - "**/internal/security/keys/*.go"
             - "!$test"
           allow: [
             writ/actors/entity$, writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/api/mesh$, writ/internal/api/mux$,
+            writ/internal/api/apilimits$, writ/internal/api/auth$, writ/internal/api/grpcerr$, writ/internal/api/header$,
+            writ/internal/api/admission$, writ/internal/api/route$,
             writ/internal/catalogjson$, writ/internal/commandjson$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$,
             writ/internal/platform/, writ/internal/util/, writ/internal/security/tlsnet$,
             writ/proto/, writ/sharding$,
@@ -247,6 +255,7 @@ linters:
             - "!$test"
           allow: [
             writ/actors/entity$, writ/connectors$, writ/connectors/, writ/internal/api/gateway$, writ/internal/commandjson$,
+            writ/internal/api/apilimits$, writ/internal/api/auth$, writ/internal/api/grpcerr$, writ/internal/api/header$,
             writ/internal/definitions$, writ/internal/fault$, writ/internal/format$,
             writ/internal/platform/, writ/internal/util/,
             writ/proto/,
@@ -329,6 +338,8 @@ linters:
             writ/internal/bulk$, writ/internal/exitcode$, writ/internal/util/,
             writ/actors/client$, writ/actors/entity$, writ/actors/sink$, writ/internal/admin/client$,
             writ/internal/api/dial$, writ/internal/api/gateway$, writ/internal/catalogjson$, writ/internal/commandjson$, writ/internal/fault$,
+            writ/internal/api/apilimits$, writ/internal/api/auth$, writ/internal/api/grpcerr$, writ/internal/api/header$,
+            writ/internal/api/route$,
             writ/internal/format$, writ/internal/lineage$, writ/internal/platform/,
             writ/proto/,
             writ/internal/shardmap$, writ/internal/shardwalk$, writ/sharding$,
@@ -342,6 +353,7 @@ linters:
           allow: [
             writ/actors$, writ/actors/client$, writ/actors/entity$, writ/actors/sink$, writ/actors/source$,
             writ/connectors$, writ/internal/api/gateway$, writ/internal/api/query$, writ/internal/definitions$,
+            writ/internal/api/apilimits$, writ/internal/api/auth$, writ/internal/api/grpcerr$, writ/internal/api/header$,
             writ/internal/fault$, writ/internal/format$, writ/internal/platform/,
             writ/internal/util/,
             writ/persistence$, writ/proto/, writ/sharding$,

@@ -19,7 +19,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	accountv1 "writ/proto/writ/account/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -481,5 +481,5 @@ func TestOutOfTime(t *testing.T) {
 }
 
 func entityStatus(text string) error {
-	return gateway.ToStatus(entity.Errorf(entity.NotExecuted, "%s", text))
+	return grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "%s", text))
 }

@@ -14,11 +14,11 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	writv1 "writ/proto/writ/v1"
 )
 
-func toStatus(err error) error { return gateway.ToStatus(err) }
+func toStatus(err error) error { return grpcerr.ToStatus(err) }
 
 // results collects what a stream's commands came to.
 type results struct {

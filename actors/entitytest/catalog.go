@@ -15,7 +15,7 @@ import (
 // newCatalog answers lists and streams of changes.
 func (w *World) newCatalog(n *node) *query.Service {
 	return query.New(query.Config{
-		Journals: n.journals, Forward: w.network.Forward, Maintain: n.runtime.Maintain, JournalsEvery: time.Hour,
+		Journals: n.journals, Forward: w.network.Route, Maintain: n.runtime.Maintain, JournalsEvery: time.Hour,
 		Registry: n.registry, Logger: slog.New(logHandler{journal: w.journal}),
 		ClusterID: func() string { return nodeName }, Map: func() sharding.Map { return sharding.Unsplit(1) }, Format: func() uint32 { return format.Max },
 		Replica: func(uint32) query.Replica { return query.Replica{Store: w.store, Leadership: w.node.Load().leadership} },

@@ -17,7 +17,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/source"
 	"writ/connectors"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/definitions"
 	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
@@ -140,7 +140,7 @@ func (w *World) Webhook(name, id, body string, headers ...string) error {
 		w.t.Fatalf("source %q: %v", name, err)
 	}
 	answer, err := sources.Receive(w.t.Context(), name, header, []byte(body))
-	if rejection := gateway.RejectionOf(answer); rejection != nil {
+	if rejection := grpcerr.RejectionOf(answer); rejection != nil {
 		return rejection
 	}
 	return err

@@ -14,6 +14,8 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/internal/api/apilimits"
+	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
 	"writ/internal/util/protoref"
 	"writ/persistence"
@@ -43,9 +45,9 @@ type notYet struct {
 
 // serve opens a gateway for the node's kinds. It outlives crashes, as that of another node does.
 func (n *network) serve() error {
-	registry, limits := n.world.node.Load().registry, gateway.DefaultLimits()
+	registry, limits := n.world.node.Load().registry, apilimits.DefaultLimits()
 	entities, err := gateway.NewEntityService(gateway.EntityConfig{
-		Registry: registry, Forwarder: n, Credentials: gateway.OpenCredentials(), Limits: limits,
+		Registry: registry, Forwarder: n, Credentials: auth.OpenCredentials(), Limits: limits,
 		Logger: slog.New(logHandler{journal: n.world.journal}),
 	})
 	if err != nil {
@@ -96,8 +98,8 @@ func reach[R any](ctx context.Context, w *World, name string, call func(*node) (
 	}
 }
 
-// Forward implements gateway.Forwarder.
-func (n *network) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+// Route implements gateway.Forwarder.
+func (n *network) Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	submit, read := req.GetSubmit(), req.GetRead()
 	name := fmt.Sprint("call ", req.GetTenant(), submit.GetEntity(), submit.GetCommand(), read) // without the key, which may be random
 	return reach(ctx, n.world, name, func(at *node) (*nodev1.ForwardResponse, error) {

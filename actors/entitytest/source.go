@@ -7,7 +7,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/auth"
+	"writ/internal/api/grpcerr"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -19,10 +20,10 @@ func (w *World) SendFrom(source string, to entity.Address, command proto.Message
 	packed, err := anypb.New(command)
 	w.must(err)
 	w.sent++
-	answer, err := w.network.entities.SubmitAs(w.t.Context(), gateway.DefaultTenant, entity.Caller{Source: source}, &writv1.SubmitRequest{
+	answer, err := w.network.entities.SubmitAs(w.t.Context(), auth.DefaultTenant, entity.Caller{Source: source}, &writv1.SubmitRequest{
 		Entity: &writv1.EntityRef{Kind: to.Kind, Id: to.ID}, IdempotencyKey: fmt.Sprint(source, ":", w.sent), Command: packed,
 	})
-	if rejection := gateway.RejectionOf(answer); rejection != nil {
+	if rejection := grpcerr.RejectionOf(answer); rejection != nil {
 		return rejection
 	}
 	return err

@@ -1,9 +1,9 @@
 package gateway
 
-import "writ/internal/api/gateway"
+import "writ/internal/api/apilimits"
 
 // Limits bound the requests and connections that a node accepts.
-type Limits = gateway.Limits
+type Limits = apilimits.Limits
 
 // DefaultLimits returns the limits that a node uses unless it is given others.
-func DefaultLimits() Limits { return gateway.DefaultLimits() }
+func DefaultLimits() Limits { return apilimits.DefaultLimits() }

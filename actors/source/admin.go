@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/auth"
 	sourcev1 "writ/proto/writ/source/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -177,7 +177,7 @@ func (s *Sources) Forget(ctx context.Context, req *sourcev1.ForgetRequest) (*sou
 	case req.GetAll() == (n > 0) || n > maxNumbers:
 		return nil, entity.Errorf(entity.Invalid, "give the numbers of 1 to %d problems, or ask for all", maxNumbers)
 	}
-	intake, defined := entity.Ref{Tenant: cmp.Or(req.GetTenant(), gateway.DefaultTenant), Kind: intakeKind, ID: req.GetName()}, state.GetSources()[req.GetName()] != nil
+	intake, defined := entity.Ref{Tenant: cmp.Or(req.GetTenant(), auth.DefaultTenant), Kind: intakeKind, ID: req.GetName()}, state.GetSources()[req.GetName()] != nil
 	if defined && req.GetTenant() == "" {
 		d, _ := s.definition(state, req.GetName())
 		intake = d.intake

@@ -18,7 +18,7 @@ import (
 	"writ/connectors/kafka"
 	"writ/connectors/postgres"
 	"writ/connectors/webhook"
-	"writ/internal/api/gateway"
+	"writ/internal/api/auth"
 	"writ/internal/definitions"
 	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
@@ -59,7 +59,7 @@ type settings struct {
 
 // parse reads the text for a source of the cluster. It returns the intake even with an error.
 func (s *Sources) parse(state *nodev1.MetaState, name, text string) (*definition, error) {
-	given := settings{Tenant: gateway.DefaultTenant, Version: 2}
+	given := settings{Tenant: auth.DefaultTenant, Version: 2}
 	if definitions.Legacy(cmp.Or(state, &nodev1.MetaState{}), nodev1.Definition_SOURCE, name) {
 		given.Version = 1
 	}

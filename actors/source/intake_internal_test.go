@@ -107,7 +107,7 @@ func (b *bench) sources() *Sources {
 	return s
 }
 
-func (b *bench) Forward(_ context.Context, req *nodev1.ForwardRequest) (_ *nodev1.ForwardResponse, err error) {
+func (b *bench) Route(_ context.Context, req *nodev1.ForwardRequest) (_ *nodev1.ForwardResponse, err error) {
 	var m proto.Message = b.state
 	switch ref, query := req.GetRead().GetEntity(), new(sourcev1.ListProblems); {
 	case req.GetSubmit() != nil:

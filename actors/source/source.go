@@ -17,6 +17,7 @@ import (
 	"writ/actors/entity"
 	"writ/connectors"
 	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -114,7 +115,7 @@ const callTimeout = 30 * time.Second
 func (s *Sources) forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return s.cfg.Forwarder.Forward(ctx, req)
+	return s.cfg.Forwarder.Route(ctx, req)
 }
 
 func (s *Sources) readIntake(ctx context.Context, ref entity.Ref) (*sourcev1.Intake, error) {
@@ -146,7 +147,7 @@ func (s *Sources) submit(ctx context.Context, ref entity.Ref, key string, comman
 	res, err := s.forward(ctx, &nodev1.ForwardRequest{Tenant: ref.Tenant, Call: &nodev1.ForwardRequest_Submit{
 		Submit: &writv1.SubmitRequest{Entity: &writv1.EntityRef{Kind: ref.Kind, Id: ref.ID}, IdempotencyKey: key, Command: packed},
 	}})
-	if rejection := gateway.RejectionOf(res.GetSubmit()); rejection != nil {
+	if rejection := grpcerr.RejectionOf(res.GetSubmit()); rejection != nil {
 		return rejection
 	}
 	if err != nil || reply == nil {

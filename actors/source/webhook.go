@@ -14,7 +14,7 @@ import (
 	"writ/actors/entity"
 	"writ/connectors"
 	"writ/connectors/webhook"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/commandjson"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -166,7 +166,7 @@ func (h *hook) describe(record connectors.Record, ownKey bool) {
 	if h.answer != nil {
 		h.refusal, r.Replayed = nil, h.answer.GetReplayed()
 	}
-	switch rejection := gateway.RejectionOf(h.answer); {
+	switch rejection := grpcerr.RejectionOf(h.answer); {
 	case h.answer == nil:
 		r.Outcome, r.Problem = sourcev1.Report_UNREADABLE, problem(record.Name, record.Body, refusal)
 	case rejection != nil && h.command != nil:

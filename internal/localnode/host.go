@@ -36,15 +36,15 @@ func (n *Node) Searchable(shard uint32) (none query.Replica) {
 	return query.Replica{Store: r.Store(), Age: max(0, time.Since(st.Contact)), Adrift: st.Leader == ""}
 }
 
-// Host is this node's runtime for the gateway; before the cluster is
+// Executor is this node's runtime for the gateway; before the cluster is
 // formed it answers that nothing was executed.
-type Host struct{ node *Node }
+type Executor struct{ node *Node }
 
-// Host returns the gateway.Host of this node.
-func (n *Node) Host() Host { return Host{n} }
+// Executor returns the route.Executor of this node.
+func (n *Node) Executor() Executor { return Executor{n} }
 
-// Forward implements gateway.Host.
-func (h Host) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+// Execute implements route.Executor.
+func (h Executor) Execute(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	p := h.node.Parts()
 	if p == nil {
 		return nil, h.node.ErrNotFormed()
@@ -63,8 +63,8 @@ func (h Host) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.
 	return res, h.redirected(req.GetShard(), err)
 }
 
-// DeliverBatch implements gateway.Host.
-func (h Host) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(int, *nodev1.DeliverResponse, error)) error {
+// DeliverBatch implements route.Executor.
+func (h Executor) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(int, *nodev1.DeliverResponse, error)) error {
 	p := h.node.Parts()
 	if p == nil {
 		return h.node.ErrNotFormed()
@@ -74,7 +74,7 @@ func (h Host) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest,
 
 // redirected names the leader in a refusal if it is another node, or says that the shard has split:
 // the caller's table may be older than this node's.
-func (h Host) redirected(shard uint32, err error) error {
+func (h Executor) redirected(shard uint32, err error) error {
 	refused, ok := errors.AsType[*entity.Error](err)
 	if !ok || refused.Reason != entity.NotExecuted {
 		return err

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/shardmap"
 	"writ/internal/shardwalk"
 	"writ/sharding"
@@ -21,9 +21,9 @@ func cluster(now sharding.Map, born time.Time) func(uint32) (uint32, error) {
 	return func(shard uint32) (uint32, error) {
 		switch {
 		case shardmap.HasSplit(now, shard):
-			return 0, fmt.Errorf("wrapped: %w", gateway.ToStatus(shardmap.ErrSealed(shard)))
+			return 0, fmt.Errorf("wrapped: %w", grpcerr.ToStatus(shardmap.ErrSealed(shard)))
 		case shard >= uint32(now.Tree()) && time.Now().Before(born):
-			return 0, gateway.ToStatus(entity.Errorf(entity.NotExecuted, "no leader"))
+			return 0, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "no leader"))
 		}
 		return shard, nil
 	}

@@ -7,6 +7,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"writ/internal/api/admission"
+	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
 )
 
@@ -18,7 +20,7 @@ type Callers struct {
 	Service *gateway.EntityService
 	Tenants *gateway.TenantService
 	// Connections by protocol.
-	Connections map[string]*gateway.Connections
+	Connections map[string]*admission.Connections
 }
 
 // Describe implements prometheus.Collector. Series come and go with tenants.
@@ -60,7 +62,7 @@ func (c Callers) Collect(ch chan<- prometheus.Metric) {
 		return cmp.Or(cmp.Compare(load[b].GetCalls()+load[b].GetRefused(), load[a].GetCalls()+load[a].GetRefused()), cmp.Compare(a, b))
 	})
 	if len(busiest) == 0 { // so that the metrics exist before the first call
-		busiest = []string{gateway.DefaultTenant}
+		busiest = []string{auth.DefaultTenant}
 	}
 	for _, tenant := range busiest[:min(len(busiest), tenantsExported)] {
 		l := load[tenant]

@@ -35,7 +35,7 @@ func public() []promise {
 		{pattern: "writ/actors/client"},
 		{pattern: "writ/actors/entity"},
 		{pattern: "writ/actors/entitytest"},
-		{pattern: "writ/actors/gateway", only: []string{"Limits", "DefaultLimits"}, movedTo: "writ/internal/api/gateway"},
+		{pattern: "writ/actors/gateway", only: []string{"Limits", "DefaultLimits"}, movedTo: "writ/internal/api/apilimits"},
 		{pattern: "writ/actors/keys", only: []string{"TLS"}, movedTo: "writ/internal/security/keys"}, // as node.TLSConfig
 		{pattern: "writ/cmd/node/cli"},
 		{pattern: "writ/cmd/node/node"},

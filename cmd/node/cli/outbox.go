@@ -6,7 +6,7 @@ import (
 	"time"
 
 	adminclient "writ/internal/admin/client"
-	"writ/internal/api/gateway"
+	"writ/internal/api/auth"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -66,7 +66,7 @@ func eventLine(row *recordv1.Row, bytes uint64) string {
 	if bytes > 0 {
 		event += fmt.Sprintf(", %d bytes", bytes)
 	}
-	if tenant := row.GetSource().GetTenant(); tenant != gateway.DefaultTenant {
+	if tenant := row.GetSource().GetTenant(); tenant != auth.DefaultTenant {
 		event += "  tenant " + tenant
 	}
 	return oneLine(fmt.Sprintf("%s/%s#%d.%d  to %s/%s row %d  %s  hop %d  %s ago",

@@ -5,7 +5,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 
-	"writ/internal/api/gateway"
+	"writ/internal/api/auth"
 )
 
 // tokenCommand generates a token. It needs no cluster.
@@ -16,7 +16,7 @@ type tokenCommand struct {
 // Run implements the subcommand.
 func (c *tokenCommand) Run(std streams) error {
 	token := rand.Text()
-	hash := fmt.Sprintf("%s%x", gateway.HashPrefix, sha256.Sum256([]byte(token)))
+	hash := fmt.Sprintf("%s%x", auth.HashPrefix, sha256.Sum256([]byte(token)))
 	if c.JSON {
 		return printJSON(std.out, map[string]string{"token": token, "hash": hash})
 	}

@@ -11,7 +11,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/apilimits"
 	"writ/internal/util/userjson"
 )
 
@@ -21,7 +21,7 @@ type Limits struct {
 	// Entities bound what messages may hold and what handlers may make of them.
 	Entities actors.Limits `json:"entities"`
 	// Gateway bounds what a node takes in from clients and from other nodes.
-	Gateway gateway.Limits `json:"gateway"`
+	Gateway apilimits.Limits `json:"gateway"`
 	// Store bounds what a shard's store holds.
 	Store StoreLimits `json:"store"`
 }
@@ -35,7 +35,7 @@ type StoreLimits struct {
 
 // DefaultLimits are those of a node that is given none.
 func DefaultLimits() Limits {
-	return Limits{Entities: actors.DefaultLimits(), Gateway: gateway.DefaultLimits(), Store: StoreLimits{Unflushed: 128 << 20}}
+	return Limits{Entities: actors.DefaultLimits(), Gateway: apilimits.DefaultLimits(), Store: StoreLimits{Unflushed: 128 << 20}}
 }
 
 // maxUnflushed is the size at which a replica gives up. Between it and the size at
@@ -50,8 +50,8 @@ func (l Limits) maxUnflushed() int64 {
 const minUnflushedLimit = 256 << 20
 
 // names are what the gateway checks of the entities' limits.
-func (l Limits) names() gateway.NameLimits {
-	return gateway.NameLimits{Name: l.Entities.Name, Key: l.Entities.Key}
+func (l Limits) names() apilimits.NameLimits {
+	return apilimits.NameLimits{Name: l.Entities.Name, Key: l.Entities.Key}
 }
 
 // ParseLimits reads limits from JSON, as docs/limits.md names them; what is left

@@ -33,7 +33,7 @@ func TestEventsWaitOnALowDisk(t *testing.T) {
 	}}}
 	for tick, over := time.Tick(20*time.Millisecond), time.After(time.Minute); ; {
 		var trouble error
-		err := n.local.Host().DeliverBatch(t.Context(), &nodev1.DeliverBatchRequest{Lanes: []*nodev1.DeliverRequest{req}},
+		err := n.local.Executor().DeliverBatch(t.Context(), &nodev1.DeliverBatchRequest{Lanes: []*nodev1.DeliverRequest{req}},
 			func(_ int, _ *nodev1.DeliverResponse, err error) { trouble = err })
 		err = cmp.Or(trouble, err)
 		switch reason := entity.ReasonOf(err); {

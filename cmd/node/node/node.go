@@ -17,6 +17,7 @@ import (
 	adminserver "writ/internal/admin/server"
 	"writ/internal/api/gateway"
 	"writ/internal/api/query"
+	"writ/internal/api/route"
 	"writ/internal/crashloop"
 	"writ/internal/definitions"
 	"writ/internal/format"
@@ -45,9 +46,9 @@ type Node struct {
 	tracing *telemetry.Tracing // nil: off
 
 	listeners listeners
-	pool      *gateway.Pool
-	peers     *gateway.Peers
-	router    *gateway.Router
+	pool      *route.Pool
+	peers     *route.Peers
+	router    *route.Router
 	server    *gateway.Server
 	entities  *gateway.EntityService
 	journals  *journal.Keeper
@@ -239,15 +240,15 @@ func (n *Node) advertised(l net.Listener) string {
 
 func (n *Node) openGateway() (err error) {
 	limits := n.cfg.Limits.Gateway
-	if n.pool, err = gateway.NewPool(gateway.PoolConfig{
+	if n.pool, err = route.NewPool(route.PoolConfig{
 		Addresses: n.local.Table, Peers: n.local.LivePeers, Network: n.keys.Network, Secret: n.keys.Secret, Limits: limits, Logger: n.log,
 	}); err != nil {
 		return err
 	}
-	n.peers, n.local.Mesh = gateway.NewPeers(n.pool), n.pool.Mesh()
-	local := n.local.Host()
-	if n.router, err = gateway.NewRouter(gateway.RouterConfig{
-		Node: n.cfg.ID, ClusterID: n.local.ClusterID, Host: local, Table: n.local.Table, Peers: n.peers,
+	n.peers, n.local.Mesh = route.NewPeers(n.pool), n.pool.Mesh()
+	local := n.local.Executor()
+	if n.router, err = route.NewRouter(route.RouterConfig{
+		Node: n.cfg.ID, ClusterID: n.local.ClusterID, Executor: local, Table: n.local.Table, Peers: n.peers,
 	}); err != nil {
 		return err
 	}
@@ -260,7 +261,8 @@ func (n *Node) openGateway() (err error) {
 	}
 	n.openCatalog()
 	nodes, err := gateway.NewNodeService(gateway.NodeConfig{
-		ClusterID: n.local.ClusterID, Map: n.local.Table.Map, Host: local, Control: n.admin.PeerService(), Search: n.catalog.Search, Limits: limits, Logger: n.log,
+		ClusterID: n.local.ClusterID, Map: n.local.Table.Map, Executor: local, Control: n.admin.PeerService(), Search: n.catalog.Search,
+		Credentials: n.keys.Credentials, Limits: limits, Logger: n.log,
 	})
 	if err != nil {
 		return err

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"writ/actors"
-	"writ/internal/api/gateway"
+	"writ/internal/api/route"
 	"writ/internal/format"
 	"writ/internal/localnode"
 	"writ/internal/security/tlsnet"
@@ -90,7 +90,7 @@ func onChange(ctx context.Context, changed func() <-chan struct{}, do func() err
 	}
 }
 
-var _ actors.Bundler = (*gateway.Router)(nil)
+var _ actors.Bundler = (*route.Router)(nil)
 
 func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) {
 	p = n.local.NewParts()

@@ -23,7 +23,8 @@ import (
 
 	"writ/actors/client"
 	"writ/cmd/node/node"
-	"writ/internal/api/gateway"
+	"writ/internal/api/auth"
+	"writ/internal/api/header"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -72,7 +73,7 @@ func (g guarded) conn(t *testing.T, name string) *grpc.ClientConn {
 func (guarded) as(ctx context.Context, caller string) context.Context {
 	token, tenant, named := strings.Cut(caller, "@")
 	if named {
-		ctx = metadata.AppendToOutgoingContext(ctx, gateway.TenantHeader, tenant)
+		ctx = metadata.AppendToOutgoingContext(ctx, header.Tenant, tenant)
 	}
 	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token)
 }
@@ -99,7 +100,7 @@ func (g guarded) method(t *testing.T, conn *grpc.ClientConn, m protoreflect.Meth
 	t.Helper()
 	name := fmt.Sprintf("/%s/%s", m.Parent().FullName(), m.Name())
 	refused := []string{"stranger"}
-	right, listed := gateway.PermissionOf(name)
+	right, listed := auth.PermissionOf(name)
 	switch {
 	case !listed:
 		t.Errorf("%s is not in internal/api/gateway/permissions.go", name)
@@ -107,15 +108,15 @@ func (g guarded) method(t *testing.T, conn *grpc.ClientConn, m protoreflect.Meth
 		return
 	case m.Name() == "WhoAmI", m.Parent().Name() == "GuaranteeService": // of no entity
 	case m.Name() == "ListProjections": // leaves out the kinds that a token may not read
-	case right == gateway.Nodes:
+	case right == auth.Nodes:
 		refused = append(refused, "admin")
-	case right == gateway.Read:
+	case right == auth.Read:
 		refused = append(refused, "statements", "shop@acme", "portal@other")
-	case right == gateway.Write:
+	case right == auth.Write:
 		refused = append(refused, "statements", "shop@acme", "portal@other", "reader", "viewer", "admin@acme")
-	case right == gateway.View:
+	case right == auth.View:
 		refused = append(refused, "shop", "portal")
-	case right == gateway.OrderLanes:
+	case right == auth.OrderLanes:
 		refused = append(refused, "shop", "viewer")
 	default:
 		refused = append(refused, "shop", "viewer", "lanes")
@@ -198,7 +199,7 @@ func (g guarded) auditLog(t *testing.T) {
 		want = append(want, name+" on-call 127.0.0.1 PauseDestination [resume=true] OK 1")
 	}
 	admin := nodev1.NewAdminServiceClient(g.conn(t, "n1"))
-	passedOn := metadata.AppendToOutgoingContext(t.Context(), gateway.HopHeader, "n2", gateway.FromHeader, "elsewhere:1") // only nodes may say so
+	passedOn := metadata.AppendToOutgoingContext(t.Context(), header.Hop, "n2", header.From, "elsewhere:1") // only nodes may say so
 	_, _ = admin.Upgrade(g.as(passedOn, "shop"), &nodev1.UpgradeRequest{})
 	_, _ = admin.Upgrade(t.Context(), &nodev1.UpgradeRequest{})
 	_, _ = admin.MoveShard(g.as(t.Context(), "admin"), &nodev1.MoveShardRequest{To: "n9"})

@@ -12,8 +12,10 @@ import (
 	"writ/internal/admin/auditlog"
 	"writ/internal/admin/guarantee"
 	adminserver "writ/internal/admin/server"
+	"writ/internal/api/admission"
 	"writ/internal/api/gateway"
 	"writ/internal/api/query"
+	"writ/internal/api/route"
 	"writ/internal/journal"
 	"writ/internal/security/keys"
 	"writ/internal/telemetry"
@@ -25,7 +27,7 @@ import (
 func (n *Node) openCatalog() {
 	n.journals = journal.New(n.local.Registry)
 	n.catalog = query.New(query.Config{
-		Journals: n.journals, Forward: n.router.Forward,
+		Journals: n.journals, Forward: n.router.Route,
 		Maintain: func(ctx context.Context, shard uint32, ref entity.Ref, work *journalv1.Maintenance) (bool, error) {
 			return n.local.Parts().Runtime.Maintain(ctx, shard, ref, work) // a shard is led, so the parts are open
 		},
@@ -72,14 +74,14 @@ func (n *Node) openAdmin() {
 }
 
 // openTenants starts the reports of use by tenant.
-func (n *Node) openTenants(web *gateway.Connections) {
+func (n *Node) openTenants(web *admission.Connections) {
 	tenants := gateway.NewTenantService(gateway.TenantConfig{
 		Node: n.cfg.ID, Nodes: n.admin.KeysCluster().Names, Peers: n.peers, Catalog: n.lists, Stored: n.catalog.Usage,
-		Connections: []*gateway.Connections{n.server.Connections(), web},
+		Connections: []*admission.Connections{n.server.Connections(), web},
 	})
 	nodev1.RegisterTenantServiceServer(n.server.Registrar(), tenants)
 	n.metrics.Registry.MustRegister(telemetry.Callers{
-		Service: n.entities, Tenants: tenants, Connections: map[string]*gateway.Connections{"grpc": n.server.Connections(), "http": web},
+		Service: n.entities, Tenants: tenants, Connections: map[string]*admission.Connections{"grpc": n.server.Connections(), "http": web},
 	})
 }
 
@@ -100,4 +102,4 @@ func (n *Node) ReloadTokens() error { return n.keys.Reload() }
 
 // OperatorPings ends calls to a machine that has vanished. Operators' calls have no
 // deadline: an audit takes as long as it takes.
-func OperatorPings() grpc.DialOption { return gateway.Pings(false) }
+func OperatorPings() grpc.DialOption { return route.Pings(false) }

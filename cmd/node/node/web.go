@@ -15,7 +15,7 @@ import (
 
 	adminclient "writ/internal/admin/client"
 	"writ/internal/admin/console"
-	"writ/internal/api/gateway"
+	"writ/internal/api/auth"
 	"writ/internal/api/httpapi"
 )
 
@@ -41,7 +41,7 @@ func (c WebConfig) serveProfiles(mux *http.ServeMux, api *httpapi.API) {
 		case "public":
 			mux.Handle(pattern, handler)
 		default:
-			mux.Handle(pattern, api.Restrict(gateway.View, handler))
+			mux.Handle(pattern, api.Restrict(auth.View, handler))
 		}
 	}
 }

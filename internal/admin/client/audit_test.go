@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -71,7 +71,7 @@ func (e *electing) Status(context.Context, *nodev1.StatusRequest, ...grpc.CallOp
 func (e *electing) ListLanes(context.Context, *nodev1.ListLanesRequest, ...grpc.CallOption) (grpc.ServerStreamingClient[nodev1.LaneInfo], error) {
 	e.times--
 	if e.times >= 0 {
-		return nil, gateway.ToStatus(entity.Errorf(entity.NotExecuted, "shard 0 has no leader just now"))
+		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "shard 0 has no leader just now"))
 	}
 	return nothing[nodev1.LaneInfo]{}, nil
 }

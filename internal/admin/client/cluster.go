@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
-	"writ/internal/api/gateway"
+	"writ/internal/api/auth"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -155,13 +155,13 @@ func (c *Cluster) TenantOr(ctx context.Context, named string) (string, error) {
 	case named != "":
 		return named, nil
 	case c.Token == "":
-		return gateway.DefaultTenant, nil
+		return auth.DefaultTenant, nil
 	case own != nil:
 		return *own, nil
 	}
 	who, err := Ask(ctx, c, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.WhoAmI, &nodev1.WhoAmIRequest{})
 	if status.Code(err) == codes.Unimplemented { // a node of version 0.1 cannot tell
-		return gateway.DefaultTenant, nil
+		return auth.DefaultTenant, nil
 	}
 	if err != nil {
 		return "", err

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/internal/api/dial"
-	"writ/internal/api/gateway"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -205,7 +205,7 @@ func (c *Cluster) dial(at endpoint) (*nodeConn, error) {
 	conn, err := grpc.NewClient("passthrough:///"+at.address, // the dialer resolves names, at each dial
 		monitor.Dialer(at.dial),
 		monitor.Credentials(c.TLS),
-		gateway.Pings(false), // admin calls have no deadline, so only pings detect a lost machine
+		route.Pings(false), // admin calls have no deadline, so only pings detect a lost machine
 		grpc.WithDefaultServiceConfig(Retries),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)))
 	if err != nil {

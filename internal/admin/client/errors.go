@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 )
 
 // callError is the error of a call, with a text for the command line.
@@ -77,7 +77,7 @@ func withFlagHints(message string) string {
 // ReasonOf is the reason that a node has attached to a status, or "" if there is none.
 func ReasonOf(st *status.Status) string {
 	for _, d := range st.Details() {
-		if info, ok := d.(*errdetails.ErrorInfo); ok && info.GetDomain() == gateway.Domain {
+		if info, ok := d.(*errdetails.ErrorInfo); ok && info.GetDomain() == grpcerr.Domain {
 			return info.GetReason()
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/shardmap"
 	"writ/internal/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
@@ -48,7 +48,7 @@ func (c splitsWhileListing) ListLanes(_ context.Context, req *nodev1.ListLanesRe
 		}
 	}
 	if req.GetShard() < 2 {
-		s.lanes, s.end = s.lanes[:3], gateway.ToStatus(shardmap.ErrSealed(req.GetShard()))
+		s.lanes, s.end = s.lanes[:3], grpcerr.ToStatus(shardmap.ErrSealed(req.GetShard()))
 	}
 	return s, nil
 }

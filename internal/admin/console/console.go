@@ -15,7 +15,7 @@ import (
 
 	"writ/actors/entity"
 	adminclient "writ/internal/admin/client"
-	"writ/internal/api/gateway"
+	"writ/internal/api/header"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -94,7 +94,7 @@ func (c call) run(r *http.Request) (any, error) {
 	if r.Header.Get(ownHeader) == "" {
 		return nil, status.Error(codes.PermissionDenied, "only the console's own page may call this endpoint: programs should use gRPC or /v1/")
 	}
-	return c(metadata.NewOutgoingContext(r.Context(), metadata.MD{"authorization": r.Header.Values("Authorization"), gateway.FromHeader: {r.RemoteAddr}}), r)
+	return c(metadata.NewOutgoingContext(r.Context(), metadata.MD{"authorization": r.Header.Values("Authorization"), header.From: {r.RemoteAddr}}), r)
 }
 
 func statusOf(err error) int {

@@ -10,7 +10,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	adminclient "writ/internal/admin/client"
-	"writ/internal/api/gateway"
+	"writ/internal/api/auth"
+	"writ/internal/api/header"
 	"writ/internal/catalogjson"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -29,11 +30,11 @@ func refOf(q url.Values, name string) (*recordv1.Ref, error) {
 	if kind == "" || id == "" {
 		return nil, invalid("%q names no entity: give KIND/ID, e.g. account/alice", name)
 	}
-	return &recordv1.Ref{Tenant: cmp.Or(q.Get("tenant"), gateway.DefaultTenant), Kind: kind, Id: id}, nil
+	return &recordv1.Ref{Tenant: cmp.Or(q.Get("tenant"), auth.DefaultTenant), Kind: kind, Id: id}, nil
 }
 
 func ofTenant(ctx context.Context, q url.Values) context.Context {
-	return metadata.AppendToOutgoingContext(ctx, gateway.TenantHeader, url.PathEscape(cmp.Or(q.Get("tenant"), gateway.DefaultTenant)))
+	return metadata.AppendToOutgoingContext(ctx, header.Tenant, url.PathEscape(cmp.Or(q.Get("tenant"), auth.DefaultTenant)))
 }
 
 func entityJSON(e *writv1.Entity, most int) object {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/format"
 	"writ/internal/localnode"
 	"writ/internal/platform/disk"
@@ -140,7 +140,7 @@ func (a *admin) DiskProbe(ctx context.Context, req *nodev1.DiskProbeRequest) (*n
 	pause := min(max(time.Duration(req.GetPause()), 0), probePauseMax)
 	p50, p99, err := disk.Probe(ctx, a.node.Dir, int(min(max(req.GetSamples(), 1), probeSamplesMax)), pause)
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	return &nodev1.DiskProbeResponse{FdatasyncP50: int64(p50), FdatasyncP99: int64(p99)}, nil
 }

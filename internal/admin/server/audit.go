@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/shardmap"
 	"writ/internal/verify"
 	"writ/persistence/replica"
@@ -32,39 +32,39 @@ func (a verifyCluster) LookupLanes(ctx context.Context, req *nodev1.LookupLanesR
 func (a *admin) AuditShard(ctx context.Context, req *nodev1.AuditShardRequest) (*nodev1.AuditShardResponse, error) {
 	p, leadership, err := a.leading(req.GetShard())
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	if leadership == nil {
 		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.AuditShard)
 	}
 	r := p.Host.Replica(req.GetShard())
 	if r == nil {
-		return nil, gateway.ToStatus(p.ErrGone(req.GetShard()))
+		return nil, grpcerr.ToStatus(p.ErrGone(req.GetShard()))
 	}
 	res, err := a.node.Auditor.Order(ctx, r, leadership, req.GetLanes())
 	if a.node.Table.Sealed(req.GetShard()) { // meanwhile: whatever was not compared is compared in its children
-		return nil, gateway.ToStatus(shardmap.ErrSealed(req.GetShard()))
+		return nil, grpcerr.ToStatus(shardmap.ErrSealed(req.GetShard()))
 	}
-	return res, gateway.ToStatus(err)
+	return res, grpcerr.ToStatus(err)
 }
 
 // AuditLanes implements AdminService.
 func (a *admin) AuditLanes(req *nodev1.AuditLanesRequest, stream grpc.ServerStreamingServer[nodev1.AuditLane]) error {
 	store, err := a.storeIfLeading(stream.Context(), req.GetShard())
 	if err != nil {
-		return gateway.ToStatus(err)
+		return grpcerr.ToStatus(err)
 	}
 	if store == nil {
 		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.AuditLanes)
 	}
-	return gateway.ToStatus(verify.EachEnd(store, req.GetAsDestination(), stream.Send))
+	return grpcerr.ToStatus(verify.EachEnd(store, req.GetAsDestination(), stream.Send))
 }
 
 // AuditFindings implements AdminService: what the background auditor knows.
 func (a *admin) AuditFindings(ctx context.Context, req *nodev1.AuditFindingsRequest) (*nodev1.AuditFindingsResponse, error) {
 	_, leadership, err := a.leading(req.GetShard())
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	if leadership == nil {
 		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.AuditFindings)

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/backup"
 	"writ/internal/format"
 	"writ/internal/shardmap"
@@ -32,11 +32,11 @@ func forwardBackup[Req, Resp any](ctx context.Context, s *backupService, node, w
 ) (*Resp, error) {
 	ctx, err := s.admin.forwardContext(ctx, node, what)
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	conn, release, err := s.node.Pool.Backups(node)
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	defer release()
 	res, err := call(nodev1.NewBackupServiceClient(conn), ctx, req)
@@ -49,21 +49,21 @@ func atLeader[Req, Resp any](ctx context.Context, s *backupService, of *nodev1.S
 	call func(nodev1.BackupServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error), here func(*replica.Replica) (*Resp, error),
 ) (*Resp, error) {
 	if s.node.Table.Map().Len() == 0 {
-		return nil, gateway.ToStatus(s.node.ErrNotFormed())
+		return nil, grpcerr.ToStatus(s.node.ErrNotFormed())
 	}
 	store, err := s.admin.storeIfLeading(ctx, of.GetShard())
 	if entity.ReasonOf(err) == entity.Invalid && of.GetClusterId() == s.node.ClusterID() { // the backup has it from a newer map
 		err = entity.Errorf(entity.NotExecuted, "node %s does not know shard %d yet", s.node.ID, of.GetShard())
 	}
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	r := s.node.Parts().Host.Replica(of.GetShard())
 	if store == nil || r == nil || r.Store() != store {
 		leader, _ := s.node.Table.Leader(of.GetShard())
 		res, err := forwardBackup(ctx, s, leader, shardName(of.GetShard()), req, call)
 		if err = s.node.noteSeal(of.GetShard(), err); shardmap.IsSealed(err) {
-			return nil, gateway.ToStatus(err)
+			return nil, grpcerr.ToStatus(err)
 		}
 		return res, err
 	}
@@ -73,13 +73,13 @@ func atLeader[Req, Resp any](ctx context.Context, s *backupService, of *nodev1.S
 // fromReplica answers from a local replica, if it has the history that the backup follows.
 func fromReplica[Resp any](s *backupService, of *nodev1.ShardHistory, r *replica.Replica, store *persistence.Store, here func(*replica.Replica) (*Resp, error)) (*Resp, error) {
 	if head := store.Meta(); head.GetClusterId() != of.GetClusterId() || head.GetEpoch() != of.GetEpoch() {
-		return nil, gateway.ToStatus(s.errOtherCluster())
+		return nil, grpcerr.ToStatus(s.errOtherCluster())
 	}
 	res, err := here(r)
 	if err != nil && !shardmap.IsSealed(err) {
 		err = entity.Errorf(entity.NotExecuted, "shard %d on node %s: %v", of.GetShard(), s.node.ID, err)
 	}
-	return res, gateway.ToStatus(err)
+	return res, grpcerr.ToStatus(err)
 }
 
 func (s *backupService) errOtherCluster() error {
@@ -113,7 +113,7 @@ func (s *backupService) ReadLog(ctx context.Context, req *nodev1.ReadLogRequest)
 func (s *backupService) readSealedLog(req *nodev1.ReadLogRequest) (*nodev1.ReadLogResponse, error) {
 	p, shard := s.node.Parts(), req.GetOf().GetShard()
 	if p == nil {
-		return nil, gateway.ToStatus(s.node.ErrNotFormed())
+		return nil, grpcerr.ToStatus(s.node.ErrNotFormed())
 	}
 	r := p.Host.Replica(shard)
 	if r == nil {
@@ -121,7 +121,7 @@ func (s *backupService) readSealedLog(req *nodev1.ReadLogRequest) (*nodev1.ReadL
 	}
 	store := r.Store()
 	if store == nil || store.Seal() == nil {
-		return nil, gateway.ToStatus(entity.Errorf(entity.NotExecuted, "the replica of shard %d on node %s has not reached its seal", shard, s.node.ID))
+		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "the replica of shard %d on node %s has not reached its seal", shard, s.node.ID))
 	}
 	return fromReplica(s, req.GetOf(), r, store, func(r *replica.Replica) (*nodev1.ReadLogResponse, error) {
 		if req.GetFirst() > req.GetLast() {
@@ -135,7 +135,7 @@ func (s *backupService) readSealedLog(req *nodev1.ReadLogRequest) (*nodev1.ReadL
 func (s *backupService) CopyShard(req *nodev1.CopyShardRequest, out grpc.ServerStreamingServer[nodev1.CopyShardResponse]) error {
 	send := func(chunk *nodev1.CopyShardResponse) error {
 		if s.node.Stopping() { // its stop would wait for the copy
-			return gateway.ToStatus(entity.Errorf(entity.NotExecuted, "node %s is stopping", s.node.ID))
+			return grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "node %s is stopping", s.node.ID))
 		}
 		return out.Send(chunk)
 	}
@@ -171,7 +171,7 @@ func (s *backupService) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest)
 func (s *backupService) ReadMeta(ctx context.Context, req *nodev1.ReadMetaRequest) (*nodev1.ReadMetaResponse, error) {
 	switch p := s.node.Parts(); {
 	case p == nil:
-		return nil, gateway.ToStatus(s.node.ErrNotFormed())
+		return nil, grpcerr.ToStatus(s.node.ErrNotFormed())
 	case !p.Meta.IsLeader():
 		return forwardBackup(ctx, s, p.Meta.Leader(), "the cluster", req, nodev1.BackupServiceClient.ReadMeta)
 	default:
@@ -184,13 +184,13 @@ func (s *backupService) NoteBackup(ctx context.Context, req *nodev1.NoteBackupRe
 	p := s.node.Parts()
 	switch {
 	case p == nil:
-		return nil, gateway.ToStatus(s.node.ErrNotFormed())
+		return nil, grpcerr.ToStatus(s.node.ErrNotFormed())
 	case req.GetClusterId() != s.node.ClusterID():
-		return nil, gateway.ToStatus(s.errOtherCluster())
+		return nil, grpcerr.ToStatus(s.errOtherCluster())
 	case !p.Meta.IsLeader():
 		return forwardBackup(ctx, s, p.Meta.Leader(), "the cluster", req, nodev1.BackupServiceClient.NoteBackup)
 	}
-	return &nodev1.NoteBackupResponse{}, gateway.ToStatus(p.Meta.Update(ctx, func(state *nodev1.MetaState) error {
+	return &nodev1.NoteBackupResponse{}, grpcerr.ToStatus(p.Meta.Update(ctx, func(state *nodev1.MetaState) error {
 		if replica.ActiveFormat(state) < format.Backups {
 			return entity.Errorf(entity.Invalid, "the cluster records backup times only from format %d on: see \"writ cluster upgrade\"", format.Backups)
 		}

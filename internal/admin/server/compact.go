@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -19,11 +19,11 @@ func (a *admin) CompactReplica(ctx context.Context, req *nodev1.CompactReplicaRe
 	}
 	p := a.node.Parts()
 	if p == nil {
-		return nil, gateway.ToStatus(a.node.ErrNotFormed())
+		return nil, grpcerr.ToStatus(a.node.ErrNotFormed())
 	}
 	r := p.Host.Replica(req.GetShard())
 	if r == nil {
-		return nil, gateway.ToStatus(entity.Errorf(entity.Invalid, "node %s has no replica of shard %d: see \"writ cluster shards\"", a.node.ID, req.GetShard()))
+		return nil, grpcerr.ToStatus(entity.Errorf(entity.Invalid, "node %s has no replica of shard %d: see \"writ cluster shards\"", a.node.ID, req.GetShard()))
 	}
 	// An idle shard learns of a new format only from an entry, such as an audit's checkpoint.
 	if store := r.Store(); store != nil && store.Format() < p.Host.ActiveFormat() {
@@ -35,9 +35,9 @@ func (a *admin) CompactReplica(ctx context.Context, req *nodev1.CompactReplicaRe
 	before := r.FileBytes()
 	switch err := r.Compact(ctx); {
 	case errors.Is(err, persistence.ErrOldFormat):
-		return nil, gateway.ToStatus(entity.Errorf(entity.Invalid, "%v: run \"writ cluster upgrade\" first", err))
+		return nil, grpcerr.ToStatus(entity.Errorf(entity.Invalid, "%v: run \"writ cluster upgrade\" first", err))
 	case err != nil:
-		return nil, gateway.ToStatus(entity.Errorf(entity.NotExecuted, "shard %d on node %s: %v", req.GetShard(), a.node.ID, err))
+		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "shard %d on node %s: %v", req.GetShard(), a.node.ID, err))
 	}
 	return &nodev1.CompactReplicaResponse{BytesBefore: before, BytesAfter: r.FileBytes()}, nil
 }
@@ -49,10 +49,10 @@ func (a *admin) PurgeLog(ctx context.Context, req *nodev1.PurgeLogRequest) (*nod
 	}
 	p := a.node.Parts()
 	if p == nil {
-		return nil, gateway.ToStatus(a.node.ErrNotFormed())
+		return nil, grpcerr.ToStatus(a.node.ErrNotFormed())
 	}
 	if err := p.Host.PurgeLog(ctx); err != nil {
-		return nil, gateway.ToStatus(entity.Errorf(entity.NotExecuted, "node %s: %v", a.node.ID, err))
+		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "node %s: %v", a.node.ID, err))
 	}
 	return &nodev1.PurgeLogResponse{}, nil
 }

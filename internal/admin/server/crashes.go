@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -57,7 +57,7 @@ func (a *admin) ForgetCrashes(ctx context.Context, req *nodev1.ForgetCrashesRequ
 	}
 	forgotten, err := a.node.Journal.Forget(ctx, req.GetWhat())
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	return &nodev1.ForgetCrashesResponse{Node: a.node.ID, Forgotten: uint32(forgotten)}, nil
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/definitions"
 	"writ/internal/localnode"
 	nodev1 "writ/proto/writ/node/v1"
@@ -34,11 +34,11 @@ func (a *admin) ListDefinitions(ctx context.Context, req *nodev1.ListDefinitions
 	}
 	p, class, err := a.classOf(req.GetClass())
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	list, err := definitions.List(ctx, p.Meta.State(), class, a.node.Secrets, req)
 	if err != nil {
-		return nil, gateway.ToStatus(entity.Errorf(entity.Invalid, "%v", err))
+		return nil, grpcerr.ToStatus(entity.Errorf(entity.Invalid, "%v", err))
 	}
 	return &nodev1.ListDefinitionsResponse{Definitions: list}, nil
 }
@@ -47,10 +47,10 @@ func (a *admin) ListDefinitions(ctx context.Context, req *nodev1.ListDefinitions
 func (a *admin) ChangeDefinitions(ctx context.Context, req *nodev1.ChangeDefinitionsRequest) (res *nodev1.ChangeDefinitionsResponse, err error) {
 	p, class, err := a.classOf(req.GetClass())
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	if err := a.node.checkTenantsNamed(ctx, req); err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	if !p.Meta.IsLeader() {
 		return forwardToNode(ctx, a, p.Meta.Leader(), req, nodev1.AdminServiceClient.ChangeDefinitions)
@@ -61,7 +61,7 @@ func (a *admin) ChangeDefinitions(ctx context.Context, req *nodev1.ChangeDefinit
 		}
 		return nil
 	}); err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	if res.GetDone() {
 		res.Behind = a.node.awaitPropagation(ctx, p.Meta.State())

@@ -12,7 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
+	"writ/internal/api/header"
 	"writ/internal/localnode"
 	"writ/internal/shardmap"
 	nodev1 "writ/proto/writ/node/v1"
@@ -20,7 +21,7 @@ import (
 
 // hopHeader marks an operator's call that has been forwarded: it goes no further,
 // or two nodes that take each other for the leader would pass it on for ever.
-const hopHeader = gateway.HopHeader
+const hopHeader = header.Hop
 
 // clientOf connects to a node, carrying the operator's credential along. The
 // node leads what the call is about, a shard or the cluster, as far as it is
@@ -59,7 +60,7 @@ func forwardUnary[Req, Resp any](ctx context.Context, a *admin, shard uint32, re
 	leader, _ := a.node.Table.Leader(shard)
 	res, err := forwardTo(ctx, a, leader, shardName(shard), req, call)
 	if err = a.node.noteSeal(shard, err); shardmap.IsSealed(err) {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	return res, err
 }
@@ -76,13 +77,13 @@ func atMetaLeader[Req, Resp any](ctx context.Context, a *admin, req *Req,
 ) (*Resp, error) {
 	p := a.node.Parts()
 	if p == nil {
-		return nil, gateway.ToStatus(a.node.ErrNotFormed())
+		return nil, grpcerr.ToStatus(a.node.ErrNotFormed())
 	}
 	if !p.Meta.IsLeader() {
 		return forwardToNode(ctx, a, p.Meta.Leader(), req, call)
 	}
 	res, err := here(p)
-	return res, gateway.ToStatus(err)
+	return res, grpcerr.ToStatus(err)
 }
 
 func shardName(shard uint32) string { return fmt.Sprintf("shard %d", shard) }
@@ -91,7 +92,7 @@ func shardName(shard uint32) string { return fmt.Sprintf("shard %d", shard) }
 // which the operator's own connection could be taken for.
 func unreachable(node, what string, err error) error {
 	if st := status.Convert(err); st.Code() == codes.Unavailable && len(st.Details()) == 0 {
-		return gateway.ToStatus(entity.Errorf(entity.OutcomeUnknown, "node %s, which must answer for %s, does not respond; the operation may or may not have been carried out: see \"writ cluster status\"", node, what))
+		return grpcerr.ToStatus(entity.Errorf(entity.OutcomeUnknown, "node %s, which must answer for %s, does not respond; the operation may or may not have been carried out: see \"writ cluster status\"", node, what))
 	}
 	return err
 }
@@ -101,7 +102,7 @@ func forwardTo[Req, Resp any](ctx context.Context, a *admin, node, what string, 
 ) (*Resp, error) {
 	ctx, client, closeConn, err := a.clientOf(ctx, node, what)
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	defer closeConn()
 	res, err := call(client, ctx, req)
@@ -117,7 +118,7 @@ func forwardStream[Req, Resp any](a *admin, out grpc.ServerStreamingServer[Resp]
 	leader, _ := a.node.Table.Leader(shard)
 	ctx, client, closeConn, err := a.clientOf(out.Context(), leader, shardName(shard))
 	if err != nil {
-		return gateway.ToStatus(err)
+		return grpcerr.ToStatus(err)
 	}
 	defer closeConn()
 	in, err := call(client, ctx, req)
@@ -130,7 +131,7 @@ func forwardStream[Req, Resp any](a *admin, out grpc.ServerStreamingServer[Resp]
 			return nil
 		}
 		if err = a.node.noteSeal(shard, err); shardmap.IsSealed(err) {
-			return gateway.ToStatus(err)
+			return grpcerr.ToStatus(err)
 		} else if err != nil {
 			return unreachable(leader, shardName(shard), err)
 		}

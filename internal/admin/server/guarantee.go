@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/internal/admin/guarantee"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/localnode"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -26,7 +26,7 @@ const peerWait = 2 * time.Second
 func (s *guaranteeService) Get(ctx context.Context, req *writv1.GetGuaranteeRequest) (*writv1.Guarantee, error) {
 	id, err := s.node.Keys.Credentials.Authenticate(ctx)
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	own := s.node.Watcher.View()
 	p := s.node.Parts()

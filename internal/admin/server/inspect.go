@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/lineage"
 	"writ/internal/util/protoref"
 	"writ/persistence"
@@ -17,7 +17,7 @@ import (
 func (a *admin) Inspect(ctx context.Context, req *nodev1.InspectRequest) (*nodev1.InspectResponse, error) {
 	ref := protoref.Entity(req.GetEntity())
 	if ref.Tenant == "" || ref.Kind == "" || ref.ID == "" {
-		return nil, gateway.ToStatus(entity.Errorf(entity.Invalid, "the entity needs a tenant, kind and id"))
+		return nil, grpcerr.ToStatus(entity.Errorf(entity.Invalid, "the entity needs a tenant, kind and id"))
 	}
 	return atOwner(ctx, a, ref, func(shard uint32) (*nodev1.InspectResponse, error) { return a.inspect(ctx, shard, ref, req) })
 }
@@ -25,30 +25,30 @@ func (a *admin) Inspect(ctx context.Context, req *nodev1.InspectRequest) (*nodev
 func (a *admin) inspect(ctx context.Context, shard uint32, ref entity.Ref, req *nodev1.InspectRequest) (*nodev1.InspectResponse, error) {
 	p, leadership, err := a.leading(shard)
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	if leadership == nil {
 		return forwardUnary(ctx, a, shard, req, nodev1.AdminServiceClient.Inspect)
 	}
 	if err := awaitBarrier(ctx, leadership); err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	store, err := p.Store(shard)
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	res := &nodev1.InspectResponse{
 		Shard: shard, Leader: a.node.ID, Term: leadership.Term(),
 		LogTime: leadership.LogTime(), ExpiredThrough: store.ExpiredThrough(), RestoredAt: lineage.FenceTime(p.Restore()),
 	}
 	if err := Inspect(store, a.node.Registry.Kind(ref.Kind), ref, req, res); err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	// What a program of earlier days has stored is shown; nothing, of a kind that
 	// is not registered, is a misspelt name.
 	if res.GetEntity() == nil && res.GetKey() == nil && len(res.GetIncoming()) == 0 && len(res.GetOutgoing()) == 0 {
 		if err := a.findKinds(ref.Kind); err != nil {
-			return nil, gateway.ToStatus(err)
+			return nil, grpcerr.ToStatus(err)
 		}
 	}
 	return res, nil
@@ -68,36 +68,36 @@ func (a *admin) findKinds(kinds ...string) error {
 func (a *admin) ListTimers(req *nodev1.ListTimersRequest, stream grpc.ServerStreamingServer[nodev1.TimerInfo]) error {
 	store, err := a.storeIfLeading(stream.Context(), req.GetShard())
 	if err != nil {
-		return gateway.ToStatus(err)
+		return grpcerr.ToStatus(err)
 	}
 	if store == nil {
 		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.ListTimers)
 	}
-	return gateway.ToStatus(ListTimers(store, req, a.node.Clock().UnixNano(), stream.Send))
+	return grpcerr.ToStatus(ListTimers(store, req, a.node.Clock().UnixNano(), stream.Send))
 }
 
 // ListLanes implements AdminService.
 func (a *admin) ListLanes(req *nodev1.ListLanesRequest, stream grpc.ServerStreamingServer[nodev1.LaneInfo]) error {
 	store, err := a.storeIfLeading(stream.Context(), req.GetShard())
 	if err != nil {
-		return gateway.ToStatus(err)
+		return grpcerr.ToStatus(err)
 	}
 	if store == nil {
 		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.ListLanes)
 	}
-	return gateway.ToStatus(a.lanes(req.GetShard(), store).List(req, stream.Send))
+	return grpcerr.ToStatus(a.lanes(req.GetShard(), store).List(req, stream.Send))
 }
 
 // ListOutbox implements AdminService.
 func (a *admin) ListOutbox(req *nodev1.ListOutboxRequest, stream grpc.ServerStreamingServer[nodev1.OutboxRow]) error {
 	store, err := a.storeIfLeading(stream.Context(), req.GetShard())
 	if err != nil {
-		return gateway.ToStatus(err)
+		return grpcerr.ToStatus(err)
 	}
 	if store == nil {
 		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.ListOutbox)
 	}
-	return gateway.ToStatus(a.lanes(req.GetShard(), store).Outbox(req, stream.Send))
+	return grpcerr.ToStatus(a.lanes(req.GetShard(), store).Outbox(req, stream.Send))
 }
 
 func (a *admin) lanes(shard uint32, store *persistence.Store) Lanes {

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/localnode"
 	"writ/internal/shardmap"
 	"writ/internal/shardwalk"
@@ -24,7 +24,7 @@ func atSource[Resp any](ctx context.Context, a *admin, name *nodev1.LaneName, an
 	at := laneName(name)
 	for _, ref := range []entity.Ref{at.Source, at.Destination} {
 		if ref.Tenant == "" || ref.Kind == "" || ref.ID == "" {
-			return nil, gateway.ToStatus(entity.Errorf(entity.Invalid, "the lane needs the tenant, kind and id of both its source and its destination"))
+			return nil, grpcerr.ToStatus(entity.Errorf(entity.Invalid, "the lane needs the tenant, kind and id of both its source and its destination"))
 		}
 	}
 	return atOwner(ctx, a, at.Source, func(shard uint32) (*Resp, error) { return answer(shard, at) })
@@ -62,28 +62,28 @@ func (a *admin) ChangeLane(ctx context.Context, req *nodev1.ChangeLaneRequest) (
 func (a *admin) changeLane(ctx context.Context, shard uint32, at persistence.LaneName, req *nodev1.ChangeLaneRequest) (*nodev1.ChangeLaneResponse, error) {
 	p, lane, err := a.laneOf(ctx, shard, at)
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	if p == nil {
 		return forwardUnary(ctx, a, shard, req, nodev1.AdminServiceClient.ChangeLane)
 	}
 	store, err := p.Store(shard)
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	update, err := UpdateFor(req, lane)
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	if update != nil { // else the lane is as it should be
 		update.Source, update.Destination = protoref.Of(at.Source), protoref.Of(at.Destination)
 		if err := p.Runtime.UpdateLane(ctx, shard, update); err != nil {
-			return nil, gateway.ToStatus(err)
+			return nil, grpcerr.ToStatus(err)
 		}
 		if lane, err = store.Lane(at.Source, at.Destination); shardmap.IsSealed(err) { // the child must not get the change again
-			return nil, gateway.ToStatus(entity.Errorf(entity.OutcomeUnknown, "the lane was changed, but its shard split before it could be read again: see \"writ lanes show\""))
+			return nil, grpcerr.ToStatus(entity.Errorf(entity.OutcomeUnknown, "the lane was changed, but its shard split before it could be read again: see \"writ lanes show\""))
 		} else if err != nil {
-			return nil, gateway.ToStatus(err)
+			return nil, grpcerr.ToStatus(err)
 		}
 	}
 	return &nodev1.ChangeLaneResponse{Lane: a.lanes(shard, store).Info(at, lane)}, nil
@@ -110,18 +110,18 @@ func (a *admin) ShowLane(ctx context.Context, req *nodev1.ShowLaneRequest) (*nod
 func (a *admin) showLane(ctx context.Context, shard uint32, at persistence.LaneName, req *nodev1.ShowLaneRequest) (*nodev1.ShowLaneResponse, error) {
 	p, lane, err := a.laneOf(ctx, shard, at)
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	if p == nil {
 		return forwardUnary(ctx, a, shard, req, nodev1.AdminServiceClient.ShowLane)
 	}
 	store, err := p.Store(shard)
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	res, err := a.lanes(shard, store).Show(req, at, lane)
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	if applied, err := a.appliedThere(ctx, at); err == nil {
 		res.Applied = &applied

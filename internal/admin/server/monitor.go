@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/format"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -21,7 +21,7 @@ type monitorService struct {
 func (s monitorService) Activity(ctx context.Context, req *nodev1.ActivityRequest) (*nodev1.ActivityResponse, error) {
 	entries := s.node.MetaState().GetNodes()
 	if len(entries) == 0 {
-		return nil, gateway.ToStatus(s.node.ErrNotFormed())
+		return nil, grpcerr.ToStatus(s.node.ErrNotFormed())
 	}
 	ctx, cancel := context.WithTimeout(ctx, peerWait)
 	defer cancel()
@@ -51,7 +51,7 @@ func (s monitorService) Activity(ctx context.Context, req *nodev1.ActivityReques
 // OwnActivity implements MonitorService.
 func (s monitorService) OwnActivity(_ context.Context, req *nodev1.OwnActivityRequest) (*nodev1.NodeActivity, error) {
 	if err := (security{node: s.node}).checkCluster(req.GetClusterId()); err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	return s.own(req), nil
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/shardmap"
 	"writ/internal/shardwalk"
 	"writ/sharding"
@@ -24,12 +24,12 @@ func (s *Server) placedShards() (sharding.Map, error) {
 func atOwner[Resp any](ctx context.Context, a *admin, ref entity.Ref, answer func(shard uint32) (*Resp, error)) (*Resp, error) {
 	shards, err := a.node.placedShards()
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	return shardwalk.Owner(ctx, shards, ref, func(shard uint32) (*Resp, error) {
 		res, err := answer(shard)
 		if err = a.node.noteSeal(shard, err); shardmap.IsSealed(err) {
-			return nil, gateway.ToStatus(err)
+			return nil, grpcerr.ToStatus(err)
 		}
 		return res, err
 	})

@@ -8,7 +8,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/admin/auditlog"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/format"
 	"writ/internal/localnode"
 	nodev1 "writ/proto/writ/node/v1"
@@ -29,13 +29,13 @@ func (s security) WhoAmI(ctx context.Context, _ *nodev1.WhoAmIRequest) (*nodev1.
 	for _, permission := range id.Permissions {
 		res.May = append(res.May, string(permission))
 	}
-	return res, gateway.ToStatus(err)
+	return res, grpcerr.ToStatus(err)
 }
 
 // Keys implements SecurityService.
 func (s security) Keys(ctx context.Context, _ *nodev1.KeysRequest) (*nodev1.KeysResponse, error) {
 	if len(s.Names()) == 0 { // a node alone would agree with itself
-		return nil, gateway.ToStatus(s.node.ErrNotFormed())
+		return nil, grpcerr.ToStatus(s.node.ErrNotFormed())
 	}
 	return s.node.KeyWatch.Compare(ctx), nil
 }
@@ -65,7 +65,7 @@ func (s security) KeysOf(ctx context.Context, node string) (*nodev1.NodeKeys, er
 // OwnKeys implements SecurityService.
 func (s security) OwnKeys(_ context.Context, req *nodev1.OwnKeysRequest) (*nodev1.NodeKeys, error) {
 	_ = s.node.Keys.Reload() // the answer names the problems
-	return s.node.Keys.Describe(), gateway.ToStatus(s.checkCluster(req.GetClusterId()))
+	return s.node.Keys.Describe(), grpcerr.ToStatus(s.checkCluster(req.GetClusterId()))
 }
 
 func (s security) checkCluster(id string) error {
@@ -91,7 +91,7 @@ func (s security) auditLogParts() (*localnode.Parts, error) {
 func (s security) ListOrders(_ context.Context, req *nodev1.ListOrdersRequest) (*nodev1.ListOrdersResponse, error) {
 	p, err := s.auditLogParts()
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	unwritten := s.node.AuditLog.Unwritten() // first, or an entry that moves meanwhile would be in neither
 	return auditlog.List(p.Meta.State().GetAuditLog(), unwritten, req), nil
@@ -114,10 +114,10 @@ func (s security) write(ctx context.Context, entries []*nodev1.Order) error {
 // NoteOrders implements SecurityService.
 func (s security) NoteOrders(ctx context.Context, req *nodev1.NoteOrdersRequest) (*nodev1.NoteOrdersResponse, error) {
 	if err := s.checkCluster(req.GetClusterId()); err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	res, err := control{s.node}.noteOrders(ctx, req)
-	return res, gateway.ToStatus(err)
+	return res, grpcerr.ToStatus(err)
 }
 
 func (c control) noteOrders(ctx context.Context, req *nodev1.NoteOrdersRequest) (*nodev1.NoteOrdersResponse, error) {

@@ -11,6 +11,7 @@ import (
 	"writ/connectors"
 	"writ/internal/admin/auditlog"
 	"writ/internal/api/gateway"
+	"writ/internal/api/route"
 	"writ/internal/backup"
 	"writ/internal/crashloop"
 	"writ/internal/localnode"
@@ -37,8 +38,8 @@ type Deps struct {
 	// Window and RetryHorizon are this node's settings, which may differ from the cluster's contract.
 	Window, RetryHorizon time.Duration
 
-	Pool     *gateway.Pool
-	Peers    *gateway.Peers
+	Pool     *route.Pool
+	Peers    *route.Peers
 	Keys     *keys.Set
 	KeyWatch *keys.Watch
 	AuditLog *auditlog.Log

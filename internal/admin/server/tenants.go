@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/auth"
 	"writ/internal/definitions"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -22,7 +22,7 @@ import (
 // or misplace its commands. A stored definition without a tenant may be replaced by another such.
 func (s *Server) checkTenantsNamed(ctx context.Context, req *nodev1.ChangeDefinitionsRequest) error {
 	id, err := s.Keys.Credentials.Authenticate(ctx)
-	if err != nil || id.Tenant == gateway.DefaultTenant {
+	if err != nil || id.Tenant == auth.DefaultTenant {
 		return err
 	}
 	field, example, stored := "tenants", "[%q]", s.MetaState().GetSinks()
@@ -32,7 +32,7 @@ func (s *Server) checkTenantsNamed(ctx context.Context, req *nodev1.ChangeDefini
 	for _, name := range slices.Sorted(maps.Keys(req.GetSet())) {
 		if lacks(req.GetSet()[name], field) && !lacks(stored[name].GetJson(), field) {
 			return entity.Errorf(entity.Invalid, "%s %.64q names no tenant, so it would serve the tenant %q, but your token's tenant is %q: add %q: "+example+" to its definition, or name %q there if you mean that",
-				definitions.Noun(req.GetClass()), name, gateway.DefaultTenant, id.Tenant, field, id.Tenant, gateway.DefaultTenant)
+				definitions.Noun(req.GetClass()), name, auth.DefaultTenant, id.Tenant, field, id.Tenant, auth.DefaultTenant)
 		}
 	}
 	return nil
@@ -54,8 +54,8 @@ func lacks(text, field string) bool {
 
 // visibleTo removes from the guarantee what only operators may see: evidence and reasons name
 // nodes, secrets and other tenants' sinks.
-func visibleTo(id gateway.Identity, g *writv1.Guarantee) *writv1.Guarantee {
-	if id.May(gateway.View) {
+func visibleTo(id auth.Identity, g *writv1.Guarantee) *writv1.Guarantee {
+	if id.May(auth.View) {
 		return g
 	}
 	g = proto.CloneOf(g)

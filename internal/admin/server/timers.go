@@ -5,7 +5,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/util/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -107,13 +107,13 @@ func (a *admin) ChangeTimer(ctx context.Context, req *nodev1.ChangeTimerRequest)
 func (a *admin) changeTimer(ctx context.Context, shard uint32, req *nodev1.ChangeTimerRequest) (*nodev1.ChangeTimerResponse, error) {
 	p, leadership, err := a.leading(shard)
 	if err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	if leadership == nil {
 		return forwardUnary(ctx, a, shard, req, nodev1.AdminServiceClient.ChangeTimer)
 	}
 	if err := p.Runtime.ChangeTimer(ctx, shard, req); err != nil {
-		return nil, gateway.ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	return &nodev1.ChangeTimerResponse{}, nil
 }

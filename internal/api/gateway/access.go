@@ -10,13 +10,15 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/api/auth"
+	"writ/internal/api/grpcerr"
 	writv1 "writ/proto/writ/v1"
 )
 
 // Call is a call of the client API, as far as permissions and the audit log care.
 type Call struct {
 	Method     string
-	Permission Permission
+	Permission auth.Permission
 	// Entity has no id in a call about a whole kind.
 	Entity *writv1.EntityRef
 	// Command is the name or the type URL of the command, if there is one.
@@ -24,7 +26,7 @@ type Call struct {
 }
 
 // allow authenticates and authorizes a call.
-func (s *EntityService) allow(ctx context.Context, call Call) (Identity, error) {
+func (s *EntityService) allow(ctx context.Context, call Call) (auth.Identity, error) {
 	id, err := s.credentials.Authenticate(ctx)
 	if err != nil {
 		return id, err
@@ -34,11 +36,11 @@ func (s *EntityService) allow(ctx context.Context, call Call) (Identity, error) 
 
 // Authorize refuses a call with DENIED unless the caller may make it. It records an operator's
 // commands, and an operator's reads in other tenants, in the audit log.
-func (s *EntityService) Authorize(ctx context.Context, id Identity, call Call) error {
+func (s *EntityService) Authorize(ctx context.Context, id auth.Identity, call Call) error {
 	if err := s.permit(id, call.Permission, call.Entity.GetKind()); err != nil {
 		return err
 	}
-	if s.audit != nil && s.credentials.Required() && id.May(View) && (call.Permission == Write || id.Tenant != id.own) {
+	if s.audit != nil && s.credentials.Required() && id.May(auth.View) && (call.Permission == auth.Write || id.Tenant != id.OwnTenant()) {
 		s.record(ctx, id.Name, id.Tenant, call)
 	}
 	return nil
@@ -46,9 +48,9 @@ func (s *EntityService) Authorize(ctx context.Context, id Identity, call Call) e
 
 func (s *EntityService) record(ctx context.Context, who, tenant string, call Call) {
 	s.audit.Allowed(who, call.Method, func() (from, request string) {
-		request = fmt.Sprintf("entity=%q", short(tenant+"/"+call.Entity.GetKind()+"/"+call.Entity.GetId(), 200))
+		request = fmt.Sprintf("entity=%q", grpcerr.Short(tenant+"/"+call.Entity.GetKind()+"/"+call.Entity.GetId(), 200))
 		if call.Command != "" {
-			request += fmt.Sprintf(" command=%q", short(call.Command[strings.LastIndexByte(call.Command, '/')+1:], 120))
+			request += fmt.Sprintf(" command=%q", grpcerr.Short(call.Command[strings.LastIndexByte(call.Command, '/')+1:], 120))
 		}
 		return origin(ctx), request
 	})
@@ -56,10 +58,10 @@ func (s *EntityService) record(ctx context.Context, who, tenant string, call Cal
 
 // permit adds to [Identity.Allow] that Writ's own kinds are for operators: they hold what
 // sources have refused, for example.
-func (s *EntityService) permit(id Identity, permission Permission, kind string) error {
-	if permission == Read && !id.May(View) {
+func (s *EntityService) permit(id auth.Identity, permission auth.Permission, kind string) error {
+	if permission == auth.Read && !id.May(auth.View) {
 		if def := s.validator.registry.Kind(kind); def != nil && def.Internal() {
-			permission = View
+			permission = auth.View
 		}
 	}
 	return id.Allow(permission, kind)
@@ -104,7 +106,7 @@ func (l *refusalLog) note(ctx context.Context, method string, reason entity.Reas
 	from := origin(ctx)
 	if unlogged, due := l.count(from, reason); due {
 		l.log.Warn("call refused", slog.String("from", from), slog.String("method", method), slog.String("reason", string(reason)),
-			slog.String("detail", short(message, 200)), slog.Int("unlogged_before", unlogged))
+			slog.String("detail", grpcerr.Short(message, 200)), slog.Int("unlogged_before", unlogged))
 	}
 }
 

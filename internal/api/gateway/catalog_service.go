@@ -8,6 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/api/admission"
+	"writ/internal/api/auth"
+	"writ/internal/api/grpcerr"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -26,7 +29,7 @@ type CatalogService struct {
 	api     *EntityService
 	catalog Catalog
 	// Streams stay for long. They keep out neither commands nor lists.
-	lists, streams *admission
+	lists, streams *admission.Gate
 }
 
 // answerBytes is what a list or the stream of a kind counts as: their answers take the
@@ -37,7 +40,7 @@ const answerBytes = 1 << 20
 func NewCatalogService(api *EntityService, catalog Catalog) *CatalogService {
 	return &CatalogService{
 		api: api, catalog: catalog,
-		lists: newListAdmission("lists", api.limits, api.credentials), streams: newStreamAdmission("streams of changes", api.limits, api.credentials),
+		lists: admission.ForLists(api.limits, api.credentials), streams: admission.ForStreams(api.limits, api.credentials),
 	}
 }
 
@@ -63,14 +66,14 @@ func (s *CatalogService) Show(ctx context.Context, req *writv1.ShowRequest) (*wr
 	if err != nil {
 		return nil, s.api.status(err)
 	}
-	if !id.May(View) {
+	if !id.May(auth.View) {
 		if req.GetTable() != "" {
 			return nil, s.api.status(entity.Errorf(entity.Denied, "reading a table needs the permission view; clients read tables through the kind's queries"))
 		}
 		res.Tables, res.More = nil, slices.DeleteFunc(res.GetMore(), func(list string) bool { return list == "tables" })
 	}
 	hidden := func(lane *writv1.ShowResponse_Lane) bool {
-		return s.api.permit(id, Read, lane.GetEntity().GetKind()) != nil
+		return s.api.permit(id, auth.Read, lane.GetEntity().GetKind()) != nil
 	}
 	res.Incoming, res.Outgoing = slices.DeleteFunc(res.GetIncoming(), hidden), slices.DeleteFunc(res.GetOutgoing(), hidden)
 	return res, nil
@@ -89,7 +92,7 @@ func find[Req proto.Message, Res any](ctx context.Context, s *CatalogService, me
 	if err = cmp.Or(err, knownConsistency(consistencyOf(req))); err != nil {
 		return nil, s.api.status(err)
 	}
-	leave, err := s.lists.take(charge{tenant: tenant, bytes: min(answerBytes, s.lists.bytesMax)})
+	leave, err := s.lists.EnterSized(tenant, answerBytes)
 	if err != nil {
 		return nil, s.api.status(err)
 	}
@@ -104,7 +107,7 @@ func find[Req proto.Message, Res any](ctx context.Context, s *CatalogService, me
 // check finds out who asks, and whether the names are valid.
 func (s *CatalogService) check(ctx context.Context, method string, req proto.Message, of subject) (tenant string, err error) {
 	ref, one := of.(*writv1.EntityRef)
-	id, err := s.api.allow(ctx, Call{Method: method, Permission: Read, Entity: &writv1.EntityRef{Kind: of.GetKind(), Id: ref.GetId()}})
+	id, err := s.api.allow(ctx, Call{Method: method, Permission: auth.Read, Entity: &writv1.EntityRef{Kind: of.GetKind(), Id: ref.GetId()}})
 	if err != nil {
 		return "", err
 	}
@@ -120,13 +123,13 @@ func (s *CatalogService) check(ctx context.Context, method string, req proto.Mes
 
 // Watch sends changes until the caller leaves.
 func (s *CatalogService) Watch(req *writv1.WatchRequest, stream writv1.CatalogService_WatchServer) error {
-	return ToStatus(s.Changes(stream.Context(), req, stream.Send))
+	return grpcerr.ToStatus(s.Changes(stream.Context(), req, stream.Send))
 }
 
 // Changes is Watch for any kind of stream. Its error is an *[entity.Error], the context's, or
 // that of send.
 func (s *CatalogService) Changes(ctx context.Context, req *writv1.WatchRequest, send func(*writv1.WatchResponse) error) error {
-	of, size := subject(&writv1.Selection{Kind: req.GetKind()}), min(answerBytes, s.streams.bytesMax)
+	of, size := subject(&writv1.Selection{Kind: req.GetKind()}), int64(answerBytes)
 	if req.GetId() != "" {
 		of, size = &writv1.EntityRef{Kind: req.GetKind(), Id: req.GetId()}, 0
 	}
@@ -134,7 +137,7 @@ func (s *CatalogService) Changes(ctx context.Context, req *writv1.WatchRequest, 
 	if err != nil {
 		return err
 	}
-	leave, err := s.streams.take(charge{tenant: tenant, bytes: size})
+	leave, err := s.streams.EnterSized(tenant, size)
 	if err != nil {
 		return err
 	}
@@ -142,7 +145,7 @@ func (s *CatalogService) Changes(ctx context.Context, req *writv1.WatchRequest, 
 	return s.catalog.Watch(ctx, tenant, req, func(batch *writv1.WatchResponse) error {
 		// A stream must not outlast the permission for it.
 		id, err := s.api.credentials.Authenticate(ctx)
-		if err = cmp.Or(err, s.api.permit(id, Read, of.GetKind())); err != nil {
+		if err = cmp.Or(err, s.api.permit(id, auth.Read, of.GetKind())); err != nil {
 			return err
 		}
 		if id.Tenant != tenant {

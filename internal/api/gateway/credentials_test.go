@@ -9,67 +9,16 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"writ/internal/api/gateway"
+	"writ/internal/api/auth"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
 
-func TestParseCredentials(t *testing.T) {
-	t.Parallel()
-	tests := map[string]struct{ table, problem string }{
-		"short form":      {`{"secret-a": "a", "secret-b": "b"}`, ""},
-		"long form":       {`{"secret-a": {"tenant": "a", "admin": true}}`, ""},
-		"empty":           {`{}`, "no token"},
-		"not an object":   {`["secret-a"]`, "JSON object"},
-		"nothing":         {``, "it is empty"},
-		"cut off":         {`{"secret-a": "a"`, "ends too early"},
-		"mark at start":   {"\ufeff" + `{"secret-a": "a"}`, ""},
-		"comma":           {"{\n\"secret-a\": \"a\",\n}", "a comma too many, line 3"},
-		"UTF-16":          {"\xff\xfe{\x00\"\x00t\x00\"\x00:\x00\"\x00a\x00\"\x00}\x00", ""},
-		"trailing":        {`{"secret-a": "a"} {}`, "follows"},
-		"twice":           {`{"secret-a": "a", "secret-a": "b"}`, "entry 2: the token is already in an earlier entry"},
-		"empty token":     {`{"": "a"}`, "token is empty"},
-		"spaced token":    {`{"secret-a ": "a"}`, "entry 1: the token begins or ends with a space"},
-		"spaced tenant":   {`{"secret-b": "b", "secret-a": {"tenant": "\u00a0a"}}`, "entry 2: the tenant"},
-		"empty tenant":    {`{"secret-a": ""}`, "1 to 64 bytes"},
-		"long tenant":     {`{"secret-a": "` + strings.Repeat("t", 65) + `"}`, "1 to 64 bytes"},
-		"limited":         {`{"secret-a": {"name": "n", "tenant": "a", "may": ["read"], "kinds": ["k"], "tenants": ["b"]}}`, ""},
-		"no such right":   {`{"secret-a": {"tenant": "a", "may": ["nodes"]}}`, "there is no permission"},
-		"no rights":       {`{"secret-a": {"tenant": "a", "may": []}}`, "is empty"},
-		"no kinds":        {`{"secret-a": {"tenant": "a", "kinds": []}}`, "must name kinds"},
-		"admin and may":   {`{"secret-a": {"tenant": "a", "admin": true, "may": ["read"]}}`, "gives all permissions"},
-		"view of a kind":  {`{"secret-a": {"tenant": "a", "may": ["lanes"], "kinds": ["k"]}}`, "two tokens"},
-		"named as it is":  {`{"secret-a": {"tenant": "a", "name": "secret-a"}}`, "the token itself"},
-		"short hash":      {`{"sha256:abcd": "a"}`, "64 hex digits"},
-		"hash of nothing": {`{"sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855": "a"}`, "token is empty"},
-		"date alone":      {`{"secret-a": {"tenant": "a", "expires": "2031-01-31"}}`, "with its zone"},
-		"negative limit":  {`{"secret-a": {"tenant": "a", "limits": {"rate": -1}}}`, "positive whole number"},
-		"unknown limit":   {`{"secret-a": {"tenant": "a", "limits": {"calls": 1}}}`, `"in_flight"`},
-		"two limits":      {`{"secret-a": {"tenant": "a", "limits": {"rate": 1}}, "secret-b": {"tenant": "a", "limits": {"rate": 2}}}`, "state them once"},
-		"number":          {`{"secret-a": 7}`, "must be a tenant"},
-		"unknown field":   {`{"secret-a": {"tenant": "a", "root": true}}`, "must be a tenant"},
-	}
-	for name, tt := range tests {
-		t.Run(name, func(t *testing.T) {
-			_, err := gateway.ParseCredentials([]byte(tt.table))
-			if tt.problem == "" {
-				must(t, err)
-				return
-			}
-			if err == nil || !strings.Contains(err.Error(), tt.problem) {
-				t.Errorf("got %v, want %q", err, tt.problem)
-			}
-			if err != nil && strings.Contains(err.Error(), "secret-a") {
-				t.Errorf("the error quotes a token: %v", err)
-			}
-		})
-	}
-}
-
 // TestTenants: the tenant is the token's, whatever the request says.
 func TestTenants(t *testing.T) {
 	t.Parallel()
-	creds, err := gateway.ParseCredentials([]byte(`{"ta": "a", "tb": {"tenant": "b"}, "to": {"tenant": "a", "admin": true}}`))
+	creds, err := auth.ParseCredentials([]byte(`{"ta": "a", "tb": {"tenant": "b"}, "to": {"tenant": "a", "admin": true}}`))
 	must(t, err)
 	tenants := make(chan string, 1)
 	host := echoes(1)
@@ -78,7 +27,7 @@ func TestTenants(t *testing.T) {
 		tenants <- req.GetTenant()
 		return answer(c, req)
 	}
-	cl := start(t, setup{hosts: map[string]gateway.Host{"n1": host}, leader: "n1", credentials: creds})
+	cl := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", credentials: creds})
 	client := cl.client("n1")
 	tests := map[string]struct {
 		authorization []string
@@ -128,9 +77,9 @@ func TestTenants(t *testing.T) {
 // The operators' service, which the composition root adds, is guarded here.
 func TestAdmin(t *testing.T) {
 	t.Parallel()
-	creds, err := gateway.ParseCredentials([]byte(`{"ta": "a", "to": {"tenant": "a", "admin": true}}`))
+	creds, err := auth.ParseCredentials([]byte(`{"ta": "a", "to": {"tenant": "a", "admin": true}}`))
 	must(t, err)
-	cl := start(t, setup{hosts: map[string]gateway.Host{"n1": echoes(1)}, leader: "n1", credentials: creds, admin: true})
+	cl := start(t, setup{hosts: map[string]route.Executor{"n1": echoes(1)}, leader: "n1", credentials: creds, admin: true})
 	admin := nodev1.NewAdminServiceClient(cl.conns["n1"])
 	for token, want := range map[string]codes.Code{"": codes.Unauthenticated, "ta": codes.PermissionDenied, "to": codes.Unimplemented} {
 		c := ctx(t)
@@ -147,18 +96,4 @@ func TestAdmin(t *testing.T) {
 			t.Errorf("token %q, stream: %v, want %v", token, err, want)
 		}
 	}
-}
-
-func FuzzCredentials(f *testing.F) {
-	f.Add(`{"t": {"tenant": "a", "may": ["read"], "kinds": ["k"], "tenants": ["b c"]}}`, "b%20c")
-	f.Fuzz(func(t *testing.T, table, tenant string) {
-		creds, err := gateway.ParseCredentials([]byte(table))
-		if err != nil {
-			return
-		}
-		id, err := creds.Authenticate(metadata.NewIncomingContext(t.Context(), metadata.Pairs("authorization", "Bearer t", gateway.TenantHeader, tenant)))
-		if err == nil && (id.Tenant == "" || id.May(gateway.Nodes) || id.May(gateway.View) && id.Kinds != nil) {
-			t.Errorf("%+v", id)
-		}
-	})
 }

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 )
@@ -36,11 +36,11 @@ const (
 
 // scriptedHost treats a batch by its shard, and notes the calls that bring them.
 type scriptedHost struct {
-	gateway.Host
+	route.Executor
 	calls *sync.Map
 }
 
-func (h scriptedHost) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered gateway.Answered) error {
+func (h scriptedHost) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered route.Answered) error {
 	h.calls.Store(grpc.ServerTransportStreamFromContext(ctx), nil)
 	switch req.GetShard() {
 	case moved:
@@ -60,7 +60,7 @@ func (h scriptedHost) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatch
 func TestBatchesOfABundleEndByThemselves(t *testing.T) {
 	t.Parallel()
 	leader := scriptedHost{calls: &sync.Map{}}
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": echoes(1), "n2": leader, "n3": echoes(3)}, leader: "n2", grace: time.Millisecond})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": echoes(1), "n2": leader, "n3": echoes(3)}, leader: "n2", grace: time.Millisecond})
 	var batches []*nodev1.DeliverBatchRequest
 	for shard := range uint32(outcomes) {
 		batches = append(batches, batchFor(shard))

@@ -1,6 +1,7 @@
 package gateway_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -8,12 +9,12 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // DeliverBatch ends at the first lane that fails.
-func (h *fakeHost) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered gateway.Answered) error {
+func (h *fakeHost) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered route.Answered) error {
 	for i, lane := range req.GetLanes() {
 		answer, err := h.Deliver(ctx, lane)
 		if err != nil {
@@ -26,12 +27,12 @@ func (h *fakeHost) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchReq
 
 // unevenHost answers by a lane's sequence: 1 when it is let, 2 with trouble, 3 at once.
 type unevenHost struct {
-	gateway.Host
+	route.Executor
 	let   chan struct{}
 	sizes chan int // of batches
 }
 
-func (h unevenHost) DeliverBatch(_ context.Context, req *nodev1.DeliverBatchRequest, answered gateway.Answered) error {
+func (h unevenHost) DeliverBatch(_ context.Context, req *nodev1.DeliverBatchRequest, answered route.Answered) error {
 	h.sizes <- len(req.GetLanes())
 	for i, lane := range slices.Backward(req.GetLanes()) {
 		n := lane.GetRows()[0].GetLaneSequence()
@@ -51,7 +52,7 @@ func (h unevenHost) DeliverBatch(_ context.Context, req *nodev1.DeliverBatchRequ
 func TestEachLaneHasItsAnswer(t *testing.T) {
 	t.Parallel()
 	leader := unevenHost{let: make(chan struct{}), sizes: make(chan int, 3)}
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": echoes(0), "n2": fails(pointsTo("n3")), "n3": leader}, leader: "n2", grace: time.Hour})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": echoes(0), "n2": fails(pointsTo("n3")), "n3": leader}, leader: "n2", grace: time.Hour})
 	router := c.routers["n1"]
 	req := &nodev1.DeliverBatchRequest{Lanes: []*nodev1.DeliverRequest{batch(), batch(), batch()}}
 	for i, lane := range req.GetLanes() {
@@ -74,4 +75,18 @@ func TestEachLaneHasItsAnswer(t *testing.T) {
 	if got := <-leader.sizes; answers != 3 || got != 3 {
 		t.Errorf("%d answers, %d lanes in a call, want 3 of each", answers, got)
 	}
+}
+
+// deliver is DeliverBatch for one lane.
+func deliver(ctx context.Context, r *route.Router, lane *nodev1.DeliverRequest) (answer *nodev1.DeliverResponse, trouble error) {
+	req := &nodev1.DeliverBatchRequest{Lanes: []*nodev1.DeliverRequest{lane}}
+	err := r.DeliverBatch(ctx, req, func(_ int, a *nodev1.DeliverResponse, err error) { answer, trouble = a, err })
+	return answer, cmp.Or(trouble, err)
+}
+
+// deliverTo sends rows of one lane to a node, as a batch of one.
+func deliverTo(ctx context.Context, p *route.Peers, node string, lane *nodev1.DeliverRequest) (answer *nodev1.DeliverResponse, trouble error) {
+	batch := &nodev1.DeliverBatchRequest{ClusterId: lane.GetClusterId(), Shard: lane.GetShard(), Lanes: []*nodev1.DeliverRequest{lane}}
+	err := p.DeliverBatch(ctx, node, batch, func(_ int, a *nodev1.DeliverResponse, err error) { answer, trouble = a, err })
+	return answer, cmp.Or(trouble, err)
 }

@@ -8,15 +8,20 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
+	"writ/internal/api/admission"
+	"writ/internal/api/apilimits"
+	"writ/internal/api/auth"
+	"writ/internal/api/grpcerr"
+	"writ/internal/api/header"
 	"writ/internal/util/trace"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
 
 // Forwarder carries a client's call to the leader of its entity's shard. Its
-// error is an *[entity.Error] or the context's. It is satisfied by *[Router].
+// error is an *[entity.Error] or the context's. It is satisfied by *[route.Router].
 type Forwarder interface {
-	Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error)
+	Route(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error)
 }
 
 // EntityConfig holds what an [EntityService] needs. All fields but Names, Tracer and Audit
@@ -24,10 +29,10 @@ type Forwarder interface {
 type EntityConfig struct {
 	Registry    *entity.Registry
 	Forwarder   Forwarder
-	Credentials *Credentials
-	Limits      Limits
-	// Names are DefaultNameLimits if left zero.
-	Names NameLimits
+	Credentials *auth.Credentials
+	Limits      apilimits.Limits
+	// Names are apilimits.DefaultNameLimits if left zero.
+	Names apilimits.NameLimits
 	// Tracer may be nil: then a client's traceparent is passed on and nothing else.
 	Tracer trace.Tracer
 	// Audit records operators' commands; it may be nil.
@@ -39,12 +44,12 @@ type EntityConfig struct {
 type EntityService struct {
 	writv1.UnimplementedEntityServiceServer
 	forwarder   Forwarder
-	credentials *Credentials
+	credentials *auth.Credentials
 	validator   *validator
-	admission   *admission
+	gate        *admission.Gate
 	audit       Orders
 	refusals    *refusalLog
-	limits      Limits
+	limits      apilimits.Limits
 	tracer      trace.Tracer
 	log         *slog.Logger
 	stopping    <-chan struct{} // of its server
@@ -59,22 +64,25 @@ func NewEntityService(cfg EntityConfig) (*EntityService, error) {
 	if err := cfg.Limits.Validate(); err != nil {
 		return nil, err
 	}
-	if cfg.Names == (NameLimits{}) {
-		cfg.Names = DefaultNameLimits()
+	if cfg.Names == (apilimits.NameLimits{}) {
+		cfg.Names = apilimits.DefaultNameLimits()
 	}
-	calls := newAdmission("client calls", cfg.Limits)
-	calls.credentials = cfg.Credentials
 	return &EntityService{
 		forwarder:   cfg.Forwarder,
 		credentials: cfg.Credentials,
 		validator:   newValidator(cfg.Registry, cfg.Limits, cfg.Names),
-		admission:   calls,
+		gate:        admission.ForClients(cfg.Limits, cfg.Credentials),
 		audit:       cfg.Audit,
 		refusals:    &refusalLog{log: cfg.Logger},
 		limits:      cfg.Limits,
 		tracer:      cfg.Tracer,
 		log:         cfg.Logger,
 	}, nil
+}
+
+// NewConnections returns an empty set of connections with the service's credentials and limit.
+func (s *EntityService) NewConnections() *admission.Connections {
+	return admission.NewConnections(s.limits.Connections, s.credentials)
 }
 
 // Submit sends one command. A stored rejection is returned as an error status
@@ -99,16 +107,16 @@ func (s *EntityService) Submit(ctx context.Context, req *writv1.SubmitRequest) (
 }
 
 // sender finds out who sends a command, for which tenant, and whether that is allowed.
-func (s *EntityService) sender(ctx context.Context, req *writv1.SubmitRequest) (Identity, error) {
+func (s *EntityService) sender(ctx context.Context, req *writv1.SubmitRequest) (auth.Identity, error) {
 	id, err := s.credentials.Authenticate(ctx)
 	if err == nil && req.Tenant != nil {
-		id, err = id.naming(req.GetTenant())
+		id, err = id.InTenant(req.GetTenant())
 		req.Tenant = nil // it travels beside the request, where leaders of every version find it
 	}
 	if err != nil {
 		return id, err
 	}
-	return id, s.Authorize(ctx, id, Call{Method: "Submit", Permission: Write, Entity: req.GetEntity(), Command: req.GetCommand().GetTypeUrl()})
+	return id, s.Authorize(ctx, id, Call{Method: "Submit", Permission: auth.Write, Entity: req.GetEntity(), Command: req.GetCommand().GetTypeUrl()})
 }
 
 // submit is one command, from a call or from a stream.
@@ -139,7 +147,7 @@ func (s *EntityService) begin(traceparent, tenant string, req *writv1.SubmitRequ
 
 // forward checks a command and carries it to its leader.
 func (s *EntityService) forward(ctx context.Context, tenant, traceparent string, from entity.Caller, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
-	leave, err := s.admission.enterAs(tenant, req)
+	leave, err := s.gate.Enter(tenant, req)
 	if err != nil {
 		return nil, err
 	}
@@ -151,7 +159,7 @@ func (s *EntityService) forward(ctx context.Context, tenant, traceparent string,
 	call := &nodev1.ForwardRequest{Tenant: tenant}
 	call.Trace, call.Client, call.Source = traceparent, from.Client, from.Source
 	call.Call = &nodev1.ForwardRequest_Submit{Submit: checked}
-	resp, err := s.forwarder.Forward(ctx, call)
+	resp, err := s.forwarder.Route(ctx, call)
 	if err != nil {
 		return nil, err
 	}
@@ -164,11 +172,11 @@ func (s *EntityService) forward(ctx context.Context, tenant, traceparent string,
 
 // Read returns an entity's state or the answer to a query.
 func (s *EntityService) Read(ctx context.Context, req *writv1.ReadRequest) (*writv1.ReadResponse, error) {
-	id, err := s.allow(ctx, Call{Method: "Read", Permission: Read, Entity: req.GetEntity()})
+	id, err := s.allow(ctx, Call{Method: "Read", Permission: auth.Read, Entity: req.GetEntity()})
 	if err != nil {
 		return nil, s.status(err)
 	}
-	leave, err := s.admission.enterAs(id.Tenant, req)
+	leave, err := s.gate.Enter(id.Tenant, req)
 	if err != nil {
 		return nil, s.status(err)
 	}
@@ -178,7 +186,7 @@ func (s *EntityService) Read(ctx context.Context, req *writv1.ReadRequest) (*wri
 	}
 	call := &nodev1.ForwardRequest{Tenant: id.Tenant}
 	call.Call = &nodev1.ForwardRequest_Read{Read: req}
-	resp, err := s.forwarder.Forward(ctx, call)
+	resp, err := s.forwarder.Route(ctx, call)
 	if err != nil {
 		return nil, s.status(err)
 	}
@@ -190,7 +198,7 @@ func (s *EntityService) Read(ctx context.Context, req *writv1.ReadRequest) (*wri
 
 // Outcome tells what became of an idempotency key. It is linearizable.
 func (s *EntityService) Outcome(ctx context.Context, req *writv1.OutcomeRequest) (*writv1.OutcomeResponse, error) {
-	return s.outcome(ctx, "Outcome", Read, req, func(call *nodev1.ForwardRequest, checked *writv1.OutcomeRequest) {
+	return s.outcome(ctx, "Outcome", auth.Read, req, func(call *nodev1.ForwardRequest, checked *writv1.OutcomeRequest) {
 		call.Call = &nodev1.ForwardRequest_Outcome{Outcome: checked}
 	})
 }
@@ -198,19 +206,19 @@ func (s *EntityService) Outcome(ctx context.Context, req *writv1.OutcomeRequest)
 // Cancel makes sure that a key that has not executed never will. If it has, the
 // answer is its outcome.
 func (s *EntityService) Cancel(ctx context.Context, req *writv1.OutcomeRequest) (*writv1.OutcomeResponse, error) {
-	return s.outcome(ctx, "Cancel", Write, req, func(call *nodev1.ForwardRequest, checked *writv1.OutcomeRequest) {
+	return s.outcome(ctx, "Cancel", auth.Write, req, func(call *nodev1.ForwardRequest, checked *writv1.OutcomeRequest) {
 		call.Call = &nodev1.ForwardRequest_Cancel{Cancel: checked}
 	})
 }
 
-func (s *EntityService) outcome(ctx context.Context, method string, permission Permission, req *writv1.OutcomeRequest,
+func (s *EntityService) outcome(ctx context.Context, method string, permission auth.Permission, req *writv1.OutcomeRequest,
 	set func(*nodev1.ForwardRequest, *writv1.OutcomeRequest),
 ) (*writv1.OutcomeResponse, error) {
 	id, err := s.allow(ctx, Call{Method: method, Permission: permission, Entity: req.GetEntity(), Command: req.GetCommandType()})
 	if err != nil {
 		return nil, s.status(err)
 	}
-	leave, err := s.admission.enterAs(id.Tenant, req)
+	leave, err := s.gate.Enter(id.Tenant, req)
 	if err != nil {
 		return nil, s.status(err)
 	}
@@ -221,7 +229,7 @@ func (s *EntityService) outcome(ctx context.Context, method string, permission P
 	}
 	call := &nodev1.ForwardRequest{Tenant: id.Tenant}
 	set(call, checked)
-	resp, err := s.forwarder.Forward(ctx, call)
+	resp, err := s.forwarder.Route(ctx, call)
 	if err != nil {
 		return nil, s.status(err)
 	}
@@ -239,7 +247,7 @@ func (s *EntityService) outcome(ctx context.Context, method string, permission P
 // status is the gRPC error of err. What clients must not see is logged here.
 func (s *EntityService) status(err error) error {
 	logUntyped(s.log, err)
-	return ToStatus(err)
+	return grpcerr.ToStatus(err)
 }
 
 // logUntyped logs an error that the outcome table does not know: a mistake in
@@ -257,7 +265,7 @@ func strangeAnswer() error {
 // traceOf is the W3C traceparent of the call, "" if there is none that is sane.
 func traceOf(ctx context.Context) string {
 	const lengthMax = 128
-	values := metadata.ValueFromIncomingContext(ctx, traceHeader)
+	values := metadata.ValueFromIncomingContext(ctx, header.Trace)
 	if len(values) != 1 || len(values[0]) > lengthMax {
 		return ""
 	}

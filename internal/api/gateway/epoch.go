@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
+	"writ/internal/api/grpcerr"
 	"writ/internal/lineage"
 )
 
@@ -43,7 +44,7 @@ func (f epochFence) check(ctx context.Context, method string) error {
 	own := f()
 	for _, text := range metadata.ValueFromIncomingContext(ctx, lineage.Header) {
 		if seen := lineage.Parse(text); seen.Replaces(own) {
-			return ToStatus(entity.Errorf(entity.NotExecuted, "this node's cluster was replaced by a restored one (epoch %d) that has already answered this client: stop the node, or restart the client if that restore was abandoned", seen.Epoch))
+			return grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "this node's cluster was replaced by a restored one (epoch %d) that has already answered this client: stop the node, or restart the client if that restore was abandoned", seen.Epoch))
 		}
 	}
 	if own.Epoch > 0 {

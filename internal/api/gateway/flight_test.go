@@ -9,7 +9,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -24,7 +25,7 @@ func TestFrozenLeader(t *testing.T) {
 		forward: func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 			arrived <- struct{}{}
 			<-thaw
-			return echoes(2).Forward(context.Background(), nil)
+			return echoes(2).Execute(context.Background(), nil)
 		},
 		deliver: func(context.Context, *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error) {
 			arrived <- struct{}{}
@@ -35,7 +36,7 @@ func TestFrozenLeader(t *testing.T) {
 	const version = 3
 	refusing := fails(entity.Errorf(entity.VersionMismatch, "another version"))
 	c := start(t, setup{
-		hosts:  map[string]gateway.Host{"n1": fails(errors.New("not me")), "n2": frozen, "n3": echoes(version), "n4": refusing},
+		hosts:  map[string]route.Executor{"n1": fails(errors.New("not me")), "n2": frozen, "n3": echoes(version), "n4": refusing},
 		leader: "n2",
 	})
 	defer close(thaw)
@@ -54,8 +55,8 @@ func TestFrozenLeader(t *testing.T) {
 		return answer.GetVersion(), err
 	}
 	deliver := func() (uint64, error) {
-		_, err := c.routers["n1"].Deliver(ctx(t), batch())
-		return 0, gateway.ToStatus(err)
+		_, err := deliver(ctx(t), c.routers["n1"], batch())
+		return 0, grpcerr.ToStatus(err)
 	}
 	type result struct {
 		version uint64

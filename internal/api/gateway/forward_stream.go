@@ -3,60 +3,21 @@ package gateway
 import (
 	"context"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/api/mux"
+	"writ/internal/api/auth"
+	"writ/internal/api/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
-
-// forwardStream is the stream on which this node forwards commands to one other.
-type forwardStream = mux.Client[*nodev1.ForwardRequest, *nodev1.ForwardStreamResponse]
-
-func newForwardStream(conn *grpc.ClientConn) *forwardStream {
-	return mux.New(mux.Config[*nodev1.ForwardRequest, *nodev1.ForwardStreamResponse]{
-		Open: func(ctx context.Context) (grpc.ClientStream, error) {
-			return nodev1.NewForwardServiceClient(conn).ForwardStream(ctx)
-		},
-		Wrap: func(req *nodev1.ForwardRequest, tag uint64, control *writv1.StreamControl) proto.Message {
-			return &nodev1.ForwardStreamRequest{Tag: tag, Control: control, Call: req}
-		},
-		New: func() *nodev1.ForwardStreamResponse { return new(nodev1.ForwardStreamResponse) },
-	})
-}
-
-// Forward hands a client's call to a node. Only commands share a stream: the answer to a
-// read may be a large state, which would hold them up.
-func (p *Peers) Forward(ctx context.Context, node string, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
-	if req.GetSubmit() == nil {
-		return invoke(ctx, p.pool, node, commands, req, nodev1.NodeServiceClient.Forward)
-	}
-	l, err := p.pool.acquire(node, commands)
-	if err != nil {
-		return nil, err
-	}
-	defer p.pool.release(l)
-	if resp, sendStatus, err := l.stream.Call(ctx, req); sendStatus == mux.Sent {
-		if resp.GetError() != nil {
-			err = status.ErrorProto(resp.GetError())
-		}
-		return resp.GetAnswer(), FromStatus(ctx, err, true)
-	}
-	resp, err := invoke(ctx, p.pool, node, commands, req, nodev1.NodeServiceClient.Forward)
-	if err == nil {
-		l.stream.Prepare()
-	}
-	return resp, err
-}
 
 // forwardService takes the streams of other nodes.
 type forwardService struct {
 	nodev1.UnimplementedForwardServiceServer
 	node     *NodeService
-	secret   *NodeSecret
+	secret   *auth.NodeSecret
 	stopping <-chan struct{}
 }
 
@@ -69,7 +30,7 @@ func (forwardService) request() *nodev1.ForwardStreamRequest { return new(nodev1
 
 func (s forwardService) answer(ctx context.Context, req *nodev1.ForwardStreamRequest) (proto.Message, error) {
 	// For each call: a key that is removed must not live on in its streams.
-	if s.secret.check(ctx) != nil {
+	if s.secret.Check(ctx) != nil {
 		return nil, entity.Errorf(entity.NotExecuted, "the gossip key of the node that took the call has been removed on the leader: see \"writ security status\"")
 	}
 	answer, err := s.node.Forward(ctx, req.GetCall())
@@ -77,7 +38,7 @@ func (s forwardService) answer(ctx context.Context, req *nodev1.ForwardStreamReq
 }
 
 func (forwardService) refusal(err error, tag uint64) proto.Message {
-	return &nodev1.ForwardStreamResponse{Tag: tag, Error: statusProto(err)}
+	return &nodev1.ForwardStreamResponse{Tag: tag, Error: grpcerr.Proto(err)}
 }
 
 func (forwardService) notice(n *writv1.StreamNotice) proto.Message {

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -26,18 +26,18 @@ func (fakeControl) Guarantee(context.Context, *nodev1.GuaranteeRequest) (*nodev1
 // they name, and that a node of another cluster does not answer them.
 func TestAuditCallsCheckTheCluster(t *testing.T) {
 	t.Parallel()
-	for name, call := range map[string]func(p *gateway.Peers, cluster string) error{
-		"lanes": func(p *gateway.Peers, cluster string) error {
+	for name, call := range map[string]func(p *route.Peers, cluster string) error{
+		"lanes": func(p *route.Peers, cluster string) error {
 			_, err := p.LookupLanes(ctx(t), "n2", &nodev1.LookupLanesRequest{ClusterId: cluster, Lanes: []*nodev1.LaneName{{}}})
 			return err
 		},
-		"guarantee": func(p *gateway.Peers, cluster string) error {
+		"guarantee": func(p *route.Peers, cluster string) error {
 			_, err := p.Guarantee(ctx(t), "n2", &nodev1.GuaranteeRequest{ClusterId: cluster})
 			return err
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			peers := start(t, setup{hosts: map[string]gateway.Host{"n1": echoes(1), "n2": echoes(2)}}).peers["n1"]
+			peers := start(t, setup{hosts: map[string]route.Executor{"n1": echoes(1), "n2": echoes(2)}}).peers["n1"]
 			if err := call(peers, clusterID); err != nil {
 				t.Errorf("same cluster: %v", err)
 			}

@@ -17,18 +17,16 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/api/admission"
+	"writ/internal/api/auth"
+	"writ/internal/api/grpcerr"
+	"writ/internal/api/header"
 	"writ/internal/security/tlsnet"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-const (
-	// HopHeader marks an operator's call that a node has passed on. That node has recorded it.
-	HopHeader = "writ-forwarded"
-	// FromHeader is the address of the caller for whom a part of this process calls.
-	FromHeader = "writ-from"
-	// inProcess is the network of such calls.
-	inProcess = "pipe"
-)
+// inProcess is the network name of calls that come from within this process.
+const inProcess = "pipe"
 
 // Orders is the audit log. Who is "" for a caller without a known token; a request may be nil.
 type Orders interface {
@@ -41,8 +39,8 @@ type Orders interface {
 // guard intercepts every call: it checks the permission table, records admin
 // operations, and recovers from panics in handlers.
 type guard struct {
-	credentials *Credentials
-	secret      *NodeSecret
+	credentials *auth.Credentials
+	secret      *auth.NodeSecret
 	orders      Orders
 	refusals    *refusalLog
 	log         *slog.Logger
@@ -51,37 +49,37 @@ type guard struct {
 // tap sees a call's headers before its message has arrived. A connection that has shown a
 // token must not be closed as anonymous while it uploads a large first message.
 func (g guard) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
-	if conn := connOf(ctx); conn != nil && conn.anonymous() {
+	if conn := admission.ConnOf(ctx); conn.Anonymous() {
 		if who, err := g.caller(ctx, info.FullMethodName); err == nil {
-			_ = conn.identify(who) // hold reports a refusal
+			_ = conn.Identify(who) // hold reports a refusal
 		}
 	}
 	return ctx, nil
 }
 
 // caller finds out who makes a call, for the sake of its connection.
-func (g guard) caller(ctx context.Context, method string) (owner, error) {
-	permission := permissions[method]
-	if permission == Anybody {
-		return owner{}, nil
+func (g guard) caller(ctx context.Context, method string) (admission.Owner, error) {
+	permission, _ := auth.PermissionOf(method)
+	if permission == auth.Anybody {
+		return admission.Owner{}, nil
 	}
-	if permission == Nodes {
-		return owner{node: true}, g.node(ctx)
+	if permission == auth.Nodes {
+		return admission.Owner{Node: true}, g.node(ctx)
 	}
-	id, err := g.credentials.bearer(ctx)
-	return g.credentials.ownerOf(id), err
+	id, err := g.credentials.Bearer(ctx)
+	return admission.OwnerOf(g.credentials, id), err
 }
 
 // hold marks the call's connection as in use, until the caller calls its End method. A call
 // with bad credentials holds nothing, and is refused by what follows.
-func (g guard) hold(ctx context.Context, method string) (*Conn, error) {
-	conn := connOf(ctx)
-	if conn != nil && conn.anonymous() {
+func (g guard) hold(ctx context.Context, method string) (*admission.Conn, error) {
+	conn := admission.ConnOf(ctx)
+	if conn.Anonymous() {
 		who, refusal := g.caller(ctx, method)
 		if refusal != nil {
 			return nil, nil //nolint:nilerr,nilnil // see above
 		}
-		if err := conn.claim(who); err != nil {
+		if err := conn.ClaimFor(who); err != nil {
 			return nil, err
 		}
 	}
@@ -92,14 +90,14 @@ func (g guard) hold(ctx context.Context, method string) (*Conn, error) {
 func (g guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (resp any, err error) {
 	conn, err := g.hold(ctx, info.FullMethod)
 	if err != nil {
-		return nil, ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	defer conn.End()
 	defer g.noteRefusal(ctx, info.FullMethod, &err)
 	request, _ := req.(proto.Message)
 	end, err := g.admit(ctx, info.FullMethod, request)
 	if err != nil {
-		return nil, ToStatus(err)
+		return nil, grpcerr.ToStatus(err)
 	}
 	defer g.finish(info.FullMethod, end, &err)
 	return handler(ctx, req)
@@ -108,48 +106,48 @@ func (g guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 func (g guard) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
 	conn, err := g.hold(stream.Context(), info.FullMethod)
 	if err != nil {
-		return ToStatus(err)
+		return grpcerr.ToStatus(err)
 	}
 	defer conn.End()
 	defer g.noteRefusal(stream.Context(), info.FullMethod, &err)
 	end, err := g.admit(stream.Context(), info.FullMethod, nil)
 	if err != nil {
-		return ToStatus(err)
+		return grpcerr.ToStatus(err)
 	}
 	defer g.finish(info.FullMethod, end, &err)
-	permission := permissions[info.FullMethod]
+	permission, _ := auth.PermissionOf(info.FullMethod)
 	// A stream of commands checks each of them: to end it would make outcomes unknown.
-	if permission == Anybody || permission == Nodes || permission == Write || !g.credentials.Required() {
+	if permission == auth.Anybody || permission == auth.Nodes || permission == auth.Write || !g.credentials.Required() {
 		return handler(srv, stream)
 	}
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
 	withdrawn := make(chan error, 1)
 	go func() {
-		withdrawn <- g.credentials.awaitLoss(ctx, permission)
+		withdrawn <- g.credentials.AwaitLoss(ctx, permission)
 		cancel()
 	}()
 	err = handler(srv, guardedStream{stream, ctx})
 	cancel()
-	return cmp.Or(ToStatus(<-withdrawn), err)
+	return cmp.Or(grpcerr.ToStatus(<-withdrawn), err)
 }
 
 // admit checks a call. For an admin operation it returns what records the outcome.
 func (g guard) admit(ctx context.Context, method string, request proto.Message) (end func(string), err error) {
-	permission, listed := permissions[method]
+	permission, listed := auth.PermissionOf(method)
 	switch {
 	case !listed:
 		return nil, entity.Errorf(entity.Denied, "%s cannot be called: it is not in the gateway's permission table", method)
-	case permission == Nodes:
+	case permission == auth.Nodes:
 		return nil, g.node(ctx)
-	case permission == Anybody, strings.HasPrefix(method, "/writ.v1.EntityService/"): // which checks by itself, with the kind
+	case permission == auth.Anybody, strings.HasPrefix(method, "/writ.v1.EntityService/"): // which checks by itself, with the kind
 		return nil, nil
 	}
-	id, err := g.credentials.bearer(ctx)
-	if err == nil && (!id.May(Pause) || !onlyPauses(request)) {
-		err = id.allow(permission)
+	id, err := g.credentials.Bearer(ctx)
+	if err == nil && (!id.May(auth.Pause) || !auth.OnlyPauses(request)) {
+		err = id.Require(permission)
 	}
-	if !permission.Orders() || g.orders == nil || len(metadata.ValueFromIncomingContext(ctx, HopHeader)) > 0 && g.node(ctx) == nil {
+	if !permission.Orders() || g.orders == nil || len(metadata.ValueFromIncomingContext(ctx, header.Hop)) > 0 && g.node(ctx) == nil {
 		return nil, err
 	}
 	method = method[strings.LastIndexByte(method, '/')+1:]
@@ -159,7 +157,7 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 	}
 	noted, _ := request.(*nodev1.NoteBackupRequest) // an increment may copy no shard
 
-	if permission == OrderBackup && method != "CopyShard" && noted.GetTimes().GetBackup() == 0 { // the steps around a copy come every second, and must be quick
+	if permission == auth.OrderBackup && method != "CopyShard" && noted.GetTimes().GetBackup() == 0 { // the steps around a copy come every second, and must be quick
 		return nil, nil
 	}
 	return g.orders.Begin(id.Name, origin(ctx), method, request), nil
@@ -169,21 +167,21 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 func (g guard) noteRefusal(ctx context.Context, method string, err *error) {
 	if code := status.Code(*err); code == codes.Unauthenticated || code == codes.PermissionDenied {
 		st := status.Convert(*err) // a kind's rejection may have the same code, but has another reason
-		g.refusals.note(ctx, method, entity.Reason(infoIn(st.Proto()).GetReason()), st.Message())
+		g.refusals.note(ctx, method, entity.Reason(grpcerr.Info(st.Proto()).GetReason()), st.Message())
 	}
 }
 
 // finish must be deferred.
 func (g guard) finish(method string, end func(string), err *error) {
 	if p := recover(); p != nil {
-		*err = ToStatus(recovered(g.log, method, p))
+		*err = grpcerr.ToStatus(recovered(g.log, method, p))
 	}
 	switch st := status.Convert(*err); {
 	case end == nil:
 	case st.Code() == codes.OK:
 		end("OK")
 	default: // never the message, which may quote the request
-		end(cmp.Or(infoIn(st.Proto()).GetReason(), string(entity.OutcomeUnknown)))
+		end(cmp.Or(grpcerr.Info(st.Proto()).GetReason(), string(entity.OutcomeUnknown)))
 	}
 }
 
@@ -192,7 +190,7 @@ func (g guard) node(ctx context.Context) error {
 	if p, ok := peer.FromContext(ctx); ok && (p.Addr.Network() == inProcess || tlsnet.IsClient(p.Addr)) {
 		return entity.Errorf(entity.Denied, "only nodes of this cluster may call this service, and the caller presented no certificate of a node")
 	}
-	return g.secret.check(ctx)
+	return g.secret.Check(ctx)
 }
 
 // origin is the caller's IP address.
@@ -202,7 +200,7 @@ func origin(ctx context.Context) string {
 		return ""
 	}
 	address := p.Addr.String()
-	if from := metadata.ValueFromIncomingContext(ctx, FromHeader); len(from) == 1 && p.Addr.Network() == inProcess {
+	if from := metadata.ValueFromIncomingContext(ctx, header.From); len(from) == 1 && p.Addr.Network() == inProcess {
 		address = from[0]
 	}
 	host, _, _ := net.SplitHostPort(address)
@@ -219,13 +217,13 @@ func (s guardedStream) Context() context.Context { return s.ctx }
 
 func (s guardedStream) SendMsg(m any) error {
 	if err := s.ctx.Err(); err != nil {
-		return ToStatus(err)
+		return grpcerr.ToStatus(err)
 	}
 	return s.ServerStream.SendMsg(m)
 }
 
 func (s guardedStream) RecvMsg(m any) error {
-	return cmp.Or(s.ServerStream.RecvMsg(m), ToStatus(s.ctx.Err()))
+	return cmp.Or(s.ServerStream.RecvMsg(m), grpcerr.ToStatus(s.ctx.Err()))
 }
 
 // recovered is the answer for a handler that panicked. Nobody knows how far it

@@ -7,18 +7,19 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
+	"writ/internal/api/auth"
 )
 
 func TestUnlistedMethodIsDenied(t *testing.T) {
 	t.Parallel()
-	if _, err := (guard{credentials: OpenCredentials()}).admit(t.Context(), "/writ.v1.EntityService/New", nil); entity.ReasonOf(err) != entity.Denied {
+	if _, err := (guard{credentials: auth.OpenCredentials()}).admit(t.Context(), "/writ.v1.EntityService/New", nil); entity.ReasonOf(err) != entity.Denied {
 		t.Error(err)
 	}
 }
 
 func TestRemovedSecretEndsOnStreams(t *testing.T) {
 	t.Parallel()
-	secret, _ := NewNodeSecret([]byte("the old gossip key"))
+	secret, _ := auth.NewNodeSecret([]byte("the old gossip key"))
 	shown, _ := secret.GetRequestMetadata(t.Context())
 	_ = secret.Use([][]byte{[]byte("the new gossip key")})
 	_, err := forwardService{secret: secret}.answer(metadata.NewIncomingContext(t.Context(), metadata.New(shown)), nil)

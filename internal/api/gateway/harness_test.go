@@ -16,7 +16,10 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
+	"writ/internal/api/apilimits"
+	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
+	"writ/internal/api/route"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -55,7 +58,7 @@ type fakeHost struct {
 	deliver func(ctx context.Context, req *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error)
 }
 
-func (h *fakeHost) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+func (h *fakeHost) Execute(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	return h.forward(ctx, req)
 }
 
@@ -191,11 +194,11 @@ func (fakeControl) Report(context.Context, *nodev1.ReportRequest) (*nodev1.Repor
 
 // setup says what a test's nodes are like.
 type setup struct {
-	hosts       map[string]gateway.Host // by node name
+	hosts       map[string]route.Executor // by node name
 	leader      string
-	credentials *gateway.Credentials
-	secret      *gateway.NodeSecret
-	limits      func(*gateway.Limits)
+	credentials *auth.Credentials
+	secret      *auth.NodeSecret
+	limits      func(*apilimits.Limits)
 	wait        time.Duration
 	grace       time.Duration // of a superseded node
 	admin       bool          // register an operators' service
@@ -203,11 +206,11 @@ type setup struct {
 
 type cluster struct {
 	table   *fakeTable
-	routers map[string]*gateway.Router
+	routers map[string]*route.Router
 	servers map[string]*gateway.Server
-	peers   map[string]*gateway.Peers
+	peers   map[string]*route.Peers
 	conns   map[string]*grpc.ClientConn
-	limits  gateway.Limits
+	limits  apilimits.Limits
 }
 
 // start runs the nodes of a cluster on loopback.
@@ -215,11 +218,11 @@ func start(tb testing.TB, s setup) *cluster {
 	tb.Helper()
 	c := &cluster{
 		table:   &fakeTable{shards: shards, leader: s.leader, term: 1, addresses: map[string]string{}},
-		routers: map[string]*gateway.Router{},
+		routers: map[string]*route.Router{},
 		servers: map[string]*gateway.Server{},
-		peers:   map[string]*gateway.Peers{},
+		peers:   map[string]*route.Peers{},
 		conns:   map[string]*grpc.ClientConn{},
-		limits:  gateway.DefaultLimits(),
+		limits:  apilimits.DefaultLimits(),
 	}
 	if s.limits != nil {
 		s.limits(&c.limits)
@@ -233,21 +236,21 @@ func start(tb testing.TB, s setup) *cluster {
 	return c
 }
 
-func (c *cluster) node(tb testing.TB, node string, host gateway.Host, s setup) {
+func (c *cluster) node(tb testing.TB, node string, host route.Executor, s setup) {
 	tb.Helper()
 	id := func() string { return clusterID }
-	pool, err := gateway.NewPool(gateway.PoolConfig{Addresses: c.table, Secret: s.secret, Limits: c.limits})
+	pool, err := route.NewPool(route.PoolConfig{Addresses: c.table, Secret: s.secret, Limits: c.limits})
 	must(tb, err)
-	c.peers[node] = gateway.NewPeers(pool)
-	router, err := gateway.NewRouter(gateway.RouterConfig{
-		Node: node, ClusterID: id, Host: host, Table: c.table, Peers: c.peers[node], LeaderWait: max(s.wait, time.Millisecond),
+	c.peers[node] = route.NewPeers(pool)
+	router, err := route.NewRouter(route.RouterConfig{
+		Node: node, ClusterID: id, Executor: host, Table: c.table, Peers: c.peers[node], LeaderWait: max(s.wait, time.Millisecond),
 		SupersededGrace: max(s.grace, time.Millisecond),
 	})
 	must(tb, err)
 	c.routers[node] = router
 	creds := s.credentials
 	if creds == nil {
-		creds = gateway.OpenCredentials()
+		creds = auth.OpenCredentials()
 	}
 	log := slog.New(slog.DiscardHandler)
 	clients, err := gateway.NewEntityService(gateway.EntityConfig{
@@ -255,7 +258,7 @@ func (c *cluster) node(tb testing.TB, node string, host gateway.Host, s setup) {
 	})
 	must(tb, err)
 	nodes, err := gateway.NewNodeService(gateway.NodeConfig{
-		ClusterID: id, Map: c.table.Map, Host: host, Control: fakeControl{}, Limits: c.limits, Logger: log,
+		ClusterID: id, Map: c.table.Map, Executor: host, Control: fakeControl{}, Credentials: creds, Limits: c.limits, Logger: log,
 	})
 	must(tb, err)
 	server, err := gateway.NewServer(gateway.ServerConfig{
@@ -301,9 +304,9 @@ func dial(tb testing.TB, address string, opts ...grpc.DialOption) *grpc.ClientCo
 }
 
 // single runs one node that leads everything.
-func single(t *testing.T, host gateway.Host) (*cluster, writv1.EntityServiceClient) {
+func single(t *testing.T, host route.Executor) (*cluster, writv1.EntityServiceClient) {
 	t.Helper()
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": host}, leader: "n1"})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1"})
 	return c, c.client("n1")
 }
 
@@ -338,7 +341,7 @@ func packed(m proto.Message) *anypb.Any {
 
 // accountShard is the shard of the account that deposit names.
 func accountShard() uint32 {
-	return sharding.Locate(shards, entity.Ref{Tenant: gateway.DefaultTenant, Kind: "account", ID: "a"})
+	return sharding.Locate(shards, entity.Ref{Tenant: auth.DefaultTenant, Kind: "account", ID: "a"})
 }
 
 func ctx(tb testing.TB) context.Context {

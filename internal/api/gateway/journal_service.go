@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/api/auth"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -33,7 +34,7 @@ func (s *CatalogService) GetProjection(ctx context.Context, req *writv1.GetProje
 	}
 	// The reason names entities of the journals' kinds, and may quote their entries.
 	for _, revision := range s.api.validator.registry.Kind(req.GetKind()).Projections() {
-		if slices.ContainsFunc(revision.Folds, func(f *entity.JournalFold) bool { return s.api.permit(id, Read, f.Kind) != nil }) {
+		if slices.ContainsFunc(revision.Folds, func(f *entity.JournalFold) bool { return s.api.permit(id, auth.Read, f.Kind) != nil }) {
 			p.Reason = "the reason is shown only to tokens that may read the kinds of its journals"
 		}
 	}
@@ -48,7 +49,7 @@ func (s *CatalogService) ListProjections(ctx context.Context, _ *writv1.ListProj
 	}
 	res, registry := &writv1.ListProjectionsResponse{}, s.api.validator.registry
 	for _, kind := range registry.Kinds() {
-		if len(registry.Kind(kind).Projections()) > 0 && s.api.permit(id, Read, kind) == nil {
+		if len(registry.Kind(kind).Projections()) > 0 && s.api.permit(id, auth.Read, kind) == nil {
 			res.Kinds = append(res.Kinds, kind)
 		}
 	}

@@ -1,11 +1,17 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 
 	"writ/actors/entity"
+	"writ/internal/api/admission"
+	"writ/internal/api/apilimits"
+	"writ/internal/api/auth"
+	"writ/internal/api/grpcerr"
+	"writ/internal/api/route"
 	"writ/internal/shardmap"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
@@ -24,53 +30,56 @@ type Control interface {
 	Guarantee(ctx context.Context, req *nodev1.GuaranteeRequest) (*nodev1.GuaranteeResponse, error)
 }
 
-// NodeConfig holds what a [NodeService] needs. All fields but Search must be set.
+// NodeConfig holds what a [NodeService] needs. All fields but Search and Credentials must be set.
 type NodeConfig struct {
 	// ClusterID is "" until the cluster has formed.
 	ClusterID func() string
 	// Map is the cluster's shards; it is empty until the cluster has formed.
-	Map     func() sharding.Map
-	Host    Host
-	Control Control
-	Search  Search
-	Limits  Limits
-	Logger  *slog.Logger
+	Map      func() sharding.Map
+	Executor route.Executor
+	Control  Control
+	Search   route.Search
+	// Credentials tell which tenants share the node.
+	Credentials *auth.Credentials
+	Limits      apilimits.Limits
+	Logger      *slog.Logger
 }
 
 // NodeService is the API for other nodes. It passes calls to the local host and
 // never forwards them again. It is safe for concurrent use.
 type NodeService struct {
 	nodev1.UnimplementedNodeServiceServer
-	cfg       NodeConfig
-	admission *admission
+	cfg  NodeConfig
+	gate *admission.Gate
 }
 
 // NewNodeService makes the service; it must be registered with a [Server].
 func NewNodeService(cfg NodeConfig) (*NodeService, error) {
-	if cfg.ClusterID == nil || cfg.Map == nil || cfg.Host == nil || cfg.Control == nil || cfg.Logger == nil {
+	if cfg.ClusterID == nil || cfg.Map == nil || cfg.Executor == nil || cfg.Control == nil || cfg.Logger == nil {
 		return nil, errors.New("node service: cluster id, map, host, control and logger must be set")
 	}
 	if err := cfg.Limits.Validate(); err != nil {
 		return nil, err
 	}
-	return &NodeService{cfg: cfg, admission: newAdmission("calls of other nodes", cfg.Limits)}, nil
+	credentials := cmp.Or(cfg.Credentials, auth.OpenCredentials())
+	return &NodeService{cfg: cfg, gate: admission.ForNodes(cfg.Limits, credentials)}, nil
 }
 
 // Forward takes a client's call from another gateway.
 func (s *NodeService) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
-	ref, err := forwardRef(req)
+	ref, err := route.CallRef(req)
 	if err == nil {
 		err = s.check(req.GetClusterId(), req.GetShard(), ref)
 	}
 	if err != nil {
 		return nil, s.status(err)
 	}
-	leave, err := s.admission.enter(req)
+	leave, err := s.gate.Enter(req.GetTenant(), req)
 	if err != nil {
 		return nil, s.status(err)
 	}
 	defer leave()
-	resp, err := s.cfg.Host.Forward(ctx, req)
+	resp, err := s.cfg.Executor.Execute(ctx, req)
 	return resp, s.status(err)
 }
 
@@ -131,7 +140,7 @@ func (s *NodeService) check(clusterID string, shard uint32, ref entity.Ref) erro
 	}
 	shards := s.cfg.Map()
 	if shards.Len() == 0 {
-		return notFormed()
+		return route.NotFormed()
 	}
 	if !shardmap.Owns(shards.Tree(), shard, ref) { // not Locate: either node may have missed a split
 		return entity.Errorf(entity.NotExecuted, "the caller puts the entity into shard %d, this node into shard %d of %d", shard, shards.Locate(ref), shards.Len())
@@ -145,16 +154,12 @@ func (s *NodeService) check(clusterID string, shard uint32, ref entity.Ref) erro
 func (s *NodeService) checkCluster(id string) error {
 	own := s.cfg.ClusterID()
 	if own == "" {
-		return notFormed()
+		return route.NotFormed()
 	}
 	if id != own {
-		return entity.Errorf(entity.NotExecuted, "the caller's cluster %q is not this node's cluster", short(id, 64))
+		return entity.Errorf(entity.NotExecuted, "the caller's cluster %q is not this node's cluster", grpcerr.Short(id, 64))
 	}
 	return nil
-}
-
-func notFormed() *entity.Error {
-	return entity.Errorf(entity.NotExecuted, "this node does not know the shards yet: \"writ health\" shows what it is waiting for")
 }
 
 func (s *NodeService) status(err error) error {
@@ -162,22 +167,13 @@ func (s *NodeService) status(err error) error {
 		return nil
 	}
 	logUntyped(s.cfg.Logger, err)
-	return ToStatus(err)
+	return grpcerr.ToStatus(err)
 }
 
-// forwardRef names the entity of a client's call.
-func forwardRef(req *nodev1.ForwardRequest) (entity.Ref, error) {
-	ref := req.GetSubmit().GetEntity()
-	switch call := req.GetCall().(type) {
-	case *nodev1.ForwardRequest_Read:
-		ref = call.Read.GetEntity()
-	case *nodev1.ForwardRequest_Outcome:
-		ref = call.Outcome.GetEntity()
-	case *nodev1.ForwardRequest_Cancel:
-		ref = call.Cancel.GetEntity()
+// Search takes a question from another node's catalog.
+func (s *NodeService) Search(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
+	if s.cfg.Search == nil {
+		return s.UnimplementedNodeServiceServer.Search(ctx, req)
 	}
-	if ref == nil || req.GetTenant() == "" {
-		return entity.Ref{}, entity.Errorf(entity.Invalid, "the forwarded call names no tenant or entity")
-	}
-	return entity.Ref{Tenant: req.GetTenant(), Kind: ref.GetKind(), ID: ref.GetId()}, nil
+	return inCluster(ctx, s, req, s.cfg.Search)
 }

@@ -9,15 +9,17 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/apilimits"
+	"writ/internal/api/grpcerr"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
 func TestNodeServiceChecks(t *testing.T) {
 	t.Parallel()
-	host := &counted{Host: echoes(1)}
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": host}, leader: "n1"})
+	host := &counted{Executor: echoes(1)}
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1"})
 	peers := c.peers["n1"]
 	forward := func() *nodev1.ForwardRequest {
 		return &nodev1.ForwardRequest{
@@ -47,7 +49,7 @@ func TestNodeServiceChecks(t *testing.T) {
 			tt.forward(f)
 			tt.deliver(d)
 			err := reached(func() error { _, err := peers.Forward(ctx(t), "n1", f); return err })
-			err2 := reached(func() error { _, err := peers.Deliver(ctx(t), "n1", d); return err })
+			err2 := reached(func() error { _, err := deliverTo(ctx(t), peers, "n1", d); return err })
 			if entity.ReasonOf(err) != tt.want || entity.ReasonOf(err2) != tt.want {
 				t.Errorf("got %v and %v, want %s", err, err2, tt.want)
 			}
@@ -71,7 +73,7 @@ func reached(call func() error) (err error) {
 
 func TestControl(t *testing.T) {
 	t.Parallel()
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": echoes(1), "n2": echoes(2)}})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": echoes(1), "n2": echoes(2)}})
 	peers := c.peers["n1"]
 	promise, err := peers.Promise(ctx(t), "n2", &nodev1.PromiseRequest{From: "n1"})
 	must(t, err)
@@ -102,8 +104,8 @@ func TestNodeMoves(t *testing.T) {
 		<-finish
 		return answer(c, req)
 	}
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": fails(errors.New("not me")), "n2": old}, leader: "n2"})
-	moved := start(t, setup{hosts: map[string]gateway.Host{"n2": echoes(2)}, leader: "n2"})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": fails(errors.New("not me")), "n2": old}, leader: "n2"})
+	moved := start(t, setup{hosts: map[string]route.Executor{"n2": echoes(2)}, leader: "n2"})
 	type result struct {
 		version uint64
 		err     error
@@ -126,10 +128,10 @@ func TestNodeMoves(t *testing.T) {
 func TestClosedPool(t *testing.T) {
 	t.Parallel()
 	table := &fakeTable{addresses: map[string]string{"n1": freeAddress(t)}}
-	pool, err := gateway.NewPool(gateway.PoolConfig{Addresses: table, Limits: gateway.DefaultLimits()})
+	pool, err := route.NewPool(route.PoolConfig{Addresses: table, Limits: apilimits.DefaultLimits()})
 	must(t, err)
 	must(t, pool.Close())
-	_, err = gateway.NewPeers(pool).Promise(ctx(t), "n1", &nodev1.PromiseRequest{})
+	_, err = route.NewPeers(pool).Promise(ctx(t), "n1", &nodev1.PromiseRequest{})
 	if entity.ReasonOf(err) != entity.NotExecuted {
 		t.Errorf("got %v", err)
 	}
@@ -139,21 +141,21 @@ func TestClosedPool(t *testing.T) {
 // and one that is too large fails by itself, without taking the link along.
 func TestLargestBatch(t *testing.T) {
 	t.Parallel()
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": echoes(1), "n2": echoes(2)}, leader: "n2"})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": echoes(1), "n2": echoes(2)}, leader: "n2"})
 	row := func(size int) *nodev1.DeliverRequest {
 		req := batch()
 		req.GetRows()[0].Event = &recordv1.Payload{Data: make([]byte, size)}
 		return req
 	}
-	_, err := c.routers["n1"].Deliver(ctx(t), row(c.limits.Command))
+	_, err := deliver(ctx(t), c.routers["n1"], row(c.limits.Command))
 	must(t, err)
-	_, err = c.routers["n1"].Deliver(ctx(t), row(c.limits.Message))
+	_, err = deliver(ctx(t), c.routers["n1"], row(c.limits.Message))
 	if err == nil {
 		t.Error("a message over the limit was taken")
 	}
-	_, err = c.routers["n1"].Deliver(ctx(t), row(10))
+	_, err = deliver(ctx(t), c.routers["n1"], row(10))
 	must(t, err)
-	if code, _, _, _ := info(gateway.ToStatus(err)); code != codes.OK {
+	if code, _, _, _ := info(grpcerr.ToStatus(err)); code != codes.OK {
 		t.Errorf("got %v", err)
 	}
 }

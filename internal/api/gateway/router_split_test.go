@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/route"
 	"writ/internal/shardmap"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -28,7 +28,7 @@ func TestCallFollowsASplit(t *testing.T) {
 		}
 		return answer(c, req)
 	}
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": echoes(9), "n2": host}, leader: "n2", wait: gateway.DefaultLeaderWait * 10})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": echoes(9), "n2": host}, leader: "n2", wait: route.DefaultLeaderWait * 10})
 	for range 2 {
 		_, err := c.client("n1").Submit(ctx(t), deposit("k"))
 		must(t, err)

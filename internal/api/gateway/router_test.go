@@ -14,7 +14,9 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/apilimits"
+	"writ/internal/api/grpcerr"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -22,18 +24,18 @@ import (
 
 // counted counts a host's calls.
 type counted struct {
-	gateway.Host
+	route.Executor
 	forwards, delivers atomic.Int64
 }
 
-func (h *counted) Forward(c context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+func (h *counted) Execute(c context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	h.forwards.Add(1)
-	return h.Host.Forward(c, req)
+	return h.Executor.Execute(c, req)
 }
 
-func (h *counted) DeliverBatch(c context.Context, req *nodev1.DeliverBatchRequest, answered gateway.Answered) error {
+func (h *counted) DeliverBatch(c context.Context, req *nodev1.DeliverBatchRequest, answered route.Answered) error {
 	h.delivers.Add(1)
-	return h.Host.DeliverBatch(c, req, answered)
+	return h.Executor.DeliverBatch(c, req, answered)
 }
 
 func pointsTo(leader string) *entity.Error {
@@ -57,7 +59,7 @@ func TestForwardGoesToTheLeader(t *testing.T) {
 			}
 			return answer(c, req)
 		}
-		hosts := map[string]gateway.Host{"n1": fails(errors.New("not me")), "n2": fails(errors.New("not me"))}
+		hosts := map[string]route.Executor{"n1": fails(errors.New("not me")), "n2": fails(errors.New("not me"))}
 		hosts[leader] = host
 		c := start(t, setup{hosts: hosts, leader: leader})
 		_, err := c.client("n1").Submit(ctx(t), deposit("k"))
@@ -74,15 +76,15 @@ func TestForwardGoesToTheLeader(t *testing.T) {
 // TestRedirectIsFollowedOnce: one redirect, then NOT_EXECUTED with the hint.
 func TestRedirectIsFollowedOnce(t *testing.T) {
 	t.Parallel()
-	n2 := &counted{Host: fails(pointsTo("n3"))}
-	n3 := &counted{Host: echoes(3)}
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": fails(pointsTo("n2")), "n2": n2, "n3": n3}, leader: "n2"})
+	n2 := &counted{Executor: fails(pointsTo("n3"))}
+	n3 := &counted{Executor: echoes(3)}
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": fails(pointsTo("n2")), "n2": n2, "n3": n3}, leader: "n2"})
 	resp, err := c.client("n1").Submit(ctx(t), deposit("k"))
 	must(t, err)
 	if resp.GetVersion() != 3 || n2.forwards.Load() != 1 || n3.forwards.Load() != 1 {
 		t.Errorf("version %d after %d and %d calls", resp.GetVersion(), n2.forwards.Load(), n3.forwards.Load())
 	}
-	dresp, err := c.routers["n1"].Deliver(ctx(t), batch())
+	dresp, err := deliver(ctx(t), c.routers["n1"], batch())
 	must(t, err)
 	if dresp.GetApplied() != 3 || n2.delivers.Load() != 1 || n3.delivers.Load() != 1 {
 		t.Errorf("applied %d after %d and %d calls", dresp.GetApplied(), n2.delivers.Load(), n3.delivers.Load())
@@ -107,7 +109,7 @@ func TestLeaderChangeMidway(t *testing.T) {
 	var c *cluster
 	var news sync.Once
 	n2 := &counted{}
-	n2.Host = &fakeHost{forward: func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+	n2.Executor = &fakeHost{forward: func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 		// Leadership goes while the call is here; the news comes a little later.
 		go news.Do(func() {
 			c.table.lead("", 0)
@@ -118,7 +120,7 @@ func TestLeaderChangeMidway(t *testing.T) {
 		return nil, entity.Errorf(entity.NotExecuted, "leadership was lost")
 	}}
 	c = start(t, setup{
-		hosts:  map[string]gateway.Host{"n1": fails(entity.Errorf(entity.NotExecuted, "not me")), "n2": n2, "n3": echoes(3)},
+		hosts:  map[string]route.Executor{"n1": fails(entity.Errorf(entity.NotExecuted, "not me")), "n2": n2, "n3": echoes(3)},
 		leader: "n2", wait: ended, grace: ended,
 	})
 	resp, err := c.client("n1").Submit(ctx(t), deposit("k"))
@@ -132,7 +134,7 @@ func TestLeaderChangeMidway(t *testing.T) {
 // the call may go to the next leader.
 func TestDeadLeader(t *testing.T) {
 	t.Parallel()
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": echoes(1), "n2": echoes(2)}, leader: "n2", wait: ended})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": echoes(1), "n2": echoes(2)}, leader: "n2", wait: ended})
 	c.table.move("n2", freeAddress(t))
 	answered := make(chan error, 1)
 	go func() {
@@ -147,7 +149,7 @@ func TestDeadLeader(t *testing.T) {
 	must(t, <-answered)
 
 	// Without a successor the answer is quick, definite, and names the dead one.
-	c = start(t, setup{hosts: map[string]gateway.Host{"n1": echoes(1), "n2": echoes(2)}, leader: "n2"})
+	c = start(t, setup{hosts: map[string]route.Executor{"n1": echoes(1), "n2": echoes(2)}, leader: "n2"})
 	c.table.move("n2", freeAddress(t))
 	_, err := c.client("n1").Submit(ctx(t), deposit("k"))
 	code, reason, details, _ := info(err)
@@ -171,7 +173,7 @@ func TestLinkLostAfterSending(t *testing.T) {
 		<-c.Done()
 		return errors.New("too late to be heard")
 	}
-	n2 := &counted{Host: &fakeHost{
+	n2 := &counted{Executor: &fakeHost{
 		forward: func(c context.Context, _ *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 			return nil, hang(c)
 		},
@@ -179,7 +181,7 @@ func TestLinkLostAfterSending(t *testing.T) {
 			return nil, hang(c)
 		},
 	}}
-	n1 := &counted{Host: echoes(1)}
+	n1 := &counted{Executor: echoes(1)}
 	calls := map[string]func(c *cluster) error{
 		"submit": func(c *cluster) error { _, err := c.client("n1").Submit(ctx(t), deposit("k")); return err },
 		"cancel": func(c *cluster) error {
@@ -189,14 +191,14 @@ func TestLinkLostAfterSending(t *testing.T) {
 			return err
 		},
 		"deliver": func(c *cluster) error {
-			_, err := c.routers["n1"].Deliver(ctx(t), batch())
-			return gateway.ToStatus(err)
+			_, err := deliver(ctx(t), c.routers["n1"], batch())
+			return grpcerr.ToStatus(err)
 		},
 	}
 	for name, call := range calls {
 		t.Run(name, func(t *testing.T) {
 			// The link ends the call and not the grace of a superseded node.
-			c := start(t, setup{hosts: map[string]gateway.Host{"n1": n1, "n2": n2}, leader: "n2", wait: ended, grace: ended})
+			c := start(t, setup{hosts: map[string]route.Executor{"n1": n1, "n2": n2}, leader: "n2", wait: ended, grace: ended})
 			before := n2.forwards.Load() + n2.delivers.Load()
 			answered := make(chan error, 1)
 			go func() { answered <- call(c) }()
@@ -220,9 +222,9 @@ func TestLinkLostAfterSending(t *testing.T) {
 // TestNoLeader: the replicas are asked, the local one first; one may know more.
 func TestNoLeader(t *testing.T) {
 	t.Parallel()
-	n1 := &counted{Host: fails(entity.Errorf(entity.NotExecuted, "no leader"))}
-	n2 := &counted{Host: fails(pointsTo("n3"))}
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": n1, "n2": n2, "n3": echoes(3)}})
+	n1 := &counted{Executor: fails(entity.Errorf(entity.NotExecuted, "no leader"))}
+	n2 := &counted{Executor: fails(pointsTo("n3"))}
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": n1, "n2": n2, "n3": echoes(3)}})
 	c.table.hold("n2", "n1")
 	resp, err := c.client("n1").Submit(ctx(t), deposit("k"))
 	must(t, err)
@@ -259,12 +261,12 @@ func TestFlappingLeaders(t *testing.T) {
 	t.Parallel()
 	var c *cluster
 	n1 := &counted{}
-	n1.Host = &fakeHost{forward: func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+	n1.Executor = &fakeHost{forward: func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 		c.table.lead("n1", uint64(n1.forwards.Load())+1)
 		c.routers["n1"].Wake()
 		return nil, entity.Errorf(entity.NotExecuted, "leadership was lost")
 	}}
-	c = start(t, setup{hosts: map[string]gateway.Host{"n1": n1}, leader: "n1", wait: ended})
+	c = start(t, setup{hosts: map[string]route.Executor{"n1": n1}, leader: "n1", wait: ended})
 	_, err := c.client("n1").Submit(ctx(t), deposit("k"))
 	if _, reason, _, _ := info(err); reason != "NOT_EXECUTED" || n1.forwards.Load() > 12 {
 		t.Errorf("%v after %d tries", err, n1.forwards.Load())
@@ -274,9 +276,9 @@ func TestFlappingLeaders(t *testing.T) {
 func TestOnlyNotExecutedIsRepeated(t *testing.T) {
 	t.Parallel()
 	for _, reason := range []entity.Reason{entity.OutcomeUnknown, entity.Overloaded, entity.HandlerPanic, entity.Invalid, entity.InFlight} {
-		n1 := &counted{Host: fails(entity.Errorf(reason, "x").With("leader", "n2"))}
-		n2 := &counted{Host: echoes(2)}
-		c := start(t, setup{hosts: map[string]gateway.Host{"n1": n1, "n2": n2}, leader: "n1"})
+		n1 := &counted{Executor: fails(entity.Errorf(reason, "x").With("leader", "n2"))}
+		n2 := &counted{Executor: echoes(2)}
+		c := start(t, setup{hosts: map[string]route.Executor{"n1": n1, "n2": n2}, leader: "n1"})
 		_, err := c.client("n1").Submit(ctx(t), deposit("k"))
 		if _, got, _, _ := info(err); got != string(reason) || n1.forwards.Load() != 1 || n2.forwards.Load() != 0 {
 			t.Errorf("%s: %v after %d and %d calls", reason, err, n1.forwards.Load(), n2.forwards.Load())
@@ -287,10 +289,10 @@ func TestOnlyNotExecutedIsRepeated(t *testing.T) {
 // TestCallerGivesUp: waiting for a leader ends with the caller.
 func TestCallerGivesUp(t *testing.T) {
 	t.Parallel()
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": fails(entity.Errorf(entity.NotExecuted, "no leader"))}, leader: "n1", wait: time.Hour})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": fails(entity.Errorf(entity.NotExecuted, "no leader"))}, leader: "n1", wait: time.Hour})
 	gone, cancel := context.WithCancel(ctx(t))
 	cancel()
-	_, err := c.routers["n1"].Forward(gone, &nodev1.ForwardRequest{Tenant: "default", Call: &nodev1.ForwardRequest_Submit{Submit: deposit("k")}})
+	_, err := c.routers["n1"].Route(gone, &nodev1.ForwardRequest{Tenant: "default", Call: &nodev1.ForwardRequest_Submit{Submit: deposit("k")}})
 	if entity.ReasonOf(err) != entity.NotExecuted {
 		t.Errorf("got %v", err)
 	}
@@ -299,8 +301,8 @@ func TestCallerGivesUp(t *testing.T) {
 func TestStaleReads(t *testing.T) {
 	t.Parallel()
 	stale := &writv1.ReadRequest{Entity: deposit("").GetEntity(), Consistency: writv1.Consistency_STALE}
-	n1, n2, n3 := &counted{Host: echoes(1)}, &counted{Host: echoes(2)}, &counted{Host: echoes(3)}
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": n1, "n2": n2, "n3": n3}, leader: "n2"})
+	n1, n2, n3 := &counted{Executor: echoes(1)}, &counted{Executor: echoes(2)}, &counted{Executor: echoes(3)}
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": n1, "n2": n2, "n3": n3}, leader: "n2"})
 	read := func(want uint64) {
 		t.Helper()
 		resp, err := c.client("n1").Read(ctx(t), stale)
@@ -339,13 +341,13 @@ func TestStrangeAnswer(t *testing.T) {
 func TestLeaderThatIsNotReady(t *testing.T) {
 	t.Parallel()
 	n2 := &counted{}
-	n2.Host = &fakeHost{forward: func(c context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+	n2.Executor = &fakeHost{forward: func(c context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 		if n2.forwards.Load() < 3 {
 			return nil, entity.Errorf(entity.NotExecuted, "the term is not open yet")
 		}
-		return echoes(2).Forward(c, req)
+		return echoes(2).Execute(c, req)
 	}}
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": fails(errors.New("not me")), "n2": n2}, leader: "n2", wait: ended})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": fails(errors.New("not me")), "n2": n2}, leader: "n2", wait: ended})
 	resp, err := c.client("n1").Submit(ctx(t), deposit("k"))
 	must(t, err)
 	if resp.GetVersion() != 2 || n2.forwards.Load() != 3 {
@@ -359,12 +361,12 @@ func TestPausesBeginAnew(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		table := &fakeTable{shards: shards, leader: "n1", term: 1}
-		pool, err := gateway.NewPool(gateway.PoolConfig{Addresses: table, Limits: gateway.DefaultLimits()})
+		pool, err := route.NewPool(route.PoolConfig{Addresses: table, Limits: apilimits.DefaultLimits()})
 		must(t, err)
 		defer func() { _ = pool.Close() }()
-		var router *gateway.Router
+		var router *route.Router
 		host := &counted{}
-		host.Host = &fakeHost{forward: func(c context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+		host.Executor = &fakeHost{forward: func(c context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 			switch host.forwards.Load() {
 			case 5: // after 10, 20, 40 and 80 ms: the next pause is 160 ms
 				time.AfterFunc(100*time.Millisecond, func() {
@@ -372,16 +374,16 @@ func TestPausesBeginAnew(t *testing.T) {
 					router.Wake()
 				})
 			case 8:
-				return echoes(1).Forward(c, req)
+				return echoes(1).Execute(c, req)
 			}
 			return nil, entity.Errorf(entity.NotExecuted, "the term is not open yet")
 		}}
-		router, err = gateway.NewRouter(gateway.RouterConfig{
-			Node: "n1", ClusterID: func() string { return clusterID }, Host: host, Table: table, Peers: gateway.NewPeers(pool),
+		router, err = route.NewRouter(route.RouterConfig{
+			Node: "n1", ClusterID: func() string { return clusterID }, Executor: host, Table: table, Peers: route.NewPeers(pool),
 		})
 		must(t, err)
 		began := time.Now()
-		_, err = router.Forward(t.Context(), &nodev1.ForwardRequest{Tenant: "default", Call: &nodev1.ForwardRequest_Submit{Submit: deposit("k")}})
+		_, err = router.Route(t.Context(), &nodev1.ForwardRequest{Tenant: "default", Call: &nodev1.ForwardRequest_Submit{Submit: deposit("k")}})
 		must(t, err)
 		if took := time.Since(began); took != 280*time.Millisecond {
 			t.Errorf("answered after %v", took)

@@ -17,25 +17,22 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 
+	"writ/internal/api/admission"
+	"writ/internal/api/apilimits"
+	"writ/internal/api/auth"
 	"writ/internal/api/mesh"
+	"writ/internal/api/route"
 	"writ/internal/lineage"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
 
 const (
-	// headerBytes bounds the headers of a request: key, token, trace.
-	headerBytes = 16 << 10
 	// handshakeTimeout bounds how long a new connection may stay silent.
 	handshakeTimeout = 10 * time.Second
 	// Clients that have vanished are noticed within clientPing + clientPingTimeout.
 	clientPing        = 30 * time.Second
 	clientPingTimeout = 10 * time.Second
-	// Fixed flow-control windows, in bytes. gRPC's dynamic windows send a ping
-	// for almost every call on an otherwise idle connection, which costs two
-	// more messages and wake-ups on each side.
-	streamWindow     = 1 << 20
-	connectionWindow = 4 << 20
 )
 
 // ServerConfig holds what a [Server] needs. All fields but Secret, Orders and Observe must be set.
@@ -45,12 +42,12 @@ type ServerConfig struct {
 	// Mesh, if set, lets other nodes tunnel through this one.
 	Mesh *mesh.Mesh
 	// Credentials say which permissions a caller has.
-	Credentials *Credentials
+	Credentials *auth.Credentials
 	// Secret guards the service between nodes; nil: every caller counts as a node.
-	Secret *NodeSecret
+	Secret *auth.NodeSecret
 	// Orders is the audit log.
 	Orders Orders
-	Limits Limits
+	Limits apilimits.Limits
 	Logger *slog.Logger
 	// Observe may be nil.
 	Observe Observer
@@ -62,7 +59,7 @@ type ServerConfig struct {
 type Server struct {
 	grpc         *grpc.Server
 	health       *health.Server
-	connections  *Connections
+	connections  *admission.Connections
 	closeStreams func() // asks the callers of shared streams to close them
 }
 
@@ -77,7 +74,6 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	}
 	stopping := make(chan struct{})
 	cfg.Entity.stopping, cfg.Entity.observe = stopping, cfg.Observe
-	cfg.Node.admission.credentials, cfg.Node.admission.forwarded = cfg.Credentials, true
 	s := &Server{
 		grpc:         grpc.NewServer(slices.Concat(cfg.Observe.options(), options(cfg), epochFence(cfg.Position).options())...),
 		health:       health.NewServer(),
@@ -88,7 +84,7 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	nodev1.RegisterNodeServiceServer(s.grpc, cfg.Node)
 	nodev1.RegisterForwardServiceServer(s.grpc, forwardService{node: cfg.Node, secret: cfg.Secret, stopping: stopping})
 	if cfg.Mesh != nil {
-		nodev1.RegisterMeshServiceServer(s.grpc, meshService{mesh: cfg.Mesh, stopping: stopping})
+		nodev1.RegisterMeshServiceServer(s.grpc, route.NewMeshService(cfg.Mesh, stopping))
 	}
 	grpc_health_v1.RegisterHealthServer(s.grpc, s.health)
 	for _, service := range []string{"", writv1.EntityService_ServiceDesc.ServiceName} {
@@ -107,11 +103,11 @@ func options(cfg ServerConfig) []grpc.ServerOption {
 		grpc.MaxRecvMsgSize(cfg.Limits.Message),
 		grpc.MaxSendMsgSize(cfg.Limits.Message),
 		grpc.MaxConcurrentStreams(uint32(cfg.Limits.ConnectionStreams)),
-		grpc.MaxHeaderListSize(headerBytes),
-		grpc.StaticStreamWindowSize(streamWindow),
-		grpc.StaticConnWindowSize(connectionWindow),
+		grpc.MaxHeaderListSize(apilimits.MaxHeaderBytes),
+		grpc.StaticStreamWindowSize(apilimits.StreamWindow),
+		grpc.StaticConnWindowSize(apilimits.ConnectionWindow),
 		grpc.ConnectionTimeout(handshakeTimeout),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: pingMin, PermitWithoutStream: true}),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: apilimits.MinPingInterval, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: clientPing, Timeout: clientPingTimeout}),
 		// A handler that runs on after Stop would use what has been closed.
 		grpc.WaitForHandlers(true),
@@ -122,7 +118,7 @@ func options(cfg ServerConfig) []grpc.ServerOption {
 }
 
 // Connections are those of the gRPC port.
-func (s *Server) Connections() *Connections { return s.connections }
+func (s *Server) Connections() *admission.Connections { return s.connections }
 
 // Registrar is for services of the composition root, before Serve.
 func (s *Server) Registrar() grpc.ServiceRegistrar { return s.grpc }
@@ -151,7 +147,7 @@ func (s *Server) Serve(l net.Listener) error {
 func (s *Server) Shutdown(ctx context.Context) {
 	s.health.Shutdown()
 	s.closeStreams()
-	s.connections.hangUp()
+	s.connections.HangUp()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -16,7 +16,9 @@ import (
 	reflectionv1alpha "google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
 	"google.golang.org/grpc/status"
 
+	"writ/internal/api/apilimits"
 	"writ/internal/api/gateway"
+	"writ/internal/api/route"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -126,7 +128,7 @@ func TestOverload(t *testing.T) {
 		}
 		return answer(c, req)
 	}
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": host}, leader: "n1", limits: func(l *gateway.Limits) { l.InFlight = 1 }})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", limits: func(l *apilimits.Limits) { l.InFlight = 1 }})
 	client := c.client("n1")
 	slow := make(chan error, 1)
 	go func() { _, err := client.Submit(ctx(t), deposit("slow")); slow <- err }()
@@ -136,7 +138,7 @@ func TestOverload(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	// The calls of other nodes have a budget of their own.
-	_, err = c.peers["n1"].Deliver(ctx(t), "n1", &nodev1.DeliverRequest{ClusterId: clusterID, Shard: accountShard(), Rows: batch().GetRows()})
+	_, err = deliverTo(ctx(t), c.peers["n1"], "n1", &nodev1.DeliverRequest{ClusterId: clusterID, Shard: accountShard(), Rows: batch().GetRows()})
 	must(t, err)
 	close(finish)
 	must(t, <-slow)
@@ -158,7 +160,7 @@ func TestWaitingReads(t *testing.T) {
 		}
 		return answer(c, req)
 	}
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": host}, leader: "n1", limits: func(l *gateway.Limits) { l.InFlight = 8 }})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", limits: func(l *apilimits.Limits) { l.InFlight = 8 }})
 	client := c.client("n1")
 	waiting, cancel := context.WithCancel(ctx(t))
 	defer cancel()
@@ -194,7 +196,7 @@ func TestOverloadInBytes(t *testing.T) {
 		<-finish
 		return answer(c, req)
 	}
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": host}, leader: "n1", limits: func(l *gateway.Limits) {
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", limits: func(l *apilimits.Limits) {
 		l.Command, l.Message, l.InFlightBytes = 64<<10, 128<<10, 128<<10
 	}})
 	big := func(key string) error {
@@ -277,7 +279,7 @@ func TestControlBesideCommands(t *testing.T) {
 		<-finish
 		return answer(c, req)
 	}
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": host, "n2": echoes(1)}, leader: "n1", limits: func(l *gateway.Limits) { l.ConnectionStreams = 1 }})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": host, "n2": echoes(1)}, leader: "n1", limits: func(l *apilimits.Limits) { l.ConnectionStreams = 1 }})
 	answered := make(chan error, 1)
 	go func() { _, err := c.client("n2").Submit(ctx(t), deposit("slow")); answered <- err }()
 	<-entered
@@ -296,27 +298,27 @@ func TestConfigs(t *testing.T) {
 	if _, err := gateway.NewNodeService(gateway.NodeConfig{}); err == nil {
 		t.Error("node service without parts")
 	}
-	if _, err := gateway.NewRouter(gateway.RouterConfig{}); err == nil {
+	if _, err := route.NewRouter(route.RouterConfig{}); err == nil {
 		t.Error("router without parts")
 	}
-	if _, err := gateway.NewPool(gateway.PoolConfig{}); err == nil {
+	if _, err := route.NewPool(route.PoolConfig{}); err == nil {
 		t.Error("pool without parts")
 	}
 	if _, err := gateway.NewServer(gateway.ServerConfig{}); err == nil {
 		t.Error("server without parts")
 	}
-	for name, change := range map[string]func(*gateway.Limits){
-		"zero":           func(l *gateway.Limits) { l.Connections = 0 },
-		"no room":        func(l *gateway.Limits) { l.Message = l.Command },
-		"less than one":  func(l *gateway.Limits) { l.InFlightBytes = 1 },
-		"negative":       func(l *gateway.Limits) { l.InFlight = -1 },
-		"no stream slot": func(l *gateway.Limits) { l.StreamInFlight = 0 },
+	for name, change := range map[string]func(*apilimits.Limits){
+		"zero":           func(l *apilimits.Limits) { l.Connections = 0 },
+		"no room":        func(l *apilimits.Limits) { l.Message = l.Command },
+		"less than one":  func(l *apilimits.Limits) { l.InFlightBytes = 1 },
+		"negative":       func(l *apilimits.Limits) { l.InFlight = -1 },
+		"no stream slot": func(l *apilimits.Limits) { l.StreamInFlight = 0 },
 	} {
-		l := gateway.DefaultLimits()
+		l := apilimits.DefaultLimits()
 		change(&l)
 		if l.Validate() == nil {
 			t.Errorf("%s: limits pass", name)
 		}
 	}
-	must(t, gateway.DefaultLimits().Validate())
+	must(t, apilimits.DefaultLimits().Validate())
 }

@@ -16,7 +16,8 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/auth"
+	"writ/internal/api/route"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -42,7 +43,7 @@ func newSharedWorld(tb testing.TB, s setup, cfg client.Config, nodes ...string) 
 	tb.Helper()
 	w := &sharedWorld{held: make(chan context.Context, 16), release: make(chan struct{})}
 	host := &fakeHost{forward: w.forward}
-	s.hosts, s.leader = map[string]gateway.Host{"n1": host, "n2": host}, "n1"
+	s.hosts, s.leader = map[string]route.Executor{"n1": host, "n2": host}, "n1"
 	w.cluster = start(tb, s)
 	for _, node := range nodes {
 		address, _ := w.table.Address(node)
@@ -221,9 +222,9 @@ func TestWhatGetsItsOwnCall(t *testing.T) {
 
 func TestStreamsAreGuarded(t *testing.T) {
 	t.Parallel()
-	credentials, err := gateway.ParseCredentials([]byte(`{"old": "acme"}`))
+	credentials, err := auth.ParseCredentials([]byte(`{"old": "acme"}`))
 	must(t, err)
-	secret, err := gateway.NewNodeSecret([]byte("sixteen bytes!!!"))
+	secret, err := auth.NewNodeSecret([]byte("sixteen bytes!!!"))
 	must(t, err)
 	w := newSharedWorld(t, setup{credentials: credentials, secret: secret}, client.Config{Token: "old"}, "n2")
 	w.await(t, forwarded)

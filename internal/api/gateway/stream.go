@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/api/apilimits"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -68,7 +69,7 @@ type streamJob[Req any] struct {
 
 // serveStream returns when the caller has closed its side and has all answers, or is gone.
 // The caller of a shared stream is asked to close it once stopping is closed.
-func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Req], limits Limits, stopping <-chan struct{}, log *slog.Logger) error {
+func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Req], limits apilimits.Limits, stopping <-chan struct{}, log *slog.Logger) error {
 	s := &streamServer[Req]{
 		wire: wire, calls: calls, log: log, window: limits.StreamInFlight,
 		jobs: make(chan streamJob[Req]), cancels: map[uint64]context.CancelFunc{},

@@ -8,6 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/api/header"
+	"writ/internal/api/route"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -25,10 +27,10 @@ func (s *EntityService) SubmitStream(stream grpc.BidiStreamingServer[writv1.Subm
 	if err != nil {
 		return s.status(err)
 	}
-	for _, header := range []string{keyHeader, keyBytesHeader} {
-		if len(metadata.ValueFromIncomingContext(ctx, header)) > 0 {
+	for _, name := range []string{header.Key, header.KeyBytes} {
+		if len(metadata.ValueFromIncomingContext(ctx, name)) > 0 {
 			return s.status(entity.Errorf(entity.Invalid,
-				"a stream carries many commands: set idempotency_key in each of them instead of the metadata %s", header))
+				"a stream carries many commands: set idempotency_key in each of them instead of the metadata %s", name))
 		}
 	}
 	return serveStream(stream, submitCalls{s, id.Tenant}, s.limits, s.stopping, s.log)
@@ -57,8 +59,8 @@ func (c submitCalls) answer(ctx context.Context, req *writv1.SubmitRequest) (pro
 }
 
 func (c submitCalls) routesStale() <-chan struct{} {
-	if router, ok := c.service.forwarder.(*Router); ok {
-		return router.wakeup()
+	if router, ok := c.service.forwarder.(*route.Router); ok {
+		return router.Changed()
 	}
 	return nil
 }
@@ -70,20 +72,9 @@ func (submitCalls) notice(n *writv1.StreamNotice) proto.Message {
 }
 
 func (c submitCalls) routes() *writv1.Routes {
-	router, ok := c.service.forwarder.(*Router)
+	router, ok := c.service.forwarder.(*route.Router)
 	if !ok {
 		return nil
 	}
-	// Clients divide the hashes evenly among the entries, so a shard has one for each of the
-	// narrowest ranges that it covers.
-	shards := router.cfg.Table.Map()
-	depth := shards.Depth()
-	leaders := make([]string, 0, int(shards.Tree())<<depth)
-	for _, shard := range shards.Shards() {
-		leader, _ := router.cfg.Table.Leader(shard)
-		for range 1 << (depth - shards.Tree().Depth(shard)) {
-			leaders = append(leaders, leader)
-		}
-	}
-	return &writv1.Routes{Node: router.cfg.Node, Tenant: c.tenant, Leaders: leaders}
+	return router.Routes(c.tenant)
 }

@@ -13,7 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/apilimits"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -96,7 +97,7 @@ func TestStreamIsBounded(t *testing.T) {
 		}
 		return submitted(&writv1.SubmitResponse{}), nil
 	}}
-	c := start(t, setup{hosts: map[string]gateway.Host{"n1": host}, leader: "n1", limits: func(l *gateway.Limits) { l.StreamInFlight = bound }})
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", limits: func(l *apilimits.Limits) { l.StreamInFlight = bound }})
 	stream, err := c.client("n1").SubmitStream(ctx(t))
 	must(t, err)
 	for i := range commands {

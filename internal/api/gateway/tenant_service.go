@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"writ/internal/api/admission"
+	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -23,9 +25,9 @@ type TenantConfig struct {
 	Node string
 	// Nodes names all nodes of the cluster.
 	Nodes       func() []string
-	Peers       *Peers
+	Peers       *route.Peers
 	Catalog     *CatalogService
-	Connections []*Connections
+	Connections []*admission.Connections
 	// Stored tells what each tenant stores in the whole cluster.
 	Stored func(context.Context) (map[string]*nodev1.TenantStorage, error)
 }
@@ -42,21 +44,13 @@ func NewTenantService(cfg TenantConfig) *TenantService { return &TenantService{c
 // Load is each tenant's load on this node.
 func (s *TenantService) Load() map[string]*nodev1.TenantLoad {
 	all := map[string]*nodev1.TenantLoad{}
-	for _, a := range []*admission{s.cfg.Catalog.api.admission, s.cfg.Catalog.lists, s.cfg.Catalog.streams} {
-		a.eachTenant(func(tenant string, t *tenantLoad) {
-			load := &nodev1.TenantLoad{Calls: t.admitted, Refused: t.refused, InFlight: uint64(t.calls)}
-			if a.streams {
-				load.InFlight, load.Streams = 0, uint64(t.calls)
-			}
-			addLoad(all, tenant, load)
-		})
+	add := func(tenant string, load *nodev1.TenantLoad) { addLoad(all, tenant, load) }
+	for _, gate := range []*admission.Gate{s.cfg.Catalog.api.gate, s.cfg.Catalog.lists, s.cfg.Catalog.streams} {
+		gate.EachLoad(add)
 	}
 	for _, set := range s.cfg.Connections {
-		for tenant, n := range set.byTenant() {
-			addLoad(all, tenant, &nodev1.TenantLoad{Connections: uint64(n)})
-		}
+		set.EachLoad(add)
 	}
-	delete(all, webhookSenders)
 	return all
 }
 
@@ -96,11 +90,11 @@ func (s *TenantService) ListTenants(ctx context.Context, req *nodev1.ListTenants
 	names = slices.Compact(names)
 	shown := min(len(names), int(cmp.Or(req.GetLimit(), tenantsListed)))
 	res := &nodev1.ListTenantsResponse{Silent: silent, More: uint64(len(names) - shown)}
-	table := s.cfg.Catalog.api.credentials.table.Load()
+	credentials := s.cfg.Catalog.api.credentials
 	for _, name := range names[:shown] {
 		use := &nodev1.TenantUse{Tenant: name, Stored: stored[name], Load: load[name]}
-		if table != nil {
-			l := table.limitsOf(name)
+		if credentials.Required() {
+			l := credentials.TenantLimits(name)
 			use.Limits = &nodev1.TenantLimits{Rate: uint64(l.Rate), InFlight: uint64(l.InFlight), Streams: uint64(l.Streams)}
 		}
 		res.Tenants = append(res.Tenants, use)
@@ -120,7 +114,7 @@ func (s *TenantService) clusterLoad(ctx context.Context) (all map[string]*nodev1
 			continue
 		}
 		wg.Go(func() {
-			res, err := invokeOf(ctx, s.cfg.Peers.pool, node, searches, &nodev1.NodeLoadRequest{}, nodev1.NewTenantServiceClient, nodev1.TenantServiceClient.NodeLoad)
+			res, err := s.cfg.Peers.NodeLoad(ctx, node)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {

@@ -18,6 +18,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
+	"writ/internal/api/apilimits"
+	"writ/internal/api/grpcerr"
+	"writ/internal/api/header"
 	"writ/internal/commandjson"
 	writv1 "writ/proto/writ/v1"
 )
@@ -26,13 +29,13 @@ import (
 // nowhere. It is immutable and safe for concurrent use.
 type validator struct {
 	registry *entity.Registry
-	limits   Limits
-	names    NameLimits
+	limits   apilimits.Limits
+	names    apilimits.NameLimits
 	commands map[string]string // kind → its commands, for texts
 	queries  map[string]string
 }
 
-func newValidator(registry *entity.Registry, limits Limits, names NameLimits) *validator {
+func newValidator(registry *entity.Registry, limits apilimits.Limits, names apilimits.NameLimits) *validator {
 	kinds := registry.Kinds()
 	f := &validator{
 		registry: registry,
@@ -215,27 +218,27 @@ func keyFields(key string) (text string, raw []byte) {
 func (f *validator) key(ctx context.Context, req keyed, optional bool) (string, error) {
 	key, empty := req.GetIdempotencyKey(), ""
 	given := []string{string(req.GetIdempotencyKeyBytes())}
-	for _, header := range []string{keyHeader, keyBytesHeader} {
-		values := metadata.ValueFromIncomingContext(ctx, header)
+	for _, name := range []string{header.Key, header.KeyBytes} {
+		values := metadata.ValueFromIncomingContext(ctx, name)
 		if slices.Contains(values, "") {
-			empty = header
+			empty = name
 		}
 		// Java's gRPC sends "?" for each character that is not ASCII: two keys would
 		// become one, and the second command be taken for a retry of the first.
-		if header == keyHeader && slices.ContainsFunc(values, func(v string) bool { return strings.Contains(v, "?") }) {
+		if name == header.Key && slices.ContainsFunc(values, func(v string) bool { return strings.Contains(v, "?") }) {
 			return "", entity.Errorf(entity.Invalid,
-				"the key in the metadata %s holds a \"?\", which some clients send in place of other characters: send the key in idempotency_key, or its bytes as metadata %s", keyHeader, keyBytesHeader)
+				"the key in the metadata %s holds a \"?\", which some clients send in place of other characters: send the key in idempotency_key, or its bytes as metadata %s", header.Key, header.KeyBytes)
 		}
-		if header == keyHeader && slices.ContainsFunc(values, Folded) {
+		if name == header.Key && slices.ContainsFunc(values, header.Folded) {
 			return "", entity.Errorf(entity.Invalid,
-				"the metadata %s repeats a value, separated by commas, as if several equal headers had been joined: send the key once; if the commas belong to it, send it in idempotency_key", keyHeader)
+				"the metadata %s repeats a value, separated by commas, as if several equal headers had been joined: send the key once; if the commas belong to it, send it in idempotency_key", header.Key)
 		}
 		given = append(given, values...)
 	}
 	for _, v := range given {
 		if key != "" && v != "" && v != key {
 			return "", entity.Errorf(entity.Invalid,
-				"the call names two idempotency keys: send one, in the request or as metadata %s", keyHeader)
+				"the call names two idempotency keys: send one, in the request or as metadata %s", header.Key)
 		}
 		key = cmp.Or(key, v)
 	}
@@ -246,7 +249,7 @@ func (f *validator) key(ctx context.Context, req keyed, optional bool) (string, 
 		return "", nil
 	case key == "":
 		return "", entity.Errorf(entity.Invalid,
-			"the idempotency key is missing: set idempotency_key or the metadata %s, and send the same key again in every retry", keyHeader)
+			"the idempotency key is missing: set idempotency_key or the metadata %s, and send the same key again in every retry", header.Key)
 	case len(key) > f.names.Key:
 		return "", entity.OverLimit("idempotency key", "entities.Key", len(key), f.names.Key)
 	}
@@ -286,7 +289,7 @@ func (f *validator) hintAtQuery(def *entity.Definition, url string, refusal erro
 }
 
 func unknownType(what, name, registered string) *entity.Error {
-	return entity.Errorf(entity.Invalid, "%s %q is not registered for this kind; registered: %s", what, short(name, 128), registered)
+	return entity.Errorf(entity.Invalid, "%s %q is not registered for this kind; registered: %s", what, grpcerr.Short(name, 128), registered)
 }
 
 // noUnknownAround refuses fields that this node does not know in the messages around a

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -47,7 +47,7 @@ func outcomeOf(res *writv1.SubmitResponse) outcome {
 	if at := res.GetAcceptedAt(); at != nil {
 		o.AcceptedAt = at.AsTime()
 	}
-	if r := gateway.RejectionOf(res); r != nil {
+	if r := grpcerr.RejectionOf(res); r != nil {
 		o.Executed, o.Rejected, o.Reason, o.Detail, o.Metadata = "no", true, r.Reason, r.Message, r.Details()
 		if entity.Unfinished(r.Reason) {
 			o.Executed = "unknown"
@@ -146,7 +146,7 @@ func refusalOf(r *http.Request, err error) error {
 // problemOf passes an error through the gateway's table, which bounds texts and knows when
 // a retry helps.
 func problemOf(err error) *entity.Error {
-	e, ok := errors.AsType[*entity.Error](gateway.FromStatus(context.Background(), gateway.ToStatus(err), true))
+	e, ok := errors.AsType[*entity.Error](grpcerr.FromStatus(context.Background(), grpcerr.ToStatus(err), true))
 	if !ok || entity.ReasonOf(err) == "" {
 		return entity.Errorf(entity.OutcomeUnknown, "the call ended before its outcome was known: retry with the same key")
 	}

@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/api/admission"
+	"writ/internal/api/apilimits"
+	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
 )
 
@@ -27,7 +30,7 @@ type Config struct {
 	Service  *gateway.EntityService
 	Catalog  *gateway.CatalogService
 	Registry *entity.Registry
-	Limits   gateway.Limits
+	Limits   apilimits.Limits
 	Browsers Browsers
 	// Console serves / and /console/; it may be nil.
 	Console http.Handler
@@ -38,7 +41,7 @@ type Config struct {
 // API answers requests on any number of ports. It is safe for concurrent use.
 type API struct {
 	cfg         Config
-	connections *gateway.Connections
+	connections *admission.Connections
 
 	mu       sync.Mutex
 	stopping bool // no call is added to calls once it is set
@@ -49,11 +52,11 @@ type API struct {
 func New(cfg Config) *API { return &API{cfg: cfg, connections: cfg.Service.NewConnections()} }
 
 // Connections bounds those of all ports together. Serve each port through its Listen method.
-func (a *API) Connections() *gateway.Connections { return a.connections }
+func (a *API) Connections() *admission.Connections { return a.connections }
 
-func connOf(r *http.Request) *gateway.Conn {
+func connOf(r *http.Request) *admission.Conn {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
-	return gateway.ConnAt(local)
+	return admission.ConnAt(local)
 }
 
 // Port says what one port serves.
@@ -109,7 +112,7 @@ func splitPath(r *http.Request) (first, rest string) {
 }
 
 // authenticate finds out who calls, and counts the connection for that caller.
-func (a *API) authenticate(w http.ResponseWriter, r *http.Request) (context.Context, gateway.Identity, error) {
+func (a *API) authenticate(w http.ResponseWriter, r *http.Request) (context.Context, auth.Identity, error) {
 	ctx, id, err := a.cfg.Service.Authenticate(r.Context(), r.Header.Values)
 	if err != nil {
 		w.Header().Set("WWW-Authenticate", "Bearer")
@@ -122,7 +125,7 @@ func (a *API) authenticate(w http.ResponseWriter, r *http.Request) (context.Cont
 }
 
 // Restrict serves a handler only to callers with a permission. Without tokens all have it.
-func (a *API) Restrict(permission gateway.Permission, next http.Handler) http.Handler {
+func (a *API) Restrict(permission auth.Permission, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, id, err := a.authenticate(w, r)
 		if err = cmp.Or(err, id.Allow(permission, "")); err != nil {

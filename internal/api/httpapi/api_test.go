@@ -11,6 +11,8 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
+	"writ/internal/api/apilimits"
+	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
 	"writ/internal/api/httpapi"
 	nodev1 "writ/proto/writ/node/v1"
@@ -20,7 +22,7 @@ import (
 // with a node, in cmd/node/node.
 type leader map[string]error
 
-func (l leader) Forward(_ context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+func (l leader) Route(_ context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	if req.GetSubmit() == nil {
 		return nil, entity.Errorf(entity.NotExecuted, "no leader")
 	}
@@ -37,7 +39,7 @@ func TestUnknownIsSaidToBeUnknown(t *testing.T) {
 		t.Fatal(err)
 	}
 	service, err := gateway.NewEntityService(gateway.EntityConfig{
-		Registry: registry, Credentials: gateway.OpenCredentials(), Limits: gateway.DefaultLimits(), Logger: slog.New(slog.DiscardHandler),
+		Registry: registry, Credentials: auth.OpenCredentials(), Limits: apilimits.DefaultLimits(), Logger: slog.New(slog.DiscardHandler),
 		Forwarder: leader{
 			"o|l/d": entity.Errorf(entity.Expired, "forgotten"), "lost": entity.Errorf(entity.OutcomeUnknown, "lost"),
 			"late": context.DeadlineExceeded, "bug": errors.New("internals"),
@@ -46,7 +48,7 @@ func TestUnknownIsSaidToBeUnknown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := httpapi.New(httpapi.Config{Service: service, Registry: registry, Limits: gateway.DefaultLimits()}).Server(httpapi.Port{Commands: true})
+	server := httpapi.New(httpapi.Config{Service: service, Registry: registry, Limits: apilimits.DefaultLimits()}).Server(httpapi.Port{Commands: true})
 	for path, status := range map[string]int{
 		"a/Deposit?no_wait=true": 409, "o|l%2Fd/Deposit": 410, "lost/Deposit": 504, "late/Deposit": 504, "bug/Deposit": 504,
 		"a/Deposit/cancel": 503, "a/Deposit/outcome": 405,

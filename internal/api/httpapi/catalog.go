@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/catalogjson"
 	writv1 "writ/proto/writ/v1"
 )
@@ -170,5 +170,5 @@ func found(w http.ResponseWriter, r *http.Request, err error, answer any) error 
 	case r.Context().Err() != nil:
 		return entity.Errorf(entity.NotExecuted, "no answer came within %v: retry, or ask for less", callTimeout)
 	}
-	return gateway.FromStatus(r.Context(), err, true)
+	return grpcerr.FromStatus(r.Context(), err, true)
 }

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
-	"writ/internal/api/gateway"
+	"writ/internal/api/header"
 	"writ/internal/commandjson"
 )
 
@@ -39,7 +39,7 @@ func keyOf(h http.Header, optional bool) (string, error) {
 		return "", entity.Errorf(entity.Invalid, "the %s is %s, as JavaScript sends a variable without a value; if that is the key, put it in quotation marks", keyHeader, key)
 	case quoted.MatchString(key):
 		key = strings.NewReplacer(`\"`, `"`, `\\`, `\`).Replace(key[1 : len(key)-1])
-	case gateway.Folded(key):
+	case header.Folded(key):
 		// Taken as it is, a retry whose header was added twice would be a new command.
 		return "", entity.Errorf(entity.Invalid, `the %[1]s repeats a value, separated by commas, as if several equal headers had been joined: `+
 			`send the key once; if the commas belong to the key, put it in quotation marks, as in %[1]s: "a, a"`, keyHeader)

@@ -8,7 +8,9 @@ import (
 	"strings"
 
 	"writ/actors/entity"
+	"writ/internal/api/auth"
 	"writ/internal/api/gateway"
+	"writ/internal/api/grpcerr"
 	"writ/internal/commandjson"
 	writv1 "writ/proto/writ/v1"
 )
@@ -46,7 +48,7 @@ func (rt route) messages(def *entity.Definition) (names []string, find func(stri
 // call is a request that is checked, but for its body.
 type call struct {
 	options
-	caller  gateway.Identity
+	caller  auth.Identity
 	key     string
 	entity  *writv1.EntityRef
 	handler *entity.Handler // nil for a read of the state
@@ -139,7 +141,7 @@ func (a *API) check(r *http.Request, rt route, parts []string) (*call, error) {
 
 func (a *API) submit(w http.ResponseWriter, r *http.Request, c *call) error {
 	if err := a.cfg.Service.Authorize(r.Context(), c.caller, gateway.Call{
-		Method: "Submit", Permission: gateway.Write, Entity: c.entity, Command: string(c.handler.Type.Descriptor().FullName()),
+		Method: "Submit", Permission: auth.Write, Entity: c.entity, Command: string(c.handler.Type.Descriptor().FullName()),
 	}); err != nil {
 		return err
 	}
@@ -156,7 +158,7 @@ func (a *API) submit(w http.ResponseWriter, r *http.Request, c *call) error {
 	if res.GetReplayed() {
 		w.Header().Set(replayedHeader, "true")
 	}
-	if rejection := gateway.RejectionOf(res); rejection != nil {
+	if rejection := grpcerr.RejectionOf(res); rejection != nil {
 		writeProblem(w, rejectionStatus(rejection.Code), outcomeOf(res))
 		return nil
 	}
@@ -177,7 +179,7 @@ func (a *API) read(w http.ResponseWriter, r *http.Request, c *call) (err error) 
 	}
 	res, err := a.cfg.Service.Read(r.Context(), req)
 	if err != nil {
-		return gateway.FromStatus(r.Context(), err, true)
+		return grpcerr.FromStatus(r.Context(), err, true)
 	}
 	answer := object{field: messageJSON(res.GetState()), "version": res.GetVersion()}
 	if c.stale {
@@ -200,7 +202,7 @@ func (c *call) ask(ctx context.Context, w http.ResponseWriter, ask func(context.
 		Entity: c.entity, IdempotencyKey: c.key, CommandType: string(c.handler.Type.Descriptor().FullName()), IssuedAt: c.issuedAt,
 	})
 	if err != nil {
-		return gateway.FromStatus(ctx, err, true)
+		return grpcerr.FromStatus(ctx, err, true)
 	}
 	answer := outcome{Executed: "unknown"} // a command with the key may still be on its way
 	switch {

@@ -7,16 +7,16 @@ import (
 	"slices"
 	"sync"
 
-	"writ/internal/api/gateway"
+	"writ/internal/api/auth"
 	"writ/internal/security/tlsnet"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // Set is what one node uses. It is safe for concurrent use.
 type Set struct {
-	Credentials *gateway.Credentials
-	Secret      *gateway.NodeSecret // nil without a gossip key
-	Network     *tlsnet.Network     // nil without TLS
+	Credentials *auth.Credentials
+	Secret      *auth.NodeSecret // nil without a gossip key
+	Network     *tlsnet.Network  // nil without TLS
 
 	cfg     Config
 	log     *slog.Logger
@@ -38,7 +38,7 @@ const (
 // Open reads the files. Renewed is called, with the gossip keys, after these or the
 // certificates have changed: connections that were made with the old ones are to be replaced.
 func Open(cfg Config, renewed func(ring [][]byte), log *slog.Logger) (*Set, error) {
-	s := &Set{Credentials: gateway.OpenCredentials(), cfg: cfg, log: log, renewed: renewed, changed: make(chan struct{}, 1)}
+	s := &Set{Credentials: auth.OpenCredentials(), cfg: cfg, log: log, renewed: renewed, changed: make(chan struct{}, 1)}
 	var errs []error
 	add := func(what string, use func([][]byte) error, paths ...string) {
 		if paths[0] != "" {
@@ -76,7 +76,7 @@ func (s *Set) useRing(contents [][]byte) error {
 	}
 	s.ring = ring
 	if s.Secret == nil {
-		s.Secret = new(gateway.NodeSecret)
+		s.Secret = new(auth.NodeSecret)
 	}
 	return s.Secret.Use(ring)
 }

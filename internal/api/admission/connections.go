@@ -1,0 +1,382 @@
+package admission
+
+import (
+	"container/list"
+	"context"
+	"maps"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/peer"
+
+	"writ/actors/entity"
+	"writ/internal/api/auth"
+	"writ/internal/platform/system"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+const (
+	// anonymousIdle is how long a connection without a valid token may stay unused. It is
+	// none of the usual intervals of health checks, which would race with the close.
+	anonymousIdle = 7 * time.Second
+	// reclaimIdle is how long a client's connection must have been unused before it is
+	// closed to make space for another one.
+	reclaimIdle = time.Second
+	// operatorReserve is the number of connections that operators get beyond the limit.
+	operatorReserve = 16
+	// Anonymous connections get one in spareShare of the process's open files beyond the limit.
+	// A fixed minimum would let them take the last ones of a process that has few.
+	spareShare, maxSpare = 16, 1024
+	// greeting is the least that a client says in gRPC's handshake, in bytes: HTTP/2's
+	// preface and the head of one frame.
+	greeting = 24 + 9
+)
+
+// Connections bounds the open connections of one protocol so that no caller can
+// lock out another. It is safe for concurrent use.
+//
+// A connection is anonymous until a call on it shows a credential. Anonymous
+// connections have spare slots of their own, and the oldest is closed for each
+// newcomer beyond these. Nodes' connections are never closed or refused.
+// Clients share the limit fairly by tenant, and at the limit an idle connection
+// is closed to make space.
+type Connections struct {
+	max, spare  int
+	credentials *auth.Credentials
+
+	mu        sync.Mutex
+	anonymous list.List                 // of *Conn, the oldest first
+	tenants   map[string]map[*Conn]bool // the clients' connections
+	stats     ConnectionStats
+	stopping  bool
+}
+
+// ConnectionStats count connections by what they are, and by why they were turned away.
+type ConnectionStats struct {
+	Anonymous, Clients, Nodes int
+	// TimedOut never showed a valid token. Displaced were anonymous, and Reclaimed idle, when
+	// their place was needed. Refused counts calls on connections that found no place.
+	TimedOut, Displaced, Reclaimed, Refused uint64
+}
+
+// NewConnections makes an empty set that admits up to limit connections of clients.
+func NewConnections(limit int, credentials *auth.Credentials) *Connections {
+	return &Connections{
+		max: limit, spare: min(system.OpenFilesMax()/spareShare, maxSpare),
+		credentials: credentials, tenants: map[string]map[*Conn]bool{},
+	}
+}
+
+// Stats are the current counts.
+func (cs *Connections) Stats() ConnectionStats {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	stats := cs.stats
+	stats.Anonymous = cs.anonymous.Len()
+	return stats
+}
+
+// EachLoad calls visit with the number of connections of each tenant. It holds the set's lock meanwhile.
+func (cs *Connections) EachLoad(visit func(tenant string, load *nodev1.TenantLoad)) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for tenant, conns := range cs.tenants {
+		if tenant != webhookSenders {
+			visit(tenant, &nodev1.TenantLoad{Connections: uint64(len(conns))})
+		}
+	}
+}
+
+// Listen adds the connections of a listener to the set.
+func (cs *Connections) Listen(l net.Listener) net.Listener { return listener{l, cs} }
+
+type listener struct {
+	net.Listener
+	set *Connections
+}
+
+// Accept never leaves a caller waiting: one that is turned away can try another node.
+func (l listener) Accept() (net.Conn, error) {
+	for {
+		raw, err := l.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		c := &Conn{Conn: raw, set: l.set, opened: time.Now()}
+		surplus := l.set.add(c)
+		if surplus != nil {
+			_ = surplus.Close()
+		}
+		if surplus != c {
+			return c, nil
+		}
+	}
+}
+
+// add returns the connection that must be closed, if any. That may be the new one.
+func (cs *Connections) add(c *Conn) (surplus *Conn) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if cs.stopping {
+		return c
+	}
+	if cs.anonymous.Len() >= cs.spare+max(0, cs.max-cs.stats.Clients) {
+		surplus, _ = cs.anonymous.Front().Value.(*Conn)
+		cs.remove(surplus)
+		cs.stats.Displaced++
+	}
+	c.waiting = cs.anonymous.PushBack(c)
+	if cs.credentials.Required() {
+		c.timeout = time.AfterFunc(anonymousIdle, c.expire)
+	}
+	return surplus
+}
+
+// remove takes a connection out of whatever counts it.
+func (cs *Connections) remove(c *Conn) {
+	switch {
+	case c.waiting != nil:
+		cs.anonymous.Remove(c.waiting)
+		if c.timeout != nil {
+			c.timeout.Stop()
+		}
+	case c.owner.Node:
+		cs.stats.Nodes--
+	case c.owner.Tenant != "":
+		cs.stats.Clients--
+		delete(cs.tenants[c.owner.Tenant], c)
+		if len(cs.tenants[c.owner.Tenant]) == 0 {
+			delete(cs.tenants, c.owner.Tenant)
+		}
+	}
+	c.waiting, c.owner = nil, Owner{}
+}
+
+// makeSpace finds a place for a client, and returns the connection that must be closed for it.
+func (cs *Connections) makeSpace(who Owner) (surplus *Conn, err error) {
+	full := cs.stats.Clients >= cs.max
+	if !full && (!cs.credentials.Shared(who.Tenant) || !overShare(len(cs.tenants[who.Tenant]), cs.max-cs.stats.Clients, fairShare)) {
+		return nil, nil //nolint:nilnil // there is space
+	}
+	surplus = cs.idlest(len(cs.tenants[who.Tenant]))
+	if surplus != nil {
+		cs.remove(surplus)
+		cs.stats.Reclaimed++
+		return surplus, nil
+	}
+	switch {
+	case who.Operator && cs.stats.Clients < cs.max+operatorReserve:
+		return nil, nil //nolint:nilnil // from the reserve
+	case full:
+		return nil, entity.Overload("gateway.Connections", int64(cs.max), "%d client connections are in use on this node", cs.stats.Clients).Retry(reclaimIdle)
+	}
+	return nil, errShare("gateway.Connections", int64(cs.max), who.Tenant, "connections")
+}
+
+// idlest is the longest unused connection of the tenants that have at least so many.
+func (cs *Connections) idlest(atLeast int) (idlest *Conn) {
+	longest, now := reclaimIdle, time.Now()
+	for conns := range maps.Values(cs.tenants) {
+		if len(conns) < atLeast {
+			continue
+		}
+		for c := range conns {
+			if idle := c.idle(now); idle >= longest {
+				idlest, longest = c, idle
+			}
+		}
+	}
+	return idlest
+}
+
+// HangUp closes the connections whose handshake is not over, and all that still come:
+// gRPC's stop waits for them first, and answers old connections meanwhile.
+func (cs *Connections) HangUp() {
+	var silent []*Conn
+	cs.mu.Lock()
+	cs.stopping = true
+	for e := cs.anonymous.Front(); e != nil; e = e.Next() {
+		if c, _ := e.Value.(*Conn); c.heard.Load() < greeting {
+			silent = append(silent, c)
+		}
+	}
+	cs.mu.Unlock()
+	for _, c := range silent {
+		_ = c.Close()
+	}
+}
+
+// Owner is whose a connection is. The zero value is nobody.
+type Owner struct {
+	Tenant         string
+	Node, Operator bool
+}
+
+// OwnerOf returns the owner of a connection on which a client has authenticated.
+func OwnerOf(c *auth.Credentials, id auth.Identity) Owner {
+	return Owner{Tenant: id.OwnTenant(), Operator: c.Required() && id.May(auth.View)}
+}
+
+// Conn is one of [Connections]. Its exported methods do nothing on a nil Conn, which stands for
+// a call from within the process.
+type Conn struct {
+	net.Conn
+	set    *Connections
+	opened time.Time
+
+	heard      atomic.Int64 // bytes, counted until the handshake is over
+	identified atomic.Bool
+	calls      atomic.Int64
+	lastUsed   atomic.Int64 // a duration since opened
+
+	// Guarded by set.mu.
+	waiting *list.Element // nil unless it is anonymous
+	timeout *time.Timer
+	owner   Owner
+}
+
+// LocalAddr leads back to the connection: gRPC and HTTP both tell a handler the address.
+func (c *Conn) LocalAddr() net.Addr { return localAddr{c.Conn.LocalAddr(), c} }
+
+type localAddr struct {
+	net.Addr
+	conn *Conn
+}
+
+// ConnAt finds the connection with a local address; nil if it is none of [Connections].
+func ConnAt(local net.Addr) *Conn {
+	a, _ := local.(localAddr)
+	return a.conn
+}
+
+// ConnOf returns the connection of a gRPC call, or nil if the call comes from within the process.
+func ConnOf(ctx context.Context) *Conn {
+	if p, ok := peer.FromContext(ctx); ok {
+		return ConnAt(p.LocalAddr)
+	}
+	return nil
+}
+
+// Begin keeps the connection from counting as idle until End is called.
+func (c *Conn) Begin() {
+	if c != nil {
+		c.calls.Add(1)
+	}
+}
+
+// End follows each Begin.
+func (c *Conn) End() {
+	if c != nil {
+		c.lastUsed.Store(int64(time.Since(c.opened)))
+		c.calls.Add(-1)
+	}
+}
+
+func (c *Conn) idle(now time.Time) time.Duration {
+	if c.calls.Load() > 0 {
+		return 0
+	}
+	return now.Sub(c.opened) - time.Duration(c.lastUsed.Load())
+}
+
+// Anonymous reports whether no call on the connection has shown a credential yet.
+func (c *Conn) Anonymous() bool { return c != nil && !c.identified.Load() }
+
+// Claim counts the connection for the first caller who authenticates on it. The error is
+// OVERLOADED if there is no place for it.
+func (c *Conn) Claim(id auth.Identity) error {
+	if !c.Anonymous() {
+		return nil
+	}
+	return c.ClaimFor(OwnerOf(c.set.credentials, id))
+}
+
+// ClaimForWebhooks counts the connection for the senders of webhooks, who have no token.
+func (c *Conn) ClaimForWebhooks() {
+	if c.Anonymous() {
+		_ = c.Identify(Owner{Tenant: webhookSenders}) // else it stays anonymous
+	}
+}
+
+// webhookSenders stands in for a tenant. No real one begins with a space.
+const webhookSenders = " webhooks"
+
+// ClaimFor is like [Conn.Identify], and also counts a refusal in the statistics.
+func (c *Conn) ClaimFor(who Owner) error {
+	err := c.Identify(who)
+	if err != nil {
+		c.set.mu.Lock()
+		defer c.set.mu.Unlock()
+		c.set.stats.Refused++
+	}
+	return err
+}
+
+// Identify assigns an anonymous connection to an owner. It returns OVERLOADED if there is no place for it.
+func (c *Conn) Identify(who Owner) error {
+	surplus, err := c.set.assign(c, who)
+	if surplus != nil {
+		_ = surplus.Close()
+	}
+	return err
+}
+
+func (cs *Connections) assign(c *Conn, who Owner) (surplus *Conn, err error) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	switch {
+	case c.waiting == nil, who == Owner{}: // identified meanwhile, closed, or still anonymous
+		return nil, nil //nolint:nilnil // nothing to do
+	case who.Node:
+		cs.stats.Nodes++
+	default:
+		if surplus, err = cs.makeSpace(who); err != nil {
+			return nil, err
+		}
+		if cs.tenants[who.Tenant] == nil {
+			cs.tenants[who.Tenant] = map[*Conn]bool{}
+		}
+		cs.tenants[who.Tenant][c] = true
+		cs.stats.Clients++
+	}
+	cs.remove(c) // from the anonymous ones
+	c.owner = who
+	c.lastUsed.Store(int64(time.Since(c.opened)))
+	c.identified.Store(true)
+	return surplus, nil
+}
+
+// expire closes the connection if it is still anonymous and has been idle for long enough.
+func (c *Conn) expire() {
+	c.set.mu.Lock()
+	left := anonymousIdle - c.idle(time.Now())
+	over := c.waiting != nil && left <= 0
+	if over {
+		c.set.stats.TimedOut++
+	} else if c.waiting != nil {
+		c.timeout.Reset(left)
+	}
+	c.set.mu.Unlock()
+	if over {
+		_ = c.Close()
+	}
+}
+
+// Read reads from the connection.
+func (c *Conn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if c.heard.Load() < greeting {
+		c.heard.Add(int64(n))
+	}
+	return n, err
+}
+
+// Close closes the connection and frees its place.
+func (c *Conn) Close() error {
+	c.set.mu.Lock()
+	c.set.remove(c)
+	c.set.mu.Unlock()
+	return c.Conn.Close()
+}

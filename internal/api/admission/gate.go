@@ -1,0 +1,274 @@
+package admission
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/api/apilimits"
+	"writ/internal/api/auth"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// Gate counts calls in progress and the bytes of their requests, in total and by tenant.
+// It never makes a caller wait: a queue here would only hide the overload.
+type Gate struct {
+	what     string
+	callsMax int
+	bytesMax int64
+	// callsMax follows from the limit with this name and value.
+	limit      string
+	limitValue int
+	// byteShare is the factor of the fair share of bytes.
+	byteShare float64
+	// streams: the calls are long-lived, so a tenant's limit on streams applies, and no rate.
+	streams bool
+	// credentials tell which tenants there are, and their limits.
+	credentials *auth.Credentials
+	// forwarded: the node that accepted the calls has applied the tenants' limits already.
+	forwarded bool
+
+	mu      sync.Mutex
+	total   inProgress
+	tenants map[string]*tenantLoad
+	// forgetAt is the number of tenants at which the idle ones are dropped.
+	forgetAt int
+}
+
+type inProgress struct {
+	calls int
+	waits int // of these, reads that may wait for a version
+	bytes int64
+}
+
+// tenantLoad is what one tenant has in progress, and what it has sent so far.
+type tenantLoad struct {
+	inProgress
+	admitted, refused uint64
+	limits            auth.TenantLimits
+	// paidUntil is the theoretical arrival time of GCRA: when the tenant's rate
+	// will have covered all calls admitted so far.
+	paidUntil time.Time
+}
+
+const (
+	// waitShare is the part of the calls in progress that reads which wait for a
+	// version may take up. They may wait long, and for something that may never come:
+	// without a bound of their own they would keep commands out.
+	waitShare = 4
+	// tenantBytesMax keeps one tenant's requests, local and forwarded together, below
+	// what a single shard accepts with the default limits (entities.ShardBytes).
+	tenantBytesMax = 24 << 20
+	// tenantsKept is the number of idle tenants whose counters are kept.
+	tenantsKept = 1024
+	// rateBurst is how much of its rate a tenant may use at once.
+	rateBurst = time.Second
+)
+
+// mayWait reports whether a call is a read that waits for a version.
+func mayWait(request proto.Message) bool {
+	switch r := request.(type) {
+	case *writv1.ReadRequest:
+		return r.GetMinVersion() > 0 && r.GetConsistency() != writv1.Consistency_STALE
+	case *nodev1.ForwardRequest:
+		return mayWait(r.GetRead())
+	}
+	return false
+}
+
+func newGate(what string, limits apilimits.Limits, credentials *auth.Credentials) *Gate {
+	return &Gate{
+		what: what, callsMax: limits.InFlight, bytesMax: limits.InFlightBytes, limit: "gateway.InFlight", limitValue: limits.InFlight,
+		byteShare: fairShare, credentials: credentials, tenants: map[string]*tenantLoad{}, forgetAt: tenantsKept,
+	}
+}
+
+// ForClients returns a gate for the commands and reads of clients.
+func ForClients(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
+	a := newGate("client calls", limits, credentials)
+	// With this factor a single tenant gets tenantBytesMax, unless its fair share is less.
+	a.byteShare = min(fairShare, tenantBytesMax/float64(max(1, limits.InFlightBytes-tenantBytesMax)))
+	return a
+}
+
+// ForNodes returns a gate for the calls and events that other nodes send.
+func ForNodes(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
+	a := ForClients(limits, credentials)
+	a.what, a.forwarded = "calls of other nodes", true
+	return a
+}
+
+// ForLists returns a gate for catalog calls, which reach no entity and are charged for their answers.
+func ForLists(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
+	return newGate("lists", limits, credentials)
+}
+
+// ForStreams returns a gate for change streams, which may stay open indefinitely. They must not fill a
+// connection, or they would block the commands that they are waiting for.
+func ForStreams(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
+	a := newGate("streams of changes", limits, credentials)
+	a.streams = true
+	if maximum := max(1, limits.ConnectionStreams/4*3); maximum < a.callsMax {
+		a.callsMax, a.limit, a.limitValue = maximum, "gateway.ConnectionStreams", limits.ConnectionStreams
+	}
+	return a
+}
+
+// charge is what one call takes while it is in progress.
+type charge struct {
+	// tenant is "" for work that counts in the total only.
+	tenant string
+	bytes  int64
+	waits  int
+	// decoding marks the preparation of a call that will be admitted itself afterwards.
+	decoding bool
+}
+
+// Enter admits a tenant's call or refuses it with OVERLOADED. An admitted caller calls
+// leave once.
+func (a *Gate) Enter(tenant string, request proto.Message) (leave func(), err error) {
+	c := charge{tenant: tenant, bytes: int64(proto.Size(request))}
+	if mayWait(request) {
+		c.waits = 1
+	}
+	return a.take(c)
+}
+
+// EnterSized is like [Gate.Enter] for a call that is charged for the size of its answer.
+func (a *Gate) EnterSized(tenant string, bytes int64) (leave func(), err error) {
+	return a.take(charge{tenant: tenant, bytes: min(bytes, a.bytesMax)})
+}
+
+// Reserve admits the memory that is needed to decode a request. The decoded call must still enter the gate.
+func (a *Gate) Reserve(tenant string, bytes int) (leave func(), err error) {
+	if int64(bytes) > a.bytesMax { // no retry would help
+		return nil, entity.OverLimit("decoded request", "gateway.InFlightBytes", bytes, int(a.bytesMax))
+	}
+	return a.take(charge{tenant: tenant, bytes: int64(bytes), decoding: true})
+}
+
+func (a *Gate) take(c charge) (leave func(), err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	t := a.tenant(c.tenant)
+	if err = a.checkTotal(c); err == nil && c.tenant != "" {
+		err = a.checkTenant(t, c)
+	}
+	if err != nil {
+		t.refused++
+		return nil, err
+	}
+	if !c.decoding {
+		t.admitted++
+	}
+	waits, bytes := c.waits, c.bytes
+	a.total.add(1, waits, bytes)
+	t.add(1, waits, bytes)
+	return func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		a.total.add(-1, -waits, -bytes)
+		t.add(-1, -waits, -bytes)
+	}, nil
+}
+
+func (p *inProgress) add(calls, waits int, bytes int64) {
+	p.calls += calls
+	p.waits += waits
+	p.bytes += bytes
+}
+
+// tenant finds or starts a tenant's counters.
+func (a *Gate) tenant(name string) *tenantLoad {
+	t := a.tenants[name]
+	if t == nil {
+		if len(a.tenants) >= a.forgetAt {
+			now := time.Now()
+			maps.DeleteFunc(a.tenants, func(_ string, t *tenantLoad) bool { return t.calls == 0 && !t.paidUntil.After(now) })
+			a.forgetAt = len(a.tenants) + tenantsKept
+		}
+		t = new(tenantLoad)
+		a.tenants[name] = t
+	}
+	if !a.forwarded {
+		t.limits = a.credentials.TenantLimits(name)
+	}
+	return t
+}
+
+func (a *Gate) waitsMax() int { return max(1, a.callsMax/waitShare) }
+
+func (a *Gate) checkTotal(c charge) error {
+	switch {
+	case a.total.calls >= a.callsMax:
+		return entity.Overload(a.limit, int64(a.limitValue), "%d %s are in progress on this node", a.total.calls, a.what)
+	case a.total.bytes+c.bytes > a.bytesMax:
+		return entity.Overload("gateway.InFlightBytes", a.bytesMax, "%d bytes of %s are in progress on this node", a.total.bytes, a.what)
+	case c.waits > 0 && a.total.waits >= a.waitsMax():
+		return entity.Overload("gateway.InFlight", int64(a.callsMax),
+			"%d reads that wait for a version are in progress among the %s of this node; they are limited to 1/%d of the capacity", a.total.waits, a.what, waitShare)
+	}
+	return nil
+}
+
+// checkTenant applies the tenant's own limits and its fair share. The rate comes last,
+// because a call that passes it has been paid for.
+func (a *Gate) checkTenant(t *tenantLoad, c charge) error {
+	name, maximum := "tenant.in_flight", t.limits.InFlight
+	if a.streams {
+		name, maximum = "tenant.streams", t.limits.Streams
+	}
+	if maximum > 0 && t.calls >= maximum {
+		return entity.Overload(name, int64(maximum), "tenant %q has %d %s in progress on this node", c.tenant, t.calls, a.what)
+	}
+	if a.credentials.Shared(c.tenant) {
+		switch {
+		case overShare(t.calls, a.callsMax-a.total.calls, fairShare):
+			return errShare(a.limit, int64(a.limitValue), c.tenant, a.what)
+		case overShare(t.bytes, a.bytesMax-a.total.bytes, a.byteShare):
+			return errShare("gateway.InFlightBytes", a.bytesMax, c.tenant, "bytes of "+a.what)
+		case c.waits > 0 && overShare(t.waits, a.waitsMax()-a.total.waits, fairShare):
+			return errShare("gateway.InFlight", int64(a.callsMax), c.tenant, "reads that wait for a version")
+		}
+	}
+	if t.limits.Rate == 0 || a.streams || c.decoding {
+		return nil
+	}
+	if wait := t.pay(time.Now()); wait > 0 {
+		return entity.Overload("tenant.rate", int64(t.limits.Rate), "tenant %q sends too many %s per second to this node", c.tenant, a.what).Retry(wait)
+	}
+	return nil
+}
+
+// pay is a token bucket (GCRA). It returns how long to wait, or 0 and charges one call.
+func (t *tenantLoad) pay(now time.Time) time.Duration {
+	if t.paidUntil.Before(now) {
+		t.paidUntil = now
+	}
+	next := t.paidUntil.Add(time.Second / time.Duration(t.limits.Rate))
+	if wait := next.Sub(now) - rateBurst; wait > 0 {
+		return wait
+	}
+	t.paidUntil = next
+	return 0
+}
+
+// EachLoad calls visit with the load of each tenant. It holds the gate's lock meanwhile.
+func (a *Gate) EachLoad(visit func(tenant string, load *nodev1.TenantLoad)) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for name, t := range a.tenants {
+		if name == "" {
+			continue
+		}
+		load := &nodev1.TenantLoad{Calls: t.admitted, Refused: t.refused, InFlight: uint64(t.calls)}
+		if a.streams {
+			load.InFlight, load.Streams = 0, uint64(t.calls)
+		}
+		visit(name, load)
+	}
+}

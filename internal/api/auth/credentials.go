@@ -1,0 +1,284 @@
+package auth
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/metadata"
+
+	"writ/actors/entity"
+	"writ/internal/api/grpcerr"
+	"writ/internal/api/header"
+	"writ/internal/util/userjson"
+)
+
+// Credentials turn a bearer token into an identity. They are safe for concurrent use.
+type Credentials struct {
+	anybody Identity // while there is no table
+	table   atomic.Pointer[tokenTable]
+	// otherTenantSeen: a caller without a token has named a tenant.
+	otherTenantSeen atomic.Bool
+}
+
+const (
+	// HashPrefix marks a name in the token table as the SHA-256 of a token, in hex.
+	HashPrefix = "sha256:"
+	// shortToken is the length below which a token draws a warning.
+	shortToken = 16
+)
+
+type tokenTable struct {
+	// Looking a hash up takes a time that tells nothing about the tokens.
+	byHash   map[[sha256.Size]byte]Identity
+	hash     [sha256.Size]byte // of all that it means
+	replaced chan struct{}
+	limits   map[string]TenantLimits // by tenant; allTenants has those of all others
+	// onlyTenant is "" if the tokens act for several tenants.
+	onlyTenant string
+	short      []string // names of tokens that could be guessed
+}
+
+// OpenCredentials give every caller all permissions until they get a table: for
+// development, or on a trusted network.
+func OpenCredentials() *Credentials {
+	return &Credentials{anybody: Identity{Name: "anybody", Tenant: DefaultTenant, own: DefaultTenant, Permissions: adminPermissions(), Tenants: []string{allTenants}}}
+}
+
+// ParseCredentials makes credentials that [Credentials.Use] a table.
+func ParseCredentials(data []byte) (*Credentials, error) {
+	c := new(Credentials)
+	if err := c.Use(data); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// Use takes a token table, a JSON object whose names are tokens or their hashes:
+//
+//	{"token-a": "tenant-a", "token-o": {"name": "on-call", "tenant": "tenant-a", "may": ["lanes"]}}
+//
+// After an error the tokens stay as they are: a typing mistake must not lock everybody
+// out. Errors never quote a token.
+func (c *Credentials) Use(data []byte) error {
+	data, err := userjson.Object(data)
+	if err != nil {
+		return fmt.Errorf("%w; for example: {\"token\": \"tenant\"}", err)
+	}
+	dec := json.NewDecoder(bytes.NewReader(data))
+	if _, err := dec.Token(); err != nil { // the {
+		return err
+	}
+	table := &tokenTable{byHash: map[[sha256.Size]byte]Identity{}, limits: map[string]TenantLimits{}, replaced: make(chan struct{})}
+	for dec.More() {
+		if err := table.add(dec); err != nil {
+			return fmt.Errorf("entry %d: %w", len(table.byHash)+1, err)
+		}
+	}
+	if len(table.byHash) == 0 {
+		return errors.New("it holds no token")
+	}
+	table.summarize()
+	if old := c.table.Swap(table); old != nil {
+		close(old.replaced)
+	}
+	return nil
+}
+
+// summarize sets onlyTenant and hash. Nodes of different versions compare the hash, so newer
+// fields enter it only where they are used.
+func (t *tokenTable) summarize() {
+	var lines []string
+	tenants := map[string]bool{}
+	for hash, id := range t.byHash {
+		line := fmt.Sprintf("%x %q %q %q %q", hash, id.Tenant, id.Permissions, id.Kinds, id.Tenants)
+		if !id.expires.IsZero() {
+			line += " " + id.expires.UTC().Format(time.RFC3339Nano)
+		}
+		lines, t.onlyTenant, tenants[id.Tenant] = append(lines, line), id.Tenant, true
+		for _, tenant := range id.Tenants {
+			tenants[tenant] = true
+		}
+	}
+	if len(tenants) > 1 {
+		t.onlyTenant = ""
+	}
+	for tenant, limits := range t.limits {
+		lines = append(lines, fmt.Sprintf("%q %v", tenant, limits))
+	}
+	slices.Sort(lines)
+	t.hash = sha256.Sum256([]byte(strings.Join(lines, "\n")))
+}
+
+// hashOf is the hash of the token that a name in the table stands for.
+func hashOf(name string) (hash [sha256.Size]byte, err error) {
+	hash = sha256.Sum256([]byte(name))
+	if len(name) >= len(HashPrefix) && strings.EqualFold(name[:len(HashPrefix)], HashPrefix) {
+		sum, err := hex.DecodeString(name[len(HashPrefix):])
+		if err != nil || len(sum) != sha256.Size {
+			return hash, fmt.Errorf("%q must be followed by the token's SHA-256, as 64 hex digits", HashPrefix)
+		}
+		hash = [sha256.Size]byte(sum)
+	}
+	switch {
+	case hash == sha256.Sum256(nil), hash == sha256.Sum256([]byte("\n")): // an unset variable was hashed
+		return hash, errors.New("the token is empty")
+	case strings.TrimSpace(name) != name: // no caller could ever send it
+		return hash, errors.New("the token begins or ends with a space: remove it")
+	}
+	return hash, nil
+}
+
+func (t *tokenTable) add(dec *json.Decoder) error {
+	var value json.RawMessage
+	name, err := dec.Token()
+	if err != nil || dec.Decode(&value) != nil {
+		return errors.New("not JSON")
+	}
+	token, _ := name.(string)
+	hash, err := hashOf(token)
+	if err != nil {
+		return err
+	}
+	id, limits, err := parseIdentity(value)
+	switch _, twice := t.byHash[hash]; {
+	case err != nil:
+		return err
+	case twice:
+		return errors.New("the token is already in an earlier entry")
+	case sha256.Sum256([]byte(id.Name)) == hash:
+		return errors.New("the name is the token itself, and operators see names: choose another")
+	case id.Name == "": // not by its hash, from which a weak token could be guessed
+		id.Name = fmt.Sprintf("entry %d (%s)", len(t.byHash)+1, id.Tenant)
+	}
+	t.byHash[hash] = id
+	if len(token) < shortToken {
+		t.short = append(t.short, id.Name)
+	}
+	if limits == nil {
+		return nil
+	}
+	return cmp.Or(limits.check(), t.setLimits(id, *limits))
+}
+
+// Warnings name the tokens that are easy to guess, and those that have expired.
+func (c *Credentials) Warnings() (warnings []string) {
+	table := c.table.Load()
+	if table == nil {
+		return nil
+	}
+	var expired []string
+	for _, id := range table.byHash {
+		if id.expired() {
+			expired = append(expired, id.Name)
+		}
+	}
+	warn := func(names []string, text string) {
+		if len(names) > 0 {
+			warnings = append(warnings, text+": "+grpcerr.Short(strings.Join(slices.Sorted(slices.Values(names)), ", "), 400))
+		}
+	}
+	warn(table.short, fmt.Sprintf(`tokens shorter than %d characters can be guessed; replace them with "writ security token"`, shortToken))
+	warn(expired, "tokens have expired; remove them from the token table")
+	return warnings
+}
+
+// NextExpiry is when the next valid token expires; zero if none will.
+func (c *Credentials) NextExpiry() (next time.Time) {
+	if table := c.table.Load(); table != nil {
+		for _, id := range table.byHash {
+			if !id.expires.IsZero() && !id.expired() && (next.IsZero() || id.expires.Before(next)) {
+				next = id.expires
+			}
+		}
+	}
+	return next
+}
+
+// Required reports whether callers need a token.
+func (c *Credentials) Required() bool { return c.table.Load() != nil }
+
+// Tokens counts them. The hash is the same for tables that allow the same, nil without a table.
+func (c *Credentials) Tokens() (count int, hash []byte) {
+	if table := c.table.Load(); table != nil {
+		return len(table.byHash), table.hash[:]
+	}
+	return 0, nil
+}
+
+// Authenticate finds out who makes the gRPC call of ctx, and in which tenant. The error is
+// an *[entity.Error]: UNAUTHENTICATED, or DENIED or INVALID for the tenant that it names.
+func (c *Credentials) Authenticate(ctx context.Context) (Identity, error) {
+	id, err := c.Bearer(ctx)
+	named := metadata.ValueFromIncomingContext(ctx, header.Tenant)
+	if err != nil || len(named) == 0 {
+		return id, err
+	}
+	tenant, err := url.PathUnescape(named[0])
+	if err != nil || len(named) > 1 || header.Folded(named[0]) {
+		return Identity{}, entity.Errorf(entity.Invalid, "send one %s header, with %%, commas and non-ASCII characters escaped as in a URL", header.Tenant)
+	}
+	return id.InTenant(tenant)
+}
+
+// Bearer returns the identity of the token in a gRPC call, without regard to the tenant that the call names.
+func (c *Credentials) Bearer(ctx context.Context) (Identity, error) {
+	table := c.table.Load()
+	if table == nil {
+		return c.anybody, nil
+	}
+	values := metadata.ValueFromIncomingContext(ctx, "authorization")
+	if len(values) == 0 {
+		return Identity{}, entity.Errorf(entity.Unauthenticated,
+			"this cluster requires a token: send the metadata \"authorization: Bearer TOKEN\"")
+	}
+	if len(values) > 1 {
+		return Identity{}, entity.Errorf(entity.Unauthenticated, "send one authorization header, not %d", len(values))
+	}
+	scheme, token, _ := strings.Cut(values[0], " ")
+	if !strings.EqualFold(scheme, "bearer") {
+		return Identity{}, entity.Errorf(entity.Unauthenticated,
+			"the authorization must read \"Bearer TOKEN\"; other schemes are not supported")
+	}
+	id, ok := table.byHash[sha256.Sum256([]byte(strings.TrimSpace(token)))]
+	if !ok {
+		return Identity{}, entity.Errorf(entity.Unauthenticated,
+			"the token is not recognized: check it, or have it added to the token table of every node")
+	}
+	if id.expired() {
+		return Identity{}, entity.Errorf(entity.Unauthenticated, "the token %q expired at %s: ask an operator for a new one", id.Name, id.expires.UTC().Format(time.RFC3339))
+	}
+	return id, nil
+}
+
+// AwaitLoss returns a refusal as soon as the caller's token expires or loses a
+// permission, or nil when the context ends.
+func (c *Credentials) AwaitLoss(ctx context.Context, permission Permission) error {
+	for {
+		table := c.table.Load()
+		id, err := c.Authenticate(ctx)
+		if err = cmp.Or(err, id.Require(permission)); err != nil {
+			return err
+		}
+		var expiry <-chan time.Time
+		if !id.expires.IsZero() {
+			expiry = time.After(time.Until(id.expires))
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-expiry:
+		case <-table.replaced:
+		}
+	}
+}

@@ -1,0 +1,189 @@
+package auth
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"writ/actors/entity"
+	"writ/internal/api/grpcerr"
+)
+
+// DefaultTenant is the tenant of callers of a node without a token table, unless they name another.
+const DefaultTenant = "default"
+
+const (
+	tenantBytes = 64
+	allTenants  = "*"
+)
+
+// Identity is an authenticated caller. Its lists must not be modified.
+type Identity struct {
+	// Name stands for the token in the audit log.
+	Name string `json:"name"`
+	// Tenant is that of the call: the token's own, or the one that the caller has named.
+	Tenant string `json:"tenant"`
+	// Permissions includes the implied ones.
+	Permissions []Permission `json:"may"`
+	// Kinds are the kinds that it may call; nil means all.
+	Kinds []string `json:"kinds"`
+	// Tenants are the tenants that it may act for besides its own.
+	Tenants []string `json:"tenants"`
+
+	own     string    // the token's tenant
+	expires time.Time // zero: never
+}
+
+// Expires is when the token stops being valid; zero if it never does.
+func (id Identity) Expires() time.Time { return id.expires }
+
+func (id Identity) expired() bool { return !id.expires.IsZero() && !time.Now().Before(id.expires) }
+
+// May reports whether the caller has a permission.
+func (id Identity) May(permission Permission) bool {
+	return slices.Contains(id.Permissions, permission)
+}
+
+// MayKind reports whether the caller may see entities of a kind.
+func (id Identity) MayKind(kind string) bool {
+	return id.Kinds == nil || slices.Contains(id.Kinds, kind)
+}
+
+// Allow refuses with DENIED unless the caller may do this to entities of a kind, in its Tenant.
+func (id Identity) Allow(permission Permission, kind string) error {
+	if !id.MayKind(kind) {
+		return entity.Errorf(entity.Denied, "the token may not call the kind %q: its \"kinds\" in the token table are %s", grpcerr.Short(kind, 64), strings.Join(id.Kinds, ", "))
+	}
+	return id.Require(permission)
+}
+
+// Require returns DENIED unless the caller has a permission in its Tenant.
+func (id Identity) Require(permission Permission) error {
+	switch {
+	case !id.May(permission) && permission.operators():
+		return entity.Errorf(entity.Denied, "this call is for operators: use a token whose entry in the token table says \"admin\": true, or has %q under \"may\"", permission)
+	case !id.May(permission):
+		return entity.Errorf(entity.Denied, "the token may not send or cancel commands: use one that has %q under \"may\" in the token table", permission)
+	case permission == Write && !id.actsForTenant():
+		return id.errTenant()
+	}
+	return nil
+}
+
+func (id Identity) actsForTenant() bool {
+	return id.Tenant == id.own || slices.Contains(id.Tenants, allTenants) || slices.Contains(id.Tenants, id.Tenant)
+}
+
+func (id Identity) errTenant() error {
+	return entity.Errorf(entity.Denied, "the token may not act for the tenant %q: add that to its \"tenants\" in the token table", id.Tenant)
+}
+
+// InTenant is the caller in a tenant that it names. Operators see all tenants anyway, so they may
+// read in each; whether they may write there, allow decides.
+func (id Identity) InTenant(tenant string) (Identity, error) {
+	if err := checkTenant(tenant); err != nil {
+		return Identity{}, entity.Errorf(entity.Invalid, "%v", err)
+	}
+	if tenant != id.own && (tenant == allTenants || strings.ContainsFunc(tenant, unicode.IsControl)) {
+		return Identity{}, entity.Errorf(entity.Invalid, "the tenant %q cannot be named: name one tenant, without control characters", tenant)
+	}
+	id.Tenant = tenant
+	if !id.actsForTenant() && !id.May(View) {
+		return Identity{}, id.errTenant()
+	}
+	return id, nil
+}
+
+func checkTenant(tenant string) error {
+	if tenant == "" || len(tenant) > tenantBytes || !utf8.ValidString(tenant) {
+		return fmt.Errorf("the tenant must be 1 to %d bytes of UTF-8", tenantBytes)
+	}
+	if strings.TrimSpace(tenant) != tenant { // another tenant, with nothing in it
+		return fmt.Errorf("the tenant %q begins or ends with a space: remove it", tenant)
+	}
+	return nil
+}
+
+// parseIdentity reads a value of the token table: a tenant, or an object.
+func parseIdentity(value []byte) (Identity, *TenantLimits, error) {
+	var entry struct {
+		Identity
+		Admin   bool          `json:"admin"`
+		Expires *string       `json:"expires"`
+		Limits  *TenantLimits `json:"limits"`
+	}
+	dec := json.NewDecoder(bytes.NewReader(value))
+	dec.DisallowUnknownFields()
+	if json.Unmarshal(value, &entry.Tenant) != nil && dec.Decode(&entry) != nil {
+		return Identity{}, nil, errors.New(`the value must be a tenant, or an object with "tenant" and optionally "name", "admin": true, "expires", ` +
+			`the lists "may", "kinds" and "tenants", and "limits" with the whole numbers "rate", "in_flight" and "streams"`)
+	}
+	id := entry.Identity
+	switch {
+	case entry.Admin && id.Permissions != nil:
+		return Identity{}, nil, errors.New(`"admin" gives all permissions: remove either it or "may"`)
+	case entry.Admin:
+		id.Permissions = adminPermissions()
+	case id.Permissions == nil:
+		id.Permissions = []Permission{Write}
+	}
+	var err error
+	if entry.Expires != nil {
+		if id.expires, err = time.Parse(time.RFC3339, *entry.Expires); err != nil || id.expires.IsZero() {
+			return Identity{}, nil, errors.New(`"expires" must be a time with its zone, such as "2031-01-31T00:00:00Z"`)
+		}
+	}
+	id.Permissions, err = withIncluded(id.Permissions)
+	id.own = id.Tenant
+	slices.Sort(id.Kinds) // nodes compare their tables
+	slices.Sort(id.Tenants)
+	return id, entry.Limits, cmp.Or(err, id.check())
+}
+
+func withIncluded(given []Permission) ([]Permission, error) {
+	if len(given) == 0 {
+		return nil, fmt.Errorf(`"may" is empty: remove the token, or give it some of %q`, tokenPermissions())
+	}
+	for _, permission := range given {
+		if !slices.Contains(tokenPermissions(), permission) {
+			return nil, fmt.Errorf("there is no permission %.32q: there are %q", permission, tokenPermissions())
+		}
+	}
+	if slices.ContainsFunc(given, Permission.operators) {
+		given = append(given, View)
+	}
+	return slices.DeleteFunc(tokenPermissions(), func(p Permission) bool {
+		return p != Read && !slices.Contains(given, p) || p == Pause && slices.Contains(given, OrderDefinitions)
+	}), nil
+}
+
+// check refuses an entry that appears to restrict its token but would not.
+func (id Identity) check() error {
+	switch {
+	case len(id.Name) > tenantBytes:
+		return fmt.Errorf("the name must be at most %d bytes", tenantBytes)
+	case id.Kinds != nil && len(id.Kinds) == 0, slices.ContainsFunc(id.Kinds, func(k string) bool { return k == "" || strings.ContainsAny(k, "*, ") }):
+		return errors.New(`"kinds" must name kinds, as in ["order", "stock"]: leave it out to allow all`)
+	case id.May(View) && (id.Kinds != nil || len(id.Tenants) > 0 && !slices.Contains(id.Tenants, allTenants)):
+		return errors.New(`operators' permissions hold for all kinds and tenants, whatever "kinds" and "tenants" list: make two tokens`)
+	}
+	for _, tenant := range id.Tenants {
+		if err := checkTenant(tenant); err != nil {
+			return fmt.Errorf(`"tenants": %w`, err)
+		}
+	}
+	return checkTenant(id.Tenant)
+}
+
+// Caller is how a handler sees the client.
+func (id Identity) Caller() entity.Caller { return entity.Caller{Client: id.Name} }
+
+// OwnTenant returns the token's own tenant, which differs from Tenant if the caller has named another.
+func (id Identity) OwnTenant() string { return id.own }

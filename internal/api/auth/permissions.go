@@ -1,0 +1,155 @@
+package auth
+
+import (
+	"google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/reflection/grpc_reflection_v1"
+	"google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
+	"google.golang.org/protobuf/proto"
+
+	nodev1 "writ/proto/writ/node/v1"
+	sourcev1 "writ/proto/writ/source/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// Permission is what a method asks of its caller, by its name in a token table.
+type Permission string
+
+// Every token may Read. All permissions from View on are operators': they include View, and hold
+// for all tenants and kinds.
+const (
+	Anybody Permission = "anybody" // no token is needed
+	Nodes   Permission = "nodes"   // no token will do
+
+	Read  Permission = "read"
+	Write Permission = "write"
+
+	View             Permission = "view"
+	Audit            Permission = "audit" // changes nothing, but keeps disks busy
+	OrderCluster     Permission = "cluster"
+	OrderContract    Permission = "contract"
+	OrderLanes       Permission = "lanes"
+	OrderDefinitions Permission = "definitions"
+	OrderCrashes     Permission = "crashes"
+	OrderBackup      Permission = "backup"
+	// Pause allows the part of OrderDefinitions that only pauses and resumes.
+	Pause Permission = "pause"
+)
+
+// tokenPermissions are those that a token can have.
+func tokenPermissions() []Permission { return append(adminPermissions(), Pause) }
+
+// adminPermissions allow everything.
+func adminPermissions() []Permission {
+	return []Permission{Read, Write, View, Audit, OrderCluster, OrderContract, OrderLanes, OrderDefinitions, OrderCrashes, OrderBackup}
+}
+
+func (r Permission) operators() bool { return r != Anybody && r != Nodes && r != Read && r != Write }
+
+// Orders reports whether calls that need this permission go into the audit log.
+func (r Permission) Orders() bool { return r.operators() && r != View && r != Audit }
+
+// PermissionOf tells what a method needs, "/package.Service/Method". Nobody may call one that is not listed.
+func PermissionOf(method string) (permission Permission, listed bool) {
+	permission, listed = permissions[method]
+	return permission, listed
+}
+
+// OnlyPauses reports whether a request does nothing but pause or resume sinks or sources.
+func OnlyPauses(request proto.Message) bool {
+	r, ok := request.(*nodev1.ChangeDefinitionsRequest)
+	return ok && proto.Equal(r, &nodev1.ChangeDefinitionsRequest{Class: r.GetClass(), Pause: r.GetPause(), Resume: r.GetResume(), Confirmed: r.GetConfirmed()})
+}
+
+var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant table
+	grpc_health_v1.Health_Check_FullMethodName: Anybody,
+	grpc_health_v1.Health_List_FullMethodName:  Anybody,
+	grpc_health_v1.Health_Watch_FullMethodName: Anybody,
+
+	grpc_reflection_v1.ServerReflection_ServerReflectionInfo_FullMethodName:      Anybody,
+	grpc_reflection_v1alpha.ServerReflection_ServerReflectionInfo_FullMethodName: Anybody,
+
+	writv1.EntityService_Read_FullMethodName:         Read,
+	writv1.EntityService_Outcome_FullMethodName:      Read,
+	writv1.EntityService_Submit_FullMethodName:       Write,
+	writv1.EntityService_SubmitStream_FullMethodName: Write,
+	writv1.EntityService_Cancel_FullMethodName:       Write,
+
+	writv1.CatalogService_List_FullMethodName:  Read,
+	writv1.CatalogService_Count_FullMethodName: Read,
+	writv1.CatalogService_Show_FullMethodName:  Read,
+	writv1.CatalogService_Watch_FullMethodName: Read,
+
+	writv1.CatalogService_ReadJournal_FullMethodName:     Read,
+	writv1.CatalogService_GetProjection_FullMethodName:   Read,
+	writv1.CatalogService_ListProjections_FullMethodName: Read,
+
+	writv1.GuaranteeService_Get_FullMethodName: Read,
+
+	nodev1.AdminService_Status_FullMethodName:            View,
+	nodev1.AdminService_AuditLanes_FullMethodName:        View,
+	nodev1.AdminService_ListLanes_FullMethodName:         View,
+	nodev1.AdminService_AuditFindings_FullMethodName:     View,
+	nodev1.AdminService_ShowLane_FullMethodName:          View,
+	nodev1.AdminService_ListTimers_FullMethodName:        View,
+	nodev1.AdminService_ListCrashes_FullMethodName:       View,
+	nodev1.AdminService_ListOutbox_FullMethodName:        View,
+	nodev1.AdminService_Inspect_FullMethodName:           View,
+	nodev1.AdminService_ListDefinitions_FullMethodName:   View,
+	nodev1.AdminService_CountCalls_FullMethodName:        View,
+	nodev1.AdminService_AuditShard_FullMethodName:        Audit,
+	nodev1.AdminService_DiskProbe_FullMethodName:         Audit,
+	nodev1.AdminService_SetNodeState_FullMethodName:      OrderCluster,
+	nodev1.AdminService_MoveShard_FullMethodName:         OrderCluster,
+	nodev1.AdminService_Split_FullMethodName:             OrderCluster,
+	nodev1.AdminService_CompactReplica_FullMethodName:    OrderCluster,
+	nodev1.AdminService_PurgeLog_FullMethodName:          OrderCluster,
+	nodev1.AdminService_DeleteEntities_FullMethodName:    OrderCluster,
+	nodev1.AdminService_Upgrade_FullMethodName:           OrderCluster,
+	nodev1.AdminService_Resume_FullMethodName:            OrderCluster,
+	nodev1.AdminService_SetContract_FullMethodName:       OrderContract,
+	nodev1.AdminService_ForgetCrashes_FullMethodName:     OrderCrashes,
+	nodev1.AdminService_ChangeDefinitions_FullMethodName: OrderDefinitions,
+	nodev1.AdminService_ChangeLane_FullMethodName:        OrderLanes,
+	nodev1.AdminService_ChangeTimer_FullMethodName:       OrderLanes,
+	nodev1.AdminService_PauseDestination_FullMethodName:  OrderLanes,
+	nodev1.AdminService_SettleCall_FullMethodName:        OrderLanes,
+
+	nodev1.BackupService_ReadMeta_FullMethodName:   OrderBackup,
+	nodev1.BackupService_NoteIndex_FullMethodName:  OrderBackup,
+	nodev1.BackupService_CopyShard_FullMethodName:  OrderBackup,
+	nodev1.BackupService_ReadLog_FullMethodName:    OrderBackup,
+	nodev1.BackupService_KeepLog_FullMethodName:    OrderBackup,
+	nodev1.BackupService_NoteBackup_FullMethodName: OrderBackup,
+
+	sourcev1.SourceService_Status_FullMethodName: View,
+	sourcev1.SourceService_Retry_FullMethodName:  OrderDefinitions,
+	sourcev1.SourceService_Forget_FullMethodName: OrderDefinitions,
+	sourcev1.SourceService_Seek_FullMethodName:   OrderDefinitions,
+
+	nodev1.SecurityService_ListOrders_FullMethodName: View,
+	nodev1.SecurityService_Keys_FullMethodName:       View,
+	nodev1.SecurityService_OwnKeys_FullMethodName:    Nodes,
+	nodev1.SecurityService_NoteOrders_FullMethodName: Nodes,
+	nodev1.SecurityService_WhoAmI_FullMethodName:     Read,
+
+	nodev1.TenantService_ListTenants_FullMethodName: View,
+	nodev1.TenantService_NodeLoad_FullMethodName:    Nodes,
+
+	nodev1.NodeService_Forward_FullMethodName:       Nodes,
+	nodev1.NodeService_DeliverBatch_FullMethodName:  Nodes,
+	nodev1.NodeService_Promise_FullMethodName:       Nodes,
+	nodev1.NodeService_Register_FullMethodName:      Nodes,
+	nodev1.NodeService_ReplicaStatus_FullMethodName: Nodes,
+	nodev1.NodeService_Report_FullMethodName:        Nodes,
+	nodev1.NodeService_LookupLanes_FullMethodName:   Nodes,
+	nodev1.NodeService_NoteCrashes_FullMethodName:   Nodes,
+	nodev1.NodeService_Guarantee_FullMethodName:     Nodes,
+	nodev1.NodeService_Search_FullMethodName:        Nodes,
+
+	nodev1.ForwardService_ForwardStream_FullMethodName: Nodes,
+
+	nodev1.MeshService_Tunnel_FullMethodName: Nodes,
+
+	nodev1.MonitorService_Activity_FullMethodName:    View,
+	nodev1.MonitorService_OwnActivity_FullMethodName: Nodes,
+}

@@ -1,0 +1,89 @@
+package auth
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"golang.org/x/text/unicode/norm"
+)
+
+// TenantLimits bound one tenant's load on each node. Zero is no limit.
+type TenantLimits struct {
+	// Rate is in calls per second.
+	Rate int `json:"rate"`
+	// InFlight is the number of calls in progress.
+	InFlight int `json:"in_flight"`
+	// Streams is the number of open change streams.
+	Streams int `json:"streams"`
+}
+
+func (l TenantLimits) check() error {
+	const maximum = 1_000_000_000
+	if l == (TenantLimits{}) || min(l.Rate, l.InFlight, l.Streams) < 0 || max(l.Rate, l.InFlight, l.Streams) > maximum {
+		return errors.New(`"limits" must set "rate", "in_flight" or "streams" to a positive whole number, at most 1000000000`)
+	}
+	return nil
+}
+
+// setLimits gives an entry's limits to every tenant that its token acts for.
+func (t *tokenTable) setLimits(id Identity, limits TenantLimits) error {
+	for _, tenant := range append([]string{id.Tenant}, id.Tenants...) {
+		if earlier, set := t.limits[tenant]; set && earlier != limits {
+			return fmt.Errorf(`an earlier entry gives the tenant %q other "limits": they apply to a tenant with all its tokens, so state them once`, tenant)
+		}
+		t.limits[tenant] = limits
+	}
+	return nil
+}
+
+// Shared reports whether a tenant must leave capacity for others. A node's only tenant
+// may use all of it. Without a token table that is the default tenant, until another one calls.
+func (c *Credentials) Shared(tenant string) bool {
+	if table := c.table.Load(); table != nil {
+		return tenant != table.onlyTenant
+	}
+	if tenant != DefaultTenant && !c.otherTenantSeen.Load() {
+		c.otherTenantSeen.Store(true)
+	}
+	return c.otherTenantSeen.Load()
+}
+
+// LookAlikes lists the tenants that differ from another one only in case, punctuation or
+// the form of their letters. They share no entity, which is seldom meant; but each may
+// have data, so they cannot be refused.
+func (c *Credentials) LookAlikes() (tenants []string) {
+	table := c.table.Load()
+	if table == nil {
+		return nil
+	}
+	seen := map[string]string{}
+	for _, id := range table.byHash {
+		plain := strings.Map(func(r rune) rune {
+			if unicode.IsLetter(r) || unicode.IsDigit(r) {
+				return unicode.ToLower(r)
+			}
+			return -1
+		}, norm.NFKC.String(id.Tenant))
+		if other, ok := seen[plain]; ok && other != id.Tenant {
+			tenants = append(tenants, other, id.Tenant)
+		}
+		seen[plain] = id.Tenant
+	}
+	slices.Sort(tenants)
+	return slices.Compact(tenants)
+}
+
+// TenantLimits returns the limits that the token table sets for a tenant.
+func (c *Credentials) TenantLimits(tenant string) TenantLimits {
+	table := c.table.Load()
+	if table == nil {
+		return TenantLimits{}
+	}
+	if limits, own := table.limits[tenant]; own {
+		return limits
+	}
+	return table.limits[allTenants]
+}

@@ -1,0 +1,86 @@
+package gateway
+
+import (
+	"context"
+	"sync"
+
+	spb "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+
+	"writ/internal/api/route"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// DeliverBatch takes rows of many lanes, and sends their answers as they come.
+func (s *NodeService) DeliverBatch(req *nodev1.DeliverBatchRequest, stream grpc.ServerStreamingServer[nodev1.DeliverBatchResponse]) error {
+	count := len(req.GetLanes())
+	for _, batch := range req.GetBundle() {
+		count += len(batch.GetLanes()) + 1
+	}
+	answers := make(chan *nodev1.LaneAnswer, count)
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	defer close(answers)
+	sending.Go(func() {
+		for first := range answers {
+			resp := &nodev1.DeliverBatchResponse{Answers: []*nodev1.LaneAnswer{first}}
+			for len(answers) > 0 {
+				resp.Answers = append(resp.Answers, <-answers)
+			}
+			_ = stream.Send(resp) // a failure ends the stream's context, and with it the batch
+		}
+	})
+	if len(req.GetBundle()) > 0 {
+		s.deliverBundle(stream.Context(), req.GetBundle(), answers)
+		return nil
+	}
+	return s.status(s.deliver(stream.Context(), req, func(lane int, answer *nodev1.DeliverResponse, err error) {
+		answers <- &nodev1.LaneAnswer{Lane: uint32(lane), Answer: answer, Trouble: s.trouble(err)}
+	}))
+}
+
+func (s *NodeService) trouble(err error) *spb.Status { return status.Convert(s.status(err)).Proto() }
+
+func (s *NodeService) deliver(ctx context.Context, req *nodev1.DeliverBatchRequest, answered route.Answered) error {
+	ref, err := route.BatchRef(req)
+	if err != nil {
+		return err
+	}
+	if err := s.check(req.GetClusterId(), req.GetShard(), ref); err != nil {
+		return err
+	}
+	leave, err := s.gate.Enter("", req)
+	if err != nil {
+		return err
+	}
+	// By its first answer the host counts each lane itself. One that hangs must
+	// not hold the admission capacity of the whole batch, which forwarded
+	// commands need too.
+	left := sync.OnceFunc(leave)
+	defer left()
+	return s.cfg.Executor.DeliverBatch(ctx, req, func(lane int, answer *nodev1.DeliverResponse, err error) {
+		left()
+		answered(lane, answer, err)
+	})
+}
+
+// deliverBundle takes each batch by itself, so that a slow or refused one holds up no other.
+func (s *NodeService) deliverBundle(ctx context.Context, batches []*nodev1.DeliverBatchRequest, answers chan<- *nodev1.LaneAnswer) {
+	var each sync.WaitGroup
+	for i, batch := range batches {
+		each.Go(func() {
+			end := &nodev1.LaneAnswer{Batch: uint32(i), End: true}
+			defer func() {
+				if p := recover(); p != nil { // the server's guard covers only the handler's goroutine
+					end.Trouble = s.trouble(recovered(s.cfg.Logger, nodev1.NodeService_DeliverBatch_FullMethodName, p))
+				}
+				answers <- end
+			}()
+			end.Trouble = s.trouble(s.deliver(ctx, batch, func(lane int, answer *nodev1.DeliverResponse, err error) {
+				answers <- &nodev1.LaneAnswer{Batch: uint32(i), Lane: uint32(lane), Answer: answer, Trouble: s.trouble(err)}
+			}))
+		})
+	}
+	each.Wait()
+}

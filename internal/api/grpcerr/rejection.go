@@ -1,0 +1,68 @@
+package grpcerr
+
+import (
+	"maps"
+	"strconv"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	spb "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc/status"
+
+	"writ/actors/entity"
+	writv1 "writ/proto/writ/v1"
+)
+
+// A rejection by rule carries the handler's own reason, which may be a word of
+// the outcome table. This detail of its ErrorInfo tells the two apart.
+const (
+	outcomeDetail    = "outcome"
+	outcomeRejected  = "rejected"
+	versionDetail    = "version"
+	acceptedAtDetail = "accepted_at"
+)
+
+// Rejection is the status of a stored rejection. It depends on what is stored
+// and on nothing else: the first answer and all replays are the same.
+func Rejection(answer *writv1.SubmitResponse) *spb.Status {
+	stored := answer.GetRejection()
+	code := entity.Code(stored.GetCode())
+	if !code.Valid() {
+		code = entity.FailedPrecondition
+	}
+	details := map[string]string{
+		outcomeDetail: outcomeRejected,
+		versionDetail: strconv.FormatUint(answer.GetVersion(), 10),
+	}
+	maps.Copy(details, entity.OwnDetails(Info(stored).GetMetadata())) // bounded when they were stored
+	if at := answer.GetAcceptedAt(); at != nil {
+		details[acceptedAtDetail] = at.AsTime().Format(time.RFC3339Nano)
+	}
+	st := &spb.Status{Code: int32(code), Message: cutText(stored.GetMessage())}
+	addDetail(st, &errdetails.ErrorInfo{
+		Reason:   Short(Info(stored).GetReason(), reasonBytes),
+		Domain:   Domain,
+		Metadata: details,
+	})
+	return st
+}
+
+// Info returns the ErrorInfo that Writ attached to a status. Without one, the reason is REJECTED.
+func Info(st *spb.Status) *errdetails.ErrorInfo {
+	for _, d := range status.FromProto(st).Details() {
+		if info, ok := d.(*errdetails.ErrorInfo); ok && info.GetDomain() == Domain {
+			return info
+		}
+	}
+	return &errdetails.ErrorInfo{Reason: "REJECTED"}
+}
+
+// RejectionOf is the rejection that an outcome holds, nil if the command was executed.
+func RejectionOf(answer *writv1.SubmitResponse) *entity.Rejection {
+	st := answer.GetRejection()
+	if st == nil {
+		return nil
+	}
+	info := Info(st)
+	return (&entity.Rejection{Code: entity.Code(st.GetCode()), Reason: info.GetReason(), Message: st.GetMessage()}).With(entity.OwnDetails(info.GetMetadata()))
+}

@@ -1,0 +1,44 @@
+// Package header names the gRPC metadata and HTTP headers of Writ's API.
+package header
+
+import (
+	"slices"
+	"strings"
+)
+
+// The names are in lower case, as gRPC requires.
+const (
+	// Key carries a command's idempotency key.
+	Key = "idempotency-key"
+	// KeyBytes carries a binary idempotency key. gRPC allows any bytes under a name that ends in "-bin".
+	KeyBytes = "idempotency-key-bin"
+	// Replayed marks an answer that repeats a stored outcome.
+	Replayed = "idempotency-replayed"
+	// Trace carries the W3C trace context.
+	Trace = "traceparent"
+	// Tenant names the tenant of a call. It is escaped as in a URL, because metadata must be ASCII.
+	Tenant = "writ-tenant"
+	// Hop marks an admin operation that a node has forwarded. That node has written it to the audit log.
+	Hop = "writ-forwarded"
+	// From carries the original caller's address when a part of this process, such as the console,
+	// makes a call on that caller's behalf.
+	From = "writ-from"
+)
+
+// Folded reports whether a header's value could be several equal headers joined with commas,
+// as in "k1, k1". Proxies and clients may do that, so such a value is ambiguous.
+func Folded(value string) bool {
+	if !strings.Contains(value, ",") {
+		return false
+	}
+	parts := strings.Split(value, ",")
+	for i := range parts {
+		parts[i] = strings.Trim(parts[i], " \t")
+	}
+	for period := 1; period <= len(parts)/2; period++ { // the repeated value may contain commas itself
+		if len(parts)%period == 0 && slices.Equal(parts[period:], parts[:len(parts)-period]) {
+			return true
+		}
+	}
+	return false
+}

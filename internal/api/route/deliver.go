@@ -1,0 +1,91 @@
+package route
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+
+	"writ/actors/entity"
+	"writ/internal/api/grpcerr"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Answered takes the answer for the lane at one index of a batch, or that
+// lane's transient error. It is called by one goroutine at a time, and not
+// after the batch's call has returned; the error of that call stands for the
+// lanes without an answer. Of a batch that is tried at several nodes a lane may
+// get several answers, each of them true.
+type Answered = func(lane int, answer *nodev1.DeliverResponse, err error)
+
+// DeliverBatch carries rows of many lanes to the leader of their destinations' shard. It
+// does not wait for a leader: the relays do.
+func (r *Router) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered Answered) error {
+	return r.deliverBatch(ctx, req, answered, nil)
+}
+
+// deliverBatch is DeliverBatch for a batch that may already be on its way in a bundle.
+func (r *Router) deliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered Answered, sent *bundled) error {
+	ref, err := BatchRef(req)
+	if err != nil {
+		return err
+	}
+	_, err = toLeader(ctx, r, ref, 0, func(ctx context.Context, at candidate) (none struct{}, _ error) {
+		if first := sent; first != nil && first.node == at.node && first.shard == at.shard {
+			sent = nil
+			return none, first.await(ctx, answered)
+		}
+		own := &nodev1.DeliverBatchRequest{ClusterId: r.cfg.ClusterID(), Shard: at.shard, TermHint: at.term, Lanes: req.GetLanes()}
+		if at.node == r.cfg.Node {
+			return none, r.cfg.Executor.DeliverBatch(ctx, own, answered)
+		}
+		return none, r.cfg.Peers.DeliverBatch(ctx, at.node, own, answered)
+	})
+	return err
+}
+
+// DeliverBatch hands a batch to a node.
+func (p *Peers) DeliverBatch(ctx context.Context, node string, req *nodev1.DeliverBatchRequest, answered Answered) error {
+	return p.deliver(ctx, node, req, func(a *nodev1.LaneAnswer) {
+		if a.GetLane() < uint32(len(req.GetLanes())) {
+			answered(int(a.GetLane()), a.GetAnswer(), troubleOf(ctx, a))
+		}
+	})
+}
+
+func troubleOf(ctx context.Context, a *nodev1.LaneAnswer) error {
+	return grpcerr.FromStatus(ctx, status.ErrorProto(a.GetTrouble()), true)
+}
+
+func (p *Peers) deliver(ctx context.Context, node string, req *nodev1.DeliverBatchRequest, take func(*nodev1.LaneAnswer)) error {
+	_, err := invoke(ctx, p.pool, node, events, req,
+		func(c nodev1.NodeServiceClient, ctx context.Context, req *nodev1.DeliverBatchRequest, _ ...grpc.CallOption) (*struct{}, error) {
+			stream, err := c.DeliverBatch(ctx, req)
+			for err == nil {
+				var resp *nodev1.DeliverBatchResponse
+				resp, err = stream.Recv()
+				for _, a := range resp.GetAnswers() {
+					take(a)
+				}
+			}
+			if errors.Is(err, io.EOF) {
+				err = nil
+			}
+			return nil, err
+		})
+	return err
+}
+
+// BatchRef names the first destination of a batch; the host checks the others.
+func BatchRef(req *nodev1.DeliverBatchRequest) (entity.Ref, error) {
+	if len(req.GetLanes()) == 0 || len(req.GetLanes()[0].GetRows()) == 0 {
+		return entity.Ref{}, entity.Errorf(entity.Invalid, "the batch holds no rows")
+	}
+	to := req.GetLanes()[0].GetRows()[0].GetDestination()
+	if to == nil {
+		return entity.Ref{}, entity.Errorf(entity.Invalid, "the first row names no destination")
+	}
+	return entity.Ref{Tenant: to.GetTenant(), Kind: to.GetKind(), ID: to.GetId()}, nil
+}

@@ -1,0 +1,93 @@
+package route
+
+import (
+	"context"
+	"sync"
+
+	"google.golang.org/grpc/status"
+
+	"writ/internal/api/grpcerr"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// A bundle is the batches for several shards that one node leads, sent in one call. The call is
+// only the first try of each batch: one that is refused, or whose node is superseded, goes on
+// by itself like any other.
+
+// LeaderOf is the node believed to lead a shard, "" if none is known.
+func (r *Router) LeaderOf(shard uint32) string {
+	node, _ := r.cfg.Table.Leader(shard)
+	return node
+}
+
+// DeliverBundle is [Router.DeliverBatch] for each of the batches, which name their shards, at the
+// same time. It calls ended once for each, and returns when all have ended. The node must read
+// format.Bundles.
+func (r *Router) DeliverBundle(ctx context.Context, node string, batches []*nodev1.DeliverBatchRequest,
+	answered func(batch, lane int, answer *nodev1.DeliverResponse, err error), ended func(batch int, err error),
+) {
+	var call, each sync.WaitGroup
+	defer call.Wait()
+	callCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	req, parts := &nodev1.DeliverBatchRequest{}, []*bundled(nil)
+	for i, batch := range batches {
+		var part *bundled
+		if leader, term := r.cfg.Table.Leader(batch.GetShard()); leader == node && node != r.cfg.Node {
+			part = &bundled{node: node, shard: batch.GetShard(), lanes: len(batch.GetLanes())}
+			part.answers = make(chan *nodev1.LaneAnswer, part.lanes+1)
+			parts = append(parts, part)
+			req.Bundle = append(req.Bundle, &nodev1.DeliverBatchRequest{ClusterId: r.cfg.ClusterID(), Shard: part.shard, TermHint: term, Lanes: batch.GetLanes()})
+		}
+		each.Go(func() {
+			ended(i, r.deliverBatch(ctx, batch, func(lane int, answer *nodev1.DeliverResponse, err error) { answered(i, lane, answer, err) }, part))
+		})
+	}
+	if len(parts) > 0 {
+		call.Go(func() { r.cfg.Peers.deliverBundle(callCtx, node, req, parts) })
+	}
+	each.Wait()
+}
+
+// bundled is a batch on its way in a bundle.
+type bundled struct {
+	node    string
+	shard   uint32
+	lanes   int
+	answers chan *nodev1.LaneAnswer // has room for all; closed when the call has ended
+	err     error                   // of the call; set before answers is closed
+}
+
+// await passes the batch's answers on, and returns its status.
+func (b *bundled) await(ctx context.Context, answered Answered) error {
+	for {
+		select {
+		case a, ok := <-b.answers:
+			switch {
+			case !ok:
+				return b.err
+			case a.GetEnd():
+				return troubleOf(ctx, a)
+			case a.GetLane() < uint32(b.lanes):
+				answered(int(a.GetLane()), a.GetAnswer(), troubleOf(ctx, a))
+			}
+		case <-ctx.Done():
+			return grpcerr.FromStatus(ctx, status.FromContextError(ctx.Err()).Err(), true)
+		}
+	}
+}
+
+func (p *Peers) deliverBundle(ctx context.Context, node string, req *nodev1.DeliverBatchRequest, parts []*bundled) {
+	err := p.deliver(ctx, node, req, func(a *nodev1.LaneAnswer) {
+		if a.GetBatch() < uint32(len(parts)) {
+			select {
+			case parts[a.GetBatch()].answers <- a:
+			default: // more answers than lanes
+			}
+		}
+	})
+	for _, part := range parts {
+		part.err = err
+		close(part.answers)
+	}
+}

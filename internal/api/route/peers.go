@@ -1,0 +1,97 @@
+package route
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+
+	"writ/internal/api/dial"
+	"writ/internal/api/grpcerr"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Peers calls the [NodeService] of other nodes by node name. Errors are
+// *[entity.Error]: NOT_EXECUTED if nothing was sent or the peer says so,
+// OUTCOME_UNKNOWN if the link failed after that; or the context's error. It is
+// safe for concurrent use.
+type Peers struct{ pool *Pool }
+
+// NewPeers makes the caller's side; the pool stays the property of who made it.
+func NewPeers(pool *Pool) *Peers { return &Peers{pool: pool} }
+
+// Promise asks a node to belong to one cluster for ever.
+func (p *Peers) Promise(ctx context.Context, node string, req *nodev1.PromiseRequest) (*nodev1.PromiseResponse, error) {
+	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Promise)
+}
+
+// Register asks a node to put the caller into the registry.
+func (p *Peers) Register(ctx context.Context, node string, req *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error) {
+	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Register)
+}
+
+// ReplicaStatus asks how far a node's replica is.
+func (p *Peers) ReplicaStatus(ctx context.Context, node string, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error) {
+	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.ReplicaStatus)
+}
+
+// Report asks a node about all its replicas.
+func (p *Peers) Report(ctx context.Context, node string, req *nodev1.ReportRequest) (*nodev1.ReportResponse, error) {
+	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Report)
+}
+
+// LookupLanes asks a shard's leader about its side of some lanes.
+func (p *Peers) LookupLanes(ctx context.Context, node string, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
+	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.LookupLanes)
+}
+
+// NoteCrashes asks the leader of the meta group to change the crash counts.
+func (p *Peers) NoteCrashes(ctx context.Context, node string, req *nodev1.NoteCrashesRequest) (*nodev1.NoteCrashesResponse, error) {
+	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.NoteCrashes)
+}
+
+// Guarantee asks a node for its view of the guarantee.
+func (p *Peers) Guarantee(ctx context.Context, node string, req *nodev1.GuaranteeRequest) (*nodev1.GuaranteeResponse, error) {
+	return invoke(ctx, p.pool, node, control, req, nodev1.NodeServiceClient.Guarantee)
+}
+
+// OwnKeys asks which certificates, keys and tokens a node uses.
+func (p *Peers) OwnKeys(ctx context.Context, node string, req *nodev1.OwnKeysRequest) (*nodev1.NodeKeys, error) {
+	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.OwnKeys)
+}
+
+// OwnActivity asks for a node's recent samples and its links.
+func (p *Peers) OwnActivity(ctx context.Context, node string, req *nodev1.OwnActivityRequest) (*nodev1.NodeActivity, error) {
+	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewMonitorServiceClient, nodev1.MonitorServiceClient.OwnActivity)
+}
+
+// NoteOrders asks the leader of the meta group to write to the audit log.
+func (p *Peers) NoteOrders(ctx context.Context, node string, req *nodev1.NoteOrdersRequest) (*nodev1.NoteOrdersResponse, error) {
+	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.NoteOrders)
+}
+
+func invoke[Req, Resp any](ctx context.Context, pool *Pool, node string, t traffic, req *Req,
+	method func(nodev1.NodeServiceClient, context.Context, *Req, ...grpc.CallOption) (*Resp, error),
+) (*Resp, error) {
+	return invokeOf(ctx, pool, node, t, req, nodev1.NewNodeServiceClient, method)
+}
+
+func invokeOf[Client, Req, Resp any](ctx context.Context, pool *Pool, node string, t traffic, req *Req,
+	service func(grpc.ClientConnInterface) Client, method func(Client, context.Context, *Req, ...grpc.CallOption) (*Resp, error),
+) (*Resp, error) {
+	l, err := pool.acquire(node, t)
+	if err != nil {
+		return nil, err
+	}
+	defer pool.release(l)
+	callCtx, sent := dial.WithSent(ctx)
+	resp, err := method(service(l.conn), callCtx, req)
+	if err != nil {
+		return nil, grpcerr.FromStatus(ctx, err, sent.Load())
+	}
+	return resp, nil
+}
+
+// NodeLoad asks a node for the load of each tenant.
+func (p *Peers) NodeLoad(ctx context.Context, node string) (*nodev1.NodeLoadResponse, error) {
+	return invokeOf(ctx, p.pool, node, searches, &nodev1.NodeLoadRequest{}, nodev1.NewTenantServiceClient, nodev1.TenantServiceClient.NodeLoad)
+}

@@ -1,0 +1,268 @@
+package route
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
+
+	"writ/actors/entity"
+	"writ/internal/api/apilimits"
+	"writ/internal/api/auth"
+	"writ/internal/api/dial"
+	"writ/internal/api/grpcerr"
+	"writ/internal/api/mesh"
+	"writ/internal/security/tlsnet"
+)
+
+// Addresses tells where a node's gRPC port is, at the moment of asking.
+type Addresses interface {
+	Address(node string) (grpc string, ok bool)
+}
+
+// Timing of connections between nodes. Pings find a dead peer within pingEvery
+// + pingTimeout; a broken connection is found at once. A server allows pings
+// every apilimits.MinPingInterval, the client never sends them faster than every 10 s (a rule of
+// gRPC).
+const (
+	pingEvery    = 10 * time.Second
+	pingTimeout  = 3 * time.Second
+	dialTimeout  = time.Second
+	redialMin    = 50 * time.Millisecond
+	redialMax    = time.Second
+	redialFactor = 1.6
+	redialJitter = 0.2
+)
+
+// traffic separates connections, so that a batch of large events does not delay commands,
+// and commands that have used up a connection's streams do not delay control calls.
+type traffic int
+
+const (
+	commands traffic = iota
+	events
+	control
+	searches
+	backups
+	tunnels // always direct
+)
+
+// PoolConfig says how to connect to other nodes.
+type PoolConfig struct {
+	Addresses Addresses
+	// Peers lists the other live nodes for [Pool.Mesh]; nil: none.
+	Peers func() []mesh.Peer
+	// Logger may be nil.
+	Logger *slog.Logger
+	// Network makes the connections; nil: plain text.
+	Network *tlsnet.Network
+	// Secret is shown with every call; nil: none.
+	Secret *auth.NodeSecret
+	Limits apilimits.Limits
+}
+
+// Pool keeps one connection for each kind of traffic to each node that was called. It is
+// safe for concurrent use.
+type Pool struct {
+	addresses Addresses
+	network   *tlsnet.Network
+	mesh      *mesh.Mesh
+	options   []grpc.DialOption
+
+	mu     sync.Mutex
+	links  map[linkKey]*link
+	closed bool
+}
+
+type linkKey struct {
+	node    string
+	traffic traffic
+}
+
+// link is a connection to one address of a node. If the node moves, its calls in
+// progress end on the old link, which is closed after the last of them.
+type link struct {
+	address string
+	conn    *grpc.ClientConn
+	stream  *forwardStream // used by commands alone
+	users   int            // guarded by Pool.mu
+	retired bool
+}
+
+func (l *link) close() error {
+	defer l.stream.Close()
+	return l.conn.Close()
+}
+
+// NewPool makes a pool without connections.
+func NewPool(cfg PoolConfig) (*Pool, error) {
+	if cfg.Addresses == nil {
+		return nil, errors.New("pool: addresses must be set")
+	}
+	if err := cfg.Limits.Validate(); err != nil {
+		return nil, err
+	}
+	options := []grpc.DialOption{
+		grpc.WithTransportCredentials(insecure.NewCredentials()), // TLS lies below gRPC
+		grpc.WithNoProxy(),
+		grpc.WithDisableRetry(), // the router decides what is safe to repeat
+		grpc.WithDisableServiceConfig(),
+		dial.RecordSent(),
+		grpc.WithMaxHeaderListSize(apilimits.MaxHeaderBytes),
+		grpc.WithStaticStreamWindowSize(apilimits.StreamWindow),
+		grpc.WithStaticConnWindowSize(apilimits.ConnectionWindow),
+		grpc.WithDefaultCallOptions(
+			grpc.MaxCallRecvMsgSize(cfg.Limits.Message),
+			grpc.MaxCallSendMsgSize(cfg.Limits.Message),
+		),
+		Pings(true),
+		grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff: backoff.Config{
+				BaseDelay: redialMin, Multiplier: redialFactor, Jitter: redialJitter, MaxDelay: redialMax,
+			},
+			MinConnectTimeout: dialTimeout,
+		}),
+	}
+	if cfg.Secret != nil {
+		options = append(options, grpc.WithPerRPCCredentials(cfg.Secret))
+	}
+	if cfg.Peers == nil {
+		cfg.Peers = func() []mesh.Peer { return nil }
+	}
+	p := &Pool{addresses: cfg.Addresses, network: cfg.Network, links: make(map[linkKey]*link)}
+	p.mesh = mesh.New(cfg.Peers, meshTransport{p}, cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)))
+	p.options = slices.Concat(options, []grpc.DialOption{grpc.WithContextDialer(p.mesh.Dial)})
+	return p, nil
+}
+
+// Mesh chooses the paths of the pool's connections. They are direct unless it runs.
+func (p *Pool) Mesh() *mesh.Mesh { return p.mesh }
+
+// Close ends all connections. Calls in progress fail with OUTCOME_UNKNOWN.
+func (p *Pool) Close() error {
+	p.mu.Lock()
+	links := p.links
+	p.links = nil
+	p.closed = true
+	p.mu.Unlock()
+	var errs []error
+	for _, l := range links {
+		errs = append(errs, l.close())
+	}
+	return errors.Join(errs...)
+}
+
+// Renew makes later calls use new connections, which present the current
+// certificate and secret. Calls in progress finish on the old ones.
+func (p *Pool) Renew() { p.retire(func(*link) bool { return true }, false) }
+
+// retire replaces some links for further calls. With abort, their calls in progress fail at
+// once, as after any broken connection.
+func (p *Pool) retire(which func(*link) bool, abort bool) {
+	p.mu.Lock()
+	var old []*link
+	for key, l := range p.links {
+		if which(l) {
+			l.retired, l.users, old = true, l.users+1, append(old, l)
+			delete(p.links, key)
+		}
+	}
+	p.mu.Unlock()
+	for _, l := range old {
+		if abort {
+			_ = l.conn.Close() // the link's last user closes the rest
+		}
+		p.release(l)
+	}
+}
+
+// acquire finds or makes the connection to a node. The error says that nothing
+// was sent.
+func (p *Pool) acquire(node string, t traffic) (*link, error) {
+	address, ok := p.addresses.Address(node)
+	if !ok {
+		return nil, entity.Errorf(entity.NotExecuted, "the address of node %s is not known here", grpcerr.Short(node, 64))
+	}
+	l, old, err := p.use(linkKey{node, t}, address)
+	if old != nil {
+		_ = old.close() // nobody uses it
+	}
+	if err != nil {
+		return nil, entity.Errorf(entity.NotExecuted, "connect to node %s: %s", grpcerr.Short(node, 64), err)
+	}
+	return l, nil
+}
+
+// use takes the link of key to address. A link to an earlier address is retired
+// and returned as old if it is free to be closed.
+func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed {
+		return nil, nil, errors.New("the node is shutting down")
+	}
+	l = p.links[key]
+	if l != nil && l.address != address {
+		l.retired = true
+		if l.users == 0 {
+			old = l
+		}
+		l = nil
+	}
+	if l == nil {
+		var direct []grpc.DialOption
+		if key.traffic == tunnels {
+			direct = append(direct, grpc.WithContextDialer(p.network.Dial))
+		}
+		conn, err := p.Connect(address, direct...)
+		if err != nil {
+			delete(p.links, key)
+			return nil, old, fmt.Errorf("address %q: %w", address, err)
+		}
+		l = &link{address: address, conn: conn, stream: newForwardStream(conn)}
+		p.links[key] = l
+	}
+	l.users++
+	return l, old, nil
+}
+
+// Connect prepares a connection that its caller must close; it dials at the
+// first call, without a resolver. A forwarded admin call gets its own
+// connection because it is not retried, and a pooled connection to a node that
+// has just returned fails until it is redialled.
+func (p *Pool) Connect(address string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
+	return grpc.NewClient("passthrough:///"+address, slices.Concat(p.options, more)...)
+}
+
+// Pings enables keepalive pings, which end calls to a dead machine. With idle,
+// the connection is also checked between calls.
+func Pings(idle bool) grpc.DialOption {
+	return grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingEvery, Timeout: pingTimeout, PermitWithoutStream: idle})
+}
+
+// Backups lends the connection on which the calls of backups are passed on to a node.
+func (p *Pool) Backups(node string) (conn *grpc.ClientConn, release func(), err error) {
+	l, err := p.acquire(node, backups)
+	if err != nil {
+		return nil, nil, err
+	}
+	return l.conn, func() { p.release(l) }, nil
+}
+
+func (p *Pool) release(l *link) {
+	p.mu.Lock()
+	l.users--
+	last := l.retired && l.users == 0
+	p.mu.Unlock()
+	if last {
+		_ = l.close() // nobody uses it
+	}
+}

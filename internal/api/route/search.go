@@ -1,0 +1,41 @@
+package route
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"writ/actors/entity"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// Search answers the catalog's question to one shard from this node's replica.
+type Search = func(context.Context, *nodev1.SearchRequest) (*nodev1.SearchResponse, error)
+
+// searchTimeout is longer than a replica holds a question. After it another one is asked.
+const searchTimeout = 5 * time.Second
+
+// Search carries a question to its shard's leader, or to any replica.
+func (r *Router) Search(ctx context.Context, req *nodev1.SearchRequest, local Search) (res *nodev1.SearchResponse, err error) {
+	send := func(ctx context.Context, at candidate) (*nodev1.SearchResponse, error) {
+		if at.node == r.cfg.Node {
+			return local(ctx, req)
+		}
+		try, cancel := context.WithTimeout(ctx, searchTimeout)
+		defer cancel()
+		res, err := invoke(try, r.cfg.Peers.pool, at.node, searches, req, nodev1.NodeServiceClient.Search)
+		if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
+			err = entity.Errorf(entity.NotExecuted, "node %s does not answer", at.node)
+		}
+		return res, err
+	}
+	if req.GetLeader() {
+		res, err = toLeaderOf(ctx, r, req.GetShard(), r.cfg.LeaderWait, send)
+	} else {
+		res, err = anyReplicaOf(ctx, r, req.GetShard(), send)
+	}
+	if entity.ReasonOf(err) == entity.OutcomeUnknown { // a question has no outcome
+		err = entity.Errorf(entity.NotExecuted, "the answer of shard %d was lost: retry", req.GetShard())
+	}
+	return res, err
+}

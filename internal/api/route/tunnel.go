@@ -1,0 +1,156 @@
+package route
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+
+	"google.golang.org/grpc"
+
+	"writ/actors/entity"
+	"writ/internal/api/grpcerr"
+	"writ/internal/api/mesh"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// tunnelFrameBytes is below the smallest message limit that a node can be given.
+const tunnelFrameBytes = 32 << 10
+
+// meshTransport makes the connections of the pool's mesh.
+type meshTransport struct{ pool *Pool }
+
+// Probe implements mesh.Transport. It skips TLS: the question is whether packets arrive.
+func (meshTransport) Probe(ctx context.Context, address string) error {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
+}
+
+// Dial implements mesh.Transport.
+func (t meshTransport) Dial(ctx context.Context, address string) (net.Conn, error) {
+	return t.pool.network.Dial(ctx, address)
+}
+
+// Tunnel implements mesh.Transport. Each of the two legs has its own TLS session. A node of
+// a version without tunnels refuses the stream, and then nothing has been sent.
+func (t meshTransport) Tunnel(ctx, life context.Context, via, address string) (net.Conn, error) {
+	l, err := t.pool.acquire(via, tunnels)
+	if err != nil {
+		return nil, err
+	}
+	life, end := context.WithCancel(life)
+	established := context.AfterFunc(ctx, end)
+	stream, err := nodev1.NewMeshServiceClient(l.conn).Tunnel(life)
+	if err == nil {
+		_ = stream.Send(&nodev1.TunnelFrame{Address: address}) // Recv has the error
+		_, err = stream.Recv()
+	}
+	if !established() {
+		err = ctx.Err()
+	}
+	if err != nil {
+		end()
+		t.pool.release(l)
+		return nil, fmt.Errorf("tunnel through node %s: %w", via, err)
+	}
+	near, far := net.Pipe() // which gives the tunnel deadlines
+	context.AfterFunc(life, func() { _ = far.Close() })
+	go func() { // ends with either side, or with the pool
+		defer t.pool.release(l)
+		defer end()
+		splice(stream, far)
+	}()
+	return tunnelConn{near, end}, nil
+}
+
+// tunnelConn is the caller's end of a tunnel.
+type tunnelConn struct {
+	net.Conn
+	end context.CancelFunc
+}
+
+// Close also ends a stream that flow control has blocked.
+func (c tunnelConn) Close() error {
+	c.end()
+	return c.Conn.Close()
+}
+
+// Rerouted implements mesh.Transport.
+func (t meshTransport) Rerouted(address string, broken bool) {
+	t.pool.retire(func(l *link) bool { return l.address == address }, broken)
+}
+
+// tunnelStream is either end of a tunnel's first leg.
+type tunnelStream interface {
+	Send(*nodev1.TunnelFrame) error
+	Recv() (*nodev1.TunnelFrame, error)
+}
+
+// splice copies in both directions until one side ends, and closes conn. The caller must
+// then end the stream.
+func splice(stream tunnelStream, conn net.Conn) {
+	defer func() { _ = conn.Close() }()
+	go func() {
+		defer func() { _ = conn.Close() }()
+		for {
+			frame, err := stream.Recv()
+			if err == nil {
+				_, err = conn.Write(frame.GetData())
+			}
+			if err != nil {
+				return
+			}
+		}
+	}()
+	buffer := make([]byte, tunnelFrameBytes)
+	for {
+		n, err := conn.Read(buffer)
+		if n > 0 && stream.Send(&nodev1.TunnelFrame{Data: slices.Clone(buffer[:n])}) != nil || err != nil {
+			return
+		}
+	}
+}
+
+// meshService is the middle of other nodes' tunnels.
+type meshService struct {
+	nodev1.UnimplementedMeshServiceServer
+	mesh     *mesh.Mesh
+	stopping <-chan struct{}
+}
+
+// NewMeshService returns the service through which other nodes open tunnels. Closing stopping ends them.
+func NewMeshService(m *mesh.Mesh, stopping <-chan struct{}) nodev1.MeshServiceServer {
+	return meshService{mesh: m, stopping: stopping}
+}
+
+// Tunnel implements MeshService.
+func (s meshService) Tunnel(stream grpc.BidiStreamingServer[nodev1.TunnelFrame, nodev1.TunnelFrame]) error {
+	first, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	conn, err := s.mesh.DialOnward(stream.Context(), first.GetAddress())
+	if err != nil {
+		reason := entity.NotExecuted
+		if errors.Is(err, mesh.ErrNotAPeer) {
+			reason = entity.Denied
+		}
+		return grpcerr.ToStatus(entity.Errorf(reason, "no tunnel to %q: %v", grpcerr.Short(first.GetAddress(), 64), err))
+	}
+	go func() { // the stream's context ends when this handler returns
+		select {
+		case <-s.stopping:
+		case <-stream.Context().Done():
+		}
+		_ = conn.Close()
+	}()
+	if err := stream.Send(&nodev1.TunnelFrame{}); err != nil {
+		return err
+	}
+	splice(stream, conn)
+	return nil
+}
