@@ -97,6 +97,9 @@ func (e *Error) Unwrap() error { return e.Err }
 // RejectedError is the stored outcome of a command that the entity's handler
 // rejected. A retry with the same key returns it again for as long as the key
 // is remembered.
+//
+// Check [IsUnknown] first: a deferred reply that ended without a result is stored as a rejection
+// too, although its command may have taken effect. See [RejectedError.Unfinished].
 type RejectedError struct {
 	Code codes.Code
 	// Reason is the machine-readable reason that the handler chose.
@@ -120,7 +123,16 @@ func (e *RejectedError) Details() entity.Details {
 	return *e.details
 }
 
-func (e *RejectedError) Error() string { return "rejected: " + e.Reason + ": " + e.Message }
+// Unfinished reports whether the command's deferred reply ended without a result. The command may
+// then have taken effect, or may still do so, and sending it with a new key can execute it twice.
+func (e *RejectedError) Unfinished() bool { return entity.Unfinished(e.Reason) }
+
+func (e *RejectedError) Error() string {
+	if e.Unfinished() {
+		return "outcome unknown, the command may have taken effect: " + e.Reason + ": " + e.Message
+	}
+	return "rejected: " + e.Reason + ": " + e.Message
+}
 
 // answer is a status taken apart.
 type answer struct {
@@ -212,10 +224,14 @@ func judge(a answer, sent bool) retryDecision {
 	}
 }
 
-// IsUnknown reports whether the command may or may not have been executed. If
-// so, retry it with the same key. The exception is the reason EXPIRED: Writ no
-// longer remembers the key, so the outcome must be determined manually.
+// IsUnknown reports whether the command may or may not have taken effect. If so, never send it with
+// a new key. A retry with the same key is safe, and usually returns the outcome. It returns the same
+// error in two cases: after the reason EXPIRED, and after an unfinished deferred reply
+// ([RejectedError.Unfinished]). Read the entity to find out what happened then.
 func IsUnknown(err error) bool {
+	if r, ok := errors.AsType[*RejectedError](err); ok {
+		return r.Unfinished()
+	}
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Unknown
 	}

@@ -37,7 +37,8 @@ func (s *Sources) Status(ctx context.Context, req *sourcev1.StatusRequest) (*sou
 		return nil, err
 	}
 	res := &sourcev1.StatusResponse{Intake: in, Type: d.system, Paused: state.GetSources()[req.GetName()].GetPaused(), Stopped: isStop(in.GetFailure())}
-	res.Problems, err = s.listed(ctx, d.intake, in, req.GetFrom())
+	problems, err := s.listed(ctx, d.intake, in, req.GetFrom())
+	res.Problems = flagUnknown(problems)
 	return res, err
 }
 
@@ -100,7 +101,8 @@ func (s *Sources) readPages(ctx context.Context, intake entity.Ref, next, last u
 }
 
 // Retry passes the records of open problems through the current routes again, in the given
-// order. Problems that are not open, or have no record, are returned as they are.
+// order. Problems that are not open, or have no record, are returned as they are. So are problems
+// whose outcome is unknown, unless the request asks to repeat them.
 func (s *Sources) Retry(ctx context.Context, req *sourcev1.RetryRequest) (*sourcev1.RetryResponse, error) {
 	state, err := s.find(req.GetName())
 	if err != nil {
@@ -124,7 +126,7 @@ func (s *Sources) Retry(ctx context.Context, req *sourcev1.RetryRequest) (*sourc
 	}
 	for _, number := range req.GetNumbers() {
 		p, err := s.readProblem(ctx, d.intake, number)
-		if err == nil && isOpen(p) && p.GetRetryable() {
+		if err == nil && isOpen(p) && p.GetRetryable() && (req.GetRepeatUnknown() || !OutcomeUnknown(p)) {
 			err = s.retry(ctx, d, p)
 		}
 		if _, overtaken := errors.AsType[*entity.Rejection](err); err != nil && !overtaken {
@@ -142,6 +144,7 @@ func (s *Sources) Retry(ctx context.Context, req *sourcev1.RetryRequest) (*sourc
 		}
 		res.Problems = append(res.Problems, public(p))
 	}
+	flagUnknown(res.GetProblems())
 	return res, nil
 }
 
@@ -157,8 +160,9 @@ func (s *Sources) retry(ctx context.Context, d *definition, p *sourcev1.Problem)
 	if err != nil {
 		return err
 	}
-	if rejectedBefore := h.report.GetOutcome() == sourcev1.Report_REJECTED && h.report.GetReplayed(); rejectedBefore && p.GetRejected() &&
-		h.command != nil && bytes.Equal(h.report.GetKey(), p.GetKey()) {
+	rejectedBefore := h.report.GetOutcome() == sourcev1.Report_REJECTED && h.report.GetReplayed() && p.GetRejected()
+	newlyUnknown := OutcomeUnknown(h.report.GetProblem()) && !OutcomeUnknown(p) // the operator has not agreed to repeat it
+	if rejectedBefore && !newlyUnknown && h.command != nil && bytes.Equal(h.report.GetKey(), p.GetKey()) {
 		// That key holds the rejection, so the command travels as an event instead.
 		retried.Command = h.command
 		return s.submit(ctx, d.intake, "", retried, nil)

@@ -35,6 +35,7 @@ type definition struct {
 	text, system string
 	// legacy: it has the defaults of version 1. See legacy.go.
 	legacy    bool
+	format    uint32 // the cluster's active format when the definition was parsed
 	intake    entity.Ref
 	typeAt    location
 	routes    map[string][]*route // by type; none for a type that is ignored
@@ -66,7 +67,7 @@ func (s *Sources) parse(state *nodev1.MetaState, name, text string) (*definition
 	err := connectors.Decode([]byte(text), &given)
 	d := &definition{
 		text: text, legacy: given.Version == 1, intake: entity.Ref{Tenant: given.Tenant, Kind: intakeKind, ID: name},
-		typeAt: given.Type, routes: map[string][]*route{}, retention: s.retention(given),
+		typeAt: given.Type, routes: map[string][]*route{}, retention: s.retention(given), format: state.GetActiveFormat(),
 	}
 	switch t := given.Tenant; {
 	case err != nil:

@@ -65,9 +65,7 @@ func rejected(c *sourcev1.Command, rejection *entity.Rejection) *sourcev1.Proble
 	if details := rejection.Details(); details != nil {
 		why = fmt.Errorf("%w %s", why, strings.TrimPrefix(fmt.Sprintf("%q", details), "map"))
 	}
-	p := refusal(c, why)
-	p.Rejected = true
-	return p
+	return markRejected(refusal(c, why), rejection, c.GetFormat())
 }
 
 // refusal is the problem of a command that was not executed.

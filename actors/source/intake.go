@@ -98,7 +98,7 @@ func (in *intake) takeBatch(b *sourcev1.Batch) error {
 		in.add(p)
 	}
 	for _, c := range b.GetCommands() {
-		switch in.useKey(c, false) {
+		switch in.useKey(c, nil) {
 		case keyDuplicate:
 			in.Duplicates++
 		case keyConflict:
@@ -133,7 +133,9 @@ func (in *intake) refused(p *sourcev1.Problem) error {
 	} else {
 		listed = in.add(p)
 	}
-	in.markKeyRefused(p.GetKey(), listed.GetNumber())
+	if !OutcomeUnknown(listed) {
+		in.markKeyRefused(p.GetKey(), listed.GetNumber())
+	}
 	return nil
 }
 
@@ -158,7 +160,7 @@ func (in *intake) retried(r *sourcev1.Retried) error {
 	case c == nil:
 		in.setState(p, sourcev1.Problem_IGNORED)
 	default:
-		switch in.useKey(c, true) {
+		switch in.useKey(c, p) {
 		case keyDuplicate:
 			in.setState(p, sourcev1.Problem_DUPLICATE)
 		case keyConflict:
@@ -215,6 +217,8 @@ func (in *intake) report(r *sourcev1.Report) (*sourcev1.ReportReply, error) {
 			in.rememberKey(r.GetKey(), &sourcev1.SeenKey{Problem: in.addOrUpdate(own, r.GetProblem()).GetNumber()})
 		} else if own.GetNumber() != listed.GetProblem() {
 			in.resolve(own, sourcev1.Problem_DUPLICATE)
+		} else if isOpen(own) && OutcomeUnknown(r.GetProblem()) && !OutcomeUnknown(own) { // the first report was lost
+			in.update(own, r.GetProblem())
 		}
 	}
 	return reply, nil

@@ -48,16 +48,25 @@ func (in *intake) rememberKey(key []byte, seen *sourcev1.SeenKey) {
 	seenKeys.Put(in.c, string(key), seen)
 }
 
-// useKey takes a command's key if it is free. For an operator's retry, so is one whose command was refused.
-func (in *intake) useKey(c *sourcev1.Command, retry bool) keyUse {
+// useKey takes a command's key if it is free. retried is the problem that an operator retries, or nil.
+func (in *intake) useKey(c *sourcev1.Command, retried *sourcev1.Problem) keyUse {
 	switch seen := in.seenKey(c.GetKey()); {
-	case seen == nil, retry && seen.GetProblem() != 0:
+	case seen == nil, retried != nil && in.freeForRetry(c.GetKey(), seen, retried):
 		in.rememberKey(c.GetKey(), &sourcev1.SeenKey{Fingerprint: c.GetFingerprint()})
 		return keyNew
 	case bytes.Equal(seen.GetFingerprint(), c.GetFingerprint()):
 		return keyDuplicate
 	}
 	return keyConflict
+}
+
+// freeForRetry reports whether a retry may use a key that is taken. It may if the key's command was
+// refused. If that command's outcome is unknown, only the retry of its own problem may.
+func (in *intake) freeForRetry(key []byte, seen *sourcev1.SeenKey, retried *sourcev1.Problem) bool {
+	if OutcomeUnknown(retried) && bytes.Equal(key, retried.GetKey()) {
+		return true
+	}
+	return seen.GetProblem() != 0 && !OutcomeUnknown(in.get(seen.GetProblem()))
 }
 
 func (in *intake) markKeyRefused(key []byte, problem uint64) {

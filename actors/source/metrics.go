@@ -60,7 +60,7 @@ func (s *Sources) Collector() prometheus.Collector {
 		desc("writ_source_failing", "1 while a topic or table cannot be read, or this node lacks what a source needs."),
 		desc("writ_source_stopped", "1 while a source reads nothing until an operator chooses its position."),
 		desc("writ_source_last_problem_timestamp_seconds", "When a record of a source was last unreadable or rejected; 0 if never."),
-		desc("writ_source_open_problems", "Listed records of a source that have had no effect."),
+		desc("writ_source_open_problems", "Listed records of a source that have had no effect, or whose outcome is unknown."),
 		desc("writ_source_expired_problems_total", "Open problems that were removed by age, or because the list was full."),
 	}
 }

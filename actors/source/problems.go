@@ -104,9 +104,10 @@ func (in *intake) update(listed, latest *sourcev1.Problem) {
 		in.unindex(listed, listed.GetKey())
 		listed.Key = key
 	}
+	mergeReason(listed, latest)
 	// It stays rejected, because that says that its entity has a decision on its key.
 	listed.Rejected = listed.GetRejected() || latest.GetRejected()
-	listed.State, listed.Reason, listed.Content, listed.Conflict = sourcev1.Problem_OPEN, latest.GetReason(), latest.GetContent(), latest.GetConflict()
+	listed.State, listed.Content, listed.Conflict = sourcev1.Problem_OPEN, latest.GetContent(), latest.GetConflict()
 	listed.Original, listed.UpdatedAt = latest.GetOriginal(), in.now()
 	in.store(listed)
 }

@@ -37,7 +37,7 @@ func (s *Sources) Run(ctx context.Context) {
 		revision uint64
 		text     string
 		paused   bool
-		extended bool
+		format   uint32
 	}
 	var running map[version]context.CancelFunc
 	for pause(ctx, manageInterval) {
@@ -50,7 +50,7 @@ func (s *Sources) Run(ctx context.Context) {
 			if d, _ := s.definition(state, name); !s.cfg.Leads(d.intake) {
 				continue
 			}
-			v := version{name, stored.GetRevision(), stored.GetJson(), stored.GetPaused(), extended(state)}
+			v := version{name, stored.GetRevision(), stored.GetJson(), stored.GetPaused(), state.GetActiveFormat()}
 			wanted[v] = running[v]
 			if wanted[v] == nil {
 				own, stop := context.WithCancel(ctx)
@@ -139,15 +139,23 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 // failureOf is a reader's error as the intake stores it.
 func failureOf(name string, err error) string {
 	if errors.Is(err, connectors.ErrStopped) {
-		return short(fmt.Sprintf(`%v. Choose where it continues with "writ sources seek %s --to …"`, err, name))
+		why := strings.Replace(err.Error(), connectors.ErrStopped.Error()+": ", "", 1)
+		return short(fmt.Sprintf(`%s%s. Choose where it continues with "writ sources seek %s --to …"`, stopMark, why, name))
+	}
+	if isStop(err.Error()) {
+		return short("cannot read: " + err.Error())
 	}
 	return short(err.Error())
 }
 
+// stopMark begins a stored failure that lasts until an operator ends it. It is part of the stored
+// format, and only failureOf writes it.
+const stopMark = "stopped: "
+
 // isStop reports whether a stored failure lasts until an operator ends it. The text is the mark,
 // so that a stop can be stored in any format. Release 2e14838 wrote the second form.
 func isStop(failure string) bool {
-	return strings.HasPrefix(failure, connectors.ErrStopped.Error()+": ") || strings.Contains(failure, " is not the one that was read so far")
+	return strings.HasPrefix(failure, stopMark) || strings.Contains(failure, " is not the one that was read so far")
 }
 
 // reading is one run of a reader.

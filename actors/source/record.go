@@ -9,6 +9,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/connectors"
+	"writ/internal/format"
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
@@ -65,7 +66,7 @@ func (d *definition) convert(r connectors.Record, limits Limits, extended bool) 
 	if t.route == nil {
 		return nil, nil
 	}
-	c := t.carried(r.Name)
+	c := d.carried(t, r.Name)
 	if extended {
 		c.Original = keep(r, limits)
 		c.Key = t.scopedKey(t.key)
@@ -77,8 +78,13 @@ func (d *definition) convert(r connectors.Record, limits Limits, extended bool) 
 	return c, nil
 }
 
-func (t translation) carried(record string) *sourcev1.Command {
-	return &sourcev1.Command{Kind: t.route.Kind, Id: t.id, Command: t.command, Record: short(record)}
+// carried returns the event that carries a translated record's command to its entity.
+func (d *definition) carried(t translation, record string) *sourcev1.Command {
+	c := &sourcev1.Command{Kind: t.route.Kind, Id: t.id, Command: t.command, Record: short(record)}
+	if d.format >= format.UnknownOutcomes {
+		c.Format = d.format
+	}
+	return c
 }
 
 func problem(record string, content []byte, why error) *sourcev1.Problem {

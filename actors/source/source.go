@@ -85,7 +85,8 @@ func extended(state *nodev1.MetaState) bool { return state.GetActiveFormat() >= 
 func (s *Sources) definition(state *nodev1.MetaState, name string) (*definition, error) {
 	stored, declared := state.GetSources()[name], s.Declarations().Applies(state, name)
 	cached, _ := s.parsed.Load(name)
-	if p, ok := cached.(parsed); ok && p.stored.GetJson() == stored.GetJson() && p.stored.GetCreatedFormat() == stored.GetCreatedFormat() && p.declared == declared {
+	if p, ok := cached.(parsed); ok && p.stored.GetJson() == stored.GetJson() && p.stored.GetCreatedFormat() == stored.GetCreatedFormat() &&
+		p.declared == declared && p.definition.format == state.GetActiveFormat() {
 		return p.definition, nil
 	}
 	d, err := s.parse(state, name, s.Declarations().Complete(state, name, stored.GetJson()))

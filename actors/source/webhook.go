@@ -136,7 +136,7 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 		return h, nil
 	}
 	if err == nil {
-		h.command = t.carried(record.Name)
+		h.command = d.carried(t, record.Name)
 		h.command.Original = original
 		h.answer, err = s.send(ctx, d.intake, key, h.command)
 	}
@@ -150,7 +150,7 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 			return nil, err
 		}
 	}
-	h.describe(record, t.key != "")
+	h.describe(record, t.key != "", d.format)
 	if p := h.report.GetProblem(); p != nil {
 		p.Original, p.Identity, p.Key = original, h.report.GetIdentity(), h.report.GetKey()
 		if p.GetConflict() { // another use of the key does not resolve it
@@ -161,7 +161,7 @@ func (s *Sources) deliver(ctx context.Context, d *definition, id string, record 
 }
 
 // describe completes the report. ownKey: the key is not the webhook's id, so other webhooks may have it.
-func (h *hook) describe(record connectors.Record, ownKey bool) {
+func (h *hook) describe(record connectors.Record, ownKey bool, active uint32) {
 	r, refusal := h.report, h.refusal
 	if h.answer != nil {
 		h.refusal, r.Replayed = nil, h.answer.GetReplayed()
@@ -172,8 +172,7 @@ func (h *hook) describe(record connectors.Record, ownKey bool) {
 	case rejection != nil && h.command != nil:
 		r.Outcome, r.Problem = sourcev1.Report_REJECTED, rejected(h.command, rejection)
 	case rejection != nil:
-		r.Outcome, r.Problem = sourcev1.Report_REJECTED, problem(record.Name, record.Body, rejection)
-		r.Problem.Rejected = true
+		r.Outcome, r.Problem = sourcev1.Report_REJECTED, markRejected(problem(record.Name, record.Body, rejection), rejection, active)
 	case ownKey && entity.ReasonOf(refusal) == entity.KeyReused:
 		r.Outcome, r.Problem = sourcev1.Report_UNREADABLE, conflict(h.command)
 	case ownKey && refusal != nil:

@@ -131,7 +131,7 @@ func (c *fileCheck) registered(ctx context.Context, l *commandLine) error {
 	_, err := c.client.Outcome(ctx, l.kind, l.id, l.key, l.commandType())
 	e, ok := errors.AsType[*client.Error](err)
 	switch {
-	case err == nil, ok && e.Reason == client.ReasonInvalid && strings.Contains(e.Message, "is at least once"): // no outcome of it is kept
+	case err == nil, ok && keepsNoOutcome(e):
 		c.known[about] = nil
 		return nil
 	case ok && e.Reason == client.ReasonTooLarge:
@@ -141,6 +141,13 @@ func (c *fileCheck) registered(ctx context.Context, l *commandLine) error {
 		return c.known[about]
 	}
 	return &askError{err}
+}
+
+// keepsNoOutcome reports whether an outcome lookup was refused only because the command is declared
+// at least once. Nodes of version 0.3.0 send no detail, so their fixed message is matched instead.
+func keepsNoOutcome(e *client.Error) bool {
+	const suffixOfVersion030 = " is at least once: no key and no outcome of it is kept"
+	return e.Reason == client.ReasonInvalid && (e.Details["at_least_once"] != "" || strings.HasSuffix(e.Message, suffixOfVersion030))
 }
 
 // warn records what is valid but probably unintended.

@@ -44,6 +44,9 @@ func (w *sending) String() string {
 	if w.result.Status == exitcode.Rejected && w.result.Reason != reasonHeld {
 		text += "rejected: "
 	}
+	if w.result.Unfinished {
+		text += "may have taken effect: "
+	}
 	text += w.result.Reason + ": " + w.result.Message
 	if w.result.Status == exitcode.Rejected {
 		text += exitcode.DetailsText(w.result.Details)
@@ -53,6 +56,9 @@ func (w *sending) String() string {
 	}
 	if needsNewKey(w.result) {
 		text += "; a fixed line needs a new key"
+	}
+	if w.result.Unfinished {
+		text += "; " + exitcode.UnfinishedAdvice
 	}
 	return text
 }

@@ -35,7 +35,7 @@ type sender struct {
 	last map[[2]string]*sending // of each entity, while it is under way
 	// failed maps an entity's hash to the line that blocks its later lines. Hashes are used because
 	// the names might not fit in memory.
-	failed map[uint64]position
+	failed map[uint64]blocker
 	seed   maphash.Seed
 	// naming lists the recent lines that have string fields, and named indexes them by those strings.
 	// A line waits for earlier lines that mention its entity's ID.
@@ -85,7 +85,7 @@ func newSender(cl *client.Client, cluster *adminclient.Cluster, c Config) *sende
 	return &sender{
 		client: cl, clients: c.Clients, timeout: c.Timeout, keepGoing: c.KeepGoing, answered: cluster.Answered,
 		capacity: make(chan struct{}, maxReserved), order: make(chan *sending, maxReserved), ready: make(chan *sending, maxReserved),
-		last: map[[2]string]*sending{}, failed: map[uint64]position{}, seed: maphash.MakeSeed(), named: map[string][]*sending{},
+		last: map[[2]string]*sending{}, failed: map[uint64]blocker{}, seed: maphash.MakeSeed(), named: map[string][]*sending{},
 		arrivals: newArrivals(cluster),
 	}
 }
@@ -248,8 +248,8 @@ func (s *sender) oldest(ctx context.Context) *sending {
 // send sends a line, unless ctx has ended or something holds it. The call itself ends
 // with calls.
 func (s *sender) send(ctx, calls context.Context, w *sending) {
-	if at, held := s.holder(w); held {
-		w.result = heldBack(fmt.Sprintf("not sent, because %v of the same entity was not executed", at))
+	if by, held := s.holder(w); held {
+		w.result = heldBack("not sent, because " + by.describe())
 		return
 	}
 	if ctx.Err() != nil {
@@ -271,7 +271,7 @@ func (s *sender) send(ctx, calls context.Context, w *sending) {
 		w.result.Replayed = out.Replayed
 		w.accepted, w.version, w.attempts = out.AcceptedAt, out.Version, out.Attempts
 	}
-	if w.result.Status != exitcode.NotExecuted && w.result.Status != exitcode.Unknown {
+	if w.result.Unfinished || w.result.Status != exitcode.NotExecuted && w.result.Status != exitcode.Unknown {
 		s.answered()
 	}
 }
@@ -284,15 +284,28 @@ func heldBack(why string) exitcode.Result {
 	return exitcode.Result{Executed: "no", Reason: reasonHeld, Message: why, Status: exitcode.Rejected}
 }
 
-// holds reports whether the entity's later lines must not be sent. With keepGoing, a rejection
-// or a refusal does not block them.
+// holds reports whether the entity's later lines must not be sent. With keepGoing, a result that
+// another run would repeat does not block them.
 func holds(v exitcode.Result, keepGoing bool) bool {
-	decided := v.Status == exitcode.Rejected || v.Status == exitcode.Refused
+	decided := v.Status == exitcode.Rejected || v.Status == exitcode.Refused || v.Unfinished
 	return v.Executed != "yes" && (!keepGoing || !decided)
 }
 
+// blocker is a line that keeps its entity's later lines from being sent.
+type blocker struct {
+	at      position
+	unknown bool // the line may have taken effect
+}
+
+func (b blocker) describe() string {
+	if b.unknown {
+		return fmt.Sprintf("the outcome of %v of the same entity is unknown", b.at)
+	}
+	return fmt.Sprintf("%v of the same entity was not executed", b.at)
+}
+
 // holder is the line that holds another one back, if there is one.
-func (s *sender) holder(w *sending) (position, bool) {
+func (s *sender) holder(w *sending) (blocker, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at, held := s.failed[maphash.Comparable(s.seed, w.entity())]
@@ -305,7 +318,7 @@ func (s *sender) finish(ctx context.Context, w *sending) {
 	defer s.mu.Unlock()
 	about := maphash.Comparable(s.seed, w.entity())
 	if _, held := s.failed[about]; !held && holds(w.result, s.keepGoing) {
-		s.failed[about] = w.position
+		s.failed[about] = blocker{w.position, w.result.Status == exitcode.Unknown}
 	}
 	if s.last[s.queue(w)] == w {
 		delete(s.last, s.queue(w))

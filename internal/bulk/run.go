@@ -260,6 +260,6 @@ func (r *fileRun) show(w *sending) {
 	case r.shown <= shownMax:
 		fmt.Fprintln(r.Log, w)
 	case r.shown == shownMax+1:
-		fmt.Fprintln(r.Log, "and more lines that were not executed: --results FILE names them all")
+		fmt.Fprintln(r.Log, "and more lines that failed or whose outcome is unknown: --results FILE names them all")
 	}
 }

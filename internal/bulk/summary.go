@@ -18,13 +18,15 @@ type Summary struct {
 	Rejected int64 `json:"rejected"`
 	// Failed counts all commands without an outcome: Refused (invalid), Expired (key no longer
 	// remembered), Unknown (may have been executed), Held (not sent), and those that timed out.
-	Failed  int64   `json:"failed"`
-	Refused int64   `json:"refused"`
-	Expired int64   `json:"expired"`
-	Unknown int64   `json:"unknown"`
-	Held    int64   `json:"held"`
-	Retries int64   `json:"retries"`
-	Seconds float64 `json:"seconds"`
+	Failed  int64 `json:"failed"`
+	Refused int64 `json:"refused"`
+	Expired int64 `json:"expired"`
+	Unknown int64 `json:"unknown"`
+	// Unfinished counts those of Unknown whose deferred reply ended without a result.
+	Unfinished int64   `json:"unfinished,omitempty"`
+	Held       int64   `json:"held"`
+	Retries    int64   `json:"retries"`
+	Seconds    float64 `json:"seconds"`
 	// Checked are the commands of a file that was checked before anything was sent.
 	Checked int64 `json:"checked,omitempty"`
 	// Message says what to do, "" if all went well.
@@ -61,6 +63,9 @@ func (s *Summary) add(w *sending, keepGoing bool) {
 		return
 	case v.Reason == client.ReasonExpired:
 		s.Expired++
+	case v.Unfinished:
+		s.Unfinished++
+		s.Unknown++
 	case v.Status == exitcode.Unknown:
 		s.Unknown++
 	case v.Status == exitcode.Refused:
@@ -78,9 +83,13 @@ func (s *Summary) err() error {
 	if s.Expired > 0 {
 		texts = append(texts, fmt.Sprintf("%d were issued so long ago that their keys may have been forgotten: whether they took effect is not known, and running the file again does not help; find out, then remove their lines", s.Expired))
 	}
+	if s.Unfinished > 0 {
+		texts = append(texts, fmt.Sprintf("%d may have taken effect, because a deferred reply ended without a result: "+
+			"keep their keys, since a new key could execute them twice, and find out with \"writ explain\"", s.Unfinished))
+	}
 	again := make([]string, 0, 3)
-	if s.Unknown > 0 {
-		again = append(again, fmt.Sprintf("%d may have been executed", s.Unknown))
+	if unknown := s.Unknown - s.Unfinished; unknown > 0 {
+		again = append(again, fmt.Sprintf("%d may have been executed", unknown))
 	}
 	if late := s.Failed - s.Refused - s.Expired - s.Unknown - s.Held; late > 0 {
 		again = append(again, fmt.Sprintf("%d not executed, they timed out", late))
@@ -89,6 +98,9 @@ func (s *Summary) err() error {
 	if s.Held > 0 {
 		if len(again) == 0 && s.Rejected+s.Refused > 0 {
 			then = "fix that one, then " + then
+		}
+		if s.Unfinished > 0 {
+			then = "once you know what happened, remove the unfinished lines; " + then
 		}
 		again = append(again, fmt.Sprintf("%d not sent, after one of those for the same entity", s.Held))
 	}

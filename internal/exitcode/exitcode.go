@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"writ/actors/client"
-	"writ/actors/entity"
 	adminclient "writ/internal/admin/client"
 )
 
@@ -69,6 +68,8 @@ type Result struct {
 	Details  map[string]string `json:"details,omitempty"`
 	// Status is the matching exit status.
 	Status int `json:"-"`
+	// Unfinished is set if a deferred reply ended without a result. A retry gets the same answer.
+	Unfinished bool `json:"-"`
 }
 
 // ResultOf classifies the error of a command or a query.
@@ -89,8 +90,8 @@ func ResultOf(err error) Result {
 	if r, ok := errors.AsType[*client.RejectedError](err); ok {
 		v.Reason, v.Message, v.Replayed, v.Status = r.Reason, r.Message, r.Replayed, Rejected
 		v.Details = r.Details()
-		if entity.Unfinished(r.Reason) {
-			v.Executed = "unknown"
+		if r.Unfinished() {
+			v.Executed, v.Status, v.Unfinished = "unknown", Unknown, true
 		}
 	}
 	if e, ok := errors.AsType[*client.Error](err); ok {
@@ -118,3 +119,7 @@ func DetailsText(details map[string]string) string {
 	}
 	return text.String()
 }
+
+// UnfinishedAdvice tells the user what to do after a deferred reply has ended without a result.
+const UnfinishedAdvice = "do not send it with a new key, which could execute it twice; " +
+	`"writ explain --entity KIND/ID --key KEY" shows how far it got`

@@ -52,6 +52,8 @@ const (
 	CallBodies uint32 = 4
 	// Splits is the first format in which a shard can be sealed and split in two.
 	Splits uint32 = 4
+	// UnknownOutcomes is the first format in which a source's problem records that its outcome is unknown.
+	UnknownOutcomes uint32 = 5
 
 	// current is the format of this version.
 	current uint32 = 5

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-sockaddr"
@@ -84,8 +85,8 @@ func listen(ctx context.Context, c Config, logger *log.Logger) (*transport, erro
 			return &transport{NodeAwareTransport: t, node: c.Self.Name, port: t.GetAutoBindPort(), ctx: ctx, block: c.block}, nil
 		}
 	}
-	if strings.Contains(err.Error(), "address already in use") {
-		return nil, fmt.Errorf("gossip address %s is in use by another process: stop it or choose another address", c.Bind)
+	if strings.HasSuffix(err.Error(), syscall.EADDRINUSE.Error()) { // memberlist does not wrap the error
+		return nil, fmt.Errorf("gossip address %s is in use by another process: stop it or choose another address (%w)", c.Bind, syscall.EADDRINUSE)
 	}
 	return nil, fmt.Errorf("listen for gossip on %s: %w", c.Bind, err)
 }

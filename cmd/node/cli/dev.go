@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/alecthomas/kong"
@@ -245,7 +246,7 @@ func (c *devCommand) start(ctx context.Context, kinds definers, logs io.Writer, 
 		}
 		n, err := node.Start(ctx, config)
 		if err != nil {
-			if strings.Contains(err.Error(), "in use") && !strings.Contains(err.Error(), "data directory") {
+			if errors.Is(err, syscall.EADDRINUSE) {
 				err = fmt.Errorf("%w (--base-port chooses other ports)", err)
 			}
 			return ready, nodes, err

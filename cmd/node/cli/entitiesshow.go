@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
+	"writ/actors/entity"
 	adminclient "writ/internal/admin/client"
 	"writ/internal/catalogjson"
 )
@@ -102,6 +103,9 @@ func printHistory(out io.Writer, kind string, h catalogjson.History) (err error)
 	}
 	for i, c := range h.Commands {
 		heading(i, "VERSION", "ACCEPTED", "COMMAND", "KEY", "EVENTS", "OUTCOME")
+		if entity.Unfinished(c.Reason) {
+			c.State = "unknown"
+		}
 		line(c.Version, c.AcceptedAt.Format(time.RFC3339), c.Type, cmp.Or(c.Key, fmt.Sprintf("%q", c.KeyBytes)), c.Events, strings.TrimSpace(strings.ToLower(c.State)+" "+c.Reason))
 	}
 	for i, l := range h.Outgoing {

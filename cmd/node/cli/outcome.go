@@ -82,6 +82,9 @@ func (k keyFlags) print(std streams, types *adminclient.Types, res *client.KeyOu
 	case out.Outcome != nil:
 		return printJSON(std.out, out.Outcome)
 	case out.Rejection != nil:
+		if out.Unfinished {
+			fmt.Fprintln(std.err, "the command may have taken effect:", exitcode.UnfinishedAdvice)
+		}
 		return printJSON(std.out, out.Rejection)
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"writ/actors/source"
 	adminclient "writ/internal/admin/client"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -21,7 +22,7 @@ func (ofSources) class() nodev1.Definition_Class { return nodev1.Definition_SOUR
 
 type sourcesCommand struct {
 	Shared definitionCommands[ofSources] `embed:""`
-	Status sourceStatusCommand           `cmd:"" help:"Show a source's progress, and its problems: records that were unreadable or rejected."`
+	Status sourceStatusCommand           `cmd:"" help:"Show a source's progress, and its problems: records that were unreadable or rejected, or whose outcome is unknown."`
 	Retry  sourceRetryCommand            `cmd:"" help:"Pass the records of open problems through the current routes again. Exits with 1 if any is still unresolved."`
 	Forget sourceForgetCommand           `cmd:"" help:"Delete problems and their stored records. Also works after the source was removed."`
 	Send   sourceSendCommand             `cmd:"" help:"Sign a webhook with the source's secret and post it, as its sender would. Exits with 1 unless the status is 200."`
@@ -120,19 +121,37 @@ func printSourceProblems(out io.Writer, problems []*sourcev1.Problem) error {
 	fmt.Fprintln(table, "PROBLEM\tTIME\tRECORD\tWAS\tNOW\tREASON")
 	for _, p := range problems {
 		was, now := "unreadable", strings.ToLower(p.GetState().String())
-		if p.GetRejected() {
+		switch {
+		case source.OutcomeUnknown(p):
+			was = "unknown"
+		case p.GetRejected():
 			was = "rejected"
-		} else if p.GetConflict() {
+		case p.GetConflict():
 			was = "conflicting"
 		}
 		if p.GetState() == sourcev1.Problem_OPEN && !p.GetRetryable() {
 			now = "open, no copy"
+		}
+		if openAndUnknown(p) {
+			now += ", may have taken effect"
 		}
 		if err := row(table, p.GetNumber(), p.GetAt().AsTime().Format(time.RFC3339), p.GetRecord(), was, now, p.GetReason()); err != nil {
 			return err
 		}
 	}
 	return table.Flush()
+}
+
+func openAndUnknown(p *sourcev1.Problem) bool {
+	return p.GetState() == sourcev1.Problem_OPEN && source.OutcomeUnknown(p)
+}
+
+// warnOfUnknown says that a retry has left out the problems whose outcome is unknown, if there are any.
+func warnOfUnknown(out io.Writer, problems []*sourcev1.Problem) {
+	if n := len(slices.DeleteFunc(slices.Clone(problems), func(p *sourcev1.Problem) bool { return !openAndUnknown(p) })); n > 0 {
+		fmt.Fprintf(out, "%s may have taken effect, and a retry could execute them twice: check the entity and its receivers. "+
+			"Then forget each problem, or retry it by its number with --repeat-unknown\n", count(n, "record"))
+	}
 }
 
 // problemSelection names some problems of a source.
@@ -159,6 +178,7 @@ type sourceRetryCommand struct {
 	problemSelection `embed:""`
 	All              bool `help:"Retry all open problems whose records were unreadable."`
 	Rejected         bool `help:"With --all, also retry records that their entity rejected."`
+	RepeatUnknown    bool `help:"Retry the numbered problems even if their outcome is unknown. Their commands may then take effect twice."`
 }
 
 // Run implements the subcommand.
@@ -166,7 +186,11 @@ func (c *sourceRetryCommand) Run(ctx context.Context, std streams, cluster *admi
 	if err := c.check(c.All); err != nil {
 		return err
 	}
+	if c.All && c.RepeatUnknown {
+		return usage("--repeat-unknown cannot be used with --all: check each problem, and give its number")
+	}
 	service, res := sourceService(cluster), &sourcev1.RetryResponse{}
+	var skipped []*sourcev1.Problem
 	if c.All {
 		status, err := sourceStatus(ctx, service, c.Name, 1)
 		if err != nil {
@@ -176,6 +200,8 @@ func (c *sourceRetryCommand) Run(ctx context.Context, std streams, cluster *admi
 		for _, p := range status.GetProblems() {
 			switch {
 			case p.GetState() != sourcev1.Problem_OPEN:
+			case source.OutcomeUnknown(p):
+				skipped = append(skipped, p)
 			case p.GetRejected() && !c.Rejected:
 				left++
 			default:
@@ -188,13 +214,14 @@ func (c *sourceRetryCommand) Run(ctx context.Context, std streams, cluster *admi
 	}
 	var failure error
 	for numbers := range slices.Chunk(c.Numbers, problemsPerCall) {
-		part, err := service.Retry(ctx, &sourcev1.RetryRequest{Name: c.Name, Numbers: numbers})
+		part, err := service.Retry(ctx, &sourcev1.RetryRequest{Name: c.Name, Numbers: numbers, RepeatUnknown: c.RepeatUnknown})
 		failure = err
 		if err != nil {
 			break
 		}
 		res.Problems = append(res.Problems, part.GetProblems()...)
 	}
+	warnOfUnknown(std.err, append(skipped, res.GetProblems()...))
 	switch {
 	case len(res.GetProblems()) == 0 && failure != nil:
 	case c.JSON:

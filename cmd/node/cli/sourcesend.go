@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptrace"
 	"os"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"writ/actors/source"
@@ -50,6 +52,8 @@ func (c *sourceSendCommand) Run(ctx context.Context, std streams, admin nodev1.A
 	}
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
+	var connected atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, strings.TrimSuffix(c.HTTP, "/")+"/in/"+c.Name, strings.NewReader(c.Data))
 	if err != nil {
 		return usage("--http: %w", err)
@@ -63,6 +67,9 @@ func (c *sourceSendCommand) Run(ctx context.Context, std streams, admin nodev1.A
 		return err
 	}
 	res, err := (&http.Client{Transport: &http.Transport{TLSClientConfig: secure, DisableKeepAlives: true}}).Do(req)
+	if err != nil && !connected.Load() {
+		return fmt.Errorf("the webhook was not sent; check that --http names a node's HTTP or webhook address: %w", err)
+	}
 	if err != nil {
 		return fmt.Errorf("it is not known whether the webhook was executed; to retry, add --id %s: %w", id, err)
 	}

@@ -10,7 +10,8 @@ import (
 const statusHelp = "Exit status: 0 success, 1 failure, 2 invalid command line. " +
 	"submit, read, outcome and cancel also use: " +
 	"3 rejected by the entity's rules, 4 refused as invalid (nothing was executed; fix the command), " +
-	"5 not executed (no node accepted it, or the entity is not ready for it; retry), 6 outcome unknown (retry with the same key)."
+	"5 not executed (no node accepted it, or the entity is not ready for it; retry), " +
+	"6 outcome unknown (it may have taken effect; retry only with the same key)."
 
 // helpOfStatuses adds the exit statuses to the help of a subcommand.
 type helpOfStatuses struct{}

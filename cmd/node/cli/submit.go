@@ -102,6 +102,9 @@ func (c *submitCommand) runOne(ctx context.Context, std streams, cl *client.Clie
 // rejectedText describes a rejection, and what it means for a retry.
 func rejectedText(r *client.RejectedError) string {
 	text := r.Error() + exitcode.DetailsText(r.Details())
+	if r.Unfinished() {
+		return text + "; " + exitcode.UnfinishedAdvice
+	}
 	if r.Replayed {
 		text += fmt.Sprintf(" (replayed: an earlier call with this key was rejected, %s)", r.AcceptedAt.Format(time.RFC3339))
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"writ/actors/entity"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -65,14 +66,17 @@ func (s *Hop) next(stop *Hop) *Hop {
 	return stop
 }
 
-func commandStop(key string, seen *nodev1.InspectResponse, text string, entity *Hop) *Hop {
+func commandStop(key string, seen *nodev1.InspectResponse, text string, target *Hop) *Hop {
 	stop := &Hop{Role: "command", Name: key, State: "not found", Text: text}
 	if pending := seen.GetPending(); pending != nil {
-		stop.State, stop.Next, entity.Via = "pending", []*Hop{entity}, pending.GetMessage().GetType()
+		stop.State, stop.Next, target.Via = "pending", []*Hop{target}, pending.GetMessage().GetType()
 	}
 	if stored := seen.GetKey(); stored != nil {
 		stop.State = State(strings.ToLower(stored.GetOutcome().GetDecision().String()))
-		entity.Via, stop.Next = stored.GetKey().GetCommandType(), []*Hop{entity}
+		if entity.Unfinished(stored.GetOutcome().GetReason()) {
+			stop.State = "unknown"
+		}
+		target.Via, stop.Next = stored.GetKey().GetCommandType(), []*Hop{target}
 	}
 	return stop
 }

@@ -165,7 +165,9 @@ func (f *validator) outcome(ctx context.Context, req *writv1.OutcomeRequest) (*w
 		return nil, err
 	}
 	if handler.AtLeastOnce {
-		return nil, entity.Errorf(entity.Invalid, "command %s is at least once: no key and no outcome of it is kept", name)
+		refusal := entity.Errorf(entity.Invalid, "command %s is at least once: no key and no outcome of it is kept", name)
+		refusal.Details = map[string]string{"at_least_once": "true"}
+		return nil, refusal
 	}
 	key, err := f.key(ctx, req, false)
 	if err != nil {

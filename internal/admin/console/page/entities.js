@@ -58,7 +58,7 @@ export const entity = {
       opened && section(`Table ${opened}`, table(["Key", "Value"], entries.map((e) => [e.key, h("code.brief", e.value)]), "It has no entries here."),
         next && h("p.more", link("entity", {tenant, entity, table: opened, from: next}, "Next page"))),
       list("Commands whose keys are remembered", "commands", ["When", "Command", "Key", "Outcome", "Version", ""], (c) => [
-        when(c.accepted_at), c.type, c.key || `${c.key_bytes} (base64)`, [badge(c.state.toLowerCase()), " ", c.reason], c.version,
+        when(c.accepted_at), c.type, c.key || `${c.key_bytes} (base64)`, outcome(c), c.version,
         c.key && forOperators("explain", {entity, key: c.key, command: c.type}, "Show trace")]),
       history.commands_sampled && note("This entity has too many keys to scan: recent commands may be missing here."),
       list("Outgoing events", "outgoing", ["To", "State", "Emitted", "Waiting", ""], (l) => [
@@ -70,3 +70,9 @@ export const entity = {
     ];
   },
 };
+
+// A deferred reply that ended without a result is stored as a rejection, but its command may have taken effect.
+function outcome({state, reason}) {
+  const unfinished = reason === "REPLY_TIMEOUT" || reason === "REPLY_ABANDONED";
+  return unfinished ? [badge("unknown"), ` ${reason}: it may have taken effect`] : [badge(state.toLowerCase()), " ", reason];
+}

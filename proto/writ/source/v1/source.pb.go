@@ -29,7 +29,7 @@ const (
 type Problem_State int32
 
 const (
-	// The record has had no effect.
+	// The record has had no effect, unless outcome_unknown is set.
 	Problem_OPEN Problem_State = 0
 	// Its command is on the way to the entity.
 	Problem_RETRYING Problem_State = 1
@@ -278,7 +278,9 @@ type RetryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// At most 100.
-	Numbers       []uint64 `protobuf:"varint,2,rep,packed,name=numbers,proto3" json:"numbers,omitempty"`
+	Numbers []uint64 `protobuf:"varint,2,rep,packed,name=numbers,proto3" json:"numbers,omitempty"`
+	// Also retry problems whose outcome is unknown. Their commands may then take effect twice.
+	RepeatUnknown bool `protobuf:"varint,3,opt,name=repeat_unknown,json=repeatUnknown,proto3" json:"repeat_unknown,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -325,6 +327,13 @@ func (x *RetryRequest) GetNumbers() []uint64 {
 		return x.Numbers
 	}
 	return nil
+}
+
+func (x *RetryRequest) GetRepeatUnknown() bool {
+	if x != nil {
+		return x.RepeatUnknown
+	}
+	return false
 }
 
 // RetryResponse has the problems as they are afterwards.
@@ -826,7 +835,7 @@ type ProblemList struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Stored uint64                 `protobuf:"varint,1,opt,name=stored,proto3" json:"stored,omitempty"`
 	Bytes  uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// Stored problems whose records have had no effect.
+	// Stored problems in the state OPEN.
 	Open uint64 `protobuf:"varint,3,opt,name=open,proto3" json:"open,omitempty"`
 	// Open problems that were removed by age or because the list was full.
 	Expired uint64 `protobuf:"varint,4,opt,name=expired,proto3" json:"expired,omitempty"`
@@ -1037,7 +1046,10 @@ type Command struct {
 	// A hash that all copies of the record share.
 	Identity []byte `protobuf:"bytes,8,opt,name=identity,proto3" json:"identity,omitempty"`
 	// The number of the problem that this command is to resolve.
-	Problem       uint64 `protobuf:"varint,9,opt,name=problem,proto3" json:"problem,omitempty"`
+	Problem uint64 `protobuf:"varint,9,opt,name=problem,proto3" json:"problem,omitempty"`
+	// From format 5 on: the cluster's active format when the command was made. It tells the entity
+	// which fields of Problem the intake's node knows.
+	Format        uint32 `protobuf:"varint,10,opt,name=format,proto3" json:"format,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1135,6 +1147,13 @@ func (x *Command) GetProblem() uint64 {
 	return 0
 }
 
+func (x *Command) GetFormat() uint32 {
+	if x != nil {
+		return x.Format
+	}
+	return 0
+}
+
 // Record is a record as it arrived.
 type Record struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1212,14 +1231,14 @@ func (x *Record) GetWebhookId() []byte {
 	return nil
 }
 
-// Problem is a record that had no effect.
+// Problem is a record that had no effect, or whose outcome is unknown.
 type Problem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1, 2, 3 … within its source.
 	Number uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	At     *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
 	Record string                 `protobuf:"bytes,3,opt,name=record,proto3" json:"record,omitempty"`
-	// Its entity rejected it. Otherwise it could not be read.
+	// Its entity answered with a rejection; see also outcome_unknown. Otherwise it could not be read.
 	Rejected bool   `protobuf:"varint,4,opt,name=rejected,proto3" json:"rejected,omitempty"`
 	Reason   string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The beginning of the record, or of its command.
@@ -1233,12 +1252,15 @@ type Problem struct {
 	// When the state or the reason last changed.
 	UpdatedAt *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`
 	// For the intake only: as in Command, and the bytes that the problem counts for.
-	Original      *Record `protobuf:"bytes,12,opt,name=original,proto3" json:"original,omitempty"`
-	Key           []byte  `protobuf:"bytes,13,opt,name=key,proto3" json:"key,omitempty"`
-	Identity      []byte  `protobuf:"bytes,14,opt,name=identity,proto3" json:"identity,omitempty"`
-	Size          uint64  `protobuf:"varint,15,opt,name=size,proto3" json:"size,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Original *Record `protobuf:"bytes,12,opt,name=original,proto3" json:"original,omitempty"`
+	Key      []byte  `protobuf:"bytes,13,opt,name=key,proto3" json:"key,omitempty"`
+	Identity []byte  `protobuf:"bytes,14,opt,name=identity,proto3" json:"identity,omitempty"`
+	Size     uint64  `protobuf:"varint,15,opt,name=size,proto3" json:"size,omitempty"`
+	// Its command deferred its reply, which ended without a result. The command may have taken
+	// effect, and a retry may execute it twice. This is stored from format 5 on.
+	OutcomeUnknown *bool `protobuf:"varint,16,opt,name=outcome_unknown,json=outcomeUnknown,proto3,oneof" json:"outcome_unknown,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Problem) Reset() {
@@ -1374,6 +1396,13 @@ func (x *Problem) GetSize() uint64 {
 		return x.Size
 	}
 	return 0
+}
+
+func (x *Problem) GetOutcomeUnknown() bool {
+	if x != nil && x.OutcomeUnknown != nil {
+		return *x.OutcomeUnknown
+	}
+	return false
 }
 
 // Problems is the state of an entity that keeps one page of a source's problems.
@@ -1944,10 +1973,11 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\bproblems\x18\x02 \x03(\v2\x17.writ.source.v1.ProblemR\bproblems\x12\x12\n" +
 	"\x04type\x18\x03 \x01(\tR\x04type\x12\x16\n" +
 	"\x06paused\x18\x04 \x01(\bR\x06paused\x12\x18\n" +
-	"\astopped\x18\x05 \x01(\bR\astopped\"<\n" +
+	"\astopped\x18\x05 \x01(\bR\astopped\"c\n" +
 	"\fRetryRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
-	"\anumbers\x18\x02 \x03(\x04R\anumbers\"D\n" +
+	"\anumbers\x18\x02 \x03(\x04R\anumbers\x12%\n" +
+	"\x0erepeat_unknown\x18\x03 \x01(\bR\rrepeatUnknown\"D\n" +
 	"\rRetryResponse\x123\n" +
 	"\bproblems\x18\x01 \x03(\v2\x17.writ.source.v1.ProblemR\bproblems\"g\n" +
 	"\rForgetRequest\x12\x12\n" +
@@ -2020,7 +2050,7 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\afailure\x18\x06 \x01(\tR\afailure\x1a<\n" +
 	"\x0ePositionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x93\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xab\x02\n" +
 	"\aCommand\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12.\n" +
@@ -2030,7 +2060,9 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\x03key\x18\x06 \x01(\fR\x03key\x12 \n" +
 	"\vfingerprint\x18\a \x01(\fR\vfingerprint\x12\x1a\n" +
 	"\bidentity\x18\b \x01(\fR\bidentity\x12\x18\n" +
-	"\aproblem\x18\t \x01(\x04R\aproblem\"\xce\x01\n" +
+	"\aproblem\x18\t \x01(\x04R\aproblem\x12\x16\n" +
+	"\x06format\x18\n" +
+	" \x01(\rR\x06format\"\xce\x01\n" +
 	"\x06Record\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\fR\x04type\x12\x12\n" +
@@ -2040,7 +2072,7 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"webhook_id\x18\x05 \x01(\fR\twebhookId\x1a2\n" +
 	"\x06Header\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value\"\xb8\x04\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\"\xfa\x04\n" +
 	"\aProblem\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
@@ -2058,13 +2090,15 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\boriginal\x18\f \x01(\v2\x16.writ.source.v1.RecordR\boriginal\x12\x10\n" +
 	"\x03key\x18\r \x01(\fR\x03key\x12\x1a\n" +
 	"\bidentity\x18\x0e \x01(\fR\bidentity\x12\x12\n" +
-	"\x04size\x18\x0f \x01(\x04R\x04size\"I\n" +
+	"\x04size\x18\x0f \x01(\x04R\x04size\x12,\n" +
+	"\x0foutcome_unknown\x18\x10 \x01(\bH\x00R\x0eoutcomeUnknown\x88\x01\x01\"I\n" +
 	"\x05State\x12\b\n" +
 	"\x04OPEN\x10\x00\x12\f\n" +
 	"\bRETRYING\x10\x01\x12\f\n" +
 	"\bEXECUTED\x10\x02\x12\r\n" +
 	"\tDUPLICATE\x10\x03\x12\v\n" +
-	"\aIGNORED\x10\x04\"?\n" +
+	"\aIGNORED\x10\x04B\x12\n" +
+	"\x10_outcome_unknown\"?\n" +
 	"\bProblems\x123\n" +
 	"\bproblems\x18\x01 \x03(\v2\x17.writ.source.v1.ProblemR\bproblems\"\xd5\x02\n" +
 	"\x06Report\x127\n" +
@@ -2208,6 +2242,7 @@ func file_writ_source_v1_source_proto_init() {
 	if File_writ_source_v1_source_proto != nil {
 		return
 	}
+	file_writ_source_v1_source_proto_msgTypes[14].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

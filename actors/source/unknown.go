@@ -1,0 +1,55 @@
+package source
+
+import (
+	"regexp"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/format"
+	sourcev1 "writ/proto/writ/source/v1"
+)
+
+// storedUnfinished finds the rejection's code in the reason of a problem that was stored before
+// format 5, in the form "KIND/ID: CODE: message". Those problems record the code nowhere else.
+var storedUnfinished = regexp.MustCompile(`(^|: )(` + entity.ReplyTimeout + `|` + entity.ReplyAbandoned + `): `)
+
+// OutcomeUnknown reports whether a problem's command may have taken effect, because its deferred
+// reply ended without a result. Retrying such a problem can execute the command twice.
+func OutcomeUnknown(p *sourcev1.Problem) bool {
+	if p != nil && p.OutcomeUnknown != nil {
+		return p.GetOutcomeUnknown()
+	}
+	return p.GetRejected() && storedUnfinished.MatchString(p.GetReason())
+}
+
+// markRejected records a rejection in a problem. It sets only fields that all nodes of the active
+// format know.
+func markRejected(p *sourcev1.Problem, rejection *entity.Rejection, active uint32) *sourcev1.Problem {
+	p.Rejected = true
+	if active >= format.UnknownOutcomes {
+		p.OutcomeUnknown = proto.Bool(entity.Unfinished(rejection.Reason))
+	}
+	return p
+}
+
+// mergeReason stores the reason of the latest attempt in a listed problem. An unknown outcome stays
+// unknown, because a later failure says nothing about the attempt that may have taken effect.
+func mergeReason(listed, latest *sourcev1.Problem) {
+	if !OutcomeUnknown(listed) || OutcomeUnknown(latest) {
+		listed.Reason, listed.OutcomeUnknown = latest.GetReason(), latest.OutcomeUnknown
+		return
+	}
+	const separator = "; a later attempt: "
+	first, _, _ := strings.Cut(listed.GetReason(), separator)
+	listed.Reason = short(first + separator + latest.GetReason())
+}
+
+// flagUnknown sets outcome_unknown in a response, also for problems that were stored without it.
+func flagUnknown(problems []*sourcev1.Problem) []*sourcev1.Problem {
+	for _, p := range problems {
+		p.OutcomeUnknown = proto.Bool(OutcomeUnknown(p))
+	}
+	return problems
+}
