@@ -1,4 +1,4 @@
-# Correctness rules, and the import rules between the layers that docs/architecture.md describes.
+# Correctness rules, and the import rules between the layers that docs/concepts/architecture.md describes.
 version: "2"
 run:
   timeout: 10m

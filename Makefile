@@ -188,7 +188,7 @@ console: build ## The console in chromium; CONSOLE_PICTURES=/a/directory keeps a
 	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/console -v -vet=off -count=1 -timeout=15m . | grep -a --line-buffered -vE '^=== '
 
 .PHONY: pages
-pages: build ## Type every command of README.md and docs as it stands there, PAGE=operations for one page
+pages: build ## Type every command of README.md and docs as it stands there, PAGE=upgrade for one page
 	@go mod download # the readers' machines have no network
 	WRIT_NODE='$(CURDIR)/dist/writ' go test -v -vet=off -count=1 -parallel=8 -timeout=20m -run '$(if $(PAGE),^TestPages$$/^$(PAGE)$$)' ./test/pages | grep -a --line-buffered -vE '^=== '
 
@@ -308,7 +308,7 @@ nightly: tools $(if $(filter +chaos-beside faults +timing,$(nightly-stages)),too
 	@WRIT_LONG=1 CHAOS_LONG=1 SIM_FIRST=$$(date +%s) SEEDS=5000 RACE='./actors/... ./persistence/... ./sharding/...' \
 	  scripts/stages 2 $(nightly-stages)
 
-## Shipping it: docs/install.md.
+## Shipping it: docs/operate/install.md.
 
 .PHONY: package
 package: build ## A Debian package and an archive of the working tree, in dist/

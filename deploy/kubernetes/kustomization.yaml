@@ -1,5 +1,5 @@
 # Three nodes with TLS and tokens, and continuous backups. Name your image below, and create the
-# secrets first; docs/security.md says how to make their files, and how to rotate them.
+# secrets first; docs/operate/security.md says how to make their files, and how to rotate them.
 #
 #   writ backup key backup.key >backup.pub
 #   kubectl create secret generic writ-tls --from-file=tls.crt --from-file=tls.key --from-file=ca.crt

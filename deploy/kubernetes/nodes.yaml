@@ -34,7 +34,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: writ}
 spec:
-  # Raise it freely. Before you lower it, remove the last node: see docs/operations.md.
+  # Raise it freely. Before you lower it, remove the last node: see docs/operate/nodes.md.
   replicas: 3
   serviceName: writ-nodes
   podManagementPolicy: Parallel

@@ -1,4 +1,4 @@
-# Restores the newest backup into the volume of the first node; see docs/restore.md. Neither
+# Restores the newest backup into the volume of the first node; see docs/operate/restore.md. Neither
 # the StatefulSet nor its claims may exist. Name your image below, then:
 #
 #   kubectl apply -k deploy/kubernetes/restore
