@@ -14,9 +14,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, instance: n1, shard: "1"}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writeffectperkeyaboveone
               summary: Shard 1 has more effects than keys (1.002 per key)
-              description: A command has taken effect more than once, or a store contradicts itself. Nothing repairs this by itself. Run "writ audit --deep".
-  - name: what a restart breaks for a while wakes nobody, and pages if it stays
+              description: A command has taken effect more than once, or a shard is inconsistent. Writ does not repair this. Run "writ audit --deep".
+  - name: reduced redundancy pages only if it lasts
     interval: 1m
     input_series:
       - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="replicas_complete"}', values: '1 0x20'}
@@ -27,9 +28,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, precondition: replicas_complete}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writdegradedforlong
               summary: Precondition replicas_complete has not been met for a quarter of an hour
               description: The cluster has not fixed it by itself. Run "writ contract show"; it names the node and the reason.
-  - name: a precondition that one node sees broken is told within 15 s and ends with it
+  - name: a precondition that one node finds unmet alerts within 15 s, until it is met
     interval: 5s
     input_series:
       - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="leaders_known"}', values: '1 0 0 0 0 1 1 1'}
@@ -42,10 +44,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, precondition: leaders_known}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writpreconditionunmet
               summary: Precondition leaders_known of the guarantee is not met
               description: Run "writ contract show"; it names the node and the reason.
       - {eval_time: 30s, alertname: WritPreconditionUnmet}
-  - name: each precondition is told by its own name, and a broken promise pages
+  - name: each precondition alerts under its own name, and a violated guarantee pages
     interval: 5s
     input_series:
       - {series: 'writ_guarantee_precondition_met{instance="n1",precondition="effects_match_keys"}', values: '1 0 0 0'}
@@ -68,50 +71,62 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, precondition: sinks_ready}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writpreconditionunmet
               summary: Precondition sinks_ready of the guarantee is not met
               description: Run "writ contract show"; it names the node and the reason.
           - exp_labels: {severity: info, precondition: disk_space}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writpreconditionunmet
               summary: Precondition disk_space of the guarantee is not met
               description: Run "writ contract show"; it names the node and the reason.
           - exp_labels: {severity: page, precondition: effects_match_keys}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writpreconditionunmet
               summary: Precondition effects_match_keys of the guarantee is not met
               description: Run "writ contract show"; it names the node and the reason.
           - exp_labels: {severity: page, precondition: lanes_agree}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writpreconditionunmet
               summary: Precondition lanes_agree of the guarantee is not met
               description: Run "writ contract show"; it names the node and the reason.
           - exp_labels: {severity: info, precondition: leaders_known}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writpreconditionunmet
               summary: Precondition leaders_known of the guarantee is not met
               description: Run "writ contract show"; it names the node and the reason.
           - exp_labels: {severity: info, precondition: meta_group}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writpreconditionunmet
               summary: Precondition meta_group of the guarantee is not met
               description: Run "writ contract show"; it names the node and the reason.
           - exp_labels: {severity: info, precondition: nodes_connected}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writpreconditionunmet
               summary: Precondition nodes_connected of the guarantee is not met
               description: Run "writ contract show"; it names the node and the reason.
           - exp_labels: {severity: info, precondition: replicas_complete}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writpreconditionunmet
               summary: Precondition replicas_complete of the guarantee is not met
               description: Run "writ contract show"; it names the node and the reason.
           - exp_labels: {severity: page, precondition: replicas_equal}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writpreconditionunmet
               summary: Precondition replicas_equal of the guarantee is not met
               description: Run "writ contract show"; it names the node and the reason.
           - exp_labels: {severity: info, precondition: storage_sound}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writpreconditionunmet
               summary: Precondition storage_sound of the guarantee is not met
               description: Run "writ contract show"; it names the node and the reason.
           - exp_labels: {severity: info, precondition: window_agreed}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writpreconditionunmet
               summary: Precondition window_agreed of the guarantee is not met
               description: Run "writ contract show"; it names the node and the reason.
           - exp_labels: {severity: page, precondition: window_covers_retries}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writpreconditionunmet
               summary: Precondition window_covers_retries of the guarantee is not met
               description: Run "writ contract show"; it names the node and the reason.
   - name: a key in flight for more than two minutes
@@ -125,8 +140,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, instance: n1}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writkeypendingtoolong
               summary: A command on n1 has had no outcome for 121 s
-              description: Its caller waits. Look for a pending reply in "writ timers list", a shard without a quorum, or a frozen disk.
+              description: Its caller waits. Look for a pending reply in "writ timers list", a shard without a majority, or a disk that hangs.
   - name: replies that reach their deadlines
     interval: 1m
     input_series:
@@ -140,8 +156,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writrepliestimeout
               summary: Deferred replies on n1 reach their deadlines
-              description: What they wait for is slow or stopped. Run "writ lanes list" and "writ sinks list".
+              description: The entity or sink that they wait for is slow or stopped. Run "writ lanes list" and "writ sinks list".
   - name: an old event
     interval: 5s
     input_series:
@@ -154,6 +171,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, shard: "3"}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writoutboxold
               summary: An event of shard 3 has waited for 61 s
               description: Run "writ lanes list", and "writ explain --entity KIND/ID" for its source.
   - name: no leader
@@ -168,6 +186,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writshardwithoutleader
               summary: "Shards without a leader, whose commands are refused: 2"
               description: Run "writ cluster shards". A majority of the shard's nodes is needed.
   - name: disk
@@ -183,9 +202,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, instance: n1}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writdisknearlyfull
               summary: The data disk of n1 is nearly full
               description: It has less than 10 % or 1 GB left. A node stops taking commands before its disk is full.
-  - name: what reconciliation finds
+  - name: findings of the audit
     interval: 5s
     input_series:
       - {series: 'writ_audit_findings{instance="n1",finding="phantom"}', values: '0 1 1'}
@@ -197,8 +217,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, instance: n1, finding: phantom}
             exp_annotations:
-              summary: Reconciliation on n1 has found a contradiction
-              description: An event was applied that no source has sent, one was confirmed that was not applied, or stores disagree. Run "writ audit --deep".
+              runbook: docs/operate/alerts.md#writphantomeffect
+              summary: The audit on n1 has found an inconsistency
+              description: An event was applied but never sent, or acknowledged but never applied, or replicas differ. Run "writ audit --deep".
   - name: leadership goes from n1 to n2 and back, 10 commands a second all the time
     interval: 5s
     input_series:
@@ -231,6 +252,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, sink: bad}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writsinkcallunknown
               summary: Sink bad has calls that may or may not have taken effect
               description: Their lanes wait until somebody has asked the receiver. Run "writ sinks settle bad".
       - eval_time: 61m
@@ -238,6 +260,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, sink: bad}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writsinkrefuses
               summary: Sink bad has given up on some events
               description: Fix the cause, then replay or skip them. Run "writ lanes list --parked --destination bad".
       - eval_time: 61m
@@ -245,6 +268,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, sink: declining}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writsinkdeclines
               summary: The receiver of sink declining declines most events
               description: Declined events are not retried. If the setup is at fault, run "writ sinks pause declining".
       - eval_time: 61m
@@ -252,6 +276,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, sink: bad}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writsinkfailing
               summary: Most calls of sink bad fail
               description: Its events wait, and an entity whose outbox is full refuses commands. Run "writ sinks show bad".
       - eval_time: 61m
@@ -259,6 +284,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, sink: bad}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writsinknotready
               summary: Sink bad is not ready
               description: Its calls or its check fail, a node lacks its connector or a secret, or it is declared but not defined. Run "writ sinks check bad"; it names the node and the cause.
       - eval_time: 61m
@@ -266,6 +292,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, sink: bad}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writsinkpaused
               summary: Sink bad has been paused for an hour
               description: Its events wait, and an entity whose outbox is full refuses commands. Run "writ sinks resume bad".
   - name: a stopped source, and problems that are resolved after two hours
@@ -283,12 +310,16 @@ tests:
         alertname: WritSourceStopped
         exp_alerts:
           - exp_labels: {severity: page, source: in}
-            exp_annotations: {summary: "Source in has stopped, because reading on could skip or repeat records"}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writsourcestopped
+              summary: "Source in has stopped, because reading further could skip or repeat records"
       - eval_time: 100m
         alertname: WritSourceProblems
         exp_alerts:
           - exp_labels: {severity: ticket, source: in}
-            exp_annotations: {summary: Records of source in were unreadable or rejected}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writsourceproblems
+              summary: Records of source in were unreadable or rejected
   - name: sources that need attention
     interval: 1m
     input_series:
@@ -304,17 +335,23 @@ tests:
         alertname: WritSourceFailing
         exp_alerts:
           - exp_labels: {severity: page, source: in}
-            exp_annotations: {summary: Source in cannot be read}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writsourcefailing
+              summary: Source in cannot be read
       - eval_time: 7m
         alertname: WritSourceProblems
         exp_alerts:
           - exp_labels: {severity: ticket, source: in}
-            exp_annotations: {summary: Records of source in were unreadable or rejected}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writsourceproblems
+              summary: Records of source in were unreadable or rejected
       - eval_time: 7m
         alertname: WritWebhooksRefused
         exp_alerts:
           - exp_labels: {severity: ticket, source: in, outcome: unsigned}
-            exp_annotations: {summary: Webhooks for source in are refused as unsigned}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writwebhooksrefused
+              summary: Webhooks for source in are refused as unsigned
   - name: keys
     interval: 1m
     input_series:
@@ -328,18 +365,24 @@ tests:
         alertname: WritCertificateExpires
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1}
-            exp_annotations: {summary: "The certificate of n1, or its authority, expires within 14 days"}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writcertificateexpires
+              summary: "The certificate of n1, or its authority, expires within 14 days"
       - eval_time: 6m
         alertname: WritKeyFileRefused
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1}
-            exp_annotations: {summary: "Node n1 cannot use a file of certificates, keys or tokens, and may not start with it"}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writkeyfilerefused
+              summary: "Node n1 cannot use a file of certificates, keys or tokens, and may not start with it"
       - {eval_time: 30m, alertname: WritHalfChanged}
       - eval_time: 61m
         alertname: WritHalfChanged
         exp_alerts:
           - exp_labels: {severity: ticket}
-            exp_annotations: {summary: "A change of certificates, keys or tokens is unfinished"}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writhalfchanged
+              summary: "A change of certificates, keys or tokens is unfinished"
   - name: a node is down, whatever its job is called
     interval: 5s
     input_series:
@@ -351,7 +394,9 @@ tests:
         alertname: WritNodeDown
         exp_alerts:
           - exp_labels: {severity: ticket, job: shop, instance: n1}
-            exp_annotations: {summary: Node n1 does not answer}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writnodedown
+              summary: Node n1 does not answer
   - name: a cap is near, and another one is not set
     interval: 5s
     input_series:
@@ -364,7 +409,9 @@ tests:
         alertname: WritCapNear
         exp_alerts:
           - exp_labels: {severity: page, cap: disk, instance: n1}
-            exp_annotations: {summary: Node n1 uses over 80 % of its disk cap}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writcapnear
+              summary: Node n1 uses over 80 % of its disk cap
   - name: memory pressure that lasts
     interval: 1m
     input_series:
@@ -375,7 +422,9 @@ tests:
         alertname: WritMemoryPressure
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1}
-            exp_annotations: {summary: Node n1 has given up most of its caches to stay within its memory budget}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writmemorypressure
+              summary: Node n1 has given up most of its caches to stay within its memory budget
   - name: an entity that stays unreadable
     interval: 1m
     input_series:
@@ -386,7 +435,9 @@ tests:
         alertname: WritEntityUnreadable
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1}
-            exp_annotations: {summary: Node n1 cannot read some entities}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writentityunreadable
+              summary: Node n1 cannot read some entities
   - name: purges that keep failing
     interval: 1m
     input_series:
@@ -397,7 +448,9 @@ tests:
         alertname: WritPurgeFailing
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1}
-            exp_annotations: {summary: Node n1 cannot finish removing deleted entities}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writpurgefailing
+              summary: Node n1 cannot finish removing deleted entities
   - name: a scrub that does not finish
     interval: 1m
     input_series:
@@ -411,7 +464,9 @@ tests:
         alertname: WritScrubBehind
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1, shard: "0"}
-            exp_annotations: {summary: The file of shard 0 on n1 is overdue for its check for damage}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writscrubbehind
+              summary: The file of shard 0 on n1 has not been scrubbed for a day
   - name: a restored cluster does not catch up
     interval: 1m
     input_series:
@@ -422,7 +477,9 @@ tests:
         alertname: WritTimersHeld
         exp_alerts:
           - exp_labels: {severity: ticket}
-            exp_annotations: {summary: The timers of a restored cluster have been held for 15 minutes}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writtimersheld
+              summary: The timers of a restored cluster have been held for 15 minutes
       - {eval_time: 22m, alertname: WritTimersHeld}
   - name: backups have stopped
     interval: 1m
@@ -436,13 +493,17 @@ tests:
       - eval_time: 16m
         alertname: WritBackupLogBehind
         exp_alerts:
-          - exp_labels: {severity: ticket}
-            exp_annotations: {summary: The log has not been archived for 5 minutes}
+          - exp_labels: {severity: page}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writbackuplogbehind
+              summary: The log has not been archived for 5 minutes
       - eval_time: 61m
         alertname: WritBackupOld
         exp_alerts:
-          - exp_labels: {severity: ticket}
-            exp_annotations: {summary: The cluster has no backup from the last 26 hours}
+          - exp_labels: {severity: page}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writbackupold
+              summary: The cluster has no backup from the last 26 hours
   - name: callers are refused
     interval: 1m
     input_series:
@@ -461,27 +522,37 @@ tests:
         alertname: WritTokenExpires
         exp_alerts:
           - exp_labels: {severity: ticket, job: shop}
-            exp_annotations: {summary: A token expires within 7 days}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writtokenexpires
+              summary: A token expires within 7 days
       - eval_time: 15m
         alertname: WritNodeExposed
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1}
-            exp_annotations: {summary: Node n1 listens beyond loopback without tokens or without TLS}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writnodeexposed
+              summary: Node n1 listens beyond loopback without tokens or without TLS
       - eval_time: 15m
         alertname: WritCallersRefused
         exp_alerts:
           - exp_labels: {severity: ticket, job: shop, reason: UNAUTHENTICATED}
-            exp_annotations: {summary: Many calls are refused as UNAUTHENTICATED}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writcallersrefused
+              summary: Many calls are refused as UNAUTHENTICATED
       - eval_time: 15m
         alertname: WritConnectionsRefused
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1, protocol: grpc}
-            exp_annotations: {summary: Node n1 has too many grpc connections}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writconnectionsrefused
+              summary: Node n1 has too many grpc connections
       - eval_time: 15m
         alertname: WritTenantRefused
         exp_alerts:
           - exp_labels: {severity: ticket, job: shop, tenant: acme}
-            exp_annotations: {summary: Calls of tenant acme keep being refused as overloaded}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writtenantrefused
+              summary: Calls of tenant acme keep being refused as overloaded
   - name: splits
     interval: 1m
     input_series:
@@ -495,13 +566,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, phase: sealing}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writsplitstuck
               summary: The split of a shard has been sealing for too long
               description: Run "writ cluster status"; it says what the split is waiting for.
       - eval_time: 65m
         alertname: WritSplitsWithheld
         exp_alerts:
           - exp_labels: {severity: ticket}
-            exp_annotations: {summary: A limit keeps large or busy shards from splitting}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writsplitswithheld
+              summary: A limit keeps large or busy shards from splitting
   - name: timers
     interval: 1m
     input_series:
@@ -517,6 +591,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, shard: "1"}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writtimersparked
               summary: "Parked timers of shard 1: 2"
               description: They do not fire until an operator retries them. Run "writ timers list --parked".
       - eval_time: 10m
@@ -524,6 +599,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, shard: "1"}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writtimerslate
               summary: "Late timers of shard 1: 3"
               description: Run "writ timers list --problems" for the reasons.
       - eval_time: 10m
@@ -531,6 +607,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: n1}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writtimersrejected
               summary: Commands of timers were rejected on node n1
               description: The node's log names the entities and the reasons.
   - name: projections
@@ -547,6 +624,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, kind: a, state: incomplete}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writprojectionfailing
               summary: The read model or journal of kind a is incomplete
               description: Run "writ projections status". The node's log names the tenant.
       - eval_time: 40m
@@ -554,4 +632,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, kind: b}
             exp_annotations:
+              runbook: docs/operate/alerts.md#writprojectionstalled
               summary: The rebuild of read model b does not advance
