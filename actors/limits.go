@@ -148,7 +148,7 @@ func (l Limits) Validate() error {
 
 func (l Limits) entityCalls() bound { return bound{"EntityCalls", int64(l.EntityCalls)} }
 
-// limitName is the name of one of Limits in docs/limits.md.
+// limitName is the name of one of Limits in docs/reference/limits.md.
 func limitName(field string) string { return "entities." + field }
 
 // tooLarge is the refusal of something whose bytes are over a limit.

@@ -206,7 +206,7 @@ func (s slowEntities) Entity(ref entity.Ref) (*recordv1.EntityRecord, error) {
 // others get their turn beside them.
 func TestTakeoverStartsFewAtOnce(t *testing.T) {
 	t.Parallel()
-	const sources, atOnce = 300, 64 // as docs/limits.md says
+	const sources, atOnce = 300, 64 // as docs/reference/limits.md says
 	free := make(chan struct{})
 	var w *world
 	slow := slowEntities{world: &w, slow: new(atomic.Bool), free: free, now: new(atomic.Int64), peak: new(atomic.Int64)}

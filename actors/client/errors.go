@@ -15,7 +15,7 @@ import (
 	"writ/actors/entity"
 )
 
-// Reasons of an [Error]. docs/guarantee.md says what each promises.
+// Reasons of an [Error]. docs/reference/errors.md says what each promises.
 const (
 	ReasonInvalid         = "INVALID"
 	ReasonTooLarge        = "TOO_LARGE"

@@ -63,7 +63,7 @@ func (r *Rejection) With(details Details) *Rejection {
 func (r *Rejection) Error() string { return r.Reason + ": " + r.Message }
 
 // Reason classifies every answer that is not an outcome of the command itself.
-// The gateway maps each to one gRPC status (docs/guarantee.md has the table).
+// The gateway maps each to one gRPC status (docs/reference/errors.md has the table).
 type Reason string
 
 // Reasons, grouped by what they say about execution.
@@ -115,7 +115,7 @@ func Errorf(reason Reason, format string, args ...any) *Error {
 const maxLimit = 1 << 40
 
 // CheckLimit validates the configured value of a limit. The error uses the
-// limit's name in docs/limits.md.
+// limit's name in docs/reference/limits.md.
 func CheckLimit(name string, value int64) error {
 	switch {
 	case value <= 0:
@@ -128,7 +128,7 @@ func CheckLimit(name string, value int64) error {
 
 // OverLimit returns the error for something that exceeds a size limit. All such
 // errors are created here so that they have the same details: "limit" (the name
-// in docs/limits.md), "max" and "size".
+// in docs/reference/limits.md), "max" and "size".
 func OverLimit(what, limit string, size, maximum int) *Error {
 	return overLimit("the %s has %d bytes, limit %s is %d", what, limit, size, maximum)
 }
@@ -144,7 +144,7 @@ func overLimit(format, what, limit string, size, maximum int) *Error {
 }
 
 // Overload returns the error for work that is refused because a capacity limit
-// is currently reached. Its details are "limit" (the name in docs/limits.md)
+// is currently reached. Its details are "limit" (the name in docs/reference/limits.md)
 // and "max".
 func Overload(limit string, maximum int64, format string, args ...any) *Error {
 	return Errorf(Overloaded, format+" (limit %s is %d): retry later with the same key", append(args, limit, maximum)...).

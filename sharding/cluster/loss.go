@@ -179,7 +179,7 @@ func isEmpty(dir string) (bool, error) {
 // explain leaves what a person needs who finds the directory: why it is there, and the
 // identity that goes with the data.
 func (id *Identity) explain(to string, r identityRecord) error {
-	text := fmt.Sprintf("Moved to quarantine by node %s of cluster %s, incarnation %s, for this reason:\n\n%s\n\nThe node rejoins its cluster and replicates from the other nodes. Keep this directory until that\nhas finished. See \"Damage to a file\" in docs/operations.md.\n",
+	text := fmt.Sprintf("Moved to quarantine by node %s of cluster %s, incarnation %s, for this reason:\n\n%s\n\nThe node rejoins its cluster and replicates from the other nodes. Keep this directory until that\nhas finished. See \"Damage to a file\" in docs/operate/disks.md.\n",
 		r.Name, r.ClusterID, r.Loss.Former, r.Loss.Reason)
 	r.Loss = nil
 	identity, err := encodeIdentity(r)

@@ -34,7 +34,7 @@ func TestProcessSourceKafka(t *testing.T) {
 func TestProcessSourcePostgres(t *testing.T) {
 	beside(t)
 	db := servers.Postgres(t)
-	manual, err := os.ReadFile("../../docs/sources.md")
+	manual, err := os.ReadFile("../../docs/guides/sources.md")
 	must(t, err)
 	r := killReaders(t, db.URL, `"postgres": {"url": "secret:s", "table": "outbox"}`, func(records []connectors.Record) {
 		if manual != nil {

@@ -29,7 +29,7 @@ func TestPages(t *testing.T) {
 		if len(blocks) == 0 {
 			return
 		}
-		t.Run(strings.TrimSuffix(strings.TrimPrefix(path, "docs/"), ".md"), func(t *testing.T) {
+		t.Run(strings.TrimSuffix(filepath.Base(path), ".md"), func(t *testing.T) {
 			t.Parallel() // they wait most of the time
 			r := reader{page: path, program: program, machines: map[string]*machine{}}
 			r.prepare(t, blocks)
@@ -45,7 +45,7 @@ func TestPages(t *testing.T) {
 	})
 }
 
-const tutorial = "docs/tutorial.md"
+const tutorial = "docs/start/tutorial.md"
 
 // afterTutorial holds the tutorial to what it says, and types the calls of its project's README.
 const afterTutorial = `go run ./rate 2>&1 | grep ' 2 votes'
@@ -90,8 +90,11 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 		r.block(t, pages.Block{Text: "make demo\n"}) // README names it in a table
 	case slices.ContainsFunc(blocks, func(b pages.Block) bool { return b.Machine != "" }):
 		r.hosts(t, blocks)
-		if r.page == "docs/restore.md" {
+		switch r.page {
+		case "docs/operate/restore.md":
 			r.block(t, pages.Block{Text: beforeRestore})
+		case "docs/operate/nodes.md", "docs/operate/upgrade.md", "docs/operate/recover.md":
+			r.startCluster(t)
 		}
 	case r.page == tutorial: // it begins with nothing
 		r.clone(t, place{alone: true})
@@ -99,6 +102,18 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 		r.clone(t, place{alone: true, path: "/pages"})
 		r.block(t, pages.Block{Text: "writ dev --dir /data\n"})
 		r.block(t, pages.Block{Text: deposit})
+	}
+}
+
+// startCluster follows the page that starts a cluster on host1 to host3, and sends one command.
+func (r *reader) startCluster(t *testing.T) {
+	t.Helper()
+	blocks, err := pages.Blocks(read(t, "docs/operate/cluster.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, b := range append(blocks, pages.Block{Text: deposit}) {
+		r.block(t, b)
 	}
 }
 

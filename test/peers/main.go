@@ -1,6 +1,6 @@
 // Command peers measures Writ in turns with what one would build instead: a gRPC service
 // on PostgreSQL, Redis, etcd, NATS JetStream or a bare log. It prints the tables of
-// docs/performance.md. Run it with "make peers", on Linux and on a quiet machine.
+// docs/reference/performance.md. Run it with "make peers", on Linux and on a quiet machine.
 //
 // It is a module of its own, so that Writ does not depend on the servers linked in here.
 package main

@@ -24,15 +24,17 @@ import (
 	"writ/test/servers"
 )
 
-// manualBlocks are the code blocks of one language in docs/sources.md.
+// manualBlocks returns the code blocks of one language in the guide to sources and in its recipes.
 func manualBlocks(t *testing.T, language string) (blocks []string) {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/sources.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllSubmatch(page, -1) {
-		blocks = append(blocks, string(match[1]))
+	for _, name := range []string{"sources.md", "source-recipes.md"} {
+		page, err := os.ReadFile("../../docs/guides/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllSubmatch(page, -1) {
+			blocks = append(blocks, string(match[1]))
+		}
 	}
 	return blocks
 }

@@ -61,7 +61,7 @@ func filesWith(t *testing.T, dir, text string) (names []string) {
 	return names
 }
 
-// TestEraseACustomer follows the procedure of docs/security.md on three nodes, and then searches
+// TestEraseACustomer follows the procedure of docs/operate/security.md on three nodes, and then searches
 // their data directories, their logs and the retained backups.
 func TestEraseACustomer(t *testing.T) {
 	t.Parallel()

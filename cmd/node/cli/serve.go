@@ -37,7 +37,7 @@ type serveCommand struct {
 	DiskMaxMB    uint32        `name:"disk-max-mb" env:"WRIT_DISK_MAX_MB" help:"Limit on the data in this node's shard files, in MiB. At the limit, the node refuses commands and events. Default: no limit."`
 	DeadGrace    time.Duration `default:"5m" env:"WRIT_DEAD_GRACE" help:"How long a node may be unreachable before its replicas are moved to other nodes."`
 	LogRetention time.Duration `default:"48h" env:"WRIT_LOG_RETENTION" help:"Longest time that a command stays in the Raft log. Backups are incremental only if they are at most half of this apart."`
-	Limits       string        `env:"WRIT_LIMITS" type:"existingfile" help:"JSON file that overrides default limits. See docs/limits.md."`
+	Limits       string        `env:"WRIT_LIMITS" type:"existingfile" help:"JSON file that overrides default limits. See docs/reference/limits.md."`
 	AddressFile  string        `env:"WRIT_ADDRESS_FILE" type:"path" help:"File to which the node writes its HTTP address, for \"writ health\"."`
 	logFlags     `embed:""`
 	kong.Plugins
@@ -48,7 +48,7 @@ type clusterFlags struct {
 	Cluster       string        `type:"word" env:"WRIT_CLUSTER" help:"Name of the cluster, the same on all nodes. Nodes with another name cannot join. Required for serve; dev defaults to \"dev\"."`
 	GossipKey     string        `type:"word" env:"WRIT_GOSSIP_KEY" help:"Gossip encryption key: 16, 24 or 32 bytes in base64."`
 	GossipKeyFile string        `env:"WRIT_GOSSIP_KEY_FILE" type:"path" placeholder:"FILE" help:"File with one gossip key per line. The first encrypts, and all are accepted. Reloaded when it changes."`
-	Tokens        string        `env:"WRIT_TOKENS" type:"path" help:"JSON file of bearer tokens: {\"TOKEN\": \"TENANT\"} or, for operators, {\"TOKEN\": {\"tenant\": \"TENANT\", \"admin\": true}}. See docs/security.md for other permissions. Reloaded when it changes. Without it, every caller is an operator of the tenant \"default\"."`
+	Tokens        string        `env:"WRIT_TOKENS" type:"path" help:"JSON file of bearer tokens: {\"TOKEN\": \"TENANT\"} or, for operators, {\"TOKEN\": {\"tenant\": \"TENANT\", \"admin\": true}}. See docs/operate/security.md for other permissions. Reloaded when it changes. Without it, every caller is an operator of the tenant \"default\"."`
 	Secrets       string        `env:"WRIT_SECRETS" type:"path" placeholder:"DIR" help:"Directory of secrets for sinks and sources. In a definition, \"secret:NAME\" refers to the content of the file NAME."`
 	Shards        uint32        `env:"WRIT_SHARDS" help:"Number of shards that a new cluster starts with. They can split later; see writ cluster split. Default: 8."`
 	Window        time.Duration `env:"WRIT_WINDOW" help:"Minimum time for which idempotency keys are remembered. Default for a new cluster: 24h. To change it later, use \"writ contract set\"."`

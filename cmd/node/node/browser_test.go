@@ -17,14 +17,14 @@ import (
 	"writ/cmd/node/node"
 )
 
-// The script of docs/http.md works on an allowed page. Another page gets nothing executed,
+// The script of docs/guides/http.md works on an allowed page. Another page gets nothing executed,
 // not even by a request for which a browser does not ask first.
 func TestBrowser(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("chromium"); err != nil || os.Getenv("WRIT_LONG") == "" {
 		t.Skip("it needs WRIT_LONG=1 and chromium")
 	}
-	manual, err := os.ReadFile("../../../docs/http.md")
+	manual, err := os.ReadFile("../../../docs/guides/http.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -83,7 +83,7 @@ func TestRulesAndDashboardNameRealMetrics(t *testing.T) {
 		}
 	}
 	word := regexp.MustCompile(`\bwrit_[a-z0-9_]+`)
-	for _, file := range []string{"prometheus/rules.yml", "prometheus/rules_test.yml", "grafana/writ.json"} {
+	for _, file := range []string{"prometheus/rules.yml", "prometheus/rules_test.yml", "prometheus/clusters_test.yml", "grafana/writ.json"} {
 		content, err := os.ReadFile(filepath.Join(deployDir, file))
 		if err != nil {
 			t.Fatal(err)
@@ -121,7 +121,7 @@ func TestRules(t *testing.T) {
 	if err != nil {
 		t.Skip("SKIP promtool: it is not installed (Debian: prometheus)")
 	}
-	for _, args := range [][]string{{"check", "rules", "rules.yml"}, {"test", "rules", "rules_test.yml"}, {"check", "config", "prometheus.yml"}} {
+	for _, args := range [][]string{{"check", "rules", "rules.yml"}, {"test", "rules", "rules_test.yml", "clusters_test.yml"}, {"check", "config", "prometheus.yml"}} {
 		cmd := exec.CommandContext(t.Context(), promtool, args...)
 		cmd.Dir = filepath.Join(deployDir, "prometheus")
 		if out, err := cmd.CombinedOutput(); err != nil {

@@ -19,7 +19,7 @@ func TestFollowRecipe(t *testing.T) {
 	if _, err := exec.LookPath("node"); err != nil {
 		t.Skip("SKIP node: it is not installed (Debian: nodejs)")
 	}
-	manual, err := os.ReadFile("../../../docs/http.md")
+	manual, err := os.ReadFile("../../../docs/guides/http.md")
 	tokens, addr := filepath.Join(t.TempDir(), "tokens.json"), "127.0.0.1:0"
 	if err != nil || os.WriteFile(tokens, []byte(`{"t": "shop"}`), 0o600) != nil {
 		t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 	"writ/internal/util/userjson"
 )
 
-// Limits are all limits of a node that can be set; docs/limits.md lists them. The
+// Limits are all limits of a node that can be set; docs/reference/limits.md lists them. The
 // nodes of a cluster should have the same.
 type Limits struct {
 	// Entities bound what messages may hold and what handlers may make of them.
@@ -54,7 +54,7 @@ func (l Limits) names() apilimits.NameLimits {
 	return apilimits.NameLimits{Name: l.Entities.Name, Key: l.Entities.Key}
 }
 
-// ParseLimits reads limits from JSON, as docs/limits.md names them; what is left
+// ParseLimits reads limits from JSON, as docs/reference/limits.md names them; what is left
 // out stays as it is by default.
 func ParseLimits(text []byte) (Limits, error) {
 	l := DefaultLimits()

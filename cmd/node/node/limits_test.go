@@ -44,7 +44,7 @@ func TestParseLimits(t *testing.T) {
 	}
 }
 
-// Every limit has a bound from above, and the error names it as docs/limits.md does.
+// Every limit has a bound from above, and the error names it as docs/reference/limits.md does.
 func TestLimitsAreBounded(t *testing.T) {
 	t.Parallel()
 	for part, v := range reflect.ValueOf(node.DefaultLimits()).Fields() {
@@ -61,10 +61,10 @@ func TestLimitsAreBounded(t *testing.T) {
 	}
 }
 
-// docs/limits.md lists every limit that can be set, with its default.
+// docs/reference/limits.md lists every limit that can be set, with its default.
 func TestLimitsAreDocumented(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../docs/limits.md")
+	page, err := os.ReadFile("../../../docs/reference/limits.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -123,7 +123,7 @@ func TestNodeAloneWithADamagedLogWaits(t *testing.T) {
 		}
 		return "", fmt.Errorf("%+v", r)
 	})
-	for _, word := range []string{former, "MANIFEST", filepath.Join(dir, "quarantine"), "docs/operations.md"} {
+	for _, word := range []string{former, "MANIFEST", filepath.Join(dir, "quarantine"), "docs/operate/disks.md"} {
 		if !strings.Contains(says, word) {
 			t.Errorf("it says %q, which lacks %q", says, word)
 		}

@@ -117,7 +117,7 @@ func answerOf(err error) answer {
 	return a
 }
 
-// TestOutcomeTable covers every row of the table in docs/guarantee.md that can be
+// TestOutcomeTable covers every row of the table in docs/reference/errors.md that can be
 // provoked from outside, over the wire.
 func TestOutcomeTable(t *testing.T) {
 	t.Parallel()

@@ -35,7 +35,7 @@ type limitRow struct {
 
 // TestOverLimit has a row for each limit that can be set: what is above it is refused
 // by a real node before it reaches the log, and the answer names the limit and its
-// value; or what else docs/limits.md says happens there.
+// value; or what else docs/reference/limits.md says happens there.
 func TestOverLimit(t *testing.T) {
 	t.Parallel()
 	rows, shared := limitRows(), newLimitWorld(t, sizes())
@@ -528,7 +528,7 @@ func limitRows() map[string]limitRow {
 			small(l)
 			l.Entities.State, l.Entities.Event, l.Entities.Reply, l.Gateway.Message = 1000, 1000, 1000, 100_000
 		}, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
-			// gRPC itself refuses it, as docs/limits.md says.
+			// gRPC itself refuses it, as docs/reference/limits.md says.
 			if _, got := l.quietly(l.large("a", "none", 100_000)); got.code != codes.ResourceExhausted || !strings.Contains(got.text, "larger than max") || !strings.Contains(got.text, "100000") {
 				l.t.Errorf("a message that is too large: %v", got)
 			}

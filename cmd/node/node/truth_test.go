@@ -45,7 +45,7 @@ func TestAnswersDoNotMislead(t *testing.T) {
 		if again, err := c.submitPlainly("large"); status.Code(first) != codes.ResourceExhausted || !again.GetReplayed() {
 			t.Errorf("%v; then %v, %v", first, again, err)
 		}
-		if page, err := os.ReadFile("../../../docs/guarantee.md"); !strings.Contains(string(page), "| `RESOURCE_EXHAUSTED` | yes |") {
+		if page, err := os.ReadFile("../../../docs/reference/errors.md"); !strings.Contains(string(page), "| `RESOURCE_EXHAUSTED` | yes |") {
 			t.Errorf("the table of outcomes does not say that it was executed: %v", err)
 		}
 	})

@@ -22,7 +22,7 @@ const (
 	clauseBoundary    clause = "boundary"
 )
 
-// promises are the clauses in their order, in short; docs/guarantee.md has them in
+// promises are the clauses in their order, in short; docs/concepts/guarantee.md has them in
 // full.
 func promises() []struct {
 	clause clause

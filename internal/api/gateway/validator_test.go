@@ -121,7 +121,7 @@ func TestSizes(t *testing.T) {
 		}
 	}
 	if _, err := client.Submit(ctx(t), command(c.limits.Message+1)); status.Code(err) != codes.ResourceExhausted ||
-		!strings.Contains(err.Error(), "received message larger than max") { // as docs/guarantee.md says
+		!strings.Contains(err.Error(), "received message larger than max") { // as docs/reference/errors.md says
 		t.Errorf("over the message limit: %v", err)
 	}
 }

@@ -40,11 +40,11 @@ func (c Config) exposure() (warnings []string) {
 	}
 	if c.Tokens == "" {
 		warnings = append(warnings, "no tokens are required, and the node listens beyond loopback ("+exposed+
-			"): anyone who can connect can send commands, change the cluster and copy all data; set --tokens, see docs/security.md")
+			"): anyone who can connect can send commands, change the cluster and copy all data; set --tokens, see docs/operate/security.md")
 	}
 	if c.TLS.Cert == "" {
 		warnings = append(warnings, "TLS is off, and the node listens beyond loopback ("+exposed+
-			"): traffic can be read, and anyone who can connect can pose as a node; set --tls-cert, --tls-key and --tls-ca, see docs/security.md")
+			"): traffic can be read, and anyone who can connect can pose as a node; set --tls-cert, --tls-key and --tls-ca, see docs/operate/security.md")
 	}
 	return warnings
 }

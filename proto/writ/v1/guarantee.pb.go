@@ -74,7 +74,7 @@ func (x *GetGuaranteeRequest) GetLocal() bool {
 // Guarantee is the contract and its current status.
 type Guarantee struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of docs/guarantee.md: scope, window, replay, degradation,
+	// In the order of docs/concepts/guarantee.md: scope, window, replay, degradation,
 	// boundary.
 	Clauses []*Clause `protobuf:"bytes,1,rep,name=clauses,proto3" json:"clauses,omitempty"`
 	// All preconditions of the clauses, met or not.
