@@ -162,13 +162,13 @@ linters:
         replica: # Raft groups on a real disk and network.
           list-mode: lax
           files:
-            - "**/persistence/replica/*.go"
+            - "**/persistence/replica/**"
             - "!$test"
           allow: [
             writ/actors/entity$, writ/internal/fault$, writ/internal/format$,
             writ/internal/platform/, writ/internal/util/,
             writ/persistence$, writ/persistence/consensus$, writ/proto/, writ/sharding$,
-            writ/internal/metachange$,
+            writ/internal/metachange$, writ/persistence/replica/internal/,
           ]
           deny: *other-layers
         connectors: # Calls to outside systems. A connector knows nothing of the cluster.
@@ -417,7 +417,7 @@ linters:
           deny: [{pkg: go.etcd.io/raft, desc: only persistence/consensus}]
         pebble-in-replica:
           list-mode: lax
-          files: [$all, "!**/persistence/replica/*.go"]
+          files: [$all, "!**/persistence/replica/**"]
           deny: [{pkg: github.com/cockroachdb/pebble, desc: only persistence/replica}]
         bbolt-in-persistence:
           list-mode: lax

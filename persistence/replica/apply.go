@@ -6,6 +6,7 @@ import (
 	"log/slog"
 
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/transport"
 )
 
 // machine is the state machine of a group: a shard's store (shardstate.go), or the meta
@@ -17,11 +18,11 @@ type machine interface {
 	persist() error
 	floor() uint64
 	// snapshot gives the state, as of floor or later, for sending.
-	snapshot() (snapshotHead, io.ReadCloser, error)
+	snapshot() (transport.SnapshotHeader, io.ReadCloser, error)
 	// size is about the number of bytes of a snapshot.
 	size() int64
 	// verify checks a received file, and install durably takes over its content.
-	verify(path string, announced snapshotHead) error
+	verify(path string, announced transport.SnapshotHeader) error
 	install(path string, s consensus.Snapshot) error
 	// fail takes the replica out of its group. It does not block.
 	fail(err error)
@@ -35,7 +36,7 @@ type applyTask struct {
 
 // runApplier is the one goroutine that changes the state machine.
 func (g *group) runApplier() {
-	for tasks := range g.committed.batches(g.ctx) {
+	for tasks := range g.committed.Batches(g.ctx) {
 		for _, task := range tasks {
 			err := g.applyAll(task.entries)
 			if err == nil && task.install != nil {
@@ -79,11 +80,11 @@ func (g *group) applyAll(entries []consensus.Committed) error {
 // following the second, the marker tells the next start to perform the third.
 func (g *group) swapIn(r *received) error {
 	g.supersede(r.Term)
-	g.log.installing(r.Index, g.machine.floor())
+	g.log.Installing(r.Index, g.machine.floor())
 	if err := g.machine.install(r.path, r.Snapshot); err != nil {
 		return fmt.Errorf("install the received file: %w", err)
 	}
-	g.log.empty(r.Index)
+	g.log.Reset(r.Index)
 	g.members.Store(&r.Configuration)
 	g.applied.Store(r.Index)
 	g.logger.Info("snapshot installed", slog.Uint64("index", r.Index), slog.Uint64("term", r.Term))

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/raftlog"
+	"writ/persistence/replica/internal/transport"
 )
 
 // The core counts on a snapshot that it has taken. If that cannot be swapped in the replica
@@ -45,7 +47,7 @@ func TestConfigurationThatCannotBeReadIsDamage(t *testing.T) {
 
 	want := func(what string, err error) {
 		t.Helper()
-		if reason, odd := quarantined(err); !odd || !strings.Contains(reason, "the group's configuration in the shard file") {
+		if reason, odd := raftlog.QuarantineReason(err); !odd || !strings.Contains(reason, "the group's configuration in the shard file") {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -57,7 +59,7 @@ func TestConfigurationThatCannotBeReadIsDamage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want("received", r.verify(path, snapshotHead{}))
+	want("received", r.verify(path, transport.SnapshotHeader{}))
 	if names := filesIn(t, s.dir); len(names) != 0 {
 		t.Errorf("files are left: %v", names)
 	}

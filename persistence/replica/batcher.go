@@ -12,6 +12,7 @@ import (
 	"writ/internal/fault"
 	"writ/internal/format"
 	"writ/persistence"
+	"writ/persistence/replica/internal/syncutil"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -116,7 +117,7 @@ func (b *batcher) add(rec *recordv1.Record, done func(error), timeout time.Durat
 	case call:
 		time.AfterFunc(timeout, b.callOverdue)
 	case timeout <= 0:
-		signal(b.wake)
+		syncutil.Signal(b.wake)
 	}
 }
 
@@ -125,7 +126,7 @@ func (b *batcher) callOverdue() {
 	b.mu.Lock()
 	b.overdue = time.Time{}
 	b.mu.Unlock()
-	signal(b.wake)
+	syncutil.Signal(b.wake)
 }
 
 func (b *batcher) load() (records, bytes int) {

@@ -13,8 +13,11 @@ import (
 
 	"writ/internal/fault"
 	"writ/internal/platform/durable"
+	"writ/internal/util/pause"
 	"writ/persistence"
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/raftlog"
+	"writ/persistence/replica/internal/syncutil"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -32,7 +35,7 @@ const maxRetireDelay = time.Hour
 type half struct {
 	path        string
 	index, term uint64
-	kept        map[string]kept // the backups that follow the parent's log
+	kept        map[string]raftlog.Hold // the backups that follow the parent's log
 }
 
 // createChildren creates and opens this node's replicas of the children that a seal names. Those that exist
@@ -53,13 +56,13 @@ func (s *splitter) createChildren(seal *recordv1.Seal) error {
 			return fmt.Errorf("members of shard %d: %w", c.Shard, err)
 		}
 		c.Path = s.halfPath(c.Shard)
-		config, ok := h.childConfig(Child{c.Shard, c.Range, members.Voters}, r.key.epoch)
+		config, ok := h.childConfig(Child{c.Shard, c.Range, members.Voters}, r.key.Epoch)
 		if !ok {
 			continue
 		}
 		c.Generation, own = config.Generation, append(own, config)
-		if err := aside(func() error {
-			needed = needed || h.unborn(newGroupLog(h.log, groupKey{c.Shard, r.key.epoch, c.Generation}))
+		if err := syncutil.Isolate(func() error {
+			needed = needed || h.unborn(h.log.Log(raftlog.Key{Shard: c.Shard, Epoch: r.key.Epoch, Generation: c.Generation}, 0))
 			return nil
 		}); err != nil {
 			return err
@@ -80,7 +83,7 @@ func (s *splitter) createChildren(seal *recordv1.Seal) error {
 		}
 		var from *half
 		if needed {
-			from = &half{s.halfPath(c.Shard), seal.Index + 1, seal.Term + 1, r.log.keptForChild(seal.Index + 2)}
+			from = &half{s.halfPath(c.Shard), seal.Index + 1, seal.Term + 1, r.log.HoldsForChild(seal.Index + 2)}
 		}
 		if err := h.openChild(c, from, r.view().Leads); err != nil {
 			return err
@@ -131,7 +134,7 @@ func (h *Host) openChild(c ShardConfig, from *half, stand bool) error {
 func (g *group) campaignEarly() {
 	for until := time.Now().Add(campaignLimit); g.view().Leader.Node == "" && time.Now().Before(until); {
 		g.do((*consensus.Core).CampaignIfNew)
-		if !pause(g.ctx, campaignInterval) {
+		if !pause.For(g.ctx, campaignInterval) {
 			return
 		}
 	}
@@ -141,22 +144,22 @@ func (g *group) campaignEarly() {
 func (h *Host) reopenChildren(s *Split) error {
 	var errs []error
 	for _, child := range s.Children {
-		if c, ok := h.childConfig(child, s.Epoch); ok && h.hasFile(groupKey{c.Shard, c.Epoch, c.Generation}) {
+		if c, ok := h.childConfig(child, s.Epoch); ok && h.hasFile(raftlog.Key{Shard: c.Shard, Epoch: c.Epoch, Generation: c.Generation}) {
 			errs = append(errs, h.openChild(c, nil, false))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func (h *Host) hasFile(key groupKey) bool {
+func (h *Host) hasFile(key raftlog.Key) bool {
 	_, err := os.Stat(h.shardPath(key))
 	return !errors.Is(err, os.ErrNotExist)
 }
 
 // unborn reports whether a replica may begin from a half: it has no file, has never voted or
 // acknowledged anything, and was not dropped.
-func (h *Host) unborn(l *groupLog) bool {
-	return !h.hasFile(l.key) && l.value(stableDropped) == nil && (l.pristine() || l.onlySeeded())
+func (h *Host) unborn(l *raftlog.Log) bool {
+	return !h.hasFile(l.Key()) && !l.Dropped() && (l.Pristine() || l.OnlySeeded())
 }
 
 // moveIn makes a half the file of an unborn replica. The log comes first: a file without a log
@@ -165,10 +168,8 @@ func (r *Replica) moveIn() (newborn bool, err error) {
 	point := r.host.config.splitPoint
 	newborn = r.half != nil && r.host.unborn(r.log)
 	if newborn {
-		r.log.seed(r.half.index, r.half.term)
-		for holder, k := range r.half.kept {
-			r.log.keep(holder, k.first, time.Until(k.until))
-		}
+		r.log.Seed(r.half.index, r.half.term)
+		r.log.Inherit(r.half.kept)
 		if err := point(fault.ChildSeeded); err != nil {
 			return false, err
 		}
@@ -179,27 +180,10 @@ func (r *Replica) moveIn() (newborn bool, err error) {
 			return false, err
 		}
 	}
-	if r.log.onlySeeded() { // also after a crash just above: it votes only with a durable file
+	if r.log.OnlySeeded() { // also after a crash just above: it votes only with a durable file
 		err = durable.SyncDir(filepath.Dir(r.path()))
 	}
 	return newborn, err
-}
-
-// seed begins a log behind a snapshot.
-func (l *groupLog) seed(index, term uint64) {
-	b := l.node.db.NewBatch()
-	l.set(b, stableBorn, []byte{1})
-	l.setVote(b, consensus.Vote{Term: term})
-	l.setNumber(b, stableInstalled, index)
-	l.setNumber(b, stableSeeded, term)
-	l.node.commit(b)
-}
-
-// onlySeeded reports whether nothing has happened since seed. Every vote and every entry belongs
-// to a later term.
-func (l *groupLog) onlySeeded() bool {
-	term := l.number(stableSeeded)
-	return term > 0 && l.vote().Term == term
 }
 
 // Held are the shards of which this node has a replica, open or only on disk, in ascending order.
@@ -211,8 +195,8 @@ func (h *Host) Held() []uint32 {
 		shards = append(shards, shard)
 	}
 	for _, key := range h.kept {
-		if key.shard != metaShard {
-			shards = append(shards, key.shard)
+		if key.Shard != metaShard {
+			shards = append(shards, key.Shard)
 		}
 	}
 	slices.Sort(shards)
@@ -228,7 +212,7 @@ func (h *Host) Retire(shard uint32) (gone bool, err error) {
 		if seal := r.Store().Seal(); seal != nil {
 			last = seal.Index
 		}
-		if r.log.keeps(last) {
+		if r.log.Keeps(last) {
 			if r.splitter.retiringFor() < maxRetireDelay {
 				return false, nil
 			}
@@ -243,7 +227,7 @@ func (h *Host) Retire(shard uint32) (gone bool, err error) {
 	kept := slices.Clone(h.kept)
 	h.mu.Unlock()
 	for _, key := range kept {
-		if key.shard == shard && err == nil {
+		if key.Shard == shard && err == nil {
 			err = wrap(fmt.Sprintf("drop shard %d", shard), h.drop(key))
 		}
 	}
@@ -256,16 +240,4 @@ func (s *splitter) retiringFor() time.Duration {
 	defer s.mu.Unlock()
 	s.retiring = cmp.Or(s.retiring, time.Now())
 	return time.Since(s.retiring)
-}
-
-// keeps reports whether a backup still needs an entry up to an index.
-func (l *groupLog) keeps(index uint64) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, k := range l.kept {
-		if k.first <= index && time.Now().Before(k.until) {
-			return true
-		}
-	}
-	return false
 }

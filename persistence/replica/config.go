@@ -10,9 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"writ/internal/fault"
+	"writ/persistence/replica/internal/raftlog"
 )
 
 // Config describes a node's host of Raft groups.
@@ -62,8 +61,8 @@ type Config struct {
 	OnSplitChange func(parent uint32)
 	Logger        *slog.Logger
 
-	fs     vfs.FS // of the shared log; tests break it
-	format uint32 // active without a meta group; tests raise it
+	fs     raftlog.FS // of the shared log; tests break it
+	format uint32     // active without a meta group; tests raise it
 	// splitPoint is fault.Point in a split. Tests replace it to stop one host only.
 	splitPoint func(fault.Name) error
 }

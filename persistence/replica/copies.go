@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/transport"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -51,7 +52,7 @@ type copies struct {
 // and is either superseded or old.
 type fileCopy struct {
 	path    string
-	head    snapshotHead
+	head    transport.SnapshotHeader
 	made    time.Time
 	readers int
 	until   time.Time // when the log behind it is no longer kept, unless more is read
@@ -59,20 +60,20 @@ type fileCopy struct {
 }
 
 // open returns the latest copy, or makes one that is as current as possible.
-func (c *copies) open() (snapshotHead, io.ReadCloser, error) {
+func (c *copies) open() (transport.SnapshotHeader, io.ReadCloser, error) {
 	c.making.Lock()
 	defer c.making.Unlock()
 	copied := c.recent()
 	if copied == nil {
 		var err error
 		if copied, err = c.make(); err != nil {
-			return snapshotHead{}, nil, fmt.Errorf("copy the shard file: %w", err)
+			return transport.SnapshotHeader{}, nil, fmt.Errorf("copy the shard file: %w", err)
 		}
 	}
 	file, err := os.Open(copied.path)
 	if err != nil {
 		c.release(copied)
-		return snapshotHead{}, nil, fmt.Errorf("open the copy: %w", err)
+		return transport.SnapshotHeader{}, nil, fmt.Errorf("open the copy: %w", err)
 	}
 	return copied.head, &sentFile{file: file, copies: c, copied: copied}, nil
 }
@@ -80,7 +81,7 @@ func (c *copies) open() (snapshotHead, io.ReadCloser, error) {
 // recent is the latest copy with one more reader, nil if it is too old, or if the log
 // does not reach back to it.
 func (c *copies) recent() *fileCopy {
-	first, _ := c.replica.log.bounds()
+	first, _ := c.replica.log.Bounds()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.latest == nil || time.Since(c.latest.made) > copyLife || c.latest.head.Index < first {
@@ -122,7 +123,7 @@ func (c *copies) make() (*fileCopy, error) {
 	if err != nil {
 		return nil, errors.Join(err, os.Remove(path))
 	}
-	copied := &fileCopy{path: path, made: time.Now(), readers: 1, head: snapshotHead{Snapshot: at, Size: info.Size()}}
+	copied := &fileCopy{path: path, made: time.Now(), readers: 1, head: transport.SnapshotHeader{Snapshot: at, Size: info.Size()}}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
@@ -197,7 +198,7 @@ func (c *copies) pin(index uint64) {
 			index = min(index, copied.head.Index)
 		}
 	}
-	c.replica.log.pin(index, now.Add(pinWhile))
+	c.replica.log.Pin(index, now.Add(pinWhile))
 }
 
 // renew is called when a chunk of a copy has been read. Without the log after
@@ -228,7 +229,7 @@ func (c *copies) release(copied *fileCopy) {
 		c.remove(copied)
 	}
 	if len(c.older) == 0 && (c.latest == nil || c.latest.readers == 0) {
-		c.replica.log.pin(copied.head.Index, time.Now().Add(pinAfter))
+		c.replica.log.Pin(copied.head.Index, time.Now().Add(pinAfter))
 	}
 }
 

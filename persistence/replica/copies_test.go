@@ -12,6 +12,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"writ/persistence/replica/internal/transport"
 )
 
 // told is a log that several hosts write to.
@@ -99,17 +101,13 @@ func TestClosedReplicaLeavesNoCopy(t *testing.T) {
 }
 
 // sendTo sends a replica a snapshot as its leader would.
-func sendTo(t *testing.T, g *group, o offer, content io.Reader) error {
+func sendTo(t *testing.T, g *group, o transport.Offer, content io.Reader) error {
 	t.Helper()
-	conn, err := g.host.dial(t.Context(), g.self, forSnapshot)
-	if err != nil {
-		return err
-	}
-	return conn.sendFile(o, content)
+	return g.host.transport.SendSnapshot(t.Context(), g.self, o, content)
 }
 
-func offerFor(g *group, head snapshotHead) offer {
-	return offer{g.key.shard, g.key.epoch, g.view().Term, g.view().Leader, g.self, head, false}
+func offerFor(g *group, head transport.SnapshotHeader) transport.Offer {
+	return transport.Offer{Shard: g.key.Shard, Epoch: g.key.Epoch, LeaderTerm: g.view().Term, From: g.view().Leader, To: g.self, Head: head}
 }
 
 func patientDials(config *Config) { config.Timing.Dial, config.Timing.RPC = timeout, timeout }
@@ -122,7 +120,7 @@ func TestClosedReplicaLeavesNoReceivedFile(t *testing.T) {
 	r := c.host("a").Replica(0)
 	content, more := io.Pipe()
 	result := make(chan error)
-	go func() { result <- sendTo(t, r.group, offerFor(r.group, snapshotHead{Size: 100}), content) }()
+	go func() { result <- sendTo(t, r.group, offerFor(r.group, transport.SnapshotHeader{Size: 100}), content) }()
 	eventually(t, "the file to begin", func() bool { return len(filesIn(t, r.copies.dir)) == 1 })
 	if err := errors.Join(c.host("a").Drop(0), more.Close()); err != nil {
 		t.Fatal(err)
@@ -151,7 +149,7 @@ func TestReadingKeepsTheLog(t *testing.T) {
 	}
 	lapse := func() { // as if pinWhile had passed
 		s.latest.until = time.Now()
-		r.log.pin(meta.Index, time.Now())
+		r.log.Pin(meta.Index, time.Now())
 	}
 	read := func(n int64) {
 		t.Helper()
@@ -163,7 +161,7 @@ func TestReadingKeepsTheLog(t *testing.T) {
 		t.Helper()
 		flush(t, r)
 		trimNow(t, r.group)
-		first, _ := r.log.bounds()
+		first, _ := r.log.Bounds()
 		return first <= meta.Index
 	}
 	lapse()
@@ -232,5 +230,29 @@ func TestOneCopyIsMadeAtATime(t *testing.T) {
 	<-h.copySlot
 	if names := filesIn(t, filepath.Join(c.dirs["a"], tmpDir)); len(names) != 2 {
 		t.Errorf("copies: %v", names)
+	}
+}
+
+func TestSnapshotsReachOnlyTheirReplica(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, patientDials)
+	c.startAll(1)
+	c.write(0, "e", 0, "x")
+	r := c.host("a").Replica(0)
+	for want, change := range map[string]func(*transport.Offer){
+		"is a#disk-a#1":                func(o *transport.Offer) { o.To.Generation++ },
+		"serves no replica of shard 9": func(o *transport.Offer) { o.Shard = 9 },
+		"is at epoch 1":                func(o *transport.Offer) { o.Epoch++ },
+		"the sender announced":         func(o *transport.Offer) { o.Head.Index++ },
+	} {
+		head, content, err := r.snapshot()
+		if err != nil {
+			t.Fatal(err)
+		}
+		o := offerFor(r.group, head)
+		change(&o)
+		if err := errors.Join(sendTo(t, r.group, o, content), content.Close()); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want a refusal with %q", err, want)
+		}
 	}
 }

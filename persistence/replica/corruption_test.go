@@ -17,44 +17,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"writ/internal/format"
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/raftlog"
 	nodev1 "writ/proto/writ/node/v1"
 )
-
-func TestDamageIsToldFromTrouble(t *testing.T) {
-	t.Parallel()
-	missing := &fs.PathError{Op: "open", Path: "000004.sst", Err: syscall.ENOENT}
-	for name, x := range map[string]struct {
-		err            error
-		opening, later bool // damage while the log is opened, and later
-	}{
-		"checksum":            {fmt.Errorf("read: %w", pebble.ErrCorruption), true, true},
-		"foreign key":         {fmt.Errorf("%w: foreign key", errDamaged), true, true},
-		"entry":               {fmt.Errorf("read log: %w", errEntry), true, true},
-		"votes are lost":      {quarantineErrorf("votes are lost"), true, false},
-		"panic of a library":  {guarded(func() error { panic("index out of range") }), true, false},
-		"panic elsewhere":     {aside(func() error { panic("index out of range") }), false, false},
-		"a part is missing":   {missing, true, false},
-		"table missing":       {fmt.Errorf("%w table: %w", errDamaged, missing), true, false},
-		"table cut off":       {errors.New("L0: 000004: object size mismatch (000004.sst): 10 (disk) != 900 (MANIFEST)"), true, false},
-		"no error":            {nil, false, false},
-		"locked":              {fmt.Errorf("%w: %w", errLocked, syscall.EAGAIN), false, false},
-		"not readable":        {&fs.PathError{Op: "open", Path: "x", Err: syscall.EACCES}, false, false},
-		"disk fails":          {fmt.Errorf("%w: %w", pebble.ErrCorruption, syscall.EIO), false, false},
-		"disk full":           {syscall.ENOSPC, false, false},
-		"panic of a bad disk": {guarded(func() error { panic(syscall.EIO) }), false, false},
-		"newer format":        {&format.NewerError{What: "the log entry", Format: 9}, false, false},
-		"newer pebble":        {errors.New("pebble: database written in unknown format major version 99"), false, false},
-	} {
-		if got := damaged(x.err); got != x.opening {
-			t.Errorf("%s: damage while opening is %v", name, got)
-		}
-		if got := corrupt(x.err); got != x.later {
-			t.Errorf("%s: damage later is %v", name, got)
-		}
-	}
-}
 
 // grown is a node with a log of several tables and a write-ahead log, a replica of
 // the meta group with a snapshot, and a shard, at rest.
@@ -67,13 +33,13 @@ func grown(t *testing.T) *cluster {
 		put(t, metas, "n", fmt.Sprint(i))
 		c.write(0, fmt.Sprintf("e%d", i), 0, "x")
 		if i == 40 {
-			if err := c.host("a").log.db.Flush(); err != nil {
+			if err := c.host("a").log.Flush(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 	trimNow(t, metas["a"].group)
-	if first, _ := metas["a"].log.bounds(); first < 2 {
+	if first, _ := metas["a"].log.Bounds(); first < 2 {
 		t.Fatal("the meta group's log is not trimmed")
 	}
 	if err := c.stop("a"); err != nil {
@@ -209,9 +175,10 @@ func holed(t *testing.T) (c *cluster, m *Meta, shard *Replica) {
 }
 
 // pierce makes a hole in a group's log.
-func pierce(t *testing.T, l *groupLog, index uint64) {
+func pierce(t *testing.T, l *raftlog.Log, index uint64) {
 	t.Helper()
-	if err := l.node.db.Delete(l.key.log(index), pebble.Sync); err != nil {
+	db, key, _ := l.Locate(index)
+	if err := db.Delete(key, pebble.Sync); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -234,7 +201,7 @@ func TestHoleInALogIsDamage(t *testing.T) {
 	t.Run("meta group, later", func(t *testing.T) {
 		c, m, _ := holed(t)
 		pierce(t, m.log, 5)
-		if _, err := m.log.read(5, 6, 0); err == nil {
+		if _, err := m.log.Read(5, 6, 0); err == nil {
 			t.Errorf("reading the entry: %v", err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), timeout)
@@ -266,13 +233,21 @@ func TestSenselessConfigurationEntryIsDamage(t *testing.T) {
 	t.Parallel()
 	c, m, _ := holed(t)
 	senseless := consensus.Entry{Index: 5, Term: 1, Kind: consensus.KindConfiguration, Data: []byte("no configuration")}
-	if err := m.log.node.db.Set(m.log.key.log(5), appendEntry(nil, senseless), pebble.Sync); err != nil {
+	scratch := openTestLog(t, t.TempDir()).Log(m.key, 0) // encodes the entry
+	scratch.Write(consensus.Write{Entries: []consensus.Entry{senseless}})
+	from, key, _ := scratch.Locate(5)
+	value, closer, err := from.Get(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	db, _, _ := m.log.Locate(5)
+	if err := errors.Join(db.Set(key, value, pebble.Sync), closer.Close()); err != nil {
 		t.Fatal(err)
 	}
 	if err := c.stop("a"); err != nil {
 		t.Fatal(err)
 	}
-	_, err := c.start("a").OpenMeta(MetaConfig{Generation: 1})
+	_, err = c.start("a").OpenMeta(MetaConfig{Generation: 1})
 	if loss := new(LogCorruptionError); !errors.As(err, &loss) || !strings.Contains(loss.Reason, "configuration of index 5") {
 		t.Errorf("%v, want a loss of memory", err)
 	}

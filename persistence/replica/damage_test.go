@@ -263,7 +263,7 @@ func TestReplicaThatEndsLateIsOpenedAnew(t *testing.T) {
 	hang := make(chan struct{})
 	disk.hang.Store(&hang)
 	l.Propose(commitOf("e", 1, "y"), func(error) {})
-	eventually(t, "a write", func() bool { return r.host.log.appendingFor() > 0 })
+	eventually(t, "a write", func() bool { return r.host.log.AppendingFor() > 0 })
 	r.fail(errors.New("the file is damaged"))
 	_ = r.close() // gives up waiting
 	if err := c.host("a").Reopen(shardConfig(0, 1, nil)); err == nil || r.ended.Load() {

@@ -132,7 +132,7 @@ func TestMetaCommandsAreOfTheActiveFormat(t *testing.T) {
 	}
 	put(t, metas, "a", "y")
 	var got []uint32
-	first, last := leader.log.bounds()
+	first, last := leader.log.Bounds()
 	for i := first; i <= last; i++ {
 		if e := entryAt(t, leader.group, i); len(e) > 0 {
 			command := &nodev1.MetaCommand{}
@@ -154,7 +154,7 @@ func TestMetaCommandsAreOfTheActiveFormat(t *testing.T) {
 // entryAt is the data of a command in the log, nil if the entry is another.
 func entryAt(t *testing.T, g *group, index uint64) []byte {
 	t.Helper()
-	found, err := g.log.read(index, index+1, 0)
+	found, err := g.log.Read(index, index+1, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/raftlog"
+	"writ/persistence/replica/internal/syncutil"
+	"writ/persistence/replica/internal/transport"
 	"writ/sharding"
 )
 
@@ -24,12 +27,12 @@ const stopLimit = 10 * time.Second
 type group struct {
 	host      *Host
 	self      Server
-	key       groupKey
+	key       raftlog.Key
 	timing    Timing
 	logger    *slog.Logger
-	log       *groupLog
+	log       *raftlog.Log
 	machine   machine
-	committed *queue[applyTask]
+	committed *syncutil.Queue[applyTask]
 
 	// Of the loop's goroutine.
 	core    *consensus.Core
@@ -70,10 +73,10 @@ type view struct {
 	stale   chan struct{} // closed when the Role changes
 }
 
-func (h *Host) newGroup(key groupKey, m machine, logger *slog.Logger) *group {
+func (h *Host) newGroup(key raftlog.Key, m machine, logger *slog.Logger) *group {
 	g := &group{
-		host: h, self: h.server(key.generation), key: key, timing: h.config.Timing, logger: logger, machine: m,
-		committed: newQueue[applyTask](), sending: map[Server]bool{}, refused: map[Server]int64{},
+		host: h, self: h.server(key.Generation), key: key, timing: h.config.Timing, logger: logger, machine: m,
+		committed: syncutil.NewQueue[applyTask](), sending: map[Server]bool{}, refused: map[Server]int64{},
 		flushes: flushWatch{born: time.Now()}, latest: view{stale: make(chan struct{})},
 	}
 	g.members.Store(&consensus.Configuration{})
@@ -82,20 +85,20 @@ func (h *Host) newGroup(key groupKey, m machine, logger *slog.Logger) *group {
 }
 
 // start checks the log against the state machine, which stands at a snapshot, and joins
-// the loop. It must be called through aside: a failing log ends the goroutine.
+// the loop. It must be called through syncutil.Isolate: a failing log ends the goroutine.
 func (g *group) start(at consensus.Snapshot, bootstrap []Server) error {
-	if len(bootstrap) > 0 && g.log.pristine() && at.Index == 0 {
-		g.log.write(consensus.Bootstrap(bootstrap))
+	if len(bootstrap) > 0 && g.log.Pristine() && at.Index == 0 {
+		g.log.Write(consensus.Bootstrap(bootstrap))
 	}
-	stored, err := g.log.load(at)
+	stored, err := g.log.Load(at)
 	if err != nil {
 		return err
 	}
 	g.applied.Store(at.Index)
 	g.members.Store(&at.Configuration)
-	g.core = consensus.New(consensus.Config{Self: g.self, Stored: stored, Read: g.log.read, Seed: rand.Uint64(), Eager: g.key.shard == metaShard})
+	g.core = consensus.New(consensus.Config{Self: g.self, Stored: stored, Read: g.log.Read, Seed: rand.Uint64(), Eager: g.key.Shard == metaShard})
 	g.show(g.core.Status(), time.Time{})
-	g.do(func(*consensus.Core) { g.host.loop.groups[g.key.shard] = g })
+	g.do(func(*consensus.Core) { g.host.loop.groups[g.key.Shard] = g })
 	g.spawn(g.runApplier)
 	g.spawn(g.runTrimmer)
 	context.AfterFunc(g.ctx, g.sayGoodbye)
@@ -245,11 +248,11 @@ func (g *group) caughtUp() (ok bool, reason string) {
 
 // sayGoodbye spares the followers the wait for a leader whose node stays connected.
 func (g *group) sayGoodbye() {
-	var messages []envelope
+	var messages []transport.Envelope
 	for _, to := range g.members.Load().Without(g.self).All() {
-		messages = append(messages, envelope{g.key.shard, g.key.epoch, consensus.Message{From: g.self, To: to}})
+		messages = append(messages, transport.Envelope{Shard: g.key.Shard, Epoch: g.key.Epoch, Message: consensus.Message{From: g.self, To: to}})
 	}
-	g.host.links.send(messages)
+	g.host.transport.Send(messages)
 }
 
 // fail marks the group failed, once, and takes it out of the cluster. It does not block.
@@ -269,31 +272,9 @@ func (g *group) stop() error {
 	if g.failure.Load() != nil {
 		limit = closeLimit
 	}
-	return wrap(fmt.Sprintf("stop replica of shard %d", g.key.shard), within(limit, func() error {
+	return wrap(fmt.Sprintf("stop replica of shard %d", g.key.Shard), syncutil.Within(limit, func() error {
 		g.busy.Wait()
 		g.ended.Store(true)
 		return nil
 	}))
-}
-
-// within runs f and gives up waiting for it after a time.
-func within(limit time.Duration, f func() error) error {
-	done := make(chan error, 1)
-	go func() { done <- f() }()
-	select {
-	case err := <-done:
-		return err
-	case <-time.After(limit):
-		return fmt.Errorf("did not stop within %v", limit)
-	}
-}
-
-// pause waits; false if the context ended first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

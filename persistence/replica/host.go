@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +14,9 @@ import (
 	"writ/internal/format"
 	"writ/internal/platform/durable"
 	"writ/internal/platform/pace"
+	"writ/persistence/replica/internal/raftlog"
+	"writ/persistence/replica/internal/syncutil"
+	"writ/persistence/replica/internal/transport"
 )
 
 // Directories under Config.Dir, and the pattern of half-received files.
@@ -34,28 +38,27 @@ var ErrHeld = errors.New("this node holds a replica of the shard already")
 type Host struct {
 	config           Config
 	logger           *slog.Logger
-	log              *nodeLog            // nil if it is damaged
+	log              *raftlog.Store      // nil if it is damaged
 	lost             *LogCorruptionError // why
 	flushSlot        chan struct{}
 	copySlot         chan struct{}   // one file is copied at a time
 	purges           chan func()     // see expireLogs
 	compactSlot      chan struct{}   // one is compacted
-	openedBefore     sync.Map        // of groupKey; see quickOpen
+	openedBefore     sync.Map        // of raftlog.Key; see quickOpen
 	halving          *pace.Pacer     // of all splits
 	diskSpace        *diskSpace      // for files on their way
 	ctx              context.Context //nolint:containedctx // the host's life
 	cancel           context.CancelFunc
 	goroutine        sync.WaitGroup
 	loop             *loop
-	links            *links
+	transport        *transport.Transport
 	rollbackDetector rollbackDetector
-	warned           sync.Map // see warn
 
 	mu       sync.Mutex
 	closed   bool
 	replicas map[uint32]*Replica
 	meta     *Meta
-	kept     []groupKey // on disk since before this start
+	kept     []raftlog.Key // on disk since before this start
 }
 
 // NewHost opens the node's log and starts listening. If the log is damaged,
@@ -92,10 +95,10 @@ func NewHost(c Config) (*Host, error) {
 		h.logger.Error("the shared log is damaged: all replicas of this node are quarantined", slog.Any("error", err))
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
-	h.loop = &loop{host: h, inbox: make(chan func(), inboxEvents), writes: newQueue[groupWrite](), groups: map[uint32]*group{}}
-	h.links = &links{host: h, outgoing: map[route]*queue[envelope]{}, incoming: map[string]int{}}
+	h.loop = &loop{host: h, inbox: make(chan func(), inboxEvents), writes: syncutil.NewQueue[groupWrite](), groups: map[uint32]*group{}}
+	h.transport = newTransport(h)
 	h.goroutine.Go(h.loop.run)
-	h.goroutine.Go(h.accept)
+	h.goroutine.Go(h.transport.Accept)
 	if h.log != nil {
 		h.goroutine.Go(h.loop.runWriter)
 		h.goroutine.Go(h.watchLog)
@@ -113,7 +116,7 @@ const orClear = "or clear the whole data directory (never in a cluster of one no
 // is recreated there, so that an operator can put the log back.
 func (h *Host) checkHeld() error {
 	dir := filepath.Join(h.config.Dir, logDir)
-	if !h.config.HeldLog || logExists(dir, h.config.fs) || hasLogFiles(dir) {
+	if !h.config.HeldLog || raftlog.Exists(dir, h.config.fs) || raftlog.HasFiles(dir) {
 		return nil
 	}
 	return fmt.Errorf("data directory %s has held data, but its log (%s) is gone, and with it this node's votes and acknowledged entries: the disk may not be mounted; bring the directory %s back in its latest state, %s", h.config.Dir, dir, logDir, orClear)
@@ -147,7 +150,7 @@ func (h *Host) open(c ShardConfig, from *half) error {
 		return fmt.Errorf("open shard %d: %w", c.Shard, err)
 	}
 	logger := h.logger.With(slog.Any("shard", c.Shard), slog.Uint64("generation", c.Generation))
-	key := groupKey{shard: c.Shard, epoch: c.Epoch, generation: c.Generation}
+	key := raftlog.Key{Shard: c.Shard, Epoch: c.Epoch, Generation: c.Generation}
 	r := &Replica{config: c, state: Opening, half: from}
 	r.group = h.newGroup(key, r, logger)
 	r.splitter = newSplitter(r)
@@ -173,7 +176,7 @@ func (h *Host) open(c ShardConfig, from *half) error {
 		logger.Error("replica not opened", slog.Any("error", newer))
 		return nil
 	}
-	if reason, odd := quarantined(err); odd {
+	if reason, odd := raftlog.QuarantineReason(err); odd {
 		r.stand(Quarantined, reason)
 		logger.Error("replica quarantined", slog.String("reason", reason))
 		return nil
@@ -187,12 +190,12 @@ func (h *Host) open(c ShardConfig, from *half) error {
 // binary needs that binary.
 func (h *Host) Reopenable(shard uint32) bool {
 	r := h.Replica(shard)
-	if r == nil || h.log == nil || h.log.failure.Load() != nil {
+	if r == nil || h.log == nil || h.log.Err() != nil {
 		return false
 	}
 	state, _ := r.currentState()
 	failure := r.failure.Load()
-	return state == Failed && (failure == nil || !isNewer(*failure))
+	return state == Failed && (failure == nil || !raftlog.IsNewer(*failure))
 }
 
 // Reopen opens a failed replica again from its file and its log, as a new process
@@ -204,7 +207,7 @@ func (h *Host) Reopen(c ShardConfig) error {
 	}
 	// Ignore the error, which repeats the known failure. Closing may hang on a
 	// bad disk.
-	_ = within(closeLimit, r.close)
+	_ = syncutil.Within(closeLimit, r.close)
 	if !r.closed.Load() || !r.ended.Load() {
 		return fmt.Errorf("reopen shard %d: the failed replica has not stopped (its disk may be hanging): retrying; if that does not help, restart the process", c.Shard)
 	}
@@ -215,11 +218,6 @@ func (h *Host) Reopen(c ShardConfig) error {
 	h.mu.Unlock()
 	h.forget(r)
 	return h.Open(c)
-}
-
-func isNewer(err error) bool {
-	_, ok := errors.AsType[*format.NewerError](err)
-	return ok
 }
 
 func (h *Host) add(r *Replica) error {
@@ -300,8 +298,8 @@ func (h *Host) Kept(shard uint32, epoch uint64) (generation uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, k := range h.kept {
-		if k.shard == shard && k.epoch == epoch {
-			generation = max(generation, k.generation)
+		if k.Shard == shard && k.Epoch == epoch {
+			generation = max(generation, k.Generation)
 		}
 	}
 	return generation
@@ -374,12 +372,29 @@ func (h *Host) shut(meta *Meta) error {
 	h.cancel()
 	note(ignoreClosed(h.config.Listener.Close()))
 	limit := stopLimit
-	if h.log != nil && h.log.failure.Load() != nil {
+	if h.log != nil && h.log.Err() != nil {
 		limit = closeLimit
 	}
-	note(wrap("stop the loop", within(limit, func() error { h.goroutine.Wait(); return nil })))
+	note(wrap("stop the loop", syncutil.Within(limit, func() error { h.goroutine.Wait(); return nil })))
 	if h.log != nil {
-		note(h.log.close())
+		note(h.log.Close())
 	}
 	return errors.Join(errs...)
+}
+
+func wrap(what string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", what, err)
+}
+
+// closeLimit limits the wait for a group or a log that has failed.
+const closeLimit = raftlog.FailedCloseTimeout
+
+func ignoreClosed(err error) error {
+	if errors.Is(err, net.ErrClosed) {
+		return nil
+	}
+	return err
 }

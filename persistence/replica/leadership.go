@@ -9,6 +9,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/fault"
+	"writ/internal/util/pause"
 	"writ/persistence/consensus"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -120,7 +121,7 @@ func (r *Replica) runLeaderships() {
 		}
 		if err := r.startTerm(role.Term); err != nil {
 			r.logger.Debug("term start", slog.Any("error", err))
-			pause(r.ctx, retryTermStart)
+			pause.For(r.ctx, retryTermStart)
 			continue
 		}
 		r.lead(role.Term)
@@ -129,7 +130,7 @@ func (r *Replica) runLeaderships() {
 
 // lead is the life of one leadership.
 func (r *Replica) lead(term uint64) {
-	l := newLeadership(r.ctx, &r.host.loop.rounds, r.key.shard, r.key.epoch, term, r.store.Meta().GetLogTime(), r.host.ActiveFormat, r.submit)
+	l := newLeadership(r.ctx, &r.host.loop.rounds, r.key.Shard, r.key.Epoch, term, r.store.Meta().GetLogTime(), r.host.ActiveFormat, r.submit)
 	l.checkSeal = r.store.CheckSeal
 	defer l.batcher.close()
 	defer l.end(errLost)
@@ -141,7 +142,7 @@ func (r *Replica) lead(term uint64) {
 		return
 	}
 	r.logger.Info("leading", slog.Uint64("epoch", l.epoch), slog.Uint64("term", term))
-	r.host.config.OnLeadership(r.key.shard, l)
+	r.host.config.OnLeadership(r.key.Shard, l)
 	r.awaitRole(l.ctx, deposed)
 	_ = fault.Point(fault.LeaseLoss)
 }
@@ -149,7 +150,7 @@ func (r *Replica) lead(term uint64) {
 // startTerm proposes a TermStart and waits until it is applied.
 func (r *Replica) startTerm(term uint64) error {
 	hashIndex, hash := r.store.StateHash()
-	rec := &recordv1.Record{Epoch: r.key.epoch, Body: &recordv1.Record_TermStart{TermStart: &recordv1.TermStart{
+	rec := &recordv1.Record{Epoch: r.key.Epoch, Body: &recordv1.Record_TermStart{TermStart: &recordv1.TermStart{
 		Node: r.self.Node, HashIndex: hashIndex, Hash: hash,
 	}}}
 	entry, err := encodeEntry(r.host.ActiveFormat(), r.store.Meta().GetLogTime(), rec)

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
-	"sync"
 	"time"
 
 	"writ/internal/fault"
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/raftlog"
+	"writ/persistence/replica/internal/syncutil"
+	"writ/persistence/replica/internal/transport"
 )
 
 // inboxEvents bounds what waits for the loop, and what one turn takes.
@@ -23,7 +25,7 @@ const inboxEvents = 1024
 type loop struct {
 	host   *Host
 	inbox  chan func()
-	writes *queue[groupWrite]
+	writes *syncutil.Queue[groupWrite]
 	rounds rounds
 
 	// Of the loop's goroutine.
@@ -105,7 +107,7 @@ func (l *loop) step(g *group, f func(*consensus.Core)) {
 	if !g.touched {
 		g.touched, l.touched = true, append(l.touched, g)
 	}
-	err := guarded(func() error {
+	err := syncutil.Recover(func() error {
 		for g.ticks = cmp.Or(g.ticks, l.ticks); g.ticks < l.ticks; {
 			g.ticks++
 			g.core.Tick(g.ticks)
@@ -114,7 +116,7 @@ func (l *loop) step(g *group, f func(*consensus.Core)) {
 		return nil
 	})
 	if errors.Is(err, consensus.ErrForgotten) { // nobody knows what else the shared log has lost
-		l.host.log.fail(fmt.Errorf("%w: shard %d: %w", errDamaged, g.key.shard, errors.Unwrap(err)))
+		l.host.log.Fail(fmt.Errorf("%w: shard %d: %w", raftlog.ErrCorrupt, g.key.Shard, errors.Unwrap(err)))
 	}
 	if err != nil {
 		g.machine.fail(err)
@@ -122,9 +124,9 @@ func (l *loop) step(g *group, f func(*consensus.Core)) {
 }
 
 // receive takes messages from another node. The core refuses one for another generation.
-func (l *loop) receive(messages []envelope) {
+func (l *loop) receive(messages []transport.Envelope) {
 	for _, m := range messages {
-		if g := l.groups[m.shard]; g != nil && g.key.epoch == m.epoch && !g.suspended.Load() {
+		if g := l.groups[m.Shard]; g != nil && g.key.Epoch == m.Epoch && !g.suspended.Load() {
 			l.step(g, func(c *consensus.Core) { c.Receive(m.Message) })
 		}
 	}
@@ -132,7 +134,7 @@ func (l *loop) receive(messages []envelope) {
 
 // finishTurn hands on what the cores ask for.
 func (l *loop) finishTurn() {
-	var messages []envelope
+	var messages []transport.Envelope
 	var writes []groupWrite
 	now := time.Now()
 	for _, g := range l.touched {
@@ -149,14 +151,14 @@ func (l *loop) finishTurn() {
 		g.show(g.core.Status(), now)
 		for _, m := range out.Send {
 			if !g.suspended.Load() {
-				messages = append(messages, envelope{g.key.shard, g.key.epoch, m})
+				messages = append(messages, transport.Envelope{Shard: g.key.Shard, Epoch: g.key.Epoch, Message: m})
 			}
 		}
 		for _, w := range out.Writes {
 			writes = append(writes, groupWrite{g, w})
 		}
 		if install, _ := out.Install.(*received); install != nil || len(out.Apply) > 0 {
-			g.committed.put(applyTask{out.Apply, install})
+			g.committed.Put(applyTask{out.Apply, install})
 		}
 		for _, b := range out.Behind {
 			g.beginSending(b.Follower, b.Term)
@@ -167,17 +169,17 @@ func (l *loop) finishTurn() {
 	}
 	clear(l.touched)
 	l.touched = l.touched[:0]
-	l.host.links.send(messages)
-	l.writes.put(writes...)
+	l.host.transport.Send(messages)
+	l.writes.Put(writes...)
 }
 
 // runWriter writes for all groups. What arrives during one sync goes into the next. It
 // ends with the host, or with the log.
 func (l *loop) runWriter() {
-	for writes := range l.writes.batches(l.host.ctx) {
+	for writes := range l.writes.Batches(l.host.ctx) {
 		l.write(writes)
 		if slices.ContainsFunc(writes, func(w groupWrite) bool {
-			return w.group.key.shard != metaShard && len(w.Entries) > 0 && w.Entries[0].Kind == consensus.KindCommand
+			return w.group.key.Shard != metaShard && len(w.Entries) > 0 && w.Entries[0].Kind == consensus.KindCommand
 		}) {
 			_ = fault.Point(fault.AfterAppend)
 		}
@@ -192,61 +194,16 @@ func (l *loop) runWriter() {
 // write makes one synced batch. The writes of a stopped group are lost, as in a crash: its
 // log may belong to a successor by now, and its core hears of nothing any more.
 func (l *loop) write(writes []groupWrite) {
-	b := l.host.log.db.NewBatch()
+	b := l.host.log.NewBatch()
 	for _, w := range writes {
-		if b.Len() > logMemTableBytes/4 { // else the watchdog could take much work for a disk that hangs
-			l.host.log.commit(b)
-			b = l.host.log.db.NewBatch()
+		if b.Full() {
+			b.Commit()
+			b = l.host.log.NewBatch()
 		}
 		if w.group.enter() {
 			defer w.group.busy.Done()
-			w.group.log.stage(b, w.Write)
+			b.Add(w.group.log, w.Write)
 		}
 	}
 	l.host.rollbackDetector.commit(b, writes)
-}
-
-// queue carries work to one goroutine and never blocks the sender. Its users bound it.
-type queue[T any] struct {
-	wake  chan struct{}
-	mu    sync.Mutex
-	items []T
-}
-
-func newQueue[T any]() *queue[T] { return &queue[T]{wake: make(chan struct{}, 1)} }
-
-func (q *queue[T]) put(items ...T) {
-	if len(items) > 0 {
-		q.mu.Lock()
-		q.items = append(q.items, items...)
-		q.mu.Unlock()
-		signal(q.wake)
-	}
-}
-
-// batches yields all that waits, again and again until the context ends.
-func (q *queue[T]) batches(ctx context.Context) func(yield func([]T) bool) {
-	return func(yield func([]T) bool) {
-		for ctx.Err() == nil {
-			q.mu.Lock()
-			items := q.items
-			q.items = nil
-			q.mu.Unlock()
-			if len(items) > 0 && !yield(items) {
-				return
-			}
-			select {
-			case <-q.wake:
-			case <-ctx.Done():
-			}
-		}
-	}
-}
-
-// signal leaves a sign in a channel of capacity 1.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -6,7 +6,9 @@ import (
 	"log/slog"
 	"time"
 
+	"writ/internal/util/pause"
 	"writ/persistence"
+	"writ/persistence/replica/internal/raftlog"
 )
 
 const (
@@ -28,7 +30,7 @@ const (
 
 // quickOpen is persistence.Config.QuickOpen for a replica that is being opened. One that is opened
 // again has failed, perhaps from damage, which only a full check turns into a quarantine.
-func (h *Host) quickOpen(key groupKey) int64 {
+func (h *Host) quickOpen(key raftlog.Key) int64 {
 	if _, again := h.openedBefore.LoadOrStore(key, true); again {
 		return 0
 	}
@@ -37,7 +39,7 @@ func (h *Host) quickOpen(key groupKey) int64 {
 
 // runMaintenance converts and scrubs the node's shard files, one at a time.
 func (h *Host) runMaintenance() {
-	for pause(h.ctx, h.config.Store.maintainInterval) {
+	for pause.For(h.ctx, h.config.Store.maintainInterval) {
 		for _, r := range h.Replicas() {
 			if state, _ := r.currentState(); state == Serving && r.Store() != nil {
 				r.maintain(r.Store())
@@ -100,7 +102,7 @@ func (r *Replica) Compact(ctx context.Context) error {
 func throttled(ctx context.Context, multiple time.Duration) persistence.Pause {
 	resumed := time.Now()
 	return func() error {
-		pause(ctx, min(multiple*time.Since(resumed), maxThrottle))
+		pause.For(ctx, min(multiple*time.Since(resumed), maxThrottle))
 		resumed = time.Now()
 		return ctx.Err()
 	}

@@ -16,7 +16,7 @@ import (
 // the believed leader and its term as details.
 func (g *group) errNotLeader() error {
 	v := g.view()
-	e := entity.Errorf(entity.NotExecuted, "this node does not lead shard %d", g.key.shard)
+	e := entity.Errorf(entity.NotExecuted, "this node does not lead shard %d", g.key.Shard)
 	return e.With("leader", v.Leader.Node).With("term", fmt.Sprint(v.Term))
 }
 
@@ -97,14 +97,14 @@ func (g *group) TransferLeadership(ctx context.Context, to string) error {
 		g.show(c.Status(), time.Now())
 		answer(r, nil, err)
 	})); err != nil {
-		return fmt.Errorf("transfer leadership of shard %d: %w", g.key.shard, err)
+		return fmt.Errorf("transfer leadership of shard %d: %w", g.key.Shard, err)
 	}
 	// Until a leader is known: the caller may stop this node next, and its vote be needed.
 	ctx, cancel := context.WithTimeout(ctx, 2*g.timing.ElectionTimeout)
 	defer cancel()
 	g.awaitRole(ctx, func(r consensus.Role) bool { return !r.HandsOver && r.Leader.Node != "" })
 	if g.view().Leads {
-		return fmt.Errorf("transfer leadership of shard %d: no other replica took over in time", g.key.shard)
+		return fmt.Errorf("transfer leadership of shard %d: no other replica took over in time", g.key.Shard)
 	}
 	return nil
 }

@@ -7,20 +7,20 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"writ/actors/entity"
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/raftlog"
 )
 
 // shorten takes a snapshot on a replica and leaves only a few entries in its log.
 func shorten(t *testing.T, r *Replica) {
 	t.Helper()
 	trimNow(t, r.group)
-	if first, last := r.log.bounds(); first < 2 {
+	if first, last := r.log.Bounds(); first < 2 {
 		t.Fatalf("the log still runs from %d to %d", first, last)
 	}
 }
@@ -30,12 +30,12 @@ func trimNow(t *testing.T, g *group) {
 	t.Helper()
 	eventually(t, "a trimmed log", func() bool {
 		g.trim(g.timing.TrailingLogs)
-		first, _ := g.log.bounds()
-		return first >= g.log.firstNeeded(g.timing.TrailingLogs, g.machine.floor())
+		first, _ := g.log.Bounds()
+		return first >= g.log.FirstNeeded(g.timing.TrailingLogs, g.machine.floor())
 	})
 }
 
-func fewTrailingLogs(c *Config) { c.Timing.TrailingLogs = trailingMin }
+func fewTrailingLogs(c *Config) { c.Timing.TrailingLogs = raftlog.MinTrailing }
 
 func TestLearnerGetsTheFileWhenTheLogIsTrimmed(t *testing.T) {
 	t.Parallel()
@@ -62,7 +62,7 @@ func TestLearnerGetsTheFileWhenTheLogIsTrimmed(t *testing.T) {
 	add := func(leader *Replica) error { return leader.AddLearner(ctx, second) }
 	c.onLeader("addition", add)
 	c.wantEverywhere(0, "e99", "99")
-	if learner.log.number(stableInstalled) == 0 {
+	if learner.log.LastInstalled() == 0 {
 		t.Error("the learner got the log, not the file")
 	}
 	c.write(0, "e100", 0, "100")
@@ -143,7 +143,7 @@ func TestCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	shorten := func() (first uint64) {
 		flush(t, r)
 		trimNow(t, r.group)
-		first, _ = r.log.bounds()
+		first, _ = r.log.Bounds()
 		return first
 	}
 	if got := shorten(); got > meta.Index {
@@ -236,7 +236,7 @@ func TestMessagesForAnOlderGenerationAreRefused(t *testing.T) {
 	other := c.host(strings.Trim("abc", node+victim)).Replica(0)
 	heard := other.view().Contacts
 	eventually(t, "some more heartbeats", func() bool { return other.view().Contacts > heard+3 || other.view().Leads })
-	if _, last := fresh.log.bounds(); last != 0 || fresh.view().Term != 0 {
+	if _, last := fresh.log.Bounds(); last != 0 || fresh.view().Term != 0 {
 		t.Errorf("the new replica took entries meant for the old one: up to %d", last)
 	}
 	c.onLeader("removal of the old replica", func(r *Replica) error { return r.Remove(ctx, c.server(victim, 1)) })
@@ -303,7 +303,7 @@ func TestCrashWhileASnapshotIsSwappedIn(t *testing.T) {
 	// The file has been swapped in, the log has not been emptied yet: it ends
 	// before the file.
 	h := c.start(follower)
-	l := newGroupLog(h.log, r.key)
+	l := h.log.Log(r.key, 0)
 	loseEnd(t, l, 4)
 	if r := c.open(follower, shardConfig(0, 1, c.servers(1))); r.Status().State != Quarantined {
 		t.Fatalf("a log that ends before its file stands as %s", r.Status().State)
@@ -312,8 +312,8 @@ func TestCrashWhileASnapshotIsSwappedIn(t *testing.T) {
 		t.Fatal(err)
 	}
 	log := openTestLog(t, filepath.Join(c.dirs[follower], logDir))
-	newGroupLog(log, r.key).putNumber(stableInstalled, index)
-	if err := log.close(); err != nil {
+	log.Log(r.key, 0).Installing(index, 0)
+	if err := log.Close(); err != nil {
 		t.Fatal(err)
 	}
 	c.start(follower)
@@ -341,10 +341,10 @@ func TestCrashBeforeASecondSnapshotIsSwappedIn(t *testing.T) {
 		t.Fatal(err)
 	}
 	log := openTestLog(t, filepath.Join(c.dirs[follower], logDir))
-	l := newGroupLog(log, r.key)
+	l := log.Log(r.key, 0)
 	index, _ := r.store.FlushedIndex()
-	l.empty(index)
-	if err := log.close(); err != nil {
+	l.Reset(index)
+	if err := log.Close(); err != nil {
 		t.Fatal(err)
 	}
 	for attempt := range uint64(3) {
@@ -365,32 +365,6 @@ func TestCrashBeforeASecondSnapshotIsSwappedIn(t *testing.T) {
 	c.write(0, "e", 1, "y")
 	c.wantEverywhere(0, "e", "y")
 	c.wantEqualHashes(0, "interrupted")
-}
-
-// Only a file that was itself swapped in is excused: else a log that has lost its end
-// would pass for one in the middle of a snapshot.
-func TestMarksOfASnapshot(t *testing.T) {
-	t.Parallel()
-	l := newGroupLog(openTestLog(t, t.TempDir()), groupKey{shard: 1, epoch: 1, generation: 1})
-	want := func(what string, indexes ...uint64) {
-		t.Helper()
-		for index := range uint64(60) {
-			if got := l.installed(index); got != slices.Contains(indexes, index) {
-				t.Errorf("%s: file at %d excused: %v", what, index, got)
-			}
-		}
-	}
-	want("none")
-	l.putNumber(stableInstalled, 10) // by a program that keeps one mark
-	want("an older program's", 10)
-	l.installing(20, 10)
-	want("on top of it", 20, 10)
-	l.installing(30, 10)
-	want("again on top of it", 30, 10)
-	l.installing(40, 35)
-	want("in the place of a flushed file", 40)
-	l.installing(50, 0)
-	want("in the place of nothing", 50)
 }
 
 // age makes the latest copy too old, unless a slow machine has let it be swept already.

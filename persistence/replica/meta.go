@@ -16,7 +16,10 @@ import (
 	"writ/internal/format"
 	"writ/internal/metachange"
 	"writ/internal/platform/durable"
+	"writ/internal/util/pause"
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/raftlog"
+	"writ/persistence/replica/internal/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -56,21 +59,23 @@ func (h *Host) OpenMeta(c MetaConfig) (*Meta, error) {
 	if h.lost != nil {
 		return nil, h.lost
 	}
-	key := groupKey{shard: metaShard, epoch: metaEpoch, generation: c.Generation}
+	key := raftlog.Key{Shard: metaShard, Epoch: metaEpoch, Generation: c.Generation}
 	m := &Meta{changed: make(chan struct{}, 1), dir: filepath.Join(h.config.Dir, metaDir, fmt.Sprint(c.Generation), "snapshots")}
 	m.group = h.newGroup(key, m, h.logger.With(slog.String("shard", "meta")))
-	if slices.ContainsFunc(h.groups(), func(g *group) bool { return g.key.shard == metaShard }) {
+	if slices.ContainsFunc(h.groups(), func(g *group) bool { return g.key.Shard == metaShard }) {
 		return nil, errors.New("open the meta group: it is open already")
 	}
-	err := aside(func() error { return m.open(c.Bootstrap) })
+	err := syncutil.Isolate(func() error { return m.open(c.Bootstrap) })
 	if err == nil {
 		err = h.setMeta(m)
 	}
 	if err != nil {
-		for _, failure := range []*error{m.failure.Load(), h.log.failure.Load()} {
-			if failure != nil {
-				err = fmt.Errorf("%w (%w)", *failure, errEnded)
-			}
+		failure := h.log.Err()
+		if own := m.failure.Load(); failure == nil && own != nil {
+			failure = *own
+		}
+		if failure != nil {
+			err = fmt.Errorf("%w (%w)", failure, syncutil.ErrEnded)
 		}
 		return nil, errors.Join(asLogCorruption(fmt.Errorf("open the meta group: %w", err)), m.stop())
 	}
@@ -89,8 +94,7 @@ func (h *Host) setMeta(m *Meta) error {
 
 func (m *Meta) open(bootstrap []Server) error {
 	m.timing.LogBytes /= metaLogShare
-	m.log = newGroupLog(m.host.log, m.key)
-	m.log.limit = m.timing.LogBytes
+	m.log = m.host.log.Log(m.key, m.timing.LogBytes)
 	if err := m.openDir(filepath.Dir(m.dir)); err != nil {
 		return err
 	}
@@ -103,7 +107,7 @@ func (m *Meta) open(bootstrap []Server) error {
 	if err := m.start(s.Snapshot, bootstrap); err != nil {
 		return err
 	}
-	m.spawn(func() { m.watchLeader(func(consensus.Role) { signal(m.changed) }) })
+	m.spawn(func() { m.watchLeader(func(consensus.Role) { syncutil.Signal(m.changed) }) })
 	return nil
 }
 
@@ -112,12 +116,12 @@ func (m *Meta) open(bootstrap []Server) error {
 func (m *Meta) openDir(dir string) error {
 	_, statErr := os.Stat(dir)
 	switch exists := !errors.Is(statErr, os.ErrNotExist); {
-	case exists && m.log.value(stableBorn) == nil:
-		return quarantineErrorf("the log of the meta group is missing, so this replica's votes are lost")
-	case !exists && !m.log.pristine():
+	case exists && !m.log.Created():
+		return raftlog.Quarantinef("the log of the meta group is missing, so this replica's votes are lost")
+	case !exists && !m.log.Pristine():
 		return missing(dir)
 	case !exists:
-		m.log.put(stableBorn, []byte{1})
+		m.log.MarkCreated()
 	}
 	return durable.MkdirAll(m.dir, 0o750)
 }
@@ -133,7 +137,7 @@ func missing(dir string) error {
 	case err != nil && !errors.Is(err, os.ErrNotExist):
 		return err
 	case len(beside) > 0:
-		return quarantineErrorf("the directory %s is missing, though its log is there", dir)
+		return raftlog.Quarantinef("the directory %s is missing, though its log is there", dir)
 	}
 	return fmt.Errorf("the log remembers this node's replica of the meta group, but its directory %s is missing or empty: the disk may not be mounted; bring the directory back in its latest state, %s", above, orClear)
 }
@@ -183,7 +187,7 @@ func (m *Meta) Update(ctx context.Context, fn func(*nodev1.MetaState) error) err
 		if done || err != nil {
 			return err
 		}
-		if !pause(ctx, retryTermStart) {
+		if !pause.For(ctx, retryTermStart) {
 			return fmt.Errorf("update the meta state: %w", ctx.Err())
 		}
 	}
@@ -213,3 +217,6 @@ func (m *Meta) tryUpdate(ctx context.Context, fn func(*nodev1.MetaState) error) 
 	}
 	return len(r.results) == 0, nil // else metachange.ErrOutdated
 }
+
+// metaShard is the shard number of the meta group in keys and messages.
+const metaShard = raftlog.MetaShard

@@ -13,6 +13,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
+	"writ/persistence/replica/internal/raftlog"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -220,7 +221,7 @@ func TestMetaLogThatEndsBeforeItsSnapshot(t *testing.T) {
 	}
 	trimNow(t, m.group)
 	snapshot := m.state.Load()
-	if m.log.installed(snapshot.Index) {
+	if m.log.Installed(snapshot.Index) {
 		t.Error("a snapshot of its own passes for a received one")
 	}
 	learner, err := c.host("b").OpenMeta(MetaConfig{Generation: 2})
@@ -231,7 +232,7 @@ func TestMetaLogThatEndsBeforeItsSnapshot(t *testing.T) {
 	defer cancel()
 	eventually(t, "a learner", func() bool { return m.AddLearner(ctx, c.server("b", 2)) == nil })
 	eventually(t, "the state on b", func() bool { return learner.State().GetNodes()["n"].GetZone() == "79" })
-	if !learner.log.installed(learner.floor()) {
+	if !learner.log.Installed(learner.floor()) {
 		t.Error("a received snapshot has left no mark")
 	}
 	eventually(t, "its removal", func() bool { return m.Remove(ctx, c.server("b", 2)) == nil })
@@ -239,15 +240,15 @@ func TestMetaLogThatEndsBeforeItsSnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	change := func(what func(*groupLog)) {
+	change := func(what func(*raftlog.Log)) {
 		t.Helper()
 		log := openTestLog(t, filepath.Join(c.dirs["a"], logDir))
-		what(newGroupLog(log, m.key))
-		if err := log.close(); err != nil {
+		what(log.Log(m.key, 0))
+		if err := log.Close(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	change(func(l *groupLog) { loseEnd(t, l, snapshot.Index) })
+	change(func(l *raftlog.Log) { loseEnd(t, l, snapshot.Index) })
 	var lost *LogCorruptionError
 	if _, err := c.start("a").OpenMeta(MetaConfig{Generation: 1}); !errors.As(err, &lost) || !strings.Contains(err.Error(), "the end of the log is lost") {
 		t.Errorf("a log without its end: %v", err)
@@ -255,7 +256,7 @@ func TestMetaLogThatEndsBeforeItsSnapshot(t *testing.T) {
 	if err := c.stop("a"); err != nil {
 		t.Fatal(err)
 	}
-	change(func(l *groupLog) { l.putNumber(stableInstalled, snapshot.Index) })
+	change(func(l *raftlog.Log) { l.Installing(snapshot.Index, 0) })
 	m, err = c.start("a").OpenMeta(MetaConfig{Generation: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -277,14 +278,13 @@ func TestMetaLogIsBoundedInBytes(t *testing.T) {
 	if err := m.Update(t.Context(), func(s *nodev1.MetaState) error { s.ActiveFormat = format.MetaPatches; return nil }); err != nil {
 		t.Fatal(err)
 	}
-	const entries = 2 * trailingMin
+	const entries = 2 * raftlog.MinTrailing
 	for i := range entries {
-		put(t, metas, "large", fmt.Sprint(i, strings.Repeat("z", int(m.log.limit/(entries-8)))))
+		put(t, metas, "large", fmt.Sprint(i, strings.Repeat("z", int(m.timing.LogBytes/(entries-8)))))
 	}
 	eventually(t, "a log within its limit", func() bool {
-		m.log.mu.Lock()
-		defer m.log.mu.Unlock()
-		return m.log.first > 1 && m.log.sizes.total <= m.log.limit
+		first, _ := m.log.Bounds()
+		return first > 1 && m.log.Size() <= m.timing.LogBytes
 	})
 	put(t, metas, "last", "z")
 	want := m.State()

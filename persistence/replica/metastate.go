@@ -23,6 +23,9 @@ import (
 	"writ/internal/metachange"
 	"writ/internal/platform/durable"
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/raftlog"
+	"writ/persistence/replica/internal/syncutil"
+	"writ/persistence/replica/internal/transport"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -54,7 +57,7 @@ func (m *Meta) apply(e consensus.Entry) (results []error, err error) {
 func (m *Meta) set(s *metaState) {
 	m.state.Store(s)
 	m.applied.Store(s.Index) // whoever is woken may ask whether the replica is ready
-	signal(m.changed)
+	syncutil.Signal(m.changed)
 }
 
 // formatOf refuses a state in whose cluster this program has no place.
@@ -68,13 +71,13 @@ func (m *Meta) size() int64 { return int64(proto.Size(m.State())) }
 
 func (m *Meta) floor() uint64 { return m.saved.Load() }
 
-func (m *Meta) snapshot() (snapshotHead, io.ReadCloser, error) {
+func (m *Meta) snapshot() (transport.SnapshotHeader, io.ReadCloser, error) {
 	s := m.state.Load()
 	encoded, err := proto.Marshal(s.content)
-	return snapshotHead{Snapshot: s.Snapshot, Size: int64(len(encoded)), CRC: checksum(encoded)}, io.NopCloser(bytes.NewReader(encoded)), err
+	return transport.SnapshotHeader{Snapshot: s.Snapshot, Size: int64(len(encoded)), CRC: checksum(encoded)}, io.NopCloser(bytes.NewReader(encoded)), err
 }
 
-func (m *Meta) verify(path string, announced snapshotHead) error {
+func (m *Meta) verify(path string, announced transport.SnapshotHeader) error {
 	_, err := m.readState(path, announced.CRC)
 	return err
 }
@@ -177,13 +180,13 @@ func (m *Meta) newestSnapshot() (*metaState, error) {
 	dirs, err := m.listSnapshots()
 	for _, dir := range dirs {
 		s, err := m.readSnapshot(dir)
-		if !damaged(err) {
+		if !raftlog.IsCorruptAtOpen(err) {
 			return s, wrap("snapshot "+dir, err)
 		}
 		m.logger.Warn("a snapshot of the meta group is damaged", slog.String("folder", dir), slog.Any("error", err))
 	}
-	if first, _ := m.log.bounds(); len(dirs) > 0 && first != 1 {
-		return nil, quarantineErrorf("no snapshot of the meta group can be read")
+	if len(dirs) > 0 && !m.logIsComplete() {
+		return nil, raftlog.Quarantinef("no snapshot of the meta group can be read")
 	}
 	return &metaState{content: &nodev1.MetaState{}}, err
 }
@@ -197,7 +200,7 @@ func (m *Meta) readSnapshot(dir string) (*metaState, error) {
 	unreadable := json.Unmarshal(encoded, &head)
 	members, err := head.Configuration.Members()
 	if unreadable != nil || err != nil || head.CRC == nil || !strings.HasPrefix(filepath.Base(dir), fmt.Sprintf("%d-%d-", head.Term, head.Index)) {
-		return nil, quarantineErrorf("%s is invalid", headFile)
+		return nil, raftlog.Quarantinef("%s is invalid", headFile)
 	}
 	content, err := m.readState(filepath.Join(dir, stateFile), head.CRC)
 	configuration := consensus.Configuration{Index: head.ConfigurationIndex, Members: members}
@@ -211,7 +214,7 @@ func (m *Meta) readState(path string, sum []byte) (*nodev1.MetaState, error) {
 		return nil, err
 	}
 	if sum != nil && !bytes.Equal(sum, checksum(encoded)) {
-		return nil, quarantineErrorf("the checksum of the state is wrong")
+		return nil, raftlog.Quarantinef("the checksum of the state is wrong")
 	}
 	s := &nodev1.MetaState{}
 	if err := proto.Unmarshal(encoded, s); err != nil {
@@ -221,4 +224,14 @@ func (m *Meta) readState(path string, sum []byte) (*nodev1.MetaState, error) {
 		return nil, fmt.Errorf("it belongs to cluster %s, and this node to %s: bring this node's own directory back", s.GetClusterId(), own)
 	}
 	return s, formatOf(s)
+}
+
+// logIsComplete reports whether the log begins at the first entry, so that it can replace a lost snapshot.
+// Salvage opens no log at this point, and finds a gap when it replays the entries.
+func (m *Meta) logIsComplete() bool {
+	if m.log == nil {
+		return true
+	}
+	first, _ := m.log.Bounds()
+	return first == 1
 }

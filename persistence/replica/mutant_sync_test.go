@@ -3,7 +3,6 @@ package replica
 import (
 	"errors"
 	"fmt"
-	"log/slog"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -12,44 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
-
-	"writ/persistence/consensus"
 )
-
-// What the log has acknowledged survives the loss of everything that was not
-// synced, and so do votes.
-func TestAcknowledgedEntriesSurviveAPowerCut(t *testing.T) {
-	t.Parallel()
-	disk := vfs.NewCrashableMem()
-	node, err := openNodeLog("log", disk, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = node.close() }()
-	l := testGroup(node, 1)
-	for n := range uint64(20) {
-		store(t, l, entries(n+1, n+1, 3))
-		if err := tryWrite(l, consensus.Write{Vote: &consensus.Vote{Term: n + 1}}); err != nil {
-			t.Fatal(err)
-		}
-		after, err := openNodeLog("log", disk.CrashClone(vfs.CrashCloneCfg{}), slog.New(slog.DiscardHandler))
-		if err != nil {
-			t.Fatal(err)
-		}
-		found := testGroup(after, 1)
-		wantBounds(t, found, 1, n+1)
-		wantEntry(t, found, n+1, 3)
-		if term := found.vote().Term; term != n+1 {
-			t.Errorf("remembered term %d, want %d", term, n+1)
-		}
-		if err := after.close(); err != nil {
-			t.Fatal(err)
-		}
-		if t.Failed() {
-			return
-		}
-	}
-}
 
 // The same for three whole nodes: the power goes at the moment of an answer, while other
 // records are on their way.

@@ -7,36 +7,16 @@ import (
 	"slices"
 	"time"
 
+	"writ/internal/util/pause"
 	"writ/persistence"
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/raftlog"
+	"writ/persistence/replica/internal/syncutil"
 )
 
 // ErrDropped says that a replica of this generation was dropped here: whoever asks
 // for it has not seen the newest placement yet.
 var ErrDropped = errors.New("this replica was dropped: a new one needs a new generation")
-
-// quarantine is the finding that a replica's memory is not what it should be. It
-// must not serve and must not vote.
-type quarantine struct{ reason string }
-
-func (q *quarantine) Error() string { return q.reason }
-
-func quarantineErrorf(format string, args ...any) error {
-	return &quarantine{fmt.Sprintf(format, args...)}
-}
-
-// quarantined reports whether an error speaks of damage, and why.
-func quarantined(err error) (reason string, ok bool) {
-	var q *quarantine
-	var d *persistence.Damage
-	switch {
-	case errors.As(err, &q):
-		return q.reason, true
-	case errors.As(err, &d):
-		return d.Error(), true
-	}
-	return "", false
-}
 
 // begin opens the replica unless it has been closed already.
 func (r *Replica) begin() error {
@@ -46,17 +26,16 @@ func (r *Replica) begin() error {
 		return ErrClosed
 	}
 	if lost := r.host.lost; lost != nil {
-		return quarantineErrorf("%v", lost)
+		return raftlog.Quarantinef("%v", lost)
 	}
-	return aside(r.open)
+	return syncutil.Isolate(r.open)
 }
 
 // open reads the replica's log and file, checks them against each other, and
-// joins the loop. It must be called through aside: a failing log store ends the
+// joins the loop. It must be called through syncutil.Isolate: a failing log store ends the
 // goroutine.
 func (r *Replica) open() error {
-	r.log = newGroupLog(r.host.log, r.key)
-	r.log.limit = r.timing.LogBytes
+	r.log = r.host.log.Log(r.key, r.timing.LogBytes)
 	if err := r.openStore(); err != nil {
 		return err
 	}
@@ -74,10 +53,10 @@ func (r *Replica) open() error {
 	r.splitter.noticeSeal()
 	r.spawn(r.runLeaderships)
 	r.spawn(func() {
-		r.watchLeader(func(now consensus.Role) { r.host.config.OnLeader(r.key.shard, now.Leader.Node, r.key.epoch, now.Term) })
+		r.watchLeader(func(now consensus.Role) { r.host.config.OnLeader(r.key.Shard, now.Leader.Node, r.key.Epoch, now.Term) })
 	})
 	r.spawn(func() {
-		for pause(r.ctx, spread(copyLife/4)) {
+		for pause.For(r.ctx, spread(copyLife/4)) {
 			r.copies.sweep()
 		}
 	})
@@ -93,15 +72,13 @@ func (r *Replica) openStore() error {
 	config := r.storeConfig()
 	_, statErr := os.Stat(config.Path)
 	exists := !errors.Is(statErr, os.ErrNotExist)
-	born := r.log.value(stableBorn)
-	dropped := r.log.value(stableDropped)
 	switch {
-	case dropped != nil:
+	case r.log.Dropped():
 		return ErrDropped
-	case !exists && !r.log.pristine() && !r.log.onlySeeded():
-		return quarantineErrorf("shard file %s is missing, though its log is there", config.Path)
-	case exists && born == nil:
-		return quarantineErrorf("the log of shard file %s is missing, so this replica's votes are lost", config.Path)
+	case !exists && !r.log.Pristine() && !r.log.OnlySeeded():
+		return raftlog.Quarantinef("shard file %s is missing, though its log is there", config.Path)
+	case exists && !r.log.Created():
+		return raftlog.Quarantinef("the log of shard file %s is missing, so this replica's votes are lost", config.Path)
 	case exists:
 		config.QuickOpen = r.host.quickOpen(r.key)
 		if newborn {
@@ -111,7 +88,7 @@ func (r *Replica) openStore() error {
 		return wrap("open", err)
 	}
 	r.host.openedBefore.Store(r.key, true)
-	r.log.put(stableBorn, []byte{1})
+	r.log.MarkCreated()
 	r.store, err = persistence.Create(config)
 	return wrap("create", err)
 }
@@ -119,10 +96,10 @@ func (r *Replica) openStore() error {
 // drop deletes a stopped replica. Its log goes first, together with the mark that
 // keeps its generation from ever being opened again; the next start removes a
 // file that a crash has left behind.
-func (h *Host) drop(key groupKey) error {
+func (h *Host) drop(key raftlog.Key) error {
 	if h.log != nil {
-		err := aside(func() error {
-			h.log.drop(key)
+		err := syncutil.Isolate(func() error {
+			h.log.Drop(key)
 			return nil
 		})
 		if err != nil {
@@ -132,23 +109,18 @@ func (h *Host) drop(key groupKey) error {
 	// Whatever becomes of the file: it is not opened again, and its successor may be.
 	h.openedBefore.Delete(key)
 	h.mu.Lock()
-	h.kept = slices.DeleteFunc(h.kept, func(k groupKey) bool { return k == key })
+	h.kept = slices.DeleteFunc(h.kept, func(k raftlog.Key) bool { return k == key })
 	h.mu.Unlock()
 	return wrap("delete shard file", removeIfThere(h.shardPath(key)))
 }
 
 // finishDrops removes the files of dropped replicas, and notes the others.
-func (h *Host) finishDrops(log *nodeLog) error {
-	for _, key := range log.groups() {
-		l := &groupLog{node: log, key: key}
-		switch {
-		case key == ownerKey():
-		case l.value(stableDropped) == nil:
-			h.kept = append(h.kept, key)
-		default:
-			if err := removeIfThere(h.shardPath(key)); err != nil {
-				return fmt.Errorf("remove the file of a dropped replica: %w", err)
-			}
+func (h *Host) finishDrops(log *raftlog.Store) error {
+	kept, dropped := log.Replicas()
+	h.kept = append(h.kept, kept...)
+	for _, key := range dropped {
+		if err := removeIfThere(h.shardPath(key)); err != nil {
+			return fmt.Errorf("remove the file of a dropped replica: %w", err)
 		}
 	}
 	return nil

@@ -3,20 +3,19 @@ package replica
 import (
 	"fmt"
 	"strings"
+
+	"writ/persistence/replica/internal/raftlog"
 )
 
-// ownerKey is where the log says whose it is, beside all groups.
-func ownerKey() groupKey { return groupKey{shard: metaShard} }
-
 const (
-	// stableOwner is the name of the value there.
+	// stableOwner names the value that says whose log this is.
 	stableOwner = "writ/owner"
 	// takenOver ends that value. A program with the first replication protocol finds an
 	// owner that is not its own, refuses the directory and prints this. It is a disk format:
 	// if one word changes, the data directories of earlier releases no longer open.
 	takenOver = " under a newer version of the program (replication protocol 2: start that version, or restore the copies of all data folders from before the upgrade)"
 	// takeOverBytes is the disk space that a log needs for the first elections.
-	takeOverBytes = logMemTableBytes
+	takeOverBytes = raftlog.MemTableBytes
 )
 
 // checkOwner refuses the log of another node, incarnation or cluster: their votes
@@ -27,11 +26,11 @@ const (
 // A log of the first replication protocol is taken over by that one write. Entries,
 // votes, configurations and snapshots are stored as they were and mean what they meant,
 // so for Raft the upgrade is a restart of all nodes, in whatever state each of them was.
-func (h *Host) checkOwner(log *nodeLog, dir string) (claim func(), err error) {
+func (h *Host) checkOwner(log *raftlog.Store, dir string) (claim func(), err error) {
 	self := fmt.Sprintf("node %s, incarnation %s, of cluster %s", h.config.Node, h.config.Incarnation, h.config.ClusterID)
-	l := &groupLog{node: log, key: ownerKey()}
-	write := func() { l.put(stableOwner, []byte(self+takenOver)) }
-	switch owner := string(l.value(stableOwner)); owner {
+	l := log.NodeValues()
+	write := func() { l.Put(stableOwner, []byte(self+takenOver)) }
+	switch owner := string(l.Value(stableOwner)); owner {
 	case self + takenOver:
 		return func() {}, nil
 	case "":

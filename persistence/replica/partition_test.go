@@ -219,11 +219,6 @@ func TestLinksToADepartedNodeEnd(t *testing.T) {
 	c.write(0, "e", 0, "x")
 	c.onLeader("removal", func(r *Replica) error { return r.Remove(t.Context(), c.server("b", 1)) })
 	c.sever("b")
-	l := c.host("a").links
-	eventually(t, "the end of the links", func() bool {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		return len(l.outgoing) == 0 && l.incoming["b"] == 0
-	})
+	eventually(t, "the end of the links", func() bool { return !c.host("a").transport.Connected("b") })
 	c.write(0, "e", 1, "y")
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"writ/persistence"
+	"writ/persistence/replica/internal/raftlog"
 	"writ/sharding"
 )
 
@@ -131,7 +132,7 @@ func (r *Replica) Status() Status {
 	if r.Leadership() != nil {
 		s.Contact = time.Now()
 	}
-	_, s.LastLogIndex = r.log.bounds()
+	_, s.LastLogIndex = r.log.Bounds()
 	s.Format = r.store.Format()
 	s.Voters, s.Learners = r.Members()
 	return s
@@ -191,8 +192,8 @@ func (r *Replica) Ready() (ok bool, reason string) {
 // path is the shard file. Each replica generation has its own.
 func (r *Replica) path() string { return r.host.shardPath(r.key) }
 
-func (h *Host) shardPath(key groupKey) string {
-	return filepath.Join(h.config.Dir, "shards", fmt.Sprintf("shard-%04d-%d-%d.db", key.shard, key.epoch, key.generation))
+func (h *Host) shardPath(key raftlog.Key) string {
+	return filepath.Join(h.config.Dir, "shards", fmt.Sprintf("shard-%04d-%d-%d.db", key.Shard, key.Epoch, key.Generation))
 }
 
 func (r *Replica) storeConfig() persistence.Config {

@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/format"
+	"writ/persistence/replica/internal/syncutil"
 )
 
 func TestThreeReplicasApplyTheSame(t *testing.T) {
@@ -220,7 +221,7 @@ func TestClosingWhileOpening(t *testing.T) {
 	for shard := range uint32(8) {
 		opening.Go(func() {
 			err := h.Open(shardConfig(shard, 1, c.servers(1)))
-			if err != nil && !errors.Is(err, ErrClosed) && !errors.Is(err, errEnded) {
+			if err != nil && !errors.Is(err, ErrClosed) && !errors.Is(err, syncutil.ErrEnded) {
 				t.Errorf("open shard %d: %v", shard, err)
 			}
 		})

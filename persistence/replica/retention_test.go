@@ -12,7 +12,7 @@ import (
 // logHolds searches the files of a node's log. The text must be random, or compression could hide it.
 func logHolds(t *testing.T, c *cluster, node, text string) bool {
 	t.Helper()
-	names, err := filepath.Glob(filepath.Join(c.host(node).log.scrubbing.dir, "*"))
+	names, err := filepath.Glob(filepath.Join(c.dirs[node], logDir, "*"))
 	if err != nil || len(names) == 0 {
 		t.Fatalf("the log has the files %q: %v", names, err)
 	}
@@ -32,7 +32,7 @@ func TestPurgeLeavesNoBytes(t *testing.T) {
 	inTable, inWAL := rand.Text(), rand.Text()
 	c.write(0, "a", 0, inTable)
 	for range 3 { // into a table, and into write-ahead logs that wait for reuse
-		if err := c.host(node).log.db.Flush(); err != nil {
+		if err := c.host(node).log.Flush(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}

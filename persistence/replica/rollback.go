@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"writ/internal/format"
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/raftlog"
+	"writ/persistence/replica/internal/transport"
 )
 
 // rollbackDetector detects that a data directory has been replaced by an older
@@ -60,11 +60,11 @@ const (
 )
 
 // load reads the stamps of an opened log.
-func (w *rollbackDetector) load(h *Host, log *nodeLog) error {
+func (w *rollbackDetector) load(h *Host, log *raftlog.Store) error {
 	w.host, w.cleared, w.stamps.Peers = h, map[string]bool{}, map[string]peerStamp{}
-	if stored := (&groupLog{node: log, key: ownerKey()}).value(stableStamps); stored != nil {
+	if stored := log.NodeValues().Value(stableStamps); stored != nil {
 		if err := json.Unmarshal(stored, &w.stamps); err != nil {
-			return quarantineErrorf("the stamps of the log cannot be read: %v", err)
+			return raftlog.Quarantinef("the stamps of the log cannot be read: %v", err)
 		}
 	}
 	w.synced = w.stamps.Last
@@ -72,15 +72,15 @@ func (w *rollbackDetector) load(h *Host, log *nodeLog) error {
 }
 
 // commit commits a batch of the log's writer, with the stamps if they have changed.
-func (w *rollbackDetector) commit(b *pebble.Batch, writes []groupWrite) {
+func (w *rollbackDetector) commit(b raftlog.Batch, writes []groupWrite) {
 	last := w.stage(b, slices.ContainsFunc(writes, func(w groupWrite) bool { return w.Vote != nil }))
-	w.host.log.commit(b)
+	b.Commit()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.synced = last
 }
 
-func (w *rollbackDetector) stage(b *pebble.Batch, votes bool) (last uint64) {
+func (w *rollbackDetector) stage(b raftlog.Batch, votes bool) (last uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	s := &w.stamps
@@ -95,7 +95,7 @@ func (w *rollbackDetector) stage(b *pebble.Batch, votes bool) (last uint64) {
 	}
 	if w.unsaved {
 		encoded, _ := json.Marshal(s) //nolint:errchkjson // numbers and names
-		(&groupLog{node: w.host.log, key: ownerKey()}).set(b, stableStamps, encoded)
+		b.Put(w.host.log.NodeValues(), stableStamps, encoded)
 		w.unsaved = false
 	}
 	return s.Last
@@ -107,30 +107,30 @@ type stampsSaid struct {
 	stamp  uint64
 }
 
-// tell appends a packet with the stamps, if a connection has not said them yet.
-func (w *rollbackDetector) tell(b []byte, to route, before *stampsSaid) []byte {
+// tell returns an envelope with the stamps, if a connection has not said them yet.
+func (w *rollbackDetector) tell(to Server, before *stampsSaid) (e transport.Envelope, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := stampsSaid{opened: true}
-	if w.cleared[to.node] { // else a copy would overwrite the memory that convicts it
+	if w.cleared[to.Node] { // else a copy would overwrite the memory that convicts it
 		now.stamp = w.synced
 	}
-	peer := w.stamps.Peers[to.node]
-	if peer.Incarnation != to.incarnation {
+	peer := w.stamps.Peers[to.Node]
+	if peer.Incarnation != to.Incarnation {
 		peer.Stamp = 0
 	}
 	if w.synced == 0 || now == *before {
-		return b
+		return e, false
 	}
 	*before = now
-	return appendPacket(b, envelope{shard: stampShard, Message: consensus.Message{
+	return transport.Envelope{Shard: stampShard, Message: consensus.Message{
 		From: Server{Generation: now.stamp}, To: Server{Generation: peer.Stamp},
-	}}.encode)
+	}}, true
 }
 
 // hear takes in an envelope if it has stamps. After an error the log has failed.
-func (w *rollbackDetector) hear(e envelope) error {
-	if e.shard != stampShard || w.host == nil || w.host.log == nil {
+func (w *rollbackDetector) hear(e transport.Envelope) error {
+	if e.Shard != stampShard || w.host == nil || w.host.log == nil {
 		return nil
 	}
 	w.mu.Lock()
@@ -138,8 +138,8 @@ func (w *rollbackDetector) hear(e envelope) error {
 	own := e.To.Generation
 	if own > w.stamps.Last || slices.ContainsFunc(w.stamps.Breaks, func(b [2]uint64) bool { return b[0] < own && own < b[1] }) {
 		err := fmt.Errorf("%w: data directory %s is an older copy, or its log has lost its end: node %s has seen node %s write to it at %s, but the directory has no record of that write",
-			errDamaged, w.host.config.Dir, e.From.Node, e.To.Node, time.UnixMilli(int64(own)).UTC().Format(time.RFC3339Nano))
-		w.host.log.fail(err)
+			raftlog.ErrCorrupt, w.host.config.Dir, e.From.Node, e.To.Node, time.UnixMilli(int64(own)).UTC().Format(time.RFC3339Nano))
+		w.host.log.Fail(err)
 		return err
 	}
 	w.cleared[e.From.Node] = true

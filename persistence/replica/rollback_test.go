@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/raftlog"
+	"writ/persistence/replica/internal/transport"
 )
 
 // A copy that has run for a while has newer stamps than the one that it has forgotten.
@@ -33,11 +35,11 @@ func TestRollbackDetectorKnowsItsOwnStamps(t *testing.T) {
 			}
 			if first {
 				h.rollbackDetector.stamps.Last = c.last
-				h.rollbackDetector.commit(h.log.db.NewBatch(), nil)
-			} else if err := h.rollbackDetector.hear(envelope{shard: stampShard, Message: consensus.Message{To: Server{Generation: c.remembered}}}); corrupt(err) != c.copied {
+				h.rollbackDetector.commit(h.log.NewBatch(), nil)
+			} else if err := h.rollbackDetector.hear(transport.Envelope{Shard: stampShard, Message: consensus.Message{To: Server{Generation: c.remembered}}}); raftlog.IsCorrupt(err) != c.copied {
 				t.Errorf("%s: %v", name, err)
 			}
-			_ = h.log.close() // it repeats the finding
+			_ = h.log.Close() // it repeats the finding
 		}
 	}
 }

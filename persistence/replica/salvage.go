@@ -13,6 +13,8 @@ import (
 
 	"writ/persistence"
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/raftlog"
+	"writ/persistence/replica/internal/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -62,20 +64,20 @@ func Salvage(ctx context.Context, dir, work, clusterID string, metaGeneration ui
 	// Only damage is skipped. Data that is unreadable because of a full disk or
 	// missing permissions may be intact.
 	note := func(what string, err error) error {
-		if damaged(err) {
+		if raftlog.IsCorruptAtOpen(err) {
 			r.Damage, err = append(r.Damage, fmt.Sprintf("%s: %v", what, err)), nil
 		}
 		return wrap(what, err)
 	}
 	log := filepath.Join(dir, logDir)
 	if err = os.CopyFS(filepath.Join(work, logDir), os.DirFS(log)); err == nil {
-		h.log, err = openNodeLog(filepath.Join(work, logDir), nil, h.logger)
+		h.log, err = raftlog.Open(filepath.Join(work, logDir), nil, h.logger)
 	}
 	if err := note(log, err); err != nil {
 		return nil, err
 	}
 	if h.log != nil {
-		defer func() { _ = h.log.close() }() // of a copy
+		defer func() { _ = h.log.Close() }() // of a copy
 	}
 	if err := note(filepath.Join(dir, metaDir), h.salvageMeta(r, metaGeneration)); err != nil {
 		return nil, err
@@ -96,7 +98,6 @@ func Salvage(ctx context.Context, dir, work, clusterID string, metaGeneration ui
 
 func (h *Host) salvageMeta(r *Remains, generation uint64) error {
 	m := h.idleMeta(generation)
-	m.log = &groupLog{first: 1} // whether the log makes up for a lost snapshot, replay finds out
 	s, err := m.newestSnapshot()
 	if err != nil {
 		return err
@@ -121,10 +122,10 @@ func (h *Host) salvageShard(r *Remains, path, to string) error {
 	}
 	head := store.Meta()
 	if head.GetClusterId() != h.config.ClusterID {
-		return errors.Join(quarantineErrorf("it belongs to cluster %s", head.GetClusterId()), store.Close())
+		return errors.Join(raftlog.Quarantinef("it belongs to cluster %s", head.GetClusterId()), store.Close())
 	}
-	key := groupKey{head.GetShard(), head.GetEpoch(), head.GetReplicaGeneration()}
-	found := ShardRemains{Shard: key.shard, File: to}
+	key := raftlog.Key{Shard: head.GetShard(), Epoch: head.GetEpoch(), Generation: head.GetReplicaGeneration()}
+	found := ShardRemains{Shard: key.Shard, File: to}
 	found.End, err = h.replay(key, consensus.Snapshot{Index: head.GetIndex(), Term: head.GetTerm()}, func(e consensus.Entry, committed bool) (err error) {
 		switch {
 		case e.Kind != consensus.KindCommand:
@@ -184,19 +185,19 @@ func commandKey(commit *recordv1.Commit) *recordv1.Key {
 }
 
 // replay applies what a group's log has beyond a snapshot.
-func (h *Host) replay(key groupKey, at consensus.Snapshot, apply func(e consensus.Entry, committed bool) error) (End, error) {
+func (h *Host) replay(key raftlog.Key, at consensus.Snapshot, apply func(e consensus.Entry, committed bool) error) (End, error) {
 	end := End{at.Term, at.Index}
 	if h.log == nil {
 		return end, nil
 	}
-	err := aside(func() (failed error) {
-		l := newGroupLog(h.log, key)
-		if _, err := l.load(at); err != nil {
+	err := syncutil.Isolate(func() (failed error) {
+		l := h.log.Log(key, 0)
+		if _, err := l.Load(at); err != nil {
 			return err
 		}
-		_, last := l.bounds()
-		committed := l.number(stableCommitted)
-		err := l.scan(at.Index+1, max(last, at.Index)+1, func(e consensus.Entry) bool {
+		_, last := l.Bounds()
+		committed := l.Committed()
+		err := l.Scan(at.Index+1, max(last, at.Index)+1, func(e consensus.Entry) bool {
 			failed = apply(e, e.Index <= committed)
 			if failed == nil {
 				end = End{e.Term, e.Index}
@@ -205,8 +206,8 @@ func (h *Host) replay(key groupKey, at consensus.Snapshot, apply func(e consensu
 		})
 		return cmp.Or(failed, err)
 	})
-	if failure := h.log.failure.Load(); failure != nil {
-		err = *failure
+	if failure := h.log.Err(); failure != nil {
+		err = failure
 	}
 	return end, err
 }

@@ -10,6 +10,8 @@ import (
 	"writ/internal/platform/durable"
 	"writ/persistence"
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/raftlog"
+	"writ/persistence/replica/internal/syncutil"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -19,7 +21,7 @@ func idleHost(c Config) *Host { return &Host{config: c, logger: slog.New(slog.Di
 // idleMeta is its replica of the meta group.
 func (h *Host) idleMeta(generation uint64) *Meta {
 	m := &Meta{dir: filepath.Join(h.config.Dir, metaDir, strconv.FormatUint(generation, 10), "snapshots")}
-	m.group = h.newGroup(groupKey{metaShard, metaEpoch, generation}, m, h.logger)
+	m.group = h.newGroup(raftlog.Key{Shard: metaShard, Epoch: metaEpoch, Generation: generation}, m, h.logger)
 	return m
 }
 
@@ -34,9 +36,9 @@ func Seed(dir string, self Server, state *nodev1.MetaState, files []string) erro
 	if err := h.openLog(); err != nil {
 		return err
 	}
-	err := aside(func() error {
+	err := syncutil.Isolate(func() error {
 		for i, place := range state.GetShards() {
-			if err := h.seedShard(groupKey{place.GetShard(), place.GetEpoch(), place.GetReplicas()[0].GetGeneration()}, files[i]); err != nil {
+			if err := h.seedShard(raftlog.Key{Shard: place.GetShard(), Epoch: place.GetEpoch(), Generation: place.GetReplicas()[0].GetGeneration()}, files[i]); err != nil {
 				return err
 			}
 		}
@@ -45,15 +47,15 @@ func Seed(dir string, self Server, state *nodev1.MetaState, files []string) erro
 		alone := consensus.Configuration{Index: 1, Members: consensus.Members{Voters: []Server{self}}}
 		return m.save(&metaState{consensus.Snapshot{Index: 1, Term: 1, Configuration: alone}, state})
 	})
-	return errors.Join(err, h.log.close(), durable.SyncDir(filepath.Join(dir, shardsDir)))
+	return errors.Join(err, h.log.Close(), durable.SyncDir(filepath.Join(dir, shardsDir)))
 }
 
-func (h *Host) seedShard(key groupKey, file string) error {
+func (h *Host) seedShard(key raftlog.Key, file string) error {
 	store, err := persistence.OpenOrphan(file)
 	if err != nil {
 		return err
 	}
-	head, err := store.Rehome(h.config.ClusterID, key.epoch, key.generation, consensus.Members{Voters: []Server{h.server(key.generation)}}.Encode())
+	head, err := store.Rehome(h.config.ClusterID, key.Epoch, key.Generation, consensus.Members{Voters: []Server{h.server(key.Generation)}}.Encode())
 	if err = errors.Join(err, store.Close()); err != nil {
 		return err
 	}
@@ -61,9 +63,9 @@ func (h *Host) seedShard(key groupKey, file string) error {
 	return os.Rename(file, h.shardPath(key))
 }
 
-func (h *Host) seedLog(key groupKey, index, term uint64) {
-	l := newGroupLog(h.log, key)
-	l.put(stableBorn, []byte{1})
-	l.write(consensus.Write{Vote: &consensus.Vote{Term: term}})
-	l.empty(index)
+func (h *Host) seedLog(key raftlog.Key, index, term uint64) {
+	l := h.log.Log(key, 0)
+	l.MarkCreated()
+	l.Write(consensus.Write{Vote: &consensus.Vote{Term: term}})
+	l.Reset(index)
 }

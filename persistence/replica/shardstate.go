@@ -7,6 +7,8 @@ import (
 
 	"writ/persistence"
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/raftlog"
+	"writ/persistence/replica/internal/transport"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -39,12 +41,12 @@ func (r *Replica) floor() uint64 {
 	return index
 }
 
-func (r *Replica) snapshot() (snapshotHead, io.ReadCloser, error) { return r.copies.open() }
+func (r *Replica) snapshot() (transport.SnapshotHeader, io.ReadCloser, error) { return r.copies.open() }
 
 func (r *Replica) size() int64 { return r.FileBytes() }
 
 // verify looks whether a file is whole, of this cluster and shard, and the announced one.
-func (r *Replica) verify(path string, announced snapshotHead) error {
+func (r *Replica) verify(path string, announced transport.SnapshotHeader) error {
 	meta, err := persistence.Verify(path, r.storeConfig())
 	if err != nil {
 		return err
@@ -65,7 +67,7 @@ func (r *Replica) install(path string, _ consensus.Snapshot) error {
 func snapshotOf(meta *recordv1.ShardMeta) (consensus.Snapshot, error) {
 	c, err := consensus.DecodeConfiguration(meta.GetConfigurationIndex(), meta.GetConfiguration())
 	if err != nil {
-		err = quarantineErrorf("the group's configuration in the shard file: %v", err)
+		err = raftlog.Quarantinef("the group's configuration in the shard file: %v", err)
 	}
 	return consensus.Snapshot{Index: meta.GetIndex(), Term: meta.GetTerm(), Configuration: c}, err
 }

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"writ/persistence/replica/internal/raftlog"
 )
 
 // leaderWithShortLog makes a the only voter of a shard whose first entries are trimmed.
@@ -76,11 +78,11 @@ func TestFollowerOnASlowLinkNeedsOneSnapshot(t *testing.T) {
 		return leader.copies.latest == nil || leader.copies.latest.readers == 0
 	})
 
-	leader.log.pin(0, time.Time{}) // as if pinAfter had passed
-	before, _ := leader.log.bounds()
+	leader.log.Pin(0, time.Time{}) // as if pinAfter had passed
+	before, _ := leader.log.Bounds()
 	eventually(t, "a trim", func() bool {
-		leader.trim(trailingMin)
-		first, _ := leader.log.bounds()
+		leader.trim(raftlog.MinTrailing)
+		first, _ := leader.log.Bounds()
 		return first > before
 	})
 	inReplay.release()

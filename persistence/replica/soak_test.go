@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"writ/persistence/replica/internal/raftlog"
 )
 
 // TestRollingRestartsUnderLoad restarts node after node while clients write, with
@@ -22,7 +24,7 @@ func TestRollingRestartsUnderLoad(t *testing.T) {
 	}
 	const shards = 2
 	c := newCluster(t, 3, func(config *Config) {
-		config.Timing.TrailingLogs, config.Timing.SnapshotThreshold = trailingMin, 10
+		config.Timing.TrailingLogs, config.Timing.SnapshotThreshold = raftlog.MinTrailing, 10
 		config.Timing.SnapshotInterval = 50 * time.Millisecond
 		config.Store.FlushInterval = 50 * time.Millisecond
 	})

@@ -108,7 +108,7 @@ func TestFilesAreSentWhenThereIsSpace(t *testing.T) {
 	refused(1)
 	full[1].Store(false)
 	c.wantEverywhere(0, "e99", strings.Repeat("x", 1<<10))
-	if learner.log.number(stableInstalled) == 0 {
+	if learner.log.LastInstalled() == 0 {
 		t.Error("the learner got the log, not the file")
 	}
 	if got := log.count("there is enough disk space for the shard file again"); got != 2 {

@@ -12,6 +12,7 @@ import (
 	"writ/internal/fault"
 	"writ/persistence"
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/syncutil"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
@@ -103,7 +104,7 @@ func (h *Host) SetSplits(splits []Split) error {
 		errs = append(errs, h.reopenChildren(&s))
 	}
 	for _, r := range h.Replicas() {
-		if s := wanted[r.key.shard]; r.Store() != nil && (s == nil || s.Epoch == r.key.epoch) {
+		if s := wanted[r.key.Shard]; r.Store() != nil && (s == nil || s.Epoch == r.key.Epoch) {
 			r.splitter.want(s)
 		}
 	}
@@ -188,7 +189,7 @@ func (s *splitter) noticeSeal() {
 
 // start has the goroutine look at what is to do. The caller holds mu.
 func (s *splitter) start() {
-	signal(s.wake)
+	syncutil.Signal(s.wake)
 	if !s.running && s.status.Phase != SplitBorn {
 		s.running = true
 		s.replica.spawn(s.run)
@@ -208,7 +209,7 @@ func (s *splitter) report(change func(*SplitStatus)) {
 	moved := s.status.Phase != before
 	s.mu.Unlock()
 	if moved {
-		s.replica.host.config.OnSplitChange(s.replica.key.shard)
+		s.replica.host.config.OnSplitChange(s.replica.key.Shard)
 	}
 }
 
@@ -290,7 +291,7 @@ func (s *splitter) flush() error {
 }
 
 func (s *splitter) halfPath(child uint32) string {
-	return filepath.Join(s.replica.host.tempDir(), fmt.Sprintf("half-%d-%d.db", child, s.replica.key.generation))
+	return filepath.Join(s.replica.host.tempDir(), fmt.Sprintf("half-%d-%d.db", child, s.replica.key.Generation))
 }
 
 // prepare copies the halves. It gives way to commands until the seal, when they wait for it.
@@ -332,7 +333,7 @@ func (s *splitter) prepare(children [2]persistence.Child) error {
 // again if it must.
 func (s *splitter) seal(l *Leadership, wanted *Split) error {
 	r := s.replica
-	defer r.host.config.BeforeSeal(l.ctx, r.key.shard)()
+	defer r.host.config.BeforeSeal(l.ctx, r.key.Shard)()
 	if err := s.flush(); err != nil {
 		return err
 	}

@@ -15,7 +15,9 @@ import (
 	"writ/actors/entity"
 	"writ/internal/fault"
 	"writ/internal/format"
+	"writ/internal/util/pause"
 	"writ/persistence"
+	"writ/persistence/replica/internal/raftlog"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
@@ -144,7 +146,7 @@ func (s *splitting) startWriters(n int) *writers {
 				if took := int64(time.Since(began)); took > w.longest.Load() {
 					w.longest.Store(took)
 				}
-				pause(s.t.Context(), 2*time.Millisecond)
+				pause.For(s.t.Context(), 2*time.Millisecond)
 			}
 		})
 	}
@@ -163,7 +165,7 @@ func (s *splitting) create(id string) bool {
 			}
 			unknown = unknown || entity.ReasonOf(err) == entity.OutcomeUnknown
 		}
-		if !pause(s.t.Context(), time.Millisecond) {
+		if !pause.For(s.t.Context(), time.Millisecond) {
 			return false
 		}
 	}
@@ -405,7 +407,7 @@ func TestNodeMissesASplit(t *testing.T) {
 	w.await(t)
 	w.stop()
 	h := s.start("c")
-	if gone, err := h.Retire(0); !gone || err != nil || h.hasFile(groupKey{0, 1, 1}) {
+	if gone, err := h.Retire(0); !gone || err != nil || h.hasFile(raftlog.Key{Shard: 0, Epoch: 1, Generation: 1}) {
 		t.Fatalf("retired: %t, %v", gone, err)
 	}
 	s.open("c", s.childConfig(0))

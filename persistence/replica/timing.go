@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"writ/persistence/replica/internal/raftlog"
 )
 
 // Timing holds every timeout and bound of a node's groups. The relations between
@@ -35,10 +37,6 @@ type Timing struct {
 	// half of it, whatever TrailingLogs says.
 	LogBytes int64
 }
-
-// trailingMin is the smallest number of entries that a log keeps. A follower that is
-// behind by a moment should not need a whole file.
-const trailingMin = 64
 
 // DefaultTiming gives a takeover within three seconds of a silent leader and no
 // needless elections on a busy two-core machine.
@@ -81,7 +79,7 @@ func (t Timing) Validate() error {
 	need(t.Dial <= t.RPC, "dial %v is above rpc %v", t.Dial, t.RPC)
 	need(t.Stall > t.ElectionTimeout, "stall %v is not above the election timeout %v", t.Stall, t.ElectionTimeout)
 	need(t.FlushStall >= t.Stall, "flush stall %v is below stall %v: a flush writes more than an append", t.FlushStall, t.Stall)
-	need(t.TrailingLogs >= trailingMin, "trailing logs %d are fewer than %d", t.TrailingLogs, trailingMin)
+	need(t.TrailingLogs >= raftlog.MinTrailing, "trailing logs %d are fewer than %d", t.TrailingLogs, raftlog.MinTrailing)
 	need(t.SnapshotThreshold >= 1, "snapshot threshold is 0")
 	need(t.LogBytes >= 1<<20, "log bytes %d is below 1 MiB", t.LogBytes)
 	return errors.Join(errs...)

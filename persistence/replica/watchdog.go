@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"sync/atomic"
 	"time"
+
+	"writ/internal/util/pause"
 )
 
 // watchLog fails all replicas when the shared log fails, and takes replicas out of
@@ -15,11 +17,11 @@ func (h *Host) watchLog() {
 	for {
 		asleep := time.Now()
 		select {
-		case <-h.log.failed:
-			h.failAll(*h.log.failure.Load())
+		case <-h.log.Failed():
+			h.failAll(h.log.Err())
 			return
 		case <-ticker.C:
-			h.watchGroups(time.Since(asleep))
+			h.watchGroups(time.Since(asleep), h.log.AppendingFor)
 		case <-h.ctx.Done():
 			return
 		}
@@ -29,14 +31,14 @@ func (h *Host) watchLog() {
 // watchGroups checks all writes in progress. If the watchdog itself woke up far
 // too late, the process was paused and the disk is not at fault, so the writes
 // get a moment to finish.
-func (h *Host) watchGroups(slept time.Duration) {
+func (h *Host) watchGroups(slept time.Duration, appendingFor func() time.Duration) {
 	if stall := h.config.Timing.Stall; slept > stall/2 {
 		h.logger.Warn("the process was paused: it was stopped by a signal, or got no CPU time", slog.Duration("for", slept.Round(time.Millisecond)))
-		if !pause(h.ctx, stall/4) {
+		if !pause.For(h.ctx, stall/4) {
 			return
 		}
 	}
-	groups, flushes, log := h.groups(), 0, h.log.appendingFor()
+	groups, flushes, log := h.groups(), 0, appendingFor()
 	for _, r := range h.Replicas() { // failed ones too: their flushes hold slots
 		if writing, _ := r.flushes.age(); writing > h.config.Timing.FlushStall {
 			flushes++
@@ -52,8 +54,12 @@ func (h *Host) LogFailed() bool {
 	if h.log == nil {
 		return false
 	}
-	failure := h.log.failure.Load()
-	return failure != nil && failure != &errLogClosed
+	select {
+	case <-h.log.Failed():
+		return true
+	default:
+		return false
+	}
 }
 
 func (h *Host) failAll(err error) {

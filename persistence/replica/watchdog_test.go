@@ -2,9 +2,12 @@ package replica
 
 import (
 	"log/slog"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"writ/persistence/replica/internal/raftlog"
 )
 
 func TestStoppedProcessIsNoHangingDisk(t *testing.T) {
@@ -12,17 +15,20 @@ func TestStoppedProcessIsNoHangingDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		said := &told{}
 		logger := slog.New(slog.NewTextHandler(said, nil))
-		h := &Host{ctx: t.Context(), config: Config{Timing: DefaultTiming()}, logger: logger, links: &links{}, log: &nodeLog{born: time.Now().Add(-time.Minute)}}
-		h.meta = &Meta{group: h.newGroup(groupKey{}, nil, logger)}
+		h := &Host{ctx: t.Context(), config: Config{Timing: DefaultTiming()}, logger: logger}
+		h.transport = newTransport(h)
+		var appending atomic.Int64
+		appendingFor := func() time.Duration { return time.Duration(appending.Load()) }
+		h.meta = &Meta{group: h.newGroup(raftlog.Key{}, nil, logger)}
 
-		h.log.appending.Store(1) // a minute ago, when the process was stopped
-		time.AfterFunc(time.Millisecond, func() { h.log.appending.Store(0) })
-		h.watchGroups(time.Minute)
+		appending.Store(int64(time.Minute)) // it began a minute ago, when the process was stopped
+		time.AfterFunc(time.Millisecond, func() { appending.Store(0) })
+		h.watchGroups(time.Minute, appendingFor)
 		if said.count("the disk hangs") != 0 || said.count("the process was paused") != 1 {
 			t.Error("the disk is blamed for a write that ends at once")
 		}
-		h.log.appending.Store(1)
-		h.watchGroups(time.Minute)
+		appending.Store(int64(time.Minute))
+		h.watchGroups(time.Minute, appendingFor)
 		if said.count("the disk hangs") != 1 {
 			t.Error("the disk is not blamed for a write that does not end")
 		}

@@ -1,4 +1,4 @@
-package replica
+package transport
 
 import (
 	"cmp"
@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"writ/internal/format"
+	"writ/sharding"
 )
 
 // Every connection opens with one frame from the dialer, answered by one from the
@@ -40,15 +41,15 @@ const (
 // hello says who wants to speak to whom.
 type hello struct {
 	cluster  string
-	from, to Server // without generations
+	from, to sharding.Server // without generations
 	purpose  byte
 	format   uint32 // stands in the frame's head
 }
 
-// refusal is the acceptor's answer when it does not take the connection.
-type refusal struct{ reason string }
+// refusalError is the acceptor's answer when it does not take the connection.
+type refusalError struct{ reason string }
 
-func (r *refusal) Error() string { return "connection refused by the peer: " + r.reason }
+func (r *refusalError) Error() string { return "connection refused by the peer: " + r.reason }
 
 func (h hello) marshal() []byte {
 	var b []byte
@@ -72,7 +73,7 @@ func parseHello(b []byte) (h hello, err error) {
 		}
 		*s, b = string(b[size:size+int(n)]), b[size+int(n):]
 		if node, _, older := strings.Cut(h.from.Node, "#"); older { // protocol 1 names a replica here
-			return hello{from: Server{Node: node}}, errOlderPeer
+			return hello{from: sharding.Server{Node: node}}, errOlderPeer
 		}
 	}
 	if len(b) != 1 || b[0] != forMessages && b[0] != forSnapshot {
@@ -134,7 +135,7 @@ func greet(conn net.Conn, h hello, deadline time.Time) error {
 func readAnswer(r io.Reader) error {
 	reason, err := readFrame(r)
 	if len(reason) > 0 {
-		return &refusal{string(reason)}
+		return &refusalError{string(reason)}
 	}
 	return err
 }

@@ -1,4 +1,4 @@
-package replica
+package raftlog
 
 import (
 	"encoding/binary"
@@ -20,43 +20,43 @@ const (
 	logKeyLen   = prefixLen + 1 + 8
 )
 
-// metaShard is the shard number of the meta group in keys and messages.
-const metaShard = ^uint32(0)
+// MetaShard is the shard number of the meta group in keys and messages.
+const MetaShard = ^uint32(0)
 
-// groupKey names one replica's part of the shared log store.
-type groupKey struct {
-	shard             uint32
-	epoch, generation uint64
+// Key names one replica's part of the shared log store.
+type Key struct {
+	Shard             uint32
+	Epoch, Generation uint64
 }
 
-func (g groupKey) prefix() []byte {
+func (g Key) prefix() []byte {
 	b := make([]byte, 0, logKeyLen)
-	b = binary.BigEndian.AppendUint32(b, g.shard)
-	b = binary.BigEndian.AppendUint64(b, g.epoch)
-	return binary.BigEndian.AppendUint64(b, g.generation)
+	b = binary.BigEndian.AppendUint32(b, g.Shard)
+	b = binary.BigEndian.AppendUint64(b, g.Epoch)
+	return binary.BigEndian.AppendUint64(b, g.Generation)
 }
 
 // begin and end enclose all keys of the group.
-func (g groupKey) begin() []byte { return append(g.prefix(), 0) }
-func (g groupKey) end() []byte   { return append(g.prefix(), classEnd) }
+func (g Key) begin() []byte { return append(g.prefix(), 0) }
+func (g Key) end() []byte   { return append(g.prefix(), classEnd) }
 
-func (g groupKey) stable(name []byte) []byte {
+func (g Key) stable(name []byte) []byte {
 	return append(append(g.prefix(), classStable), name...)
 }
 
-func (g groupKey) log(index uint64) []byte {
+func (g Key) log(index uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(g.prefix(), classLog), index)
 }
 
 // groupOf reads the group back from a key.
-func groupOf(key []byte) (groupKey, bool) {
+func groupOf(key []byte) (Key, bool) {
 	if len(key) < prefixLen+1 {
-		return groupKey{}, false
+		return Key{}, false
 	}
-	return groupKey{
-		shard:      binary.BigEndian.Uint32(key),
-		epoch:      binary.BigEndian.Uint64(key[4:]),
-		generation: binary.BigEndian.Uint64(key[12:]),
+	return Key{
+		Shard:      binary.BigEndian.Uint32(key),
+		Epoch:      binary.BigEndian.Uint64(key[4:]),
+		Generation: binary.BigEndian.Uint64(key[12:]),
 	}, true
 }
 

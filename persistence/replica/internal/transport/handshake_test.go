@@ -1,23 +1,38 @@
-package replica
+package transport
 
 import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"log/slog"
 	"net"
 	"strings"
 	"testing"
 	"time"
 
 	"writ/internal/format"
+	"writ/sharding"
 )
+
+// idleHandler serves connections that carry no message.
+type idleHandler struct{ Handler }
+
+func (idleHandler) Lost(string) {}
 
 func TestHandshake(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, patientDials)
-	c.startAll(1)
-	c.leadership(0, 0)
-	good := hello{cluster: "cluster-1", from: c.server("b", 1), to: c.server("a", 1), purpose: forMessages, format: format.Base}
+	const timeout = 30 * time.Second
+	server := func(node string) sharding.Server { return sharding.Server{Node: node, Incarnation: "disk-" + node} }
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = listener.Close() }()
+	go New(t.Context(), Config{
+		ClusterID: "cluster-1", Self: server("a"), Listener: listener, DialTimeout: timeout, IdleTimeout: timeout,
+		Handler: idleHandler{}, Logger: slog.New(slog.DiscardHandler),
+	}).Accept()
+	good := hello{cluster: "cluster-1", from: server("b"), to: server("a"), purpose: forMessages, format: format.Base}
 	for _, test := range []struct {
 		name   string
 		change func(*hello)
@@ -25,14 +40,14 @@ func TestHandshake(t *testing.T) {
 	}{
 		{"welcome", func(*hello) {}, ""},
 		{"another cluster", func(h *hello) { h.cluster = "cluster-2" }, "belongs to cluster cluster-1"},
-		{"another node", func(h *hello) { h.to = c.server("c", 1) }, "is node a, incarnation disk-a"},
+		{"another node", func(h *hello) { h.to = server("c") }, "is node a, incarnation disk-a"},
 		{"another incarnation", func(h *hello) { h.to.Incarnation = "other" }, "is node a, incarnation disk-a"},
 		{"an older version", func(h *hello) { h.from.Node = "b#disk-b#1" }, "stop those of the older version"},
 		{"a newer format", func(h *hello) { h.format = format.Max + 1 }, "start a newer version"},
 		{"a sender without a name", func(h *hello) { h.from.Incarnation = "" }, "sender"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			conn, err := net.Dial("tcp", c.addrs["a"])
+			conn, err := net.Dial("tcp", listener.Addr().String())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -40,11 +55,11 @@ func TestHandshake(t *testing.T) {
 			h := good
 			test.change(&h)
 			err = greet(conn, h, time.Now().Add(timeout))
-			var no *refusal
+			var no *refusalError
 			switch {
 			case test.want == "" && err != nil:
 				t.Errorf("refused: %v", err)
-			case test.want != "" && (!errorsAs(err, &no) || !strings.Contains(no.reason, test.want)):
+			case test.want != "" && (!errors.As(err, &no) || !strings.Contains(no.reason, test.want)):
 				t.Errorf("got %v, want a refusal with %q", err, test.want)
 			}
 		})
@@ -72,7 +87,7 @@ func TestHandshakeRefusesOtherProtocols(t *testing.T) {
 }
 
 func FuzzParseHello(f *testing.F) {
-	f.Add(hello{cluster: "c", from: Server{Node: "a", Incarnation: "i"}, purpose: forSnapshot}.marshal())
+	f.Add(hello{cluster: "c", from: sharding.Server{Node: "a", Incarnation: "i"}, purpose: forSnapshot}.marshal())
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		h, err := parseHello(b)
@@ -86,7 +101,7 @@ func FuzzParseHello(f *testing.F) {
 }
 
 func FuzzParseEnvelope(f *testing.F) {
-	f.Add(envelope{shard: 3, epoch: 1}.encode(nil))
+	f.Add(Envelope{Shard: 3, Epoch: 1}.encode(nil))
 	f.Add([]byte{3, 1, 1, 1, 9, 0x08, 8, 0x20, 2}) // a heartbeat
 	f.Fuzz(func(t *testing.T, b []byte) {
 		e, err := parseEnvelope(b, hello{})
@@ -97,28 +112,4 @@ func FuzzParseEnvelope(f *testing.F) {
 			t.Errorf("%+v came back as %+v, %v", e, again, err)
 		}
 	})
-}
-
-func TestSnapshotsReachOnlyTheirReplica(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 1, patientDials)
-	c.startAll(1)
-	c.write(0, "e", 0, "x")
-	r := c.host("a").Replica(0)
-	for want, change := range map[string]func(*offer){
-		"is a#disk-a#1":                func(o *offer) { o.To.Generation++ },
-		"serves no replica of shard 9": func(o *offer) { o.Shard = 9 },
-		"is at epoch 1":                func(o *offer) { o.Epoch++ },
-		"the sender announced":         func(o *offer) { o.Head.Index++ },
-	} {
-		head, content, err := r.snapshot()
-		if err != nil {
-			t.Fatal(err)
-		}
-		o := offerFor(r.group, head)
-		change(&o)
-		if err := errors.Join(sendTo(t, r.group, o, content), content.Close()); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want a refusal with %q", err, want)
-		}
-	}
 }

@@ -1,4 +1,4 @@
-package replica
+package raftlog
 
 import (
 	"bytes"
@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/syncutil"
 )
 
 // What is appended is never overwritten by what is filled ahead of it, and the file
@@ -96,16 +97,16 @@ func TestFailedFillingIsNoFailure(t *testing.T) {
 		return nil
 	}))
 	filling.Store(true)
-	node, err := openNodeLog(t.TempDir(), fs, slog.New(slog.DiscardHandler))
+	node, err := Open(t.TempDir(), fs, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := newGroupLog(node, groupKey{shard: 1})
+	l := node.Log(Key{Shard: 1}, 0)
 	store(t, l, entries(1, 5, 1))
 	<-failed
 	store(t, l, entries(6, 10, 1))
 	broken.Store(true)
-	if err := tryWrite(l, consensus.Write{Entries: entries(11, 11, 1)}); !errors.Is(err, errEnded) {
+	if err := tryWrite(l, consensus.Write{Entries: entries(11, 11, 1)}); !errors.Is(err, syncutil.ErrEnded) {
 		t.Errorf("append: %v, want the goroutine to end", err)
 	}
 	_ = node.close()

@@ -1,4 +1,4 @@
-package replica
+package raftlog
 
 import (
 	"cmp"
@@ -12,15 +12,16 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/syncutil"
 )
 
-// groupLog is one replica's entries and stable values in the shared log store. The
+// Log is one replica's entries and stable values in the shared log store. The
 // node's writer changes the entries, or the applier while it installs a snapshot, never
-// both at once. A failure of the store ends the calling goroutine (see nodeLog), except
+// both at once. A failure of the store ends the calling goroutine (see Store), except
 // in read.
-type groupLog struct {
-	node *nodeLog
-	key  groupKey
+type Log struct {
+	node *Store
+	key  Key
 	// oversize is told when the log has more than limit bytes; 0: no limit.
 	limit    int64
 	oversize chan struct{}
@@ -33,40 +34,50 @@ type groupLog struct {
 	// pinned is the lowest index that a snapshot on its way needs, until the given time.
 	pinned      uint64
 	pinnedUntil time.Time
-	kept        map[string]kept // for backups, by holder
+	kept        map[string]Hold // for backups, by holder
 }
 
-// newGroupLog finds the group's first and last index in the store.
-func newGroupLog(node *nodeLog, key groupKey) *groupLog {
-	l := &groupLog{node: node, key: key, oversize: make(chan struct{}, 1)}
-	node.must("find log", func() error {
-		it, err := node.db.NewIter(&pebble.IterOptions{LowerBound: key.log(0), UpperBound: key.end()})
+// Log opens one replica's log. A limit other than 0 is the size above which [Log.Oversize] is signalled.
+func (l *Store) Log(key Key, limit int64) *Log {
+	log := &Log{node: l, key: key, limit: limit, oversize: make(chan struct{}, 1)}
+	l.must("find log", func() error {
+		it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: key.log(0), UpperBound: key.end()})
 		if err != nil {
 			return err
 		}
 		if it.First() {
-			l.first = indexOf(it.Key())
+			log.first = indexOf(it.Key())
 		}
 		if it.Error() == nil && it.Last() {
-			l.last = indexOf(it.Key())
+			log.last = indexOf(it.Key())
 		}
 		return it.Close()
 	})
-	return l
+	return log
+}
+
+// Key returns the key of the replica that the log belongs to.
+func (l *Log) Key() Key { return l.key }
+
+// Locate returns the database and the key of an entry, and the end of the log's keys. It exists for tests
+// that corrupt a log.
+func (l *Log) Locate(index uint64) (db *pebble.DB, key, end []byte) {
+	return l.node.db, l.key.log(index), l.key.end()
 }
 
 func indexOf(key []byte) uint64 { return binary.BigEndian.Uint64(key[prefixLen+1:]) }
 
-func (l *groupLog) bounds() (first, last uint64) {
+// Bounds returns the first and last index of the log. Both are 0 if it is empty.
+func (l *Log) Bounds() (first, last uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.first, l.last
 }
 
-// scan shows the entries of [from, to) until visit has enough; their data is valid during
+// Scan shows the entries of [from, to) until visit has enough; their data is valid during
 // the call only. Its errors concern this replica alone: an entry that is missing, or of a
 // format to come.
-func (l *groupLog) scan(from, to uint64, visit func(consensus.Entry) (more bool)) (own error) {
+func (l *Log) Scan(from, to uint64, visit func(consensus.Entry) (more bool)) (own error) {
 	l.node.must("read log", func() error {
 		it, err := l.node.db.NewIter(&pebble.IterOptions{LowerBound: l.key.log(from), UpperBound: l.key.log(to)})
 		if err != nil {
@@ -74,12 +85,12 @@ func (l *groupLog) scan(from, to uint64, visit func(consensus.Entry) (more bool)
 		}
 		for it.First(); from < to; from++ {
 			if !it.Valid() || indexOf(it.Key()) != from {
-				own = quarantineErrorf("the log has no entry %d", from)
+				own = Quarantinef("the log has no entry %d", from)
 				break
 			}
 			e, err := parseEntry(it.Value(), from)
-			if err != nil && !isNewer(err) {
-				return cmp.Or(it.Close(), fmt.Errorf("shard %d index %d: %w", l.key.shard, from, err))
+			if err != nil && !IsNewer(err) {
+				return cmp.Or(it.Close(), fmt.Errorf("shard %d index %d: %w", l.key.Shard, from, err))
 			}
 			own = err
 			if own != nil || !visit(e) {
@@ -92,15 +103,15 @@ func (l *groupLog) scan(from, to uint64, visit func(consensus.Entry) (more bool)
 	return own
 }
 
-// load reads the whole log at a start, and checks it against the state machine.
-func (l *groupLog) load(at consensus.Snapshot) (*consensus.Stored, error) {
+// Load reads the whole log at a start, and checks it against the state machine.
+func (l *Log) Load(at consensus.Snapshot) (*consensus.Stored, error) {
 	if least := l.number(stableEmptied); at.Index < least {
-		return nil, quarantineErrorf("the shard file ends at index %d, but a snapshot up to index %d was installed: the newer file is lost", at.Index, least)
+		return nil, Quarantinef("the shard file ends at index %d, but a snapshot up to index %d was installed: the newer file is lost", at.Index, least)
 	}
-	stored := &consensus.Stored{Vote: l.vote(), Snapshot: at, Installed: l.installed(at.Index)}
+	stored := &consensus.Stored{Vote: l.vote(), Snapshot: at, Installed: l.Installed(at.Index)}
 	var odd error
-	if first, last := l.bounds(); first > 0 {
-		if err := l.scan(first, last+1, func(e consensus.Entry) bool {
+	if first, last := l.Bounds(); first > 0 {
+		if err := l.Scan(first, last+1, func(e consensus.Entry) bool {
 			l.sizes.add(e.Index, int64(entrySize(e)))
 			odd = stored.Add(e)
 			return odd == nil
@@ -110,39 +121,39 @@ func (l *groupLog) load(at consensus.Snapshot) (*consensus.Stored, error) {
 	}
 	discard, err := stored.Check()
 	if err = cmp.Or(odd, err); err != nil {
-		return nil, quarantineErrorf("%v", err)
+		return nil, Quarantinef("%v", err)
 	}
 	if discard {
-		l.empty(at.Index)
+		l.Reset(at.Index)
 	}
 	return stored, nil
 }
 
-// read implements consensus.Config.Read. A hole in the meta group's log is a loss of the
+// Read implements consensus.Config.Read. A hole in the meta group's log is a loss of the
 // whole node's memory.
-func (l *groupLog) read(from, to uint64, bytes int) (entries []consensus.Entry, err error) {
-	err = aside(func() error {
-		return l.scan(from, to, func(e consensus.Entry) bool {
+func (l *Log) Read(from, to uint64, bytes int) (entries []consensus.Entry, err error) {
+	err = syncutil.Isolate(func() error {
+		return l.Scan(from, to, func(e consensus.Entry) bool {
 			e.Data = slices.Clone(e.Data)
 			entries, bytes = append(entries, e), bytes-entrySize(e)
 			return bytes > 0
 		})
 	})
-	if _, odd := quarantined(err); odd && l.key.shard == metaShard {
-		l.node.fail(fmt.Errorf("meta group: %w: %w", errDamaged, err))
+	if _, odd := QuarantineReason(err); odd && l.key.Shard == MetaShard {
+		l.node.Fail(fmt.Errorf("meta group: %w: %w", ErrCorrupt, err))
 	}
 	return entries, err
 }
 
-// write makes one write durable by itself.
-func (l *groupLog) write(w consensus.Write) {
+// Write makes one write durable by itself.
+func (l *Log) Write(w consensus.Write) {
 	b := l.node.db.NewBatch()
 	l.stage(b, w)
 	l.node.commit(b)
 }
 
 // stage puts a write into a batch.
-func (l *groupLog) stage(b *pebble.Batch, w consensus.Write) {
+func (l *Log) stage(b *pebble.Batch, w consensus.Write) {
 	if w.Vote != nil {
 		l.setVote(b, *w.Vote)
 	}
@@ -154,7 +165,7 @@ func (l *groupLog) stage(b *pebble.Batch, w consensus.Write) {
 	l.node.must("append", func() (err error) {
 		for _, e := range w.Entries {
 			if l.last > 0 && e.Index > l.last+1 {
-				return fmt.Errorf("shard %d: entry %d after entry %d would leave a gap", l.key.shard, e.Index, l.last)
+				return fmt.Errorf("shard %d: entry %d after entry %d would leave a gap", l.key.Shard, e.Index, l.last)
 			}
 			if e.Index <= l.last {
 				err = errors.Join(err, b.DeleteRange(l.key.log(e.Index), l.key.end(), nil))
@@ -174,13 +185,13 @@ func (l *groupLog) stage(b *pebble.Batch, w consensus.Write) {
 		return err
 	})
 	if l.limit > 0 && l.sizes.total > l.limit {
-		signal(l.oversize)
+		syncutil.Signal(l.oversize)
 	}
 }
 
-// empty removes all entries, behind the installation of a snapshot at an index. From then
+// Reset removes all entries, behind the installation of a snapshot at an index. From then
 // on no other file may be ahead of the log.
-func (l *groupLog) empty(index uint64) {
+func (l *Log) Reset(index uint64) {
 	b := l.node.db.NewBatch()
 	l.setNumber(b, stableInstalled, index)
 	l.setNumber(b, stableReplaced, 0)

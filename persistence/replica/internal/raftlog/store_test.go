@@ -1,28 +1,27 @@
-package replica
+package raftlog
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/google/go-cmp/cmp"
 
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/syncutil"
+	"writ/sharding"
 )
 
-func openTestLog(t *testing.T, dir string) *nodeLog {
+func openTestLog(t *testing.T, dir string) *Store {
 	t.Helper()
-	l, err := openNodeLog(dir, nil, slog.New(slog.DiscardHandler))
+	l, err := Open(dir, nil, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,24 +29,16 @@ func openTestLog(t *testing.T, dir string) *nodeLog {
 	return l
 }
 
-func testGroup(node *nodeLog, shard uint32) *groupLog {
-	return newGroupLog(node, groupKey{shard: shard, epoch: 1, generation: 7})
+func testGroup(node *Store, shard uint32) *Log {
+	return node.Log(Key{Shard: shard, Epoch: 1, Generation: 7}, 0)
 }
 
-func tryWrite(l *groupLog, w consensus.Write) error {
-	return aside(func() error { l.write(w); return nil })
+func tryWrite(l *Log, w consensus.Write) error {
+	return syncutil.Isolate(func() error { l.Write(w); return nil })
 }
 
-func (l *groupLog) putNumber(name string, value uint64) {
-	l.put(name, binary.BigEndian.AppendUint64(nil, value))
-}
-
-// loseEnd takes the entries from an index on out of a log.
-func loseEnd(t *testing.T, l *groupLog, index uint64) {
-	t.Helper()
-	if err := l.node.db.DeleteRange(l.key.log(index), l.key.end(), pebble.Sync); err != nil {
-		t.Fatal(err)
-	}
+func (l *Log) putNumber(name string, value uint64) {
+	l.Put(name, binary.BigEndian.AppendUint64(nil, value))
 }
 
 func entries(from, to, term uint64) (logs []consensus.Entry) {
@@ -57,24 +48,24 @@ func entries(from, to, term uint64) (logs []consensus.Entry) {
 	return logs
 }
 
-func store(t *testing.T, l *groupLog, logs []consensus.Entry) {
+func store(t *testing.T, l *Log, logs []consensus.Entry) {
 	t.Helper()
 	if err := tryWrite(l, consensus.Write{Entries: logs}); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func wantBounds(t *testing.T, l *groupLog, first, last uint64) {
+func wantBounds(t *testing.T, l *Log, first, last uint64) {
 	t.Helper()
-	gotFirst, gotLast := l.bounds()
+	gotFirst, gotLast := l.Bounds()
 	if gotFirst != first || gotLast != last {
 		t.Errorf("log runs from %d to %d, want %d to %d", gotFirst, gotLast, first, last)
 	}
 }
 
-func wantEntry(t *testing.T, l *groupLog, index, term uint64) {
+func wantEntry(t *testing.T, l *Log, index, term uint64) {
 	t.Helper()
-	got, err := l.read(index, index+1, 0)
+	got, err := l.Read(index, index+1, 0)
 	if err != nil {
 		t.Fatalf("entry %d: %v", index, err)
 	}
@@ -104,10 +95,10 @@ func TestLogKeepsEntriesAcrossReopening(t *testing.T) {
 	wantBounds(t, l, 1, 201)
 	wantEntry(t, l, 1, 3)
 	wantEntry(t, l, 200, 3)
-	if got, err := l.read(201, 202, 0); err != nil || !cmp.Equal(odd, got) {
+	if got, err := l.Read(201, 202, 0); err != nil || !cmp.Equal(odd, got) {
 		t.Errorf("entry 201 is %v, %v", got, err)
 	}
-	if got, err := l.read(1, 202, 100); err != nil || len(got) != 4 {
+	if got, err := l.Read(1, 202, 100); err != nil || len(got) != 4 {
 		t.Errorf("100 bytes are %d entries, %v", len(got), err)
 	}
 	wantBounds(t, testGroup(node, 2), 1, 3)
@@ -123,7 +114,7 @@ func TestCutAtTheBeginningStopsAtTheFloor(t *testing.T) {
 	floor := uint64(0)
 	cut := func(to, first uint64) {
 		t.Helper()
-		if err := tryWrite(l, consensus.Write{Trim: l.firstNeeded(100-to, floor)}); err != nil {
+		if err := tryWrite(l, consensus.Write{Trim: l.FirstNeeded(100-to, floor)}); err != nil {
 			t.Fatal(err)
 		}
 		wantBounds(t, l, first, 100)
@@ -132,9 +123,9 @@ func TestCutAtTheBeginningStopsAtTheFloor(t *testing.T) {
 	floor = 40
 	cut(50, 40) // the entry at the floor stays
 	floor = 80
-	l.pin(60, time.Now().Add(time.Hour))
+	l.Pin(60, time.Now().Add(time.Hour))
 	cut(70, 60) // a snapshot on its way
-	l.pin(60, time.Now())
+	l.Pin(60, time.Now())
 	cut(70, 71)
 	wantEntry(t, l, 71, 1)
 	if err := node.close(); err != nil {
@@ -166,8 +157,8 @@ func TestEmptiedLogContinuesBehindASnapshot(t *testing.T) {
 	node := openTestLog(t, dir)
 	l := testGroup(node, 1)
 	store(t, l, entries(1, 100, 1))
-	l.empty(500)
-	if _, err := l.load(consensus.Snapshot{}); !damaged(err) {
+	l.Reset(500)
+	if _, err := l.Load(consensus.Snapshot{}); !IsCorruptAtOpen(err) {
 		t.Errorf("without its snapshot the replica passes for a new one: %v", err)
 	}
 	wantBounds(t, l, 0, 0)
@@ -193,11 +184,11 @@ func TestLogTrimsByBytes(t *testing.T) {
 		t.Fatal("20 MiB did not count as oversize")
 	}
 	before := l.sizes.total
-	l.write(consensus.Write{Trim: l.firstNeeded(l.above(4<<20), 640)})
+	l.Write(consensus.Write{Trim: l.FirstNeeded(l.EntriesIn(4<<20), 640)})
 	if after := l.sizes.total; after >= before || after < 4<<20 || after > 6<<20 {
 		t.Errorf("trimmed from %d to %d bytes, want about 4 MiB", before, after)
 	}
-	first, last := l.bounds()
+	first, last := l.Bounds()
 	if last != 640 || first < 440 || first > 520 {
 		t.Errorf("log runs from %d to %d", first, last)
 	}
@@ -205,9 +196,9 @@ func TestLogTrimsByBytes(t *testing.T) {
 
 func TestAppendWithAGapFailsTheLog(t *testing.T) {
 	t.Parallel()
-	l := newGroupLog(openTestLog(t, t.TempDir()), groupKey{shard: 1})
+	l := openTestLog(t, t.TempDir()).Log(Key{Shard: 1}, 0)
 	store(t, l, entries(1, 5, 1))
-	if err := tryWrite(l, consensus.Write{Entries: entries(7, 8, 1)}); !errors.Is(err, errEnded) {
+	if err := tryWrite(l, consensus.Write{Entries: entries(7, 8, 1)}); !errors.Is(err, syncutil.ErrEnded) {
 		t.Errorf("append: %v, want the goroutine to end", err)
 	}
 	if l.node.failure.Load() == nil {
@@ -220,25 +211,25 @@ func TestStableValues(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	node := openTestLog(t, dir)
-	l := newGroupLog(node, groupKey{shard: 1})
-	if !l.pristine() {
+	l := node.Log(Key{Shard: 1}, 0)
+	if !l.Pristine() {
 		t.Error("a new log is not pristine")
 	}
-	for _, vote := range []consensus.Vote{{Term: 5, For: Server{Node: "a", Incarnation: "i", Generation: 1}}, {Term: 6}} {
+	for _, vote := range []consensus.Vote{{Term: 5, For: sharding.Server{Node: "a", Incarnation: "i", Generation: 1}}, {Term: 6}} {
 		if err := errors.Join(tryWrite(l, consensus.Write{Vote: &vote}), l.node.close()); err != nil {
 			t.Fatal(err)
 		}
-		l = newGroupLog(openTestLog(t, dir), l.key)
+		l = openTestLog(t, dir).Log(l.key, 0)
 		if l.vote() != vote {
 			t.Errorf("the vote is %v, want %v", l.vote(), vote)
 		}
 	}
 	l.putNumber(stableVoteTerm, 6) // an older version wrote the candidate in a second step
-	l.put(stableVoteFor, nil)
-	if l.vote().For == (Server{}) {
+	l.Put(stableVoteFor, nil)
+	if l.vote().For == (sharding.Server{}) {
 		t.Error("a vote without a candidate can be given again")
 	}
-	if l.pristine() {
+	if l.Pristine() {
 		t.Error("a log with a term is pristine")
 	}
 }
@@ -250,13 +241,13 @@ func TestDropRemovesOneGroupAndLeavesItsMark(t *testing.T) {
 	store(t, a, entries(1, 10, 1))
 	store(t, b, entries(1, 10, 1))
 	a.putNumber(stableTerm, 3)
-	node.drop(a.key)
+	node.Drop(a.key)
 	a = testGroup(node, 1)
 	wantBounds(t, a, 0, 0)
 	if term := a.number(stableTerm); term != 0 {
 		t.Errorf("term %d survived", term)
 	}
-	if a.value(stableDropped) == nil {
+	if a.Value(stableDropped) == nil {
 		t.Error("no mark was left")
 	}
 	wantBounds(t, testGroup(node, 2), 1, 10)
@@ -274,18 +265,18 @@ func TestFailingDiskFailsTheNodeAndEndsGoroutines(t *testing.T) {
 		}
 		return nil
 	}))
-	node, err := openNodeLog(t.TempDir(), fs, slog.New(slog.DiscardHandler))
+	node, err := Open(t.TempDir(), fs, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := newGroupLog(node, groupKey{shard: 1})
+	l := node.Log(Key{Shard: 1}, 0)
 	store(t, l, entries(1, 5, 1))
 	broken.Store(true)
-	if err := tryWrite(l, consensus.Write{Entries: entries(6, 6, 1)}); !errors.Is(err, errEnded) {
+	if err := tryWrite(l, consensus.Write{Entries: entries(6, 6, 1)}); !errors.Is(err, syncutil.ErrEnded) {
 		t.Fatalf("append: %v, want the goroutine to end", err)
 	}
 	<-node.failed
-	if err := tryWrite(l, consensus.Write{Vote: &consensus.Vote{Term: 1}}); !errors.Is(err, errEnded) {
+	if err := tryWrite(l, consensus.Write{Vote: &consensus.Vote{Term: 1}}); !errors.Is(err, syncutil.ErrEnded) {
 		t.Errorf("stable write: %v, want the goroutine to end", err)
 	}
 	if err := node.close(); err == nil {
@@ -293,84 +284,72 @@ func TestFailingDiskFailsTheNodeAndEndsGoroutines(t *testing.T) {
 	}
 }
 
-func TestDamagedLogIsAnError(t *testing.T) {
-	t.Parallel()
-	for _, damage := range []struct {
-		name string
-		do   func(path string) error
-	}{
-		{"manifest zeroed", func(path string) error { return forEach(filepath.Join(path, "MANIFEST-*"), zero) }},
-		{"manifest missing", func(path string) error { return forEach(filepath.Join(path, "MANIFEST-*"), os.Remove) }},
-		{"write-ahead log damaged in the middle", func(path string) error { return forEach(filepath.Join(path, "*.log"), damageMiddle) }},
-		{"a file in its place", func(path string) error {
-			return errors.Join(os.RemoveAll(path), os.WriteFile(path, []byte("x"), 0o600))
-		}},
-	} {
-		t.Run(damage.name, func(t *testing.T) {
-			dir := filepath.Join(t.TempDir(), "log")
-			node := openTestLog(t, dir)
-			l := newGroupLog(node, groupKey{shard: 1})
-			for i := uint64(1); i <= 100; i++ {
-				store(t, l, []consensus.Entry{{Index: i, Term: 1, Data: make([]byte, 4<<10)}})
-			}
-			if err := node.close(); err != nil {
-				t.Fatal(err)
-			}
-			if err := damage.do(dir); err != nil {
-				t.Fatal(err)
-			}
-			if _, err := openNodeLog(dir, nil, slog.New(slog.DiscardHandler)); err == nil {
-				t.Error("it was opened")
-			} else {
-				t.Log(err)
-			}
-		})
-	}
-}
-
 func TestLogIsOpenedOnce(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	openTestLog(t, dir)
-	if _, err := openNodeLog(dir, nil, slog.New(slog.DiscardHandler)); !errors.Is(err, errLocked) {
+	if _, err := Open(dir, nil, slog.New(slog.DiscardHandler)); !errors.Is(err, errLocked) {
 		t.Errorf("second opening: %v, want %v", err, errLocked)
 	}
 }
 
-func damageMiddle(path string) error {
-	content, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	written := bytes.TrimRight(content, "\x00") // see aheadFS
-	for i := range 16 {
-		content[len(written)/3+i] ^= 0xff
-	}
-	return os.WriteFile(path, content, 0o600)
-}
-
-func TestSlowDiskUnderTheLogIsWarnedOf(t *testing.T) {
+// What the log has acknowledged survives the loss of everything that was not
+// synced, and so do votes.
+func TestAcknowledgedEntriesSurviveAPowerCut(t *testing.T) {
 	t.Parallel()
-	var slow atomic.Bool
-	answers, said := make(chan struct{}), &told{}
-	fs := errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
-		if slow.Load() && op.Kind == errorfs.OpFileSyncData {
-			<-answers
-		}
-		return nil
-	}))
-	log, err := openNodeLog(t.TempDir(), fs, slog.New(slog.NewTextHandler(said, nil)))
+	disk := vfs.NewCrashableMem()
+	node, err := Open("log", disk, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	slow.Store(true)
-	written := make(chan error)
-	go func() { written <- log.db.Set([]byte("k"), nil, nil) }()
-	defer func() {
-		close(answers)
-		if err := errors.Join(<-written, log.close()); err != nil {
-			t.Error(err)
+	defer func() { _ = node.close() }()
+	l := testGroup(node, 1)
+	for n := range uint64(20) {
+		store(t, l, entries(n+1, n+1, 3))
+		if err := tryWrite(l, consensus.Write{Vote: &consensus.Vote{Term: n + 1}}); err != nil {
+			t.Fatal(err)
 		}
-	}()
-	eventually(t, "a warning", func() bool { return said.count("slow disk") > 0 })
+		after, err := Open("log", disk.CrashClone(vfs.CrashCloneCfg{}), slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatal(err)
+		}
+		found := testGroup(after, 1)
+		wantBounds(t, found, 1, n+1)
+		wantEntry(t, found, n+1, 3)
+		if term := found.vote().Term; term != n+1 {
+			t.Errorf("remembered term %d, want %d", term, n+1)
+		}
+		if err := after.close(); err != nil {
+			t.Fatal(err)
+		}
+		if t.Failed() {
+			return
+		}
+	}
+}
+
+// Only a file that was itself swapped in is excused: else a log that has lost its end
+// would pass for one in the middle of a snapshot.
+func TestMarksOfASnapshot(t *testing.T) {
+	t.Parallel()
+	l := openTestLog(t, t.TempDir()).Log(Key{Shard: 1, Epoch: 1, Generation: 1}, 0)
+	want := func(what string, indexes ...uint64) {
+		t.Helper()
+		for index := range uint64(60) {
+			if got := l.Installed(index); got != slices.Contains(indexes, index) {
+				t.Errorf("%s: file at %d excused: %v", what, index, got)
+			}
+		}
+	}
+	want("none")
+	l.putNumber(stableInstalled, 10) // by a program that keeps one mark
+	want("an older program's", 10)
+	l.Installing(20, 10)
+	want("on top of it", 20, 10)
+	l.Installing(30, 10)
+	want("again on top of it", 30, 10)
+	l.Installing(40, 35)
+	want("in the place of a flushed file", 40)
+	l.Installing(50, 0)
+	want("in the place of nothing", 50)
 }

@@ -1,4 +1,4 @@
-package replica
+package raftlog
 
 import (
 	"errors"
@@ -16,39 +16,43 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"writ/internal/fault"
+	"writ/persistence/replica/internal/syncutil"
 )
 
 // Memory of the shared log store. Entries live for seconds: what is trimmed while
 // it is still in the memtable never costs a write to a table.
 const (
-	logMemTableBytes = 16 << 20
-	logCacheBytes    = 8 << 20
+	MemTableBytes = 16 << 20
+	logCacheBytes = 8 << 20
 	// An entry lives until its shard's next flush, which may be half a minute away. Compactions
 	// that come sooner only copy it. This threshold starts one after eight memtables, and all
 	// live entries fit into one level below them.
 	logCompactionThreshold = 16
 	logBaseBytes           = 1 << 30
 	logFormat              = pebble.FormatValueSeparation // the newest stable format of pebble 2.1
-	// closeLimit bounds the wait for a log store that has failed.
-	closeLimit = 2 * time.Second
+	// FailedCloseTimeout limits the wait for a store that has failed.
+	FailedCloseTimeout = 2 * time.Second
 	// slowDisk is how long a write or sync takes before it is warned of.
 	slowDisk = 5 * time.Second
 )
 
+// FS is the file system of a store. Tests replace it to inject faults.
+type FS = vfs.FS
+
 var errLogClosed = errors.New("the shared log is closed")
 
-// nodeLog is the log store that all groups of a node share. It is safe for
+// Store is the log store that all groups of a node share. It is safe for
 // concurrent use.
 //
 // Damage in the write-ahead log is told from the torn end that a crash leaves by
 // marks behind it that say how far it was synced. pebble leaves full blocks of 32 KiB
 // out of that count, so with large entries most of the newest file, which has up to
-// logMemTableBytes, is not covered. Damage there makes the log end early, which is
+// MemTableBytes, is not covered. Damage there makes the log end early, which is
 // noticed only if a shard file has got further (see checkEnd).
 //
 // Its first failure is final: every goroutine that meets it, then or later, ends
 // (see die), because pebble cannot carry on after one.
-type nodeLog struct {
+type Store struct {
 	db      *pebble.DB
 	lock    *pebble.Lock
 	timer   io.Closer // of what times the disk
@@ -71,9 +75,9 @@ type nodeLog struct {
 // open.
 var errLocked = errors.New("the log is in use")
 
-// openNodeLog opens the log store in dir, or creates it. Whatever pebble does
+// Open opens the log store in dir, or creates it. Whatever pebble does
 // about a damaged store, panic and exit included, comes back as an error.
-func openNodeLog(dir string, fs vfs.FS, logger *slog.Logger) (*nodeLog, error) {
+func Open(dir string, fs vfs.FS, logger *slog.Logger) (*Store, error) {
 	if fs == nil {
 		fs = vfs.Default
 	}
@@ -87,7 +91,7 @@ func openNodeLog(dir string, fs vfs.FS, logger *slog.Logger) (*nodeLog, error) {
 	if err := checkManifest(dir, fs); err != nil {
 		return nil, errors.Join(fmt.Errorf("open the shared log: %w", err), lock.Close())
 	}
-	l := &nodeLog{logger: logger, born: time.Now(), lock: lock, failed: make(chan struct{})}
+	l := &Store{logger: logger, born: time.Now(), lock: lock, failed: make(chan struct{})}
 	l.scrubbing.fs, l.scrubbing.dir = fs, dir
 	cache := pebble.NewCache(logCacheBytes)
 	defer cache.Unref()
@@ -99,7 +103,7 @@ func openNodeLog(dir string, fs vfs.FS, logger *slog.Logger) (*nodeLog, error) {
 		FS:                          fs,
 		Lock:                        lock,
 		Cache:                       cache,
-		MemTableSize:                logMemTableBytes,
+		MemTableSize:                MemTableBytes,
 		MemTableStopWritesThreshold: 4,
 		L0CompactionThreshold:       logCompactionThreshold,
 		LBaseMaxBytes:               logBaseBytes,
@@ -111,14 +115,14 @@ func openNodeLog(dir string, fs vfs.FS, logger *slog.Logger) (*nodeLog, error) {
 		CompactionConcurrencyRange:  func() (int, int) { return 1, 1 },
 	}
 	var db *pebble.DB
-	err = aside(func() error {
-		return guarded(func() (err error) {
+	err = syncutil.Isolate(func() error {
+		return syncutil.Recover(func() (err error) {
 			db, err = pebble.Open(dir, options)
 			return err
 		})
 	})
 	if failure := l.failure.Load(); failure != nil {
-		err = fmt.Errorf("%w (%w)", *failure, errEnded)
+		err = fmt.Errorf("%w (%w)", *failure, syncutil.ErrEnded)
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open the shared log: %w", err), l.timer.Close(), lock.Close())
@@ -137,14 +141,14 @@ func checkManifest(dir string, fs vfs.FS) error {
 	}
 	info, err := fs.Stat(found.ManifestFilename)
 	if err == nil && info.Size() == 0 {
-		return fmt.Errorf("%w: %s is empty", errDamaged, found.ManifestFilename)
+		return fmt.Errorf("%w: %s is empty", ErrCorrupt, found.ManifestFilename)
 	}
 	return nil
 }
 
-// logExists reports whether there is a log store in dir, even a damaged one: opening
+// Exists reports whether there is a log store in dir, even a damaged one: opening
 // it tells.
-func logExists(dir string, fs vfs.FS) bool {
+func Exists(dir string, fs vfs.FS) bool {
 	if fs == nil {
 		fs = vfs.Default
 	}
@@ -155,10 +159,10 @@ func logExists(dir string, fs vfs.FS) bool {
 	return found.Exists
 }
 
-// hasLogFiles reports whether dir holds parts of a log store, though they may not
+// HasFiles reports whether dir holds parts of a log store, though they may not
 // make one: a store whose markers are gone is damaged, an empty directory is that of a
 // disk which is not there.
-func hasLogFiles(dir string) bool {
+func HasFiles(dir string) bool {
 	for _, pattern := range []string{"MANIFEST-*", "*.sst", "*.log"} {
 		if found, err := filepath.Glob(filepath.Join(dir, pattern)); err == nil && len(found) > 0 {
 			return true
@@ -168,7 +172,7 @@ func hasLogFiles(dir string) bool {
 }
 
 // commit writes a batch durably, and releases it.
-func (l *nodeLog) commit(b *pebble.Batch) {
+func (l *Store) commit(b *pebble.Batch) {
 	l.committing.Lock()
 	defer l.committing.Unlock()
 	l.appending.Store(int64(time.Since(l.born)))
@@ -182,8 +186,8 @@ func (l *nodeLog) commit(b *pebble.Batch) {
 	})
 }
 
-// appendingFor is how long the commit in progress has taken so far.
-func (l *nodeLog) appendingFor() time.Duration {
+// AppendingFor is how long the commit in progress has taken so far.
+func (l *Store) AppendingFor() time.Duration {
 	began := l.appending.Load()
 	if began == 0 {
 		return 0
@@ -193,23 +197,24 @@ func (l *nodeLog) appendingFor() time.Duration {
 
 // must runs an operation on the store. If it fails in any way the store has
 // failed, and the calling goroutine ends here.
-func (l *nodeLog) must(what string, operation func() error) {
+func (l *Store) must(what string, operation func() error) {
 	if l.failure.Load() != nil {
 		runtime.Goexit()
 	}
-	if err := guarded(operation); err != nil {
+	if err := syncutil.Recover(operation); err != nil {
 		l.die(fmt.Errorf("%s: %w", what, err))
 	}
 }
 
 // die marks the store failed and ends the calling goroutine. Its deferred calls
 // run; pebble never sees the error.
-func (l *nodeLog) die(err error) {
-	l.fail(err)
+func (l *Store) die(err error) {
+	l.Fail(err)
 	runtime.Goexit()
 }
 
-func (l *nodeLog) fail(err error) {
+// Fail marks the store as failed, unless it has failed or is closed already.
+func (l *Store) Fail(err error) {
 	l.failing.Do(func() {
 		err = fmt.Errorf("shared log: %w", err)
 		l.failure.Store(&err)
@@ -218,8 +223,39 @@ func (l *nodeLog) fail(err error) {
 	})
 }
 
+// Err returns the failure of the store, or nil if it works. A closed store returns an error too.
+func (l *Store) Err() error {
+	if failure := l.failure.Load(); failure != nil {
+		return *failure
+	}
+	return nil
+}
+
+// Failed returns a channel that is closed when the store fails, but not when it is closed.
+func (l *Store) Failed() <-chan struct{} { return l.failed }
+
+// Close closes the store. It may be called more than once.
+func (l *Store) Close() error { return l.close() }
+
+// NodeValues returns a log without entries, whose named values belong to the node as a whole.
+func (l *Store) NodeValues() *Log { return &Log{node: l, key: Key{Shard: MetaShard}} }
+
+// Replicas returns the keys of the replicas that have a log, and of those that were dropped.
+func (l *Store) Replicas() (kept, dropped []Key) {
+	for _, key := range l.groups() {
+		switch {
+		case key == l.NodeValues().key:
+		case (&Log{node: l, key: key}).Dropped():
+			dropped = append(dropped, key)
+		default:
+			kept = append(kept, key)
+		}
+	}
+	return kept, dropped
+}
+
 // groups lists the groups that have keys in the store.
-func (l *nodeLog) groups() (found []groupKey) {
+func (l *Store) groups() (found []Key) {
 	l.must("list groups", func() error {
 		it, err := l.db.NewIter(nil)
 		if err != nil {
@@ -228,7 +264,7 @@ func (l *nodeLog) groups() (found []groupKey) {
 		for ok := it.First(); ok; {
 			g, known := groupOf(it.Key())
 			if !known {
-				return errors.Join(fmt.Errorf("%w: foreign key %x", errDamaged, it.Key()), it.Close())
+				return errors.Join(fmt.Errorf("%w: foreign key %x", ErrCorrupt, it.Key()), it.Close())
 			}
 			found = append(found, g)
 			ok = it.SeekGE(g.end())
@@ -238,9 +274,9 @@ func (l *nodeLog) groups() (found []groupKey) {
 	return found
 }
 
-// drop removes everything of a group, entries and stable values, and leaves the
+// Drop removes everything of a group, entries and stable values, and leaves the
 // mark that says so.
-func (l *nodeLog) drop(g groupKey) {
+func (l *Store) Drop(g Key) {
 	b := l.db.NewBatch()
 	l.must("drop", func() error {
 		return errors.Join(b.DeleteRange(g.begin(), g.end(), nil), b.Set(g.stable([]byte(stableDropped)), []byte{1}, nil))
@@ -250,24 +286,27 @@ func (l *nodeLog) drop(g groupKey) {
 
 // closeNow closes the store. After a failure it waits for a bounded time only:
 // goroutines may hang inside pebble for good.
-func (l *nodeLog) closeNow() error {
+func (l *Store) closeNow() error {
 	healthy := false
 	l.failing.Do(func() {
 		l.failure.Store(&errLogClosed)
 		healthy = true
 	})
-	shut := func() error { return errors.Join(aside(l.db.Close), l.timer.Close(), l.lock.Close()) }
+	shut := func() error { return errors.Join(syncutil.Isolate(l.db.Close), l.timer.Close(), l.lock.Close()) }
 	if healthy {
-		return wrap("close the shared log", shut())
+		if err := shut(); err != nil {
+			return fmt.Errorf("close the shared log: %w", err)
+		}
+		return nil
 	}
-	return errors.Join(*l.failure.Load(), within(closeLimit, shut))
+	return errors.Join(*l.failure.Load(), syncutil.Within(FailedCloseTimeout, shut))
 }
 
 // failedPause slows down pebble, which retries at once and forever after
 // damage. An abandoned store would otherwise use a whole CPU.
 const failedPause = 100 * time.Millisecond
 
-func (l *nodeLog) events() *pebble.EventListener {
+func (l *Store) events() *pebble.EventListener {
 	return &pebble.EventListener{
 		BackgroundError: func(err error) {
 			l.logger.Warn("shared log: background work", slog.Any("error", err))
@@ -275,7 +314,7 @@ func (l *nodeLog) events() *pebble.EventListener {
 				<-time.After(failedPause)
 			}
 		},
-		DataCorruption: func(info pebble.DataCorruptionInfo) { l.fail(fmt.Errorf("%w table: %w", errDamaged, info.Details)) },
+		DataCorruption: func(info pebble.DataCorruptionInfo) { l.Fail(fmt.Errorf("%w table: %w", ErrCorrupt, info.Details)) },
 		WriteStallBegin: func(info pebble.WriteStallBeginInfo) {
 			l.logger.Warn("shared log: writes stall", slog.String("info", info.String()))
 		},
@@ -284,7 +323,7 @@ func (l *nodeLog) events() *pebble.EventListener {
 
 // pebbleLogger keeps pebble from ending the process. Where pebble would exit, the
 // store is failed and the goroutine ended.
-type pebbleLogger struct{ log *nodeLog }
+type pebbleLogger struct{ log *Store }
 
 func (p pebbleLogger) Infof(format string, args ...any) {}
 func (p pebbleLogger) Errorf(format string, args ...any) {
@@ -293,46 +332,4 @@ func (p pebbleLogger) Errorf(format string, args ...any) {
 
 func (p pebbleLogger) Fatalf(format string, args ...any) {
 	p.log.die(fmt.Errorf(format, args...))
-}
-
-// guarded runs pebble or a core, and turns a panic into a
-// *panicked: while the log is opened that is damage.
-func guarded(f func() error) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = &panicked{cause: p}
-		}
-	}()
-	return f()
-}
-
-// errEnded is the result of an operation whose goroutine ended in it.
-var errEnded = errors.New("the log store has failed")
-
-// aside runs f in a goroutine of its own and waits for it, so that neither a
-// panic nor a Goexit inside f reaches the caller. The panic is a plain error: it may
-// be a mistake of this program, which says nothing of the data.
-func aside(f func() error) error {
-	result := make(chan error, 1)
-	go func() {
-		defer close(result)
-		defer func() {
-			if p := recover(); p != nil {
-				result <- fmt.Errorf("panic: %v", p)
-			}
-		}()
-		result <- f()
-	}()
-	err, returned := <-result
-	if !returned {
-		return errEnded
-	}
-	return err
-}
-
-func wrap(what string, err error) error {
-	if err == nil {
-		return nil
-	}
-	return fmt.Errorf("%s: %w", what, err)
 }

@@ -1,4 +1,4 @@
-package replica
+package raftlog
 
 import (
 	"testing"
@@ -12,14 +12,14 @@ func TestBackupsKeepTheLogWithinBounds(t *testing.T) {
 	store(t, l, entries(1, 100, 1))
 	want := func(first uint64, when string) {
 		t.Helper()
-		if got := l.firstNeeded(1, 100); got != first {
+		if got := l.FirstNeeded(1, 100); got != first {
 			t.Errorf("%s the log is kept from %d, want %d", when, got, first)
 		}
 	}
-	l.keep("a", 20, time.Hour)
-	l.keep("b", 30, time.Hour)
+	l.Keep("a", 20, time.Hour)
+	l.Keep("b", 30, time.Hour)
 	want(20, "for two backups")
-	l.kept["a"] = kept{20, time.Now()}
+	l.kept["a"] = Hold{20, time.Now()}
 	want(30, "when one has fallen silent")
 	for range keptLogs + 1 {
 		l.sizes.add(100, markBytes)

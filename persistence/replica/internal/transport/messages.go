@@ -1,4 +1,4 @@
-package replica
+package transport
 
 import (
 	"bufio"
@@ -8,37 +8,41 @@ import (
 	"errors"
 	"io"
 	"net"
-	"sync"
 	"time"
 
+	"writ/internal/util/pause"
 	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/syncutil"
+	"writ/sharding"
 )
 
 const (
-	// chunkBytes is what a peer must take within Timing.RPC.
+	// chunkBytes is what a peer must take within IdleTimeout.
 	chunkBytes = 64 << 10
 	// redialPause follows a connection that could not be made. It does not grow: a node
 	// that returns may be needed for a majority at once.
 	redialPause = 20 * time.Millisecond
+	// maxKeptBuffer is the largest read buffer that a connection keeps between packets.
+	maxKeptBuffer = 4 << 20
 )
 
-// envelope is a message and its group. On the wire it is a packet of shard, epoch and the
+// Envelope is a message and its group. On the wire it is a packet of shard, epoch and the
 // generations of sender and receiver (uvarints), then the message. The handshake has
 // named the nodes.
-type envelope struct {
-	shard uint32
-	epoch uint64
+type Envelope struct {
+	Shard uint32
+	Epoch uint64
 	consensus.Message
 }
 
-func (e envelope) encode(b []byte) []byte {
-	for _, n := range [...]uint64{uint64(e.shard), e.epoch, e.From.Generation, e.To.Generation} {
+func (e Envelope) encode(b []byte) []byte {
+	for _, n := range [...]uint64{uint64(e.Shard), e.Epoch, e.From.Generation, e.To.Generation} {
 		b = binary.AppendUvarint(b, n)
 	}
 	return e.Encode(b)
 }
 
-func parseEnvelope(b []byte, said hello) (e envelope, err error) {
+func parseEnvelope(b []byte, said hello) (e Envelope, err error) {
 	var numbers [4]uint64
 	for i := range numbers {
 		var size int
@@ -49,7 +53,7 @@ func parseEnvelope(b []byte, said hello) (e envelope, err error) {
 		b = b[size:]
 	}
 	e.From, e.To = said.from, said.to
-	e.shard, e.epoch, e.From.Generation, e.To.Generation = uint32(numbers[0]), numbers[1], numbers[2], numbers[3]
+	e.Shard, e.Epoch, e.From.Generation, e.To.Generation = uint32(numbers[0]), numbers[1], numbers[2], numbers[3]
 	err = e.Decode(b)
 	return e, err
 }
@@ -72,51 +76,41 @@ func readPacket(r io.Reader, into *bytes.Buffer) error {
 	return err
 }
 
-// links carry the messages of all groups. A node opens two connections to each peer: one
-// for entries, and one for all else, so that no heartbeat or vote waits behind megabytes.
-// What waits when a connection ends is lost, and Raft sends it again.
-type links struct {
-	host *Host
-
-	mu       sync.Mutex
-	outgoing map[route]*queue[envelope] // each has a goroutine and one connection
-	incoming map[string]int             // connections, by node
-}
-
 type route struct {
 	node, incarnation string
 	appends           bool
 }
 
-// send never blocks.
-func (l *links) send(messages []envelope) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+// Send never blocks.
+func (t *Transport) Send(messages []Envelope) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	for _, m := range messages {
 		to := route{m.To.Node, m.To.Incarnation, m.Appends()}
-		q := l.outgoing[to]
+		q := t.outgoing[to]
 		if q == nil {
-			q = newQueue[envelope]()
-			l.outgoing[to] = q
-			go l.carry(to, q)
+			q = syncutil.NewQueue[Envelope]()
+			t.outgoing[to] = q
+			go t.carry(to, q)
 		}
-		q.put(m)
+		q.Put(m)
 	}
 }
 
 // carry lives as long as one connection.
-func (l *links) carry(to route, q *queue[envelope]) {
-	ctx, cancel := context.WithCancel(l.host.ctx)
+func (t *Transport) carry(to route, q *syncutil.Queue[Envelope]) {
+	ctx, cancel := context.WithCancel(t.ctx)
 	defer func() {
 		cancel()
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		delete(l.outgoing, to)
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		delete(t.outgoing, to)
 	}()
-	conn, err := l.host.dial(ctx, Server{Node: to.node, Incarnation: to.incarnation}, forMessages)
+	peer := sharding.Server{Node: to.node, Incarnation: to.incarnation}
+	conn, err := t.dial(ctx, peer, forMessages)
 	if err != nil {
-		l.host.warn("raft: a node cannot be reached", to.node, err)
-		pause(ctx, redialPause)
+		t.Warn("raft: a node cannot be reached", to.node, err)
+		pause.For(ctx, redialPause)
 		return
 	}
 	go func() {
@@ -124,9 +118,12 @@ func (l *links) carry(to route, q *queue[envelope]) {
 		cancel()
 	}()
 	kept := make([]byte, 0, 2*chunkBytes)
-	var said stampsSaid
-	for messages := range q.batches(ctx) {
-		b := l.host.rollbackDetector.tell(kept, to, &said)
+	preamble := t.config.Handler.Preamble(peer)
+	for messages := range q.Batches(ctx) {
+		b := kept
+		if first, ok := preamble(); ok {
+			b = appendPacket(b, first.encode)
+		}
 		for i, m := range messages {
 			b = appendPacket(b, m.encode)
 			if len(b) >= chunkBytes || i == len(messages)-1 {
@@ -141,40 +138,40 @@ func (l *links) carry(to route, q *queue[envelope]) {
 
 // receive hands the messages of a connection to the loop. The end of a node's last
 // connection is what makes takeover after the death of a process quick.
-func (l *links) receive(ctx context.Context, conn net.Conn, said hello) error {
-	h, node := l.host, said.from.Node
-	l.count(node, 1)
+func (t *Transport) receive(ctx context.Context, conn net.Conn, said hello) error {
+	node := said.from.Node
+	t.count(node, 1)
 	defer func() {
-		if l.count(node, -1) == 0 {
-			h.loop.post(h.ctx, func() { h.loop.stepAll(func(c *consensus.Core) { c.Lost(node) }) })
+		if t.count(node, -1) == 0 {
+			t.config.Handler.Lost(node)
 		}
 	}()
 	// Without this pulse the sender would not notice a dead connection: small messages
 	// fill no buffer, and TCP tries for minutes.
 	go func() {
-		for pause(ctx, h.config.Timing.RPC/4) {
+		for pause.For(ctx, t.config.IdleTimeout/4) {
 			_, _ = conn.Write([]byte{0}) // if it fails, so does the reading
 		}
 	}()
 	r := bufio.NewReaderSize(conn, chunkBytes)
 	var packet bytes.Buffer
 	for {
-		var messages []envelope
+		var messages []Envelope
 		for len(messages) == 0 || hasPacket(r) {
 			if err := readPacket(r, &packet); err != nil {
 				return nil //nolint:nilerr // connections end
 			}
 			m, err := parseEnvelope(packet.Bytes(), said)
 			if err == nil {
-				err = h.rollbackDetector.hear(m)
+				err = t.config.Handler.Inspect(m)
 			}
 			if err != nil {
 				return err
 			}
 			messages = append(messages, m)
 		}
-		h.loop.post(ctx, func() { h.loop.receive(messages) })
-		if packet.Cap() > 4*batchBytes {
+		t.config.Handler.Receive(ctx, messages)
+		if packet.Cap() > maxKeptBuffer {
 			packet = bytes.Buffer{}
 		}
 	}
@@ -186,9 +183,9 @@ func hasPacket(r *bufio.Reader) bool {
 	return len(b) >= 4 && uint32(len(b)-4) >= binary.BigEndian.Uint32(b)
 }
 
-func (l *links) count(node string, more int) int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.incoming[node] += more
-	return l.incoming[node]
+func (t *Transport) count(node string, more int) int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.incoming[node] += more
+	return t.incoming[node]
 }

@@ -1,0 +1,77 @@
+package raftlog
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"syscall"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"writ/internal/format"
+	"writ/persistence"
+	"writ/persistence/replica/internal/syncutil"
+)
+
+// ErrCorrupt marks damage that pebble does not mark.
+var ErrCorrupt = errors.New("damaged")
+
+// IsCorrupt reports whether an error of the log store means that it read
+// something other than what was written. If in doubt it returns false, because
+// mistaking a healthy log for a damaged one costs a replica of every shard.
+func IsCorrupt(err error) bool {
+	if _, transient := errors.AsType[syscall.Errno](err); transient || errors.Is(err, os.ErrNotExist) {
+		return false // the system cannot read it now, or the directory was moved away
+	}
+	return pebble.IsCorruptionError(err) || errors.Is(err, ErrCorrupt) || errors.Is(err, errEntry)
+}
+
+// IsCorruptAtOpen is like corrupt, for errors from opening the log and the meta group
+// in an existing directory. There, a missing file, a missing manifest and a
+// panic in the libraries also count as damage.
+func IsCorruptAtOpen(err error) bool {
+	if err == nil || errors.Is(err, errLocked) || IsNewer(err) {
+		return false
+	}
+	if errors.Is(err, os.ErrNotExist) {
+		return true
+	}
+	if _, transient := errors.AsType[syscall.Errno](err); transient {
+		return false
+	}
+	_, odd := QuarantineReason(err)
+	_, recovered := errors.AsType[*syncutil.PanicError](err)
+	return odd || recovered || IsCorrupt(err) || errors.Is(err, pebble.ErrDBNotPristine) ||
+		strings.Contains(err.Error(), "object size mismatch") // pebble has no name for a table that is cut off
+}
+
+// quarantineError is the finding that a replica's memory is not what it should be. It
+// must not serve and must not vote.
+type quarantineError struct{ reason string }
+
+func (q *quarantineError) Error() string { return q.reason }
+
+// Quarantinef returns an error which says that a replica must be quarantined, and why.
+func Quarantinef(text string, args ...any) error {
+	return &quarantineError{fmt.Sprintf(text, args...)}
+}
+
+// QuarantineReason reports whether an error speaks of damage, and why.
+func QuarantineReason(err error) (reason string, ok bool) {
+	var q *quarantineError
+	var d *persistence.Damage
+	switch {
+	case errors.As(err, &q):
+		return q.reason, true
+	case errors.As(err, &d):
+		return d.Error(), true
+	}
+	return "", false
+}
+
+// IsNewer reports whether an error says that data was written in a format that this binary cannot read.
+func IsNewer(err error) bool {
+	_, ok := errors.AsType[*format.NewerError](err)
+	return ok
+}

@@ -1,0 +1,97 @@
+package raftlog
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"writ/internal/util/pause"
+	"writ/persistence/replica/internal/syncutil"
+)
+
+// scrubPoll is the interval at which a scrub checks whether pebble has deleted its obsolete files.
+const scrubPoll = 20 * time.Millisecond
+
+// scrubbing is the state that a [Store] shares with its file system.
+type scrubbing struct {
+	// active keeps write-ahead logs from being recycled with their old content.
+	active atomic.Bool
+	fs     vfs.FS
+	dir    string
+}
+
+// Scrub rewrites the store's files without what has been deleted.
+func (l *Store) Scrub(ctx context.Context) error {
+	l.scrubbing.active.Store(true)
+	defer l.scrubbing.active.Store(false)
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
+	defer cancel()
+	return syncutil.Isolate(func() error {
+		if failure := l.failure.Load(); failure != nil {
+			return *failure
+		}
+		// Each flush starts a write-ahead log in place of the oldest one that waits for reuse.
+		old, err := l.writeAheadLogs()
+		for now := old; err == nil && slices.ContainsFunc(now, func(name string) bool { return slices.Contains(old, name) }); {
+			if err = l.Flush(ctx); err == nil {
+				now, err = l.writeAheadLogs()
+			}
+		}
+		if err == nil {
+			err = l.db.Compact(ctx, []byte{}, bytes.Repeat([]byte{0xff}, logKeyLen+1), false)
+		}
+		// Replaced tables are deleted in the background.
+		for err == nil && l.db.Metrics().Table.ObsoleteCount+l.db.Metrics().Table.ZombieCount > 0 {
+			pause.For(ctx, scrubPoll)
+			err = ctx.Err()
+		}
+		return err
+	})
+}
+
+// Flush writes the memtable to a table, which starts a new write-ahead log.
+func (l *Store) Flush(ctx context.Context) error {
+	flushed, err := l.db.AsyncFlush()
+	if err != nil {
+		return err
+	}
+	select {
+	case <-flushed:
+		pause.For(ctx, scrubPoll)
+		return ctx.Err()
+	case <-l.failed:
+		return syncutil.ErrEnded
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (l *Store) writeAheadLogs() ([]string, error) {
+	names, err := l.scrubbing.fs.List(l.scrubbing.dir)
+	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".log") }), err
+}
+
+// scrubFS replaces a write-ahead log with an empty file while the store is scrubbed.
+type scrubFS struct {
+	vfs.FS
+	*scrubbing
+}
+
+// ReuseForWrite implements vfs.FS.
+func (s scrubFS) ReuseForWrite(before, name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if !s.active.Load() {
+		return s.FS.ReuseForWrite(before, name, category)
+	}
+	if err := s.Remove(before); err != nil {
+		return nil, err
+	}
+	return s.Create(name, category)
+}
+
+// Unwrap implements vfs.FS.
+func (s scrubFS) Unwrap() vfs.FS { return s.FS }

@@ -1,0 +1,2 @@
+// Package syncutil holds the concurrency helpers that the Raft groups, their log and their transport share.
+package syncutil

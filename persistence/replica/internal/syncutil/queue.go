@@ -1,0 +1,53 @@
+package syncutil
+
+import (
+	"context"
+	"sync"
+)
+
+// Queue carries work to one goroutine and never blocks the sender. Its users bound it.
+type Queue[T any] struct {
+	wake  chan struct{}
+	mu    sync.Mutex
+	items []T
+}
+
+// NewQueue returns an empty queue.
+func NewQueue[T any]() *Queue[T] { return &Queue[T]{wake: make(chan struct{}, 1)} }
+
+// Put appends items to the queue.
+func (q *Queue[T]) Put(items ...T) {
+	if len(items) > 0 {
+		q.mu.Lock()
+		q.items = append(q.items, items...)
+		q.mu.Unlock()
+		Signal(q.wake)
+	}
+}
+
+// Batches yields all that waits, again and again until the context ends.
+func (q *Queue[T]) Batches(ctx context.Context) func(yield func([]T) bool) {
+	return func(yield func([]T) bool) {
+		for ctx.Err() == nil {
+			q.mu.Lock()
+			items := q.items
+			q.items = nil
+			q.mu.Unlock()
+			if len(items) > 0 && !yield(items) {
+				return
+			}
+			select {
+			case <-q.wake:
+			case <-ctx.Done():
+			}
+		}
+	}
+}
+
+// Signal leaves a sign in a channel of capacity 1.
+func Signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

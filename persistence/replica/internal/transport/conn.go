@@ -1,0 +1,118 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"time"
+
+	"writ/internal/util/pause"
+	"writ/sharding"
+)
+
+const (
+	// acceptPause is the pause after the listener has given an error.
+	acceptPause = 50 * time.Millisecond
+	// warnPause is the minimum interval between two warnings of the same
+	// failure with one node.
+	warnPause = 10 * time.Second
+)
+
+// Accept takes connections until the listener is closed.
+func (t *Transport) Accept() {
+	for {
+		switch conn, err := t.config.Listener.Accept(); {
+		case err == nil:
+			go t.serve(conn)
+		case errors.Is(err, net.ErrClosed) || t.ctx.Err() != nil:
+			return
+		default:
+			t.config.Logger.Warn("accept", slog.Any("error", err))
+			pause.For(t.ctx, acceptPause)
+		}
+	}
+}
+
+// serve checks one connection and reads it to its end.
+func (t *Transport) serve(conn net.Conn) {
+	ctx, cancel := context.WithCancel(t.ctx)
+	defer cancel()
+	context.AfterFunc(ctx, func() { _ = conn.Close() })
+	switch said, err := receive(conn, t.welcome, time.Now().Add(t.config.DialTimeout)); {
+	case errors.Is(err, errOlderPeer):
+		t.Warn("connection refused", said.from.Node, err)
+	case err != nil:
+		t.config.Logger.Debug("connection refused", slog.String("remote", conn.RemoteAddr().String()), slog.String("from", said.from.Node), slog.Any("error", err))
+	case said.purpose == forSnapshot:
+		timed := idleTimeoutConn{conn, t.config.IdleTimeout}
+		err := t.receiveSnapshot(timed)
+		t.Warn("a snapshot was not received", said.from.Node, errors.Join(err, writeAnswer(timed, err)))
+	default:
+		t.Warn("connection ended", said.from.Node, t.receive(ctx, conn, said))
+	}
+}
+
+// welcome returns an error if a connection is not meant for this node.
+func (t *Transport) welcome(said hello) error {
+	switch {
+	case said.cluster != t.config.ClusterID:
+		return fmt.Errorf("this node belongs to cluster %s, not to %s", t.config.ClusterID, said.cluster)
+	case said.to != t.config.Self:
+		return fmt.Errorf("this is node %s, incarnation %s, not %s, %s", t.config.Self.Node, t.config.Self.Incarnation, said.to.Node, said.to.Incarnation)
+	case said.from.Node == "" || said.from.Incarnation == "":
+		return errors.New("the sender has no name")
+	}
+	return nil
+}
+
+// dial connects to a server's node. The connection is closed when the context ends.
+func (t *Transport) dial(ctx context.Context, to sharding.Server, purpose byte) (idleTimeoutConn, error) {
+	addr, ok := t.config.Resolve(to.Node)
+	if !ok {
+		return idleTimeoutConn{}, errors.New("its address is not known")
+	}
+	deadline := time.Now().Add(t.config.DialTimeout)
+	dialing, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	conn, err := t.config.Dial(dialing, addr)
+	if err != nil {
+		return idleTimeoutConn{}, err
+	}
+	context.AfterFunc(ctx, func() { _ = conn.Close() })
+	return idleTimeoutConn{conn, t.config.IdleTimeout}, greet(conn, hello{t.config.ClusterID, t.config.Self, to, purpose, t.config.Format()}, deadline)
+}
+
+// Warn logs a failure with a node, if there is one, at a limited rate.
+func (t *Transport) Warn(what, node string, err error) {
+	if err == nil || t.ctx.Err() != nil {
+		return
+	}
+	if _, said := t.warned.LoadOrStore(what+node, nil); !said {
+		time.AfterFunc(warnPause, func() { t.warned.Delete(what + node) })
+		t.config.Logger.Warn(what, slog.String("peer", node), slog.Any("error", err))
+	}
+}
+
+// idleTimeoutConn lets its peer be slow, but not silent: each read and write
+// gets a new deadline.
+type idleTimeoutConn struct {
+	net.Conn
+	timeout time.Duration
+}
+
+// Read implements io.Reader.
+func (c idleTimeoutConn) Read(b []byte) (int, error) {
+	_ = c.SetReadDeadline(time.Now().Add(c.timeout)) // if it fails, so does what follows
+	return c.Conn.Read(b)
+}
+
+// Write implements io.Writer.
+func (c idleTimeoutConn) Write(b []byte) (n int, err error) {
+	for written := 0; n < len(b) && err == nil; n += written {
+		_ = c.SetWriteDeadline(time.Now().Add(c.timeout)) // as above
+		written, err = c.Conn.Write(b[n:min(n+chunkBytes, len(b))])
+	}
+	return n, err
+}

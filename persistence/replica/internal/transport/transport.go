@@ -1,0 +1,78 @@
+package transport
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"sync"
+	"time"
+
+	"writ/persistence/replica/internal/syncutil"
+	"writ/sharding"
+)
+
+// Config describes a node's transport. All fields must be set.
+type Config struct {
+	ClusterID string
+	// Self names this node and its incarnation. Its generation must be 0.
+	Self sharding.Server
+	// Listener accepts the connections of other nodes. The caller closes it.
+	Listener net.Listener
+	// Resolve returns the Raft address of a node. It is called at every dial.
+	Resolve func(node string) (addr string, ok bool)
+	Dial    func(ctx context.Context, addr string) (net.Conn, error)
+	// DialTimeout limits connecting and the handshake.
+	DialTimeout time.Duration
+	// IdleTimeout is how long a peer may be silent, or take to receive one chunk.
+	IdleTimeout time.Duration
+	// Format returns the cluster's active format.
+	Format  func() uint32
+	Handler Handler
+	Logger  *slog.Logger
+}
+
+// Handler is the receiving side of a node. Its methods are called concurrently.
+type Handler interface {
+	// Inspect sees each message before Receive does. An error ends the connection.
+	Inspect(Envelope) error
+	// Receive takes messages that arrived together. It may block until ctx ends.
+	Receive(ctx context.Context, messages []Envelope)
+	// ReceiveSnapshot refuses an offer, or accepts it and reads the content. Its result is sent to the peer.
+	ReceiveSnapshot(*Incoming) error
+	// Lost reports that the last connection from a node has ended.
+	Lost(node string)
+	// Preamble is called once for each outgoing connection. The transport calls the result before each
+	// batch of messages, and sends the returned envelope first if ok is set.
+	Preamble(to sharding.Server) func() (e Envelope, ok bool)
+}
+
+// Transport connects the Raft groups of one node with those of the others. It is safe for concurrent use.
+//
+// It opens two connections to each peer: one for entries and one for everything else, so that no heartbeat or
+// vote waits behind megabytes. Messages that are queued when a connection ends are lost, and Raft resends them.
+type Transport struct {
+	ctx    context.Context //nolint:containedctx // the transport's lifetime
+	config Config
+	warned sync.Map // see Warn
+
+	mu       sync.Mutex
+	outgoing map[route]*syncutil.Queue[Envelope] // each has a goroutine and one connection
+	incoming map[string]int                      // the number of connections from each node
+}
+
+// New returns a transport whose connections end with ctx. It accepts none until [Transport.Accept] runs.
+func New(ctx context.Context, c Config) *Transport {
+	return &Transport{ctx: ctx, config: c, outgoing: map[route]*syncutil.Queue[Envelope]{}, incoming: map[string]int{}}
+}
+
+// Connected reports whether a connection for messages to or from a node is open or being opened.
+func (t *Transport) Connected(node string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for to := range t.outgoing {
+		if to.node == node {
+			return true
+		}
+	}
+	return t.incoming[node] > 0
+}

@@ -1,0 +1,43 @@
+package replica
+
+import (
+	"context"
+
+	"writ/persistence/consensus"
+	"writ/persistence/replica/internal/transport"
+)
+
+// newTransport returns the transport of a host.
+func newTransport(h *Host) *transport.Transport {
+	c := h.config
+	return transport.New(h.ctx, transport.Config{
+		ClusterID: c.ClusterID, Self: h.server(0), Listener: c.Listener, Resolve: c.Resolve, Dial: c.Dial,
+		DialTimeout: c.Timing.Dial, IdleTimeout: c.Timing.RPC, Format: h.ActiveFormat,
+		Handler: peerHandler{h}, Logger: h.logger,
+	})
+}
+
+// peerHandler passes what other nodes send to the groups of a host.
+type peerHandler struct{ host *Host }
+
+// Inspect implements transport.Handler.
+func (p peerHandler) Inspect(e transport.Envelope) error { return p.host.rollbackDetector.hear(e) }
+
+// Receive implements transport.Handler.
+func (p peerHandler) Receive(ctx context.Context, messages []transport.Envelope) {
+	l := p.host.loop
+	l.post(ctx, func() { l.receive(messages) })
+}
+
+// Lost implements transport.Handler. Followers of the lost node start an election without waiting for a
+// timeout, which makes the takeover after a process has died quick.
+func (p peerHandler) Lost(node string) {
+	l := p.host.loop
+	l.post(p.host.ctx, func() { l.stepAll(func(c *consensus.Core) { c.Lost(node) }) })
+}
+
+// Preamble implements transport.Handler.
+func (p peerHandler) Preamble(to Server) func() (transport.Envelope, bool) {
+	var sent stampsSaid
+	return func() (transport.Envelope, bool) { return p.host.rollbackDetector.tell(to, &sent) }
+}
