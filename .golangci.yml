@@ -58,6 +58,7 @@ linters:
             - "**/internal/api/*.go"
             - "**/internal/security/*.go"
             - "**/internal/catalogjson/*.go"
+            - "**/internal/clockwatch/*.go"
             - "**/internal/commandjson/*.go"
             - "**/internal/definitions/*.go"
             - "**/internal/fault/*.go"
@@ -306,11 +307,13 @@ linters:
             writ/persistence$, writ/persistence/replica$, writ/proto/, writ/sharding$,
             writ/sharding/,
             writ/internal/shardmap$,
+            writ/internal/clockwatch$,
           ]
           deny: *other-layers
         node-services: # Admin services and telemetry read all parts of a node.
           list-mode: lax
           files:
+            - "**/internal/admin/background/*.go"
             - "**/internal/admin/server/*.go"
             - "**/internal/telemetry/*.go"
             - "!$test"

@@ -7,6 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/api/mesh"
+	"writ/internal/clockwatch"
 	"writ/internal/platform/caps"
 	"writ/internal/platform/disk"
 	"writ/internal/platform/heap"
@@ -28,6 +29,7 @@ type Node struct {
 	// MaxUnflushed is the size of a shard's unflushed data above which commands are refused.
 	MaxUnflushed int64
 
+	Clocks             *clockwatch.Monitor
 	Identity           *cluster.Identity
 	Formation          *cluster.Formation
 	Gossip             *membership.Gossip

@@ -18,7 +18,7 @@ type guaranteeCollector struct {
 // guaranteeDescs are the descriptions of its metrics. Labels are the binary's
 // kinds and values from fixed lists.
 type guaranteeDescs struct {
-	ttl, horizon, precondition, findings, leaderless, metaLeads, diskFree, diskTotal, build *prometheus.Desc
+	ttl, horizon, precondition, findings, zoneRisk, leaderless, metaLeads, diskFree, diskTotal, build *prometheus.Desc
 }
 
 func descsOfGuarantee() guaranteeDescs {
@@ -30,6 +30,7 @@ func descsOfGuarantee() guaranteeDescs {
 		horizon:      desc("writ_idempotency_retry_horizon_seconds", "How long clients may retry with the same idempotency key, according to the contract."),
 		precondition: desc("writ_guarantee_precondition_met", "1 if a precondition of the guarantee is met, as this node sees it; see writ contract show.", "precondition"),
 		findings:     desc("writ_audit_findings", "Current inconsistencies that the background auditor has found in shards that this node leads, by finding.", "finding"),
+		zoneRisk:     desc("writ_zones_at_risk", "1 if losing one zone would cost a shard its majority, or if a cluster of more than three nodes has nodes without a zone."),
 		leaderless:   desc("writ_shards_without_leader", "Shards that have no leader, as this node sees it."),
 		metaLeads:    desc("writ_meta_leads", "1 if this node leads the meta group."),
 		diskFree:     desc("writ_disk_free_bytes", "Free space of the data disk."),
@@ -39,7 +40,7 @@ func descsOfGuarantee() guaranteeDescs {
 }
 
 func (d guaranteeDescs) all() []*prometheus.Desc {
-	return []*prometheus.Desc{d.ttl, d.horizon, d.precondition, d.findings, d.leaderless, d.metaLeads, d.diskFree, d.diskTotal, d.build}
+	return []*prometheus.Desc{d.ttl, d.horizon, d.precondition, d.findings, d.zoneRisk, d.leaderless, d.metaLeads, d.diskFree, d.diskTotal, d.build}
 }
 
 // Describe implements prometheus.Collector.
@@ -61,7 +62,11 @@ func (c guaranteeCollector) Collect(out chan<- prometheus.Metric) {
 		gauge(d.diskTotal, float64(total))
 	}
 	for _, pre := range n.Guarantee().GetPreconditions() {
-		gauge(d.precondition, boolToFloat(pre.GetMet()), pre.GetName())
+		if pre.GetName() == guarantee.ZonesRedundant { // alerts on preconditions page, and this is only a warning
+			gauge(d.zoneRisk, boolToFloat(!pre.GetMet()))
+		} else {
+			gauge(d.precondition, boolToFloat(pre.GetMet()), pre.GetName())
+		}
 	}
 	found := map[verify.Class]int{}
 	for _, v := range n.Auditor.Views() {

@@ -96,6 +96,11 @@ func (m *Metrics) Collect(s Sources) {
 		func() float64 { return time.Duration(s.CurrentMeta().GetBackups().GetLog()).Seconds() })
 	m.gauge("writ_restore_timers_held", "1 while the timers of a restored cluster wait for writ cluster resume, or for lanes and sources to catch up.", nil,
 		func() float64 { return boolToFloat(lineage.TimersHeld(lineage.Latest(s.CurrentMeta()))) })
+	m.gauge("writ_clock_offset_seconds", "How far this node's wall clock is ahead of the nearest majority of the nodes' clocks; negative if it is behind.", nil,
+		func() float64 { return s.Clocks.Status().Offset.Seconds() })
+	m.Registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "writ_clock_incidents_total", Help: "Times that this node has stopped trusting its wall clock, because it jumped or was far from the majority.",
+	}, func() float64 { return float64(s.Clocks.Status().Incidents) }))
 	for name, c := range map[string]*caps.Cap{"memory": s.MemoryCap, "disk": s.DiskCap} {
 		labels := prometheus.Labels{"cap": name}
 		m.gauge("writ_cap_bytes", "Configured resource cap of this node; 0 if none is set.", labels, func() float64 { return float64(c.Max) })

@@ -30,6 +30,9 @@ type FormationConfig struct {
 	// Configured reports whether this node's meta replica is part of a
 	// configuration: it has been reached by a cluster that is formed. Nil: never.
 	Configured func() bool
+	// CannotFound, if not nil, says why this node must not take part in forming a new cluster.
+	// The node can still join an existing one.
+	CannotFound error
 	// Interval between attempts. Default 500 ms.
 	Interval time.Duration
 	Logger   *slog.Logger
@@ -143,6 +146,14 @@ func (f *Formation) step(ctx context.Context) (formed Formed, done bool, err err
 	return Formed{ClusterID: r.ClusterID, Bootstrap: r.Bootstrap}, true, nil
 }
 
+// obstacle returns CannotFound as a suffix for a notice, or "" if it is nil.
+func (f *Formation) obstacle() string {
+	if f.config.CannotFound == nil {
+		return ""
+	}
+	return "; " + f.config.CannotFound.Error()
+}
+
 // first reports whether a node is the one that draws the cluster's id.
 func (f *Formation) first(name string) bool { return len(f.list) > 0 && f.list[0] == name }
 
@@ -169,8 +180,11 @@ func (f *Formation) begin(ctx context.Context, r identityRecord) (bool, error) {
 		return f.join(ctx, r, id)
 	}
 	if len(waiting) > 0 {
-		f.notice.set("forming a cluster: waiting for " + strings.Join(waiting, "; "))
+		f.notice.set("forming a cluster: waiting for " + strings.Join(waiting, "; ") + f.obstacle())
 		return false, nil
+	}
+	if f.config.CannotFound != nil {
+		return false, f.config.CannotFound
 	}
 	if promised == "" {
 		id, err := randomHex()

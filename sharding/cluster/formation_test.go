@@ -388,3 +388,23 @@ func TestAnyHistoryFormsOneCluster(t *testing.T) {
 		}
 	}
 }
+
+func TestNodeWithUnfitSettingsFormsNoCluster(t *testing.T) {
+	t.Parallel()
+	for _, unfit := range []string{"n1", "n2"} {
+		w := threeNodes(t)
+		for _, c := range w.nodes {
+			c.start()
+		}
+		w.nodes[unfit].formation.config.CannotFound = errors.New("the window is too short")
+		w.run(5, three...)
+		first := w.nodes["n1"]
+		told := fmt.Sprint(first.err)
+		if first.err == nil {
+			told = first.formation.State()
+		}
+		if len(w.begun) > 0 || !strings.Contains(told, "the window is too short") {
+			t.Errorf("%s is unfit: begun %v, and n1 says %q", unfit, w.begun, told)
+		}
+	}
+}

@@ -54,6 +54,9 @@ func (f *Formation) checkPromise(r identityRecord, req *nodev1.PromiseRequest) e
 		if other := f.elsewhere(req.GetClusterId()); other != "" {
 			return f.refuse(r, "it sees nodes of cluster %s, which already exists", other)
 		}
+		if f.config.CannotFound != nil {
+			return f.refuse(r, "%v", f.config.CannotFound)
+		}
 	}
 	return nil
 }

@@ -29,6 +29,17 @@ type Member struct {
 	Alive    bool // as believed here and now
 }
 
+// Clocks compares the members' wall clocks by means of gossip's probes. Its methods must not block.
+type Clocks interface {
+	// Reading returns the bytes that this node attaches to its answer to a probe.
+	Reading() []byte
+	// Probed receives a member's answer to a probe. The reading is empty if the member attaches none.
+	Probed(member string, roundTrip time.Duration, reading []byte)
+	// Joined and Left report that another member has become alive, or has stopped or failed.
+	Joined(member string)
+	Left(member string)
+}
+
 // Config is what Start needs.
 type Config struct {
 	// Self is this node. Name and incarnation are required.
@@ -49,7 +60,9 @@ type Config struct {
 	// RejoinInterval is the time between attempts to find lost members, give or
 	// take a quarter. Default 10 s.
 	RejoinInterval time.Duration
-	Logger         *slog.Logger
+	// Clocks exchanges clock readings with the other members. It may be nil.
+	Clocks Clocks
+	Logger *slog.Logger
 
 	tune  func(*memberlist.Config) // tests: shorter intervals
 	block func(addr string) bool   // tests: true cuts the way to an address

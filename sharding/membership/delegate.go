@@ -3,6 +3,7 @@ package membership
 import (
 	"fmt"
 	"log/slog"
+	"time"
 
 	"github.com/hashicorp/memberlist"
 )
@@ -85,7 +86,22 @@ func (d delegate) takeHints(b []byte, spread bool) {
 }
 
 // NotifyJoin implements memberlist.EventDelegate.
-func (d delegate) NotifyJoin(n *memberlist.Node) { d.heard(n) }
+func (d delegate) NotifyJoin(n *memberlist.Node) {
+	if clocks := d.g.config.Clocks; clocks != nil && n.Name != d.g.name {
+		clocks.Joined(n.Name)
+	}
+	d.heard(n)
+}
+
+// AckPayload implements memberlist.PingDelegate.
+func (d delegate) AckPayload() []byte { return d.g.config.Clocks.Reading() }
+
+// NotifyPingComplete implements memberlist.PingDelegate.
+func (d delegate) NotifyPingComplete(n *memberlist.Node, roundTrip time.Duration, payload []byte) {
+	if m, ok := d.g.Lookup(n.Name); ok && m.Alive { // not a node of another cluster
+		d.g.config.Clocks.Probed(n.Name, roundTrip, payload)
+	}
+}
 
 // NotifyUpdate implements memberlist.EventDelegate.
 func (d delegate) NotifyUpdate(n *memberlist.Node) { d.heard(n) }
@@ -93,6 +109,9 @@ func (d delegate) NotifyUpdate(n *memberlist.Node) { d.heard(n) }
 // NotifyLeave implements memberlist.EventDelegate.
 func (d delegate) NotifyLeave(n *memberlist.Node) {
 	d.g.table.lost(n.Name)
+	if clocks := d.g.config.Clocks; clocks != nil {
+		clocks.Left(n.Name)
+	}
 	d.g.signal()
 }
 

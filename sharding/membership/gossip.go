@@ -128,6 +128,9 @@ func (g *Gossip) settings(t *transport, logger *log.Logger) *memberlist.Config {
 	m.GossipVerifyOutgoing, m.GossipVerifyIncoming = plain != 0, plain < 0
 	m.Logger = logger
 	m.Delegate, m.Events, m.Alive, m.Merge, m.Conflict = d, d, d, d, d
+	if g.config.Clocks != nil {
+		m.Ping = d
+	}
 	// A node that is back at another address takes its name over as soon as its
 	// last run is known to be dead.
 	m.DeadNodeReclaimTime = time.Millisecond

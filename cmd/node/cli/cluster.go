@@ -7,8 +7,10 @@ import (
 	"slices"
 	"sort"
 	"strings"
+	"time"
 
 	adminclient "writ/internal/admin/client"
+	"writ/internal/admin/guarantee"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -17,6 +19,7 @@ type clusterCommand struct {
 	Status  clusterStatusCommand  `cmd:"" help:"Show a summary of the cluster, its nodes and its shards."`
 	Nodes   clusterNodesCommand   `cmd:"" help:"List the nodes with their zones and states."`
 	Shards  clusterShardsCommand  `cmd:"" help:"List the shards with their replicas, leaders and hash ranges."`
+	CanStop clusterCanStopCommand `cmd:"" help:"Check whether a node can stop now without costing a shard or the meta group its majority. Exits with 0 if it can, and with 3 if it cannot."`
 	Drain   clusterDrainCommand   `cmd:"" help:"Move all leaderships off a node and place nothing new on it. It keeps its replicas. Not required before stopping a node."`
 	Remove  clusterRemoveCommand  `cmd:"" help:"Permanently remove a node from the cluster."`
 	Move    clusterMoveCommand    `cmd:"" help:"Move a shard's replica, or its leadership, to another node."`
@@ -52,6 +55,7 @@ func (c *clusterStatusCommand) Run(ctx context.Context, std streams, cluster *ad
 	for _, link := range s.GetBrokenLinks() {
 		fmt.Fprintf(std.out, "network: %s\n", oneLine(link))
 	}
+	printWarnings(std.out, s)
 	for _, remark := range s.GetSecurity() {
 		fmt.Fprintf(std.out, "security: %s\n", oneLine(remark))
 	}
@@ -63,6 +67,29 @@ func (c *clusterStatusCommand) Run(ctx context.Context, std streams, cluster *ad
 	}
 	fmt.Fprintln(std.out)
 	return printShards(std.out, s)
+}
+
+// printWarnings prints the problems with clocks, disks and zones, and how far apart the clocks are.
+func printWarnings(w io.Writer, s *nodev1.StatusResponse) {
+	topics := map[string]string{guarantee.ClocksAgree: "clock", guarantee.DiskSpace: "disk", guarantee.ZonesRedundant: "zones"}
+	for _, warning := range s.GetWarnings() {
+		for _, reason := range warning.GetReasons() {
+			if warning.GetAdvisory() {
+				reason = strings.TrimPrefix(reason, s.GetNode()+": ") // it is not about that node
+			}
+			fmt.Fprintf(w, "%s: %s\n", or(topics[warning.GetName()], warning.GetName()), oneLine(reason))
+		}
+	}
+	offsets := []time.Duration{0}
+	for _, m := range s.GetMembers() {
+		if m.ClockOffsetNanos != nil {
+			offsets = append(offsets, time.Duration(m.GetClockOffsetNanos()))
+		}
+	}
+	if len(offsets) > 1 {
+		spread := time.Time{}.Add(slices.Max(offsets)).Sub(time.Time{}.Add(slices.Min(offsets))) // saturates
+		fmt.Fprintf(w, "clocks of %d nodes differ by up to %v\n", len(offsets), spread.Round(time.Millisecond))
+	}
 }
 
 // clusterNodesCommand lists the nodes.

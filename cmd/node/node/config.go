@@ -65,8 +65,13 @@ type Config struct {
 	LogRetention time.Duration
 	// Limits are DefaultLimits if left zero.
 	Limits Limits
-	// Clock is the wall clock; the machine's if nil.
+	// Clock is the wall clock. The default is the machine's. While it is more than two seconds
+	// from the clocks of most other nodes, the node fires no timers and removes nothing by age.
 	Clock func() time.Time
+	// ClockStepHold is how long the node also holds back that work after Clock has jumped by more
+	// than two seconds, unless other nodes confirm the new time. The default is one minute. A test
+	// that advances Clock on purpose can set a negative value, which accepts a jump at once.
+	ClockStepHold time.Duration
 	// FreeMin is the free space of the data disk, bytes, below which the node
 	// takes no commands and hands its leaderships over; 256 MiB if 0.
 	FreeMin uint64

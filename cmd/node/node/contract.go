@@ -26,13 +26,16 @@ func (c Config) defaultContract() *nodev1.Contract {
 	return &nodev1.Contract{Window: int64(window), RetryHorizon: int64(horizon)}
 }
 
-// checkNewCluster refuses settings that a cluster could not begin with. A node
-// that has a cluster, or joins one, is compared with that cluster's contract.
+// checkNewCluster reports why a new cluster could not be formed with this node's settings. The
+// error does not prevent the node from joining an existing cluster, whose own contract then applies.
 func (n *Node) checkNewCluster() error {
 	if n.local.Identity.ClusterID() != "" || len(n.cfg.InitialNodes) == 0 {
 		return nil
 	}
-	return guarantee.CheckAmended(n.cfg.defaultContract(), n.local.Registry)
+	if err := guarantee.CheckAmended(n.cfg.defaultContract(), n.local.Registry); err != nil {
+		return fmt.Errorf("cannot form a new cluster with this node's --window and --retry-horizon: %w", err)
+	}
+	return nil
 }
 
 // checkStart compares this node with the cluster, once, when the meta group's state

@@ -14,10 +14,12 @@ import (
 	"writ/actors/source"
 	"writ/connectors"
 	"writ/internal/admin/auditlog"
+	"writ/internal/admin/background"
 	adminserver "writ/internal/admin/server"
 	"writ/internal/api/gateway"
 	"writ/internal/api/query"
 	"writ/internal/api/route"
+	"writ/internal/clockwatch"
 	"writ/internal/crashloop"
 	"writ/internal/definitions"
 	"writ/internal/format"
@@ -42,6 +44,7 @@ type Node struct {
 	log     *slog.Logger
 	local   *localnode.Node
 	admin   *adminserver.Server
+	watcher *background.Watcher
 	metrics *telemetry.Metrics
 	tracing *telemetry.Tracing // nil: off
 
@@ -106,7 +109,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.local = &localnode.Node{
 		ID: cfg.ID, Dir: cfg.Dir, Registry: registry, Clock: cfg.Clock, Log: cfg.Logger,
 		InitialNodes: len(cfg.InitialNodes), MaxUnflushed: cfg.Limits.Store.Unflushed,
-		Memory: heap.NewBudget(cfg.Caps.Memory, cfg.Logger),
+		Memory: heap.NewBudget(cfg.Caps.Memory, cfg.Logger), Clocks: clockwatch.New(cfg.Clock, cfg.ClockStepHold, cfg.Logger),
 	}
 	n.local.MemoryCap = &caps.Cap{Name: "memory-max-mb", Max: cfg.Caps.Memory, Measure: n.local.MeasureMemory}
 	n.local.DiskCap = &caps.Cap{Name: "disk-max-mb", Max: cfg.Caps.Disk, Measure: n.local.StoredBytes}
@@ -130,7 +133,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.metrics.History().Run(ctx, n.local.Backlog) })
 	n.wg.Go(func() { n.check(n.form(ctx)) })
 	n.wg.Go(func() { n.syncHealth(ctx) })
-	n.wg.Go(func() { n.admin.Watcher.Run(ctx, n.checkStart) })
+	n.wg.Go(func() { n.watcher.Run(ctx, n.checkStart) })
 	n.wg.Go(func() { n.sources.Run(ctx) })
 	n.wg.Go(func() { n.catalog.Run(ctx) })
 	n.wg.Go(func() { n.catalog.RunJournals(ctx) })
@@ -165,8 +168,9 @@ func (n *Node) open() (err error) {
 		return err
 	}
 	n.local.Disk = disk.NewGuard(n.cfg.Dir, n.cfg.FreeMin, n.log, n.local.ShedLeaderships)
-	if err := n.checkNewCluster(); err != nil {
-		return err
+	cannotFound := n.checkNewCluster()
+	if cannotFound != nil && len(n.cfg.InitialNodes) == 1 && len(n.cfg.Join) == 0 {
+		return cannotFound // there is no existing cluster that this node could find
 	}
 	if err := n.bind(); err != nil {
 		return err
@@ -180,7 +184,7 @@ func (n *Node) open() (err error) {
 	}
 	n.local.Formation, err = cluster.NewFormation(cluster.FormationConfig{
 		Identity: n.local.Identity, Zone: n.cfg.Zone, FormatMax: format.Max, InitialNodes: n.cfg.InitialNodes,
-		Directory: n.local.Directory(), Peers: n.peers, Configured: n.local.Configured, Logger: n.log,
+		Directory: n.local.Directory(), Peers: n.peers, Configured: n.local.Configured, CannotFound: cannotFound, Logger: n.log,
 	})
 	return err
 }
@@ -217,7 +221,8 @@ func (n *Node) openGossip() (err error) {
 			Name: n.cfg.ID, Incarnation: n.local.Identity.Incarnation(), ClusterID: clusterID, Zone: n.cfg.Zone,
 			GRPC: n.advertised(n.listeners.grpc), HTTP: n.advertised(n.listeners.http), Raft: n.advertised(n.listeners.raft),
 		},
-		Cluster: n.cfg.Cluster, Keys: n.keys.Ring(), Bind: n.cfg.Gossip, Advertise: advertise, Join: n.cfg.Join, Logger: n.log,
+		Cluster: n.cfg.Cluster, Keys: n.keys.Ring(), Bind: n.cfg.Gossip, Advertise: advertise, Join: n.cfg.Join,
+		Clocks: n.local.Clocks, Logger: n.log,
 	})
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"writ/actors"
+	"writ/internal/admin/background"
 	"writ/internal/api/route"
 	"writ/internal/format"
 	"writ/internal/localnode"
@@ -42,7 +43,7 @@ func (n *Node) form(ctx context.Context) error {
 	n.wg.Go(func() { n.reportMissing(ctx) })
 	n.wg.Go(func() { n.resumeLanes(ctx, p) })
 	n.wg.Go(func() { n.journal.Run(ctx) })
-	n.wg.Go(func() { n.admin.ReleaseTimers(ctx, p) })
+	n.wg.Go(func() { background.ReleaseTimers(ctx, n.local, n.admin.ShardBacklog) })
 	p.Agent.Run(ctx)
 	return nil
 }

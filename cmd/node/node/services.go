@@ -10,6 +10,7 @@ import (
 	"writ/actors/sink"
 	"writ/actors/source"
 	"writ/internal/admin/auditlog"
+	"writ/internal/admin/background"
 	"writ/internal/admin/guarantee"
 	adminserver "writ/internal/admin/server"
 	"writ/internal/api/admission"
@@ -62,14 +63,17 @@ func (n *Node) openSources() {
 func (n *Node) openAdmin() {
 	n.keyWatch = keys.NewWatch(n.keys, n.admin.KeysCluster(), n.metrics.Registry)
 	n.auditor = verify.New(n.cfg.ID, n.admin.VerifyCluster(), n.log, n.metrics.Registry)
+	n.watcher = background.NewWatcher(background.WatcherConfig{
+		Node: n.local, Auditor: n.auditor, Sinks: n.sinks, Window: n.cfg.Window, RetryHorizon: n.cfg.RetryHorizon,
+	})
 	n.admin.Register(n.server.Registrar(), adminserver.Deps{
-		Version: Version, Open: n.cfg.Tokens == "", Window: n.cfg.Window, RetryHorizon: n.cfg.RetryHorizon,
+		Version: Version, Open: n.cfg.Tokens == "", Guarantee: n.watcher.View,
 		Pool: n.pool, Peers: n.peers, Keys: n.keys, KeyWatch: n.keyWatch, AuditLog: n.auditLog,
 		Journal: n.journal, Auditor: n.auditor, Sinks: n.sinks, Sources: n.sources, Secrets: n.secrets, Samples: n.metrics.History().Samples,
 	})
 	n.metrics.Collect(telemetry.Sources{
 		Node: n.local, Version: Version, Auditor: n.auditor, Journal: n.journal, Sinks: n.sinks,
-		Guarantee: n.admin.Watcher.View, OldestEvents: n.admin.Watcher.OldestEvents,
+		Guarantee: n.watcher.View, OldestEvents: n.watcher.OldestEvents,
 	})
 }
 
@@ -92,7 +96,7 @@ func (n *Node) openKeys() (err error) {
 		}
 		n.pool.Renew()
 	}, n.log)
-	n.auditLog = auditlog.New(n.cfg.ID, n.admin.WriteAuditLog, n.log)
+	n.auditLog = auditlog.New(n.cfg.ID, n.local.Clocks.ClusterTime, n.admin.WriteAuditLog, n.log)
 	return err
 }
 

@@ -30,6 +30,7 @@ const (
 // Log is one node's part of the audit log. It is safe for concurrent use.
 type Log struct {
 	node   string
+	clock  func() time.Time
 	write  func(context.Context, []*nodev1.Order) error
 	logger *slog.Logger
 	wake   chan struct{} // one slot
@@ -53,8 +54,11 @@ type tally struct {
 type call struct{ who, from, method, outcome string }
 
 // New makes the log of a node. Write must [Add] entries to the meta group's.
-func New(node string, write func(context.Context, []*nodev1.Order) error, logger *slog.Logger) *Log {
-	return &Log{node: node, write: write, logger: logger, wake: make(chan struct{}, 1), recent: map[call]*nodev1.Order{}, tallies: map[call]*tally{}}
+func New(node string, clock func() time.Time, write func(context.Context, []*nodev1.Order) error, logger *slog.Logger) *Log {
+	return &Log{
+		node: node, clock: clock, write: write, logger: logger, wake: make(chan struct{}, 1),
+		recent: map[call]*nodev1.Order{}, tallies: map[call]*tally{},
+	}
 }
 
 // Begin records an order that is about to be carried out.
@@ -139,10 +143,13 @@ func (l *Log) note(like call, from, method, request string) uint64 {
 
 // add is note for any number of calls. It needs l.mu.
 func (l *Log) add(like call, from, method, request string, calls uint64) uint64 {
-	now := time.Now().UnixNano()
+	now := l.clock().UnixNano()
 	maps.DeleteFunc(l.recent, func(_ call, o *nodev1.Order) bool { return time.Duration(now-o.GetFirst()).Abs() >= shareFor })
 	o := proto.CloneOf(l.recent[like])
 	if o == nil {
+		if time.Duration(l.last-now) > shareFor {
+			l.last = 0 // the clock was ahead, which must not date later entries
+		}
 		l.last = max(now, l.last+1)
 		o = &nodev1.Order{First: l.last, Node: l.node, Who: like.who, From: from, Method: method, Outcome: like.outcome}
 	}

@@ -22,7 +22,7 @@ func TestFloodAndOutage(t *testing.T) {
 		var lines strings.Builder
 		var up atomic.Bool
 		writes := make(chan []*nodev1.Order, 100)
-		l := New("n1", func(_ context.Context, entries []*nodev1.Order) error {
+		l := New("n1", time.Now, func(_ context.Context, entries []*nodev1.Order) error {
 			if !up.Load() {
 				return errors.New("no leader")
 			}
@@ -79,5 +79,18 @@ func TestRequestsHoldNoSecrets(t *testing.T) {
 		if got := describe(request); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
+	}
+}
+
+func TestWrongClockDoesNotDateLaterEntries(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	clock := now.AddDate(1, 0, 0)
+	l := New("n1", func() time.Time { return clock }, nil, slog.New(slog.DiscardHandler))
+	l.Refused("ann", "", "Move", nil, "DENIED")
+	clock = now
+	l.Refused("bob", "", "Move", nil, "DENIED")
+	if first := l.Unwritten()[0]; first.GetWho() != "bob" || first.GetFirst() != now.UnixNano() {
+		t.Errorf("the oldest entry is %v, want bob's at %d", first, now.UnixNano())
 	}
 }

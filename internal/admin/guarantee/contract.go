@@ -58,7 +58,8 @@ func CheckContract(c *nodev1.Contract, registry *entity.Registry) error {
 	all := Windows(c, registry)
 	for _, kind := range slices.Sorted(maps.Keys(all)) {
 		if d := all[kind]; d != time.Duration(c.GetWindow()) && (d < WindowMin || d < horizon) {
-			errs = append(errs, fmt.Errorf("window of kind %s is %v, but clients may retry a key for %v, and the minimum is %v", kind, d, horizon, WindowMin))
+			errs = append(errs, fmt.Errorf("window of kind %s is %v, but clients may retry a key for %v, and the minimum is %v: raise the kind's window or lower --retry-horizon",
+				kind, d, horizon, WindowMin))
 		}
 	}
 	return errors.Join(errs...)

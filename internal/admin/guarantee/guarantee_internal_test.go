@@ -55,6 +55,8 @@ func TestEveryPreconditionCanBreak(t *testing.T) {
 		"storage_sound":         {func(o *Observation) { o.Shards[1].Trouble = "quarantined: truncated" }},
 		"nodes_connected":       {func(o *Observation) { o.BrokenLinks = []*nodev1.Link{{To: "n2", Via: "n3"}} }},
 		"disk_space":            {func(o *Observation) { o.Disk = "full" }},
+		"clocks_agree":          {func(o *Observation) { o.Clock = "ahead" }},
+		"zones_redundant":       {func(o *Observation) { o.State = zoned("a", "a", "b") }},
 		"sinks_ready": {func(o *Observation) {
 			o.Sinks = []sink.Status{{DefinitionInfo: &nodev1.DefinitionInfo{Problems: []string{"no secret"}}}}
 		}},
@@ -89,7 +91,7 @@ func TestEveryPreconditionAlerts(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, pre := range preconditions() {
-		if !strings.Contains(string(text), ", precondition: "+pre.name+"}") {
+		if pre.clause != advisory && !strings.Contains(string(text), ", precondition: "+pre.name+"}") {
 			t.Errorf("no alert of %s is tested", pre.name)
 		}
 	}
@@ -162,7 +164,7 @@ func TestSilentNodesAreNotVouchedFor(t *testing.T) {
 		t.Error("it is held though two nodes do not answer")
 	}
 	for _, pre := range g.GetPreconditions() {
-		all, since := slices.Contains(known, pre.GetName()), int64(now)
+		all, since := slices.Contains(known, pre.GetName()) || pre.GetAdvisory(), int64(now)
 		if all || pre.GetName() == "disk_space" { // not met before, on n1
 			since = 10
 		}

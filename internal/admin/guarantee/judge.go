@@ -45,7 +45,7 @@ func (j *Judge) View(o Observation, now time.Time) *writv1.Guarantee {
 		}
 		st.reason = reason
 		j.stand[pre.name] = st
-		view := &writv1.Precondition{Name: pre.name, About: pre.about, Met: reason == "", Since: timestamppb.New(st.since)}
+		view := &writv1.Precondition{Name: pre.name, About: pre.about, Met: reason == "", Since: timestamppb.New(st.since), Advisory: pre.clause == advisory}
 		if reason != "" {
 			view.Reasons = []string{j.node + ": " + reason}
 		}
@@ -141,6 +141,11 @@ func conclude(g *writv1.Guarantee, evidence map[clause][]string) {
 		by[pre.GetName()] = pre
 	}
 	evidence[clauseWindow] = windowEvidence(g.GetContract())
+	for _, pre := range g.GetPreconditions() {
+		if pre.GetAdvisory() && len(pre.GetReasons()) > 0 {
+			evidence[clauseDegradation] = append(evidence[clauseDegradation], "warning: "+pre.GetReasons()[0])
+		}
+	}
 	g.Held = len(by) > 0
 	for _, promise := range promises() {
 		c := &writv1.Clause{Name: string(promise.clause), Promise: promise.text, Held: true, Evidence: evidence[promise.clause]}

@@ -27,7 +27,9 @@ func Merge(views []*writv1.Guarantee, silent []string, down func(node string) bo
 				g.Preconditions = append(g.Preconditions, by[pre.GetName()])
 				continue
 			}
-			add(by[pre.GetName()], pre)
+			if !pre.GetAdvisory() { // all nodes derive it from the same meta state
+				add(by[pre.GetName()], pre)
+			}
 		}
 		for _, c := range v.GetClauses() {
 			// The first lines are the node's own; the others are made again.

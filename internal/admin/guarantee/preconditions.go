@@ -20,6 +20,8 @@ const (
 	clauseReplay      clause = "replay"
 	clauseDegradation clause = "degradation"
 	clauseBoundary    clause = "boundary"
+	// advisory marks a precondition that warns of a risk, and on which no clause depends.
+	advisory clause = ""
 )
 
 // promises are the clauses in their order, in short; docs/concepts/guarantee.md has them in
@@ -49,6 +51,8 @@ type Observation struct {
 	Windows   map[string]time.Duration // by kind
 	Shards    []ObservedShard
 	Disk      string // why the disk is no good
+	Clock     string // why the node's clock is wrong, or ""
+	State     *nodev1.MetaState
 	Audits    []verify.View
 	Sinks     []sink.Status
 	Replicate int // replicas that each shard should have
@@ -81,8 +85,13 @@ type precondition struct {
 	unmet func(Observation) string
 }
 
-// NodesConnected is the precondition whose reasons name the broken links.
-const NodesConnected = "nodes_connected"
+// These are the preconditions that "writ cluster status" also shows.
+const (
+	NodesConnected = "nodes_connected"
+	ClocksAgree    = "clocks_agree"
+	DiskSpace      = "disk_space"
+	ZonesRedundant = "zones_redundant"
+)
 
 // preconditions are all of them. Their names are labels and stand in alerts.
 func preconditions() []precondition {
@@ -96,7 +105,9 @@ func preconditions() []precondition {
 		{"replicas_complete", clauseDegradation, "every shard has all its voters, and they are alive", true, replicasComplete},
 		{NodesConnected, clauseDegradation, "every node reaches the gRPC and Raft ports of every other live node directly", true, nodesConnected},
 		{"storage_sound", clauseDegradation, "no replica is in quarantine or has failed", true, storageHealthy},
-		{"disk_space", clauseDegradation, "the data disk has enough free space", true, func(o Observation) string { return o.Disk }},
+		{DiskSpace, clauseDegradation, "the data disk has enough free space", true, func(o Observation) string { return o.Disk }},
+		{ClocksAgree, clauseDegradation, "the node's clock has not jumped, and is close to the clocks of most other nodes", true, func(o Observation) string { return o.Clock }},
+		{ZonesRedundant, advisory, "every shard keeps its majority if one zone is lost", false, zonesRedundant},
 		{"sinks_ready", clauseDegradation, "the node has the connector and the secrets of every sink", true, sinksReady},
 		{"lanes_agree", clauseBoundary, "both ends of every lane agree: nothing is applied that was not sent, nothing confirmed that was not applied", true, found(verify.Phantom, verify.Lost)},
 	}
@@ -105,11 +116,14 @@ func preconditions() []precondition {
 // reasonsShown bounds what a reason lists.
 const reasonsShown = 5
 
-func list(reasons []string) string {
-	if over := len(reasons) - reasonsShown; over > 0 {
-		reasons = append(slices.Clip(reasons[:reasonsShown]), fmt.Sprintf("and %d more", over))
+func list(reasons []string) string { return strings.Join(shorten(reasons), "; ") }
+
+// shorten replaces the items beyond reasonsShown with their count.
+func shorten(items []string) []string {
+	if over := len(items) - reasonsShown; over > 0 {
+		return append(slices.Clip(items[:reasonsShown]), fmt.Sprintf("and %d more", over))
 	}
-	return strings.Join(reasons, "; ")
+	return items
 }
 
 // found is unmet while the auditor knows of such findings.

@@ -46,8 +46,19 @@ func (a *admin) Status(ctx context.Context, req *nodev1.StatusRequest) (*nodev1.
 	if req.GetSchemas() {
 		res.Schemas = kindSchemas(n.Registry)
 	}
+	offsets := n.Clocks.Status().Peers
 	for _, m := range n.Gossip.Members() {
-		res.Members = append(res.Members, memberStatus(m))
+		member := memberStatus(m)
+		if offset, ok := offsets[m.Name]; ok {
+			member.ClockOffsetNanos = new(int64(offset))
+		}
+		res.Members = append(res.Members, member)
+	}
+	if req.GetStopNode() != "" {
+		var err error
+		if res.StopCheck, err = n.checkStop(ctx, req.GetStopNode()); err != nil {
+			return nil, grpcerr.ToStatus(err)
+		}
 	}
 	p := n.Parts()
 	if p == nil {
@@ -62,13 +73,28 @@ func (a *admin) Status(ctx context.Context, req *nodev1.StatusRequest) (*nodev1.
 	var links sync.WaitGroup
 	defer links.Wait()
 	if req.GetLinks() {
-		links.Go(func() { res.BrokenLinks = n.brokenLinks(ctx, p) })
+		links.Go(func() { res.BrokenLinks, res.Warnings = n.warnings(ctx, p) })
 	}
 	if len(res.GetMeta().GetSplits()) > 0 {
 		links.Go(func() { res.Splits = cluster.DescribeSplits(ctx, res.GetMeta(), reporter{n}) })
 	}
 	askLeaders(ctx, reporter{n}, n.ID, res.GetShards())
 	return res, nil
+}
+
+// checkStop reports whether a node can stop now.
+func (s *Server) checkStop(ctx context.Context, node string) (*nodev1.StopCheck, error) {
+	p := s.Parts()
+	if p == nil || s.Table.Map().Len() == 0 {
+		return nil, s.ErrNotFormed()
+	}
+	if ok, reason := p.Meta.Ready(); !ok {
+		return &nodev1.StopCheck{Node: node, Reasons: []string{"node " + s.ID + " is not in step with the meta group: " + reason}}, nil
+	}
+	voters, learners := p.Meta.Members()
+	return cluster.CheckStop(ctx, node, cluster.StopView{
+		State: p.Meta.State, MetaVoters: localnode.ServerNodes(voters), MetaLearners: localnode.ServerNodes(learners), Reporter: reporter{s},
+	})
 }
 
 // reportWait bounds the time that one node's report may take.

@@ -175,7 +175,7 @@ func (s *backupService) ReadMeta(ctx context.Context, req *nodev1.ReadMetaReques
 	case !p.Meta.IsLeader():
 		return forwardBackup(ctx, s, p.Meta.Leader(), "the cluster", req, nodev1.BackupServiceClient.ReadMeta)
 	default:
-		return &nodev1.ReadMetaResponse{Meta: p.Meta.State()}, nil
+		return &nodev1.ReadMetaResponse{Meta: p.Meta.State(), Time: s.node.Clocks.ClusterTime().UnixNano()}, nil
 	}
 }
 

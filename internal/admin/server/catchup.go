@@ -5,10 +5,8 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"time"
 
 	"writ/actors/entity"
-	"writ/internal/lineage"
 	"writ/internal/localnode"
 	"writ/internal/shardmap"
 	"writ/persistence"
@@ -16,70 +14,15 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-const (
-	catchUpInterval = 250 * time.Millisecond
-	catchUpTimeout  = 30 * time.Second
-	// cleanPasses: an event can move from a shard that a pass has yet to ask to one that it has asked.
-	cleanPasses = 2
-)
-
-// ReleaseTimers lets the timers of a resumed cluster fire once the sources have read their backlog
-// and the events until then have arrived. It acts while this node leads the meta group, and returns
-// when there is nothing left to do or the context ends.
-func (s *Server) ReleaseTimers(ctx context.Context, p *localnode.Parts) {
-	tick := time.NewTicker(catchUpInterval)
-	defer tick.Stop()
-	through, clean := int64(0), 0 // when the sources had caught up, and the passes since without a backlog
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-		switch state := p.Meta.State(); {
-		case len(state.GetShards()) > 0 && !lineage.TimersHeld(lineage.Latest(state)):
-			return
-		case !lineage.Latest(state).GetTimersHeld() || p.Meta.Leader() != s.ID:
-			continue
-		}
-		waiting := s.clusterWaitsFor(ctx, through)
-		switch {
-		case waiting != "":
-			clean = 0
-		case through == 0:
-			through = s.Clock().UnixNano()
-		default:
-			clean++
-		}
-		_ = p.Meta.Update(ctx, func(state *nodev1.MetaState) error { // after a failure, the next pass tries again
-			if r := lineage.Latest(state); clean >= cleanPasses {
-				r.TimersHeld, r.WaitingFor = false, ""
-			} else if r.GetTimersHeld() {
-				r.WaitingFor = cmp.Or(waiting, r.GetWaitingFor())
-			}
-			return nil
-		})
-	}
+// ShardBacklog asks the leader of a shard for the first source or lane that has not caught up with
+// the time through. It returns "" if there is none. If through is 0, only sources count.
+func (s *Server) ShardBacklog(ctx context.Context, shard uint32, through int64) (string, error) {
+	req := &nodev1.ReplicaStatusRequest{ClusterId: s.ClusterID(), Shard: shard, CaughtUpThrough: &through}
+	res, err := askLeader(ctx, s, shard, req, control.ReplicaStatus, s.Peers.ReplicaStatus)
+	return res.GetWaitingFor(), err
 }
 
-// clusterWaitsFor names the first thing that has not caught up, "" if there is none.
-func (s *Server) clusterWaitsFor(ctx context.Context, through int64) string {
-	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
-	defer cancel()
-	for _, shard := range s.Table.Map().Shards() { // after a split, the next pass has the children
-		req := &nodev1.ReplicaStatusRequest{ClusterId: s.ClusterID(), Shard: shard, CaughtUpThrough: &through}
-		res, err := askLeader(ctx, s, shard, req, control.ReplicaStatus, s.Peers.ReplicaStatus)
-		if err != nil {
-			return fmt.Sprintf("the leader of shard %d to answer", shard)
-		}
-		if res.GetWaitingFor() != "" {
-			return res.GetWaitingFor()
-		}
-	}
-	return ""
-}
-
-// shardWaitsFor is clusterWaitsFor for a shard that this node leads.
+// shardWaitsFor answers ShardBacklog for a shard that this node leads.
 func (s *Server) shardWaitsFor(ctx context.Context, shard uint32, through int64) (waiting string, err error) {
 	a := &admin{node: s}
 	store, err := a.storeIfLeading(ctx, shard)

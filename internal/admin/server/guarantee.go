@@ -28,7 +28,7 @@ func (s *guaranteeService) Get(ctx context.Context, req *writv1.GetGuaranteeRequ
 	if err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
-	own := s.node.Watcher.View()
+	own := s.node.Guarantee()
 	p := s.node.Parts()
 	if req.GetLocal() || p == nil {
 		return visibleTo(id, own), nil

@@ -64,7 +64,7 @@ func (c control) Report(context.Context, *nodev1.ReportRequest) (*nodev1.ReportR
 
 // Guarantee implements gateway.Control.
 func (c control) Guarantee(context.Context, *nodev1.GuaranteeRequest) (*nodev1.GuaranteeResponse, error) {
-	return &nodev1.GuaranteeResponse{Guarantee: c.node.Watcher.View()}, nil
+	return &nodev1.GuaranteeResponse{Guarantee: c.node.Guarantee()}, nil
 }
 
 // LookupLanes implements gateway.Control.

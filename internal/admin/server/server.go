@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"time"
 
 	"google.golang.org/grpc"
 
@@ -27,7 +26,6 @@ import (
 type Server struct {
 	*localnode.Node
 	Deps
-	Watcher *Watcher
 }
 
 // Deps are the components that the services use besides the local node.
@@ -35,8 +33,8 @@ type Deps struct {
 	Version string
 	// Open is true if the node runs without tokens.
 	Open bool
-	// Window and RetryHorizon are this node's settings, which may differ from the cluster's contract.
-	Window, RetryHorizon time.Duration
+	// Guarantee returns this node's view of the guarantee.
+	Guarantee func() *writv1.Guarantee
 
 	Pool     *route.Pool
 	Peers    *route.Peers
@@ -54,11 +52,7 @@ type Deps struct {
 
 // New returns a server that cannot answer until Register is called. Several of its dependencies
 // reach other nodes through it, so they are created in between.
-func New(node *localnode.Node) *Server {
-	s := &Server{Node: node}
-	s.Watcher = newWatcher(s)
-	return s
-}
+func New(node *localnode.Node) *Server { return &Server{Node: node} }
 
 // Register completes the server and adds its gRPC services to r.
 func (s *Server) Register(r grpc.ServiceRegistrar, deps Deps) {

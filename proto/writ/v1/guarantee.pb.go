@@ -350,7 +350,9 @@ type Precondition struct {
 	Reasons []string `protobuf:"bytes,5,rep,name=reasons,proto3" json:"reasons,omitempty"`
 	// The precondition counts as not met only because the node that could report
 	// it does not respond.
-	Unknown       bool `protobuf:"varint,6,opt,name=unknown,proto3" json:"unknown,omitempty"`
+	Unknown bool `protobuf:"varint,6,opt,name=unknown,proto3" json:"unknown,omitempty"`
+	// The precondition warns of a risk. No clause depends on it, and the metric leaves it out.
+	Advisory      bool `protobuf:"varint,7,opt,name=advisory,proto3" json:"advisory,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -427,6 +429,13 @@ func (x *Precondition) GetUnknown() bool {
 	return false
 }
 
+func (x *Precondition) GetAdvisory() bool {
+	if x != nil {
+		return x.Advisory
+	}
+	return false
+}
+
 var File_writ_v1_guarantee_proto protoreflect.FileDescriptor
 
 const file_writ_v1_guarantee_proto_rawDesc = "" +
@@ -456,14 +465,15 @@ const file_writ_v1_guarantee_proto_rawDesc = "" +
 	"\x05since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1a\n" +
 	"\bevidence\x18\x05 \x03(\tR\bevidence\x12\x1a\n" +
 	"\bviolated\x18\x06 \x03(\tR\bviolated\x12\x18\n" +
-	"\aunknown\x18\a \x03(\tR\aunknown\"\xb0\x01\n" +
+	"\aunknown\x18\a \x03(\tR\aunknown\"\xcc\x01\n" +
 	"\fPrecondition\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05about\x18\x02 \x01(\tR\x05about\x12\x10\n" +
 	"\x03met\x18\x03 \x01(\bR\x03met\x120\n" +
 	"\x05since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x18\n" +
 	"\areasons\x18\x05 \x03(\tR\areasons\x12\x18\n" +
-	"\aunknown\x18\x06 \x01(\bR\aunknown2K\n" +
+	"\aunknown\x18\x06 \x01(\bR\aunknown\x12\x1a\n" +
+	"\badvisory\x18\a \x01(\bR\badvisory2K\n" +
 	"\x10GuaranteeService\x127\n" +
 	"\x03Get\x12\x1c.writ.v1.GetGuaranteeRequest\x1a\x12.writ.v1.GuaranteeB\x1bZ\x19writ/proto/writ/v1;writv1b\x06proto3"
 

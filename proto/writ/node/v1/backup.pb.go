@@ -60,8 +60,10 @@ func (*ReadMetaRequest) Descriptor() ([]byte, []int) {
 }
 
 type ReadMetaResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Meta          *MetaState             `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Meta  *MetaState             `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
+	// The cluster's wall clock, Unix nanoseconds. Nodes before version 0.4.0 send 0.
+	Time          int64 `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -101,6 +103,13 @@ func (x *ReadMetaResponse) GetMeta() *MetaState {
 		return x.Meta
 	}
 	return nil
+}
+
+func (x *ReadMetaResponse) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
 }
 
 // ShardHistory identifies a Raft log. An index is meaningless in another
@@ -811,9 +820,10 @@ var File_writ_node_v1_backup_proto protoreflect.FileDescriptor
 const file_writ_node_v1_backup_proto_rawDesc = "" +
 	"\n" +
 	"\x19writ/node/v1/backup.proto\x12\fwrit.node.v1\x1a\x17writ/node/v1/node.proto\"\x11\n" +
-	"\x0fReadMetaRequest\"?\n" +
+	"\x0fReadMetaRequest\"S\n" +
 	"\x10ReadMetaResponse\x12+\n" +
-	"\x04meta\x18\x01 \x01(\v2\x17.writ.node.v1.MetaStateR\x04meta\"Y\n" +
+	"\x04meta\x18\x01 \x01(\v2\x17.writ.node.v1.MetaStateR\x04meta\x12\x12\n" +
+	"\x04time\x18\x02 \x01(\x03R\x04time\"Y\n" +
 	"\fShardHistory\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +

@@ -267,7 +267,7 @@ func (x ChangeLaneRequest_Verb) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeLaneRequest_Verb.Descriptor instead.
 func (ChangeLaneRequest_Verb) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50, 0}
 }
 
 type ChangeTimerRequest_Action int32
@@ -321,7 +321,7 @@ func (x ChangeTimerRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeTimerRequest_Action.Descriptor instead.
 func (ChangeTimerRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54, 0}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55, 0}
 }
 
 // ForwardRequest is one client call, checked by the gateway that accepted it.
@@ -2691,10 +2691,12 @@ func (x *ListRun) GetKept() uint32 {
 
 type StatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Also ask the other nodes for StatusResponse.broken_links.
+	// Also ask the other nodes for StatusResponse.broken_links and warnings.
 	Links bool `protobuf:"varint,10,opt,name=links,proto3" json:"links,omitempty"`
 	// Also return StatusResponse.schemas.
-	Schemas       bool `protobuf:"varint,11,opt,name=schemas,proto3" json:"schemas,omitempty"`
+	Schemas bool `protobuf:"varint,11,opt,name=schemas,proto3" json:"schemas,omitempty"`
+	// The name of a node: also return StatusResponse.stop_check for it.
+	StopNode      string `protobuf:"bytes,12,opt,name=stop_node,json=stopNode,proto3" json:"stop_node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2743,6 +2745,75 @@ func (x *StatusRequest) GetSchemas() bool {
 	return false
 }
 
+func (x *StatusRequest) GetStopNode() string {
+	if x != nil {
+		return x.StopNode
+	}
+	return ""
+}
+
+// StopCheck says whether a node can stop without costing a Raft group its majority.
+type StopCheck struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Node    string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	CanStop bool                   `protobuf:"varint,2,opt,name=can_stop,json=canStop,proto3" json:"can_stop,omitempty"`
+	// One for each group that stands in the way.
+	Reasons       []string `protobuf:"bytes,3,rep,name=reasons,proto3" json:"reasons,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StopCheck) Reset() {
+	*x = StopCheck{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StopCheck) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StopCheck) ProtoMessage() {}
+
+func (x *StopCheck) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StopCheck.ProtoReflect.Descriptor instead.
+func (*StopCheck) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *StopCheck) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *StopCheck) GetCanStop() bool {
+	if x != nil {
+		return x.CanStop
+	}
+	return false
+}
+
+func (x *StopCheck) GetReasons() []string {
+	if x != nil {
+		return x.Reasons
+	}
+	return nil
+}
+
 // KindSchema has the full names of the messages that a kind stores and handles.
 type KindSchema struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2762,7 +2833,7 @@ type KindSchema struct {
 
 func (x *KindSchema) Reset() {
 	*x = KindSchema{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2774,7 +2845,7 @@ func (x *KindSchema) String() string {
 func (*KindSchema) ProtoMessage() {}
 
 func (x *KindSchema) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[30]
+	mi := &file_writ_node_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2787,7 +2858,7 @@ func (x *KindSchema) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindSchema.ProtoReflect.Descriptor instead.
 func (*KindSchema) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *KindSchema) GetState() string {
@@ -2859,6 +2930,10 @@ type StatusResponse struct {
 	Security []string `protobuf:"bytes,40,rep,name=security,proto3" json:"security,omitempty"`
 	// The links between nodes that are broken, as "node: reason", if they were asked for.
 	BrokenLinks []string `protobuf:"bytes,50,rep,name=broken_links,json=brokenLinks,proto3" json:"broken_links,omitempty"`
+	// The unmet conditions about clocks, disks and zones, if links were asked for.
+	Warnings []*v1.Precondition `protobuf:"bytes,51,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// Set if it was asked for. Nodes before version 0.4.0 send none.
+	StopCheck *StopCheck `protobuf:"bytes,52,opt,name=stop_check,json=stopCheck,proto3" json:"stop_check,omitempty"`
 	// One for each of meta.splits, in the same order.
 	Splits []*SplitStatus `protobuf:"bytes,60,rep,name=splits,proto3" json:"splits,omitempty"`
 	// By kind, if they were asked for. Nodes of version 0.1 send none.
@@ -2869,7 +2944,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[31]
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2881,7 +2956,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[31]
+	mi := &file_writ_node_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2894,7 +2969,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StatusResponse) GetNode() string {
@@ -3009,6 +3084,20 @@ func (x *StatusResponse) GetBrokenLinks() []string {
 	return nil
 }
 
+func (x *StatusResponse) GetWarnings() []*v1.Precondition {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetStopCheck() *StopCheck {
+	if x != nil {
+		return x.StopCheck
+	}
+	return nil
+}
+
 func (x *StatusResponse) GetSplits() []*SplitStatus {
 	if x != nil {
 		return x.Splits
@@ -3062,7 +3151,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3074,7 +3163,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[32]
+	mi := &file_writ_node_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3087,7 +3176,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ShardStatus) GetShard() uint32 {
@@ -3239,22 +3328,24 @@ func (x *ShardStatus) GetQuieterHalfPercent() uint32 {
 
 // MemberStatus is gossip's view of one node.
 type MemberStatus struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Incarnation   string                 `protobuf:"bytes,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	Grpc          string                 `protobuf:"bytes,3,opt,name=grpc,proto3" json:"grpc,omitempty"`
-	Http          string                 `protobuf:"bytes,4,opt,name=http,proto3" json:"http,omitempty"`
-	Raft          string                 `protobuf:"bytes,5,opt,name=raft,proto3" json:"raft,omitempty"`
-	Gossip        string                 `protobuf:"bytes,6,opt,name=gossip,proto3" json:"gossip,omitempty"`
-	Zone          string                 `protobuf:"bytes,7,opt,name=zone,proto3" json:"zone,omitempty"`
-	Alive         bool                   `protobuf:"varint,8,opt,name=alive,proto3" json:"alive,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Name        string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Incarnation string                 `protobuf:"bytes,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Grpc        string                 `protobuf:"bytes,3,opt,name=grpc,proto3" json:"grpc,omitempty"`
+	Http        string                 `protobuf:"bytes,4,opt,name=http,proto3" json:"http,omitempty"`
+	Raft        string                 `protobuf:"bytes,5,opt,name=raft,proto3" json:"raft,omitempty"`
+	Gossip      string                 `protobuf:"bytes,6,opt,name=gossip,proto3" json:"gossip,omitempty"`
+	Zone        string                 `protobuf:"bytes,7,opt,name=zone,proto3" json:"zone,omitempty"`
+	Alive       bool                   `protobuf:"varint,8,opt,name=alive,proto3" json:"alive,omitempty"`
+	// How far the member's wall clock is ahead of the answering node's. Unset if it is not known.
+	ClockOffsetNanos *int64 `protobuf:"varint,9,opt,name=clock_offset_nanos,json=clockOffsetNanos,proto3,oneof" json:"clock_offset_nanos,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3266,7 +3357,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[33]
+	mi := &file_writ_node_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3279,7 +3370,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *MemberStatus) GetName() string {
@@ -3338,6 +3429,13 @@ func (x *MemberStatus) GetAlive() bool {
 	return false
 }
 
+func (x *MemberStatus) GetClockOffsetNanos() int64 {
+	if x != nil && x.ClockOffsetNanos != nil {
+		return *x.ClockOffsetNanos
+	}
+	return 0
+}
+
 type AuditShardRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -3351,7 +3449,7 @@ type AuditShardRequest struct {
 
 func (x *AuditShardRequest) Reset() {
 	*x = AuditShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3363,7 +3461,7 @@ func (x *AuditShardRequest) String() string {
 func (*AuditShardRequest) ProtoMessage() {}
 
 func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[34]
+	mi := &file_writ_node_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3376,7 +3474,7 @@ func (x *AuditShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardRequest.ProtoReflect.Descriptor instead.
 func (*AuditShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *AuditShardRequest) GetShard() uint32 {
@@ -3428,7 +3526,7 @@ type AuditShardResponse struct {
 
 func (x *AuditShardResponse) Reset() {
 	*x = AuditShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3440,7 +3538,7 @@ func (x *AuditShardResponse) String() string {
 func (*AuditShardResponse) ProtoMessage() {}
 
 func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[35]
+	mi := &file_writ_node_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3453,7 +3551,7 @@ func (x *AuditShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditShardResponse.ProtoReflect.Descriptor instead.
 func (*AuditShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *AuditShardResponse) GetShard() uint32 {
@@ -3580,7 +3678,7 @@ type LaneComparison struct {
 
 func (x *LaneComparison) Reset() {
 	*x = LaneComparison{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3592,7 +3690,7 @@ func (x *LaneComparison) String() string {
 func (*LaneComparison) ProtoMessage() {}
 
 func (x *LaneComparison) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[36]
+	mi := &file_writ_node_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3605,7 +3703,7 @@ func (x *LaneComparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneComparison.ProtoReflect.Descriptor instead.
 func (*LaneComparison) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LaneComparison) GetPhantoms() uint64 {
@@ -3671,7 +3769,7 @@ type ReplicaHash struct {
 
 func (x *ReplicaHash) Reset() {
 	*x = ReplicaHash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3683,7 +3781,7 @@ func (x *ReplicaHash) String() string {
 func (*ReplicaHash) ProtoMessage() {}
 
 func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[37]
+	mi := &file_writ_node_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3696,7 +3794,7 @@ func (x *ReplicaHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaHash.ProtoReflect.Descriptor instead.
 func (*ReplicaHash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ReplicaHash) GetNode() string {
@@ -3738,7 +3836,7 @@ type AuditLanesRequest struct {
 
 func (x *AuditLanesRequest) Reset() {
 	*x = AuditLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3750,7 +3848,7 @@ func (x *AuditLanesRequest) String() string {
 func (*AuditLanesRequest) ProtoMessage() {}
 
 func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[38]
+	mi := &file_writ_node_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3763,7 +3861,7 @@ func (x *AuditLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLanesRequest.ProtoReflect.Descriptor instead.
 func (*AuditLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *AuditLanesRequest) GetShard() uint32 {
@@ -3800,7 +3898,7 @@ type AuditLane struct {
 
 func (x *AuditLane) Reset() {
 	*x = AuditLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3812,7 +3910,7 @@ func (x *AuditLane) String() string {
 func (*AuditLane) ProtoMessage() {}
 
 func (x *AuditLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[39]
+	mi := &file_writ_node_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3825,7 +3923,7 @@ func (x *AuditLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLane.ProtoReflect.Descriptor instead.
 func (*AuditLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *AuditLane) GetSource() *v11.Ref {
@@ -3896,7 +3994,7 @@ type DiskProbeRequest struct {
 
 func (x *DiskProbeRequest) Reset() {
 	*x = DiskProbeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3908,7 +4006,7 @@ func (x *DiskProbeRequest) String() string {
 func (*DiskProbeRequest) ProtoMessage() {}
 
 func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[40]
+	mi := &file_writ_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3921,7 +4019,7 @@ func (x *DiskProbeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeRequest.ProtoReflect.Descriptor instead.
 func (*DiskProbeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DiskProbeRequest) GetSamples() uint32 {
@@ -3948,7 +4046,7 @@ type CompactReplicaRequest struct {
 
 func (x *CompactReplicaRequest) Reset() {
 	*x = CompactReplicaRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3960,7 +4058,7 @@ func (x *CompactReplicaRequest) String() string {
 func (*CompactReplicaRequest) ProtoMessage() {}
 
 func (x *CompactReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[41]
+	mi := &file_writ_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3973,7 +4071,7 @@ func (x *CompactReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactReplicaRequest.ProtoReflect.Descriptor instead.
 func (*CompactReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CompactReplicaRequest) GetShard() uint32 {
@@ -4001,7 +4099,7 @@ type CompactReplicaResponse struct {
 
 func (x *CompactReplicaResponse) Reset() {
 	*x = CompactReplicaResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4013,7 +4111,7 @@ func (x *CompactReplicaResponse) String() string {
 func (*CompactReplicaResponse) ProtoMessage() {}
 
 func (x *CompactReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[42]
+	mi := &file_writ_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4026,7 +4124,7 @@ func (x *CompactReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactReplicaResponse.ProtoReflect.Descriptor instead.
 func (*CompactReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CompactReplicaResponse) GetBytesBefore() int64 {
@@ -4054,7 +4152,7 @@ type DiskProbeResponse struct {
 
 func (x *DiskProbeResponse) Reset() {
 	*x = DiskProbeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4066,7 +4164,7 @@ func (x *DiskProbeResponse) String() string {
 func (*DiskProbeResponse) ProtoMessage() {}
 
 func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[43]
+	mi := &file_writ_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4079,7 +4177,7 @@ func (x *DiskProbeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskProbeResponse.ProtoReflect.Descriptor instead.
 func (*DiskProbeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *DiskProbeResponse) GetFdatasyncP50() int64 {
@@ -4111,7 +4209,7 @@ type ListLanesRequest struct {
 
 func (x *ListLanesRequest) Reset() {
 	*x = ListLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4123,7 +4221,7 @@ func (x *ListLanesRequest) String() string {
 func (*ListLanesRequest) ProtoMessage() {}
 
 func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[44]
+	mi := &file_writ_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4136,7 +4234,7 @@ func (x *ListLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLanesRequest.ProtoReflect.Descriptor instead.
 func (*ListLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListLanesRequest) GetShard() uint32 {
@@ -4190,7 +4288,7 @@ type LaneFilter struct {
 
 func (x *LaneFilter) Reset() {
 	*x = LaneFilter{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4202,7 +4300,7 @@ func (x *LaneFilter) String() string {
 func (*LaneFilter) ProtoMessage() {}
 
 func (x *LaneFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[45]
+	mi := &file_writ_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4215,7 +4313,7 @@ func (x *LaneFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneFilter.ProtoReflect.Descriptor instead.
 func (*LaneFilter) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LaneFilter) GetTenant() string {
@@ -4275,7 +4373,7 @@ type LaneInfo struct {
 
 func (x *LaneInfo) Reset() {
 	*x = LaneInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4287,7 +4385,7 @@ func (x *LaneInfo) String() string {
 func (*LaneInfo) ProtoMessage() {}
 
 func (x *LaneInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[46]
+	mi := &file_writ_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4300,7 +4398,7 @@ func (x *LaneInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneInfo.ProtoReflect.Descriptor instead.
 func (*LaneInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *LaneInfo) GetSource() *v11.Ref {
@@ -4344,7 +4442,7 @@ type ShowLaneRequest struct {
 
 func (x *ShowLaneRequest) Reset() {
 	*x = ShowLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4356,7 +4454,7 @@ func (x *ShowLaneRequest) String() string {
 func (*ShowLaneRequest) ProtoMessage() {}
 
 func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[47]
+	mi := &file_writ_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4369,7 +4467,7 @@ func (x *ShowLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneRequest.ProtoReflect.Descriptor instead.
 func (*ShowLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ShowLaneRequest) GetLane() *LaneName {
@@ -4406,7 +4504,7 @@ type ShowLaneResponse struct {
 
 func (x *ShowLaneResponse) Reset() {
 	*x = ShowLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4418,7 +4516,7 @@ func (x *ShowLaneResponse) String() string {
 func (*ShowLaneResponse) ProtoMessage() {}
 
 func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[48]
+	mi := &file_writ_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4431,7 +4529,7 @@ func (x *ShowLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowLaneResponse.ProtoReflect.Descriptor instead.
 func (*ShowLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ShowLaneResponse) GetLane() *LaneInfo {
@@ -4469,7 +4567,7 @@ type ChangeLaneRequest struct {
 
 func (x *ChangeLaneRequest) Reset() {
 	*x = ChangeLaneRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4481,7 +4579,7 @@ func (x *ChangeLaneRequest) String() string {
 func (*ChangeLaneRequest) ProtoMessage() {}
 
 func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[49]
+	mi := &file_writ_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4494,7 +4592,7 @@ func (x *ChangeLaneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneRequest.ProtoReflect.Descriptor instead.
 func (*ChangeLaneRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ChangeLaneRequest) GetLane() *LaneName {
@@ -4535,7 +4633,7 @@ type ChangeLaneResponse struct {
 
 func (x *ChangeLaneResponse) Reset() {
 	*x = ChangeLaneResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4547,7 +4645,7 @@ func (x *ChangeLaneResponse) String() string {
 func (*ChangeLaneResponse) ProtoMessage() {}
 
 func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[50]
+	mi := &file_writ_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4560,7 +4658,7 @@ func (x *ChangeLaneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLaneResponse.ProtoReflect.Descriptor instead.
 func (*ChangeLaneResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ChangeLaneResponse) GetLane() *LaneInfo {
@@ -4582,7 +4680,7 @@ type ListOutboxRequest struct {
 
 func (x *ListOutboxRequest) Reset() {
 	*x = ListOutboxRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4594,7 +4692,7 @@ func (x *ListOutboxRequest) String() string {
 func (*ListOutboxRequest) ProtoMessage() {}
 
 func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[51]
+	mi := &file_writ_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4607,7 +4705,7 @@ func (x *ListOutboxRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOutboxRequest.ProtoReflect.Descriptor instead.
 func (*ListOutboxRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListOutboxRequest) GetShard() uint32 {
@@ -4644,7 +4742,7 @@ type OutboxRow struct {
 
 func (x *OutboxRow) Reset() {
 	*x = OutboxRow{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4656,7 +4754,7 @@ func (x *OutboxRow) String() string {
 func (*OutboxRow) ProtoMessage() {}
 
 func (x *OutboxRow) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[52]
+	mi := &file_writ_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4669,7 +4767,7 @@ func (x *OutboxRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxRow.ProtoReflect.Descriptor instead.
 func (*OutboxRow) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *OutboxRow) GetRow() *v11.Row {
@@ -4713,7 +4811,7 @@ type ListTimersRequest struct {
 
 func (x *ListTimersRequest) Reset() {
 	*x = ListTimersRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4725,7 +4823,7 @@ func (x *ListTimersRequest) String() string {
 func (*ListTimersRequest) ProtoMessage() {}
 
 func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[53]
+	mi := &file_writ_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4738,7 +4836,7 @@ func (x *ListTimersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTimersRequest.ProtoReflect.Descriptor instead.
 func (*ListTimersRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListTimersRequest) GetShard() uint32 {
@@ -4811,7 +4909,7 @@ type ChangeTimerRequest struct {
 
 func (x *ChangeTimerRequest) Reset() {
 	*x = ChangeTimerRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4823,7 +4921,7 @@ func (x *ChangeTimerRequest) String() string {
 func (*ChangeTimerRequest) ProtoMessage() {}
 
 func (x *ChangeTimerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[54]
+	mi := &file_writ_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4836,7 +4934,7 @@ func (x *ChangeTimerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTimerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeTimerRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ChangeTimerRequest) GetEntity() *v11.Ref {
@@ -4875,7 +4973,7 @@ type ChangeTimerResponse struct {
 
 func (x *ChangeTimerResponse) Reset() {
 	*x = ChangeTimerResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4887,7 +4985,7 @@ func (x *ChangeTimerResponse) String() string {
 func (*ChangeTimerResponse) ProtoMessage() {}
 
 func (x *ChangeTimerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[55]
+	mi := &file_writ_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4900,7 +4998,7 @@ func (x *ChangeTimerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTimerResponse.ProtoReflect.Descriptor instead.
 func (*ChangeTimerResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 type DeleteEntitiesRequest struct {
@@ -4915,7 +5013,7 @@ type DeleteEntitiesRequest struct {
 
 func (x *DeleteEntitiesRequest) Reset() {
 	*x = DeleteEntitiesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4927,7 +5025,7 @@ func (x *DeleteEntitiesRequest) String() string {
 func (*DeleteEntitiesRequest) ProtoMessage() {}
 
 func (x *DeleteEntitiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[56]
+	mi := &file_writ_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4940,7 +5038,7 @@ func (x *DeleteEntitiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteEntitiesRequest.ProtoReflect.Descriptor instead.
 func (*DeleteEntitiesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DeleteEntitiesRequest) GetTenant() string {
@@ -4972,7 +5070,7 @@ type DeleteEntitiesResponse struct {
 
 func (x *DeleteEntitiesResponse) Reset() {
 	*x = DeleteEntitiesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4984,7 +5082,7 @@ func (x *DeleteEntitiesResponse) String() string {
 func (*DeleteEntitiesResponse) ProtoMessage() {}
 
 func (x *DeleteEntitiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[57]
+	mi := &file_writ_node_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4997,7 +5095,7 @@ func (x *DeleteEntitiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteEntitiesResponse.ProtoReflect.Descriptor instead.
 func (*DeleteEntitiesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 // TimerInfo is a timer with its name.
@@ -5018,7 +5116,7 @@ type TimerInfo struct {
 
 func (x *TimerInfo) Reset() {
 	*x = TimerInfo{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5030,7 +5128,7 @@ func (x *TimerInfo) String() string {
 func (*TimerInfo) ProtoMessage() {}
 
 func (x *TimerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[58]
+	mi := &file_writ_node_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5043,7 +5141,7 @@ func (x *TimerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimerInfo.ProtoReflect.Descriptor instead.
 func (*TimerInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *TimerInfo) GetEntity() *v11.Ref {
@@ -5098,7 +5196,7 @@ type ListCrashesRequest struct {
 
 func (x *ListCrashesRequest) Reset() {
 	*x = ListCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5110,7 +5208,7 @@ func (x *ListCrashesRequest) String() string {
 func (*ListCrashesRequest) ProtoMessage() {}
 
 func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[59]
+	mi := &file_writ_node_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5123,7 +5221,7 @@ func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ListCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ListCrashesRequest) GetNode() string {
@@ -5150,7 +5248,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5162,7 +5260,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[60]
+	mi := &file_writ_node_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5175,7 +5273,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Crash) GetWhat() string {
@@ -5223,7 +5321,7 @@ type ListCrashesResponse struct {
 
 func (x *ListCrashesResponse) Reset() {
 	*x = ListCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5235,7 +5333,7 @@ func (x *ListCrashesResponse) String() string {
 func (*ListCrashesResponse) ProtoMessage() {}
 
 func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[61]
+	mi := &file_writ_node_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5248,7 +5346,7 @@ func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ListCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListCrashesResponse) GetNode() string {
@@ -5277,7 +5375,7 @@ type ForgetCrashesRequest struct {
 
 func (x *ForgetCrashesRequest) Reset() {
 	*x = ForgetCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5289,7 +5387,7 @@ func (x *ForgetCrashesRequest) String() string {
 func (*ForgetCrashesRequest) ProtoMessage() {}
 
 func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[62]
+	mi := &file_writ_node_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5302,7 +5400,7 @@ func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ForgetCrashesRequest) GetNode() string {
@@ -5330,7 +5428,7 @@ type ForgetCrashesResponse struct {
 
 func (x *ForgetCrashesResponse) Reset() {
 	*x = ForgetCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5342,7 +5440,7 @@ func (x *ForgetCrashesResponse) String() string {
 func (*ForgetCrashesResponse) ProtoMessage() {}
 
 func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[63]
+	mi := &file_writ_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5355,7 +5453,7 @@ func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ForgetCrashesResponse) GetNode() string {
@@ -5382,7 +5480,7 @@ type SetNodeStateRequest struct {
 
 func (x *SetNodeStateRequest) Reset() {
 	*x = SetNodeStateRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5394,7 +5492,7 @@ func (x *SetNodeStateRequest) String() string {
 func (*SetNodeStateRequest) ProtoMessage() {}
 
 func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[64]
+	mi := &file_writ_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5407,7 +5505,7 @@ func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeStateRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *SetNodeStateRequest) GetNode() string {
@@ -5434,7 +5532,7 @@ type SetNodeStateResponse struct {
 
 func (x *SetNodeStateResponse) Reset() {
 	*x = SetNodeStateResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5446,7 +5544,7 @@ func (x *SetNodeStateResponse) String() string {
 func (*SetNodeStateResponse) ProtoMessage() {}
 
 func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[65]
+	mi := &file_writ_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5459,7 +5557,7 @@ func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateResponse.ProtoReflect.Descriptor instead.
 func (*SetNodeStateResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SetNodeStateResponse) GetVersion() uint64 {
@@ -5482,7 +5580,7 @@ type MoveShardRequest struct {
 
 func (x *MoveShardRequest) Reset() {
 	*x = MoveShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5494,7 +5592,7 @@ func (x *MoveShardRequest) String() string {
 func (*MoveShardRequest) ProtoMessage() {}
 
 func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[66]
+	mi := &file_writ_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5507,7 +5605,7 @@ func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardRequest.ProtoReflect.Descriptor instead.
 func (*MoveShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *MoveShardRequest) GetShard() uint32 {
@@ -5541,7 +5639,7 @@ type MoveShardResponse struct {
 
 func (x *MoveShardResponse) Reset() {
 	*x = MoveShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5553,7 +5651,7 @@ func (x *MoveShardResponse) String() string {
 func (*MoveShardResponse) ProtoMessage() {}
 
 func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[67]
+	mi := &file_writ_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5566,7 +5664,7 @@ func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardResponse.ProtoReflect.Descriptor instead.
 func (*MoveShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *MoveShardResponse) GetVersion() uint64 {
@@ -5584,7 +5682,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5596,7 +5694,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[68]
+	mi := &file_writ_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5609,7 +5707,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 // UpgradeResponse tells the active format before and after.
@@ -5623,7 +5721,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5635,7 +5733,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[69]
+	mi := &file_writ_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5648,7 +5746,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *UpgradeResponse) GetFrom() uint32 {
@@ -5679,7 +5777,7 @@ type SetContractRequest struct {
 
 func (x *SetContractRequest) Reset() {
 	*x = SetContractRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5691,7 +5789,7 @@ func (x *SetContractRequest) String() string {
 func (*SetContractRequest) ProtoMessage() {}
 
 func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[70]
+	mi := &file_writ_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5704,7 +5802,7 @@ func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractRequest.ProtoReflect.Descriptor instead.
 func (*SetContractRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *SetContractRequest) GetWindow() int64 {
@@ -5738,7 +5836,7 @@ type SetContractResponse struct {
 
 func (x *SetContractResponse) Reset() {
 	*x = SetContractResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5750,7 +5848,7 @@ func (x *SetContractResponse) String() string {
 func (*SetContractResponse) ProtoMessage() {}
 
 func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[71]
+	mi := &file_writ_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5763,7 +5861,7 @@ func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractResponse.ProtoReflect.Descriptor instead.
 func (*SetContractResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *SetContractResponse) GetContract() *Contract {
@@ -5784,7 +5882,7 @@ type PauseDestinationRequest struct {
 
 func (x *PauseDestinationRequest) Reset() {
 	*x = PauseDestinationRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5796,7 +5894,7 @@ func (x *PauseDestinationRequest) String() string {
 func (*PauseDestinationRequest) ProtoMessage() {}
 
 func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[72]
+	mi := &file_writ_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5809,7 +5907,7 @@ func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationRequest.ProtoReflect.Descriptor instead.
 func (*PauseDestinationRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *PauseDestinationRequest) GetDestination() *PausedDestination {
@@ -5836,7 +5934,7 @@ type PauseDestinationResponse struct {
 
 func (x *PauseDestinationResponse) Reset() {
 	*x = PauseDestinationResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5848,7 +5946,7 @@ func (x *PauseDestinationResponse) String() string {
 func (*PauseDestinationResponse) ProtoMessage() {}
 
 func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[73]
+	mi := &file_writ_node_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5861,7 +5959,7 @@ func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationResponse.ProtoReflect.Descriptor instead.
 func (*PauseDestinationResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *PauseDestinationResponse) GetPaused() []*PausedDestination {
@@ -5882,7 +5980,7 @@ type LaneName struct {
 
 func (x *LaneName) Reset() {
 	*x = LaneName{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5894,7 +5992,7 @@ func (x *LaneName) String() string {
 func (*LaneName) ProtoMessage() {}
 
 func (x *LaneName) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[74]
+	mi := &file_writ_node_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5907,7 +6005,7 @@ func (x *LaneName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneName.ProtoReflect.Descriptor instead.
 func (*LaneName) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *LaneName) GetSource() *v11.Ref {
@@ -5937,7 +6035,7 @@ type LookupLanesRequest struct {
 
 func (x *LookupLanesRequest) Reset() {
 	*x = LookupLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5949,7 +6047,7 @@ func (x *LookupLanesRequest) String() string {
 func (*LookupLanesRequest) ProtoMessage() {}
 
 func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[75]
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5962,7 +6060,7 @@ func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesRequest.ProtoReflect.Descriptor instead.
 func (*LookupLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *LookupLanesRequest) GetClusterId() string {
@@ -6003,7 +6101,7 @@ type LookupLanesResponse struct {
 
 func (x *LookupLanesResponse) Reset() {
 	*x = LookupLanesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6015,7 +6113,7 @@ func (x *LookupLanesResponse) String() string {
 func (*LookupLanesResponse) ProtoMessage() {}
 
 func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6028,7 +6126,7 @@ func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesResponse.ProtoReflect.Descriptor instead.
 func (*LookupLanesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *LookupLanesResponse) GetLanes() []*AuditLane {
@@ -6051,7 +6149,7 @@ type NoteCrashesRequest struct {
 
 func (x *NoteCrashesRequest) Reset() {
 	*x = NoteCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6063,7 +6161,7 @@ func (x *NoteCrashesRequest) String() string {
 func (*NoteCrashesRequest) ProtoMessage() {}
 
 func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6076,7 +6174,7 @@ func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesRequest.ProtoReflect.Descriptor instead.
 func (*NoteCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *NoteCrashesRequest) GetClusterId() string {
@@ -6110,7 +6208,7 @@ type NoteCrashesResponse struct {
 
 func (x *NoteCrashesResponse) Reset() {
 	*x = NoteCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6122,7 +6220,7 @@ func (x *NoteCrashesResponse) String() string {
 func (*NoteCrashesResponse) ProtoMessage() {}
 
 func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6135,7 +6233,7 @@ func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesResponse.ProtoReflect.Descriptor instead.
 func (*NoteCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *NoteCrashesResponse) GetVersion() uint64 {
@@ -6154,7 +6252,7 @@ type GuaranteeRequest struct {
 
 func (x *GuaranteeRequest) Reset() {
 	*x = GuaranteeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6166,7 +6264,7 @@ func (x *GuaranteeRequest) String() string {
 func (*GuaranteeRequest) ProtoMessage() {}
 
 func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6179,7 +6277,7 @@ func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeRequest.ProtoReflect.Descriptor instead.
 func (*GuaranteeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *GuaranteeRequest) GetClusterId() string {
@@ -6199,7 +6297,7 @@ type GuaranteeResponse struct {
 
 func (x *GuaranteeResponse) Reset() {
 	*x = GuaranteeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6211,7 +6309,7 @@ func (x *GuaranteeResponse) String() string {
 func (*GuaranteeResponse) ProtoMessage() {}
 
 func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6224,7 +6322,7 @@ func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeResponse.ProtoReflect.Descriptor instead.
 func (*GuaranteeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *GuaranteeResponse) GetGuarantee() *v1.Guarantee {
@@ -6243,7 +6341,7 @@ type AuditFindingsRequest struct {
 
 func (x *AuditFindingsRequest) Reset() {
 	*x = AuditFindingsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[81]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6255,7 +6353,7 @@ func (x *AuditFindingsRequest) String() string {
 func (*AuditFindingsRequest) ProtoMessage() {}
 
 func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[81]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6268,7 +6366,7 @@ func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsRequest.ProtoReflect.Descriptor instead.
 func (*AuditFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *AuditFindingsRequest) GetShard() uint32 {
@@ -6297,7 +6395,7 @@ type AuditFindingsResponse struct {
 
 func (x *AuditFindingsResponse) Reset() {
 	*x = AuditFindingsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[82]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6309,7 +6407,7 @@ func (x *AuditFindingsResponse) String() string {
 func (*AuditFindingsResponse) ProtoMessage() {}
 
 func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[82]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6322,7 +6420,7 @@ func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsResponse.ProtoReflect.Descriptor instead.
 func (*AuditFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{82}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *AuditFindingsResponse) GetShard() uint32 {
@@ -6395,7 +6493,7 @@ type InspectRequest struct {
 
 func (x *InspectRequest) Reset() {
 	*x = InspectRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[83]
+	mi := &file_writ_node_v1_node_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6407,7 +6505,7 @@ func (x *InspectRequest) String() string {
 func (*InspectRequest) ProtoMessage() {}
 
 func (x *InspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[83]
+	mi := &file_writ_node_v1_node_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6420,7 +6518,7 @@ func (x *InspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectRequest.ProtoReflect.Descriptor instead.
 func (*InspectRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *InspectRequest) GetEntity() *v11.Ref {
@@ -6487,7 +6585,7 @@ type InspectResponse struct {
 
 func (x *InspectResponse) Reset() {
 	*x = InspectResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[84]
+	mi := &file_writ_node_v1_node_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6499,7 +6597,7 @@ func (x *InspectResponse) String() string {
 func (*InspectResponse) ProtoMessage() {}
 
 func (x *InspectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[84]
+	mi := &file_writ_node_v1_node_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6512,7 +6610,7 @@ func (x *InspectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectResponse.ProtoReflect.Descriptor instead.
 func (*InspectResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{84}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *InspectResponse) GetShard() uint32 {
@@ -6632,7 +6730,7 @@ type InspectedLane struct {
 
 func (x *InspectedLane) Reset() {
 	*x = InspectedLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[85]
+	mi := &file_writ_node_v1_node_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6644,7 +6742,7 @@ func (x *InspectedLane) String() string {
 func (*InspectedLane) ProtoMessage() {}
 
 func (x *InspectedLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[85]
+	mi := &file_writ_node_v1_node_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6657,7 +6755,7 @@ func (x *InspectedLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedLane.ProtoReflect.Descriptor instead.
 func (*InspectedLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{85}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *InspectedLane) GetDestination() *v11.Ref {
@@ -6690,7 +6788,7 @@ type PurgeLogRequest struct {
 
 func (x *PurgeLogRequest) Reset() {
 	*x = PurgeLogRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[86]
+	mi := &file_writ_node_v1_node_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6702,7 +6800,7 @@ func (x *PurgeLogRequest) String() string {
 func (*PurgeLogRequest) ProtoMessage() {}
 
 func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[86]
+	mi := &file_writ_node_v1_node_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6715,7 +6813,7 @@ func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogRequest.ProtoReflect.Descriptor instead.
 func (*PurgeLogRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{86}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *PurgeLogRequest) GetNode() string {
@@ -6733,7 +6831,7 @@ type PurgeLogResponse struct {
 
 func (x *PurgeLogResponse) Reset() {
 	*x = PurgeLogResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[87]
+	mi := &file_writ_node_v1_node_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6745,7 +6843,7 @@ func (x *PurgeLogResponse) String() string {
 func (*PurgeLogResponse) ProtoMessage() {}
 
 func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[87]
+	mi := &file_writ_node_v1_node_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6758,7 +6856,7 @@ func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogResponse.ProtoReflect.Descriptor instead.
 func (*PurgeLogResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{87}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{88}
 }
 
 var File_writ_node_v1_node_proto protoreflect.FileDescriptor
@@ -7004,11 +7102,16 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\aListRun\x12\x1a\n" +
 	"\binserted\x18\x01 \x01(\rR\binserted\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\rR\x04from\x12\x12\n" +
-	"\x04kept\x18\x03 \x01(\rR\x04kept\"?\n" +
+	"\x04kept\x18\x03 \x01(\rR\x04kept\"\\\n" +
 	"\rStatusRequest\x12\x14\n" +
 	"\x05links\x18\n" +
 	" \x01(\bR\x05links\x12\x18\n" +
-	"\aschemas\x18\v \x01(\bR\aschemas\"\xde\x03\n" +
+	"\aschemas\x18\v \x01(\bR\aschemas\x12\x1b\n" +
+	"\tstop_node\x18\f \x01(\tR\bstopNode\"T\n" +
+	"\tStopCheck\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x19\n" +
+	"\bcan_stop\x18\x02 \x01(\bR\acanStop\x12\x18\n" +
+	"\areasons\x18\x03 \x03(\tR\areasons\"\xde\x03\n" +
 	"\n" +
 	"KindSchema\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12#\n" +
@@ -7025,7 +7128,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a;\n" +
 	"\rJournalsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf5\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe0\x06\n" +
 	"\x0eStatusResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1d\n" +
 	"\n" +
@@ -7048,6 +7151,9 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x0fprocessor_nanos\x18\x15 \x01(\x03R\x0eprocessorNanos\x12\x1a\n" +
 	"\bsecurity\x18( \x03(\tR\bsecurity\x12!\n" +
 	"\fbroken_links\x182 \x03(\tR\vbrokenLinks\x121\n" +
+	"\bwarnings\x183 \x03(\v2\x15.writ.v1.PreconditionR\bwarnings\x126\n" +
+	"\n" +
+	"stop_check\x184 \x01(\v2\x17.writ.node.v1.StopCheckR\tstopCheck\x121\n" +
 	"\x06splits\x18< \x03(\v2\x19.writ.node.v1.SplitStatusR\x06splits\x12C\n" +
 	"\aschemas\x18F \x03(\v2).writ.node.v1.StatusResponse.SchemasEntryR\aschemas\x1aT\n" +
 	"\fSchemasEntry\x12\x10\n" +
@@ -7078,7 +7184,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x04hash\x18\x10 \x01(\fR\x04hash\x12\x1b\n" +
 	"\tby_leader\x18\x11 \x01(\bR\bbyLeader\x121\n" +
 	"\x05split\x18< \x01(\v2\x1b.writ.node.v1.SplitProgressR\x05split\x120\n" +
-	"\x14quieter_half_percent\x18> \x01(\rR\x12quieterHalfPercent\"\xc2\x01\n" +
+	"\x14quieter_half_percent\x18> \x01(\rR\x12quieterHalfPercent\"\x8c\x02\n" +
 	"\fMemberStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\tR\vincarnation\x12\x12\n" +
@@ -7087,7 +7193,9 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x04raft\x18\x05 \x01(\tR\x04raft\x12\x16\n" +
 	"\x06gossip\x18\x06 \x01(\tR\x06gossip\x12\x12\n" +
 	"\x04zone\x18\a \x01(\tR\x04zone\x12\x14\n" +
-	"\x05alive\x18\b \x01(\bR\x05alive\"U\n" +
+	"\x05alive\x18\b \x01(\bR\x05alive\x121\n" +
+	"\x12clock_offset_nanos\x18\t \x01(\x03H\x00R\x10clockOffsetNanos\x88\x01\x01B\x15\n" +
+	"\x13_clock_offset_nanos\"U\n" +
 	"\x11AuditShardRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
 	"\x05audit\x18\x02 \x01(\tR\x05audit\x12\x14\n" +
@@ -7415,7 +7523,7 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                 // 0: writ.node.v1.Refusal.Kind
 	(Split_Phase)(0),                  // 1: writ.node.v1.Split.Phase
@@ -7452,296 +7560,300 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*FieldPatch)(nil),                // 32: writ.node.v1.FieldPatch
 	(*ListRun)(nil),                   // 33: writ.node.v1.ListRun
 	(*StatusRequest)(nil),             // 34: writ.node.v1.StatusRequest
-	(*KindSchema)(nil),                // 35: writ.node.v1.KindSchema
-	(*StatusResponse)(nil),            // 36: writ.node.v1.StatusResponse
-	(*ShardStatus)(nil),               // 37: writ.node.v1.ShardStatus
-	(*MemberStatus)(nil),              // 38: writ.node.v1.MemberStatus
-	(*AuditShardRequest)(nil),         // 39: writ.node.v1.AuditShardRequest
-	(*AuditShardResponse)(nil),        // 40: writ.node.v1.AuditShardResponse
-	(*LaneComparison)(nil),            // 41: writ.node.v1.LaneComparison
-	(*ReplicaHash)(nil),               // 42: writ.node.v1.ReplicaHash
-	(*AuditLanesRequest)(nil),         // 43: writ.node.v1.AuditLanesRequest
-	(*AuditLane)(nil),                 // 44: writ.node.v1.AuditLane
-	(*DiskProbeRequest)(nil),          // 45: writ.node.v1.DiskProbeRequest
-	(*CompactReplicaRequest)(nil),     // 46: writ.node.v1.CompactReplicaRequest
-	(*CompactReplicaResponse)(nil),    // 47: writ.node.v1.CompactReplicaResponse
-	(*DiskProbeResponse)(nil),         // 48: writ.node.v1.DiskProbeResponse
-	(*ListLanesRequest)(nil),          // 49: writ.node.v1.ListLanesRequest
-	(*LaneFilter)(nil),                // 50: writ.node.v1.LaneFilter
-	(*LaneInfo)(nil),                  // 51: writ.node.v1.LaneInfo
-	(*ShowLaneRequest)(nil),           // 52: writ.node.v1.ShowLaneRequest
-	(*ShowLaneResponse)(nil),          // 53: writ.node.v1.ShowLaneResponse
-	(*ChangeLaneRequest)(nil),         // 54: writ.node.v1.ChangeLaneRequest
-	(*ChangeLaneResponse)(nil),        // 55: writ.node.v1.ChangeLaneResponse
-	(*ListOutboxRequest)(nil),         // 56: writ.node.v1.ListOutboxRequest
-	(*OutboxRow)(nil),                 // 57: writ.node.v1.OutboxRow
-	(*ListTimersRequest)(nil),         // 58: writ.node.v1.ListTimersRequest
-	(*ChangeTimerRequest)(nil),        // 59: writ.node.v1.ChangeTimerRequest
-	(*ChangeTimerResponse)(nil),       // 60: writ.node.v1.ChangeTimerResponse
-	(*DeleteEntitiesRequest)(nil),     // 61: writ.node.v1.DeleteEntitiesRequest
-	(*DeleteEntitiesResponse)(nil),    // 62: writ.node.v1.DeleteEntitiesResponse
-	(*TimerInfo)(nil),                 // 63: writ.node.v1.TimerInfo
-	(*ListCrashesRequest)(nil),        // 64: writ.node.v1.ListCrashesRequest
-	(*Crash)(nil),                     // 65: writ.node.v1.Crash
-	(*ListCrashesResponse)(nil),       // 66: writ.node.v1.ListCrashesResponse
-	(*ForgetCrashesRequest)(nil),      // 67: writ.node.v1.ForgetCrashesRequest
-	(*ForgetCrashesResponse)(nil),     // 68: writ.node.v1.ForgetCrashesResponse
-	(*SetNodeStateRequest)(nil),       // 69: writ.node.v1.SetNodeStateRequest
-	(*SetNodeStateResponse)(nil),      // 70: writ.node.v1.SetNodeStateResponse
-	(*MoveShardRequest)(nil),          // 71: writ.node.v1.MoveShardRequest
-	(*MoveShardResponse)(nil),         // 72: writ.node.v1.MoveShardResponse
-	(*UpgradeRequest)(nil),            // 73: writ.node.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),           // 74: writ.node.v1.UpgradeResponse
-	(*SetContractRequest)(nil),        // 75: writ.node.v1.SetContractRequest
-	(*SetContractResponse)(nil),       // 76: writ.node.v1.SetContractResponse
-	(*PauseDestinationRequest)(nil),   // 77: writ.node.v1.PauseDestinationRequest
-	(*PauseDestinationResponse)(nil),  // 78: writ.node.v1.PauseDestinationResponse
-	(*LaneName)(nil),                  // 79: writ.node.v1.LaneName
-	(*LookupLanesRequest)(nil),        // 80: writ.node.v1.LookupLanesRequest
-	(*LookupLanesResponse)(nil),       // 81: writ.node.v1.LookupLanesResponse
-	(*NoteCrashesRequest)(nil),        // 82: writ.node.v1.NoteCrashesRequest
-	(*NoteCrashesResponse)(nil),       // 83: writ.node.v1.NoteCrashesResponse
-	(*GuaranteeRequest)(nil),          // 84: writ.node.v1.GuaranteeRequest
-	(*GuaranteeResponse)(nil),         // 85: writ.node.v1.GuaranteeResponse
-	(*AuditFindingsRequest)(nil),      // 86: writ.node.v1.AuditFindingsRequest
-	(*AuditFindingsResponse)(nil),     // 87: writ.node.v1.AuditFindingsResponse
-	(*InspectRequest)(nil),            // 88: writ.node.v1.InspectRequest
-	(*InspectResponse)(nil),           // 89: writ.node.v1.InspectResponse
-	(*InspectedLane)(nil),             // 90: writ.node.v1.InspectedLane
-	(*PurgeLogRequest)(nil),           // 91: writ.node.v1.PurgeLogRequest
-	(*PurgeLogResponse)(nil),          // 92: writ.node.v1.PurgeLogResponse
-	nil,                               // 93: writ.node.v1.MetaState.NodesEntry
-	nil,                               // 94: writ.node.v1.MetaState.SinksEntry
-	nil,                               // 95: writ.node.v1.MetaState.SourcesEntry
-	nil,                               // 96: writ.node.v1.Contract.WindowByKindEntry
-	nil,                               // 97: writ.node.v1.KindSchema.CommandsEntry
-	nil,                               // 98: writ.node.v1.KindSchema.QueriesEntry
-	nil,                               // 99: writ.node.v1.KindSchema.JournalsEntry
-	nil,                               // 100: writ.node.v1.StatusResponse.SchemasEntry
-	nil,                               // 101: writ.node.v1.LaneComparison.MarkedEntry
-	nil,                               // 102: writ.node.v1.LaneComparison.SkippedEntry
-	nil,                               // 103: writ.node.v1.SetContractRequest.WindowByKindEntry
-	(*v1.SubmitRequest)(nil),          // 104: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),            // 105: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),         // 106: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),         // 107: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),           // 108: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),        // 109: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                   // 110: writ.record.v1.Row
-	(*v11.Purge)(nil),                 // 111: writ.record.v1.Purge
-	(*status.Status)(nil),             // 112: google.rpc.Status
-	(*Link)(nil),                      // 113: writ.node.v1.Link
-	(*Restore)(nil),                   // 114: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 115: writ.node.v1.AuditLog
-	(*AutoSplit)(nil),                 // 116: writ.node.v1.AutoSplit
-	(*SplitStatus)(nil),               // 117: writ.node.v1.SplitStatus
-	(*SplitProgress)(nil),             // 118: writ.node.v1.SplitProgress
-	(*v11.Ref)(nil),                   // 119: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 120: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 121: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 122: writ.record.v1.Timer
-	(*v1.Guarantee)(nil),              // 123: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 124: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 125: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 126: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 127: writ.node.v1.Definition
-	(*SearchRequest)(nil),             // 128: writ.node.v1.SearchRequest
-	(*SplitRequest)(nil),              // 129: writ.node.v1.SplitRequest
-	(*ResumeRequest)(nil),             // 130: writ.node.v1.ResumeRequest
-	(*ListDefinitionsRequest)(nil),    // 131: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 132: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 133: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 134: writ.node.v1.CountCallsRequest
-	(*SearchResponse)(nil),            // 135: writ.node.v1.SearchResponse
-	(*SplitResponse)(nil),             // 136: writ.node.v1.SplitResponse
-	(*ResumeResponse)(nil),            // 137: writ.node.v1.ResumeResponse
-	(*ListDefinitionsResponse)(nil),   // 138: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 139: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 140: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 141: writ.node.v1.CountCallsResponse
+	(*StopCheck)(nil),                 // 35: writ.node.v1.StopCheck
+	(*KindSchema)(nil),                // 36: writ.node.v1.KindSchema
+	(*StatusResponse)(nil),            // 37: writ.node.v1.StatusResponse
+	(*ShardStatus)(nil),               // 38: writ.node.v1.ShardStatus
+	(*MemberStatus)(nil),              // 39: writ.node.v1.MemberStatus
+	(*AuditShardRequest)(nil),         // 40: writ.node.v1.AuditShardRequest
+	(*AuditShardResponse)(nil),        // 41: writ.node.v1.AuditShardResponse
+	(*LaneComparison)(nil),            // 42: writ.node.v1.LaneComparison
+	(*ReplicaHash)(nil),               // 43: writ.node.v1.ReplicaHash
+	(*AuditLanesRequest)(nil),         // 44: writ.node.v1.AuditLanesRequest
+	(*AuditLane)(nil),                 // 45: writ.node.v1.AuditLane
+	(*DiskProbeRequest)(nil),          // 46: writ.node.v1.DiskProbeRequest
+	(*CompactReplicaRequest)(nil),     // 47: writ.node.v1.CompactReplicaRequest
+	(*CompactReplicaResponse)(nil),    // 48: writ.node.v1.CompactReplicaResponse
+	(*DiskProbeResponse)(nil),         // 49: writ.node.v1.DiskProbeResponse
+	(*ListLanesRequest)(nil),          // 50: writ.node.v1.ListLanesRequest
+	(*LaneFilter)(nil),                // 51: writ.node.v1.LaneFilter
+	(*LaneInfo)(nil),                  // 52: writ.node.v1.LaneInfo
+	(*ShowLaneRequest)(nil),           // 53: writ.node.v1.ShowLaneRequest
+	(*ShowLaneResponse)(nil),          // 54: writ.node.v1.ShowLaneResponse
+	(*ChangeLaneRequest)(nil),         // 55: writ.node.v1.ChangeLaneRequest
+	(*ChangeLaneResponse)(nil),        // 56: writ.node.v1.ChangeLaneResponse
+	(*ListOutboxRequest)(nil),         // 57: writ.node.v1.ListOutboxRequest
+	(*OutboxRow)(nil),                 // 58: writ.node.v1.OutboxRow
+	(*ListTimersRequest)(nil),         // 59: writ.node.v1.ListTimersRequest
+	(*ChangeTimerRequest)(nil),        // 60: writ.node.v1.ChangeTimerRequest
+	(*ChangeTimerResponse)(nil),       // 61: writ.node.v1.ChangeTimerResponse
+	(*DeleteEntitiesRequest)(nil),     // 62: writ.node.v1.DeleteEntitiesRequest
+	(*DeleteEntitiesResponse)(nil),    // 63: writ.node.v1.DeleteEntitiesResponse
+	(*TimerInfo)(nil),                 // 64: writ.node.v1.TimerInfo
+	(*ListCrashesRequest)(nil),        // 65: writ.node.v1.ListCrashesRequest
+	(*Crash)(nil),                     // 66: writ.node.v1.Crash
+	(*ListCrashesResponse)(nil),       // 67: writ.node.v1.ListCrashesResponse
+	(*ForgetCrashesRequest)(nil),      // 68: writ.node.v1.ForgetCrashesRequest
+	(*ForgetCrashesResponse)(nil),     // 69: writ.node.v1.ForgetCrashesResponse
+	(*SetNodeStateRequest)(nil),       // 70: writ.node.v1.SetNodeStateRequest
+	(*SetNodeStateResponse)(nil),      // 71: writ.node.v1.SetNodeStateResponse
+	(*MoveShardRequest)(nil),          // 72: writ.node.v1.MoveShardRequest
+	(*MoveShardResponse)(nil),         // 73: writ.node.v1.MoveShardResponse
+	(*UpgradeRequest)(nil),            // 74: writ.node.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),           // 75: writ.node.v1.UpgradeResponse
+	(*SetContractRequest)(nil),        // 76: writ.node.v1.SetContractRequest
+	(*SetContractResponse)(nil),       // 77: writ.node.v1.SetContractResponse
+	(*PauseDestinationRequest)(nil),   // 78: writ.node.v1.PauseDestinationRequest
+	(*PauseDestinationResponse)(nil),  // 79: writ.node.v1.PauseDestinationResponse
+	(*LaneName)(nil),                  // 80: writ.node.v1.LaneName
+	(*LookupLanesRequest)(nil),        // 81: writ.node.v1.LookupLanesRequest
+	(*LookupLanesResponse)(nil),       // 82: writ.node.v1.LookupLanesResponse
+	(*NoteCrashesRequest)(nil),        // 83: writ.node.v1.NoteCrashesRequest
+	(*NoteCrashesResponse)(nil),       // 84: writ.node.v1.NoteCrashesResponse
+	(*GuaranteeRequest)(nil),          // 85: writ.node.v1.GuaranteeRequest
+	(*GuaranteeResponse)(nil),         // 86: writ.node.v1.GuaranteeResponse
+	(*AuditFindingsRequest)(nil),      // 87: writ.node.v1.AuditFindingsRequest
+	(*AuditFindingsResponse)(nil),     // 88: writ.node.v1.AuditFindingsResponse
+	(*InspectRequest)(nil),            // 89: writ.node.v1.InspectRequest
+	(*InspectResponse)(nil),           // 90: writ.node.v1.InspectResponse
+	(*InspectedLane)(nil),             // 91: writ.node.v1.InspectedLane
+	(*PurgeLogRequest)(nil),           // 92: writ.node.v1.PurgeLogRequest
+	(*PurgeLogResponse)(nil),          // 93: writ.node.v1.PurgeLogResponse
+	nil,                               // 94: writ.node.v1.MetaState.NodesEntry
+	nil,                               // 95: writ.node.v1.MetaState.SinksEntry
+	nil,                               // 96: writ.node.v1.MetaState.SourcesEntry
+	nil,                               // 97: writ.node.v1.Contract.WindowByKindEntry
+	nil,                               // 98: writ.node.v1.KindSchema.CommandsEntry
+	nil,                               // 99: writ.node.v1.KindSchema.QueriesEntry
+	nil,                               // 100: writ.node.v1.KindSchema.JournalsEntry
+	nil,                               // 101: writ.node.v1.StatusResponse.SchemasEntry
+	nil,                               // 102: writ.node.v1.LaneComparison.MarkedEntry
+	nil,                               // 103: writ.node.v1.LaneComparison.SkippedEntry
+	nil,                               // 104: writ.node.v1.SetContractRequest.WindowByKindEntry
+	(*v1.SubmitRequest)(nil),          // 105: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),            // 106: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),         // 107: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),         // 108: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),           // 109: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),        // 110: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                   // 111: writ.record.v1.Row
+	(*v11.Purge)(nil),                 // 112: writ.record.v1.Purge
+	(*status.Status)(nil),             // 113: google.rpc.Status
+	(*Link)(nil),                      // 114: writ.node.v1.Link
+	(*Restore)(nil),                   // 115: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 116: writ.node.v1.AuditLog
+	(*AutoSplit)(nil),                 // 117: writ.node.v1.AutoSplit
+	(*v1.Precondition)(nil),           // 118: writ.v1.Precondition
+	(*SplitStatus)(nil),               // 119: writ.node.v1.SplitStatus
+	(*SplitProgress)(nil),             // 120: writ.node.v1.SplitProgress
+	(*v11.Ref)(nil),                   // 121: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 122: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 123: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 124: writ.record.v1.Timer
+	(*v1.Guarantee)(nil),              // 125: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 126: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 127: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 128: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 129: writ.node.v1.Definition
+	(*SearchRequest)(nil),             // 130: writ.node.v1.SearchRequest
+	(*SplitRequest)(nil),              // 131: writ.node.v1.SplitRequest
+	(*ResumeRequest)(nil),             // 132: writ.node.v1.ResumeRequest
+	(*ListDefinitionsRequest)(nil),    // 133: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 134: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 135: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 136: writ.node.v1.CountCallsRequest
+	(*SearchResponse)(nil),            // 137: writ.node.v1.SearchResponse
+	(*SplitResponse)(nil),             // 138: writ.node.v1.SplitResponse
+	(*ResumeResponse)(nil),            // 139: writ.node.v1.ResumeResponse
+	(*ListDefinitionsResponse)(nil),   // 140: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 141: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 142: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 143: writ.node.v1.CountCallsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
-	104, // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	105, // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	106, // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	106, // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	107, // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	108, // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	109, // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
-	110, // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
-	111, // 8: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
+	105, // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	106, // 1: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	107, // 2: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	107, // 3: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	108, // 4: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	109, // 5: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	110, // 6: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	111, // 7: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	112, // 8: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
 	12,  // 9: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
 	7,   // 10: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
 	9,   // 11: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
 	11,  // 12: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
 	8,   // 13: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	112, // 14: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	113, // 14: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
 	0,   // 15: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
-	37,  // 16: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	113, // 17: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	93,  // 18: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	38,  // 16: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
+	114, // 17: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	94,  // 18: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
 	27,  // 19: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
 	29,  // 20: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
 	25,  // 21: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
 	24,  // 22: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	114, // 23: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	94,  // 24: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	95,  // 25: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	115, // 23: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	95,  // 24: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	96,  // 25: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
 	23,  // 26: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	115, // 27: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	116, // 27: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
 	22,  // 28: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
-	116, // 29: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
+	117, // 29: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
 	1,   // 30: writ.node.v1.Split.phase:type_name -> writ.node.v1.Split.Phase
 	27,  // 31: writ.node.v1.Split.children:type_name -> writ.node.v1.ShardPlacement
 	2,   // 32: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
 	28,  // 33: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	96,  // 34: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	97,  // 34: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
 	21,  // 35: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
 	31,  // 36: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
 	32,  // 37: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
 	33,  // 38: writ.node.v1.FieldPatch.runs:type_name -> writ.node.v1.ListRun
 	31,  // 39: writ.node.v1.FieldPatch.patch:type_name -> writ.node.v1.Patch
-	97,  // 40: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
-	98,  // 41: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
-	99,  // 42: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
+	98,  // 40: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
+	99,  // 41: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
+	100, // 42: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
 	21,  // 43: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	37,  // 44: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	38,  // 45: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	117, // 46: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
-	100, // 47: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
-	118, // 48: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
-	42,  // 49: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	41,  // 50: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	101, // 51: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	102, // 52: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	119, // 53: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	119, // 54: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	50,  // 55: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	79,  // 56: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
-	119, // 57: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	119, // 58: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	120, // 59: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	79,  // 60: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	51,  // 61: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	110, // 62: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	79,  // 63: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	3,   // 64: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	51,  // 65: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	50,  // 66: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	110, // 67: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	121, // 68: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	119, // 69: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
-	4,   // 70: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
-	119, // 71: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	122, // 72: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	65,  // 73: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	2,   // 74: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	103, // 75: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	29,  // 76: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	25,  // 77: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	25,  // 78: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	119, // 79: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	119, // 80: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	79,  // 81: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	44,  // 82: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	23,  // 83: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	123, // 84: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	119, // 85: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	119, // 86: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	124, // 87: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	125, // 88: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	90,  // 89: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	44,  // 90: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	126, // 91: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	122, // 92: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
-	119, // 93: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	120, // 94: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	110, // 95: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	26,  // 96: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	127, // 97: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	127, // 98: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	35,  // 99: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
-	5,   // 100: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	9,   // 101: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	13,  // 102: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	15,  // 103: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	17,  // 104: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	19,  // 105: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	80,  // 106: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	82,  // 107: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	84,  // 108: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	128, // 109: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	34,  // 110: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	39,  // 111: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	43,  // 112: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	45,  // 113: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	49,  // 114: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	69,  // 115: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	71,  // 116: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	129, // 117: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
-	46,  // 118: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	91,  // 119: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	73,  // 120: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	130, // 121: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	75,  // 122: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	86,  // 123: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	52,  // 124: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	54,  // 125: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	77,  // 126: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	58,  // 127: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	59,  // 128: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	61,  // 129: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
-	64,  // 130: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	67,  // 131: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	56,  // 132: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	88,  // 133: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	131, // 134: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	132, // 135: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	133, // 136: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	134, // 137: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	6,   // 138: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	10,  // 139: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	14,  // 140: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	16,  // 141: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	18,  // 142: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	20,  // 143: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	81,  // 144: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	83,  // 145: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	85,  // 146: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	135, // 147: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	36,  // 148: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	40,  // 149: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	44,  // 150: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	48,  // 151: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	51,  // 152: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	70,  // 153: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	72,  // 154: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	136, // 155: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	47,  // 156: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	92,  // 157: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	74,  // 158: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	137, // 159: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	76,  // 160: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	87,  // 161: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	53,  // 162: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	55,  // 163: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	78,  // 164: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	63,  // 165: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	60,  // 166: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	62,  // 167: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
-	66,  // 168: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	68,  // 169: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	57,  // 170: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	89,  // 171: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	138, // 172: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	139, // 173: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	140, // 174: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	141, // 175: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	138, // [138:176] is the sub-list for method output_type
-	100, // [100:138] is the sub-list for method input_type
-	100, // [100:100] is the sub-list for extension type_name
-	100, // [100:100] is the sub-list for extension extendee
-	0,   // [0:100] is the sub-list for field type_name
+	38,  // 44: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	39,  // 45: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	118, // 46: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
+	35,  // 47: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
+	119, // 48: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
+	101, // 49: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
+	120, // 50: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
+	43,  // 51: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	42,  // 52: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	102, // 53: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	103, // 54: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	121, // 55: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	121, // 56: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	51,  // 57: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	80,  // 58: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
+	121, // 59: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	121, // 60: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	122, // 61: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	80,  // 62: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	52,  // 63: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	111, // 64: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	80,  // 65: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	3,   // 66: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	52,  // 67: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	51,  // 68: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	111, // 69: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	123, // 70: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	121, // 71: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	4,   // 72: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
+	121, // 73: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	124, // 74: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	66,  // 75: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	2,   // 76: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	104, // 77: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	29,  // 78: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	25,  // 79: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	25,  // 80: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	121, // 81: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	121, // 82: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	80,  // 83: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	45,  // 84: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	23,  // 85: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	125, // 86: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	121, // 87: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	121, // 88: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	126, // 89: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	127, // 90: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	91,  // 91: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	45,  // 92: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	128, // 93: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	124, // 94: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
+	121, // 95: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	122, // 96: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	111, // 97: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	26,  // 98: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	129, // 99: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	129, // 100: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	36,  // 101: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
+	5,   // 102: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	9,   // 103: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	13,  // 104: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	15,  // 105: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	17,  // 106: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	19,  // 107: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	81,  // 108: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	83,  // 109: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	85,  // 110: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	130, // 111: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	34,  // 112: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	40,  // 113: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	44,  // 114: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	46,  // 115: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	50,  // 116: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	70,  // 117: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	72,  // 118: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	131, // 119: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
+	47,  // 120: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	92,  // 121: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	74,  // 122: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	132, // 123: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	76,  // 124: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	87,  // 125: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	53,  // 126: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	55,  // 127: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	78,  // 128: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	59,  // 129: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	60,  // 130: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	62,  // 131: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
+	65,  // 132: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	68,  // 133: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	57,  // 134: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	89,  // 135: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	133, // 136: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	134, // 137: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	135, // 138: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	136, // 139: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	6,   // 140: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	10,  // 141: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	14,  // 142: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	16,  // 143: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	18,  // 144: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	20,  // 145: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	82,  // 146: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	84,  // 147: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	86,  // 148: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	137, // 149: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	37,  // 150: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	41,  // 151: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	45,  // 152: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	49,  // 153: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	52,  // 154: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	71,  // 155: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	73,  // 156: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	138, // 157: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	48,  // 158: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	93,  // 159: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	75,  // 160: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	139, // 161: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	77,  // 162: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	88,  // 163: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	54,  // 164: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	56,  // 165: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	79,  // 166: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	64,  // 167: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	61,  // 168: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	63,  // 169: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
+	67,  // 170: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	69,  // 171: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	58,  // 172: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	90,  // 173: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	140, // 174: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	141, // 175: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	142, // 176: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	143, // 177: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	140, // [140:178] is the sub-list for method output_type
+	102, // [102:140] is the sub-list for method input_type
+	102, // [102:102] is the sub-list for extension type_name
+	102, // [102:102] is the sub-list for extension extendee
+	0,   // [0:102] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
@@ -7767,15 +7879,16 @@ func file_writ_node_v1_node_proto_init() {
 		(*ForwardResponse_Outcome)(nil),
 	}
 	file_writ_node_v1_node_proto_msgTypes[12].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[48].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[70].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[34].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[49].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[71].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   99,
+			NumMessages:   100,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

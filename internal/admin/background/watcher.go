@@ -1,4 +1,4 @@
-package server
+package background
 
 import (
 	"context"
@@ -6,16 +6,27 @@ import (
 	"sync/atomic"
 	"time"
 
+	"writ/actors/sink"
 	"writ/internal/admin/guarantee"
 	"writ/internal/localnode"
+	"writ/internal/verify"
 	"writ/persistence/replica"
 	writv1 "writ/proto/writ/v1"
 )
 
+// WatcherConfig holds the parts of a node that a [Watcher] observes.
+type WatcherConfig struct {
+	*localnode.Node
+	Auditor *verify.Auditor
+	Sinks   *sink.Set
+	// Window and RetryHorizon are this node's settings, which may differ from the cluster's contract.
+	Window, RetryHorizon time.Duration
+}
+
 // Watcher looks at the preconditions of the guarantee once a second and keeps this
 // node's view of them.
 type Watcher struct {
-	node *Server
+	node WatcherConfig
 
 	last     atomic.Pointer[writv1.Guarantee] // never changed once stored
 	ticked   atomic.Bool
@@ -28,7 +39,8 @@ type Watcher struct {
 // watchEvery is the pace; an alert sees a change one scrape later.
 const watchEvery = time.Second
 
-func newWatcher(n *Server) *Watcher {
+// NewWatcher returns a watcher. Call Run to keep its view current.
+func NewWatcher(n WatcherConfig) *Watcher {
 	w := &Watcher{node: n, judge: guarantee.NewJudge(n.ID, n.Log)}
 	w.last.Store(&writv1.Guarantee{})
 	w.oldest.Store(&map[uint32]time.Time{})
@@ -67,7 +79,7 @@ func (w *Watcher) OldestEvents() map[uint32]time.Time { return *w.oldest.Load() 
 func (w *Watcher) check(now time.Time) {
 	w.checking.Lock()
 	defer w.checking.Unlock()
-	w.last.Store(w.judge.View(w.node.observe(), now))
+	w.last.Store(w.judge.View(w.observe(), now))
 }
 
 // findOldestEvents finds the oldest row of every shard led here.
@@ -99,8 +111,12 @@ func (w *Watcher) findOldestEvents(ctx context.Context) {
 }
 
 // observe collects what the preconditions are judged by.
-func (n *Server) observe() guarantee.Observation {
-	o := guarantee.Observation{Disk: n.Disk.Reason(), Audits: n.Auditor.Views(), Sinks: n.Sinks.Statuses(), BrokenLinks: n.Mesh.Broken()}
+func (w *Watcher) observe() guarantee.Observation {
+	n := w.node
+	o := guarantee.Observation{
+		Disk: n.Disk.Reason(), Clock: n.Clocks.Status().Problem, Audits: n.Auditor.Views(), Sinks: n.Sinks.Statuses(),
+		BrokenLinks: n.Mesh.Broken(),
+	}
 	p := n.Parts()
 	if p == nil {
 		o.Meta = "this node has not joined its cluster yet"
@@ -117,14 +133,14 @@ func (n *Server) observe() guarantee.Observation {
 	if o.Contract != nil {
 		o.Drift, o.Windows = guarantee.Drift(o.Contract, n.Window, n.RetryHorizon), guarantee.Windows(o.Contract, n.Registry)
 	}
-	o.Replicate = guarantee.WantedReplicas(state)
+	o.Replicate, o.State = guarantee.WantedReplicas(state), state
 	for _, shard := range n.Table.Map().Shards() {
-		o.Shards = append(o.Shards, n.observeShard(p, shard))
+		o.Shards = append(o.Shards, observeShard(n.Node, p, shard))
 	}
 	return o
 }
 
-func (n *Server) observeShard(p *localnode.Parts, shard uint32) guarantee.ObservedShard {
+func observeShard(n *localnode.Node, p *localnode.Parts, shard uint32) guarantee.ObservedShard {
 	s := guarantee.ObservedShard{Shard: shard}
 	s.Leader, _ = n.Table.Leader(shard)
 	for _, node := range n.Table.Replicas(shard) {

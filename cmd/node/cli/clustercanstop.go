@@ -1,0 +1,72 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	adminclient "writ/internal/admin/client"
+	"writ/internal/exitcode"
+	"writ/internal/util/pause"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// clusterCanStopCommand checks whether a node can stop now.
+type clusterCanStopCommand struct {
+	statusFlags `embed:""`
+	Node        string        `arg:"" help:"Name of the node."`
+	Wait        time.Duration `help:"Wait up to this long until the node can stop."`
+}
+
+// canStopResult is the JSON output of can-stop.
+type canStopResult struct {
+	Node    string   `json:"node"`
+	CanStop bool     `json:"can_stop"`
+	Reasons []string `json:"reasons"`
+}
+
+// canStopRetry is the pause between two checks with --wait.
+const canStopRetry = 500 * time.Millisecond
+
+// Run implements the subcommand.
+func (c *clusterCanStopCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+	if c.Node == "" || c.Wait < 0 {
+		return &exitcode.UsageError{Err: errors.New("give the name of a node, and a --wait that is not negative")}
+	}
+	check, err := c.await(ctx, cluster)
+	if err != nil {
+		return err
+	}
+	switch {
+	case c.JSON:
+		err = printJSON(std.out, canStopResult{c.Node, check.GetCanStop(), append([]string{}, check.GetReasons()...)})
+	case check.GetCanStop():
+		fmt.Fprintf(std.out, "%s can stop\n", c.Node)
+	default:
+		fmt.Fprintf(std.out, "%s cannot stop now:\n", c.Node)
+		for _, reason := range check.GetReasons() {
+			fmt.Fprintf(std.out, "  %s\n", oneLine(reason))
+		}
+	}
+	if err == nil && !check.GetCanStop() {
+		return &exitcode.StatusError{Err: errSilent, Status: exitcode.Rejected}
+	}
+	return err
+}
+
+// await repeats the check until the node can stop or --wait has passed, and returns the last result.
+func (c *clusterCanStopCommand) await(ctx context.Context, cluster *adminclient.Cluster) (*nodev1.StopCheck, error) {
+	deadline := time.Now().Add(c.Wait)
+	for {
+		s, err := adminclient.Ask(ctx, cluster, nodev1.NewAdminServiceClient, nodev1.AdminServiceClient.Status, &nodev1.StatusRequest{StopNode: c.Node})
+		if err == nil && s.GetStopCheck() == nil {
+			return nil, fmt.Errorf(`node %s runs version %s, which cannot check this: give --addr of an upgraded node, or else check that "writ health" succeeds on every other node`,
+				s.GetNode(), s.GetVersion())
+		}
+		final := s.GetStopCheck().GetCanStop() || err != nil && !adminclient.Unreachable(err)
+		if final || !time.Now().Before(deadline) || !pause.For(ctx, canStopRetry) {
+			return s.GetStopCheck(), err
+		}
+	}
+}

@@ -1,0 +1,73 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"writ/actors/account"
+	"writ/cmd/node/internal/testnode"
+	"writ/cmd/node/node"
+	"writ/internal/util/wait"
+)
+
+func TestCanStop(t *testing.T) {
+	t.Parallel()
+	c := operate(t, 3, account.Kinds)
+	canStop := func(args ...string) result {
+		return call(t, append([]string{"cluster", "can-stop", "--addr", c.Addresses("n1").GRPC}, args...)...)
+	}
+	canStop("n2", "--wait", "1m").says(t, 0, "n2 can stop")
+	canStop("n9").says(t, 1, "its nodes are n1, n2, n3")
+	c.Kill("n3")
+	canStop("n3", "--wait", "1m", "--json").says(t, 0, `"can_stop": true`)
+	canStop("n2").says(t, 3, "n2 cannot stop now", "shard 0 would have 1 of the 2 voters that it needs: n3 does not answer")
+	c.Restart("n3")
+	canStop("n2", "--wait", "1m").says(t, 0, "n2 can stop")
+}
+
+func TestStatusWarnsOfClocksAndZones(t *testing.T) {
+	t.Parallel()
+	var offset atomic.Int64
+	offset.Store(int64(24 * time.Hour))
+	c := operate(t, 3, account.Kinds, func(cfg *node.Config) {
+		cfg.Zone = map[string]string{"n1": "a", "n2": "a", "n3": "b"}[cfg.ID]
+		if cfg.ID == "n2" {
+			cfg.Clock = func() time.Time { return time.Now().Add(time.Duration(offset.Load())) }
+		}
+	})
+	await := func(line string, present bool) {
+		t.Helper()
+		wait.For(t, func(context.Context) (string, error) {
+			out := c.writ("cluster", "status").out
+			if strings.Contains(out, line) != present {
+				return "", fmt.Errorf("%q must be present: %v\n%s", line, present, out)
+			}
+			return out, nil
+		})
+	}
+	await("clock: n2: its clock is 24h0m0s ahead of the other nodes", true)
+	await("clock: n1", false)
+	await("clocks of 3 nodes differ by up to 2", true)
+	await(`zones: losing zone "a" would cost`, true)
+	offset.Store(0)
+	await("clock: ", false)
+}
+
+func TestStatusNamesAFullDisk(t *testing.T) {
+	t.Parallel()
+	cfg := testnode.Config(t.TempDir(), "test", "n1", []string{"n1"})
+	cfg.FreeMin = 1 << 50
+	n := testnode.Start(t, cfg)
+	defer func() { _ = n.Kill() }()
+	wait.For(t, func(context.Context) (result, error) {
+		res := call(t, "cluster", "status", "--addr", n.Addresses().GRPC)
+		if !strings.Contains(res.out, "\ndisk: n1: ") {
+			return res, fmt.Errorf("no full disk is named: %v", res)
+		}
+		return res, nil
+	})
+}

@@ -1,0 +1,81 @@
+package background
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"writ/internal/lineage"
+	"writ/internal/localnode"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+const (
+	catchUpInterval = 250 * time.Millisecond
+	catchUpTimeout  = 30 * time.Second
+	// cleanPasses is the number of consecutive passes that must find no backlog. One is not enough,
+	// because an event can move from a shard that a pass has yet to ask to one that it has asked.
+	cleanPasses = 2
+)
+
+// Backlog names the first source or lane of a shard that has not caught up with the time through, or
+// returns "" if there is none. If through is 0, only sources count.
+type Backlog func(ctx context.Context, shard uint32, through int64) (string, error)
+
+// ReleaseTimers lets the timers of a resumed cluster fire once the sources have read their backlog and
+// the events emitted until then have been delivered. It acts only while this node leads the meta group.
+// It returns when the timers are released or the context ends. The node's parts must be open.
+func ReleaseTimers(ctx context.Context, n *localnode.Node, backlog Backlog) {
+	meta := n.Parts().Meta
+	tick := time.NewTicker(catchUpInterval)
+	defer tick.Stop()
+	var through int64 // when the sources had caught up
+	clean := 0        // consecutive passes since then that found no backlog
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		switch state := meta.State(); {
+		case len(state.GetShards()) > 0 && !lineage.TimersHeld(lineage.Latest(state)):
+			return
+		case !lineage.Latest(state).GetTimersHeld() || meta.Leader() != n.ID:
+			continue
+		}
+		waiting := firstBacklog(ctx, n, backlog, through)
+		switch {
+		case waiting != "":
+			clean = 0
+		case through == 0:
+			through = n.Clocks.ClusterTime().UnixNano()
+		default:
+			clean++
+		}
+		_ = meta.Update(ctx, func(state *nodev1.MetaState) error { // after a failure, the next pass tries again
+			if r := lineage.Latest(state); clean >= cleanPasses {
+				r.TimersHeld, r.WaitingFor = false, ""
+			} else if r.GetTimersHeld() {
+				r.WaitingFor = cmp.Or(waiting, r.GetWaitingFor())
+			}
+			return nil
+		})
+	}
+}
+
+// firstBacklog names the first thing in the cluster that has not caught up, or returns "".
+func firstBacklog(ctx context.Context, n *localnode.Node, backlog Backlog, through int64) string {
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	defer cancel()
+	for _, shard := range n.Table.Map().Shards() { // if a shard splits, the next pass asks its children
+		waiting, err := backlog(ctx, shard, through)
+		if err != nil {
+			return fmt.Sprintf("the leader of shard %d to answer", shard)
+		}
+		if waiting != "" {
+			return waiting
+		}
+	}
+	return ""
+}

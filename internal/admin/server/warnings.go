@@ -1,0 +1,32 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"writ/internal/admin/guarantee"
+	"writ/internal/localnode"
+	writv1 "writ/proto/writ/v1"
+)
+
+// warnings collects what all nodes report about their links, clocks, disks and zones.
+func (s *Server) warnings(ctx context.Context, p *localnode.Parts) (brokenLinks []string, unmet []*writv1.Precondition) {
+	ctx, cancel := context.WithTimeout(ctx, reportWait)
+	defer cancel()
+	service := &guaranteeService{node: s}
+	views, _ := service.others(ctx, p) // the table of nodes shows those that are down
+	all := guarantee.Merge(slices.Insert(views, 0, s.Guarantee()), nil, service.down, time.Now())
+	for _, pre := range all.GetPreconditions() {
+		slices.Sort(pre.GetReasons())
+		switch pre.GetName() {
+		case guarantee.NodesConnected:
+			brokenLinks = pre.GetReasons()
+		case guarantee.ClocksAgree, guarantee.DiskSpace, guarantee.ZonesRedundant:
+			if !pre.GetMet() {
+				unmet = append(unmet, pre)
+			}
+		}
+	}
+	return brokenLinks, unmet
+}

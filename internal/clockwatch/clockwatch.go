@@ -1,0 +1,271 @@
+// Package clockwatch decides whether a node can trust its wall clock. A node that cannot trust it
+// fires no timers and removes nothing by age.
+//
+// The decision rests on two comparisons. The wall clock is compared with the node's monotonic clock,
+// which reveals a step at once, even on a single node. It is also compared with the wall clocks of the
+// other nodes, which they send with their answers to gossip's probes. Nodes of version 0.3.0 send none,
+// and do not count.
+package clockwatch
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// MaxOffset is the largest step of a clock, and the largest offset between two, that is tolerated.
+	MaxOffset = 2 * time.Second
+	// DefaultStepHold is how long a clock must run steadily after a step to be trusted again, unless
+	// a majority confirms it earlier.
+	DefaultStepHold = time.Minute
+
+	// firstProbeWait bounds the wait for a new member's first reading, which a firewall may block.
+	firstProbeWait = 10 * time.Second
+	// readingTTL is how long a reading counts. Gossip probes one member per second.
+	readingTTL = 5 * time.Minute
+	// maxAwaited is the number of missing readings that can delay a decision. Without a limit, a node
+	// of a large cluster would wait for many probes after each start.
+	maxAwaited = 2
+	// cacheFor is how long a verdict is reused, and how far the clock may step without a new one.
+	cacheFor = 100 * time.Millisecond
+)
+
+// Monitor watches the wall clock of one node. It is safe for concurrent use.
+//
+// It represents each clock by an origin: the time that the clock would have shown when the monitor
+// was created, had it run steadily since. An origin stays constant until its clock steps, so readings
+// that were taken at different times can be compared.
+type Monitor struct {
+	clock    func() time.Time
+	created  time.Time
+	stepHold time.Duration
+	log      *slog.Logger
+	verdict  atomic.Pointer[verdict]
+
+	mu    sync.Mutex
+	peers map[string]*peer
+	// accepted is the origin of the local clock before its current step, if it has stepped.
+	accepted time.Time
+	// confirmed is true if a majority has agreed with accepted, and none has disagreed since.
+	confirmed bool
+	lastStep  time.Duration // since created
+}
+
+// peer is what the monitor knows about the clock of a live member.
+type peer struct {
+	// updated is when the member joined or last answered, counted from Monitor.created.
+	updated  time.Duration
+	answered bool
+	// origin is zero unless the member has sent a reading.
+	origin      time.Time
+	uncertainty time.Duration
+	// stepped is true if the member's clock has stepped recently. Such a clock has no vote, or else
+	// clocks that a faulty time server steps together would confirm each other.
+	stepped bool
+}
+
+// Status describes the local clock.
+type Status struct {
+	// Problem says why the clock is considered wrong. It is empty if it is not.
+	Problem string
+	// Offset is how far the local clock is ahead of the nearest majority of clocks.
+	Offset time.Duration
+	// Peers has, for each member that reports its clock, how far that clock is ahead of the local one.
+	Peers map[string]time.Duration
+	// Incidents counts how often the clock has become wrong since the node started.
+	Incidents uint64
+}
+
+// verdict is the immutable result of one evaluation.
+type verdict struct {
+	Status
+	origin  time.Time
+	at      time.Duration
+	stepped bool
+	// excess is how far the clock is believed to be ahead. It is 0 unless there is a problem.
+	excess time.Duration
+	// unverified is true while the first readings of other members are awaited.
+	unverified bool
+}
+
+// New returns a monitor of clock. A stepHold of 0 means [DefaultStepHold].
+func New(clock func() time.Time, stepHold time.Duration, log *slog.Logger) *Monitor {
+	m := &Monitor{
+		clock: clock, created: time.Now(), stepHold: cmp.Or(stepHold, DefaultStepHold), log: log, peers: map[string]*peer{},
+	}
+	m.accepted, _ = m.read()
+	m.verdict.Store(&verdict{origin: m.accepted})
+	return m
+}
+
+// Untrusted reports whether the node must not act on its wall clock: the clock has stepped, is far
+// from the majority, or has not been compared with the other nodes yet. It usually takes no lock.
+// Call it after reading the time that you will act on, so that no step can fall between the two.
+func (m *Monitor) Untrusted() bool {
+	v := m.current()
+	return v.Problem != "" || v.unverified
+}
+
+// Status returns the current state of the clock. The caller must not modify its map.
+func (m *Monitor) Status() Status { return m.current().Status }
+
+// ClusterTime returns the best estimate of the true time: the local clock, corrected by its step or
+// by its offset from the majority if it is wrong.
+func (m *Monitor) ClusterTime() time.Time {
+	now := m.clock()
+	return now.Add(-m.current().excess)
+}
+
+// Joined notes a member whose clock has not been read yet.
+func (m *Monitor) Joined(name string) {
+	m.update(func() { m.peers[name] = &peer{updated: time.Since(m.created)} })
+}
+
+// Left forgets the clock of a member that has stopped or failed.
+func (m *Monitor) Left(name string) {
+	m.update(func() { delete(m.peers, name) })
+}
+
+// readingSize is the size of a reading: Unix microseconds, then 1 if the clock has stepped recently.
+// A later version may append more.
+const readingSize = 9
+
+// Reading encodes the local clock for the answer to a probe.
+func (m *Monitor) Reading() []byte {
+	reading := binary.BigEndian.AppendUint64(nil, uint64(m.clock().UnixMicro()))
+	if m.current().stepped {
+		return append(reading, 1)
+	}
+	return append(reading, 0)
+}
+
+// Probed records a member's answer to a probe that has just returned after roundTrip. The reading is
+// empty if the member does not report its clock.
+func (m *Monitor) Probed(name string, roundTrip time.Duration, reading []byte) {
+	p := &peer{updated: time.Since(m.created), answered: true, uncertainty: roundTrip / 2}
+	if len(reading) >= readingSize {
+		p.origin = time.UnixMicro(int64(binary.BigEndian.Uint64(reading))).Add(p.uncertainty - p.updated)
+		p.stepped = reading[8] != 0
+	}
+	m.update(func() { m.peers[name] = p })
+}
+
+// read returns the origin of the local clock, and the time since the monitor was created. It tries
+// again if the goroutine was suspended between the two clocks, because that would look like a step.
+func (m *Monitor) read() (origin time.Time, now time.Duration) {
+	for range 3 {
+		before := time.Since(m.created)
+		wall := m.clock().Round(0)
+		now = time.Since(m.created)
+		origin = wall.Add(-now)
+		if now-before < cacheFor {
+			break
+		}
+	}
+	return origin, now
+}
+
+func (m *Monitor) current() *verdict {
+	origin, now := m.read()
+	if v := m.verdict.Load(); now-v.at < cacheFor && origin.Sub(v.origin).Abs() < cacheFor {
+		return v
+	}
+	return m.update(func() {})
+}
+
+// update applies a change under the lock, evaluates the clock, and logs if it has become wrong or right.
+func (m *Monitor) update(change func()) *verdict {
+	m.mu.Lock()
+	change()
+	before := m.verdict.Load()
+	v := m.evaluate(before)
+	level, message := slog.LevelInfo, ""
+	switch {
+	case v.Problem != "" && before.Problem == "":
+		v.Incidents++
+		level, message = slog.LevelError, "this node's clock is wrong: it fires no timers and removes nothing by age"
+	case v.Problem == "" && before.Problem != "":
+		message = "this node trusts its clock again"
+	}
+	m.verdict.Store(v)
+	m.mu.Unlock()
+	if message != "" {
+		m.log.LogAttrs(context.Background(), level, message, slog.String("reason", cmp.Or(v.Problem, before.Problem)))
+	}
+	return v
+}
+
+// evaluate judges the local clock. It needs m.mu.
+func (m *Monitor) evaluate(before *verdict) *verdict {
+	origin, now := m.read()
+	v := &verdict{Status: Status{Incidents: before.Incidents}, origin: origin, at: now}
+	if origin.Sub(before.origin).Abs() > MaxOffset {
+		m.lastStep = now
+	}
+	agree, disagree, awaited := m.poll(v)
+	step := origin.Sub(m.accepted)
+	switch {
+	case agree > 1 && agree > disagree+min(awaited, maxAwaited):
+		m.confirmed = true
+	case step.Abs() > MaxOffset && now-m.lastStep < m.stepHold:
+		v.stepped, v.excess = true, step
+		v.Problem = fmt.Sprintf("its clock has jumped %s, and is not trusted until it has run steadily for %v",
+			describe(step, "forward", "back"), m.stepHold)
+		return v
+	case step.Abs() > MaxOffset || agree < disagree:
+		m.confirmed = false
+	}
+	m.accepted = origin
+	// In a tie, as between two of three nodes, a clock that a majority has confirmed stays trusted.
+	if !m.confirmed && agree <= disagree {
+		v.excess = v.Offset
+		v.Problem = fmt.Sprintf("its clock is %s the other nodes, and the limit is %v", describe(v.Offset, "ahead of", "behind"), MaxOffset)
+	}
+	v.unverified = !m.confirmed && awaited > 0
+	return v
+}
+
+// poll counts the clocks that agree with the local one (including itself), those that disagree, and
+// those whose first reading is still awaited. It also sets the offsets in v.
+func (m *Monitor) poll(v *verdict) (agree, disagree, awaited int) {
+	agree, v.Peers = 1, map[string]time.Duration{}
+	for name, p := range m.peers {
+		if !p.answered && v.at-p.updated < firstProbeWait {
+			awaited++
+		}
+		if p.origin.IsZero() || v.at-p.updated > readingTTL {
+			continue
+		}
+		v.Peers[name] = p.origin.Sub(v.origin)
+		switch {
+		case p.stepped:
+		case v.Peers[name].Abs()-p.uncertainty > MaxOffset:
+			disagree++
+		default:
+			agree++
+		}
+	}
+	offsets := slices.AppendSeq([]time.Duration{0}, maps.Values(v.Peers))
+	slices.SortFunc(offsets, func(a, b time.Duration) int { return cmp.Compare(a.Abs(), b.Abs()) })
+	nearest := offsets[len(offsets)/2]
+	v.Offset = nearest.Abs() // unlike negation, Abs cannot overflow
+	if nearest > 0 {
+		v.Offset = -nearest
+	}
+	return agree, disagree, awaited
+}
+
+func describe(offset time.Duration, positive, negative string) string {
+	if offset < 0 {
+		positive = negative
+	}
+	return offset.Abs().Round(100*time.Millisecond).String() + " " + positive
+}

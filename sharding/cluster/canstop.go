@@ -1,0 +1,165 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/util/pause"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// maxFollowerLag is how long a replica may take to apply what its leader has applied, and still count
+// as caught up.
+const maxFollowerLag = 500 * time.Millisecond
+
+// StopView is what [CheckStop] needs to know about the cluster.
+type StopView struct {
+	State                    func() *nodev1.MetaState
+	MetaVoters, MetaLearners []string
+	Reporter                 NodeReporter
+}
+
+// CheckStop reports whether every Raft group that a node takes part in would keep a majority of
+// healthy, caught-up voters without it. A voter that does not answer counts as unhealthy, even if it
+// is the node in question: the caller may be on the minority side of a partition.
+func CheckStop(ctx context.Context, node string, view StopView) (*nodev1.StopCheck, error) {
+	nodes := slices.Sorted(maps.Keys(view.State().GetNodes()))
+	if !slices.Contains(nodes, node) {
+		return nil, entity.Errorf(entity.Invalid, "the cluster has no node %q: its nodes are %s", node, strings.Join(nodes, ", "))
+	}
+	c := stopCheck{node: node, earlier: collectReports(ctx, view.Reporter, nodes)}
+	if !pause.For(ctx, maxFollowerLag) {
+		return nil, ctx.Err()
+	}
+	c.later = collectReports(ctx, view.Reporter, slices.Collect(maps.Keys(c.earlier)))
+	reasons := c.reasons(view.State(), view.MetaVoters, view.MetaLearners)
+	return &nodev1.StopCheck{Node: node, CanStop: len(reasons) == 0, Reasons: reasons}, nil
+}
+
+// collectReports asks nodes for their reports in parallel, and leaves out those that do not answer.
+func collectReports(ctx context.Context, reporter NodeReporter, nodes []string) map[string]*nodev1.ReportResponse {
+	ctx, cancel := context.WithTimeout(ctx, callTimeoutDead)
+	defer cancel()
+	answers, errs := make([]*nodev1.ReportResponse, len(nodes)), make([]error, len(nodes))
+	each(len(nodes), func(i int) { answers[i], errs[i] = reporter.Report(ctx, nodes[i]) })
+	reports := map[string]*nodev1.ReportResponse{}
+	for i, node := range nodes {
+		if errs[i] == nil {
+			reports[node] = answers[i]
+		}
+	}
+	return reports
+}
+
+// stopCheck holds two rounds of reports, by node. Under load a follower is always slightly behind, so
+// its later report is compared with its leader's earlier one.
+type stopCheck struct {
+	node           string
+	earlier, later map[string]*nodev1.ReportResponse
+}
+
+// reasons returns one reason for each group that needs the node.
+func (c stopCheck) reasons(state *nodev1.MetaState, metaVoters, metaLearners []string) (reasons []string) {
+	if reason := c.checkMeta(state, metaVoters, metaLearners); reason != "" {
+		reasons = append(reasons, "the meta group "+reason)
+	}
+	for _, p := range state.GetShards() {
+		groups, origin := []*nodev1.ShardPlacement{p}, ""
+		for _, split := range state.GetSplits() {
+			// The parent can be sealed at any moment, and its data is then served only by its children.
+			if split.GetParent() == p.GetShard() && split.GetPhase() == nodev1.Split_SEALING {
+				groups, origin = split.GetChildren(), fmt.Sprintf(" (being split from shard %d)", p.GetShard())
+			}
+		}
+		for _, group := range groups {
+			if reason := c.checkShard(group); reason != "" {
+				reasons = append(reasons, fmt.Sprintf("shard %d%s %s", group.GetShard(), origin, reason))
+			}
+		}
+	}
+	return reasons
+}
+
+func (c stopCheck) checkMeta(state *nodev1.MetaState, voters, learners []string) string {
+	i := slices.IndexFunc(voters, func(node string) bool { return c.earlier[node].GetMetaLeader() == node })
+	if i < 0 {
+		return "has no leader"
+	}
+	leader, version := voters[i], c.earlier[voters[i]].GetMetaVersion()
+	if state.GetVersion() < version {
+		return "has changes that the node that was asked has not applied yet"
+	}
+	return c.checkMajority(voters, learners, func(node string) string {
+		switch report := c.later[node]; {
+		case report.GetMetaLeader() != leader:
+			return "does not follow the leader"
+		case report.GetMetaVersion() < version:
+			return "is catching up"
+		}
+		return ""
+	})
+}
+
+func (c stopCheck) checkShard(p *nodev1.ShardPlacement) string {
+	leader := shardLeader(c.earlier, p.GetShard())
+	current := shardLeader(c.later, p.GetShard())
+	if leader == nil || current == nil {
+		if slices.Contains(holders(p), c.node) || reportOf(c.earlier[c.node].GetShards(), p.GetShard()) != nil {
+			return "has no leader"
+		}
+		return ""
+	}
+	return c.checkMajority(current.GetVoters(), slices.Concat(current.GetLearners(), holders(p)), func(node string) string {
+		switch r := reportOf(c.later[node].GetShards(), p.GetShard()); {
+		case r == nil:
+			return "has no replica yet"
+		case r.GetState() != stateServing:
+			return fmt.Sprintf("reports %q", strings.TrimSuffix(r.GetState()+": "+r.GetReason(), ": "))
+		case r.GetLeader() != current.GetLeader():
+			return "does not follow the leader"
+		case r.GetAppliedIndex() < leader.GetAppliedIndex():
+			return fmt.Sprintf("is catching up (%d entries behind)", leader.GetAppliedIndex()-r.GetAppliedIndex())
+		}
+		return ""
+	})
+}
+
+// checkMajority says why a group would lack a majority without the node, or returns "". If the node
+// is joining the group, it counts as a voter, because it can be promoted at any moment. The function
+// problem says what is wrong with a voter that has answered, or returns "".
+func (c stopCheck) checkMajority(voters, joining []string, problem func(node string) string) string {
+	if !slices.Contains(voters, c.node) && !slices.Contains(joining, c.node) {
+		return ""
+	}
+	others := slices.DeleteFunc(slices.Sorted(slices.Values(voters)), func(node string) bool { return node == c.node })
+	var problems []string
+	for _, node := range others {
+		if c.later[node] == nil {
+			problems = append(problems, node+" does not answer")
+		} else if text := problem(node); text != "" {
+			problems = append(problems, node+" "+text)
+		}
+	}
+	healthy, needed := len(others)-len(problems), (len(others)+1)/2+1
+	if healthy >= needed {
+		return ""
+	}
+	return fmt.Sprintf("would have %d of the %d voters that it needs: %s",
+		healthy, needed, cmp.Or(strings.Join(problems, ", "), "it takes three voters to lose one"))
+}
+
+// shardLeader returns the report of the replica that claims to lead a shard in the highest term, or nil.
+func shardLeader(reports map[string]*nodev1.ReportResponse, shard uint32) (leader *nodev1.ShardStatus) {
+	for node, report := range reports {
+		if r := reportOf(report.GetShards(), shard); r.GetLeader() == node && r.GetTerm() >= leader.GetTerm() {
+			leader = r
+		}
+	}
+	return leader
+}
