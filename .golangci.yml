@@ -107,7 +107,8 @@ linters:
             - "**/internal/shardwalk/*.go"
             - "!$test"
           allow: [
-            $gostd, writ/actors/entity$, writ/internal/shardmap$, writ/sharding$, google.golang.org/genproto/googleapis/rpc,
+            $gostd, writ/actors/entity$, writ/internal/shardmap$, writ/internal/util/, writ/sharding$,
+            google.golang.org/genproto/googleapis/rpc,
             google.golang.org/grpc/status,
           ]
         membership: # Gossip, which decides nothing durable.

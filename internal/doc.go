@@ -12,7 +12,8 @@
 //	journal/    journals and the read models that are computed from them
 //	crashloop/  detection of handlers that crash the process
 //	platform/   disk, memory and operating system
+//	util/       small utilities that know nothing about the cluster
 //
-// The other packages are small utilities or implement one subcommand. .golangci.yml says which package
+// The other packages define shared encodings, or implement one subcommand. .golangci.yml says which package
 // may import which.
 package internal

@@ -1,5 +1,5 @@
-// Command node is Writ with the example's kinds, account and statement. A program
-// with other kinds is one line like this one's.
+// Command node is the writ binary with the example kinds account and statement. A binary with other kinds
+// needs only a main function like this one.
 package main
 
 import (

@@ -57,7 +57,7 @@ func run(dir string) error {
 	return err
 }
 
-// importPath is that of a directory, which need not hold Go code.
+// importPath returns the Go import path of a directory, which need not contain Go code.
 func importPath(dir string) (string, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -78,7 +78,7 @@ func importPath(dir string) (string, error) {
 	return path.Join(module, filepath.ToSlash(below)), nil
 }
 
-// generate gives the Go files by their paths below dir, whose import path is base.
+// generate returns the generated Go files, keyed by their paths below dir. base is the import path of dir.
 func generate(dir, base string) (map[string]string, error) {
 	req, err := compile(dir)
 	if err != nil {
@@ -88,7 +88,8 @@ func generate(dir, base string) (map[string]string, error) {
 	for _, name := range req.GetFileToGenerate() {
 		options = append(options, "M"+name+"="+goPackage(path.Join(base, path.Dir(name))))
 	}
-	// Their own option is wrong where Writ is released under another path.
+	// Override the go_package option of Writ's own protos, which is wrong if Writ is released under another
+	// module path.
 	for _, m := range []proto.Message{new(accountv1.Balance), new(sinkv1.Request)} {
 		options = append(options, "M"+m.ProtoReflect().Descriptor().ParentFile().Path()+"="+goPackage(reflect.TypeOf(m).Elem().PkgPath()))
 	}
@@ -118,12 +119,12 @@ var (
 	noName    = regexp.MustCompile(`^\d+|\W`)
 )
 
-// goPackage names the package of …/tickets/v1 ticketsv1.
+// goPackage appends a package name to an import path, such as ticketsv1 for …/tickets/v1.
 func goPackage(importPath string) string {
 	return importPath + ";" + noName.ReplaceAllString(lastNames.FindString(importPath), "")
 }
 
-// compile does the part of protoc.
+// compile parses the proto files below dir, as protoc would.
 func compile(dir string) (*pluginpb.CodeGeneratorRequest, error) {
 	req := new(pluginpb.CodeGeneratorRequest)
 	if err := fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
@@ -152,7 +153,7 @@ func compile(dir string) (*pluginpb.CodeGeneratorRequest, error) {
 		return nil, err
 	}
 	seen := map[string]bool{}
-	var add func(protoreflect.FileDescriptor) // a file after those that it imports
+	var add func(protoreflect.FileDescriptor) // adds a file after its imports
 	add = func(file protoreflect.FileDescriptor) {
 		if seen[file.Path()] {
 			return

@@ -6,7 +6,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Entity is a writ.v1.Entity.
+// Entity is the JSON form of writ.v1.Entity.
 type Entity struct {
 	ID         string `json:"id"`
 	Version    uint64 `json:"version"`
@@ -15,7 +15,7 @@ type Entity struct {
 	State      any    `json:"state,omitempty"`
 }
 
-// Page is a ListResponse.
+// Page is the JSON form of a ListResponse.
 type Page struct {
 	Entities  []Entity `json:"entities,omitzero"`
 	Next      string   `json:"next_page_token,omitempty"`
@@ -23,21 +23,21 @@ type Page struct {
 	Unindexed uint64   `json:"unindexed,omitempty"`
 }
 
-// Count is a CountResponse.
+// Count is the JSON form of a CountResponse.
 type Count struct {
 	Count     uint64  `json:"count"`
 	Age       float64 `json:"age_seconds"`
 	Unindexed uint64  `json:"unindexed,omitempty"`
 }
 
-// Changes are a WatchResponse.
+// Changes is the JSON form of a WatchResponse.
 type Changes struct {
 	Entities []Entity `json:"entities"`
 	Cursor   string   `json:"cursor"`
 	CaughtUp bool     `json:"caught_up"`
 }
 
-// History is a ShowResponse.
+// History is the JSON form of a ShowResponse.
 type History struct {
 	Entity
 	Indexes  map[string]string `json:"indexes,omitempty"`
@@ -81,7 +81,8 @@ type timer struct {
 	Parked bool      `json:"parked,omitempty"`
 }
 
-// HistoryOf takes the state from its caller, who knows the types, and leaves the entries to it.
+// HistoryOf converts a ShowResponse. The caller, which knows the message types, passes the converted state
+// and sets Entries.
 func HistoryOf(res *writv1.ShowResponse, state any) History {
 	e := res.GetEntity()
 	laneOf := func(l *writv1.ShowResponse_Lane) lane {
@@ -105,7 +106,7 @@ func HistoryOf(res *writv1.ShowResponse, state any) History {
 	}
 }
 
-// each is never nil, which would be null.
+// each converts a list. It never returns nil, which JSON would encode as null.
 func each[From, To any](list []From, convert func(From) To) []To {
 	out := make([]To, len(list))
 	for i, from := range list {

@@ -6,7 +6,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// JournalEntry is a writ.v1.JournalEntry.
+// JournalEntry is the JSON form of writ.v1.JournalEntry.
 type JournalEntry struct {
 	Sequence uint64    `json:"sequence"`
 	Time     time.Time `json:"time"`
@@ -15,7 +15,7 @@ type JournalEntry struct {
 	Cursor   string    `json:"cursor"`
 }
 
-// JournalPage is a ReadJournalResponse.
+// JournalPage is the JSON form of a ReadJournalResponse.
 type JournalPage struct {
 	Entries []JournalEntry `json:"entries"`
 	Cursor  string         `json:"cursor"`
@@ -23,7 +23,7 @@ type JournalPage struct {
 	Last    uint64         `json:"last_sequence"`
 }
 
-// Projection is a writ.v1.Projection.
+// Projection is the JSON form of writ.v1.Projection.
 type Projection struct {
 	Kind     string `json:"kind"`
 	State    string `json:"state"`
@@ -35,7 +35,7 @@ type Projection struct {
 	Missing  uint64 `json:"missing_entries"`
 }
 
-// ProjectionOf converts a status.
+// ProjectionOf converts the status of a read model to its JSON form.
 func ProjectionOf(p *writv1.Projection) Projection {
 	return Projection{
 		p.GetKind(), p.GetState().String(), p.GetReason(), uint64(p.GetServingRevision()), uint64(p.GetRevision()),

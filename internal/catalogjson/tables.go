@@ -21,12 +21,13 @@ type Entry struct {
 // Message is the JSON of a message other than the kind's state.
 type Message any
 
-// EntriesOf takes the values from its caller, who knows the types.
+// EntriesOf converts the table entries of a ShowResponse. The caller, which knows the message types, converts
+// the values.
 func EntriesOf(res *writv1.ShowResponse, value func(*anypb.Any) any) []Entry {
 	return each(res.GetEntries(), func(e *writv1.ShowResponse_Entry) Entry { return Entry{KeyText(e.GetKey()), value(e.GetValue())} })
 }
 
-// KeyText is a table's key as it is, or in quotation marks with Go's escapes if it is not plain text.
+// KeyText formats a table's key. Plain text is unchanged; any other key is quoted with Go's escapes.
 func KeyText(key []byte) string {
 	text := string(key)
 	if text == "" || !utf8.Valid(key) || text[0] == '"' || text != strings.TrimSpace(text) || strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) {

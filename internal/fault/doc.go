@@ -1,21 +1,18 @@
-// Package fault provides fault injection: it names the points at which a crash must do no harm, so that
-// tests can crash, stop or fail the process exactly there.
+// Package fault provides fault injection. It names the points at which a crash must do no harm, so that tests
+// can crash, stop or fail the process exactly there.
 //
-// [Point] does something only under the build tag "faults"; without it, it is a
-// constant nil that the compiler removes. With it, a point is armed by the
-// environment variable WRIT_FAULT (point=action, separated by commas) or, in a
-// running node, by POST /debug/fault?point=…&action=…&hit=n on the HTTP port.
+// [Point] has an effect only with the build tag "faults". Otherwise it returns nil, and the compiler removes
+// the call. To arm a point, set the environment variable WRIT_FAULT to a comma-separated list of
+// point=action, or send POST /debug/fault?point=…&action=…&hit=n to a node's HTTP port. With hit=n, the point
+// lets n-1 hits pass first.
 //
-// Actions: crash (SIGKILL to itself), stop (SIGSTOP to itself), error (the
-// operation fails), drop (the same; a message is lost), delay (100 ms, or for=…),
-// hold (it hangs until the point is disarmed, as on a frozen disk). hit=n lets n-1
-// hits pass; an armed point acts once, hold, delay and drop until disarmed by the
-// action none. Whenever a point acts it says so on standard error, a delay only the
-// first time. Some points come after what can no longer fail: error and drop do
-// nothing there.
+// The action crash sends SIGKILL to the process, and stop sends SIGSTOP. With error the operation fails, and
+// with drop a message is lost; neither has an effect at a point after which nothing can fail. delay waits 100
+// ms, or the duration in for=…. hold blocks until the point is disarmed, like a frozen disk. The actions
+// hold, delay and drop repeat until the action none disarms the point; the others happen once. Each action is
+// logged to standard error, a delay only the first time.
 //
-// [Now] is the wall clock. In a build with faults it is off by what the environment
-// variable WRIT_CLOCK says, or POST /debug/clock?offset=… (90s, -3h; 0s: right
-// again). Durations are measured by the monotonic clock, which nobody can set: they
-// do not use it.
+// [Now] returns the wall clock. With the build tag, the environment variable WRIT_CLOCK or POST
+// /debug/clock?offset=… shifts it, for example by 90s or -3h. Durations are measured with the monotonic
+// clock, so the offset does not affect them.
 package fault

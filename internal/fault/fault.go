@@ -2,99 +2,101 @@ package fault
 
 import "errors"
 
-// Name names a point.
+// Name identifies a fault point.
 type Name string
 
 // The points, in the order of a command's and an event's journey.
 const (
-	// BeforePropose: the records of an entry are decided, nothing is logged.
+	// BeforePropose is reached when an entry's records are decided, but not yet in the log.
 	BeforePropose Name = "before-propose"
-	// BeforeAppend: something is about to be written to this node's log, of any
-	// shard or of the meta group.
+	// BeforeAppend is reached before a write to this node's log, for any shard or the meta group.
 	BeforeAppend Name = "before-append"
-	// AfterAppend: an entry is synced in this node's log, and not committed yet.
+	// AfterAppend is reached when an entry is synced in this node's log, but not yet committed.
 	AfterAppend Name = "after-append"
-	// AfterCommit: an entry is committed and applied, nobody was answered. With error
-	// the answers are OUTCOME_UNKNOWN.
+	// AfterCommit is reached when an entry is committed and applied, before any caller is answered. The
+	// action error makes the answers OUTCOME_UNKNOWN.
 	AfterCommit Name = "after-commit"
-	// BeforeFlush: what was applied is about to be written to the shard file.
+	// BeforeFlush is reached before applied changes are written to the shard file.
 	BeforeFlush Name = "before-flush"
-	// AfterFlush: the shard file has taken in what was applied.
+	// AfterFlush is reached after applied changes were written to the shard file.
 	AfterFlush Name = "after-flush"
-	// MergeRuns: runs of idempotency keys are merged in a flush that is not committed.
+	// MergeRuns is reached when a flush has merged runs of idempotency keys, but has not committed.
 	MergeRuns Name = "merge-runs"
-	// Compacting: a part of the shard file has been copied into its compacted successor.
+	// Compacting is reached when a compaction has copied a part of the shard file.
 	Compacting Name = "compacting"
-	// Compacted: the successor has taken the shard file's place, and the directory is not synced.
+	// Compacted is reached when the compacted file has replaced the old one, before the directory is synced.
 	Compacted Name = "compacted"
-	// LaneClosed: a purge has closed lanes, whose marks are still there.
+	// LaneClosed is reached when a purge has closed lanes, before it removes their applied marks.
 	LaneClosed Name = "lane-closed"
-	// MarkRemoved: their marks are removed, and the lanes are still there.
+	// MarkRemoved is reached when a purge has removed applied marks, before it removes their lanes.
 	MarkRemoved Name = "mark-removed"
-	// Tended: a step of a rebuild is decided in an entity, and not committed.
+	// Tended is reached when an entity has decided a step of a rebuild, but has not committed it.
 	Tended Name = "tended"
-	// BeforeSwitch: a rebuilt revision was found complete, and does not serve yet.
+	// BeforeSwitch is reached when a rebuilt revision is complete, but does not serve yet.
 	BeforeSwitch Name = "before-switch"
-	// AfterSwitch: the ledger says that it serves, and its entities still show the former one.
+	// AfterSwitch is reached when the ledger names the new revision, while the entities still serve the old
+	// one.
 	AfterSwitch Name = "after-switch"
-	// BeforeSend: a batch is packed and not sent.
+	// BeforeSend is reached when a batch of events is ready to be sent.
 	BeforeSend Name = "before-send"
-	// AfterSend: the destination has answered for one lane of a batch, whose rows are not marked.
+	// AfterSend is reached when the destination has acknowledged one lane of a batch, before the source
+	// records that.
 	AfterSend Name = "after-send"
-	// ConsumerBeforeCommit: the handler of an event has run.
+	// ConsumerBeforeCommit is reached when an event's handler has run, before its result is committed.
 	ConsumerBeforeCommit Name = "consumer-before-commit"
-	// ConsumerAfterCommit: an event is applied and not confirmed to its source.
+	// ConsumerAfterCommit is reached when an event is applied, before it is acknowledged to its source.
 	ConsumerAfterCommit Name = "consumer-after-commit"
-	// MidBatch: one lane of a batch is answered, and the others may not be.
+	// MidBatch is reached when one lane of a batch has its answer, while others may not.
 	MidBatch Name = "mid-batch"
-	// BeforeCall: a sink is about to call outside; its ledger may say so already.
+	// BeforeCall is reached before a sink calls its receiver. The ledger may already record the attempt.
 	BeforeCall Name = "before-call"
-	// AfterCall: the receiver has answered, and nothing of that is committed.
+	// AfterCall is reached when the receiver has answered, before the answer is committed.
 	AfterCall Name = "after-call"
-	// ReplyDeferred: a command is committed with its reply pending, and its events are not sent.
+	// ReplyDeferred is reached when a command with a deferred reply is committed, before its events are sent.
 	ReplyDeferred Name = "reply-deferred"
-	// BeforeReply: a handler or a deadline has completed a pending reply, and nothing of that is committed.
+	// BeforeReply is reached when a handler or a deadline has completed a reply, before that is committed.
 	BeforeReply Name = "before-reply"
-	// AfterReply: the completion is committed, and those who wait are not answered.
+	// AfterReply is reached when a reply's completion is committed, before the waiting callers are answered.
 	AfterReply Name = "after-reply"
-	// Snapshot: a shard file is copied, not synced.
+	// Snapshot is reached when a shard file has been copied, before the copy is synced.
 	Snapshot Name = "snapshot"
-	// Receive: a piece of a shard file has come from the leader.
+	// Receive is reached when a piece of a snapshot has arrived from the leader.
 	Receive Name = "receive"
-	// Restore: a received file is stamped and about to take the shard file's place.
+	// Restore is reached before a received snapshot replaces the shard file.
 	Restore Name = "restore"
-	// Restored: it has taken the place, and the directory is not synced.
+	// Restored is reached when a snapshot has replaced the shard file, before the directory is synced.
 	Restored Name = "restored"
-	// Expiry: forgotten keys are being dropped from the shard file.
+	// Expiry is reached while expired keys are removed from the shard file.
 	Expiry Name = "expiry"
-	// Move: a group's leadership is about to be handed over.
+	// Move is reached before a group's leadership is transferred.
 	Move Name = "move"
-	// AddReplica, PromoteReplica and RemoveReplica: a group's membership is about to
-	// change by one learner, by its vote, or by one replica less.
+	// AddReplica, PromoteReplica and RemoveReplica are reached before a group adds a learner, promotes it to
+	// a voter, or removes a replica.
 	AddReplica     Name = "add-replica"
 	PromoteReplica Name = "promote-replica"
 	RemoveReplica  Name = "remove-replica"
-	// LeaseLoss: leadership is lost, the leadership has not ended yet.
+	// LeaseLoss is reached when Raft reports that the node no longer leads, before the node has stopped
+	// acting as the leader.
 	LeaseLoss Name = "lease-loss"
-	// Halve: a part of a splitting shard's file has been copied into its halves.
+	// Halve is reached when a split has copied a part of the parent's file into the children's files.
 	Halve Name = "halve"
-	// BeforeSeal: the leader's halves are ready, and the seal is not proposed.
+	// BeforeSeal is reached when the leader has prepared the children's files, before it proposes the seal.
 	BeforeSeal Name = "before-seal"
-	// AfterSeal: this replica has applied the seal, and has started no child.
+	// AfterSeal is reached when a replica has applied the seal, before it starts a child.
 	AfterSeal Name = "after-seal"
-	// ChildSeeded: a child's log is written, and its file is not in place.
+	// ChildSeeded is reached when a child's log is written, before its file is moved into place.
 	ChildSeeded Name = "child-seeded"
-	// ChildRenamed: its file is in place, and the directory is not synced.
+	// ChildRenamed is reached when a child's file is in place, before the directory is synced.
 	ChildRenamed Name = "child-renamed"
-	// BetweenChildren: the first child runs, and the second does not exist here.
+	// BetweenChildren is reached when the first child runs on this node, before the second is created.
 	BetweenChildren Name = "between-children"
-	// BeforeFinish: the children serve, and the meta state still lists their parent.
+	// BeforeFinish is reached when the children serve, while the meta state still lists their parent.
 	BeforeFinish Name = "before-finish"
-	// DropParent: the replica of a shard that has split is about to be deleted.
+	// DropParent is reached before the replica of a shard that has split is deleted.
 	DropParent Name = "drop-parent"
 )
 
-// All are all points.
+// All returns all fault points.
 func All() []Name {
 	return []Name{
 		Tended, BeforeSwitch, AfterSwitch,
@@ -120,7 +122,7 @@ const (
 	Hold  Action = "hold"
 )
 
-// Actions are all actions that do harm.
+// Actions returns all actions except None.
 func Actions() []Action { return []Action{Crash, Stop, Error, Drop, Delay, Hold} }
 
 // ErrInjected is the failure of a point that is armed with error or drop.

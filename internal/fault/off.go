@@ -13,5 +13,5 @@ func Point(Name) error { return nil }
 // Now is the wall clock.
 func Now() time.Time { return time.Now() }
 
-// Handler is nil: this program has no points to arm and no clock to set.
+// Handler returns nil, because this build has no fault points.
 func Handler() http.Handler { return nil }

@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// Variable is the environment variable that arms points from the start,
-// ClockVariable the one that says by how much the wall clock is off.
+// Variable names the environment variable that arms points at the start. ClockVariable names the one that
+// offsets the wall clock.
 const (
 	Variable      = "WRIT_FAULT"
 	ClockVariable = "WRIT_CLOCK"
@@ -28,20 +28,19 @@ const delay = 100 * time.Millisecond
 type armed struct {
 	action Action
 	delay  time.Duration
-	hit    int           // hits to come, the last of which acts
-	said   bool          // that it acts
+	hit    int           // hits left, including the one that triggers the action
+	logged bool          // the action has been logged
 	over   chan struct{} // closed when the point is disarmed or armed again
 }
 
-// board is what is armed in this process.
+// board holds the armed points and the clock offset of this process.
 type board struct {
 	mu     sync.Mutex
 	armed  map[Name]*armed
 	offset atomic.Int64 // of the wall clock, nanoseconds
 }
 
-// current is the process's board: a point is a place in the code, not a thing that
-// could be handed around.
+// current returns the process's board. It is global so that a fault point needs no plumbing.
 var current = sync.OnceValue(func() *board { //nolint:gochecknoglobals // one per process, and only in a build for tests
 	b := &board{armed: map[Name]*armed{}}
 	for part := range strings.SplitSeq(os.Getenv(Variable), ",") {
@@ -61,8 +60,8 @@ var current = sync.OnceValue(func() *board { //nolint:gochecknoglobals // one pe
 	return b
 })
 
-// Now is the wall clock, right or wrong. It has no monotonic reading, as nothing
-// has that comes from another process.
+// Now returns the wall clock plus the injected offset. It strips the monotonic reading, so that comparisons
+// see the offset.
 func Now() time.Time {
 	return time.Now().Round(0).Add(time.Duration(current().offset.Load()))
 }
@@ -86,7 +85,7 @@ func (b *board) arm(name Name, action Action, delay time.Duration, hit int) erro
 	return nil
 }
 
-// hit is what a hit of a point meets.
+// hit is the action to take when a point is reached.
 type hit struct {
 	action Action
 	delay  time.Duration
@@ -108,12 +107,12 @@ func (b *board) take(name Name) hit {
 	if a.action != Drop && a.action != Delay && a.action != Hold {
 		delete(b.armed, name)
 	}
-	quiet := a.said && a.action == Delay
-	a.said = true
+	quiet := a.logged && a.action == Delay
+	a.logged = true
 	return hit{a.action, a.delay, quiet, a.over}
 }
 
-// Point acts if it is armed.
+// Point performs the action that is armed for the point, if any.
 func Point(name Name) error {
 	met := current().take(name)
 	if met.action != None && !met.quiet {
@@ -124,7 +123,8 @@ func Point(name Name) error {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		select {}
 	case Stop:
-		// Another thread may take the signal, and this one would run on past the point.
+		// Wait for SIGCONT. Another thread may receive SIGSTOP, and this one would otherwise run past the
+		// point.
 		woken := make(chan os.Signal, 1)
 		signal.Notify(woken, syscall.SIGCONT)
 		defer signal.Stop(woken)

@@ -17,7 +17,7 @@ const (
 	Tables uint32 = 3
 	// Backups is the first format with cuts and restored shards.
 	Backups uint32 = 3
-	// Orders is the first format in which the cluster keeps who ordered what.
+	// Orders is the first format in which the cluster keeps an audit log of admin operations.
 	Orders uint32 = 3
 	// SinkSettings is the first format with sinks' rate limits, certificates, OAuth and AWS roles.
 	SinkSettings uint32 = 4
@@ -63,8 +63,8 @@ const (
 	Note = current + 1
 )
 
-// NewerError says that something was written in a format that this program does
-// not read. It is no damage: a newer program reads it.
+// NewerError reports data in a format that this binary cannot read. The data is not corrupt: a newer binary
+// reads it.
 type NewerError struct {
 	What   string
 	Format uint32
@@ -74,7 +74,7 @@ func (e *NewerError) Error() string {
 	return fmt.Sprintf("%s is of format %d and this program reads formats up to %d: start a newer version of the program on this node", e.What, e.Format, Max)
 }
 
-// Check refuses what is newer than this program.
+// Check returns a [NewerError] if this binary cannot read the format.
 func Check(what string, format uint32) error {
 	if format > Max {
 		return &NewerError{What: what, Format: format}

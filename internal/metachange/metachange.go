@@ -16,15 +16,15 @@ import (
 // ErrOutdated is the result of a command whose base version is not the state's.
 var ErrOutdated = errors.New("the meta state was changed concurrently")
 
-// Encode gives next the version after that of base, and returns the command that leads there.
+// Encode sets the version of next to follow that of base, and returns the command that turns base into next.
 // The command is nil if the two states are equal.
 func Encode(base, next *nodev1.MetaState) (_ []byte, err error) {
 	if proto.Equal(base, next) {
 		return nil, nil
 	}
 	next.Version = base.GetVersion() + 1
-	// A command that raises the active format is itself of the one before: whoever
-	// does not read the new one learns from it why it is left out.
+	// A command that raises the active format is encoded in the old format, so that an older node can still
+	// read it and report why it must stop.
 	command := &nodev1.MetaCommand{BaseVersion: base.GetVersion(), Format: max(base.GetActiveFormat(), format.Base)}
 	if command.Format >= format.MetaPatches {
 		if command.Patch, err = diff(base.ProtoReflect(), next.ProtoReflect()); err != nil {
@@ -42,7 +42,7 @@ func Encode(base, next *nodev1.MetaState) (_ []byte, err error) {
 func Apply(state *nodev1.MetaState, encoded []byte) (*nodev1.MetaState, error) {
 	command := &nodev1.MetaCommand{}
 	err := proto.Unmarshal(encoded, command)
-	// The format stands first: of a newer command nothing else can be judged.
+	// Check the format first, because errors in parsing a newer command would be misleading.
 	switch err = cmp.Or(format.Check("the command", command.GetFormat()), err); {
 	case err != nil:
 		return state, err

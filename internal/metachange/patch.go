@@ -13,7 +13,8 @@ import (
 
 var errMismatch = errors.New("the patch does not fit the field")
 
-// patch fills the empty message to. It does not change from, but shares parts with it.
+// patch fills the empty message to with the result of applying p to from. It does not change from, but the
+// two share their unchanged parts.
 func patch(to, from protoreflect.Message, p *nodev1.Patch) error {
 	for field, value := range from.Range {
 		to.Set(field, value)
@@ -24,7 +25,7 @@ func patch(to, from protoreflect.Message, p *nodev1.Patch) error {
 		if field == nil {
 			return fmt.Errorf("this program does not know field %d of %s: start a newer version of the program on this node", f.GetNumber(), from.Descriptor().Name())
 		}
-		to.Clear(field) // what follows must not write into a shared value
+		to.Clear(field) // the old value is shared with from, and must not be modified
 		if err := patchField(to, from, field, f); err != nil {
 			return fmt.Errorf("%s: %w", field.Name(), err)
 		}

@@ -21,12 +21,12 @@ import (
 var template embed.FS
 
 var (
-	// What Go, Compose and the names of images all accept.
+	// projectName matches the names that are valid for Go, for Compose and for container images.
 	projectName = regexp.MustCompile(`^[a-z][a-z0-9]*([-_][a-z0-9]+)*$`)
 	modulePath  = regexp.MustCompile(`^[a-z0-9][a-z0-9-]*(\.[a-z0-9-]+)+(/[\w~-]+(\.[\w~-]+)*)*$`)
 )
 
-// Project is one that is checked and ready to be written.
+// Project is a validated project that is ready to be written.
 type Project struct {
 	Dir    string   `json:"dir"`
 	Module string   `json:"module"`
@@ -37,8 +37,8 @@ type Project struct {
 	texts map[string]string
 }
 
-// Plan checks what the user has asked for, and changes nothing. The project is named after
-// its directory. Writ is a clone's directory or PATH@VERSION; it and module may be empty.
+// Plan validates the arguments and prepares a project without writing anything. The project is named after
+// its directory. writ is the directory of a clone, or PATH@VERSION. Both module and writ may be empty.
 func Plan(dir, module, writ string) (*Project, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {

@@ -23,24 +23,24 @@ var (
 type source struct {
 	module, version string
 	replacement     string // may be empty
-	// Of a clone: its go.mod without the module's name, and its go.sum. With them the
-	// project builds at once, with the versions that Writ is tested with.
+	// requirements and sums are a clone's go.mod, without the module line, and its go.sum. With them the
+	// project builds immediately, with the versions that Writ is tested with.
 	requirements, sums string
 }
 
 // ownModule is "writ", or the path under which this source was released.
 func ownModule() string { return strings.TrimSuffix(reflect.TypeFor[source]().PkgPath(), ownPackage) }
 
-func findSource(said string) (source, error) {
-	if said == "" {
+func findSource(location string) (source, error) {
+	if location == "" {
 		return ownSource()
 	}
-	if s, ok := clone(said); ok {
+	if s, ok := clone(location); ok {
 		return s, nil
 	}
-	path, version, _ := strings.Cut(said, "@")
+	path, version, _ := strings.Cut(location, "@")
 	if !modulePath.MatchString(path) || !revision.MatchString(version) {
-		return source{}, fmt.Errorf("--writ %q is neither the directory of a clone of Writ nor a module with its version, such as example.com/team/writ.git@v0.1.0", said)
+		return source{}, fmt.Errorf("--writ %q is neither the directory of a clone of Writ nor a module with its version, such as example.com/team/writ.git@v0.1.0", location)
 	}
 	return remote(path, version), nil
 }
@@ -53,13 +53,13 @@ func remote(path, version string) source {
 	return s
 }
 
-// ownSource is the release that Go has fetched this binary from, or else the
-// clone that the user or the binary is in.
+// ownSource returns the release from which this binary was installed, or else the clone that contains the
+// current directory or the binary.
 func ownSource() (source, error) {
 	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Path == ownModule() && info.Main.Sum != "" {
 		return remote(info.Main.Path, info.Main.Version), nil
 	}
-	// What is not known is not searched.
+	// On an error the path is empty, and is skipped.
 	here, _ := os.Getwd()
 	program, _ := os.Executable()
 	for _, dir := range []string{here, program} {

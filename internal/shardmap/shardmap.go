@@ -12,13 +12,13 @@ import (
 	"writ/sharding"
 )
 
-// Tree is the numbering of a cluster's shards. It is zero until shards are placed.
+// Tree returns the numbering of a cluster's shards. It is zero until the shards are placed.
 func Tree(s *nodev1.MetaState) sharding.Tree {
 	return sharding.Tree(cmp.Or(s.GetInitialShards(), uint32(len(s.GetShards()))))
 }
 
-// Of is the map of a state's shards, or the zero Map until they are placed. It has the parent of a
-// running split, even if that is sealed already.
+// Of returns the shard map of a meta state, or the zero Map until the shards are placed. While a split is in
+// progress, the map contains the parent, even if that is already sealed.
 func Of(s *nodev1.MetaState) (sharding.Map, error) {
 	if len(s.GetShards()) == 0 {
 		return sharding.Map{}, nil
@@ -30,7 +30,7 @@ func Of(s *nodev1.MetaState) (sharding.Map, error) {
 	return sharding.NewMap(uint32(Tree(s)), shards)
 }
 
-// HasSplit reports whether a map has descendants of a shard in its place.
+// HasSplit reports whether the map contains descendants of a shard in place of the shard itself.
 func HasSplit(m sharding.Map, shard uint32) bool {
 	if m.Len() == 0 || shard > sharding.MaxNumber {
 		return false
@@ -39,8 +39,8 @@ func HasSplit(m sharding.Map, shard uint32) bool {
 	return m.LocateHash(m.Tree().Range(shard).First) > shard
 }
 
-// Owns reports whether an entity is in a shard's range. That depends on the shard's number alone,
-// so it is right however old the map is that the tree came from.
+// Owns reports whether an entity is in a shard's range. The range depends only on the shard's number, so the
+// result is correct even if the tree comes from an outdated map.
 func Owns(t sharding.Tree, shard uint32, ref entity.Ref) bool {
 	return shard <= sharding.MaxNumber && t.At(t.Depth(shard), sharding.Hash(ref)) == shard
 }
@@ -53,8 +53,8 @@ func ErrSealed(shard uint32) *entity.Error {
 		With(refusedDetail, sealed).With("shard", strconv.FormatUint(uint64(shard), 10))
 }
 
-// IsSealed reports whether the shard that was asked has split. The error may be [ErrSealed], or
-// the store's refusal of a record behind the seal.
+// IsSealed reports whether an error means that the shard has split. That is true of [ErrSealed], and of the
+// store's refusal of a record after the seal.
 func IsSealed(err error) bool {
 	e, ok := errors.AsType[*entity.Error](err)
 	return ok && e.Reason == entity.NotExecuted && e.Details[refusedDetail] == sealed

@@ -17,13 +17,14 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/shardmap"
+	"writ/internal/util/pause"
 	"writ/sharding"
 )
 
-// A child that is not serving yet is asked every birthPoll, for up to birthTimeout.
+// A child that is not serving yet is asked again every childPoll, for up to childTimeout.
 const (
-	birthPoll    = 20 * time.Millisecond
-	birthTimeout = 3 * time.Second
+	childPoll    = 20 * time.Millisecond
+	childTimeout = 3 * time.Second
 )
 
 // Sealed reports whether an error, which may be a gRPC status, says that the shard has split.
@@ -32,7 +33,7 @@ func Sealed(err error) bool { return shardmap.IsSealed(decoded(err)) }
 // NotExecuted reports whether an error, which may be a gRPC status, has that reason.
 func NotExecuted(err error) bool { return entity.ReasonOf(decoded(err)) == entity.NotExecuted }
 
-// decoded is the reason and the details of a gRPC status, or else the error itself.
+// decoded converts a gRPC status with a reason to an entity.Error, and returns any other error unchanged.
 func decoded(err error) error {
 	for _, d := range status.Convert(err).Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok {
@@ -55,22 +56,20 @@ func descend(ctx context.Context, tree sharding.Tree, shard uint32, err error, v
 	}
 	low, high := tree.Children(shard)
 	for _, child := range [...]uint32{low, high} {
-		if err := descend(ctx, tree, child, onceBorn(ctx, child, visit), visit); err != nil {
+		if err := descend(ctx, tree, child, visitWhenServing(ctx, child, visit), visit); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func onceBorn(ctx context.Context, child uint32, visit func(shard uint32) error) error {
-	for deadline := time.Now().Add(birthTimeout); ; {
+func visitWhenServing(ctx context.Context, child uint32, visit func(shard uint32) error) error {
+	for deadline := time.Now().Add(childTimeout); ; {
 		err := visit(child)
 		if !NotExecuted(err) || Sealed(err) || time.Now().After(deadline) {
 			return err
 		}
-		select {
-		case <-time.After(birthPoll):
-		case <-ctx.Done():
+		if !pause.For(ctx, childPoll) {
 			return err
 		}
 	}

@@ -465,8 +465,8 @@ func TestLanesThatStand(t *testing.T) {
 		t.Errorf("%d lanes are listed: %v", n, preview)
 	}
 	// Lanes to kinds that nobody defines exist: their names are no typing mistakes.
-	call(t, "lanes", "skip", "--destination", "nowhere/x00", "--yes").says(t, 0, "row 1 skipped, replay to go on", "1 lane done")
-	call(t, "lanes", "list", "--destination", "nowhere/x00").says(t, 0, "PARKED", "row 1 skipped, replay to go on")
+	call(t, "lanes", "skip", "--destination", "nowhere/x00", "--yes").says(t, 0, "position 1 skipped, replay to continue", "1 lane done")
+	call(t, "lanes", "list", "--destination", "nowhere/x00").says(t, 0, "PARKED", "position 1 skipped, replay to continue")
 	call(t, "lanes", "list", "--destination", "nowhere/x02").says(t, 0, "PARKED", "nowhere")
 	for _, args := range [][]string{{"--entity", "shop/a", "--key", "k0"}, {"--event", "shop/a#1.1"}} {
 		r := call(t, append([]string{"explain"}, args...)...)
@@ -478,14 +478,14 @@ func TestLanesThatStand(t *testing.T) {
 	// What is skipped already is not offered again, and each subcommand says so as the list does.
 	for _, args := range [][]string{{"replay"}, {"skip", "--replay"}} {
 		r := call(t, append(append([]string{"lanes"}, args...), "--destination", "nowhere/x00")...)
-		r.says(t, 0, "row 1 skipped, replay to go on", "1 lane with 1 event waiting; add --yes to do it")
+		r.says(t, 0, "position 1 skipped, replay to continue", "1 lane with 1 event waiting; add --yes to do it")
 		if strings.Contains(r.out, "UNKNOWN_KIND") {
 			t.Errorf("the reason of an event that is gone: %v", r)
 		}
 	}
 	for _, more := range [][]string{nil, {"--yes"}} {
 		r := call(t, append([]string{"lanes", "skip", "--destination", "nowhere/x00"}, more...)...)
-		r.says(t, 0, "row 1 skipped, replay to go on", "the first event of 1 lane has already been skipped: replay parked lanes, resume paused ones")
+		r.says(t, 0, "position 1 skipped, replay to continue", "the first event of 1 lane has already been skipped: replay parked lanes, resume paused ones")
 		if strings.Contains(r.String(), "done") || strings.Contains(r.String(), "would") {
 			t.Errorf("nothing is left to skip: %v", r)
 		}
@@ -519,7 +519,7 @@ func TestLanesOfOneTenant(t *testing.T) {
 	skip := []string{"lanes", "skip", "--entity", "shop/a", "--yes"}
 	call(t, skip...).says(t, 0, "1 lane done")
 	call(t, skip...).says(t, 0, "the first event of 1 lane has already been skipped")
-	call(t, "lanes", "list", "--entity", "shop/a").says(t, 0, "default", "row 1 skipped")
+	call(t, "lanes", "list", "--entity", "shop/a").says(t, 0, "default", "position 1 skipped")
 	if r := call(t, "outbox", "list", "--entity", "shop/a", "--tenant", "acme"); strings.Contains(r.out, "(skipped)") || strings.Count(r.out, "shop/a#") != 1 {
 		t.Errorf("an event of another tenant: %v", r)
 	}
@@ -644,7 +644,7 @@ func TestLanesThatWait(t *testing.T) {
 	const reason = `UNKNOWN_KIND: kind "picky" of node n1 does not handle event "writ.testing.v1.Told"`
 	eventually(t, func() bool { return strings.Contains(call(t, "lanes", "list").out, reason) })
 	call(t, "lanes", "list", "--reason", "does not handle").says(t, 0, "shop/a", "ACTIVE", reason)
-	call(t, "lanes", "show", "shop/a", "picky/p").says(t, 0, "ACTIVE: 1 row numbered", "0 refused attempts", "waits: "+reason)
+	call(t, "lanes", "show", "shop/a", "picky/p").says(t, 0, "ACTIVE: 1 event numbered", "0 refused attempts", "waits: "+reason)
 	call(t, "outbox", "list", "--destination", "picky/q").says(t, 0, "no events are waiting that match the filter")
 	if r := call(t, "outbox", "list", "--destination", "picky/q", "--json"); r.status != 0 || r.out != "" {
 		t.Errorf("for scripts: %v", r)
@@ -709,7 +709,7 @@ func TestReplayKeepsTheEventID(t *testing.T) {
 		t.Fatalf("the outbox has %v, want %v", got, want)
 	}
 	text := call(t, "outbox", "list", "--destination", "picky/p")
-	text.says(t, 0, "shop/a#1.1  to picky/p row 1  writ.testing.v1.Told", "PARKED")
+	text.says(t, 0, "shop/a#1.1  to picky/p position 1  writ.testing.v1.Told", "PARKED")
 	if lines := strings.Count(text.out, "\n"); lines != len(want) {
 		t.Errorf("%d lines: %v", lines, text)
 	}

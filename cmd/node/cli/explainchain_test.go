@@ -71,10 +71,10 @@ func TestExplainWhatIsConfirmed(t *testing.T) {
 	text := explain(explainCommand{Entity: "account/alice", Key: "pay"})
 	for _, want := range []string{
 		"Transfer was executed once", "It emitted 2 events.",
-		"Row 1 in its lane to account/bob: applied once and acknowledged; the destination has applied the lane up to row 1.",
+		"Position 1 in its lane to account/bob: applied once and acknowledged; the destination has applied the lane up to position 1.",
 		"account/bob has emitted 1 event to account/alice: all acknowledged.",
 		"account/bob has emitted 1 event to statement/all: all acknowledged.",
-		"Row 2 in its lane to statement/all: applied once and acknowledged; the destination has applied the lane up to row 2.",
+		"Position 2 in its lane to statement/all: applied once and acknowledged; the destination has applied the lane up to position 2.",
 		"account/alice has emitted 2 events to statement/all: all acknowledged.",
 		"Nothing waits downstream: everything that it caused has been applied.",
 		"It was not traced",
@@ -83,7 +83,7 @@ func TestExplainWhatIsConfirmed(t *testing.T) {
 			t.Errorf("nothing says %q in:\n%s", want, text)
 		}
 	}
-	if text := explain(explainCommand{Entity: "account/alice", Key: "open"}); !strings.Contains(text, "It emitted 1 event.") || !strings.Contains(text, "Row 1 in its lane to statement/all") {
+	if text := explain(explainCommand{Entity: "account/alice", Key: "open"}); !strings.Contains(text, "It emitted 1 event.") || !strings.Contains(text, "Position 1 in its lane to statement/all") {
 		t.Errorf("the first command:\n%s", text)
 	}
 	t.Log(text)

@@ -69,7 +69,7 @@ func eventLine(row *recordv1.Row, bytes uint64) string {
 	if tenant := row.GetSource().GetTenant(); tenant != auth.DefaultTenant {
 		event += "  tenant " + tenant
 	}
-	return oneLine(fmt.Sprintf("%s/%s#%d.%d  to %s/%s row %d  %s  hop %d  %s ago",
+	return oneLine(fmt.Sprintf("%s/%s#%d.%d  to %s/%s position %d  %s  hop %d  %s ago",
 		row.GetSource().GetKind(), row.GetSource().GetId(), row.GetEpoch(), row.GetSequence(),
 		row.GetDestination().GetKind(), row.GetDestination().GetId(), row.GetLaneSequence(), event, row.GetHops(),
 		time.Since(time.Unix(0, row.GetAcceptedAt())).Round(time.Millisecond)))

@@ -12,11 +12,12 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
+	"writ/internal/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// AuditReport is the result over all shards.
+// AuditReport is the result of an audit of all shards.
 type AuditReport struct {
 	Keys          uint64   `json:"keys"`
 	Effects       uint64   `json:"effects"`
@@ -32,11 +33,11 @@ type AuditReport struct {
 	Findings      []string `json:"findings,omitempty"`
 	// Emitted counts all events so far. Two audits that agree on it show that the cluster is idle.
 	Emitted uint64 `json:"-"`
-	// Sinks are those that have had an event.
+	// Sinks lists the sinks that have received at least one event.
 	Sinks []SinkAudit `json:"sinks,omitempty"`
 	// Unreachable lists the nodes whose replicas could not be compared, which makes the audit incomplete.
 	Unreachable []string `json:"unreachable,omitempty"`
-	// Background is what the auditor of each shard's leader last saw; with --deep.
+	// Background has the latest results of each shard's background auditor. Only --deep sets it.
 	Background []BackgroundAudit `json:"background,omitempty"`
 }
 
@@ -66,13 +67,8 @@ func untilComplete(ctx context.Context, wait time.Duration, count func() (*Audit
 		if first.IsZero() {
 			first = time.Now()
 		}
-		if time.Since(first) >= timeout {
+		if time.Since(first) >= timeout || !pause.For(ctx, 200*time.Millisecond) {
 			return report, err
-		}
-		select {
-		case <-ctx.Done():
-			return report, err
-		case <-time.After(200 * time.Millisecond):
 		}
 	}
 }
@@ -109,7 +105,7 @@ func Recount(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Dur
 	for kind, closed := range calls.GetClosedBySink() {
 		marks[kind] += closed
 	}
-	if calls.GetPurged() == callsBefore.GetPurged() { // else marks and ledgers have vanished between the readings
+	if calls.GetPurged() == callsBefore.GetPurged() { // after a purge, the two readings are not comparable
 		r.compareSinks(callsBefore.GetBySink(), calls.GetBySink(), marks, skips)
 	}
 	r.conclude()
@@ -126,7 +122,7 @@ func (r *AuditReport) conclude() {
 	r.OK = r.Healthy() && r.ReplicasEqual
 }
 
-// Healthy reports that nothing that was seen contradicts the guarantee.
+// Healthy reports whether all data that was checked is consistent with the guarantee.
 func (r *AuditReport) Healthy() bool {
 	return r.Effects == r.Keys && r.Phantoms == 0 && r.Lost == 0 && len(r.Findings) == 0
 }
@@ -157,7 +153,7 @@ func (r *AuditReport) addShard(s *nodev1.AuditShardResponse) {
 	}
 }
 
-// compareReplicas tells replicas that differ from those that were not compared.
+// compareReplicas adds a finding for each replica that differs, and lists those that could not be compared.
 func (r *AuditReport) compareReplicas(s *nodev1.AuditShardResponse) {
 	var first *nodev1.ReplicaHash
 	for _, h := range s.GetReplicas() {

@@ -10,7 +10,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// BackgroundAudit is what the background auditor knows of one shard.
+// BackgroundAudit is the latest result of one shard's background auditor.
 type BackgroundAudit struct {
 	Shard        uint32    `json:"shard"`
 	Node         string    `json:"node"`

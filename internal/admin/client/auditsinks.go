@@ -11,10 +11,10 @@ import (
 // SinkAudit compares the calls in a sink's ledgers with the consumer offsets of its lanes.
 type SinkAudit struct {
 	Sink string `json:"sink"`
-	// Taken are the calls that the receiver has decided, the declined ones included.
+	// Taken counts the calls that the receiver has answered finally, including declined ones.
 	Taken    uint64 `json:"taken"`
 	Declined uint64 `json:"declined"`
-	// Marked leaves out the events that operators have dropped.
+	// Marked counts the consumed events, without those that operators have dropped.
 	Marked  uint64  `json:"marked"`
 	Dropped uint64  `json:"dropped"`
 	Ratio   float64 `json:"ratio"`
@@ -29,13 +29,13 @@ func (s SinkAudit) String() string {
 func (r *AuditReport) compareSinks(before, after map[string]*sinkv1.Counts, marks, skips map[string]uint64) {
 	for _, name := range slices.Sorted(maps.Keys(after)) {
 		first, last := before[name], after[name]
-		least, most := first.GetTaken()+first.GetDeclined(), last.GetTaken()+last.GetDeclined()
-		// A skip while the sink was not defined is known to its lane alone.
+		low, high := first.GetTaken()+first.GetDeclined(), last.GetTaken()+last.GetDeclined()
+		// If an event was skipped while the sink was undefined, only its lane has counted the skip.
 		dropped := last.GetDiscarded() + max(last.GetSkipped(), skips[name])
 		s := SinkAudit{Sink: name, Declined: last.GetDeclined(), Ratio: 1}
-		s.Dropped = min(max(marks[name]-min(marks[name], least), first.GetDiscarded()+first.GetSkipped()), dropped, marks[name])
+		s.Dropped = min(max(marks[name]-min(marks[name], low), first.GetDiscarded()+first.GetSkipped()), dropped, marks[name])
 		s.Marked = marks[name] - s.Dropped
-		s.Taken = min(max(s.Marked, least), most)
+		s.Taken = min(max(s.Marked, low), high)
 		if s.Taken != s.Marked {
 			s.Ratio = float64(s.Taken) / float64(max(s.Marked, 1))
 			r.Findings = append(r.Findings, fmt.Sprintf("sink %s: its ledgers record %d calls, but %d events were consumed", name, s.Taken, s.Marked))

@@ -7,16 +7,16 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Change is an operator's action for lanes.
+// Change is an admin operation on lanes.
 type Change struct {
 	Action nodev1.ChangeLaneRequest_Verb
 	// GoOn replays or resumes a lane after a skip.
 	GoOn bool
-	// Because is kept with a paused lane.
+	// Because is the reason to store with a paused lane.
 	Because string
 }
 
-// Lanes are those that pass the filter and would be changed: the preview.
+// Lanes calls visit for each lane that passes the filter and that the operation would change.
 func (c Change) Lanes(ctx context.Context, admin nodev1.AdminServiceClient, filter *nodev1.LaneFilter, visit func(Lane)) error {
 	which := &nodev1.ListLanesRequest{ParkedOnly: c.Action != nodev1.ChangeLaneRequest_PAUSE, Drained: true, Filter: filter}
 	return EachLane(ctx, admin, which, func(l Lane) error {
@@ -43,12 +43,11 @@ func (c Change) Fits(l Lane) bool {
 	return false
 }
 
-// SkipsOnly reports whether a row is skipped and its lane left to stand.
+// SkipsOnly reports whether the operation skips an event and leaves its lane stopped.
 func (c Change) SkipsOnly() bool { return c.Action == nodev1.ChangeLaneRequest_SKIP && !c.GoOn }
 
-// Apply changes a lane and keeps what it is afterwards. It skips the row that was the
-// first when the lane was listed, and never another one. The note tells what a lane that
-// looks as before does not: that this row has lost its event.
+// Apply changes a lane, and updates l to the result. A skip applies only to the event that was first when the
+// lane was listed. The note reports a skip, because the lane looks unchanged afterwards.
 func (c Change) Apply(ctx context.Context, admin nodev1.AdminServiceClient, l *Lane) (note string, err error) {
 	req := &nodev1.ChangeLaneRequest{Verb: c.Action, Reason: c.Because, Lane: &nodev1.LaneName{Source: l.Info.GetSource(), Destination: l.Info.GetDestination()}}
 	if c.Action == nodev1.ChangeLaneRequest_SKIP {

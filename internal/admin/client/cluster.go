@@ -34,25 +34,25 @@ type Config struct {
 	Notices io.Writer
 }
 
-// Cluster hands out clients for one cluster. They connect on first use, and Close closes them all.
+// Cluster creates clients for one cluster. They connect on first use, and Close closes them all.
 type Cluster struct {
 	Config
 	notice notice
-	// unanswered is called after an attempt of Client's that reached no node. It may be nil.
+	// unanswered is called when an attempt by a Client has reached no node. It may be nil.
 	unanswered func(attempts int)
 
 	mu      sync.Mutex
 	closers []io.Closer
-	// ownTenant is the token's, once it is known.
+	// ownTenant caches the token's tenant.
 	ownTenant atomic.Pointer[string]
 }
 
-// NewCluster does not connect yet.
+// NewCluster returns a Cluster without connecting to it.
 func NewCluster(config Config) *Cluster {
 	return &Cluster{Config: config, notice: notice{out: config.Notices}}
 }
 
-// Close closes every client that the cluster has handed out.
+// Close closes every client that the Cluster has created.
 func (c *Cluster) Close() {
 	c.notice.cancel()
 	c.mu.Lock()
@@ -149,7 +149,7 @@ func Ask[Service, Req, Res any](ctx context.Context, c *Cluster, service func(gr
 	return res, conn.Close()
 }
 
-// TenantOr is the tenant that is named, or else the token's own. Admin calls need it spelled out.
+// TenantOr returns named, or the token's own tenant if named is empty. Admin calls need an explicit tenant.
 func (c *Cluster) TenantOr(ctx context.Context, named string) (string, error) {
 	switch own := c.ownTenant.Load(); {
 	case named != "":
@@ -160,7 +160,7 @@ func (c *Cluster) TenantOr(ctx context.Context, named string) (string, error) {
 		return *own, nil
 	}
 	who, err := Ask(ctx, c, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.WhoAmI, &nodev1.WhoAmIRequest{})
-	if status.Code(err) == codes.Unimplemented { // a node of version 0.1 cannot tell
+	if status.Code(err) == codes.Unimplemented { // version 0.1 lacks this call
 		return auth.DefaultTenant, nil
 	}
 	if err != nil {
@@ -170,12 +170,12 @@ func (c *Cluster) TenantOr(ctx context.Context, named string) (string, error) {
 	return who.GetTenant(), nil
 }
 
-// Status is the view of the first node that answers, even if the cluster has not formed yet.
+// Status returns the status of the first node that answers, even if the cluster has not formed yet.
 func (c *Cluster) Status(ctx context.Context) (*nodev1.StatusResponse, error) {
 	return Ask(ctx, c, nodev1.NewAdminServiceClient, nodev1.AdminServiceClient.Status, &nodev1.StatusRequest{})
 }
 
-// Guarantee is the contract and whether it holds. With local, only the answering node is considered.
+// Guarantee returns the contract and whether it holds. With local, only the answering node is considered.
 func (c *Cluster) Guarantee(ctx context.Context, local bool) (*writv1.Guarantee, error) {
 	return Ask(ctx, c, writv1.NewGuaranteeServiceClient, writv1.GuaranteeServiceClient.Get, &writv1.GetGuaranteeRequest{Local: local})
 }

@@ -133,7 +133,7 @@ func (c *Cluster) endpoints(ctx context.Context) (all []endpoint) {
 func (c *Cluster) connect(ctx context.Context, first int, probe Probe) (*nodeConn, error) {
 	defer c.notice.cancel()
 	deadline := time.Now().Add(ConnectTimeout)
-	var last error // of the last complete round: an interrupted round says nothing about the nodes
+	var last error // the error of the last round that was not interrupted
 	for {
 		all := c.endpoints(ctx)
 		if len(all) == 0 {
@@ -184,7 +184,7 @@ func (c *Cluster) try(ctx context.Context, at endpoint, probe Probe) (*nodeConn,
 	}
 	_ = conn.Close()
 	if end, ok := ctx.Deadline(); ok && time.Now().After(end) {
-		<-ctx.Done() // gRPC sees the deadline before the context's timer does: blame no node
+		<-ctx.Done() // gRPC can report the deadline before the context does; the node is not at fault
 	}
 	if status.Code(err) == codes.DeadlineExceeded && ctx.Err() == nil {
 		err = &callError{text: fmt.Sprintf("no node answers at %s: no response within %v", at.address, probeTimeout), err: err}
@@ -233,7 +233,7 @@ func (n *nodeConn) authorize(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+n.token)
 }
 
-// explain replaces the error of a call that failed with its connection by the [dial.Error] behind it.
+// explain replaces the error of a call whose connection has failed with the [dial.Error] that caused it.
 func (n *nodeConn) explain(ctx context.Context, err error) error {
 	if err == nil {
 		return nil

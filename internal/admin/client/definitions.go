@@ -28,7 +28,7 @@ func Definitions(ctx context.Context, admin nodev1.AdminServiceClient, class nod
 	views := make([]*nodev1.ListDefinitionsResponse, len(nodes))
 	var wg sync.WaitGroup
 	for i, node := range nodes {
-		wg.Go(func() { // a missing view is a problem of its own
+		wg.Go(func() { // an error leaves the view nil, which is reported as a problem below
 			views[i], _ = admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: class, Name: name, Node: node, Check: check})
 		})
 	}
@@ -75,14 +75,14 @@ func problemsIn(view *nodev1.ListDefinitionsResponse, of *nodev1.DefinitionInfo)
 	return []string{"another revision of the definition is in use"}
 }
 
-// EffectiveJSON is the definition that the nodes use, with what their binary declares. It is empty
-// for one that is missing.
+// EffectiveJSON returns the definition that the nodes use, merged with their binary's declaration. It is
+// empty if the definition is missing.
 func EffectiveJSON(info *nodev1.DefinitionInfo) string {
 	return cmp.Or(info.GetEffectiveJson(), info.GetDefinition().GetJson())
 }
 
-// DefinitionState says how a sink or a source is. lanes is empty for sources. A sink that
-// could send is not called ready while events for it stand still.
+// DefinitionState describes the state of a sink or source in a few words. Pass an empty survey for a source.
+// A sink does not count as ready while one of its lanes is blocked.
 func DefinitionState(info *nodev1.DefinitionInfo, lanes Survey) string {
 	var words []string
 	if info.GetMissing() {

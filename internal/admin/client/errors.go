@@ -74,7 +74,7 @@ func withFlagHints(message string) string {
 	).Replace(message)
 }
 
-// ReasonOf is the reason that a node has attached to a status, or "" if there is none.
+// ReasonOf returns the reason that a node has attached to a status, or "" if there is none.
 func ReasonOf(st *status.Status) string {
 	for _, d := range st.Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok && info.GetDomain() == grpcerr.Domain {

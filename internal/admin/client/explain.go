@@ -13,16 +13,16 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Question is what is to be explained.
+// Question names the key, event or entity to explain.
 type Question struct {
-	// About is an event or, without a sequence, the entity that is its source.
+	// About is an event. If its sequence is 0, the question is about its source entity.
 	About *recordv1.EventId
-	// Key was used on that entity, with Command if that is known.
+	// Key is an idempotency key that was used on that entity. Command is its command type, if known.
 	Key, Command string
 }
 
-// Explain walks from a command over its commit, rows, deliveries and marks to the events
-// that came of it, across nodes. It writes what it finds to out, and returns the way.
+// Explain traces a key, an event or an entity across nodes, including the events that followed from it. It
+// writes its findings to out as text, and returns them as a tree.
 func Explain(ctx context.Context, admin nodev1.AdminServiceClient, q Question, out io.Writer) (*Hop, error) {
 	ref := q.About.GetSource()
 	seen, err := admin.Inspect(ctx, &nodev1.InspectRequest{Entity: ref, CommandType: q.Command, Key: []byte(q.Key)})
@@ -35,7 +35,7 @@ func Explain(ctx context.Context, admin nodev1.AdminServiceClient, q Question, o
 	switch {
 	case q.Key != "":
 		x.key(ctx, ref, q.Key, seen)
-		return commandStop(q.Key, seen, x.decision, first), nil
+		return commandHop(q.Key, seen, x.decision, first), nil
 	case q.About.GetSequence() != 0:
 		x.event(ctx, q.About, seen)
 		if x.decision != "" {
@@ -47,19 +47,19 @@ func Explain(ctx context.Context, admin nodev1.AdminServiceClient, q Question, o
 	return first, nil
 }
 
-// explainDepth bounds the chain of events that is followed.
+// explainDepth limits the length of a chain of events that Explain follows.
 const explainDepth = 8
 
-// explainer writes what it learns, a line at a time.
+// explainer writes an explanation line by line.
 type explainer struct {
 	admin       nodev1.AdminServiceClient
 	out         io.Writer
 	now         time.Time
 	causalTrace causalTrace
-	// decision is the line that says what became of the key, or of an event without a row.
+	// decision is the line that states the outcome of the key, or of an event that has left the outbox.
 	decision string
-	// told are the ids of the calls that have been written: several paths lead to one.
-	told []string
+	// explained holds the ids of the calls that were already described. Several paths can lead to one call.
+	explained []string
 }
 
 func (x *explainer) decide(format string, args ...any) {
@@ -72,13 +72,13 @@ func (x *explainer) say(depth int, format string, args ...any) {
 	_, _ = fmt.Fprintln(x.out, strings.Repeat("  ", depth)+userjson.OneLine(fmt.Sprintf(format, args...)))
 }
 
-// ago is a wall clock time in words.
+// ago formats a time, and how long ago it was.
 func (x *explainer) ago(unixNano int64) string {
 	at := time.Unix(0, unixNano)
 	return fmt.Sprintf("%s (%v ago)", at.UTC().Format("2006-01-02T15:04:05.000Z"), x.now.Sub(at).Round(time.Millisecond))
 }
 
-// where says who has answered.
+// where names an entity's shard and the shard's leader.
 func (x *explainer) where(ref *recordv1.Ref, seen *nodev1.InspectResponse) {
 	x.say(0, "%s of tenant %s is in shard %d, led by %s in term %d.", NameOf(ref), ref.GetTenant(), seen.GetShard(), seen.GetLeader(), seen.GetTerm())
 }
@@ -129,7 +129,7 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 
 // consequences explains the events of a command.
 func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, seen *nodev1.InspectResponse, k *recordv1.Key, outcome *recordv1.Outcome) {
-	waiting := x.rows(ctx, 1, ref, seen, func(row *recordv1.Row) bool { return emittedBy(k, outcome, row) })
+	waiting := x.waitingEvents(ctx, 1, ref, seen, func(event *recordv1.Row) bool { return emittedBy(k, outcome, event) })
 	if waiting == 0 && outcome.GetRows() == 0 {
 		x.say(0, "None of its events is waiting: it emitted none, or their destinations have acknowledged them all.")
 	}
@@ -144,34 +144,32 @@ func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, seen *n
 	}
 }
 
-// emittedBy reports whether a command emitted a row. Its outcome names its rows by
-// lane. One that names no lanes is matched by the time of acceptance, which two
-// commands of an entity share if their clients gave both one time of issue that was
-// ahead of the leader's clock.
-func emittedBy(k *recordv1.Key, outcome *recordv1.Outcome, row *recordv1.Row) bool {
+// emittedBy reports whether a command emitted an event. Normally the outcome lists the command's events by
+// lane. If it lists none, events are matched by acceptance time. That can also match another command of the
+// entity, if both had the same issued_at and it was ahead of the leader's clock.
+func emittedBy(k *recordv1.Key, outcome *recordv1.Outcome, event *recordv1.Row) bool {
 	if len(outcome.GetEmitted()) == 0 {
-		return row.GetAcceptedAt() == k.GetAcceptedAt() && row.GetParent() == nil
+		return event.GetAcceptedAt() == k.GetAcceptedAt() && event.GetParent() == nil
 	}
 	for _, e := range outcome.GetEmitted() {
-		if e.GetKind() == row.GetDestination().GetKind() && e.GetId() == row.GetDestination().GetId() {
-			return row.GetLaneSequence() >= e.GetLaneSequence() && row.GetLaneSequence()-e.GetLaneSequence() < uint64(e.GetRows())
+		if e.GetKind() == event.GetDestination().GetKind() && e.GetId() == event.GetDestination().GetId() {
+			return event.GetLaneSequence() >= e.GetLaneSequence() && event.GetLaneSequence()-e.GetLaneSequence() < uint64(e.GetRows())
 		}
 	}
 	return false
 }
 
-// standsSkipped reports whether an operator has skipped the first row of a lane that
-// still stands: the reason that is stored with it is that of the event, and no longer
-// holds.
-func standsSkipped(l *nodev1.InspectedLane) bool {
-	rows := l.GetRows()
-	return l.GetLane().GetStatus() != recordv1.Lane_ACTIVE && len(rows) > 0 && rows[0].GetEvent() == nil
+// stoppedAtSkipped reports whether a lane is stopped at an event that an operator has skipped. The lane's
+// stored reason refers to that event, and so is out of date.
+func stoppedAtSkipped(l *nodev1.InspectedLane) bool {
+	waiting := l.GetRows()
+	return l.GetLane().GetStatus() != recordv1.Lane_ACTIVE && len(waiting) > 0 && waiting[0].GetEvent() == nil
 }
 
-// skippedHere says how such a lane goes on.
+// skippedHere explains how to restart a lane that is stopped at a skipped event.
 func skippedHere(l *nodev1.InspectedLane) string {
 	return fmt.Sprintf("event %d was skipped by an operator, and the lane is stopped until you run \"writ lanes %s %s\"",
-		l.GetRows()[0].GetSequence(), goesOn(l.GetLane()), laneFlags(l))
+		l.GetRows()[0].GetSequence(), restartCommand(l.GetLane()), laneFlags(l))
 }
 
 func laneTo(seen *nodev1.InspectResponse, to *recordv1.Ref) *nodev1.InspectedLane {
@@ -180,17 +178,17 @@ func laneTo(seen *nodev1.InspectResponse, to *recordv1.Ref) *nodev1.InspectedLan
 			return l
 		}
 	}
-	return nil // cut off: nothing is known of it
+	return nil // the listing was truncated before this lane
 }
 
-func rowsOf(e *recordv1.Emitted) string {
+func positionsOf(e *recordv1.Emitted) string {
 	if e.GetRows() == 1 {
-		return fmt.Sprintf("Row %d", e.GetLaneSequence())
+		return fmt.Sprintf("Position %d", e.GetLaneSequence())
 	}
-	return fmt.Sprintf("Rows %d to %d", e.GetLaneSequence(), e.GetLaneSequence()+uint64(e.GetRows())-1)
+	return fmt.Sprintf("Positions %d to %d", e.GetLaneSequence(), e.GetLaneSequence()+uint64(e.GetRows())-1)
 }
 
-// traceID is the trace of a W3C traceparent, "" if it is none.
+// traceID returns the trace id in a W3C traceparent, or "" if it is malformed.
 func traceID(traceparent string) string {
 	parts := strings.Split(traceparent, "-")
 	if len(parts) != 4 {
@@ -207,13 +205,13 @@ func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *no
 		x.decide("Event %d does not exist: %s has emitted %d.", number, NameOf(source), last)
 		return
 	}
-	var other uint64 // epoch of a row with this number that is not the one asked for
-	if x.rows(ctx, 0, source, seen, func(row *recordv1.Row) bool {
-		if row.GetSequence() != number {
+	var other uint64 // the epoch of an event that has this number, but not the requested epoch
+	if x.waitingEvents(ctx, 0, source, seen, func(event *recordv1.Row) bool {
+		if event.GetSequence() != number {
 			return false
 		}
-		if asked.GetEpoch() != 0 && asked.GetEpoch() != row.GetEpoch() {
-			other = row.GetEpoch()
+		if asked.GetEpoch() != 0 && asked.GetEpoch() != event.GetEpoch() {
+			other = event.GetEpoch()
 			return false
 		}
 		return true
@@ -225,7 +223,7 @@ func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *no
 		return
 	}
 	if beyond(seen, number) {
-		x.decide("Event %d comes after the first %d events of its lane, or is in a lane that is not shown. It waits for the events before it.", number, rowsShown(seen))
+		x.decide("Event %d comes after the first %d events of its lane, or is in a lane that is not shown. It waits for the events before it.", number, eventsShown(seen))
 		return
 	}
 	x.decide("Event %d is acknowledged: its destination has applied it once, or an operator has skipped it. It is no longer in the outbox.", number)
@@ -234,29 +232,29 @@ func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *no
 	}
 }
 
-// beyond reports whether an event may wait in a part of the outbox that was cut off.
+// beyond reports whether an event may be waiting in the part of the outbox that the listing omits.
 func beyond(seen *nodev1.InspectResponse, number uint64) bool {
 	if seen.GetCut() {
 		return true
 	}
 	for _, l := range seen.GetOutgoing() {
-		rows := l.GetRows()
-		if n := len(rows); n > 0 && l.GetLane().GetNumbered()-l.GetLane().GetConfirmed() > uint64(n) && rows[n-1].GetSequence() < number {
+		waiting := l.GetRows()
+		if n := len(waiting); n > 0 && l.GetLane().GetNumbered()-l.GetLane().GetConfirmed() > uint64(n) && waiting[n-1].GetSequence() < number {
 			return true
 		}
 	}
 	return false
 }
 
-func rowsShown(seen *nodev1.InspectResponse) int {
-	most := 0
+func eventsShown(seen *nodev1.InspectResponse) int {
+	longest := 0
 	for _, l := range seen.GetOutgoing() {
-		most = max(most, len(l.GetRows()))
+		longest = max(longest, len(l.GetRows()))
 	}
-	return most
+	return longest
 }
 
-// entity explains where an entity stands.
+// entity explains an entity's state, timers and lanes.
 func (x *explainer) entity(ctx context.Context, ref *recordv1.Ref, seen *nodev1.InspectResponse) {
 	x.where(ref, seen)
 	e := seen.GetEntity()
@@ -276,8 +274,8 @@ func (x *explainer) entity(ctx context.Context, ref *recordv1.Ref, seen *nodev1.
 	for _, l := range seen.GetOutgoing() {
 		lane := l.GetLane()
 		x.say(0, "Outgoing to %s: %s emitted, %d acknowledged, %d skipped.", NameOf(l.GetDestination()), events(lane.GetNumbered()), lane.GetConfirmed(), lane.GetSkipped())
-		if stop := x.draw(ctx, ref, l.GetDestination(), l, lane.GetNumbered()); len(l.GetRows()) > 0 {
-			x.say(1, "%s", stop.why)
+		if hop := x.draw(ctx, ref, l.GetDestination(), l, lane.GetNumbered()); len(l.GetRows()) > 0 {
+			x.say(1, "%s", hop.why)
 		}
 	}
 	if seen.GetCutIncoming() {
@@ -288,46 +286,46 @@ func (x *explainer) entity(ctx context.Context, ref *recordv1.Ref, seen *nodev1.
 	}
 }
 
-// rows explains the waiting rows that are wanted, and counts them.
-func (x *explainer) rows(ctx context.Context, depth int, source *recordv1.Ref, seen *nodev1.InspectResponse, wanted func(*recordv1.Row) bool) int {
+// waitingEvents explains the waiting events for which wanted returns true, and returns their number.
+func (x *explainer) waitingEvents(ctx context.Context, depth int, source *recordv1.Ref, seen *nodev1.InspectResponse, wanted func(*recordv1.Row) bool) int {
 	n := 0
 	for _, l := range seen.GetOutgoing() {
 		var there *destinationView
-		for _, row := range l.GetRows() {
-			if !wanted(row) {
+		for _, event := range l.GetRows() {
+			if !wanted(event) {
 				continue
 			}
 			n++
 			if there == nil {
 				there = x.destination(ctx, l)
 			}
-			x.say(depth, "Event %d of %s, %s, is row %d of its lane to %s, accepted %s.", row.GetSequence(), NameOf(source),
-				cmp.Or(row.GetEvent().GetType(), "skipped by an operator"), row.GetLaneSequence(), NameOf(l.GetDestination()), x.ago(row.GetAcceptedAt()))
-			x.sayWhy(depth+1, l, row, there)
-			x.drawRow(l, row, there)
+			x.say(depth, "Event %d of %s, %s, is at position %d in its lane to %s, accepted %s.", event.GetSequence(), NameOf(source),
+				cmp.Or(event.GetEvent().GetType(), "skipped by an operator"), event.GetLaneSequence(), NameOf(l.GetDestination()), x.ago(event.GetAcceptedAt()))
+			x.sayWhy(depth+1, l, event, there)
+			x.drawEvent(l, event, there)
 			if there.seen != nil && depth < explainDepth {
-				x.downstream(ctx, depth+1, l.GetDestination(), there.seen, row)
+				x.downstream(ctx, depth+1, l.GetDestination(), there.seen, event)
 			}
 		}
 	}
 	return n
 }
 
-// downstream explains the events that came of a row and still wait.
-func (x *explainer) downstream(ctx context.Context, depth int, at *recordv1.Ref, seen *nodev1.InspectResponse, row *recordv1.Row) {
-	x.rows(ctx, depth, at, seen, func(next *recordv1.Row) bool {
+// downstream explains the waiting events that an event has caused.
+func (x *explainer) downstream(ctx context.Context, depth int, at *recordv1.Ref, seen *nodev1.InspectResponse, event *recordv1.Row) {
+	x.waitingEvents(ctx, depth, at, seen, func(next *recordv1.Row) bool {
 		parent := next.GetParent()
-		return parent != nil && parent.GetSequence() == row.GetSequence() && parent.GetEpoch() == row.GetEpoch() &&
-			NameOf(parent.GetSource()) == NameOf(row.GetSource())
+		return parent != nil && parent.GetSequence() == event.GetSequence() && parent.GetEpoch() == event.GetEpoch() &&
+			NameOf(parent.GetSource()) == NameOf(event.GetSource())
 	})
 }
 
-// destinationView is what the far end of a lane says.
+// destinationView is the state of a lane's destination.
 type destinationView struct {
 	seen *nodev1.InspectResponse // nil if it does not answer
 	err  error
-	// trouble is what the source has met on the way there, such as a paused sink.
-	trouble string
+	// delay is the transient error that holds up the lane, such as a paused sink.
+	delay string
 }
 
 func (x *explainer) destination(ctx context.Context, l *nodev1.InspectedLane) *destinationView {
@@ -335,39 +333,39 @@ func (x *explainer) destination(ctx context.Context, l *nodev1.InspectedLane) *d
 	there := &destinationView{seen: seen, err: err}
 	if l.GetLane().GetStatus() == recordv1.Lane_ACTIVE {
 		name := &nodev1.LaneName{Source: l.GetRows()[0].GetSource(), Destination: l.GetDestination()}
-		shown, _ := x.admin.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: name, Limit: 1}) // the rest holds without it
-		there.trouble = shown.GetLane().GetTrouble()
+		shown, _ := x.admin.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: name, Limit: 1}) // the explanation is still correct if this fails
+		there.delay = shown.GetLane().GetTrouble()
 	}
 	return there
 }
 
-// why says what a row waits for.
-func (x *explainer) why(l *nodev1.InspectedLane, row *recordv1.Row, there *destinationView) string {
+// why explains what an event is waiting for.
+func (x *explainer) why(l *nodev1.InspectedLane, event *recordv1.Row, there *destinationView) string {
 	lane, to := l.GetLane(), NameOf(l.GetDestination())
 	switch {
-	case standsSkipped(l):
+	case stoppedAtSkipped(l):
 		return fmt.Sprintf("The lane waits: %s.", skippedHere(l))
-	case there.err == nil && row.GetLaneSequence() <= there.seen.GetApplied() && row.GetEvent() == nil:
+	case there.err == nil && event.GetLaneSequence() <= there.seen.GetApplied() && event.GetEvent() == nil:
 		return "The lane continues without it; the acknowledgement is in transit."
-	case there.err == nil && row.GetLaneSequence() <= there.seen.GetApplied():
+	case there.err == nil && event.GetLaneSequence() <= there.seen.GetApplied():
 		return fmt.Sprintf("%s has applied it; the acknowledgement is in transit.", to)
 	case parkedAsUnknown(lane):
-		return fmt.Sprintf("The lane is parked at row %d: %s.", lane.GetConfirmed()+1, lane.GetReason())
+		return fmt.Sprintf("The lane is parked at position %d: %s.", lane.GetConfirmed()+1, lane.GetReason())
 	case lane.GetStatus() == recordv1.Lane_PARKED:
-		return fmt.Sprintf("The lane is parked at row %d after %s: %s. It is stopped until you run \"writ lanes replay %[4]s\" or \"writ lanes skip %[4]s\".",
+		return fmt.Sprintf("The lane is parked at position %d after %s: %s. It is stopped until you run \"writ lanes replay %[4]s\" or \"writ lanes skip %[4]s\".",
 			lane.GetConfirmed()+1, number(uint64(lane.GetAttempts()), "refused delivery", "refused deliveries"), lane.GetReason(), laneFlags(l))
 	case lane.GetStatus() == recordv1.Lane_PAUSED:
 		return fmt.Sprintf("An operator has paused the lane: %s.", lane.GetReason())
 	case there.err != nil:
 		return fmt.Sprintf("The leader of %s does not answer (%v): the event is resent until it does, and this does not count as an attempt.", to, Plain(there.err.Error()))
-	case pendingCall(there.seen.GetLedger(), row) != nil:
-		return x.call(pendingCall(there.seen.GetLedger(), row))
-	case there.trouble != "":
-		return fmt.Sprintf("The lane waits: %s.", there.trouble)
+	case pendingCall(there.seen.GetLedger(), event) != nil:
+		return x.call(pendingCall(there.seen.GetLedger(), event))
+	case there.delay != "":
+		return fmt.Sprintf("The lane waits: %s.", there.delay)
 	case lane.GetAttempts() > 0:
-		return fmt.Sprintf("Row %d was refused (%s): %s. It will be retried; later events wait for it.", lane.GetConfirmed()+1, count(lane.GetAttempts(), "attempt"), lane.GetReason())
-	case row.GetLaneSequence() > there.seen.GetApplied()+1:
-		return fmt.Sprintf("%s has applied the lane up to row %d; the earlier events must be applied first.", to, there.seen.GetApplied())
+		return fmt.Sprintf("The event at position %d was refused (%s): %s. It will be retried; later events wait for it.", lane.GetConfirmed()+1, count(lane.GetAttempts(), "attempt"), lane.GetReason())
+	case event.GetLaneSequence() > there.seen.GetApplied()+1:
+		return fmt.Sprintf("%s has applied the lane up to position %d; the earlier events must be applied first.", to, there.seen.GetApplied())
 	}
 	return fmt.Sprintf("It is the next event for %s and is in transit.", to)
 }

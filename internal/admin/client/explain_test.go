@@ -57,11 +57,11 @@ func TestWhyARowWaits(t *testing.T) {
 		"applied":         {laneOf(nil), 0, applied(1), "account/b has applied it; the acknowledgement is in transit"},
 		"next":            {laneOf(nil), 0, applied(0), "next event for account/b"},
 		"behind others":   {laneOf(nil), 2, applied(0), "the earlier events must be applied first"},
-		"parked":          {laneOf(func(l *recordv1.Lane) { l.Status, l.Reason, l.Attempts = recordv1.Lane_PARKED, "poison", 8 }), 0, applied(0), "parked at row 1 after 8 refused deliveries: poison. It is stopped until you run \"writ lanes replay --tenant default --entity account/a --destination account/b\" or \"writ lanes skip --tenant default --entity account/a --destination account/b\"."},
+		"parked":          {laneOf(func(l *recordv1.Lane) { l.Status, l.Reason, l.Attempts = recordv1.Lane_PARKED, "poison", 8 }), 0, applied(0), "parked at position 1 after 8 refused deliveries: poison. It is stopped until you run \"writ lanes replay --tenant default --entity account/a --destination account/b\" or \"writ lanes skip --tenant default --entity account/a --destination account/b\"."},
 		"paused":          {laneOf(func(l *recordv1.Lane) { l.Status, l.Reason = recordv1.Lane_PAUSED, "night" }), 0, applied(0), "paused the lane: night"},
-		"refused":         {laneOf(func(l *recordv1.Lane) { l.Attempts, l.Reason = 3, "no" }), 0, applied(0), "Row 1 was refused (3 attempts): no"},
+		"refused":         {laneOf(func(l *recordv1.Lane) { l.Attempts, l.Reason = 3, "no" }), 0, applied(0), "The event at position 1 was refused (3 attempts): no"},
 		"does not answer": {laneOf(nil), 0, &destinationView{err: errors.New("no leader")}, "does not answer (no leader)"},
-		"held up":         {laneOf(nil), 0, &destinationView{trouble: "it is paused"}, "The lane waits: it is paused."},
+		"held up":         {laneOf(nil), 0, &destinationView{delay: "it is paused"}, "The lane waits: it is paused."},
 		"skipped": {
 			skipped(recordv1.Lane_PARKED), 0, applied(1),
 			"The lane waits: event 10 was skipped by an operator, and the lane is stopped until you run \"writ lanes replay --tenant default --entity account/a --destination account/b\".",
@@ -109,8 +109,8 @@ func TestExplainFollowsTheChain(t *testing.T) {
 	}}}
 	x.key(t.Context(), ref("a"), "k", from)
 	for _, want := range []string{
-		"t.Do was executed once", "produced version 7", "Event 10 of account/a, t.Event, is row 1 of its lane to account/b",
-		"account/b has applied it", "Event 1 of account/b, t.Next, is row 1 of its lane to account/c", "It is the next event for account/c",
+		"t.Do was executed once", "produced version 7", "Event 10 of account/a, t.Event, is at position 1 in its lane to account/b",
+		"account/b has applied it", "Event 1 of account/b, t.Next, is at position 1 in its lane to account/c", "It is the next event for account/c",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("nothing says %q in:\n%s", want, out.String())
@@ -158,8 +158,8 @@ func TestExplainSkipped(t *testing.T) {
 	x.key(t.Context(), ref("a"), "k", from)
 	got := out.String()
 	for _, want := range []string{
-		"Event 10 of account/a, skipped by an operator, is row 1 of its lane to account/b",
-		"Row 1 in its lane to account/b: event 10 was skipped by an operator, and the lane is stopped until you run \"writ lanes replay --tenant default --entity account/a --destination account/b\".",
+		"Event 10 of account/a, skipped by an operator, is at position 1 in its lane to account/b",
+		"Position 1 in its lane to account/b: event 10 was skipped by an operator, and the lane is stopped until you run \"writ lanes replay --tenant default --entity account/a --destination account/b\".",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("nothing says %q in:\n%s", want, got)
@@ -189,8 +189,8 @@ func TestExplainWhatStillWaits(t *testing.T) {
 	x := &explainer{out: &out, admin: inspected{by: by}}
 	x.emitted(t.Context(), ref("a"), from, outcome)
 	for _, want := range []string{
-		"Rows 4 to 5 in its lane to account/b: applied once", "account/b has emitted 3 events to account/d: 1 event waits.",
-		"Row 1 in its lane to account/c: acknowledged; an operator has skipped 1 in this lane.", "1 event waits downstream and may result from it.",
+		"Positions 4 to 5 in its lane to account/b: applied once", "account/b has emitted 3 events to account/d: 1 event waits.",
+		"Position 1 in its lane to account/c: acknowledged; an operator has skipped 1 in this lane.", "1 event waits downstream and may result from it.",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("nothing says %q in:\n%s", want, out.String())
@@ -209,7 +209,7 @@ func TestExplainWhatStillWaits(t *testing.T) {
 	from.Outgoing, from.Cut = shown[1:], true
 	out.Reset()
 	x.emitted(t.Context(), ref("a"), from, outcome)
-	if got := out.String(); !strings.Contains(got, "Rows 4 to 5 in its lane to account/b: applied once.") || !strings.Contains(got, "\nNothing that was checked is waiting, but not everything could be checked: the lane from account/a to account/b is not among those that are shown; account/a has more outgoing lanes than the 1 that are shown.\n") {
+	if got := out.String(); !strings.Contains(got, "Positions 4 to 5 in its lane to account/b: applied once.") || !strings.Contains(got, "\nNothing that was checked is waiting, but not everything could be checked: the lane from account/a to account/b is not among those that are shown; account/a has more outgoing lanes than the 1 that are shown.\n") {
 		t.Errorf("nothing waits in a lane that is not shown:\n%s", got)
 	}
 	from.Outgoing, from.Cut = shown, false

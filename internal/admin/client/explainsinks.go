@@ -10,7 +10,7 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// ledger explains all that a sink's entity remembers. Other entities have no ledger.
+// ledger explains the calls that a sink's entity has recorded. Other entities have no ledger.
 func (x *explainer) ledger(l *sinkv1.Ledger) {
 	if l == nil {
 		return
@@ -21,13 +21,13 @@ func (x *explainer) ledger(l *sinkv1.Ledger) {
 	}
 }
 
-// calls explains what the receiver made of some rows of a lane, if the lane ends at a sink.
-func (x *explainer) calls(depth int, stop *Hop, maybe bool, l *sinkv1.Ledger, source *recordv1.Ref, first, last uint64) {
+// calls explains the receiver's answers to the events from first to last, if their lane leads to a sink.
+func (x *explainer) calls(depth int, hop *Hop, maybe bool, l *sinkv1.Ledger, source *recordv1.Ref, first, last uint64) {
 	found := false
 	for _, call := range slices.Concat(l.GetEnded(), l.GetPending()) {
 		if n := call.GetLaneSequence(); EmitterOf(call) == NameOf(source) && first <= n && n <= last {
 			found = true
-			stop.call(call, maybe)
+			hop.call(call, maybe)
 			if x.firstMention(call) {
 				x.say(depth, "%s", x.call(call))
 			}
@@ -38,10 +38,10 @@ func (x *explainer) calls(depth int, stop *Hop, maybe bool, l *sinkv1.Ledger, so
 	}
 }
 
-// pendingCall is the call that a row waits for at a sink, or nil.
-func pendingCall(l *sinkv1.Ledger, row *recordv1.Row) *sinkv1.Call {
+// pendingCall returns the sink's pending call for the lane of an event, or nil.
+func pendingCall(l *sinkv1.Ledger, event *recordv1.Row) *sinkv1.Call {
 	for _, call := range l.GetPending() {
-		if EmitterOf(call) == NameOf(row.GetSource()) {
+		if EmitterOf(call) == NameOf(event.GetSource()) {
 			return call
 		}
 	}
@@ -49,7 +49,7 @@ func pendingCall(l *sinkv1.Ledger, row *recordv1.Row) *sinkv1.Call {
 }
 
 func (x *explainer) call(c *sinkv1.Call) string {
-	text := fmt.Sprintf("Row %d from %s has the external id %s: %s", c.GetLaneSequence(), EmitterOf(c), c.GetEventId(), c.GetState())
+	text := fmt.Sprintf("The event at position %d from %s has the external id %s: %s", c.GetLaneSequence(), EmitterOf(c), c.GetEventId(), c.GetState())
 	if c.GetLastAt() != 0 {
 		text += fmt.Sprintf(" after %s, the latest at %s", count(c.GetAttempts(), "attempt"), x.ago(c.GetLastAt()))
 	}
@@ -81,20 +81,21 @@ func callDetails(c *sinkv1.Call) (parts []string) {
 	return parts
 }
 
-// firstMention is true once for each call.
+// firstMention reports true the first time that it is given a call.
 func (x *explainer) firstMention(c *sinkv1.Call) bool {
-	if slices.Contains(x.told, c.GetEventId()) {
+	if slices.Contains(x.explained, c.GetEventId()) {
 		return false
 	}
-	x.told = append(x.told, c.GetEventId())
+	x.explained = append(x.explained, c.GetEventId())
 	return true
 }
 
-// sayWhy writes what a row waits for. All rows of a lane to a sink wait for one call.
-func (x *explainer) sayWhy(depth int, l *nodev1.InspectedLane, row *recordv1.Row, there *destinationView) {
-	text := x.why(l, row, there)
-	if call := pendingCall(there.seen.GetLedger(), row); call != nil && text == x.call(call) && !x.firstMention(call) {
-		text = fmt.Sprintf("It waits for the call of row %d.", call.GetLaneSequence())
+// sayWhy writes what an event is waiting for. All events of a lane to a sink wait for the same call, which is
+// described only once.
+func (x *explainer) sayWhy(depth int, l *nodev1.InspectedLane, event *recordv1.Row, there *destinationView) {
+	text := x.why(l, event, there)
+	if call := pendingCall(there.seen.GetLedger(), event); call != nil && text == x.call(call) && !x.firstMention(call) {
+		text = fmt.Sprintf("It waits for the call of position %d.", call.GetLaneSequence())
 	}
 	x.say(depth, "%s", text)
 }

@@ -12,8 +12,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// emitted tells where a command's events went, and how far what came of them is.
-// Their rows may be gone: the outcome names them by lane.
+// emitted explains where a command's events went, and whether their consequences have been applied. It finds
+// the lanes in the outcome, because the events may have left the outbox.
 func (x *explainer) emitted(ctx context.Context, ref *recordv1.Ref, seen *nodev1.InspectResponse, outcome *recordv1.Outcome) {
 	if outcome.GetRows() == 0 {
 		return
@@ -23,8 +23,8 @@ func (x *explainer) emitted(ctx context.Context, ref *recordv1.Ref, seen *nodev1
 		x.say(1, "They went to too many lanes for the stored outcome to list, so they cannot be followed.")
 		return
 	}
-	// Twice: events may move on while the walk goes from entity to entity. Where
-	// nobody has emitted anything between the two, they have not.
+	// Walk twice, because events can move on during a walk. If no entity has emitted anything in between, the
+	// walk has missed none.
 	quiet := &explainer{admin: x.admin, out: io.Discard, now: x.now}
 	before := quiet.walk(ctx, ref, seen, outcome)
 	w := x.walk(ctx, ref, seen, outcome)
@@ -48,52 +48,52 @@ func (x *explainer) walk(ctx context.Context, ref *recordv1.Ref, seen *nodev1.In
 		to := &recordv1.Ref{Tenant: ref.GetTenant(), Kind: e.GetKind(), Id: e.GetId()}
 		there, err := x.admin.Inspect(ctx, &nodev1.InspectRequest{Entity: to, Source: ref})
 		if err != nil {
-			x.say(1, "%s in its lane to %s: its leader does not answer (%v).", rowsOf(e), NameOf(to), Plain(err.Error()))
+			x.say(1, "%s in its lane to %s: its leader does not answer (%v).", positionsOf(e), NameOf(to), Plain(err.Error()))
 			w.miss("the leader of %s does not answer", NameOf(to))
-			stop := x.causalTrace.lane(ref, to)
-			stop.Maybe, stop.Text = false, cmp.Or(stop.Text, "Its leader does not answer.")
+			hop := x.causalTrace.lane(ref, to)
+			hop.Maybe, hop.Text = false, cmp.Or(hop.Text, "Its leader does not answer.")
 			continue
 		}
 		last := e.GetLaneSequence() + uint64(e.GetRows()) - 1
 		open := laneTo(seen, to)
 		lane := open.GetLane()
-		x.say(1, "%s in its lane to %s: %s.", rowsOf(e), NameOf(to), delivered(open, last, there.GetApplied()))
-		stop := x.draw(ctx, ref, to, open, last)
-		own[stop] = last
-		stop.Maybe, stop.Via = false, cmp.Or(stop.event, events(uint64(e.GetRows())))
-		x.calls(2, stop, false, there.GetLedger(), ref, e.GetLaneSequence(), last)
-		if open == nil { // not among the lanes that are shown
+		x.say(1, "%s in its lane to %s: %s.", positionsOf(e), NameOf(to), delivered(open, last, there.GetApplied()))
+		hop := x.draw(ctx, ref, to, open, last)
+		own[hop] = last
+		hop.Maybe, hop.Via = false, cmp.Or(hop.event, events(uint64(e.GetRows())))
+		x.calls(2, hop, false, there.GetLedger(), ref, e.GetLaneSequence(), last)
+		if open == nil { // the listing was truncated before this lane
 			w.miss("the lane from %s to %s is not among those that are shown", NameOf(ref), NameOf(to))
 		} else if lane.GetConfirmed() < last {
 			w.waits(ref, to, last-lane.GetConfirmed())
 		}
 		x.onward(ctx, 2, to, there, w)
 	}
-	// A walk that comes back to the command's own lanes finds later calls there.
-	for stop, last := range own {
-		stop.Next = slices.DeleteFunc(stop.Next, func(call *Hop) bool { return call.row > last })
+	// If the walk returned to the command's own lanes, it found calls of later commands there. Remove them.
+	for hop, last := range own {
+		hop.Next = slices.DeleteFunc(hop.Next, func(call *Hop) bool { return call.position > last })
 	}
 	return w
 }
 
-// walk is a walk along lanes, from entity to entity.
+// walk collects results while following lanes from entity to entity.
 type walk struct {
 	seen     map[string]bool
-	numbered uint64   // events, of all entities seen
-	missed   []string // what was not looked at, and why
-	// lanes are the events that wait, by source and destination: a walk may come
-	// back to a lane that it has counted.
+	numbered uint64   // the events that all visited entities have emitted
+	missed   []string // what could not be checked, and why
+	// lanes counts the waiting events by source and destination, so that a lane that is visited twice counts
+	// once.
 	lanes map[[2]string]uint64
 }
 
-// miss notes that something was not looked at.
+// miss records that something could not be checked.
 func (w *walk) miss(format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); !slices.Contains(w.missed, text) {
 		w.missed = append(w.missed, text)
 	}
 }
 
-// firstFew names the beginning of a list, and counts the rest.
+// firstFew joins the first few items of a list, and counts the rest.
 func firstFew(list []string) string {
 	if more := len(list) - few; more > 0 {
 		return fmt.Sprintf("%s; and %d more", strings.Join(list[:few], "; "), more)
@@ -101,13 +101,13 @@ func firstFew(list []string) string {
 	return strings.Join(list, "; ")
 }
 
-// waits notes that events wait in a lane.
+// waits records the number of waiting events in a lane.
 func (w *walk) waits(from, to *recordv1.Ref, n uint64) {
 	lane := [2]string{NameOf(from), NameOf(to)}
 	w.lanes[lane] = max(w.lanes[lane], n)
 }
 
-// waiting are the events that wait.
+// waiting returns the number of waiting events in all visited lanes.
 func (w *walk) waiting() (n uint64) {
 	for _, waits := range w.lanes {
 		n += waits
@@ -116,21 +116,20 @@ func (w *walk) waiting() (n uint64) {
 }
 
 const (
-	// entitiesWalked bounds a walk.
+	// entitiesWalked limits the entities that a walk visits.
 	entitiesWalked = 32
-	// few is how much of a list is named.
+	// few is the number of items that firstFew names.
 	few = 3
 )
 
-// onward tells what an entity has emitted, whatever it came of: what is confirmed
-// keeps no mark of the event that it came of. Where all is confirmed, all that came
-// of one event is as well.
+// onward explains all events that an entity has emitted, whatever caused them, because an acknowledged event
+// leaves no record of its cause. If all are acknowledged, so are those that the command caused.
 func (x *explainer) onward(ctx context.Context, depth int, at *recordv1.Ref, seen *nodev1.InspectResponse, w *walk) {
 	if w.seen[NameOf(at)] {
 		return
 	}
 	w.seen[NameOf(at)] = true
-	// Only what it emits counts: the statement has more sources than are ever shown.
+	// Only truncated outgoing lanes matter here. An entity can have far more incoming lanes than are listed.
 	if seen.GetCut() {
 		w.miss("%s has more outgoing lanes than the %d that are shown", NameOf(at), len(seen.GetOutgoing()))
 	}
@@ -144,8 +143,8 @@ func (x *explainer) onward(ctx context.Context, depth int, at *recordv1.Ref, see
 			w.waits(at, to, pending)
 		}
 		x.say(depth, "%s has emitted %s to %s: %s.", NameOf(at), events(lane.GetNumbered()), NameOf(to), text)
-		stop := x.causalTrace.lane(at, to)
-		if stop.State == "" {
+		hop := x.causalTrace.lane(at, to)
+		if hop.State == "" {
 			x.draw(ctx, at, to, l, lane.GetNumbered()).Maybe = true
 		}
 		if w.seen[NameOf(to)] {
@@ -165,12 +164,12 @@ func (x *explainer) onward(ctx context.Context, depth int, at *recordv1.Ref, see
 			w.miss("the leader of %s does not answer", NameOf(to))
 			continue
 		}
-		x.calls(depth+1, stop, true, there.GetLedger(), at, lane.GetNumbered(), lane.GetNumbered())
+		x.calls(depth+1, hop, true, there.GetLedger(), at, lane.GetNumbered(), lane.GetNumbered())
 		x.onward(ctx, depth+1, to, there, w)
 	}
 }
 
-// delivered says how far rows up to the last are.
+// delivered describes how far a lane's events, up to position last, have been delivered.
 func delivered(l *nodev1.InspectedLane, last, applied uint64) string {
 	lane := l.GetLane()
 	switch {
@@ -179,11 +178,11 @@ func delivered(l *nodev1.InspectedLane, last, applied uint64) string {
 	case lane.GetConfirmed() >= last && lane.GetSkipped() > 0:
 		return fmt.Sprintf("acknowledged; an operator has skipped %d in this lane", lane.GetSkipped())
 	case lane.GetConfirmed() >= last:
-		return fmt.Sprintf("applied once and acknowledged; the destination has applied the lane up to row %d", applied)
-	case applied >= last && standsSkipped(l):
+		return fmt.Sprintf("applied once and acknowledged; the destination has applied the lane up to position %d", applied)
+	case applied >= last && stoppedAtSkipped(l):
 		return skippedHere(l)
 	case applied >= last:
 		return "applied; the acknowledgement is in transit"
 	}
-	return fmt.Sprintf("the destination has applied the lane up to row %d", applied)
+	return fmt.Sprintf("the destination has applied the lane up to position %d", applied)
 }

@@ -26,18 +26,18 @@ type Lane struct {
 	Info  *nodev1.LaneInfo
 }
 
-// Waiting is the number of its rows that are not confirmed.
+// Waiting returns the number of the lane's unacknowledged events.
 func (l Lane) Waiting() uint64 {
 	return l.Info.GetLane().GetNumbered() - l.Info.GetLane().GetConfirmed()
 }
 
-// State is how it is.
+// State returns the lane's state.
 func (l Lane) State() State { return stateOf(l.Info.GetLane(), l.Info.GetTrouble()) }
 
-// Reason says why its rows wait, if that is known.
+// Reason returns why the lane's events are waiting, if that is known.
 func (l Lane) Reason() string { return cmp.Or(l.Info.GetTrouble(), l.Info.GetLane().GetReason()) }
 
-// State says in a word how a lane, a call or a key is.
+// State is the one-word state of a lane, a call or a key.
 type State string
 
 // The states of lanes.
@@ -45,7 +45,7 @@ const (
 	Unknown   State = "unknown" // parked at a call that may have taken effect
 	Parked    State = "parked"
 	Paused    State = "paused"
-	Delayed   State = "delayed" // an attempt has failed, and another follows by itself
+	Delayed   State = "delayed" // an attempt has failed, and will be retried automatically
 	Waiting   State = "waiting"
 	Confirmed State = "confirmed"
 )
@@ -54,7 +54,7 @@ func (s State) rank() int {
 	return slices.Index([]State{Unknown, Parked, Paused, Delayed, Waiting, Confirmed}, s)
 }
 
-func stateOf(lane *recordv1.Lane, trouble string) State {
+func stateOf(lane *recordv1.Lane, delay string) State {
 	switch {
 	case parkedAsUnknown(lane):
 		return Unknown
@@ -64,18 +64,18 @@ func stateOf(lane *recordv1.Lane, trouble string) State {
 		return Paused
 	case lane.GetNumbered() == lane.GetConfirmed():
 		return Confirmed
-	case trouble != "" || lane.GetAttempts() > 0:
+	case delay != "" || lane.GetAttempts() > 0:
 		return Delayed
 	}
 	return Waiting
 }
 
-// Only is the filter that picks one lane.
+// Only returns a filter that selects one lane.
 func Only(from, to *recordv1.Ref) *nodev1.LaneFilter {
 	return &nodev1.LaneFilter{Tenant: from.GetTenant(), SourceKind: from.GetKind(), SourceId: from.GetId(), DestinationKind: to.GetKind(), DestinationId: to.GetId()}
 }
 
-// Flags is a filter as an operator types it.
+// Flags formats a filter as command-line flags.
 func Flags(f *nodev1.LaneFilter) string {
 	var words []string
 	add := func(flag, value string) {
@@ -87,7 +87,7 @@ func Flags(f *nodev1.LaneFilter) string {
 	if f.GetSourceId() == "" {
 		source = "--kind"
 	}
-	add("--tenant", f.GetTenant()) // even the default one: without the flag, the token decides
+	add("--tenant", f.GetTenant()) // name even the default tenant, because the flag defaults to the token's
 	add(source, kindOrEntity(f.GetSourceKind(), f.GetSourceId()))
 	add("--destination", kindOrEntity(f.GetDestinationKind(), f.GetDestinationId()))
 	add("--reason", f.GetReason())
@@ -101,9 +101,8 @@ func kindOrEntity(kind, id string) string {
 	return kind + "/" + id
 }
 
-// KnowsShards refuses the word of a node that belongs to no cluster yet, or not again
-// after a loss of memory: a list of no shards would look like one of which nothing is
-// to be told.
+// KnowsShards returns an error if the status comes from a node that has not joined a cluster, or has lost its
+// data. Listings from such a node would wrongly look empty.
 func KnowsShards(s *nodev1.StatusResponse) error {
 	if len(s.GetMeta().GetShards()) > 0 {
 		return nil
@@ -111,9 +110,8 @@ func KnowsShards(s *nodev1.StatusResponse) error {
 	return status.Errorf(codes.Unavailable, "node %s knows of no shards: name another one in --addr, or wait until it is ready (its /readyz shows what it is waiting for)", s.GetNode())
 }
 
-// CheckKinds refuses kinds that the node does not define; "" is none. It is for
-// filters that pick nothing: what belongs to a kind that a program lacks may well
-// exist, and wait.
+// CheckKinds returns an error for a kind that the node does not define, and ignores "". Call it only after a
+// filter has matched nothing, because stored events can belong to a kind that the binary lacks.
 func CheckKinds(ctx context.Context, admin nodev1.AdminServiceClient, kinds ...string) error {
 	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
 	if err != nil {
@@ -191,7 +189,7 @@ func Outbox(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.Li
 	return rows, err
 }
 
-// Drain visits what a stream yields. err is that of its opening.
+// Drain calls visit for each message of a stream. err is the error from opening the stream.
 func Drain[M any](stream interface{ Recv() (*M, error) }, err error, visit func(*M) error) error {
 	if err != nil {
 		return err
@@ -210,8 +208,8 @@ func Drain[M any](stream interface{ Recv() (*M, error) }, err error, visit func(
 	}
 }
 
-// SkippedFirst is a note on a lane that stands at a row which has lost its event:
-// its reason is that of the event, and no longer holds.
+// SkippedFirst returns a note if a lane is stopped at an event that was skipped, or else "". The note
+// replaces the lane's stored reason, which is out of date.
 func SkippedFirst(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (string, error) {
 	lane := l.Info.GetLane()
 	if lane.GetStatus() == recordv1.Lane_ACTIVE || lane.GetSkipped() == 0 {
@@ -230,12 +228,12 @@ func SkippedFirst(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) 
 	return "", nil
 }
 
-func skippedNote(lane *recordv1.Lane, row uint64) string {
-	return fmt.Sprintf("row %d skipped, %s to go on", row, goesOn(lane))
+func skippedNote(lane *recordv1.Lane, position uint64) string {
+	return fmt.Sprintf("position %d skipped, %s to continue", position, restartCommand(lane))
 }
 
-// goesOn is the subcommand that lets a standing lane go on.
-func goesOn(lane *recordv1.Lane) string {
+// restartCommand returns the subcommand that restarts a stopped lane.
+func restartCommand(lane *recordv1.Lane) string {
 	if lane.GetStatus() == recordv1.Lane_PAUSED {
 		return "resume"
 	}

@@ -12,7 +12,7 @@ const noticeAfter = 2 * time.Second
 
 // notice tells the user once why a call is still being retried.
 type notice struct {
-	out io.Writer // nil: nobody is told
+	out io.Writer // nil disables notices
 
 	mu      sync.Mutex
 	due     *time.Timer // set while a notice is pending

@@ -17,8 +17,8 @@ import (
 // node answers and is up to date. It is for one goroutine.
 type Observer struct {
 	cluster *Cluster
-	// leaving is the node that the operation removes, if any. It is never asked, because nobody
-	// tells it when its removal is complete.
+	// leaving is the node that the operation removes, if any. It is never asked, because it does not learn
+	// when its removal is complete.
 	leaving string
 	// version is the oldest meta state that is acceptable: an older one may predate the operation.
 	version uint64

@@ -12,17 +12,17 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Overview is the cluster at a glance.
+// Overview summarizes the state of the cluster.
 type Overview struct {
 	// Warnings has the urgent ones first.
 	Warnings    []Warning    `json:"concerns"`
 	Nodes       []Node       `json:"nodes"`
 	Shards      []Shard      `json:"shards"`
 	Definitions []Definition `json:"definitions"`
-	// Waiting counts events; Partial: there may be more.
+	// Waiting counts undelivered events. If Partial is set, there may be more.
 	Waiting uint64 `json:"waiting"`
 	Partial bool   `json:"partial"`
-	// Held: all clauses of the guarantee hold.
+	// Held reports whether all clauses of the guarantee hold.
 	Held bool `json:"held"`
 }
 
@@ -35,14 +35,14 @@ type Definition struct {
 	State  string `json:"state"`
 }
 
-// Warning is something that a person should look at. One of Shards, Lanes, Entity and
-// Paused may say where.
+// Warning is something that needs attention. At most one of Shards, Lanes, Entity and Paused points to the
+// details.
 type Warning struct {
 	Urgent bool   `json:"urgent"`
 	Title  string `json:"title"`
 	Text   string `json:"text"`
 	Shards bool   `json:"shards,omitempty"`
-	// Lanes is the kind to which lanes in this State lead.
+	// Lanes and State select the lanes concerned: those to this kind, in this state.
 	Lanes  string        `json:"lanes,omitempty"`
 	State  State         `json:"state,omitempty"`
 	Entity *recordv1.Ref `json:"entity,omitempty"`
@@ -57,7 +57,7 @@ type Pause struct {
 	Destination string `json:"to,omitempty"`
 }
 
-// Look makes the overview. What cannot be found out is a concern, not an error.
+// Look builds the overview. Anything that it cannot check becomes a warning, not an error.
 func Look(ctx context.Context, admin nodev1.AdminServiceClient, cluster *nodev1.StatusResponse, g *writv1.Guarantee) *Overview {
 	o := &Overview{Shards: Shards(cluster, g), Held: g.GetHeld()}
 	o.Nodes = nodesOf(cluster, g, o.Shards)
@@ -65,7 +65,7 @@ func Look(ctx context.Context, admin nodev1.AdminServiceClient, cluster *nodev1.
 	lanes := SurveyLanes(ctx, admin, cluster, nil)
 	o.lanes(lanes)
 	o.Warnings = append(o.Warnings, Pauses(cluster.GetMeta())...)
-	if len(lanes.Missed) == 0 { // else the worse news would have to wait
+	if len(lanes.Missed) == 0 { // do not wait again for shards that did not answer
 		o.timers(ctx, admin, cluster)
 	}
 	if crashes := cluster.GetMeta().GetCrashes(); len(crashes) > 0 {
@@ -92,7 +92,7 @@ func (o *Overview) health(g *writv1.Guarantee) {
 		}
 	}
 	for _, p := range g.GetPreconditions() {
-		if !p.GetMet() && !p.GetUnknown() && !coveredByStatus(p) && p.GetName() != "sinks_ready" { // each sink says so itself
+		if !p.GetMet() && !p.GetUnknown() && !coveredByStatus(p) && p.GetName() != "sinks_ready" { // sinks get their own warnings below
 			o.add(Warning{Urgent: true, Title: "This precondition of the guarantee is not met: " + p.GetAbout(), Text: strings.Join(p.GetReasons(), "; ")})
 		}
 	}
@@ -119,7 +119,7 @@ func (o *Overview) lanes(s Survey) {
 	}
 }
 
-// Pauses are all that is paused as a whole.
+// Pauses returns a warning for each paused destination, sink and source.
 func Pauses(meta *nodev1.MetaState) (list []Warning) {
 	for _, p := range meta.GetPaused() {
 		to := kindOrEntity(p.GetKind(), p.GetId())
@@ -151,7 +151,7 @@ func (o *Overview) definitions(ctx context.Context, admin nodev1.AdminServiceCli
 		o.add(Warning{Title: "The " + noun + "s could not be checked", Text: Plain(err.Error())})
 	}
 	for _, info := range list {
-		// A node that is down is one concern, not one for each sink.
+		// A node that is down already has a warning. Do not repeat it for each sink.
 		info.Problems = slices.DeleteFunc(info.GetProblems(), func(p string) bool { return strings.HasSuffix(p, noAnswer) })
 		if len(info.GetProblems()) > 0 {
 			state := map[bool]string{false: "not ready", true: "missing"}[info.GetMissing()]

@@ -82,7 +82,7 @@ func mayBeIn(voters, learners []string, node string) bool {
 	return len(voters) == 0 || slices.Contains(voters, node) || slices.Contains(learners, node)
 }
 
-// ShardOf is the status of one shard, or nil.
+// ShardOf returns the status of one shard, or nil.
 func ShardOf(s *nodev1.StatusResponse, shard uint32) *nodev1.ShardStatus {
 	for _, sh := range s.GetShards() {
 		if sh.GetShard() == shard {

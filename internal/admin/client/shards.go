@@ -10,10 +10,10 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Shard is how a shard is.
+// Shard is the health of a shard.
 type Shard struct {
 	Shard uint32 `json:"shard"`
-	// State is "healthy", "degraded" if it serves with less than it should have, or "down".
+	// State is "healthy", "degraded" if it serves with a missing or faulty replica, or "down".
 	State    string   `json:"state"`
 	Why      []string `json:"why"`
 	Leader   string   `json:"leader"`
@@ -22,8 +22,8 @@ type Shard struct {
 	Replicas []string `json:"replicas"`
 }
 
-// Shards judges the shards by one node's status, and by what all nodes say of the
-// guarantee: only its own node knows that a replica is damaged.
+// Shards determines each shard's health from one node's status and from all nodes' reports on the guarantee.
+// The reports are needed because only a replica's own node knows that it is corrupt.
 func Shards(cluster *nodev1.StatusResponse, g *writv1.Guarantee) (shards []Shard) {
 	for i, seen := range cluster.GetShards() {
 		s := Shard{Shard: seen.GetShard(), State: "healthy", Leader: seen.GetLeader(), Term: seen.GetTerm(), Applied: seen.GetAppliedIndex()}
@@ -36,7 +36,7 @@ func Shards(cluster *nodev1.StatusResponse, g *writv1.Guarantee) (shards []Shard
 				s.Why = append(s.Why, fmt.Sprintf("The replica on %s is catching up, and does not vote yet.", node))
 			}
 		}
-		// A cluster that has never had more nodes is as small as it was meant to be.
+		// Do not expect more replicas than the cluster has ever had nodes.
 		if want := min(int(cluster.GetMeta().GetReplication()), len(cluster.GetMeta().GetNodes())); len(s.Replicas) < want {
 			s.Why = append(s.Why, fmt.Sprintf("It has %d of %d replicas: add a node.", len(s.Replicas), want))
 		}
@@ -53,7 +53,8 @@ func Shards(cluster *nodev1.StatusResponse, g *writv1.Guarantee) (shards []Shard
 	return shards
 }
 
-// findings picks one shard's out of reasons such as "n1: shard 2: this; shard 3: that".
+// findings extracts one shard's problems, for display, from reasons such as "n1: shard 2: this; shard 3:
+// that".
 func findings(g *writv1.Guarantee, shard uint32) (found []string) {
 	for _, p := range g.GetPreconditions() {
 		if coveredByStatus(p) {
@@ -75,13 +76,14 @@ func coveredByStatus(p *writv1.Precondition) bool {
 	return p.GetName() == "leaders_known" || p.GetName() == "replicas_complete"
 }
 
-// answers does not wait for gossip, which takes seconds to give a node up.
+// answers reports whether a node is alive and has just responded. Gossip alone takes seconds to notice a dead
+// node.
 func answers(cluster *nodev1.StatusResponse, g *writv1.Guarantee, node string) bool {
 	return !slices.Contains(g.GetSilent(), node) &&
 		slices.ContainsFunc(cluster.GetMembers(), func(m *nodev1.MemberStatus) bool { return m.GetName() == node && m.GetAlive() })
 }
 
-// Node is how a node is.
+// Node is the health of a node.
 type Node struct {
 	Name string `json:"name"`
 	// State is "active", "draining" or "down".

@@ -13,10 +13,10 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// Backlog is what waits for a sink.
+// Backlog counts the events and lanes that wait for a sink.
 type Backlog struct {
 	events, lanes, parked, Unknown uint64
-	Reason                         string // of one of the lanes
+	Reason                         string // why one of the lanes is waiting
 }
 
 func (b Backlog) String() string {
@@ -52,7 +52,7 @@ func CountCalls(ctx context.Context, admin nodev1.AdminServiceClient) (map[strin
 }
 
 func countCalls(ctx context.Context, admin nodev1.AdminServiceClient) (*nodev1.CountCallsResponse, error) {
-	// Without sinks the walk over all marks is spared.
+	// Without sinks there is nothing to count, so avoid the scan of all applied marks.
 	if status, err := admin.Status(ctx, &nodev1.StatusRequest{}); err != nil || len(status.GetMeta().GetSinks()) == 0 {
 		return nil, err
 	}
@@ -68,19 +68,19 @@ func countCalls(ctx context.Context, admin nodev1.AdminServiceClient) (*nodev1.C
 	})
 }
 
-// CountsText says how a sink's events have ended.
+// CountsText formats the outcomes of a sink's calls.
 func CountsText(c *sinkv1.Counts) string {
 	return fmt.Sprintf("%d taken, %d declined, %d discarded, %d skipped", c.GetTaken(), c.GetDeclined(), c.GetDiscarded(), c.GetSkipped())
 }
 
-// UnknownCall is a call with the lane that it has parked.
+// UnknownCall is a call whose outcome is unknown, and the lane that is parked because of it.
 type UnknownCall struct {
 	*sinkv1.Call
 	Lane Lane
 }
 
-// UnknownCalls also yields calls that are settled and whose lane was not replayed, so that a
-// settlement that broke off can be run again.
+// UnknownCalls lists a sink's calls whose outcome is unknown. It includes settled calls whose lane is still
+// parked, so that an interrupted settlement can be repeated.
 func UnknownCalls(ctx context.Context, admin nodev1.AdminServiceClient, name string) (calls []UnknownCall, err error) {
 	if _, err := admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: nodev1.Definition_SINK, Name: name}); err != nil {
 		return nil, err
@@ -101,8 +101,8 @@ func UnknownCalls(ctx context.Context, admin nodev1.AdminServiceClient, name str
 // EmitterOf names the entity whose event a call carries.
 func EmitterOf(call *sinkv1.Call) string { return call.GetSourceKind() + "/" + call.GetSourceId() }
 
-// Settle says what came of the call, and lets its lane go on. It is refused if the call
-// has been tried again since it was listed.
+// Settle records the outcome of the call, and replays its lane. It fails if the call was attempted again
+// since it was listed.
 func (u UnknownCall) Settle(ctx context.Context, admin nodev1.AdminServiceClient, verdict sinkv1.Call_State) error {
 	if _, err := admin.SettleCall(ctx, &nodev1.SettleCallRequest{
 		Entity: u.Lane.Info.GetDestination(), EventId: u.GetEventId(), Attempts: u.GetAttempts(), Verdict: verdict,
@@ -115,7 +115,7 @@ func (u UnknownCall) Settle(ctx context.Context, admin nodev1.AdminServiceClient
 	return nil
 }
 
-// Calls are the one for which a lane to a sink waits, or nil, and its latest that have ended.
+// Calls returns the pending call of a lane to a sink, or nil, and the lane's latest completed calls.
 func Calls(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (pending *sinkv1.Call, ended []*sinkv1.Call, err error) {
 	seen, err := admin.Inspect(ctx, &nodev1.InspectRequest{Entity: l.Info.GetDestination()})
 	ended = slices.DeleteFunc(seen.GetLedger().GetEnded(), func(c *sinkv1.Call) bool { return EmitterOf(c) != NameOf(l.Info.GetSource()) })

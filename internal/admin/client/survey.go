@@ -18,37 +18,38 @@ import (
 )
 
 const (
-	// surveyed bounds the standing lanes, and the others, that one shard adds to a survey.
-	surveyed = 2000
+	// maxSurveyed limits the stopped lanes, and separately the active ones, that a survey reads from one
+	// shard.
+	maxSurveyed = 2000
 	// shardWait is how long a survey waits for a shard.
 	shardWait = 5 * time.Second
 )
 
-// Survey is a look at the lanes that hold rows or stand still. It is wanted most when the
-// cluster is not well, so it is bounded, and does without shards that do not answer.
+// Survey is a sample of the lanes that have waiting events or are stopped. It is needed most when the cluster
+// is unhealthy, so it is limited in size and skips shards that do not answer.
 type Survey struct {
-	// Lanes has the worst first.
+	// Lanes is sorted by state, the most serious first.
 	Lanes []Lane
-	// Missed says which shards did not answer. Cut: there are more lanes.
+	// Missed describes the shards that did not answer. Cut is set if there are more lanes than were read.
 	Missed []string
 	Cut    bool
 }
 
 var errEnough = errors.New("enough lanes")
 
-// SurveyLanes asks all shards at once.
+// SurveyLanes surveys the lanes of all shards concurrently.
 func SurveyLanes(ctx context.Context, admin nodev1.AdminServiceClient, cluster *nodev1.StatusResponse, filter *nodev1.LaneFilter) (s Survey) {
 	var cut atomic.Bool
 	s.Lanes, s.Missed = gather(ctx, cluster, func(ctx context.Context, shard uint32) (lanes []Lane, err error) {
-		for _, standing := range []bool{true, false} { // many that travel must not hide one that stands
-			left := surveyed
-			stream, err := admin.ListLanes(ctx, &nodev1.ListLanesRequest{Shard: shard, Filter: filter, ParkedOnly: standing})
+		for _, stopped := range []bool{true, false} { // stopped lanes first, so that many active ones cannot hide them
+			left := maxSurveyed
+			stream, err := admin.ListLanes(ctx, &nodev1.ListLanesRequest{Shard: shard, Filter: filter, ParkedOnly: stopped})
 			err = Drain(stream, err, func(info *nodev1.LaneInfo) error {
 				left--
 				if left < 0 {
 					return errEnough
 				}
-				if standing || info.GetLane().GetStatus() == recordv1.Lane_ACTIVE {
+				if stopped || info.GetLane().GetStatus() == recordv1.Lane_ACTIVE {
 					lanes = append(lanes, Lane{shard, info})
 				}
 				return nil
@@ -69,7 +70,8 @@ func SurveyLanes(ctx context.Context, admin nodev1.AdminServiceClient, cluster *
 	return s
 }
 
-// gather joins what all shards answer in time, and says why the others do not.
+// gather calls ask for all shards concurrently and joins the results. missed has the error of each shard that
+// did not answer in time.
 func gather[T any](ctx context.Context, cluster *nodev1.StatusResponse, ask func(context.Context, uint32) ([]T, error)) (all []T, missed []string) {
 	ctx, cancel := context.WithTimeout(ctx, shardWait)
 	defer cancel()
@@ -100,7 +102,7 @@ func gather[T any](ctx context.Context, cluster *nodev1.StatusResponse, ask func
 	return slices.Concat(lists...), missed
 }
 
-// Group is the lanes in one state to one kind.
+// Group summarizes the lanes that have the same state and lead to the same kind.
 type Group struct {
 	State         State
 	Destination   string
@@ -109,7 +111,7 @@ type Group struct {
 	Examples []Lane
 }
 
-// Groups sums the lanes up, the worst first.
+// Groups groups the lanes, the most serious state first.
 func (s Survey) Groups() (groups []*Group) {
 	var g *Group
 	known := map[string]bool{}
@@ -128,7 +130,7 @@ func (s Survey) Groups() (groups []*Group) {
 	return groups
 }
 
-// reasons names the first few.
+// reasons formats the group's first few reasons.
 func (g *Group) reasons() string {
 	var list []string
 	for _, l := range g.Examples {

@@ -47,7 +47,7 @@ func TimerRepeats(timer *recordv1.Timer) string {
 	return ""
 }
 
-// timersShown bounds the timers that an overview reads of a shard, and an explanation of an entity.
+// timersShown limits the timers that are read per shard for an overview, and per entity for an explanation.
 const timersShown = 100
 
 // timers adds one warning for each kind of problem.

@@ -30,9 +30,9 @@ type Types struct {
 	// files holds the descriptors received from nodes, by path, and described the types built from them.
 	files     map[string]*descriptorpb.FileDescriptorProto
 	described *dynamicpb.Types
-	// unknown are types that nobody knows: a file may name one in each line.
+	// unknown caches the names that no node knows, because every line of a file may repeat one.
 	unknown map[protoreflect.FullName]bool
-	// unreachable is why no node could be asked. It is kept, because each lookup would wait as long.
+	// unreachable caches the error from connecting, so that later lookups do not wait again.
 	unreachable error
 }
 
@@ -49,7 +49,7 @@ func (m *Types) FindMessageByName(name protoreflect.FullName) (protoreflect.Mess
 	return m.remote(name)
 }
 
-// remote is a message type as a node's binary defines it.
+// remote returns a message type as a node's binary defines it.
 func (m *Types) remote(name protoreflect.FullName) (protoreflect.MessageType, error) {
 	if mt, err := m.described.FindMessageByName(name); err == nil {
 		return mt, nil
@@ -88,7 +88,7 @@ func (e *unknownTypeError) Error() string {
 	return fmt.Sprintf("message type %q is known neither to this binary nor to the node; give its full name, e.g. writ.account.v1.Deposit", e.name)
 }
 
-// ask has a node describe a message.
+// ask fetches a message's descriptors from a node.
 func (m *Types) ask(name protoreflect.FullName) error {
 	if !name.IsValid() {
 		return &unknownTypeError{name}
@@ -122,7 +122,7 @@ func (m *Types) ask(name protoreflect.FullName) error {
 	return nil
 }
 
-// AnswersReflection is a probe: the node answers, and describes itself.
+// AnswersReflection is a [Probe] for a node that answers gRPC server reflection.
 func AnswersReflection(ctx context.Context, conn grpc.ClientConnInterface) error {
 	_, err := exchange(ctx, conn, &reflectionv1.ServerReflectionRequest{
 		MessageRequest: &reflectionv1.ServerReflectionRequest_ListServices{},
@@ -130,8 +130,7 @@ func AnswersReflection(ctx context.Context, conn grpc.ClientConnInterface) error
 	return err
 }
 
-// describe asks for the file that holds a message; the answer has all files that it
-// needs.
+// describe fetches the file that defines a message, and all files that it imports.
 func describe(ctx context.Context, conn grpc.ClientConnInterface, name protoreflect.FullName) ([][]byte, error) {
 	res, err := exchange(ctx, conn, &reflectionv1.ServerReflectionRequest{
 		MessageRequest: &reflectionv1.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: string(name)},
@@ -171,7 +170,7 @@ func (m *Types) JSON(message proto.Message) json.RawMessage {
 	return toJSON(message, m)
 }
 
-// Payload is an event as JSON, or its bytes in base64 if nobody knows its type.
+// Payload formats an event as JSON, or as base64 if its type is unknown.
 func (m *Types) Payload(p *recordv1.Payload) string {
 	if mt, err := m.FindMessageByName(protoreflect.FullName(p.GetType())); err == nil {
 		event := mt.New().Interface()
@@ -197,7 +196,7 @@ func toJSON(m proto.Message, types *Types) json.RawMessage {
 	}
 	text, err := o.Marshal(m)
 	if packed, ok := m.(*anypb.Any); err != nil && ok {
-		// Nobody knows its type.
+		// The type is unknown, so show its name and bytes.
 		text, err = json.Marshal(map[string]any{"@type": packed.GetTypeUrl(), "value": packed.GetValue()})
 	}
 	if err != nil {
@@ -206,7 +205,7 @@ func toJSON(m proto.Message, types *Types) json.RawMessage {
 	return text
 }
 
-// IsUnknownType reports whether err is about a type that nobody knows.
+// IsUnknownType reports whether err means that neither this binary nor the node knows a message type.
 func IsUnknownType(err error) bool {
 	_, ok := errors.AsType[*unknownTypeError](err)
 	return ok

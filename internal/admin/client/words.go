@@ -34,18 +34,18 @@ func ShellWord(text string) string {
 	if text != "" && strings.IndexFunc(text, func(r rune) bool { return !plain(r) }) < 0 {
 		return text
 	}
-	if userjson.OneLine(text) != text { // escaped for display, it would name something else
+	if userjson.OneLine(text) != text { // it has control characters, and would name something else once they are escaped for display
 		quoted := strconv.Quote(text)
 		return "$'" + strings.ReplaceAll(quoted[1:len(quoted)-1], "'", `\'`) + "'"
 	}
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
-// NameOf is an entity as people write it, KIND/ID.
+// NameOf formats an entity as KIND/ID.
 func NameOf(r *recordv1.Ref) string { return r.GetKind() + "/" + r.GetId() }
 
-// ParseEvent reads KIND/ID#N, or KIND/ID#EPOCH.N as lists print it. The source is left
-// to the caller, who knows the tenant.
+// ParseEvent parses KIND/ID#N, or KIND/ID#EPOCH.N as listings print it. It returns the source as text,
+// because only the caller knows the tenant.
 func ParseEvent(text string) (source string, id *recordv1.EventId, err error) {
 	at := strings.LastIndex(text, "#")
 	if at < 0 {

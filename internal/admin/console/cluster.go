@@ -14,7 +14,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// caller tells the page whom it serves, and what there is to choose from.
+// caller returns the token's identity and permissions, and the kinds, indexes and queries that it can use.
 func (c *console) caller(ctx context.Context, _ url.Values) (any, error) {
 	who, err := c.security.WhoAmI(ctx, &nodev1.WhoAmIRequest{})
 	indexes, queries := map[string][]string{}, map[string][]string{}
@@ -24,7 +24,7 @@ func (c *console) caller(ctx context.Context, _ url.Values) (any, error) {
 	return object{"who": message{who}, "kinds": indexes, "queries": queries, "node": c.Node, "cluster": c.Cluster, "version": c.Version}, err
 }
 
-// kinds are those that a caller may read.
+// kinds returns the kinds that the caller has permission to read.
 func (c *console) kinds(who *nodev1.WhoAmIResponse) []string {
 	return slices.DeleteFunc(c.Registry.Kinds(), func(kind string) bool { return len(who.GetKinds()) > 0 && !slices.Contains(who.GetKinds(), kind) })
 }
@@ -54,7 +54,7 @@ func (c *console) overview(ctx context.Context, _ url.Values) (any, error) {
 	o := adminclient.Look(ctx, c.admin, cluster, g)
 	ctx, cancel := context.WithTimeout(ctx, keysWait)
 	defer cancel()
-	keys, _ := c.security.Keys(ctx, &nodev1.KeysRequest{}) // nodes that do not answer have been named
+	keys, _ := c.security.Keys(ctx, &nodev1.KeysRequest{}) // on an error, the overview already names the nodes that do not answer
 	if texts := slices.Concat(keys.GetProblems(), keys.GetUnfinished()); len(texts) > 0 && len(g.GetSilent()) == 0 {
 		o.Warnings = append(o.Warnings, adminclient.Warning{Title: "Keys, tokens or certificates need attention", Text: strings.Join(texts, "; ")})
 	}
@@ -62,18 +62,19 @@ func (c *console) overview(ctx context.Context, _ url.Values) (any, error) {
 }
 
 const (
-	keysWait    = 3 * time.Second
-	ordersShown = 200
+	keysWait        = 3 * time.Second
+	operationsShown = 200
 )
 
-// shardRow is a shard with the hashes that it owns. JavaScript cannot hold a hash in a number.
+// shardRow is a shard with its hash range. The range is text, because a JavaScript number cannot hold 64
+// bits.
 type shardRow struct {
 	adminclient.Shard
 	Range string  `json:"range"`
 	Share float64 `json:"share"`
 }
 
-// shards lists them in the order of their ranges.
+// shards lists the shards in the order of their ranges, and the splits in progress.
 func (c *console) shards(ctx context.Context, _ url.Values) (any, error) {
 	cluster, g, err := c.health(ctx)
 	if err != nil {
@@ -98,6 +99,6 @@ func (c *console) activity(ctx context.Context, q url.Values) (any, error) {
 }
 
 func (c *console) orders(ctx context.Context, q url.Values) (any, error) {
-	res, err := c.security.ListOrders(ctx, &nodev1.ListOrdersRequest{Limit: ordersShown, Who: q.Get("who")})
+	res, err := c.security.ListOrders(ctx, &nodev1.ListOrdersRequest{Limit: operationsShown, Who: q.Get("who")})
 	return message{res}, err
 }

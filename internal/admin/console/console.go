@@ -23,18 +23,18 @@ import (
 //go:embed page
 var page embed.FS
 
-// policy lets the page load its own files and nothing else. Trusted types without a policy
-// make the browser refuse every way of turning text into markup.
+// policy is the Content-Security-Policy. It lets the page load only its own files. Requiring trusted types
+// while allowing no policy makes the browser refuse to turn any text into markup.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
-// ownHeader must come with every request for data. A foreign page cannot send it without
-// asking first, and is never given leave.
+// ownHeader is required on every request for data. A page of another origin would need a CORS preflight to
+// send it, and the console never grants one.
 const ownHeader = "Writ-Console"
 
 // Config holds what the console needs.
 type Config struct {
-	// Conn leads to this node's own gRPC server.
+	// Conn is a connection to this node's own gRPC server.
 	Conn                   grpc.ClientConnInterface
 	Registry               *entity.Registry
 	Node, Cluster, Version string
@@ -49,8 +49,8 @@ type console struct {
 
 type object = map[string]any
 
-// New makes the handler of / and /console/. Who mounts it checks the host's name and
-// bounds the time of a request.
+// New returns the handler for / and /console/. The caller must check the Host header and limit the duration
+// of requests.
 func New(cfg Config) http.Handler {
 	c := &console{cfg, nodev1.NewAdminServiceClient(cfg.Conn), nodev1.NewSecurityServiceClient(cfg.Conn), writv1.NewCatalogServiceClient(cfg.Conn)}
 	files, _ := fs.Sub(page, "page") // the name is valid
@@ -64,7 +64,7 @@ func New(cfg Config) http.Handler {
 	} {
 		mux.Handle("GET /console/api/"+name, call(func(ctx context.Context, r *http.Request) (any, error) { return view(ctx, r.URL.Query()) }))
 	}
-	mux.Handle("POST /console/api/repair", http.MaxBytesHandler(call(c.repair), orderBytes))
+	mux.Handle("POST /console/api/repair", http.MaxBytesHandler(call(c.repair), maxRequestBytes))
 	guarded := http.NewCrossOriginProtection().Handler(mux)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
@@ -77,7 +77,7 @@ func New(cfg Config) http.Handler {
 	})
 }
 
-// call answers with JSON. Its context carries the caller's token.
+// call is an HTTP handler that responds with JSON. Its context carries the caller's token.
 type call func(context.Context, *http.Request) (any, error)
 
 func (c call) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -18,7 +18,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Entities on a page: of one kind, and of each when all kinds are searched.
+// These constants limit what one page shows: the entities of one kind, the entities per kind in a search of
+// all kinds, and the entries of an entity's history.
 const (
 	entitiesShown = 50
 	samplesShown  = 5
@@ -37,8 +38,8 @@ func ofTenant(ctx context.Context, q url.Values) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, header.Tenant, url.PathEscape(cmp.Or(q.Get("tenant"), auth.DefaultTenant)))
 }
 
-func entityJSON(e *writv1.Entity, most int) object {
-	return object{"id": e.GetId(), "version": e.GetVersion(), "deleted": e.GetDeleted(), "state": payload(e.GetState().GetTypeUrl(), e.GetState().GetValue(), most)}
+func entityJSON(e *writv1.Entity, limit int) object {
+	return object{"id": e.GetId(), "version": e.GetVersion(), "deleted": e.GetDeleted(), "state": payload(e.GetState().GetTypeUrl(), e.GetState().GetValue(), limit)}
 }
 
 func (c *console) entities(ctx context.Context, q url.Values) (any, error) {

@@ -10,7 +10,7 @@ import (
 )
 
 func (c *console) projections(ctx context.Context, q url.Values) (any, error) {
-	ctx, cancel := context.WithTimeout(ofTenant(ctx, q), 3*time.Second) // the overview waits for it
+	ctx, cancel := context.WithTimeout(ofTenant(ctx, q), 3*time.Second) // short, because the overview page waits for this
 	defer cancel()
 	list, err := c.catalog.ListProjections(ctx, &writv1.ListProjectionsRequest{})
 	all := []catalogjson.Projection{}

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	lanesShown = 200
-	rowsShown  = 20
+	lanesShown  = 200
+	eventsShown = 20
 )
 
 func filterOf(q url.Values) (*nodev1.LaneFilter, error) {
@@ -38,7 +38,8 @@ func laneJSON(l adminclient.Lane) object {
 	}
 }
 
-// actionsFor has the usual one first. A replay would only park an unknown call again.
+// actionsFor returns the repairs that apply to a lane, the most common first. It omits replay for a call of
+// unknown outcome, because the lane would park again.
 func actionsFor(l adminclient.Lane) []string {
 	actions := []string{}
 	if l.State() == adminclient.Unknown {
@@ -79,7 +80,7 @@ func (c *console) lanes(ctx context.Context, q url.Values) (any, error) {
 	return object{"lanes": list, "counts": counts, "more": more, "cut": survey.Cut, "missed": survey.Missed, "pauses": adminclient.Pauses(cluster.GetMeta())}, err
 }
 
-// shownLane is one lane with its first rows, and the call that it waits for, if any.
+// shownLane is a lane with its first events and, if it leads to a sink, its calls.
 type shownLane struct {
 	adminclient.Lane
 	rows  []object
@@ -107,12 +108,12 @@ func (c *console) show(ctx context.Context, q url.Values, rows uint32) (l shownL
 			"type": event.GetType(), "payload": payload(event.GetType(), event.GetData(), shortBytes),
 		})
 	}
-	l.call, l.ended, _ = adminclient.Calls(ctx, c.admin, l.Lane) // a lane is shown while its destination is down
+	l.call, l.ended, _ = adminclient.Calls(ctx, c.admin, l.Lane) // ignore errors, so that the lane is shown even if its destination is down
 	return l, nil
 }
 
 func (c *console) lane(ctx context.Context, q url.Values) (any, error) {
-	l, err := c.show(ctx, q, rowsShown)
+	l, err := c.show(ctx, q, eventsShown)
 	if err != nil {
 		return nil, err
 	}

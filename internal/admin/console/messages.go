@@ -19,7 +19,7 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// message is written as the command line writes it with --json.
+// message is a protobuf message that encodes itself as the command line's --json does.
 type message struct{ proto.Message }
 
 func (m message) MarshalJSON() ([]byte, error) {
@@ -29,17 +29,17 @@ func (m message) MarshalJSON() ([]byte, error) {
 	return protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(m.Message)
 }
 
-// How much of a state or an event is shown, bytes: alone, and as one of many.
+// These constants limit the bytes shown of a state or an event: on its own page, and in a list.
 const (
 	wholeBytes = 256 << 10
 	shortBytes = 4 << 10
 )
 
-// payload is a state or an event for people to read.
-func payload(typeName string, data []byte, most int) string {
+// payload formats a state or an event for display, truncated to limit bytes.
+func payload(typeName string, data []byte, limit int) string {
 	text := readable(typeName, data)
-	if len(text) > most {
-		return fmt.Sprintf("%s\n… and %d bytes more", strings.ToValidUTF8(text[:most], ""), len(text)-most)
+	if len(text) > limit {
+		return fmt.Sprintf("%s\n… and %d bytes more", strings.ToValidUTF8(text[:limit], ""), len(text)-limit)
 	}
 	return text
 }

@@ -18,7 +18,7 @@ type preview struct {
 	Lanes []object `json:"lanes"`
 	Rows  []object `json:"rows"`
 	Call  *message `json:"call"`
-	// Permission is what the token needs for it.
+	// Permission is the permission that the action requires.
 	Permission string `json:"permission"`
 	// Choices is empty if there is nothing to do.
 	Choices []choice `json:"choices"`
@@ -27,9 +27,9 @@ type preview struct {
 type choice struct {
 	Label   string `json:"label"`
 	Follows string `json:"follows"`
-	// Command does the same at the command line.
-	Command string `json:"command"`
-	Order   order  `json:"order"`
+	// Command is the equivalent command line.
+	Command string    `json:"command"`
+	Order   operation `json:"order"`
 }
 
 func (p *preview) note(format string, args ...any) {
@@ -43,7 +43,7 @@ func (c *console) preview(ctx context.Context, q url.Values) (any, error) {
 	case action == "resume" || action == "replay":
 		return c.previewLanes(ctx, q, action)
 	case action == "skip" || action == "settle":
-		return c.previewRow(ctx, q, action)
+		return c.previewEvent(ctx, q, action)
 	}
 	return nil, invalid("the action must be replay, resume, skip or settle")
 }
@@ -57,7 +57,7 @@ func (c *console) previewLanes(ctx context.Context, q url.Values, action string)
 	if err != nil {
 		return nil, err
 	}
-	p, o := &preview{Title: "Replay parked lanes", Permission: "lanes"}, order{Action: action}
+	p, o := &preview{Title: "Replay parked lanes", Permission: "lanes"}, operation{Action: action}
 	follows := "Each lane starts again with its first event, in order and under the same ids. If the cause is still there, it parks again."
 	if action == "resume" {
 		p.Title, follows = "Resume paused lanes", "The waiting events are delivered in order."
@@ -91,8 +91,9 @@ func (c *console) previewLanes(ctx context.Context, q url.Values, action string)
 	return p, err
 }
 
-// previewRow is for the actions that cannot be undone. They are about one event, which is shown.
-func (c *console) previewRow(ctx context.Context, q url.Values, action string) (*preview, error) {
+// previewEvent previews skip and settle. Both concern one event and cannot be undone, so the preview shows
+// that event.
+func (c *console) previewEvent(ctx context.Context, q url.Values, action string) (*preview, error) {
 	l, err := c.show(ctx, q, 1)
 	if err != nil {
 		return nil, err
@@ -101,7 +102,7 @@ func (c *console) previewRow(ctx context.Context, q url.Values, action string) (
 	if action == "settle" {
 		p.Title = "Settle this call"
 	}
-	o, to := order{Action: action, Lanes: []seenLane{seenOf(l.Lane)}}, l.Info.GetDestination()
+	o, to := operation{Action: action, Lanes: []seenLane{seenOf(l.Lane)}}, l.Info.GetDestination()
 	switch {
 	case !slices.Contains(actionsFor(l.Lane), action):
 	case action == "skip":
@@ -128,7 +129,7 @@ func (c *console) previewRow(ctx context.Context, q url.Values, action string) (
 }
 
 func (c *console) previewDefinition(ctx context.Context, q url.Values) (*preview, error) {
-	o, noun := order{Action: "resume", Class: nodev1.Definition_SOURCE}, "source"
+	o, noun := operation{Action: "resume", Class: nodev1.Definition_SOURCE}, "source"
 	if q.Has("sink") {
 		o.Class, noun = nodev1.Definition_SINK, "sink"
 	}

@@ -19,7 +19,7 @@ func (c *console) query(ctx context.Context, q url.Values) (any, error) {
 	}
 	req := &writv1.ReadRequest{Entity: &writv1.EntityRef{Kind: ref.GetKind(), Id: ref.GetId()}}
 	entities := writv1.NewEntityServiceClient(c.Conn)
-	// First, so that only a caller who may read the kind learns about its messages.
+	// Read the entity first, so that only a caller with permission for the kind learns about its messages.
 	if _, err := entities.Read(ofTenant(ctx, q), req); err != nil {
 		return nil, err
 	}

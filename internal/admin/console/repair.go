@@ -15,18 +15,18 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-const orderBytes = 1 << 20
+const maxRequestBytes = 1 << 20
 
-// order names exactly what a preview has shown: a lane that has parked since, or an event
-// that has become the first since, is not touched.
-type order struct {
+// operation names exactly the lanes and events that a preview has shown. It does not affect a lane that has
+// parked since, or an event that has become first since.
+type operation struct {
 	Action string     `json:"action"`
 	Lanes  []seenLane `json:"lanes,omitempty"`
-	// To settle.
+	// Event, Attempts and Verdict are set to settle a call.
 	Event    string            `json:"event,omitempty"`
 	Attempts uint32            `json:"attempts,omitempty"`
 	Verdict  sinkv1.Call_State `json:"verdict,omitempty"`
-	// To resume as a whole.
+	// Destination, or Class and Name, are set to resume a whole destination, sink or source.
 	Destination *nodev1.PausedDestination `json:"destination,omitempty"`
 	Class       nodev1.Definition_Class   `json:"class,omitempty"`
 	Name        string                    `json:"name,omitempty"`
@@ -48,18 +48,18 @@ func changeOf(action string) adminclient.Change {
 	}[action]}
 }
 
-// repair carries an order out. It is the only request that changes anything.
+// repair performs an operation. It is the only request that changes anything.
 func (c *console) repair(ctx context.Context, r *http.Request) (any, error) {
 	who, err := c.security.WhoAmI(ctx, &nodev1.WhoAmIRequest{})
 	if err != nil {
 		return nil, err
 	}
-	// The guard would let everybody through. But a port that was opened for commands must
-	// not thereby take orders.
+	// Without tokens every caller has all permissions. Refuse anyway, so that opening the HTTP port for
+	// commands does not also expose repairs.
 	if who.GetOpen() {
 		return nil, status.Error(codes.PermissionDenied, "the console is read-only on a node without tokens: use the command line, or start the node with --tokens")
 	}
-	var o order
+	var o operation
 	if err := json.NewDecoder(r.Body).Decode(&o); err != nil {
 		return nil, invalid("the request cannot be read: %v", err)
 	}
@@ -78,14 +78,14 @@ func (c *console) repair(ctx context.Context, r *http.Request) (any, error) {
 	for _, seen := range o.Lanes {
 		if err := c.repairLane(ctx, o, seen); status.Code(err) == codes.PermissionDenied {
 			return nil, err
-		} else if err != nil { // one does not keep the others
+		} else if err != nil { // continue with the other lanes
 			failed = append(failed, fmt.Sprintf("%s to %s: %s", adminclient.NameOf(seen.From), adminclient.NameOf(seen.To), adminclient.Plain(err.Error())))
 		}
 	}
 	return object{"done": len(o.Lanes) - len(failed), "failed": failed}, nil
 }
 
-func (c *console) repairLane(ctx context.Context, o order, seen seenLane) error {
+func (c *console) repairLane(ctx context.Context, o operation, seen seenLane) error {
 	l := adminclient.Lane{Info: &nodev1.LaneInfo{Source: seen.From, Destination: seen.To, Lane: &recordv1.Lane{Confirmed: seen.Confirmed}}}
 	if o.Action == "settle" {
 		return adminclient.UnknownCall{Call: &sinkv1.Call{EventId: o.Event, Attempts: o.Attempts}, Lane: l}.Settle(ctx, c.admin, o.Verdict)

@@ -64,7 +64,7 @@ func (l *Leadership) Propose(rec *recordv1.Record, done func(error)) {
 	l.add(rec, done)
 }
 
-// ProposeWithin is Propose.
+// ProposeWithin ignores the delay, and calls Propose.
 func (l *Leadership) ProposeWithin(_ time.Duration, rec *recordv1.Record, done func(error)) {
 	l.Propose(rec, done)
 }

@@ -1,8 +1,9 @@
-// Package trace is how Writ's packages report a command's steps without knowing
-// who listens: internal/telemetry connects them to OpenTelemetry. A trace goes from
-// step to step as a W3C traceparent, in requests and in rows, so that everything
-// that comes of a command is one trace, on whatever node and however late.
+// Package trace lets Writ's packages report the steps of a command without depending on OpenTelemetry;
+// internal/telemetry implements its interfaces.
 //
-// A nil [Tracer] means that tracing is off. Compare with nil before making
-// attributes, and it costs nothing.
+// Requests and stored events carry a W3C traceparent from step to step. Everything that a command causes is
+// therefore part of one trace, on any node and after any delay.
+//
+// A nil [Tracer] means that tracing is off. Check for nil before building attributes, so that tracing costs
+// nothing while it is off.
 package trace

@@ -7,34 +7,34 @@ type Step string
 
 // The steps of a command and of its events.
 const (
-	// Submit: a gateway takes a client's command and answers it.
+	// Submit spans a client's command at the gateway, from request to response.
 	Submit Step = "writ.submit"
-	// Commit: an entity decides a command, and the record has its result.
+	// Commit spans a command at its entity, until its record is committed or has failed.
 	Commit Step = "writ.commit"
-	// Send: a relay sends a row and gets an answer. One for each attempt.
+	// Send spans one attempt of a relay to deliver an event.
 	Send Step = "writ.send"
-	// Apply: an entity handles an event, and the record has its result.
+	// Apply spans an event at its destination, until its record is committed or has failed.
 	Apply Step = "writ.apply"
-	// Fire: a timer fires, and the record has its result.
+	// Fire spans the firing of a timer, until its record is committed or has failed.
 	Fire Step = "writ.fire"
 )
 
 // Tracer makes spans. Its methods may be called from any goroutine and never
 // block.
 type Tracer interface {
-	// Begin begins a span in the trace of a traceparent, or in a new one if that is
-	// empty or not one. Nil: the trace is not sampled.
+	// Begin starts a span in the trace that traceparent names, or in a new trace if traceparent is empty or
+	// invalid. It returns nil if the trace is not sampled.
 	Begin(traceparent string, step Step, attrs ...slog.Attr) Span
-	// Follow begins a span in the trace of a traceparent. Nil: there is none, or it
-	// is not sampled.
+	// Follow starts a span in the trace that traceparent names. It returns nil if there is no such trace, or
+	// if it is not sampled.
 	Follow(traceparent string, step Step, attrs ...slog.Attr) Span
 }
 
 // Span is a step that has begun.
 type Span interface {
-	// Traceparent is the parent of the steps that come of this one.
+	// Traceparent returns the traceparent to pass to the steps that this one causes.
 	Traceparent() string
 	Set(attrs ...slog.Attr)
-	// End ends the step, once; an error says why it has failed.
+	// End ends the span. Call it once, with the step's error if it failed.
 	End(err error)
 }

@@ -6,8 +6,8 @@ import (
 	"unicode/utf8"
 )
 
-// OneLine escapes, as Go does, what is not printed: names and reasons are anybody's
-// text, which could end its cell or its line, or give orders to a terminal.
+// OneLine escapes unprintable characters as Go does. Use it for user-supplied text, which could otherwise
+// break a table's layout or control the terminal.
 func OneLine(text string) string {
 	if strings.IndexFunc(text, unprinted) < 0 && utf8.ValidString(text) {
 		return text
@@ -23,5 +23,5 @@ func OneLine(text string) string {
 	return b.String()
 }
 
-// The no-break space is of use in texts that are wrapped.
+// unprinted reports whether OneLine escapes r. It keeps the no-break space, which controls line wrapping.
 func unprinted(r rune) bool { return !strconv.IsPrint(r) && r != '\u00a0' }

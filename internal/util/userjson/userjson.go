@@ -14,9 +14,8 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// Object is the one JSON object that a file holds, as UTF-8 and without the mark with
-// which some editors begin a file. Errors name a line and never quote the file: it may
-// hold secrets.
+// Object returns the single JSON object in a file, as UTF-8 and without a byte order mark. Its errors name a
+// line, but never quote the file, which may hold secrets.
 func Object(file []byte) ([]byte, error) {
 	text, _, err := transform.Bytes(encoding.BOMOverride(transform.Nop), file)
 	if err != nil || !utf8.Valid(text) {
@@ -43,8 +42,8 @@ func Object(file []byte) ([]byte, error) {
 	return whole, nil
 }
 
-// Twice is a name that stands twice in one object of a JSON text, "" if none does:
-// encoding/json would take the last of them without a word.
+// Twice returns a name that occurs twice in one object of a JSON text, or "" if there is none. encoding/json
+// would silently keep only the last value.
 func Twice(text []byte) string {
 	tokens := json.NewDecoder(bytes.NewReader(text))
 	var twice string
@@ -66,14 +65,14 @@ func Twice(text []byte) string {
 			}
 			visit()
 		}
-		_, _ = tokens.Token() // the end
+		_, _ = tokens.Token() // the closing bracket
 	}
 	visit()
 	return twice
 }
 
-// Explain says what to fix in a text that is not JSON, from the error of encoding/json,
-// and where: the byte that does not fit, or -1 if it is not one alone.
+// Explain turns an error of encoding/json into advice on what to fix in the text. at is the offset of the
+// offending byte, or -1 if no single byte is at fault.
 func Explain(text []byte, err error) (what string, at int) {
 	const short = "it ends too early: a } or a quotation mark is missing, or a part of the line"
 	syntax, ok := errors.AsType[*json.SyntaxError](err)
@@ -83,7 +82,7 @@ func Explain(text []byte, err error) (what string, at int) {
 	case !ok:
 		return "it is nested too deeply", -1
 	}
-	at = max(0, int(syntax.Offset)-1) // of the byte that does not fit
+	at = max(0, int(syntax.Offset)-1) // the offending byte
 	before, rest := bytes.TrimRight(text[:at], " \t\r\n"), text[at:]
 	if len(rest) == 0 || strings.Contains(syntax.Error(), "unexpected end") {
 		return short, -1

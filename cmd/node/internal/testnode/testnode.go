@@ -16,7 +16,8 @@ import (
 // logShown is how many bytes of a node's log a failed test prints.
 const logShown = 8 << 10
 
-// Config is a node of a cluster with four shards, on free loopback ports and in a subdirectory of dir.
+// Config returns the configuration of a node in a cluster with four shards. The node uses free loopback ports
+// and a subdirectory of dir.
 func Config(dir, cluster, name string, initial []string) node.Config {
 	const anyPort = "127.0.0.1:0"
 	return node.Config{
