@@ -18,40 +18,40 @@ const (
 
 // maxBacklog is the number of entities that may stay in memory only to send their events. They get
 // twice the memory of idle ones.
-func (g *shardActor) maxBacklog() int {
-	if g.rt.cfg.IdleBytes == nil {
+func (s *shardActor) maxBacklog() int {
+	if s.rt.cfg.IdleBytes == nil {
 		return math.MaxInt
 	}
-	return int(max(minBacklog, g.idleBytes()/(sendingBytes/2)))
+	return int(max(minBacklog, s.idleBytes()/(sendingBytes/2)))
 }
 
 // rotateBacklog is called with every tick. If too many entities wait for their destinations, or
 // others wait in the store, it evicts those that have had their turn.
-func (g *shardActor) rotateBacklog() {
-	most := g.maxBacklog()
-	if len(g.entries) < most && g.takeover.resumed == 0 {
+func (s *shardActor) rotateBacklog() {
+	limit := s.maxBacklog()
+	if len(s.entries) < limit && s.takeover.resumed == 0 {
 		return
 	}
-	turn := turnTicks * g.rt.cfg.tick()
+	turn := turnTicks * s.rt.cfg.TickInterval()
 	var waiting int
 	var done []*entry
-	for _, e := range g.entries {
+	for _, e := range s.entries {
 		switch {
 		case e.starting:
-		case e.relaying.Load() == 0:
-			g.takeover.release(e)
+		case e.Relaying.Load() == 0:
+			s.takeover.release(e)
 		default:
 			waiting++
-			if e.unused() && g.now.Sub(e.workedAt) >= turn {
+			if e.unused() && s.now.Sub(e.workedAt) >= turn {
 				done = append(done, e)
 			}
 		}
 	}
-	if waiting < most {
+	if waiting < limit {
 		return
 	}
-	for _, e := range done[:min(len(done), waiting-most/2)] {
+	for _, e := range done[:min(len(done), waiting-limit/2)] {
 		e.evicted = true
-		g.retire(e)
+		s.retire(e)
 	}
 }

@@ -22,36 +22,36 @@ type crowded struct {
 }
 
 // full reports whether an entity is known to be at its limit.
-func (c *crowded) full(ref entity.Ref, most int) bool {
+func (c *crowded) full(ref entity.Ref, limit int) bool {
 	entries := c.entries.Load()
 	if entries == nil {
 		return false
 	}
 	e := (*entries)[ref]
-	return e != nil && e.calls.items.Load() >= int64(most)
+	return e != nil && e.calls.Load() >= int64(limit)
 }
 
 // add notes an entity, and forgets those that are below their limit again.
-func (c *crowded) add(e *entry, most int) {
+func (c *crowded) add(e *entry, limit int) {
 	old := c.entries.Load()
 	if old != nil && (*old)[e.ref] == e {
 		return // the entry point let a call pass just as another one was answered
 	}
-	c.store(stillFull(old, most, e))
+	c.store(stillFull(old, limit, e))
 }
 
 // tidy forgets the entities that are below their limit again.
-func (c *crowded) tidy(most int) {
+func (c *crowded) tidy(limit int) {
 	if old := c.entries.Load(); old != nil {
-		c.store(stillFull(old, most))
+		c.store(stillFull(old, limit))
 	}
 }
 
-func stillFull(old *map[entity.Ref]*entry, most int, also ...*entry) map[entity.Ref]*entry {
+func stillFull(old *map[entity.Ref]*entry, limit int, also ...*entry) map[entity.Ref]*entry {
 	entries := map[entity.Ref]*entry{}
 	if old != nil {
 		for ref, e := range *old {
-			if e.calls.items.Load() >= int64(most) {
+			if e.calls.Load() >= int64(limit) {
 				entries[ref] = e
 			}
 		}

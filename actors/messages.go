@@ -4,65 +4,59 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/actors/internal/activation"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/timerqueue"
 )
 
-// Messages to a shard actor, beside *call and the actor system's own.
+// Messages to a shard actor, in addition to calls and the actor system's own messages.
 type (
 	// lead delivers a new Leadership; leadershipEnded reports that it was lost.
 	lead            struct{ leadership Leadership }
 	leadershipEnded struct{ leadership Leadership }
 
-	// loaded: an activation that the shard actor started by itself has read its state.
-	loaded struct{ entry *entry }
-	// broken: an activation takes no more work. The shard actor holds new work back and
-	// answers with retire.
-	broken struct{ entry *entry }
-	// busy: the answer to a retire that came while there is something to do.
-	busy struct{ entry *entry }
-	// bounced returns work that a stopping activation has not started.
+	// These carry the calls of activation.Supervisor.
+	loaded  struct{ entry *entry }
+	broken  struct{ entry *entry }
+	busy    struct{ entry *entry }
 	bounced struct {
 		entry *entry
-		call  *call
+		call  *admission.Call
 	}
-	// finished: nothing is in flight any more, the shard actor may stop the activation.
 	finished struct {
 		entry *entry
-		// idle: it has ended because it was not used.
-		idle bool
-		// rows: events wait in active lanes, so start it again.
-		rows bool
-		// failed: what it needs could not be read; start it again, but not at once.
-		failed bool
+		exit  activation.Exit
 	}
 
-	// page brings sources with rows, found in the store.
+	// page carries entities with undelivered events that were found in the store.
 	page struct {
 		leadership Leadership
 		refs       []entity.Ref
 		err        error
 	}
-	// expired is the commit result of an Expire record.
-	expired struct{ leadership Leadership }
 
-	tick          struct{ now time.Time }
-	routesChanged struct{}
-	shutdown      struct{}
+	tick     struct{ now time.Time }
+	shutdown struct{}
 )
 
-// Messages from a shard actor to an activation, beside *call. After retire and revoke
-// the shard actor sends no more work, unless the activation answers busy.
-type (
-	// retire: end if idle. withEvents: also if events are still to be sent.
-	retire struct{ withEvents bool }
-	// revoke: leadership was lost. now: do not wait for records in flight.
-	revoke struct{ now bool }
-)
+func (e *entry) tell(message any) { e.owner.rt.system.Send(e.owner.shard.shardActor, message) }
 
-// Messages from an activation to its relay, beside a *recordv1.Commit whose rows are
-// committed and a *laneChange, which comes back with its commit result.
-type (
-	// waitingLanes are the destinations of rows that an activation has found at its start.
-	waitingLanes []entity.Ref
-	// endRelay: begin nothing new, and end. now: without waiting for records in flight.
-	endRelay struct{ now bool }
-)
+// Loaded implements activation.Supervisor.
+func (e *entry) Loaded() { e.tell(&loaded{e}) }
+
+// Broken implements activation.Supervisor.
+func (e *entry) Broken() { e.tell(&broken{e}) }
+
+// Busy implements activation.Supervisor.
+func (e *entry) Busy() { e.tell(&busy{e}) }
+
+// Bounce implements activation.Supervisor.
+func (e *entry) Bounce(c *admission.Call) { e.tell(&bounced{e, c}) }
+
+// TimerSet implements activation.Supervisor.
+func (e *entry) TimerSet(leadership Leadership, next int64) {
+	e.tell(timerqueue.TimerSet(leadership, next))
+}
+
+// Finished implements activation.Supervisor.
+func (e *entry) Finished(exit activation.Exit) { e.tell(&finished{e, exit}) }

@@ -6,7 +6,8 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
-	recordv1 "writ/proto/writ/record/v1"
+	"writ/actors/internal/activation"
+	"writ/actors/internal/admission"
 )
 
 // An activation stops without losing work as follows. The shard actor sends
@@ -31,15 +32,15 @@ const (
 )
 
 // touch notes that an entity has work.
-func (g *shardActor) touch(e *entry) {
-	e.uses, e.recurs = min(e.uses+1, probationUses), e.recurs || !e.usedAt.Equal(g.now)
-	if e.uses == probationUses && e.recurs && e.state == serving && e.list == &g.probation {
-		g.probation.Remove(e.place)
-		e.list, e.place = &g.used, g.used.PushBack(e)
+func (s *shardActor) touch(e *entry) {
+	e.uses, e.recurs = min(e.uses+1, probationUses), e.recurs || !e.usedAt.Equal(s.now)
+	if e.uses == probationUses && e.recurs && e.state == serving && e.list == &s.probation {
+		s.probation.Remove(e.place)
+		e.list, e.place = &s.used, s.used.PushBack(e)
 	}
-	e.usedAt, e.workedAt = g.now, g.now
+	e.usedAt, e.workedAt = s.now, s.now
 	e.list.MoveToBack(e.place)
-	g.takeover.release(e)
+	s.takeover.release(e)
 }
 
 // excess is how far the idle activations of a shard are over each of their bounds. Busy
@@ -49,42 +50,42 @@ type excess struct {
 	states, memory int64
 }
 
-func (g *shardActor) excess() excess {
-	cfg := &g.rt.cfg
-	count, states := len(g.entries)-g.busy, g.shard.states.Load()-g.busyBytes
+func (s *shardActor) excess() excess {
+	cfg := &s.rt.cfg
+	count, states := len(s.entries)-s.busy, s.shard.States.Load()-s.busyBytes
 	x := excess{count: count - cfg.Limits.Activations, states: states - cfg.Limits.ActivationBytes}
 	if cfg.IdleBytes != nil {
-		x.memory = int64(count)*activationBytes + stateFactor*states - g.idleBytes()
+		x.memory = int64(count)*activationBytes + stateFactor*states - s.idleBytes()
 	}
 	return x
 }
 
 // idleBytes is this shard's part of Config.IdleBytes.
-func (g *shardActor) idleBytes() int64 { return g.rt.cfg.IdleBytes() / max(1, g.rt.hosted.Load()) }
+func (s *shardActor) idleBytes() int64 { return s.rt.cfg.IdleBytes() / max(1, s.rt.hosted.Load()) }
 
 func (x *excess) none() bool { return x.count <= 0 && x.states <= 0 && x.memory <= 0 }
 
 func (x *excess) subtract(e *entry) {
-	state := e.bytes.Load()
+	state := e.Bytes.Load()
 	x.count, x.states, x.memory = x.count-1, x.states-state, x.memory-activationBytes-stateFactor*state
 }
 
 // unused reports whether an activation has no work that the shard actor knows of.
 func (e *entry) unused() bool {
-	return e.state == serving && e.calls.items.Load() == 0 && e.events.items.Load() == 0
+	return e.state == serving && e.calls.Load() == 0 && e.events.Load() == 0
 }
 
 // evictIfNeeded is called before each activation, so that memory is bounded between two sweeps
 // too. It looks at two candidates, and so catches up after some were not ready to go.
-func (g *shardActor) evictIfNeeded() {
+func (s *shardActor) evictIfNeeded() {
 	for range 2 {
-		from := &g.probation
+		from := &s.probation
 		if from.Len() < probationSize {
-			if g.excess().memory <= 0 {
+			if s.excess().memory <= 0 {
 				return
 			}
-			if from.Len() < g.used.Len() {
-				from = &g.used
+			if from.Len() < s.used.Len() {
+				from = &s.used
 			}
 		}
 		if from.Len() == 0 {
@@ -92,118 +93,99 @@ func (g *shardActor) evictIfNeeded() {
 		}
 		e := from.Front().Value.(*entry)
 		from.MoveToBack(e.place)
-		if e.unused() && !e.starting && e.relaying.Load() == 0 {
-			g.retire(e)
+		if e.unused() && !e.starting && e.Relaying.Load() == 0 {
+			s.retire(e)
 		}
 	}
 }
 
 // sweep asks idle activations to end: all that were last used by the time oldest, and
 // as many others as are over the bounds, least recently used first.
-func (g *shardActor) sweep(oldest time.Time) {
-	over := g.excess()
-	for _, from := range []*list.List{&g.probation, &g.used} {
+func (s *shardActor) sweep(oldest time.Time) {
+	over := s.excess()
+	for _, from := range []*list.List{&s.probation, &s.used} {
 		for range from.Len() {
 			e := from.Front().Value.(*entry)
 			if e.usedAt.After(oldest) && over.none() {
 				break
 			}
-			e.usedAt = g.now // whatever it answers, it has its turn only once
+			e.usedAt = s.now // whatever it answers, it has its turn only once
 			from.MoveToBack(e.place)
 			if e.unused() {
 				if !e.busy {
 					over.subtract(e)
 				}
-				g.retire(e)
+				s.retire(e)
 			}
 		}
 	}
 }
 
-func (g *shardActor) retire(e *entry) {
+func (s *shardActor) retire(e *entry) {
 	e.state = ending
 	e.list.Remove(e.place) // it is no candidate any more
-	g.markBusy(e, true)    // if it still counted, the next sweep would end another one in its place
-	g.rt.send(e.pid, retire{withEvents: e.evicted})
+	s.markBusy(e, true)    // if it still counted, the next sweep would end another one in its place
+	s.rt.system.Send(e.pid, activation.Retire{WithEvents: e.evicted})
 }
 
-// breakOff holds work back from an activation that takes no more.
-func (g *shardActor) breakOff(e *entry) {
+// onBroken holds work back from an activation that takes no more.
+func (s *shardActor) onBroken(e *entry) {
 	if e.state == serving {
-		g.retire(e)
+		s.retire(e)
 	}
 }
 
-// carryOn gives a busy activation what was held back from it.
-func (g *shardActor) carryOn(e *entry) {
+// resume gives a busy activation what was held back from it.
+func (s *shardActor) resume(e *entry) {
 	if e.state != ending {
 		return
 	}
 	e.state, e.evicted = serving, false
 	e.place = e.list.PushBack(e)
-	g.markBusy(e, true)
+	s.markBusy(e, true)
 	for _, call := range e.held {
-		g.rt.send(e.pid, call)
+		s.rt.system.Send(e.pid, call)
 	}
 	e.held = nil
 }
 
 // markBusy notes whether an activation ends, or would not end when it was asked.
-func (g *shardActor) markBusy(e *entry, busy bool) {
+func (s *shardActor) markBusy(e *entry, busy bool) {
 	if e.busy == busy {
 		return
 	}
 	e.busy = busy
 	if busy {
-		e.heavy = e.bytes.Load()
-		g.busy, g.busyBytes = g.busy+1, g.busyBytes+e.heavy
+		e.countedBytes = e.Bytes.Load()
+		s.busy, s.busyBytes = s.busy+1, s.busyBytes+e.countedBytes
 	} else {
-		g.busy, g.busyBytes = g.busy-1, g.busyBytes-e.heavy
+		s.busy, s.busyBytes = s.busy-1, s.busyBytes-e.countedBytes
 	}
 }
 
-// takeBack keeps work that an ending activation has not begun.
-func (g *shardActor) takeBack(c actor.Context, e *entry, call *call) {
+// onBounced keeps work that an ending activation has not begun.
+func (s *shardActor) onBounced(c actor.Context, e *entry, call *admission.Call) {
 	if e.state == ending {
 		e.bounced = append(e.bounced, call)
 		return
 	}
-	g.take(c, call)
+	s.take(c, call)
 }
 
 // housekeep is what a shard actor does with time.
-func (g *shardActor) housekeep(c actor.Context, now time.Time) {
-	g.now = now
-	if !g.leads() {
+func (s *shardActor) housekeep(c actor.Context, now time.Time) {
+	s.now = now
+	if !s.leads() {
 		return
 	}
-	if g.rt.cfg.shedding() {
-		g.sweep(now)
+	if s.rt.cfg.Shedding() {
+		s.sweep(now)
 	} else {
-		g.sweep(now.Add(-g.rt.cfg.Passivation))
+		s.sweep(now.Add(-s.rt.cfg.Passivation))
 	}
-	g.shard.crowded.tidy(g.rt.cfg.Limits.EntityCalls)
-	g.rotateBacklog()
-	g.takeover.retry(g, c)
-	g.timers.relieve(g, now)
-	g.timers.look(g)
-	g.expire()
-	g.purge()
-}
-
-// expire has the keys forgotten whose time has passed, by a record.
-func (g *shardActor) expire() {
-	if g.expiring {
-		return
-	}
-	leadership := g.leadership
-	through, ok := g.shard.store.Expirable(leadership.LogTime())
-	if !ok {
-		return
-	}
-	g.expiring = true
-	rec := &recordv1.Record{Body: &recordv1.Record_Expire{Expire: &recordv1.Expire{ThroughGeneration: through}}}
-	// The result does not matter: keys that are not expired now are found again
-	// later.
-	leadership.Propose(rec, func(error) { g.rt.send(g.shard.shardActor, &expired{leadership}) })
+	s.shard.crowded.tidy(s.rt.cfg.Limits.EntityCalls)
+	s.rotateBacklog()
+	s.takeover.retry(s, c)
+	s.timers.Tick(now)
+	s.purger.Tick()
 }

@@ -11,62 +11,47 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"writ/actors/entity"
+	"writ/actors/internal/activation"
+	"writ/actors/internal/actorsystem"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/relay"
 )
 
 // Runtime hosts the activations of one node. All methods may be called from any
 // goroutine. Several runtimes in one process do not disturb each other.
 type Runtime struct {
-	cfg      Config
-	log      *slog.Logger
-	system   *actor.ActorSystem
-	names    atomic.Uint64
-	ticks    atomic.Uint64 // see fence.go
-	actors   *dispatcher
-	spawners sync.Pool // of *spawner
-	// handlings are the handlers that run now.
-	handlings handlings
-	sender    *sender
-	// replyWaits are the calls that wait for a deferred reply. They are bounded for the whole node,
-	// since each also takes room in a gateway, which the calls that complete replies need too.
-	replyWaits gauge
-	// unsetSchedules are the timerIDs of declared schedules whose failure has been logged.
-	unsetSchedules sync.Map
-
-	quit chan struct{}
-	wg   sync.WaitGroup
+	cfg    Config
+	log    *slog.Logger
+	system *actorsystem.System
+	sender *relay.Sender
+	node   *activation.Node
+	quit   chan struct{}
 
 	mu     sync.RWMutex
 	shards map[uint32]*shard
 	closed bool
-	hosted atomic.Int64 // len(shards), for those who must not take the lock
+	hosted atomic.Int64 // len(shards), for readers that must not take the lock
 }
 
-// shard is one hosted shard, as the entry point and the shard actor share it.
+// shard is the state of one hosted shard that the entry point and the shard actor share.
 type shard struct {
-	number      uint32
-	store       Store
+	activation.Shard
 	shardActor  *actor.PID
-	calls       gauge        // client calls in progress
-	events      gauge        // deliveries in progress
-	outside     gauge        // those to sinks, which may hang: they leave the others their room
-	waits       gauge        // reads that wait for a version
-	timers      gauge        // timers that fire
-	activations atomic.Int64 // that have not terminated
-	states      atomic.Int64 // encoded bytes of the states in memory
-	sinkCalls   sinkGate
-	changes     halves
+	calls       admission.Gauge // client calls in progress
+	events      admission.Gauge // deliveries to entities in progress
+	outside     admission.Gauge // deliveries to sinks, counted separately because they may hang
+	activations atomic.Int64    // number of activations that have not terminated
 	// crowded is written by the shard actor and read by the entry point.
 	crowded crowded
-	// transientErrors is written by relays and read for operators.
-	transientErrors transientErrors
-	ended           chan struct{}
-	// left is closed when a drop has given up on a handler that does not return.
+	// ended is closed when the shard actor has stopped.
+	ended chan struct{}
+	// left is closed when Drop has stopped waiting for a handler that does not return.
 	left chan struct{}
 }
 
 // New starts a runtime. End it with Close.
 func New(cfg Config) (*Runtime, error) {
-	cfg = cfg.withDefaults()
+	cfg = cfg.WithDefaults()
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("actors configuration: %w", err)
 	}
@@ -74,13 +59,13 @@ func New(cfg Config) (*Runtime, error) {
 	r := &Runtime{
 		cfg:    cfg,
 		log:    log,
-		system: newActorSystem(log),
-		actors: &dispatcher{},
+		system: actorsystem.New(log),
 		quit:   make(chan struct{}),
 		shards: map[uint32]*shard{},
 	}
-	r.sender = newSender(r)
-	r.wg.Go(r.keepTime)
+	r.sender = relay.NewSender(&r.cfg, r.system)
+	r.node = activation.NewNode(&r.cfg, r.system, r.sender, r.storeOf)
+	r.system.Go(r.keepTime)
 	return r, nil
 }
 
@@ -94,10 +79,8 @@ func (r *Runtime) Open(number uint32, store Store) error {
 	if r.shards[number] != nil {
 		return fmt.Errorf("shard %d is open already", number)
 	}
-	s := &shard{number: number, store: store, ended: make(chan struct{}), left: make(chan struct{})}
-	own := r.newSpawner() // the root restarts its children, with the same producer
-	own.next = newShardActor(r, s)
-	pid, err := r.system.Root.SpawnNamed(own.props, "shard-"+r.name())
+	s := &shard{Shard: activation.Shard{Number: number, Store: store}, ended: make(chan struct{}), left: make(chan struct{})}
+	pid, err := r.system.SpawnRoot(newShardActor(r, s))
 	if err != nil {
 		return fmt.Errorf("start the actor of shard %d: %w", number, err)
 	}
@@ -119,7 +102,7 @@ func (r *Runtime) RoutesChanged() {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	for _, s := range r.shards {
-		r.send(s.shardActor, routesChanged{})
+		r.system.Send(s.shardActor, relay.RoutesChanged{})
 	}
 }
 
@@ -140,10 +123,7 @@ func (r *Runtime) Drop(number uint32) {
 	case <-timeout.C:
 	}
 	close(s.left)
-	for _, one := range r.handlings.of(s) {
-		r.log.Error("a shard is dropped without waiting for a handler that has not returned",
-			append(one.attrs(), slog.Uint64("shard", uint64(number)))...)
-	}
+	r.node.LogAbandoned(&s.Shard)
 }
 
 // shutdown has a shard's shard actor end; nil if there is none.
@@ -158,7 +138,7 @@ func (r *Runtime) shutdown(number uint32) *shard {
 	delete(r.shards, number)
 	r.hosted.Add(-1)
 	r.mu.Unlock()
-	r.send(s.shardActor, shutdown{})
+	r.system.Send(s.shardActor, shutdown{})
 	return s
 }
 
@@ -185,13 +165,11 @@ func (r *Runtime) Close(ctx context.Context) error {
 			})
 		}
 		drops.Wait()
-		r.sender.close()
+		r.sender.Close()
 		if first {
 			close(r.quit)
-			r.system.Shutdown() // panics when called twice
 		}
-		r.wg.Wait()
-		r.actors.close()
+		r.system.Close()
 	}()
 	select {
 	case <-done:
@@ -203,18 +181,18 @@ func (r *Runtime) Close(ctx context.Context) error {
 
 // keepTime gives the shard actors their pace.
 func (r *Runtime) keepTime() {
-	ticker := time.NewTicker(r.cfg.tick())
+	ticker := time.NewTicker(r.cfg.TickInterval())
 	defer ticker.Stop()
 	for {
 		select {
 		case <-r.quit:
 			return
 		case now := <-ticker.C:
-			r.watchHandlers(now)
-			r.sender.tidy(now)
+			r.node.WatchHandlers(now)
+			r.sender.Tidy(now)
 			r.mu.RLock()
 			for _, s := range r.shards {
-				r.send(s.shardActor, tick{now: now})
+				r.system.Send(s.shardActor, tick{now: now})
 			}
 			r.mu.RUnlock()
 		}
@@ -226,7 +204,7 @@ func (r *Runtime) MemoryBytes() (sum int64) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	for _, s := range r.shards {
-		sum += s.activations.Load()*activationBytes + s.states.Load()*stateFactor
+		sum += s.activations.Load()*activationBytes + s.States.Load()*stateFactor
 	}
 	return sum
 }
@@ -246,23 +224,18 @@ func (r *Runtime) tell(number uint32, message any) bool {
 	if s == nil {
 		return false
 	}
-	r.send(s.shardActor, message)
+	r.system.Send(s.shardActor, message)
 	return true
 }
 
-func (r *Runtime) send(to *actor.PID, message any) { r.system.Root.Send(to, message) }
+// storeOf returns the store of a hosted shard, or nil if the shard is not hosted.
+func (r *Runtime) storeOf(number uint32) Store {
+	if s := r.shard(number); s != nil {
+		return s.Store
+	}
+	return nil
+}
 
 func errClosed() *entity.Error {
 	return entity.Errorf(entity.NotExecuted, "the node is shutting down")
 }
-
-// quiet passes warnings on and drops the actor system's smaller talk.
-type quiet struct{ slog.Handler }
-
-func (q quiet) Enabled(ctx context.Context, level slog.Level) bool {
-	return level >= slog.LevelWarn && q.Handler.Enabled(ctx, level)
-}
-
-func (q quiet) WithAttrs(attrs []slog.Attr) slog.Handler { return quiet{q.Handler.WithAttrs(attrs)} }
-
-func (q quiet) WithGroup(name string) slog.Handler { return quiet{q.Handler.WithGroup(name)} }

@@ -35,33 +35,33 @@ type takeover struct {
 }
 
 // begin starts reading the sources of a new term.
-func (t *takeover) begin(g *shardActor) {
+func (t *takeover) begin(s *shardActor) {
 	*t = takeover{}
-	t.nextPage(g)
+	t.nextPage(s)
 }
 
 // nextPage reads on in a goroutine of its own.
-func (t *takeover) nextPage(g *shardActor) {
+func (t *takeover) nextPage(s *shardActor) {
 	if t.reading || t.read {
 		return
 	}
 	t.reading = true
-	leadership, after, store, to := g.leadership, t.after, g.shard.store, g.shard.shardActor
-	g.rt.wg.Go(func() {
+	leadership, after, store, to := s.leadership, t.after, s.shard.Store, s.shard.shardActor
+	s.rt.system.Go(func() {
 		refs, err := store.PendingSources(after, pageSize)
-		g.rt.send(to, &page{leadership: leadership, refs: refs, err: err})
+		s.rt.system.Send(to, &page{leadership: leadership, refs: refs, err: err})
 	})
 }
 
 // turnPage queues what was read.
-func (g *shardActor) turnPage(c actor.Context, p *page) {
-	t := &g.takeover
-	if p.leadership != g.leadership || !g.leads() {
+func (s *shardActor) turnPage(c actor.Context, p *page) {
+	t := &s.takeover
+	if p.leadership != s.leadership || !s.leads() {
 		return
 	}
 	t.reading = false
 	if p.err != nil {
-		g.rt.log.Error("cannot list the entities that have undelivered events", g.attr(), slog.Any("error", p.err))
+		s.rt.log.Error("cannot list the entities that have undelivered events", s.attr(), slog.Any("error", p.err))
 		return // the next tick reads again
 	}
 	if len(p.refs) == 0 {
@@ -70,31 +70,31 @@ func (g *shardActor) turnPage(c actor.Context, p *page) {
 		t.after = p.refs[len(p.refs)-1]
 		t.queue = append(t.queue, p.refs...)
 	}
-	t.pump(g, c)
+	t.pump(s, c)
 }
 
 // pump starts what is queued, as much as the bound allows.
-func (t *takeover) pump(g *shardActor, c actor.Context) {
-	for t.starting < maxStarts && len(t.queue) > 0 && t.resumed < g.maxBacklog() {
+func (t *takeover) pump(s *shardActor, c actor.Context) {
+	for t.starting < maxStarts && len(t.queue) > 0 && t.resumed < s.maxBacklog() {
 		ref := t.queue[0]
 		t.queue = t.queue[1:]
-		if g.entries[ref] != nil {
+		if s.entries[ref] != nil {
 			continue // active: it has found its rows by itself
 		}
 		t.starting, t.resumed = t.starting+1, t.resumed+1
-		if _, err := g.activate(c, ref, true); err != nil {
+		if _, err := s.activate(c, ref, true); err != nil {
 			t.starting, t.resumed = t.starting-1, t.resumed-1
-			t.add(g, c, ref, true)
-			g.rt.log.Error("cannot start an activation", g.attr(), slog.Any("error", err))
+			t.add(s, c, ref, true)
+			s.rt.log.Error("cannot start an activation", s.attr(), slog.Any("error", err))
 		}
 	}
 	if len(t.queue) < maxStarts {
-		t.nextPage(g)
+		t.nextPage(s)
 	}
 }
 
 // started frees a slot for the next one.
-func (g *shardActor) started(c actor.Context, e *entry) {
+func (s *shardActor) started(c actor.Context, e *entry) {
 	if !e.starting {
 		return
 	}
@@ -102,9 +102,9 @@ func (g *shardActor) started(c actor.Context, e *entry) {
 	if e.state == orphaned {
 		return // counted in a term that is over
 	}
-	g.takeover.starting--
-	if g.leads() {
-		g.takeover.pump(g, c)
+	s.takeover.starting--
+	if s.leads() {
+		s.takeover.pump(s, c)
 	}
 }
 
@@ -119,29 +119,29 @@ func (t *takeover) release(e *entry) bool {
 }
 
 // add has an entity started again that has ended with rows in its outbox.
-func (t *takeover) add(g *shardActor, c actor.Context, ref entity.Ref, later bool) {
-	if !g.leads() {
+func (t *takeover) add(s *shardActor, c actor.Context, ref entity.Ref, later bool) {
+	if !s.leads() {
 		return
 	}
 	if later {
 		if len(t.later) == 0 {
-			t.due = g.now.Add(retryStart)
+			t.due = s.now.Add(retryStart)
 		}
 		t.later = append(t.later, ref)
 		return
 	}
 	t.queue = append(t.queue, ref)
-	t.pump(g, c)
+	t.pump(s, c)
 }
 
 // retry is called with every tick.
-func (t *takeover) retry(g *shardActor, c actor.Context) {
-	if len(t.later) > 0 && !g.now.Before(t.due) {
+func (t *takeover) retry(s *shardActor, c actor.Context) {
+	if len(t.later) > 0 && !s.now.Before(t.due) {
 		t.queue = append(t.queue, t.later...)
 		t.later = nil
 	}
 	if t.rescan && t.read && len(t.queue) == 0 {
 		t.rescan, t.read, t.after = false, false, entity.Ref{}
 	}
-	t.pump(g, c)
+	t.pump(s, c)
 }

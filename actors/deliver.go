@@ -1,0 +1,141 @@
+package actors
+
+import (
+	"context"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"writ/actors/entity"
+	"writ/actors/internal/activation"
+	"writ/actors/internal/admission"
+	"writ/internal/fault"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// The receiving side of a batch. Each lane is a call of its own, with its own answer;
+// the calls pass the shard actor together, and those for one entity share a turn and a record.
+
+// batch brings the deliveries of one batch to a shard actor.
+type batch struct {
+	calls []*admission.Call
+	// refused is set, before any call is answered, by a shard actor that does not lead.
+	refused error
+}
+
+// laneAnswer is the answer to the delivery at one place of a batch.
+type laneAnswer struct {
+	lane int
+	admission.Answer
+}
+
+// DeliverBatch takes rows of many lanes for a shard that this node leads, and answers
+// as a [Transport] does. Answers reflect committed state only. It is safe for concurrent
+// use.
+func (r *Runtime) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(lane int, answer *nodev1.DeliverResponse, err error)) error {
+	answers := make(chan laneAnswer, len(req.GetLanes()))
+	b := &batch{calls: make([]*admission.Call, 0, cap(answers))}
+	s, err := r.routeBatch(ctx, req, b, answers)
+	if err != nil {
+		r.cfg.Metrics.Add(Refused, string(entity.ReasonOf(err)), cap(answers))
+		return err
+	}
+	early := cap(answers) - len(b.calls) // refused on entry: these answers come first
+	for i := range cap(answers) {
+		a, err := nextAnswer(ctx, s, answers)
+		if err != nil {
+			return err
+		}
+		if i >= early && b.refused != nil {
+			return b.refused // as a whole, so that the caller looks for the leader
+		}
+		answer, _ := a.Value.(*nodev1.DeliverResponse)
+		answered(a.lane, answer, a.Err)
+		if err := fault.Point(fault.MidBatch); err != nil {
+			return entity.Errorf(entity.OutcomeUnknown, "%v", err)
+		}
+	}
+	return nil
+}
+
+func nextAnswer(ctx context.Context, s *shard, answers <-chan laneAnswer) (laneAnswer, error) {
+	if len(answers) > 0 {
+		return <-answers, nil
+	}
+	select {
+	case a := <-answers:
+		return a, nil
+	case <-ctx.Done():
+		return laneAnswer{}, ctx.Err()
+	case <-s.left:
+	case <-s.ended:
+	}
+	return laneAnswer{}, entity.Errorf(entity.OutcomeUnknown, "shard %d was closed in the middle of a batch", s.Number)
+}
+
+// routeBatch makes a call of each lane and passes to the shard actor those that may enter.
+func (r *Runtime) routeBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, b *batch, answers chan<- laneAnswer) (*shard, error) {
+	s := r.shard(req.GetShard())
+	if s == nil {
+		return nil, activation.ErrNoReplica(r.cfg.Node, req.GetShard())
+	}
+	for i, lane := range req.GetLanes() {
+		c := admission.NewCall(ctx)
+		c.Metrics, c.Done = r.cfg.Metrics, func(a admission.Answer) { answers <- laneAnswer{i, a} }
+		if err := r.admitDelivery(s, c, lane); err != nil {
+			r.cfg.Metrics.Add(Refused, string(entity.ReasonOf(err)), 1)
+			c.Done(admission.Answer{Err: err})
+			continue
+		}
+		b.calls = append(b.calls, c)
+	}
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if r.shards[s.Number] != s { // dropped meanwhile, and its counts with it
+		return nil, activation.ErrNoReplica(r.cfg.Node, s.Number)
+	}
+	r.system.Send(s.shardActor, b) // under the lock: a shard actor that ends has got all its calls
+	return s, nil
+}
+
+func (r *Runtime) admitDelivery(s *shard, c *admission.Call, lane *nodev1.DeliverRequest) error {
+	if err := r.node.OpenDelivery(c, lane); err != nil {
+		return err
+	}
+	if err := r.checkShard(s.Number, c.Ref); err != nil {
+		return err
+	}
+	if r.cfg.HoldBack != nil {
+		if err := r.cfg.HoldBack(lane); err != nil {
+			return err
+		}
+	}
+	if r.cfg.Registry.Kind(c.Ref.Kind) == nil {
+		return c.EnterShard(&s.outside, s.Number, &r.cfg.Limits)
+	}
+	return c.EnterShard(&s.events, s.Number, &r.cfg.Limits)
+}
+
+// takeBatch routes deliveries to their activations, neighbours for one entity together.
+func (s *shardActor) takeBatch(c actor.Context, b *batch) {
+	if !s.leads() {
+		b.refused = s.refusal()
+	}
+	var to *entry
+	var together []*admission.Call
+	pass := func() {
+		if len(together) > 0 {
+			s.rt.system.Send(to.pid, &activation.Deliveries{Calls: together})
+		}
+	}
+	for _, call := range b.calls {
+		switch e := s.admit(c, call); e {
+		case nil:
+		case to:
+			together = append(together, call)
+		default:
+			pass()
+			to, together = e, append(together[len(together):], call)
+		}
+	}
+	pass()
+}

@@ -1,0 +1,133 @@
+package actors
+
+import (
+	"context"
+	"log/slog"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/actors/internal/activation"
+	"writ/actors/internal/admission"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// Forward takes one client call for a shard that this node leads. It is safe for
+// concurrent use. The error is an *entity.Error, or the context's: then nothing
+// is known. A stored rejection is an answer, not an error. Answers may be shared
+// between callers and must not be changed.
+func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+	c := admission.NewCall(ctx)
+	finish := func(value any) (*nodev1.ForwardResponse, error) { return value.(*nodev1.ForwardResponse), nil }
+	var err error
+	switch body := req.GetCall().(type) {
+	case *nodev1.ForwardRequest_Submit:
+		if err = r.node.OpenSubmit(c, req, body.Submit); err == nil && r.cfg.Capped != nil {
+			err = r.cfg.Capped()
+		}
+	case *nodev1.ForwardRequest_Read:
+		if body.Read.GetConsistency() == writv1.Consistency_STALE {
+			return r.forwardStale(req, body.Read)
+		}
+		var q *activation.Query
+		q, err = r.node.OpenRead(c, req.GetShard(), req.GetTenant(), body.Read)
+		// The copy is immutable, so the query runs here and not in the entity's turn.
+		finish = func(value any) (*nodev1.ForwardResponse, error) { return q.Answer(value) }
+	case *nodev1.ForwardRequest_Outcome:
+		err = r.node.OpenOutcome(c, req.GetTenant(), body.Outcome, false)
+	case *nodev1.ForwardRequest_Cancel:
+		err = r.node.OpenOutcome(c, req.GetTenant(), body.Cancel, true)
+	default:
+		err = entity.Errorf(entity.Invalid, "the request carries no call")
+	}
+	if err != nil {
+		r.cfg.Metrics.Add(Refused, string(entity.ReasonOf(err)), 1)
+		return nil, err
+	}
+	c.Size = int64(proto.Size(req))
+	value, err := r.enter(ctx, req.GetShard(), c)
+	if err != nil {
+		return nil, err
+	}
+	return finish(value)
+}
+
+// enter hands a call to the shard actor and waits for its answer. Once the
+// shard actor has it, its outcome does not depend on ctx.
+func (r *Runtime) enter(ctx context.Context, number uint32, c *admission.Call) (any, error) {
+	c.Metrics, c.Reply = r.cfg.Metrics, make(chan admission.Answer, 1)
+	s, err := r.route(number, c)
+	if err != nil {
+		r.cfg.Metrics.Add(Refused, string(entity.ReasonOf(err)), 1)
+		return nil, err
+	}
+	select {
+	case a := <-c.Reply:
+		return a.Value, a.Err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case <-s.left:
+		return nil, entity.Errorf(entity.OutcomeUnknown, "the shard was closed while one of its handlers had not returned: retry with the same key")
+	case <-s.ended:
+	}
+	select {
+	case a := <-c.Reply:
+		return a.Value, a.Err
+	default: // a shard actor answers everything before it ends: this is a last resort
+		r.log.Error("a call was left unanswered by a shard actor that has stopped", slog.String("entity", c.Ref.String()))
+		return nil, entity.Errorf(entity.OutcomeUnknown, "the shard was closed: retry with the same key")
+	}
+}
+
+// route passes a call to the shard actor of its shard unless there is too much already.
+func (r *Runtime) route(number uint32, c *admission.Call) (*shard, error) {
+	if err := r.checkShard(number, c.Ref); err != nil {
+		return nil, err
+	}
+	if r.cfg.Admit != nil {
+		if err := r.cfg.Admit(number); err != nil {
+			return nil, err
+		}
+	}
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if r.closed {
+		return nil, errClosed()
+	}
+	s := r.shards[number]
+	if s == nil {
+		return nil, activation.ErrNoReplica(r.cfg.Node, number)
+	}
+	if s.crowded.full(c.Ref, r.cfg.Limits.EntityCalls) {
+		return nil, admission.ErrCrowded(admission.EntityCalls(&r.cfg.Limits))
+	}
+	if err := c.EnterShard(&s.calls, s.Number, &r.cfg.Limits); err != nil {
+		return nil, err
+	}
+	r.system.Send(s.shardActor, c) // under the lock: a shard actor that ends has got all its calls
+	return s, nil
+}
+
+func (r *Runtime) checkShard(number uint32, ref entity.Ref) error {
+	if owns, known := r.cfg.Owns(number, ref); known && !owns {
+		return entity.Errorf(entity.NotExecuted, "entity %s does not belong to shard %d", ref, number)
+	}
+	return nil
+}
+
+// forwardStale answers a read with consistency STALE.
+func (r *Runtime) forwardStale(req *nodev1.ForwardRequest, body *writv1.ReadRequest) (*nodev1.ForwardResponse, error) {
+	answer, err := r.ReadStale(req.GetShard(), req.GetTenant(), body)
+	if err != nil {
+		return nil, err
+	}
+	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Read{Read: answer}}, nil
+}
+
+// ReadStale reads from this node's replica, leader or not, and says how far the
+// replica is. It does not wait for min_version: it refuses. It runs in the
+// caller's goroutine.
+func (r *Runtime) ReadStale(number uint32, tenant string, body *writv1.ReadRequest) (*writv1.ReadResponse, error) {
+	return r.node.ReadStale(number, tenant, body)
+}

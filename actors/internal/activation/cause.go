@@ -1,0 +1,146 @@
+package activation
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"time"
+
+	"writ/actors/entity"
+	"writ/actors/internal/config"
+	"writ/internal/format"
+	"writ/internal/lineage"
+	recordv1 "writ/proto/writ/record/v1"
+	sourcev1 "writ/proto/writ/source/v1"
+)
+
+// An event's cause is a hash of what led to it: a command's key, a timer's setting and occurrence,
+// or a source's record, and the path of events since. It holds no version, sequence or clock
+// reading, so a restored cluster that repeats the work computes the same cause. Sinks derive their
+// idempotency keys from it. Receivers remember those, so what is hashed must never change.
+
+const (
+	causeBytes = 16
+	// maxCallKey leaves room for an entity's id in a key that a handler names.
+	maxCallKey = 1024
+)
+
+// causeOf hashes an earlier cause, a number and texts. Each part has its length in front, so
+// that no two lists give the same bytes.
+func causeOf(earlier []byte, number uint64, texts ...string) []byte {
+	b := append(binary.AppendUvarint(make([]byte, 0, 256), uint64(len(earlier))), earlier...)
+	b = binary.AppendUvarint(b, number)
+	for _, text := range texts {
+		b = append(binary.AppendUvarint(b, uint64(len(text))), text...)
+	}
+	sum := sha256.Sum256(b)
+	return append(make([]byte, 0, causeBytes), sum[:causeBytes]...)
+}
+
+// tracksCauses is false where nothing would use a cause, and while older nodes would ignore it.
+func (a *activation) tracksCauses() bool {
+	return a.cfg.Sinks.Any() && a.cfg.Format() >= format.Causes
+}
+
+// withCause fills in the cause of a command, which is computed only if it emits or sets something.
+func (a *activation) withCause(from origin) origin {
+	switch s := from.command; {
+	case s == nil || !a.tracksCauses():
+	case s.handler.AtLeastOnce: // without a key, no two executions are the same request
+		from.cause = causeOf(binary.AppendVarint(nil, from.acceptedAt), a.current.version, "execution")
+	default:
+		from.cause = causeOf(s.fingerprint[:sha256.Size], 0, "command", s.id.commandType, s.id.key)
+	}
+	return from
+}
+
+// firingOrigin is the origin of what a timer does now.
+func (t *timers) firingOrigin(fired *firedTimer, now time.Time) origin {
+	timer := fired.timer
+	from := origin{acceptedAt: now.UnixNano(), trace: traceAfter(fired.span, timer.GetTrace()), hops: 1, awaited: timer.GetAwaited()}
+	if !t.a.tracksCauses() {
+		return from
+	}
+	from.cause = causeOf(timer.GetCause(), uint64(timer.GetDue()-timer.GetAnchor()), "timer", fired.name) //nolint:gosec // only hashed
+	if due := max(1, timer.GetDue()-timer.GetSetLate()); due <= lineage.FenceTime(t.a.cfg.Restore()) {
+		from.causedAt = due
+	}
+	return from
+}
+
+// causedAt is Row.caused_at. An event that waited at a restore arose before it, even if a clock
+// that was ahead has given it a later time.
+func (a *activation) causedAt(from origin) int64 {
+	if from.cause == nil || from.causedAt != 0 || from.parent == nil || from.parent.GetEpoch() >= a.leadership.Epoch() {
+		return from.causedAt
+	}
+	if r := a.cfg.Restore(); r != nil && from.acceptedAt > r.GetRestoredAt() {
+		return max(1, r.GetCutAt())
+	}
+	return 0
+}
+
+// setCause records what set a timer. Its first due time usually depends on when the handler ran,
+// which differs after a restore, so occurrences count from there. Only a timer that repeats at
+// fixed times has the same due times in both clusters.
+func (t *timers) setCause(timer *recordv1.Timer, fixedTimes bool, now time.Time, from origin) {
+	timer.Cause = from.cause
+	if timer.Cause == nil {
+		return
+	}
+	if !fixedTimes {
+		timer.Anchor = timer.GetDue()
+	}
+	if r, at := t.a.cfg.Restore(), cmp.Or(t.a.causedAt(from), from.acceptedAt); at <= lineage.FenceTime(r) {
+		timer.SetLate = max(0, now.UnixNano()-max(at, r.GetCutAt()))
+	}
+}
+
+// moveTimerCause keeps the pending occurrence the same one when a timer moves to another time.
+func moveTimerCause(timer *recordv1.Timer, due int64) {
+	if timer.GetCause() != nil {
+		timer.Anchor += due - timer.GetDue()
+	}
+}
+
+// eventCause is the cause of a row that is the nth of its decision to its destination.
+func eventCause(event *recordv1.Row, nth uint64, from origin) []byte {
+	if from.cause == nil {
+		return nil
+	}
+	source, to := event.GetSource(), event.GetDestination()
+	return causeOf(from.cause, nth, "event", source.GetTenant(), source.GetKind(), source.GetId(), to.GetKind(), to.GetId(), event.GetEvent().GetType())
+}
+
+// setEventCause gives the row of an emission its cause, and its key if the handler has named one.
+func (a *activation) setEventCause(event *recordv1.Row, e entity.Emission, nth uint64, from origin) error {
+	event.CausedAt, event.Salvaged = a.causedAt(from), from.salvaged
+	record, carried := e.Event.(*sourcev1.Command)
+	switch {
+	case e.Keyed && !config.ValidName(e.Key, maxCallKey):
+		return a.handlerFailed("it emitted %s with a key of %d bytes: a key is a text of 1 to %d bytes", eventName(e), len(e.Key), maxCallKey)
+	case e.Keyed && a.cfg.Format() < format.Causes:
+		return entity.Errorf(entity.NotExecuted, `events with a named key need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Causes)
+	case e.Keyed:
+		event.Key, event.Cause = e.Key, causeOf(nil, 0, "key", e.To.Tenant, e.To.Kind, e.To.ID, e.Key)
+	case carried && a.def.Internal() && a.tracksCauses():
+		a.setRecordCause(event, record)
+	default:
+		event.Cause = eventCause(event, nth, from)
+	}
+	return nil
+}
+
+// setRecordCause is for a source's command. How records are grouped into batches differs from
+// run to run, so only the record counts: its position, and its content in case a topic or a table
+// is recreated and uses its positions again.
+func (a *activation) setRecordCause(event *recordv1.Row, record *sourcev1.Command) {
+	content := record.GetCommand().GetValue()
+	if command, err := record.GetCommand().UnmarshalNew(); err == nil {
+		content = entity.Fingerprint(command) // the bytes of a map are in no fixed order
+	}
+	event.Cause = causeOf(content, 0, "record", a.ref.Tenant, a.ref.ID, record.GetRecord(), record.GetKind(), record.GetId())
+	if r := a.cfg.Restore(); lineage.TimersHeld(r) { // the source has not caught up with the former cluster
+		event.CausedAt = max(1, r.GetCutAt())
+	}
+}

@@ -1,0 +1,505 @@
+package activation
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"log/slog"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	spb "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"writ/actors/entity"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/config"
+	"writ/actors/internal/nanos"
+	"writ/actors/internal/ports"
+	"writ/actors/internal/small"
+	"writ/internal/format"
+	"writ/internal/lineage"
+	"writ/internal/util/trace"
+	"writ/internal/util/truncate"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// commands is the part of an activation that deduplicates and executes clients' commands, and
+// answers questions about their outcomes.
+type commands struct {
+	a    *activation
+	keys small.Map[keyID, *proposal] // the commands in flight, by idempotency key
+}
+
+// submit is a command, checked and decoded at the entry point.
+type submit struct {
+	id          keyID
+	handler     *entity.Handler
+	command     proto.Message
+	size        int
+	fingerprint []byte
+	issuedAt    time.Time // zero: not said
+	ifVersion   *uint64
+	noWait      bool
+	tag         uint64
+	trace       string
+	caller      entity.Caller
+}
+
+// keyID names an idempotency key within its entity.
+type keyID struct{ commandType, key string }
+
+// domain stands in the ErrorInfo of a rejection.
+const domain = "writ"
+
+// OpenSubmit checks a command's form, decodes it and computes its fingerprint, so
+// that the entity's turn is not spent on it.
+func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *writv1.SubmitRequest) error {
+	ref, def, err := n.CheckRef(req.GetTenant(), body.GetEntity())
+	if err != nil {
+		return err
+	}
+	name := typeName(body.GetCommand())
+	h := def.Command(name)
+	if h == nil {
+		return entity.Errorf(entity.Invalid, "kind %q has no command %q", def.Name(), truncate.UTF8(name, 256))
+	}
+	s := &submit{
+		id: keyID{name, requestKey(body)}, handler: h, size: len(body.GetCommand().GetValue()),
+		ifVersion: body.IfVersion, noWait: body.GetNoWait(), tag: body.GetTag(), trace: traceparent(req.GetTrace()),
+	}
+	s.caller = entity.Caller{Client: req.GetClient(), Source: req.GetSource()}
+	if h.Admit(s.caller) != nil { // an older node does not say which source it forwards for, so this is not final
+		return entity.Errorf(entity.NotExecuted, "command %s is private, and came through a node that runs another version: send it again after the deploy", name)
+	}
+	if !h.AtLeastOnce && (s.id.key == "" || len(s.id.key) > n.cfg.Limits.Key) {
+		return n.badKey(s.id.key)
+	}
+	if s.issuedAt, err = issuedAt(body.GetIssuedAt()); err != nil {
+		return err
+	}
+	if s.command, err = decodePayload("command", h, body.GetCommand().GetValue()); err != nil {
+		return err
+	}
+	if n.cfg.Format() >= format.Fingerprints {
+		s.fingerprint = entity.Fingerprints(s.command)
+	} else {
+		s.fingerprint = entity.Fingerprint(s.command)
+	}
+	c.Ref, c.Work = ref, s
+	return nil
+}
+
+// issuedAt is when a client says that it first sent a command; zero: not said.
+func issuedAt(at *timestamppb.Timestamp) (time.Time, error) {
+	if at == nil {
+		return time.Time{}, nil
+	}
+	if err := at.CheckValid(); err != nil {
+		return time.Time{}, entity.Errorf(entity.Invalid, "issued_at is not a valid time")
+	}
+	if at.GetSeconds() < 0 {
+		return time.Time{}, entity.Errorf(entity.Invalid, "issued_at lies before 1970")
+	}
+	return at.AsTime(), nil
+}
+
+func errExpired() *entity.Error {
+	return entity.Errorf(entity.Expired, "the command was issued so long ago that its key may have been forgotten: whether it executed is not known")
+}
+
+// keyed is a request with an idempotency key.
+type keyed interface {
+	GetIdempotencyKey() string
+	GetIdempotencyKeyBytes() []byte
+}
+
+// requestKey is the key of a request by its bytes, as text or not.
+func requestKey(req keyed) string {
+	return cmp.Or(req.GetIdempotencyKey(), string(req.GetIdempotencyKeyBytes()))
+}
+
+// traceparent keeps a W3C traceparent and drops anything longer or not printable.
+func traceparent(header string) string {
+	const limit = 128
+	if len(header) > limit || strings.ContainsFunc(header, func(r rune) bool { return r < ' ' || r > '~' }) {
+		return ""
+	}
+	return header
+}
+
+// submit does one command: deduplication before everything else, since what
+// follows may change between versions and retries.
+func (cmds *commands) submit(c *admission.Call, s *submit) {
+	a := cmds.a
+	if !s.handler.AtLeastOnce {
+		if p := cmds.keys.Get(s.id); p != nil {
+			cmds.join(c, s, p)
+			return
+		}
+		if a.replies.attach(c, s) {
+			return
+		}
+		stored, err := a.shard.Store.Key(a.ref, s.id.commandType, []byte(s.id.key))
+		if err != nil {
+			a.unreadable(c, "idempotency key", err)
+			return
+		}
+		if stored != nil {
+			cmds.recall(c, s, stored)
+			return
+		}
+		if err := cmds.checkIssued(s.issuedAt); err != nil {
+			a.refuseFinally(c, err)
+			return
+		}
+	}
+	if err := cmds.admit(s); err != nil {
+		c.Refuse(err)
+		return
+	}
+	if s.ifVersion != nil && *s.ifVersion != a.current.version {
+		a.refuseFinally(c, entity.Errorf(entity.VersionMismatch, "the entity is at version %d, not %d", a.current.version, *s.ifVersion).
+			With("version", strconv.FormatUint(a.current.version, 10)))
+		return
+	}
+	cmds.decide(c, s)
+}
+
+// join deals with a key that is in flight.
+func (cmds *commands) join(c *admission.Call, s *submit, p *proposal) {
+	key, result := p.commit.GetKey(), p.commit.GetOutcome()
+	if s.noWait {
+		c.Refuse(entity.Errorf(entity.InFlight, "a command with this key is being executed: ask for its outcome").Retry(retryInFlight))
+		return
+	}
+	same := sameCommand(s, key)
+	p.then = append(p.then, func(err error) {
+		switch {
+		case result.GetDecision() == recordv1.Outcome_CANCELLED && err == nil:
+			c.Refuse(errCancelled())
+		case err == nil && same:
+			cmds.a.cfg.Metrics.Add(ports.Attached, "", 1)
+			c.Answer(forwardSubmit(submitResponse(key, result, s.tag, true)), nil)
+		case err == nil:
+			c.Refuse(errKeyReused())
+		case same:
+			c.Refuse(err)
+		default:
+			c.Refuse(asNotExecuted(err))
+		}
+	})
+}
+
+const retryInFlight = 100 * time.Millisecond
+
+// recall answers from what is stored under the key.
+func (cmds *commands) recall(c *admission.Call, s *submit, stored *recordv1.KeyRecord) {
+	key, result := stored.GetKey(), stored.GetOutcome()
+	switch {
+	case result.GetDecision() == recordv1.Outcome_CANCELLED:
+		c.Refuse(errCancelled())
+	case key.GetFingerprintAlgorithm() != entity.FingerprintAlgorithm:
+		c.Refuse(entity.Errorf(entity.NotExecuted, "the key was stored with fingerprint algorithm %d, which this node does not know",
+			key.GetFingerprintAlgorithm()))
+	case !sameCommand(s, key):
+		c.Refuse(errKeyReused())
+	default:
+		cmds.a.cfg.Metrics.Add(ports.Replayed, "", 1)
+		c.Answer(forwardSubmit(submitResponse(key, result, s.tag, true)), nil)
+	}
+}
+
+func sameCommand(s *submit, key *recordv1.Key) bool {
+	return bytes.Equal(s.fingerprint, key.GetFingerprint()) || entity.SameCommand(s.command, key.GetFingerprint())
+}
+
+func errKeyReused() *entity.Error {
+	return entity.Errorf(entity.KeyReused, "the key was used for another payload: use a new key for a new intent")
+}
+
+func errCancelled() *entity.Error {
+	return entity.Errorf(entity.Cancelled, "the key was cancelled: its command will not execute within the key's window")
+}
+
+// unreadable answers when the store fails.
+func (a *activation) unreadable(c *admission.Call, what string, err error) {
+	if e, ok := errors.AsType[*entity.Error](err); ok && e.Details["refused"] == "sealed" {
+		c.Refuse(e) // the store is healthy, and the caller goes on to a child
+		return
+	}
+	a.cfg.Logger.Error("cannot read "+what, a.attr(), slog.Any("error", err))
+	c.Refuse(entity.Errorf(entity.NotExecuted, "the %s could not be read: retry with the same key; the log of node %s says why", what, a.cfg.Node))
+}
+
+// mayBeForgotten reports that a command issued at the given time, zero for not
+// said, whose key is not stored, may have executed so long ago that its key was
+// forgotten. No command is accepted before it was issued (see decide), so what is
+// forgotten through a time holds every key that was issued by then, whatever clocks
+// said: the comparison needs no clock. A client's clock may run ahead when it has
+// its key cancelled, so times shortly after count as well.
+func (cmds *commands) mayBeForgotten(at time.Time) bool {
+	if at.IsZero() {
+		return false
+	}
+	through := cmds.a.shard.Store.ExpiredThrough()
+	return through != 0 && nanos.Of(at.Add(-cmds.a.cfg.ClientSkew())) <= through
+}
+
+// checkIssued checks when a command was issued whose key is not stored. It may have
+// been forgotten; or it is issued in a future so far that its key, forgotten, would
+// make what others issue now look old.
+func (cmds *commands) checkIssued(at time.Time) error {
+	if cmds.mayBeForgotten(at) {
+		return errExpired()
+	}
+	if !at.IsZero() { // to refuse commands without a time would refuse all new ones too
+		if err := cmds.lostInRestore(at); err != nil {
+			return err
+		}
+	}
+	ahead := at.Sub(cmds.a.cfg.Clock())
+	if ahead <= 0 { // the usual case, without a look at the windows of all kinds
+		return nil
+	}
+	if limit := cmds.a.cfg.MaxAhead(); ahead > limit {
+		return entity.Errorf(entity.Invalid, "issued_at lies %v ahead of the clock of node %s, more than %v: set the clock that is wrong, the client's or the node's, and issue the command again",
+			ahead.Round(time.Millisecond), cmds.a.cfg.Node, limit)
+	}
+	return nil
+}
+
+// admit checks a new command against limits and load.
+func (cmds *commands) admit(s *submit) error {
+	a := cmds.a
+	if s.size > a.cfg.Limits.Command {
+		return config.TooLarge("command", "Command", s.size, a.cfg.Limits.Command)
+	}
+	if a.out.full() {
+		return a.out.errFull()
+	}
+	return a.checkCapacity()
+}
+
+// checkCapacity checks that the leadership can take one more record.
+func (a *activation) checkCapacity() error {
+	records, bytes := a.leadership.Load()
+	if limit := a.cfg.Limits.Proposals; records >= limit {
+		return admission.Overloaded(admission.Bound{Field: "Proposals", Max: int64(limit)}, "shard %d has too many records in flight", a.shard.Number)
+	}
+	if limit := a.cfg.Limits.ProposalBytes; bytes >= limit {
+		return admission.Overloaded(admission.Bound{Field: "ProposalBytes", Max: int64(limit)}, "shard %d has too many bytes of records in flight", a.shard.Number)
+	}
+	return nil
+}
+
+func (o *outbox) errFull() error {
+	return admission.Overloaded(admission.Bound{Field: "Outbox", Max: int64(o.a.cfg.Limits.Outbox)}, "the entity has %d events that are not confirmed yet", o.a.usage.Pending.Load())
+}
+
+// accepted is the acceptance time of a command, or of a cancelled key, that says when it was issued. It is
+// not earlier: else a client ahead of this clock could not be told from a later one.
+// Nor is it later by more than the key outlives it: else, with this clock far ahead,
+// what clients issue once the key is forgotten would look old.
+func (cmds *commands) accepted(now, issued int64) int64 {
+	return min(max(now, issued), nanos.Add(issued, cmds.a.cfg.WindowOf(cmds.a.def)-cmds.a.cfg.ClientSkew()))
+}
+
+// decide runs the handler and proposes what it decided.
+func (cmds *commands) decide(c *admission.Call, s *submit) {
+	a := cmds.a
+	now := a.cfg.Clock()
+	accepted := now.UnixNano()
+	if !s.handler.AtLeastOnce && !s.issuedAt.IsZero() {
+		accepted = cmds.accepted(accepted, nanos.Of(s.issuedAt))
+	}
+	inFlightID := commandEntry(a.ref, s.id.commandType, s.id.key)
+	if s.handler.AtLeastOnce { // nothing else tells one that ends the process from those that do not
+		inFlightID = callEntry(commandPrefix, a.ref, s.id.commandType, s.fingerprint)
+	}
+	if n := a.cfg.Hands.Crashes(inFlightID); n >= a.cfg.MaxCrashes {
+		a.refuseFinally(c, entity.Errorf(entity.HandlerPanic, "nodes have crashed %d times while running the command's handler: it is not run again until an operator allows it (writ crashes forget)", n))
+		return
+	}
+	span := cmds.commitSpan(s)
+	ctx := entity.NewContext(a.ref, entity.Ref{}, now.UTC())
+	ctx.SetCaller(&s.caller)
+	d := &decision{}
+	commit, result, err := a.execute(d, s.handler, ctx, s.command, inFlightID, origin{acceptedAt: accepted, trace: traceAfter(span, s.trace), hops: 1, command: s})
+	if err != nil {
+		cmds.undecided(c, err, span)
+		return
+	}
+	if err := cmds.checkDiskCap(d); err != nil {
+		endSpan(span, err)
+		c.Refuse(err)
+		return
+	}
+	if d.deferred() != nil {
+		a.replies.deferReply(c, d, commit, span)
+		return
+	}
+	result.Trace = traceAfter(span, "")
+	key := &recordv1.Key{CommandType: s.id.commandType, AcceptedAt: accepted}
+	if !s.handler.AtLeastOnce {
+		cmds.fillKey(key, s)
+		commit.Key, commit.Outcome = key, result
+	} else if result.GetDecision() == recordv1.Outcome_REJECTED { // nothing to store: an answer without a record
+		result.Version--
+		endSpan(span, nil)
+		a.barrier(func(err error) { cmds.finish(c, s, key, result, asNotExecuted(err)) })
+		return
+	}
+	if size := proto.Size(commit); size > a.cfg.Limits.Record {
+		cmds.undecided(c, config.TooLarge("record", "Record", size, a.cfg.Limits.Record), span)
+		return
+	}
+	p := &proposal{commit: commit, after: snapshot{result.GetVersion(), d.state}, timers: d.changes}
+	a.logOnCommit(p, d)
+	if span != nil {
+		span.Set(decided(result), slog.Int("writ.rows", len(commit.GetRows())))
+		p.then = append(p.then, span.End)
+	}
+	p.then = append(p.then, func(err error) { cmds.finish(c, s, key, result, err) })
+	if commit.Key != nil {
+		cmds.track(s.id, p)
+	}
+	a.advance(p)
+}
+
+// maxEmitted bounds the lanes that an outcome names: it is kept for a whole window.
+const maxEmitted = 8
+
+// emitted is what an outcome tells of a command's rows. A command numbers the rows
+// of each lane one after the other.
+func emitted(events []*recordv1.Row) (n uint32, lanes []*recordv1.Emitted) {
+	for _, event := range events {
+		to := event.GetDestination()
+		i := slices.IndexFunc(lanes, func(e *recordv1.Emitted) bool { return e.GetId() == to.GetId() && e.GetKind() == to.GetKind() })
+		switch {
+		case i >= 0:
+			lanes[i].Rows++
+		case len(lanes) == maxEmitted:
+			return uint32(len(events)), nil
+		default:
+			lanes = append(lanes, &recordv1.Emitted{Kind: to.GetKind(), Id: to.GetId(), LaneSequence: event.GetLaneSequence(), Rows: 1})
+		}
+	}
+	return uint32(len(events)), lanes
+}
+
+func (cmds *commands) fillKey(key *recordv1.Key, s *submit) {
+	key.Key = []byte(s.id.key)
+	key.FingerprintAlgorithm, key.Fingerprint = entity.FingerprintAlgorithm, s.fingerprint
+	key.ExpiresAt = cmds.a.expiry()
+}
+
+// expiry is the log time until which a key that is stored now is remembered.
+func (a *activation) expiry() int64 {
+	return nanos.Expiry(a.leadership.LogTime(), a.cfg.WindowOf(a.def))
+}
+
+// finish answers the caller whose command was decided.
+func (cmds *commands) finish(c *admission.Call, s *submit, key *recordv1.Key, result *recordv1.Outcome, err error) {
+	if err != nil {
+		c.Refuse(err)
+		return
+	}
+	if result.GetDecision() == recordv1.Outcome_REJECTED {
+		cmds.a.cfg.Metrics.Add(ports.Rejected, "", 1)
+	} else {
+		cmds.a.cfg.Metrics.Add(ports.Executed, "", 1)
+	}
+	c.Answer(forwardSubmit(submitResponse(key, result, s.tag, false)), nil)
+}
+
+// undecided answers a command that left no record: its handler refused so, failed, or made
+// too much, all of the state before it. A failed handler costs the activation, and
+// its caller hears of it, but not what happened: that may be nobody's business and
+// stands in the log.
+func (cmds *commands) undecided(c *admission.Call, err error, span trace.Span) {
+	endSpan(span, err)
+	if failed, ok := errors.AsType[*handlerError](err); ok {
+		cmds.a.stopAccepting()
+		err = entity.Errorf(entity.HandlerPanic, "the command's handler %s: nothing was stored; see the log of node %s", failed.how, cmds.a.cfg.Node)
+	}
+	cmds.a.refuseFinally(c, err)
+}
+
+// refuseFinally is the refusal of a command of which the client is told that nothing
+// was executed under its key, so that it may send another one. It waits until what it rests on is committed and the
+// leadership is known to hold: under another leader the key may have been executed.
+func (a *activation) refuseFinally(c *admission.Call, err error) {
+	a.barrier(func(earlier error) {
+		if earlier != nil {
+			err = asNotExecuted(earlier)
+		}
+		c.Refuse(err)
+	})
+}
+
+// track puts a key in flight.
+func (cmds *commands) track(id keyID, p *proposal) {
+	p.key = id
+	cmds.keys.Set(id, p)
+}
+
+// settled takes a key out of flight: from here on the store knows it, or
+// nobody does.
+func (cmds *commands) settled(p *proposal) {
+	if cmds.keys.Get(p.key) == p {
+		cmds.keys.Delete(p.key)
+	}
+}
+
+// submitResponse is the answer that a key stands for: the same for the first
+// caller and for all later ones, but for the flag.
+func submitResponse(key *recordv1.Key, result *recordv1.Outcome, tag uint64, replayed bool) *writv1.SubmitResponse {
+	answer := &writv1.SubmitResponse{
+		Reply:      toAny(result.GetReply()),
+		Replayed:   replayed,
+		AcceptedAt: timestamppb.New(time.Unix(0, key.GetAcceptedAt())),
+		Version:    result.GetVersion(),
+		Tag:        tag,
+	}
+	if result.GetDecision() == recordv1.Outcome_REJECTED {
+		answer.Rejection = rejectionStatus(result)
+	}
+	return answer
+}
+
+func rejectionStatus(result *recordv1.Outcome) *spb.Status {
+	st := &spb.Status{Code: int32(result.GetCode()), Message: result.GetMessage()}
+	info, err := anypb.New(&errdetails.ErrorInfo{Reason: result.GetReason(), Domain: domain, Metadata: detailsOf(result.GetDetails())})
+	if err == nil { // fails only for text that is not UTF-8, which no record can hold
+		st.Details = append(st.Details, info)
+	}
+	return st
+}
+
+func forwardSubmit(s *writv1.SubmitResponse) *nodev1.ForwardResponse {
+	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Submit{Submit: s}}
+}
+
+// lostInRestore is the answer for a key that is not stored, if a former cluster may have
+// executed it after the cut. That holds for everything issued before the fence time, even before
+// the cut: it may have been on its way. A key without a time may be such a one for a window.
+func (cmds *commands) lostInRestore(issued time.Time) error {
+	a := cmds.a
+	at := lineage.FenceTime(a.cfg.Restore())
+	switch fence := time.Unix(0, at).UTC(); {
+	case at == 0:
+	case issued.IsZero() && a.cfg.Clock().Sub(fence) < a.cfg.WindowOf(a.def):
+		return entity.Errorf(entity.Expired, "this cluster was restored, and it is not known whether the old one executed the key before %s: if the key is newer, give its issued_at", fence.Format(time.RFC3339))
+	case !issued.IsZero() && !issued.After(fence):
+		return entity.Errorf(entity.Expired, "this cluster was restored, and the command was issued before it took over at %s: it has no effect here, and whether the old cluster executed it is not known; to execute it here, send it with a new issued_at", fence.Format(time.RFC3339))
+	}
+	return nil
+}

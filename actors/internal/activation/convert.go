@@ -1,0 +1,24 @@
+package activation
+
+import (
+	"strings"
+
+	"google.golang.org/protobuf/types/known/anypb"
+
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+const typeURL = "type.googleapis.com/"
+
+func toAny(p *recordv1.Payload) *anypb.Any {
+	if p == nil {
+		return nil
+	}
+	return &anypb.Any{TypeUrl: typeURL + p.GetType(), Value: p.GetData()}
+}
+
+// typeName is the message's full name in a type URL.
+func typeName(a *anypb.Any) string {
+	url := a.GetTypeUrl()
+	return url[strings.LastIndexByte(url, '/')+1:]
+}

@@ -1,0 +1,344 @@
+package activation
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/actors/internal/config"
+	"writ/internal/format"
+	"writ/internal/util/protoref"
+	"writ/internal/util/truncate"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// decision is what a handler made of a message. It lives on the stack: no closure may capture it.
+type decision struct {
+	state   proto.Message
+	reply   *recordv1.Payload // nil for an event
+	indexed []byte
+	emitted []entity.Emission
+	timers  []entity.TimerChange
+	replies []entity.ReplyChange
+	planned *replyChanges // of compose; nil: none
+	entries []*entity.Entry
+	logged  []slog.Record
+	trace   string // of compose
+	deleted bool
+	now     time.Time
+	fired   *firedTimer   // whose message it was
+	changes *timerChanges // of compose
+}
+
+// origin is what the rows of a decision tell about where they come from.
+type origin struct {
+	acceptedAt int64
+	trace      string
+	parent     *recordv1.EventId
+	hops       uint32
+	// As in a row. The cause of a command is missing until withCause adds it.
+	cause    []byte
+	causedAt int64
+	salvaged recordv1.Row_Salvaged
+	command  *submit
+	awaited  *recordv1.Awaited
+}
+
+// handlerError is a handler that panicked or that broke its contract. The text may
+// show what is nobody's business: it is for the log. What a caller may know is how
+// it failed.
+type handlerError struct {
+	how  string
+	text string
+}
+
+// How a handler fails.
+const (
+	howPanicked = "panicked"
+	howError    = "returned an error that is not a rejection (to reject a command, return c.Reject)"
+	howInvalid  = "produced an invalid result"
+)
+
+func (f *handlerError) Error() string { return f.text }
+
+// run calls a handler on a clone of the current state, and fills in d; the given journal entry
+// identifies the message while it runs. The error is a *entity.Rejection that
+// may be stored, a *handlerError, or an *entity.Error for the caller.
+func (a *activation) run(d *decision, h *entity.Handler, ctx *entity.Context, message proto.Message, inFlightID string) error {
+	d.state, d.now = proto.Clone(a.current.state), ctx.Time()
+	a.handlerName = string(message.ProtoReflect().Descriptor().FullName())
+	leave, running := a.cfg.Hands.Take(inFlightID), a.node.running.begin(a.shard, a.ref, a.handlerName)
+	ctx.SetTables(currentTables{a})
+	reply, err := a.call(h, ctx, d.state, message)
+	if err == nil && !ctx.Deleted() { // user code too, so still in hand
+		d.indexed = a.indexed(d.state)
+	}
+	if err == nil {
+		a.journals.update(ctx, d)
+	}
+	a.node.running.end(running)
+	leave()
+	if failure := ctx.Failure(); failure != nil {
+		if entity.ReasonOf(failure) == "" {
+			failure = a.handlerFailed("%v", failure)
+		}
+		return failure
+	}
+	if err != nil {
+		return a.checkHandlerError(err)
+	}
+	d.emitted, d.timers, d.deleted = ctx.Emitted(), ctx.Timers(), ctx.Deleted()
+	d.entries, d.logged = ctx.Entries(), ctx.Logged()
+	d.replies = ctx.Replies()
+	if d.deleted {
+		d.state = a.def.NewState()
+	}
+	if ctx.Source() != (entity.Ref{}) || reply == nil {
+		return nil
+	}
+	d.reply, err = a.encodeReply(reply)
+	return err
+}
+
+func (a *activation) encodeReply(reply proto.Message) (*recordv1.Payload, error) {
+	encoded, err := a.encode(reply)
+	if err != nil {
+		return nil, a.handlerFailed("its reply: %v", err)
+	}
+	if size, limit := len(encoded.GetData()), a.cfg.Limits.Reply; size > limit {
+		return nil, config.TooLarge("reply", "Reply", size, limit)
+	}
+	return encoded, nil
+}
+
+// reject writes a rejection that may be stored into an outcome.
+func (a *activation) reject(result *recordv1.Outcome, rejected *entity.Rejection) (err error) {
+	result.Decision, result.Code = recordv1.Outcome_REJECTED, uint32(rejected.Code)
+	result.Reason, result.Message = rejected.Reason, rejected.Message
+	result.Details, err = a.storedDetails(rejected.Details())
+	return err
+}
+
+// execute runs the handler of a command, a client's or that of the timer d.fired, and
+// makes the commit and the outcome of what it decided: a rejection is a decision
+// that changes nothing. The error is none of these: it is one of run or compose, and
+// there is nothing to store.
+func (a *activation) execute(d *decision, h *entity.Handler, ctx *entity.Context, command proto.Message, inFlightID string, from origin) (
+	*recordv1.Commit, *recordv1.Outcome, error,
+) {
+	result := &recordv1.Outcome{Version: a.current.version + 1}
+	a.replies.offer(ctx, from.awaited)
+	err := a.run(d, h, ctx, command, inFlightID)
+	if rejected, ok := errors.AsType[*entity.Rejection](err); ok {
+		if err := a.reject(result, rejected); err != nil {
+			return nil, nil, err
+		}
+		*d = decision{state: a.current.state, now: d.now, fired: d.fired}
+		return a.emptyCommit(), result, nil
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	commit, err := a.compose(d, from)
+	if err != nil {
+		return nil, nil, err
+	}
+	result.Decision, result.Reply = recordv1.Outcome_EXECUTED, d.reply
+	result.Rows, result.Emitted = emitted(commit.GetRows())
+	return commit, result, nil
+}
+
+// call runs user code.
+func (a *activation) call(h *entity.Handler, ctx *entity.Context, state, message proto.Message) (reply proto.Message, err error) {
+	defer func() {
+		if p := recover(); p != nil && ctx.Failure() == nil {
+			a.cfg.Logger.Error("a handler panicked", a.attr(), slog.String("message", string(message.ProtoReflect().Descriptor().FullName())),
+				slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
+			err = &handlerError{howPanicked, fmt.Sprintf("the handler panicked: %v", p)}
+		}
+	}()
+	return h.Call(ctx, state, message)
+}
+
+// checkHandlerError checks an error that a handler returned: a rejection must be one that
+// can be stored.
+func (a *activation) checkHandlerError(err error) error {
+	if _, ok := errors.AsType[*handlerError](err); ok {
+		return err
+	}
+	if refused := a.node.unstored(err); refused != nil {
+		return refused
+	}
+	var rejection *entity.Rejection
+	if !errors.As(err, &rejection) || rejection == nil {
+		return a.logFailure(&handlerError{howError, fmt.Sprintf("the handler failed: %v", err)})
+	}
+	out := *rejection
+	if out.Code == 0 {
+		out.Code = entity.FailedPrecondition
+	}
+	if out.Reason == "" {
+		out.Reason = "REJECTED"
+	}
+	switch {
+	case !out.Code.Valid():
+		return a.handlerFailed("it rejected with code %d, which handlers may not use", out.Code)
+	case strings.Trim(out.Reason, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_") != "":
+		return a.handlerFailed("it rejected with reason %.100q, which must consist of capital letters, digits and underscores", out.Reason)
+	case !utf8.ValidString(out.Message):
+		return a.handlerFailed("it rejected with a message that is not UTF-8")
+	}
+	out.Reason, out.Message = truncate.UTF8(out.Reason, 64), truncate.UTF8(out.Message, a.cfg.Limits.Text)
+	return &out
+}
+
+// handlerFailed is for a handler that returned without a panic, but not what it
+// may return.
+func (a *activation) handlerFailed(format string, args ...any) error {
+	return a.logFailure(&handlerError{howInvalid, "the handler failed: " + fmt.Sprintf(format, args...)})
+}
+
+func (a *activation) logFailure(f *handlerError) error {
+	a.cfg.Logger.Error("a handler failed", a.attr(), slog.String("message", a.handlerName), slog.Any("error", f))
+	return f
+}
+
+func (a *activation) encode(m proto.Message) (*recordv1.Payload, error) {
+	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	if err != nil {
+		return nil, err
+	}
+	return &recordv1.Payload{Type: string(m.ProtoReflect().Descriptor().FullName()), Schema: a.def.Schema(), Data: data}, nil
+}
+
+// emptyCommit changes nothing but the version.
+func (a *activation) emptyCommit() *recordv1.Commit {
+	return &recordv1.Commit{Entity: a.name, BaseVersion: a.current.version}
+}
+
+// compose makes the commit of a decision. It changes nothing in the activation:
+// the record may still turn out too large.
+func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error) {
+	commit := a.emptyCommit()
+	state, err := a.encode(d.state)
+	if err != nil {
+		return nil, a.handlerFailed("its state: %v", err)
+	}
+	limits := a.cfg.Limits
+	if size := len(state.GetData()); size > limits.State {
+		return nil, config.TooLarge("state", "State", size, limits.State)
+	}
+	commit.Tombstone = d.deleted
+	if !d.deleted {
+		commit.Mutations = []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: state, Indexed: d.indexed}}
+	}
+	d.trace = from.trace
+	if err := a.tables.compose(commit, d); err != nil {
+		return nil, err
+	}
+	if len(d.replies) > 0 || from.awaited != nil || d.deleted {
+		if from.awaited, err = a.replies.plan(d, from); err != nil {
+			return nil, err
+		}
+	}
+	if len(d.emitted) > limits.Rows {
+		return nil, entity.TooMany("emitted events", config.LimitName("Rows"), len(d.emitted), limits.Rows)
+	}
+	if len(d.emitted) > 0 || len(d.timers) > 0 {
+		from = a.withCause(from)
+	}
+	lanes := map[entity.Ref]struct{ numbered, added uint64 }{}
+	for i, e := range d.emitted {
+		lane := lanes[e.To]
+		event, err := a.newEvent(e, lane.added, from)
+		if err == nil && lane.added == 0 {
+			lane.numbered, err = a.out.lastNumber(e.To)
+		}
+		if err != nil {
+			return nil, err
+		}
+		lane.added++
+		lanes[e.To] = lane
+		event.Sequence, event.LaneSequence = a.sequence+uint64(i)+1, lane.numbered+lane.added
+		commit.Rows = append(commit.Rows, event)
+	}
+	if err := a.out.copyToSinks(commit); err != nil {
+		return nil, err
+	}
+	if len(d.timers) == 0 && !d.deleted && d.fired == nil && d.planned == nil {
+		return commit, nil
+	}
+	return commit, a.timers.compose(commit, d, from)
+}
+
+// newEvent makes the row of the nth emission to its destination, without its numbers.
+func (a *activation) newEvent(e entity.Emission, nth uint64, from origin) (*recordv1.Row, error) {
+	if e.Event == nil || !e.Event.ProtoReflect().IsValid() {
+		return nil, a.handlerFailed("it emitted a nil message")
+	}
+	if !config.ValidName(e.To.Kind, config.MaxKindName) {
+		return nil, a.handlerFailed("it emitted %s to the kind %q: a kind's name is a text of 1 to %d bytes", eventName(e), truncate.UTF8(e.To.Kind, config.MaxKindName), config.MaxKindName)
+	}
+	if limit := a.cfg.Limits.Name; !config.ValidName(e.To.ID, limit) {
+		return nil, a.handlerFailed("it emitted %s to an id of kind %q that begins with %q and has %d bytes: an id is a text of 1 to %d bytes, so reject commands that would produce an invalid one",
+			eventName(e), e.To.Kind, truncate.UTF8(e.To.ID, 32), len(e.To.ID), limit)
+	}
+	payload, err := a.encode(e.Event)
+	if err != nil {
+		return nil, a.handlerFailed("its event: %v", err)
+	}
+	if size, limit := len(payload.GetData()), a.cfg.Limits.Event; size > limit {
+		return nil, config.TooLarge("event", "Event", size, limit)
+	}
+	event := &recordv1.Row{
+		Source: a.name, Epoch: a.leadership.Epoch(), Destination: protoref.Of(e.To), Event: payload,
+		AcceptedAt: from.acceptedAt, Parent: from.parent, Hops: from.hops, Trace: from.trace, Awaited: from.awaited,
+	}
+	return event, a.setEventCause(event, e, nth, from)
+}
+
+func eventName(e entity.Emission) string {
+	return string(e.Event.ProtoReflect().Descriptor().FullName())
+}
+
+// advance proposes a commit and goes on with what it leads to.
+func (a *activation) advance(p *proposal) {
+	a.applySpeculatively(p)
+	a.propose(p)
+}
+
+// applySpeculatively makes what a commit leads to the state that the next message works on.
+func (a *activation) applySpeculatively(p *proposal) {
+	a.current = p.after
+	a.out.proposed(p.commit.GetRows())
+	a.timers.proposed(p)
+	a.tables.proposed(p)
+	if p.commit.GetTombstone() {
+		a.setStateSize(0)
+	}
+	for _, m := range p.commit.GetMutations() {
+		if m.GetBucket() == recordv1.Bucket_STATE {
+			a.setStateSize(len(m.GetValue().GetData()))
+		}
+	}
+}
+
+// indexed runs the kind's index functions. One that fails does not fail the command: a
+// mistake in what serves lists must not keep an entity from its work.
+func (a *activation) indexed(state proto.Message) []byte {
+	indexed, err := a.def.Indexed(state)
+	if err != nil {
+		a.cfg.Logger.Error("an entity could not be added to an index", a.attr(), slog.Any("error", err))
+	}
+	if indexed == nil || a.cfg.Format() < format.Catalog {
+		return nil
+	}
+	return indexed
+}

@@ -1,0 +1,37 @@
+package activation
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+
+	"writ/internal/util/protoref"
+)
+
+// logOnCommit has a handler's lines written if its proposal is committed. It is called before
+// the proposal is merged with others.
+func (a *activation) logOnCommit(p *proposal, d *decision) {
+	if len(d.logged) == 0 {
+		return
+	}
+	attrs := []slog.Attr{a.attr(), slog.String("handler", a.handlerName), slog.Uint64("version", p.after.version)}
+	switch marks := p.commit.GetApplied(); {
+	case d.fired != nil:
+		attrs = append(attrs, slog.String("timer", d.fired.name))
+	case len(marks) > 0:
+		attrs = append(attrs, slog.String("from", protoref.Entity(marks[0].GetSource()).String()))
+	case p.commit.GetKey() != nil:
+		attrs = append(attrs, slog.String("key", string(p.commit.GetKey().GetKey())))
+	}
+	if parts := strings.Split(d.trace, "-"); len(parts) >= 4 { // version, trace, span, flags
+		attrs = append(attrs, slog.String("trace", parts[1]))
+	}
+	lines, to := d.logged, a.cfg.Logger.Handler().WithAttrs(attrs)
+	p.then = append(p.then, func(err error) {
+		for _, line := range lines {
+			if err == nil && to.Enabled(context.Background(), line.Level) {
+				_ = to.Handle(context.Background(), line) // as a Logger does
+			}
+		}
+	})
+}

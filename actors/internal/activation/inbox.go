@@ -1,0 +1,419 @@
+package activation
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/config"
+	"writ/actors/internal/ports"
+	"writ/actors/internal/purge"
+	"writ/actors/internal/spanattr"
+	"writ/internal/fault"
+	"writ/internal/util/protoref"
+	"writ/internal/util/trace"
+	"writ/internal/util/truncate"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Deliveries brings calls that have come together to their activation.
+type Deliveries struct{ Calls []*admission.Call }
+
+// takeAll does deliveries in one turn. If their handlers are slow it lets the
+// answers so far leave, and other work in, well before the senders give up.
+func (in *inbox) takeAll(calls []*admission.Call) {
+	a := in.a
+	began := time.Now()
+	for i, c := range calls {
+		if !a.queue.empty() && i > 0 && time.Since(began) > a.cfg.SendTimeout/10 {
+			a.settled(func(error) { in.takeAll(calls[i:]) })
+			return
+		}
+		a.take(c)
+	}
+}
+
+// inbox is the part of an activation that applies incoming events, once each and in lane order.
+type inbox struct {
+	a       *activation
+	sources map[entity.Ref]*inboundLane // the lanes that have events in commits in flight
+}
+
+// Delivery is consecutive rows of one lane.
+type Delivery struct {
+	source entity.Ref
+	events []*recordv1.Row
+	stamp  []byte
+	opens  bool // its stamp goes into the lane's first mark
+	// again: it stood beyond the lane once and has waited for a barrier.
+	again bool
+	// lane is set once all rows are applied or in flight: it hears of their commits.
+	lane *inboundLane
+}
+
+func (n *Node) OpenDelivery(c *admission.Call, req *nodev1.DeliverRequest) error {
+	events := req.GetRows()
+	if len(events) == 0 {
+		return entity.Errorf(entity.Invalid, "the delivery has no rows")
+	}
+	source, destination := protoref.Entity(events[0].GetSource()), protoref.Entity(events[0].GetDestination())
+	for i, event := range events {
+		if protoref.Entity(event.GetSource()) != source || protoref.Entity(event.GetDestination()) != destination {
+			return entity.Errorf(entity.Invalid, "the delivery has rows of more than one lane")
+		}
+		if event.GetLaneSequence() != events[0].GetLaneSequence()+uint64(i) || event.GetLaneSequence() == 0 {
+			return entity.Errorf(entity.Invalid, "the rows of the delivery are not consecutive")
+		}
+		c.Size += int64(len(event.GetEvent().GetData()))
+	}
+	for _, ref := range []entity.Ref{source, destination} {
+		if !n.cfg.Limits.ValidRef(ref) {
+			return entity.Errorf(entity.Invalid, "the delivery names an entity that cannot exist")
+		}
+	}
+	if source.Tenant != destination.Tenant {
+		return entity.Errorf(entity.Invalid, "the delivery goes to another tenant")
+	}
+	c.Ref = destination
+	if step := req.GetPurge(); step != nil { // the events only name the lane
+		c.Work = &purge.Request{Step: step, From: source}
+		return nil
+	}
+	c.Work = &Delivery{source: source, events: events, stamp: req.GetStamp()}
+	return nil
+}
+
+// inboundLane is how far a lane was applied: for the next row, and in what is
+// committed.
+type inboundLane struct {
+	epoch    uint64
+	current  uint64
+	applied  uint64
+	skipped  uint64 // committed: the latest row that no handler saw
+	opened   []byte // see fence.go
+	inFlight int
+}
+
+// lane finds a lane. It is kept in mind only while rows of it are in flight: an
+// entity may hear from very many, and the store has them all.
+func (in *inbox) lane(ref entity.Ref) (*inboundLane, error) {
+	if s := in.sources[ref]; s != nil {
+		return s, nil
+	}
+	stored, err := in.a.shard.Store.Applied(in.a.ref, ref)
+	if err != nil {
+		return nil, err
+	}
+	return &inboundLane{
+		epoch: stored.GetEpoch(), current: stored.GetLaneSequence(), applied: stored.GetLaneSequence(), skipped: stored.GetSkipped(),
+		opened: stored.GetOpened(),
+	}, nil
+}
+
+// mark says that a row is applied.
+func (s *inboundLane) mark(event *recordv1.Row) *recordv1.AppliedMark {
+	mark := &recordv1.AppliedMark{Source: event.GetSource(), Epoch: event.GetEpoch(), LaneSequence: event.GetLaneSequence(), Skipped: event.GetEvent() == nil}
+	if s.current == 0 {
+		mark.Opened = s.opened
+	}
+	return mark
+}
+
+// eventOrder is where a row stands in its lane.
+type eventOrder int
+
+const (
+	known eventOrder = iota // applied before, or on the way to it
+	next
+	beyond // rows before it are missing
+)
+
+// orderOf compares by epoch and lane sequence. After its shard was restored from a
+// backup a source numbers on from there in a higher epoch: numbers that were
+// applied before then name other rows.
+func (s *inboundLane) orderOf(event *recordv1.Row) eventOrder {
+	switch n := event.GetLaneSequence(); {
+	case event.GetEpoch() > s.epoch && n <= s.current+1:
+		return next
+	case n <= s.current:
+		return known
+	case n == s.current+1 && event.GetEpoch() >= s.epoch:
+		return next
+	default:
+		return beyond
+	}
+}
+
+// deliver applies what is new in a delivery, and answers when all of it is committed.
+func (in *inbox) deliver(c *admission.Call, d *Delivery) {
+	a := in.a
+	if a.sink.isSink() {
+		a.sink.deliver(c, d)
+		return
+	}
+	s := in.laneOf(c, d)
+	if s == nil {
+		return
+	}
+	if err := a.checkCapacity(); err != nil {
+		c.Refuse(err)
+		return
+	}
+	for i, event := range d.events {
+		switch s.orderOf(event) {
+		case known:
+			in.appliedBefore(event)
+		case beyond:
+			in.gap(c, d)
+			return
+		case next:
+			span := in.applySpan(event)
+			refusal, err := in.apply(s, event, span)
+			if err != nil {
+				endSpan(span, err)
+				in.postpone(c, d, i, err)
+				return
+			}
+			if refusal != nil {
+				endSpan(span, spanattr.RefusedError(refusal))
+				in.refuseEvent(c, d, event.GetLaneSequence(), refusal)
+				return
+			}
+		}
+	}
+	d.lane = s
+	a.settled(func(err error) { in.ack(c, d, &nodev1.DeliverResponse{}, asNotExecuted(err)) })
+}
+
+// postpone answers a delivery that got no further than its i-th row. If the row's handler asks
+// to wait, those before it are confirmed first: they would stay in the outbox for as long, and
+// an operator would take one of them for the row that holds the lane up.
+func (in *inbox) postpone(c *admission.Call, d *Delivery, i int, err error) {
+	if i == 0 || entity.ReasonOf(err) != entity.NotYet {
+		c.Refuse(err)
+		return
+	}
+	in.a.settled(func(err error) { in.ack(c, d, &nodev1.DeliverResponse{}, asNotExecuted(err)) })
+}
+
+// ack answers with what is committed.
+func (in *inbox) ack(c *admission.Call, d *Delivery, answer *nodev1.DeliverResponse, err error) {
+	if err == nil {
+		s := d.lane
+		if s == nil {
+			s, err = in.lane(d.source)
+		}
+		if err == nil {
+			answer.Applied, answer.Skipped = s.applied, s.skipped
+			_ = fault.Point(fault.ConsumerAfterCommit)
+			c.Answer(answer, nil)
+			return
+		}
+		err = entity.Errorf(entity.NotExecuted, "the applied mark could not be read")
+	}
+	c.Refuse(err)
+}
+
+// gap deals with rows beyond the lane's end. That rows are missing is certain
+// only after a barrier, and by then they may have come: a node of format 1 has
+// several deliveries of a lane under way, which can overtake each other.
+func (in *inbox) gap(c *admission.Call, d *Delivery) {
+	in.a.barrier(func(err error) {
+		switch {
+		case err != nil:
+			c.Refuse(asNotExecuted(err))
+		case in.a.phase != active:
+			in.a.supervisor.Bounce(c)
+		case !d.again:
+			d.again = true
+			in.deliver(c, d)
+		default:
+			in.ack(c, d, &nodev1.DeliverResponse{Gap: true}, nil)
+		}
+	})
+}
+
+// refuseEvent answers that a handler did not take a row; rows before it are
+// applied. The refusal rests on the state, so it waits for a barrier.
+func (in *inbox) refuseEvent(c *admission.Call, d *Delivery, sequence uint64, refusal *nodev1.Refusal) {
+	in.a.barrier(func(err error) {
+		answer := &nodev1.DeliverResponse{Refusal: refusal}
+		if s, unread := in.lane(d.source); unread == nil && s.applied >= sequence {
+			answer.Refusal = nil // another try of the same row was taken meanwhile
+		}
+		in.ack(c, d, answer, asNotExecuted(err))
+	})
+}
+
+// apply handles one row and proposes what comes of it. The error is trouble that
+// is not the row's. What is proposed ends the span, if there is one.
+func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span) (*nodev1.Refusal, error) {
+	a := in.a
+	commit, state, timers := a.emptyCommit(), a.current.state, (*timerChanges)(nil)
+	d := &decision{}
+	if event.GetEvent() != nil { // else an operator skipped it: only the mark moves
+		inFlightID := eventEntry(a.ref, event)
+		h, message, refusal := in.openEvent(event, inFlightID)
+		if refusal != nil {
+			return refusal, nil
+		}
+		from := derived(event)
+		from.trace = traceAfter(span, from.trace)
+		ctx := entity.NewContext(a.ref, protoref.Entity(event.GetSource()), a.cfg.Clock().UTC())
+		a.replies.offer(ctx, from.awaited)
+		err := a.run(d, h, ctx, message, inFlightID)
+		if err == nil {
+			commit, err = a.compose(d, from)
+		}
+		if mustWait(err) {
+			return nil, err
+		}
+		if err != nil {
+			return in.refusalOf(err), nil
+		}
+		state, timers = d.state, d.changes
+	}
+	commit.Applied = []*recordv1.AppliedMark{s.mark(event)}
+	size := proto.Size(commit)
+	if size > a.cfg.Limits.Record {
+		return in.refusalOf(config.TooLarge("record", "Record", size, a.cfg.Limits.Record)), nil
+	}
+	if s.inFlight == 0 {
+		if in.sources == nil {
+			in.sources = map[entity.Ref]*inboundLane{}
+		}
+		in.sources[protoref.Entity(event.GetSource())] = s
+	}
+	if err := fault.Point(fault.ConsumerBeforeCommit); err != nil {
+		return nil, entity.Errorf(entity.NotExecuted, "%v", err)
+	}
+	s.epoch, s.current = event.GetEpoch(), event.GetLaneSequence()
+	s.inFlight++
+	p := &proposal{commit: commit, after: snapshot{commit.GetBaseVersion() + 1, state}, timers: timers}
+	a.logOnCommit(p, d)
+	if span != nil {
+		p.then = append(p.then, span.End)
+	}
+	a.gather(p, size)
+	return nil, nil
+}
+
+// derived is the origin of what a row's handler emits. The ids of those events
+// come from the entity's own counters and are stored with them: a row is applied
+// once, so no redelivery makes them again.
+func derived(event *recordv1.Row) origin {
+	from := origin{
+		acceptedAt: event.GetAcceptedAt(),
+		trace:      event.GetTrace(),
+		parent:     &recordv1.EventId{Source: event.GetSource(), Epoch: event.GetEpoch(), Sequence: event.GetSequence()},
+		hops:       event.GetHops() + 1,
+		cause:      event.GetCause(),
+		causedAt:   event.GetCausedAt(),
+		awaited:    event.GetAwaited(),
+	}
+	if event.GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED {
+		from.salvaged = recordv1.Row_ANCESTOR
+	}
+	return from
+}
+
+// openEvent finds a row's handler and decodes its event.
+func (in *inbox) openEvent(event *recordv1.Row, inFlightID string) (*entity.Handler, proto.Message, *nodev1.Refusal) {
+	a := in.a
+	if int(event.GetHops()) > a.cfg.Limits.Hops {
+		return nil, nil, refusal(nodev1.Refusal_HOP_LIMIT, "the event is at the end of a chain of more than %d events (limit %s)", a.cfg.Limits.Hops, config.LimitName("Hops"))
+	}
+	if a.def == nil {
+		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "the kind %q is not defined on node %s", a.ref.Kind, a.cfg.Node)
+	}
+	name := event.GetEvent().GetType()
+	h := a.def.Event(name)
+	if h == nil {
+		h = a.journals.feedHandler(name)
+	}
+	if h == nil {
+		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "kind %q of node %s does not handle event %q", a.ref.Kind, a.cfg.Node, name)
+	}
+	message := h.Type.New().Interface()
+	if err := proto.Unmarshal(event.GetEvent().GetData(), message); err != nil {
+		return nil, nil, refusal(nodev1.Refusal_REJECTED, "the event's bytes are not a %s", name)
+	}
+	if path, found := entity.DropReserved(message); found {
+		// Written by a newer node. To drop it would lose what was meant.
+		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s%s", name, a.cfg.Node, truncate.UTF8(path, 256), reserveHint)
+	}
+	if a.cfg.Hands.Count(inFlightID) { // the source counts it before it sends the row again
+		return nil, nil, refusal(nodev1.Refusal_CRASHED, "%s", a.crashReason())
+	}
+	return h, message, nil
+}
+
+// refusalOf turns what went wrong in or after an event's handler into the
+// answer. A failed handler costs the activation.
+func (in *inbox) refusalOf(err error) *nodev1.Refusal {
+	var failure *handlerError
+	kind := nodev1.Refusal_REJECTED
+	switch {
+	case errors.As(err, &failure):
+		in.a.stopAccepting()
+		kind = nodev1.Refusal_PANICKED
+	case entity.ReasonOf(err) == entity.TooLarge:
+		kind = nodev1.Refusal_TOO_LARGE
+	}
+	return &nodev1.Refusal{Kind: kind, Reason: truncate.UTF8(err.Error(), in.a.cfg.Limits.Text)}
+}
+
+func refusal(kind nodev1.Refusal_Kind, format string, args ...any) *nodev1.Refusal {
+	return &nodev1.Refusal{Kind: kind, Reason: strings.ToValidUTF8(fmt.Sprintf(format, args...), "?")}
+}
+
+// committed takes in how far lanes are applied now.
+func (in *inbox) committed(commit *recordv1.Commit) {
+	for _, mark := range commit.GetApplied() {
+		ref := protoref.Entity(mark.GetSource())
+		s := in.sources[ref]
+		s.applied = mark.GetLaneSequence()
+		if mark.GetSkipped() { // as Apply does
+			s.skipped = s.applied
+		} else if s.applied <= s.skipped {
+			s.skipped = 0
+		}
+		s.inFlight--
+		if s.inFlight == 0 {
+			delete(in.sources, ref)
+		}
+	}
+	if n := len(commit.GetApplied()); n > 0 {
+		in.a.cfg.Metrics.Add(ports.Applied, "", n)
+	}
+}
+
+// laneOf finds the lane of a delivery, or answers the call and returns nil.
+func (in *inbox) laneOf(c *admission.Call, d *Delivery) *inboundLane {
+	s, err := in.lane(d.source)
+	fence := []byte(nil)
+	if err == nil && s.current > 0 {
+		fence = s.opened
+	} else if err == nil {
+		// After the mark: a purge removes the one and raises the other in one step.
+		if fence, err = in.a.shard.Store.Fence(d.source); fence != nil {
+			s.opened, d.opens = d.stamp, true
+		}
+	}
+	switch {
+	case err != nil:
+		in.a.unreadable(c, "applied mark", err)
+	case bytes.Compare(d.stamp, fence) < 0:
+		c.Refuse(entity.Errorf(entity.NotExecuted, "the delivery was sent before a purge, and must be sent again"))
+	default:
+		return s
+	}
+	return nil
+}

@@ -1,0 +1,73 @@
+package activation
+
+import (
+	"encoding/hex"
+	"strconv"
+	"strings"
+
+	"writ/actors/entity"
+	"writ/internal/util/protoref"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// commandPrefix starts the journal entry of a command.
+const commandPrefix = "command "
+
+// queryPrefix starts the journal entry of a query.
+const queryPrefix = "query "
+
+// ClientsCall reports whether a journal entry is a client's command or query,
+// which is refused after too many crashes. For an event or a timer's command,
+// the lane or the timer is parked instead.
+func ClientsCall(what string) bool {
+	return strings.HasPrefix(what, queryPrefix) || strings.HasPrefix(what, commandPrefix) && !strings.HasPrefix(what, commandPrefix+timerCommands)
+}
+
+// crashed starts the reason given for a message that has crashed the process.
+const crashed = "the process of node "
+
+// crashReason says why something is not run now.
+func (a *activation) crashReason() string {
+	return crashed + a.cfg.Node + " ended while the handler ran"
+}
+
+// commandEntry returns the journal entry of a command, identified by its key.
+func commandEntry(ref entity.Ref, commandType, key string) string {
+	b := append(make([]byte, 0, 256), commandPrefix...)
+	b = append(b, commandType...)
+	b = append(b, " key "...)
+	b = appendQuoted(b, key)
+	return string(appendEntity(append(b, " of "...), ref))
+}
+
+// callEntry returns the journal entry of a query or of a command without a key,
+// identified by its content.
+func callEntry(inFlightID string, ref entity.Ref, name string, fingerprint []byte) string {
+	b := append(append(make([]byte, 0, 256), inFlightID...), name...)
+	b = hex.AppendEncode(append(b, ' '), fingerprint)
+	return string(appendEntity(append(b, " of "...), ref))
+}
+
+// eventEntry returns the journal entry of an event.
+func eventEntry(ref entity.Ref, event *recordv1.Row) string {
+	b := appendEntity(append(make([]byte, 0, 256), "event "...), protoref.Entity(event.GetSource()))
+	b = strconv.AppendUint(append(b, '#'), event.GetEpoch(), 10)
+	b = strconv.AppendUint(append(b, '.'), event.GetSequence(), 10)
+	return string(appendEntity(append(b, " in "...), ref))
+}
+
+// appendQuoted is strconv.AppendQuote, quicker for text that needs no escapes.
+func appendQuoted(b []byte, s string) []byte {
+	for i := range len(s) {
+		if c := s[i]; c < ' ' || c > '~' || c == '"' || c == '\\' {
+			return strconv.AppendQuote(b, s)
+		}
+	}
+	return append(append(append(b, '"'), s...), '"')
+}
+
+func appendEntity(b []byte, ref entity.Ref) []byte {
+	b = append(appendQuoted(b, ref.Tenant), '/')
+	b = append(append(b, ref.Kind...), '/')
+	return appendQuoted(b, ref.ID)
+}

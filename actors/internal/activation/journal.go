@@ -1,0 +1,186 @@
+package activation
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/config"
+	"writ/internal/fault"
+	"writ/internal/format"
+	"writ/internal/journal"
+	journalv1 "writ/proto/writ/journal/v1"
+)
+
+// feedBytes bounds the journal entries that one commit sends, unless a single one is larger.
+const feedBytes = 512 << 10
+
+// journals is the part of an activation that maintains the entity's journals and projections.
+type journals struct {
+	a *activation
+	// maintainAfter is the version whose commit leaves background work, or 0.
+	maintainAfter uint64
+}
+
+func usesJournals(def *entity.Definition) bool {
+	return len(def.Journals())+len(def.Projections()) > 0
+}
+
+func (j *journals) turn(ctx *entity.Context) *journal.Turn {
+	a := j.a
+	cfg := a.cfg
+	return &journal.Turn{
+		Keeper: cfg.Journals, Plan: cfg.Journals.Plan(a.ref.Kind), Context: ctx, Version: a.current.version + 1, Sequence: a.sequence,
+		Limits:    journal.Limits{Events: cfg.Limits.Rows, Entries: cfg.Limits.Entries, Bytes: min(feedBytes, cfg.Limits.JournalEntry()), Name: cfg.Limits.Name},
+		Delivered: j.delivered, Congested: a.usage.Pending.Load() > int64(cfg.Limits.Outbox/2),
+	}
+}
+
+// update adds to a handler's context what follows from it for journals and read models.
+// An error aborts the handler.
+func (j *journals) update(ctx *entity.Context, d *decision) {
+	if len(ctx.Journaled()) == 0 && !usesJournals(j.a.def) || ctx.Failure() != nil {
+		return
+	}
+	err := j.check(ctx.Journaled())
+	if err == nil && j.a.cfg.Format() >= format.Journals {
+		var work bool
+		if d.indexed, work, err = j.turn(ctx).Finish(d.indexed); work {
+			j.maintainAfter = j.a.current.version + 1
+		}
+	}
+	if err != nil {
+		ctx.Abort(err)
+	}
+}
+
+func (j *journals) check(changes []entity.JournalChange) error {
+	a := j.a
+	for _, change := range changes {
+		switch kept, limit := a.def.Journal(change.Journal), a.cfg.Limits.JournalEntry(); {
+		case change.Kind != a.ref.Kind || kept == nil || change.Type != "" && change.Type != string(kept.Type.Descriptor().FullName()):
+			return errors.New("it used journal " + change.Journal + " of kind " + change.Kind + ", which its own kind does not keep: call the journal's Keep")
+		case len(change.Data) > limit:
+			return entity.OverLimit("journal entry", "of a journal entry", len(change.Data), limit)
+		case a.cfg.Format() < format.Journals:
+			return entity.Errorf(entity.NotExecuted, `journals need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Journals)
+		}
+	}
+	return nil
+}
+
+// committed wakes the background work once the store shows it.
+func (j *journals) committed() {
+	if j.maintainAfter != 0 {
+		j.a.cfg.Journals.Wake()
+		if j.a.committed.version >= j.maintainAfter {
+			j.maintainAfter = 0
+		}
+	}
+}
+
+// delete is keepJournals for a deletion that no handler has made.
+func (j *journals) delete(d *decision) error {
+	if !usesJournals(j.a.def) {
+		return nil
+	}
+	ctx := entity.NewContext(j.a.ref, entity.Ref{}, d.now)
+	ctx.SetTables(currentTables{j.a})
+	ctx.Delete()
+	j.update(ctx, d)
+	d.emitted = ctx.Emitted()
+	return ctx.Failure()
+}
+
+// feedHandler is the handler of an event that brings journal entries to a read model; nil for
+// any other.
+func (j *journals) feedHandler(event string) *entity.Handler {
+	if journal.Newest(j.a.def) == nil || event != string(proto.MessageName(&journalv1.Feed{})) {
+		return nil
+	}
+	return entity.NewHandler(func(ctx *entity.Context, state proto.Message, feed *journalv1.Feed) error {
+		err := j.turn(ctx).Take(state, feed)
+		if entity.ReasonOf(err) == entity.NotExecuted { // trouble of this node: no attempt counts
+			ctx.Abort(err)
+		}
+		return err
+	})
+}
+
+// delivered implements journal.Turn.Delivered.
+func (j *journals) delivered(through uint64, kinds ...string) (bool, error) {
+	a := j.a
+	store := a.shard.Store
+	rec, err := store.Entity(a.ref)
+	if err != nil || rec.GetSourceSequence() < through {
+		return false, a.node.unreadTable(a.ref, err)
+	}
+	lanes, err := store.WaitingLanes(a.ref)
+	for to := range lanes {
+		if !slices.Contains(kinds, to.Kind) {
+			continue
+		}
+		if events, err := store.Rows(a.ref, to, 0, 1, 0); err != nil || len(events) > 0 && events[0].GetSequence() <= through {
+			return false, a.node.unreadTable(a.ref, err)
+		}
+	}
+	return err == nil, a.node.unreadTable(a.ref, err)
+}
+
+// maintain answers with whether it has committed, or with the reason why it is stuck.
+func (j *journals) maintain(c *admission.Call, work *journalv1.Maintenance) {
+	a := j.a
+	inFlightID := commandEntry(a.ref, string(proto.MessageName(work)), work.GetKind())
+	if n := a.cfg.Hands.Crashes(inFlightID); n >= a.cfg.MaxCrashes {
+		c.Answer(errors.New("nodes have crashed while running its projection: it is not run again until an operator allows it (writ crashes forget)"), nil)
+		return
+	}
+	if err := a.checkCapacity(); err != nil {
+		c.Refuse(err)
+		return
+	}
+	var stuck error
+	ctx := entity.NewContext(a.ref, entity.Ref{}, a.cfg.Clock().UTC())
+	d := &decision{}
+	err := a.run(d, entity.NewHandler(func(ctx *entity.Context, state proto.Message, work *journalv1.Maintenance) error {
+		stuck = j.turn(ctx).Maintain(state, work)
+		if _, isStuck := errors.AsType[*journal.StuckError](stuck); stuck != nil && !isStuck {
+			ctx.Abort(entity.Errorf(entity.NotExecuted, "aborted")) // drops the changes without a log line
+		}
+		return nil
+	}), ctx, work, inFlightID)
+	if err != nil || len(d.entries) == 0 && !d.deleted {
+		j.answerUncommitted(c, cmp.Or(stuck, err))
+		return
+	}
+	commit, err := a.compose(d, origin{acceptedAt: d.now.UnixNano(), hops: 1})
+	if size := proto.Size(commit); err == nil && size > a.cfg.Limits.Record {
+		err = config.TooLarge("record", "Record", size, a.cfg.Limits.Record)
+	}
+	if err == nil && fault.Point(fault.Tended) != nil {
+		err = entity.Errorf(entity.NotExecuted, "%v", fault.ErrInjected)
+	}
+	if err != nil {
+		j.answerUncommitted(c, err)
+		return
+	}
+	p := &proposal{commit: commit, after: snapshot{a.current.version + 1, d.state}, timers: d.changes}
+	a.logOnCommit(p, d)
+	p.then = append(p.then, func(err error) { c.Answer(err == nil, err) })
+	a.advance(p)
+}
+
+func (j *journals) answerUncommitted(c *admission.Call, err error) {
+	switch {
+	case err == nil:
+		c.Answer(false, nil)
+	case mustWait(err):
+		c.Refuse(err)
+	default:
+		c.Answer(errors.New(err.Error()), nil)
+	}
+}

@@ -1,0 +1,140 @@
+package activation
+
+import (
+	"cmp"
+	"sync"
+	"sync/atomic"
+
+	"writ/actors/entity"
+	"writ/actors/internal/actorsystem"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/config"
+	"writ/actors/internal/ports"
+	"writ/actors/internal/relay"
+	"writ/internal/util/truncate"
+	writv1 "writ/proto/writ/v1"
+)
+
+// Node holds what all activations of one runtime share. Its methods validate and decode requests
+// before they reach an activation, and are safe for concurrent use.
+type Node struct {
+	cfg    *config.Config
+	system *actorsystem.System
+	sender *relay.Sender
+	// storeOf returns the store of a hosted shard, or nil.
+	storeOf func(shard uint32) ports.Store
+	running runningHandlers
+	// replyWaits counts the calls that wait for a deferred reply. The limit applies to the whole node,
+	// because each such call also occupies a gateway, which the calls that complete replies need too.
+	replyWaits admission.Gauge
+	// unsetSchedules holds the scheduleIDs of the declared schedules whose failure has been logged.
+	unsetSchedules sync.Map
+}
+
+// NewNode returns the shared state of a runtime's activations. storeOf must return the store of a
+// hosted shard, and nil for any other shard.
+func NewNode(cfg *config.Config, system *actorsystem.System, sender *relay.Sender, storeOf func(shard uint32) ports.Store) *Node {
+	return &Node{cfg: cfg, system: system, sender: sender, storeOf: storeOf}
+}
+
+// ReplyWaitCount returns the number of calls that wait for a deferred reply.
+func (n *Node) ReplyWaitCount() int64 { return n.replyWaits.Load() }
+
+// ErrNoReplica returns the answer to a call for a shard that this node does not host.
+func ErrNoReplica(node string, shard uint32) error {
+	return entity.Errorf(entity.NotExecuted, "node %s has no replica of shard %d", node, shard)
+}
+
+// Shard holds what the activations of one shard share. It is safe for concurrent use.
+type Shard struct {
+	Number uint32
+	Store  ports.Store
+	// States is the total encoded size of the states in memory.
+	States atomic.Int64
+	// TransientErrors is written by relays and read for operators.
+	TransientErrors relay.TransientErrors
+
+	waits     admission.Gauge // reads that wait for a version
+	sinkCalls sinkGate
+	changes   halfLoads
+}
+
+// Usage holds the counters that an activation shares with its shard actor.
+type Usage struct {
+	relay.Counts
+	// Bytes is the encoded size of the entity's state.
+	Bytes atomic.Int64
+}
+
+// supervisor is an activation's link to its shard actor. Each method sends a message and returns.
+type supervisor interface {
+	// Loaded reports that the activation has read its state. It is called only if New was asked to.
+	Loaded()
+	// Broken reports that the activation accepts no more work. The supervisor answers with Retire.
+	Broken()
+	// Busy declines a Retire, because the activation still has work.
+	Busy()
+	// Bounce returns a call that the stopping activation has not started.
+	Bounce(*admission.Call)
+	// TimerSet reports that a commit has set timers, the earliest of which is due at next.
+	TimerSet(leadership ports.Leadership, next int64)
+	// Finished reports that nothing is in flight, so the supervisor can stop the actor.
+	Finished(Exit)
+}
+
+// Exit describes why an activation has finished, and whether it must be started again.
+type Exit struct {
+	// Idle is set if the activation stopped because it was not used.
+	Idle bool
+	// Undelivered is set if events wait in active lanes, so the entity must be started again.
+	Undelivered bool
+	// Failed is set if the store could not be read, so the entity must be started again after a delay.
+	Failed bool
+}
+
+// Messages from a shard actor to an activation, in addition to calls. After Retire or Revoke the
+// shard actor sends no more work, unless the activation answers Busy.
+type (
+	// Retire asks the activation to stop if it is idle. With WithEvents, it stops even if it still has
+	// events to send.
+	Retire struct{ WithEvents bool }
+	// Revoke reports that the leadership has ended. With Now, the activation does not wait for records
+	// in flight.
+	Revoke struct{ Now bool }
+)
+
+// CheckRef checks the form of an entity's name and finds its kind.
+func (n *Node) CheckRef(tenant string, e *writv1.EntityRef) (entity.Ref, *entity.Definition, error) {
+	ref := entity.Ref{Tenant: tenant, Kind: e.GetKind(), ID: e.GetId()}
+	if err := cmp.Or(n.checkName("tenant", tenant), n.checkName("entity's id", ref.ID)); err != nil {
+		return ref, nil, err
+	}
+	def := n.cfg.Registry.Kind(ref.Kind)
+	if def == nil {
+		return ref, nil, entity.Errorf(entity.Invalid, "the kind %q is not defined", truncate.UTF8(ref.Kind, 64))
+	}
+	return ref, def, nil
+}
+
+// checkName checks a part of an entity's name.
+func (n *Node) checkName(what, name string) error {
+	switch limit := n.cfg.Limits.Name; {
+	case len(name) > limit:
+		return config.TooLarge(what, "Name", len(name), limit)
+	case !config.ValidName(name, limit):
+		return entity.Errorf(entity.Invalid, "the %s must be a UTF-8 string of 1 to %d bytes", what, limit)
+	}
+	return nil
+}
+
+// badKey is the refusal of an idempotency key that is missing or too long.
+func (n *Node) badKey(key string) error {
+	if limit := n.cfg.Limits.Key; len(key) > limit {
+		return config.TooLarge("idempotency key", "Key", len(key), limit)
+	}
+	return entity.Errorf(entity.Invalid, "the idempotency key is missing")
+}
+
+func NotLeading(node string, shard uint32) *entity.Error {
+	return entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d", node, shard)
+}

@@ -1,0 +1,163 @@
+package activation
+
+import (
+	"cmp"
+	"time"
+
+	"writ/actors/entity"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/nanos"
+	"writ/internal/util/truncate"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// outcome asks what became of a key; with cancel it also sees to it that a key
+// that has not executed never will.
+type outcome struct {
+	id       keyID
+	issuedAt time.Time // zero: not said
+	cancel   bool
+}
+
+func (n *Node) OpenOutcome(c *admission.Call, tenant string, body *writv1.OutcomeRequest, cancel bool) error {
+	ref, def, err := n.CheckRef(tenant, body.GetEntity())
+	if err != nil {
+		return err
+	}
+	o := &outcome{id: keyID{body.GetCommandType(), requestKey(body)}, cancel: cancel}
+	h := def.Command(o.id.commandType)
+	switch {
+	case h == nil:
+		return entity.Errorf(entity.Invalid, "kind %q has no command %q", def.Name(), truncate.UTF8(o.id.commandType, 256))
+	case h.AtLeastOnce:
+		return entity.Errorf(entity.Invalid, "command %q is declared AtLeastOnce, so its keys are not stored", o.id.commandType)
+	case o.id.key == "" || len(o.id.key) > n.cfg.Limits.Key:
+		return n.badKey(o.id.key)
+	}
+	if o.issuedAt, err = issuedAt(body.GetIssuedAt()); err != nil {
+		return err
+	}
+	c.Ref, c.Work = ref, o
+	return nil
+}
+
+// outcome answers what is stored at once, since that never changes. A key in
+// flight is IN_FLIGHT, at once as well; a cancel waits for it, as it does for a pending reply.
+func (cmds *commands) outcome(c *admission.Call, o *outcome) {
+	if p := cmds.keys.Get(o.id); p != nil {
+		if !o.cancel {
+			c.Answer(outcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil)
+			return
+		}
+		p.then = append(p.then, func(err error) { cmds.answerOutcome(c, p, err) })
+		return
+	}
+	if o.cancel && cmds.answerPending(c, o) || cmds.answerStored(c, o) {
+		return
+	}
+	if o.cancel {
+		if err := cmp.Or(cmds.lostInRestore(o.issuedAt), cmds.checkIssued(o.issuedAt)); err != nil {
+			cmds.a.refuseFinally(c, err)
+			return
+		}
+		cmds.cancel(c, o)
+		return
+	}
+	cmds.a.barrier(func(err error) { cmds.neverSeen(c, o, err) })
+}
+
+// answerPending deals with a key whose reply is pending, and reports whether it has. The command
+// has begun, so it is too late to cancel it.
+func (cmds *commands) answerPending(c *admission.Call, o *outcome) bool {
+	switch r, err := cmds.a.replies.find(o.id); {
+	case err != nil:
+		c.Refuse(cmds.a.timers.errUnread(err))
+	case r.timer == nil:
+		return false
+	case o.cancel:
+		cmds.a.replies.await(c, r, false)
+	default:
+		c.Answer(outcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil)
+	}
+	return true
+}
+
+// answerStored answers from the store, if the key is there or cannot be read.
+func (cmds *commands) answerStored(c *admission.Call, o *outcome) bool {
+	stored, err := cmds.a.shard.Store.Key(cmds.a.ref, o.id.commandType, []byte(o.id.key))
+	switch {
+	case err != nil:
+		cmds.a.unreadable(c, "idempotency key", err)
+	case stored != nil:
+		c.Answer(outcomeResponse(stored.GetKey(), stored.GetOutcome()), nil)
+	default:
+		return false
+	}
+	return true
+}
+
+// neverSeen looks again after the barrier: only then is absence certain.
+func (cmds *commands) neverSeen(c *admission.Call, o *outcome, err error) {
+	switch {
+	case err != nil:
+		c.Refuse(asNotExecuted(err))
+	case cmds.answerStored(c, o), cmds.answerPending(c, o):
+	case cmds.keys.Get(o.id) != nil:
+		c.Answer(outcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil)
+	case cmds.mayBeForgotten(o.issuedAt), cmds.lostInRestore(o.issuedAt) != nil:
+		c.Answer(outcomeState(writv1.OutcomeResponse_EXPIRED), nil)
+	default:
+		c.Answer(outcomeState(writv1.OutcomeResponse_NEVER_SEEN), nil)
+	}
+}
+
+// cancel commits the cancelled key. It changes nothing else.
+func (cmds *commands) cancel(c *admission.Call, o *outcome) {
+	a := cmds.a
+	if err := a.checkCapacity(); err != nil {
+		c.Refuse(err)
+		return
+	}
+	commit := a.emptyCommit()
+	commit.Key = &recordv1.Key{
+		CommandType: o.id.commandType, Key: []byte(o.id.key), FingerprintAlgorithm: entity.FingerprintAlgorithm,
+		AcceptedAt: a.cfg.Clock().UnixNano(), ExpiresAt: a.expiry(),
+	}
+	if !o.issuedAt.IsZero() { // as a command's, for the same reasons
+		commit.Key.AcceptedAt = cmds.accepted(commit.GetKey().GetAcceptedAt(), nanos.Of(o.issuedAt))
+	}
+	commit.Outcome = &recordv1.Outcome{Decision: recordv1.Outcome_CANCELLED, Version: commit.GetBaseVersion() + 1}
+	p := &proposal{commit: commit, after: snapshot{commit.GetBaseVersion() + 1, a.current.state}}
+	p.then = []func(error){func(err error) { cmds.answerOutcome(c, p, err) }}
+	cmds.track(o.id, p)
+	a.advance(p)
+}
+
+// answerOutcome answers with the outcome of a record that was in flight.
+func (cmds *commands) answerOutcome(c *admission.Call, p *proposal, err error) {
+	if err != nil {
+		c.Refuse(err)
+		return
+	}
+	c.Answer(outcomeResponse(p.commit.GetKey(), p.commit.GetOutcome()), nil)
+}
+
+func outcomeResponse(key *recordv1.Key, result *recordv1.Outcome) *nodev1.ForwardResponse {
+	body := &writv1.OutcomeResponse{}
+	switch result.GetDecision() {
+	case recordv1.Outcome_CANCELLED:
+		body.State = writv1.OutcomeResponse_CANCELLED
+	case recordv1.Outcome_REJECTED:
+		body.State, body.Outcome = writv1.OutcomeResponse_REJECTED, submitResponse(key, result, 0, true)
+	case recordv1.Outcome_EXECUTED:
+		body.State, body.Outcome = writv1.OutcomeResponse_EXECUTED, submitResponse(key, result, 0, true)
+	case recordv1.Outcome_DECISION_UNSPECIFIED: // written by a later version
+	}
+	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Outcome{Outcome: body}}
+}
+
+func outcomeState(s writv1.OutcomeResponse_State) *nodev1.ForwardResponse {
+	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Outcome{Outcome: &writv1.OutcomeResponse{State: s}}}
+}

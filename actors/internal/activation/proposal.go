@@ -1,0 +1,237 @@
+package activation
+
+import (
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/format"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// proposal is one thing that an activation waits for: a commit or a barrier. An
+// activation's proposals form a queue; their results arrive in order.
+type proposal struct {
+	commit *recordv1.Commit // nil for a barrier
+	after  snapshot         // what a commit leads to
+	timers *timerChanges    // nil: none
+	// then are the answers that wait for the commit result, in order.
+	then []func(error)
+	next *proposal
+	key  keyID // under which it is in flight, if any
+
+	err     error // written by the leadership before it hands the proposal back
+	settled bool
+}
+
+// queue holds an activation's proposals, oldest first.
+type queue struct{ first, last *proposal }
+
+func (q *queue) empty() bool { return q.first == nil }
+
+func (q *queue) push(p *proposal) {
+	if q.last == nil {
+		q.first = p
+	} else {
+		q.last.next = p
+	}
+	q.last = p
+}
+
+// pop takes the first proposal if its commit result is in.
+func (q *queue) pop() *proposal {
+	p := q.first
+	if p == nil || !p.settled {
+		return nil
+	}
+	q.first = p.next
+	if q.first == nil {
+		q.last = nil
+	}
+	return p
+}
+
+// propose sends a record to the log and goes on. The proposal comes back as a
+// message with its commit result.
+func (a *activation) propose(p *proposal) {
+	a.proposeShared()
+	a.queue.push(p)
+	a.submitToLog(p)
+}
+
+// submitToLog proposes a commit that is in the queue.
+func (a *activation) submitToLog(p *proposal) {
+	a.purging.schedule(p.commit)
+	a.shard.changes.count(a.half, p.commit)
+	rec := &recordv1.Record{Body: &recordv1.Record_Commit{Commit: p.commit}}
+	if len(p.commit.GetApplied()) > 0 {
+		// No client waits for a handled event, so it can be batched with a
+		// later command.
+		a.leadership.ProposeWithin(eventBatchDelay, rec, a.commitResult(p))
+		return
+	}
+	a.leadership.Propose(rec, a.commitResult(p))
+}
+
+// eventBatchDelay is how long the commit of a handled event may wait for other records, to share
+// their log entry and its sync. The number of entries limits a shard's throughput.
+const eventBatchDelay = time.Millisecond
+
+// barrier calls then once all earlier proposals have their results and
+// leadership has been confirmed after the call.
+func (a *activation) barrier(then func(error)) {
+	a.proposeShared()
+	p := &proposal{then: []func(error){then}}
+	a.queue.push(p)
+	a.leadership.Barrier(a.commitResult(p))
+}
+
+// settled calls then once all earlier proposals have their results.
+func (a *activation) settled(then func(error)) {
+	if a.queue.empty() {
+		then(nil)
+		return
+	}
+	a.queue.last.then = append(a.queue.last.then, then)
+}
+
+func (a *activation) commitResult(p *proposal) func(error) {
+	system, self := a.node.system, a.self
+	return func(err error) {
+		p.err = err
+		system.Send(self, p)
+	}
+}
+
+// settle records a commit result and concludes, in order, all proposals that
+// have one.
+func (a *activation) settle(p *proposal) {
+	p.settled = true
+	for {
+		p := a.queue.pop()
+		if p == nil {
+			break
+		}
+		a.conclude(p)
+	}
+	if a.queue.empty() { // idle entities are many: keep nothing that is empty
+		a.commands.keys.Clear()
+		a.inbox.sources, a.timers.pending, a.tables.pending = nil, nil, nil
+	}
+}
+
+// conclude acts on a commit result. A successful commit becomes the committed
+// state; a failed one also fails all later proposals.
+func (a *activation) conclude(p *proposal) {
+	err := p.err
+	switch {
+	case p.commit == nil:
+		if err == nil && a.failure != nil {
+			err = errEarlier()
+		}
+	case err == nil && a.failure == nil:
+		a.committed = p.after
+		a.commands.settled(p)
+		a.inbox.committed(p.commit)
+		a.out.committed(p.commit)
+		a.timers.committed(p)
+		a.tables.committed(p)
+		a.journals.committed()
+		a.reads.serveWaits()
+	default:
+		err = a.failed(err)
+		a.commands.settled(p)
+	}
+	for _, then := range p.then {
+		then(err)
+	}
+}
+
+// failed is the response to a commit that failed, or that was queued after one.
+func (a *activation) failed(err error) error {
+	if a.failure == nil {
+		a.failure = err
+		a.stopAccepting()
+	}
+	if entity.ReasonOf(err) == "" { // committed behind one that failed, or no commit result at all
+		return entity.Errorf(entity.OutcomeUnknown, "a write of the entity failed to commit: retry with the same key")
+	}
+	return err
+}
+
+// errEarlier is the answer to work that has no record of its own and that
+// depends on one that has failed.
+func errEarlier() *entity.Error {
+	return entity.Errorf(entity.NotExecuted, "the answer depends on an earlier write that failed to commit: retry with the same key")
+}
+
+// asNotExecuted converts the result of another record, or of a barrier, into
+// the response to work that has no record of its own. That work was not
+// executed, whatever happened to the other record.
+func asNotExecuted(err error) error {
+	if err == nil || entity.ReasonOf(err) == entity.NotExecuted {
+		return err
+	}
+	return errEarlier()
+}
+
+// abandon answers everything that waits, without waiting for commit results.
+func (a *activation) abandon() {
+	for p := a.queue.first; p != nil; p = p.next {
+		err := error(errEarlier())
+		if p.commit != nil {
+			err = entity.Errorf(entity.OutcomeUnknown, "the shard was closed on this node: retry with the same key")
+		}
+		for _, then := range p.then {
+			then(err)
+		}
+	}
+	a.queue = queue{}
+	a.commands.keys.Clear()
+}
+
+// sharedBytes is the size, without the state, from which a record takes no more events.
+const sharedBytes = 256 << 10
+
+// gather goes on with what an event's commit of the given size leads to, and lets the
+// events of this turn share a record: it has the last one's state, and the marks, rows,
+// timers and versions of all. One that deletes the entity, or was skipped, has no state
+// and a record of its own. So has one that defers or completes a reply.
+func (a *activation) gather(p *proposal, size int) {
+	commit := p.commit
+	if commit.GetTombstone() || commit.GetMutations() == nil || p.timers != nil && p.timers.replies != nil || a.cfg.Format() < format.Batches {
+		a.advance(p)
+		return
+	}
+	own := size - len(commit.GetMutations()[0].GetValue().GetData()) // compose puts the state first
+	shared := a.shared.proposal
+	if shared == nil || a.shared.bytes+own > sharedBytes || a.shared.bytes+size >= a.cfg.Limits.Record {
+		a.proposeShared()
+		a.applySpeculatively(p)
+		a.queue.push(p)
+		a.shared = sharedRecord{p, own}
+		return
+	}
+	a.applySpeculatively(p)
+	shared.commit.FurtherVersions++
+	shared.commit.Mutations[0] = commit.GetMutations()[0]
+	shared.commit.Mutations = append(shared.commit.Mutations, commit.GetMutations()[1:]...)
+	shared.timers = shared.timers.then(p.timers)
+	shared.commit.Rows = append(shared.commit.Rows, commit.GetRows()...)
+	shared.commit.Applied = append(shared.commit.Applied, commit.GetApplied()...)
+	shared.after, shared.then = p.after, append(shared.then, p.then...)
+	a.shared.bytes += own
+}
+
+// sharedRecord is the commit that still takes events. It is the last in the queue and
+// not with the leadership yet: it goes there before any other proposal, and when the turn ends.
+type sharedRecord struct {
+	proposal *proposal // nil: none
+	bytes    int       // without the state, at most
+}
+
+func (a *activation) proposeShared() {
+	if p := a.shared.proposal; p != nil {
+		a.shared = sharedRecord{}
+		a.submitToLog(p)
+	}
+}

@@ -1,0 +1,44 @@
+package activation
+
+import (
+	"writ/actors/internal/admission"
+	"writ/actors/internal/nanos"
+	"writ/actors/internal/ports"
+	"writ/actors/internal/purge"
+	"writ/internal/format"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// purging is the part of an activation that schedules the entity's removal, and deletes it when idle.
+type purging struct {
+	a *activation
+	// floor is the number after which the entity's events begin, if it had no stored record.
+	floor uint64
+}
+
+func (p *purging) expireIdle(c *admission.Call, x *purge.IdleExpiry) {
+	a := p.a
+	timers, err := a.shard.Store.TimerNames(a.ref, 1)
+	if err != nil || len(timers) > 0 || a.current.version != x.Version { // one that waits for a timer is not idle
+		c.Answer(nil, err)
+		return
+	}
+	a.deleteWithoutHandler(c, func() { a.cfg.Metrics.Add(ports.EntitiesExpired, "", 1) })
+}
+
+// schedule has a commit say when its entity is due, and where a new entity's events begin.
+func (p *purging) schedule(commit *recordv1.Commit) {
+	a := p.a
+	if commit.GetBaseVersion() == 0 {
+		commit.SequenceFloor = p.floor
+	}
+	if a.def == nil || !a.def.PurgesDeleted() && a.def.IdleExpiry() == 0 || a.cfg.Format() < format.Purge {
+		return
+	}
+	if a.def.PurgesDeleted() {
+		commit.PurgeAt = a.expiry()
+	}
+	if idle := a.def.IdleExpiry(); idle > 0 {
+		commit.ExpireAt = nanos.Expiry(a.leadership.LogTime(), idle) // in slices, so that few commits move it
+	}
+}

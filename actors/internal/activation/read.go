@@ -1,0 +1,269 @@
+package activation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"writ/actors/entity"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/config"
+	"writ/actors/internal/ports"
+	"writ/internal/journal"
+	"writ/internal/util/truncate"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// reads is the part of an activation that serves linearizable reads.
+type reads struct {
+	a     *activation
+	waits []*versionWait // the reads that wait for a version
+}
+
+// read is a linearizable read: it yields a snapshot, on which the caller's own
+// goroutine runs the query.
+type read struct{ minVersion uint64 }
+
+// Query turns a snapshot into an answer.
+type Query struct {
+	node    *Node
+	shard   uint32
+	ref     entity.Ref
+	handler *entity.Handler // nil: the state itself
+	message proto.Message
+	model   bool // the kind is a read model
+}
+
+func (n *Node) OpenRead(c *admission.Call, shard uint32, tenant string, body *writv1.ReadRequest) (*Query, error) {
+	q, err := n.newQuery(shard, tenant, body)
+	if err != nil {
+		return nil, err
+	}
+	c.Ref, c.Work = q.ref, &read{minVersion: body.GetMinVersion()}
+	return q, nil
+}
+
+func (n *Node) newQuery(shard uint32, tenant string, body *writv1.ReadRequest) (*Query, error) {
+	ref, def, err := n.CheckRef(tenant, body.GetEntity())
+	if err != nil {
+		return nil, err
+	}
+	q := &Query{node: n, shard: shard, ref: ref, model: len(def.Projections()) > 0}
+	if body.GetQuery() == nil {
+		return q, nil
+	}
+	name := typeName(body.GetQuery())
+	q.handler = def.Query(name)
+	if q.handler == nil {
+		return nil, entity.Errorf(entity.Invalid, "kind %q has no query %q", def.Name(), truncate.UTF8(name, 256))
+	}
+	if size := len(body.GetQuery().GetValue()); size > n.cfg.Limits.Command {
+		return nil, config.TooLarge("query", "Command", size, n.cfg.Limits.Command)
+	}
+	if q.message, err = decodePayload("query", q.handler, body.GetQuery().GetValue()); err != nil {
+		return nil, err
+	}
+	return q, nil
+}
+
+// Answer turns the activation's answer to the read into the response.
+func (q *Query) Answer(value any) (*nodev1.ForwardResponse, error) {
+	return q.respond(value.(snapshot))
+}
+
+// respond runs the query on a clone: user code may write to what it gets.
+func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
+	result := s.state
+	if q.handler != nil {
+		var err error
+		if result, err = q.run(proto.Clone(s.state), unpinnedTables{}); errors.Is(err, errUnpinned) {
+			result, s.version, err = q.runPinned(s.version)
+		}
+		if err != nil {
+			q.node.cfg.Metrics.Add(ports.Refused, string(entity.ReasonOf(err)), 1)
+			return nil, err
+		}
+	}
+	packed := &anypb.Any{}
+	if result != nil {
+		if err := anypb.MarshalFrom(packed, result, proto.MarshalOptions{Deterministic: true}); err != nil {
+			return nil, entity.Errorf(entity.HandlerPanic, "the result cannot be encoded")
+		}
+	}
+	if size, limit := len(packed.GetValue()), q.node.cfg.Limits.Reply; q.handler != nil && size > limit {
+		return nil, config.TooLarge("reply", "Reply", size, limit)
+	}
+	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Read{
+		Read: &writv1.ReadResponse{State: packed, Version: s.version},
+	}}, nil
+}
+
+// run calls the query's handler and records it in the in-flight journal: a
+// query can crash the process just like a command, and its caller would retry
+// it on the next node. The error is meant for the caller.
+func (q *Query) run(state proto.Message, tables entity.Entries) (result proto.Message, err error) {
+	cfg, name := q.node.cfg, string(q.message.ProtoReflect().Descriptor().FullName())
+	inFlightID := callEntry(queryPrefix, q.ref, name, entity.Fingerprint(q.message))
+	if n := cfg.Hands.Crashes(inFlightID); n >= cfg.MaxCrashes {
+		return nil, entity.Errorf(entity.HandlerPanic, "nodes have crashed %d times while running the query's handler: it is not run again until an operator allows it (writ crashes forget)", n)
+	}
+	leave, running := cfg.Hands.Take(inFlightID), q.node.running.begin(nil, q.ref, name)
+	defer leave()
+	defer q.node.running.end(running)
+	ctx := entity.NewContext(q.ref, entity.Ref{}, cfg.Clock().UTC())
+	if q.model {
+		tables = journal.ShownTables(tables)
+	}
+	ctx.SetTables(tables)
+	ctx.SetReplies(queriedReplies{})
+	defer func() {
+		p := recover()
+		if failure := ctx.Failure(); failure != nil {
+			if p, err = failure, failure; errors.Is(err, errUnpinned) || entity.ReasonOf(err) != "" {
+				return
+			}
+		}
+		if p != nil {
+			q.node.cfg.Logger.Error("a query panicked", slog.Any("error", fmt.Errorf("%s: %v", q.ref, p)))
+			err = entity.Errorf(entity.HandlerPanic, "the query panicked: see the log of node %s", q.node.cfg.Node)
+		}
+	}()
+	result, err = q.handler.Call(ctx, state, proto.Clone(q.message)) // it may run again
+	if len(ctx.Entries())+len(ctx.Emitted())+len(ctx.Timers())+len(ctx.Journaled()) > 0 || ctx.Deleted() {
+		return nil, entity.Errorf(entity.HandlerPanic, "the query's handler wrote to a table, emitted an event, changed a timer or deleted the entity: only command and event handlers may do that")
+	}
+	if len(ctx.Replies()) > 0 {
+		return nil, entity.Errorf(entity.HandlerPanic, "the query's handler called ReplyLater: only a command's handler may do that")
+	}
+	if refused := q.node.unstored(err); refused != nil {
+		return nil, refused
+	}
+	if err != nil {
+		return nil, entity.Errorf(entity.Invalid, "the query was refused: %s", truncate.UTF8(err.Error(), q.node.cfg.Limits.Text))
+	}
+	return result, nil
+}
+
+// ReadStale reads an entity from the local store, without involving its activation.
+func (n *Node) ReadStale(number uint32, tenant string, body *writv1.ReadRequest) (*writv1.ReadResponse, error) {
+	q, err := n.newQuery(number, tenant, body)
+	if err != nil {
+		return nil, err
+	}
+	store := n.storeOf(number)
+	if store == nil {
+		return nil, ErrNoReplica(n.cfg.Node, number)
+	}
+	var index uint64
+	var age time.Duration
+	if n.cfg.Freshness != nil { // asked first: what is read is at least as fresh
+		index, age = n.cfg.Freshness(number)
+	}
+	rec, err := store.Entity(q.ref)
+	var state snapshot
+	if err == nil {
+		state, err = decodeState(n.cfg.Registry.Kind(q.ref.Kind), rec)
+	}
+	if err != nil {
+		n.cfg.Logger.Error("cannot read an entity", slog.Any("error", err))
+		return nil, n.errUnread(err)
+	}
+	if state.version < body.GetMinVersion() {
+		return nil, versionNotReached(state.version, body.GetMinVersion())
+	}
+	answer, err := q.respond(state)
+	if err != nil {
+		return nil, err
+	}
+	answer.GetRead().LogIndex, answer.GetRead().Age = index, durationpb.New(age)
+	return answer.GetRead(), nil
+}
+
+func versionNotReached(have, want uint64) *entity.Error {
+	return entity.Errorf(entity.NotExecuted, "the entity is at version %d, not yet at %d", have, want)
+}
+
+// read waits for a barrier and then answers from the committed copy.
+func (rs *reads) read(c *admission.Call, r *read) {
+	rs.a.barrier(func(err error) {
+		switch {
+		case err != nil:
+			c.Refuse(asNotExecuted(err))
+		case rs.a.committed.version < r.minVersion:
+			rs.waitForVersion(c, r.minVersion)
+		default:
+			c.Answer(rs.a.committed, nil)
+		}
+	})
+}
+
+// versionWait is a read whose version has not come yet.
+type versionWait struct {
+	call      *admission.Call
+	want      uint64
+	timer     *time.Timer
+	stopWatch func() bool // ends the watch on the caller
+}
+
+// maxVersionWait bounds the wait of a read without a deadline.
+const maxVersionWait = 30 * time.Second
+
+func (w *versionWait) stop() {
+	w.timer.Stop()
+	w.stopWatch()
+}
+
+// waitForVersion has a read wait. From here on it counts as a wait and not as work
+// in progress.
+func (rs *reads) waitForVersion(c *admission.Call, want uint64) {
+	a := rs.a
+	limits := &a.cfg.Limits
+	if full := c.EnterWait(&a.shard.waits, admission.Bound{Field: "Waits", Max: int64(limits.Waits)}, limits); full != nil {
+		c.Refuse(admission.Overloaded(*full, "shard %d has too many reads that wait for a version", a.shard.Number))
+		return
+	}
+	timeout := maxVersionWait
+	if !c.Deadline.IsZero() {
+		timeout = min(timeout, time.Until(c.Deadline))
+	}
+	w := &versionWait{call: c, want: want}
+	system, self := a.node.system, a.self
+	over := func() { system.Send(self, w) }
+	w.timer, w.stopWatch = time.AfterFunc(timeout, over), context.AfterFunc(c.Caller, over)
+	rs.waits = append(rs.waits, w)
+}
+
+// expire ends a wait that has taken too long, or whose caller has left.
+func (rs *reads) expire(w *versionWait) {
+	at := slices.Index(rs.waits, w)
+	if at < 0 {
+		return // answered already
+	}
+	rs.waits = slices.Delete(rs.waits, at, at+1)
+	w.stop()
+	w.call.Refuse(versionNotReached(rs.a.committed.version, w.want))
+}
+
+// serveWaits answers the reads whose version is there. The commit that brought it
+// came after the read, so it is as good as a barrier.
+func (rs *reads) serveWaits() {
+	if len(rs.waits) == 0 {
+		return
+	}
+	rs.waits = slices.DeleteFunc(rs.waits, func(w *versionWait) bool {
+		if rs.a.committed.version < w.want {
+			return false
+		}
+		w.stop()
+		w.call.Answer(rs.a.committed, nil)
+		return true
+	})
+}

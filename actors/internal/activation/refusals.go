@@ -1,0 +1,92 @@
+package activation
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"writ/actors/entity"
+	"writ/actors/internal/config"
+	"writ/internal/format"
+	"writ/internal/util/truncate"
+)
+
+// unstored is the answer to a handler that has returned Invalid or NotYet; nil for any other error.
+func (n *Node) unstored(err error) *entity.Error {
+	if fields := entity.Fields(err); len(fields) > 0 {
+		return n.invalidFields(fields)
+	}
+	e, _ := errors.AsType[*entity.Error](err)
+	if e == nil || e.Reason != entity.NotYet {
+		return nil
+	}
+	reason := entity.NotYet
+	if n.cfg.Format() < format.Tables { // an older node on the way would call the outcome unknown
+		reason = entity.NotExecuted
+	}
+	return entity.Errorf(reason, "%s", truncate.UTF8(e.Message, n.cfg.Limits.Text)).With(entity.WaitsFor, truncate.UTF8(e.Details[entity.WaitsFor], 64)).Retry(e.RetryAfter)
+}
+
+// maxFields bounds the fields that an answer names: a status has 16 details.
+const maxFields = 15
+
+func (n *Node) invalidFields(fields []*entity.FieldError) *entity.Error {
+	e := entity.Errorf(entity.Invalid, "").With("field", truncate.UTF8(fields[0].Field, 256))
+	var texts []string
+	for _, f := range fields[:min(len(fields), maxFields)] {
+		texts = append(texts, truncate.UTF8(f.Error(), 512))
+		if name := entity.FieldDetail + f.Field; e.Details[name] == "" {
+			e.Details[name] = truncate.UTF8(f.Problem, 256)
+		}
+	}
+	if len(fields) > 1 {
+		e.Message = fmt.Sprintf("%d problems: ", len(fields))
+	}
+	e.Message = truncate.UTF8(e.Message+strings.Join(texts, "; "), n.cfg.Limits.Text)
+	return e
+}
+
+// mustWait reports an error that says nothing against the message: it comes again, and no
+// attempt is counted.
+func mustWait(err error) bool {
+	reason := entity.ReasonOf(err)
+	return reason == entity.NotExecuted || reason == entity.NotYet
+}
+
+// Bounds of a rejection's details, by which all of them fit into a status.
+const (
+	maxDetails       = 8
+	detailNameBytes  = 24
+	detailValueBytes = 480 // together
+)
+
+// storedDetails are a rejection's details as an outcome has them: name, value, name, value.
+func (a *activation) storedDetails(details entity.Details) (pairs []string, _ error) {
+	switch {
+	case len(details) == 0:
+		return nil, nil
+	case len(details) > maxDetails:
+		return nil, a.handlerFailed("it rejected with %d details, more than %d", len(details), maxDetails)
+	case len(entity.OwnDetails(details)) < len(details):
+		return nil, a.handlerFailed("it rejected with a detail named outcome, version or accepted_at, which are reserved")
+	case a.cfg.Format() < format.Tables:
+		return nil, errOldFormat("details of a rejection")
+	}
+	for _, name := range slices.Sorted(maps.Keys(details)) {
+		if !config.ValidName(name, detailNameBytes) || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") != "" {
+			return nil, a.handlerFailed("it rejected with a detail named %.100q, which is not 1 to %d lowercase letters, digits and underscores", name, detailNameBytes)
+		}
+		pairs = append(pairs, name, truncate.UTF8(details[name], detailValueBytes/len(details)))
+	}
+	return pairs, nil
+}
+
+func detailsOf(pairs []string) entity.Details {
+	details := make(entity.Details, len(pairs)/2)
+	for ; len(pairs) >= 2; pairs = pairs[2:] {
+		details[pairs[0]] = pairs[1]
+	}
+	return details
+}

@@ -1,0 +1,442 @@
+package activation
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"writ/actors/entity"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/nanos"
+	"writ/actors/internal/ports"
+	"writ/actors/internal/timerqueue"
+	"writ/internal/fault"
+	"writ/internal/format"
+	"writ/internal/util/protoref"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// A deferred reply is a timer of its entity, named after the command's key. The timer holds the
+// command and the key, and is due at the reply's deadline. The commit that completes the reply
+// removes the timer and stores the key with its outcome. Rows and timers that follow from the
+// command carry an Awaited, by which a later handler finds the reply. replywait.go has the callers' side.
+
+// What has ended a deferred reply. They are labels of a metric.
+const (
+	ReplyByHandler  = "handler"
+	ReplyByDeadline = "deadline"
+	ReplyByDeletion = "deletion"
+)
+
+// replies is the part of an activation that keeps deferred replies and the calls that wait for them.
+type replies struct {
+	a *activation
+	// count is the number of pending replies, including the effect of commits in flight.
+	count int
+	// closing holds the replies that commits in flight complete. Their timers are already removed, but
+	// their keys are not stored yet.
+	closing map[string]*recordv1.Timer
+	waits   map[string][]*replyWait
+}
+
+// namedReply is a pending reply.
+type namedReply struct {
+	name  string
+	timer *recordv1.Timer
+}
+
+// completion is the end of one.
+type completion struct {
+	namedReply
+	stored *recordv1.KeyRecord
+	by     string
+}
+
+// replyChanges is what a decision makes of the entity's replies.
+type replyChanges struct {
+	deferred  *namedReply // nil: none
+	completed []completion
+}
+
+func (r *replyChanges) completes(name string) bool {
+	return r != nil && slices.ContainsFunc(r.completed, func(done completion) bool { return done.name == name })
+}
+
+// deferred is the reply that a decision defers, nil if it does not.
+func (d *decision) deferred() *namedReply {
+	if d.planned == nil {
+		return nil
+	}
+	return d.planned.deferred
+}
+
+// offer lets the handler of a message find the pending replies.
+func (rs *replies) offer(ctx *entity.Context, awaited *recordv1.Awaited) {
+	if rs.count > 0 {
+		ctx.SetReplies(currentReplies{rs.a, awaited})
+	}
+}
+
+type currentReplies struct {
+	a       *activation
+	awaited *recordv1.Awaited
+}
+
+func (r currentReplies) Find(all bool) (found []entity.StoredReply, err error) {
+	var list []namedReply
+	if all {
+		list, err = r.a.replies.all()
+	} else {
+		list, err = r.a.replies.awaited(r.awaited)
+	}
+	for _, p := range list {
+		found = append(found, entity.StoredReply{Name: p.name, Type: p.timer.GetMessage().GetType(), Data: p.timer.GetMessage().GetData()})
+	}
+	return found, err
+}
+
+// queriedReplies keeps a query from taking pending replies for absent.
+type queriedReplies struct{}
+
+func (queriedReplies) Find(bool) ([]entity.StoredReply, error) {
+	return nil, errors.New("only command and event handlers can look for pending replies")
+}
+
+func (rs *replies) owns(awaited *recordv1.Awaited) bool {
+	return awaited.GetKind() == rs.a.ref.Kind && awaited.GetId() == rs.a.ref.ID
+}
+
+// awaited is the entity's pending reply that a message follows from, if there is one.
+func (rs *replies) awaited(awaited *recordv1.Awaited) ([]namedReply, error) {
+	if rs.count == 0 || !rs.owns(awaited) {
+		return nil, nil
+	}
+	timer, err := rs.a.timers.get(awaited.GetTimer())
+	switch {
+	case err != nil:
+		return nil, rs.a.timers.errUnread(err)
+	case timer == nil:
+		return nil, nil
+	case timer.GetDue() != awaited.GetDeadline(): // the key was forgotten and used again
+		return nil, nil
+	}
+	return []namedReply{{awaited.GetTimer(), timer}}, nil
+}
+
+// all are the pending replies as the next message finds them, oldest first.
+func (rs *replies) all() (list []namedReply, _ error) {
+	a := rs.a
+	if rs.count == 0 {
+		return nil, nil
+	}
+	names, err := a.shard.Store.ReplyTimers(a.ref)
+	if err != nil {
+		return nil, a.timers.errUnread(err)
+	}
+	names = slices.AppendSeq(names, maps.Keys(a.timers.pending))
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		timer, err := a.timers.get(name)
+		if err != nil {
+			return nil, a.timers.errUnread(err)
+		}
+		if timer.GetReply() != nil {
+			list = append(list, namedReply{name, timer})
+		}
+	}
+	slices.SortFunc(list, func(x, y namedReply) int { return cmp.Compare(x.timer.GetSet(), y.timer.GetSet()) })
+	return list, nil
+}
+
+// plan works out what a handler did to replies, and which one its events and timers follow from.
+func (rs *replies) plan(d *decision, from origin) (*recordv1.Awaited, error) {
+	var deferral *entity.ReplyChange
+	for i, change := range d.replies {
+		switch {
+		case change.Name != "":
+			if err := rs.completeByHandler(d, change); err != nil {
+				return nil, err
+			}
+		case deferral != nil:
+			return nil, rs.a.handlerFailed("it called ReplyLater twice")
+		default:
+			deferral = &d.replies[i]
+		}
+	}
+	if d.deleted {
+		if err := rs.abandon(d); err != nil {
+			return nil, err
+		}
+	}
+	switch awaited := from.awaited; {
+	case deferral != nil:
+		return rs.planDeferral(d, deferral, from)
+	case rs.a.def.Internal(): // it passes on the work of many
+		return nil, nil
+	case rs.owns(awaited):
+		found, err := rs.awaited(awaited)
+		if len(found) == 0 || d.planned.completes(awaited.GetTimer()) {
+			return nil, err
+		}
+	}
+	return from.awaited, nil
+}
+
+func (d *decision) replyChanges() *replyChanges {
+	if d.planned == nil {
+		d.planned = &replyChanges{}
+	}
+	return d.planned
+}
+
+func (rs *replies) planDeferral(d *decision, change *entity.ReplyChange, from origin) (*recordv1.Awaited, error) {
+	a := rs.a
+	fallback := change.Reply != nil && change.Reply.ProtoReflect().IsValid()
+	switch limit := a.cfg.Limits.PendingReplies; {
+	case change.Command == nil:
+		return nil, a.handlerFailed("it called ReplyLater, but an event has no reply")
+	case change.Within <= 0 || change.Within > entity.MaxReplyDelay:
+		return nil, a.handlerFailed("it deferred its reply for %v: the time must be positive and at most %v", change.Within, entity.MaxReplyDelay)
+	case d.deleted:
+		return nil, a.handlerFailed("it deferred its reply and deleted the entity, so nothing could complete the reply")
+	case from.command != nil && from.command.handler.AtLeastOnce:
+		return nil, a.handlerFailed("it deferred its reply, but the command is AtLeastOnce, so a retry could not find the reply")
+	case a.cfg.Format() < format.Replies && fallback: // the deadline is now
+		a.cfg.Metrics.Add(ports.RepliesCompleted, ReplyByDeadline, 1)
+		rs.report(d, change.Carrier, change.CarriedFrom, nil)
+		return nil, nil
+	case a.cfg.Format() < format.Replies:
+		return nil, entity.Errorf(entity.NotExecuted, `deferred replies need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Replies)
+	case rs.count-len(d.replyChanges().completed) >= limit:
+		err := admission.Overloaded(admission.Bound{Field: "PendingReplies", Max: int64(limit)}, "the entity has too many pending replies")
+		if from.command == nil { // a timer or a source's lane waits, and is not parked for it
+			err.Reason = entity.NotExecuted
+		}
+		return nil, err
+	}
+	reply := &recordv1.DeferredReply{Since: d.now.UnixNano(), Outcome: &recordv1.Outcome{Deferred: true}}
+	if a.cfg.Tracer != nil {
+		reply.Outcome.Trace = from.trace
+	}
+	command, err := a.encode(change.Command)
+	if err == nil && change.Carrier != nil {
+		reply.CarriedFrom = protoref.Of(change.CarriedFrom)
+		reply.Carrier, err = a.encode(change.Carrier)
+	}
+	if err != nil {
+		return nil, a.handlerFailed("its command: %v", err)
+	}
+	if fallback {
+		if reply.Outcome.Reply, err = a.encodeReply(change.Reply); err != nil {
+			return nil, err
+		}
+	}
+	var name string
+	reply.Key, name = rs.deferredKey(d, change.Command, from)
+	due := nanos.Due(d.now.Add(change.Within))
+	d.replyChanges().deferred = &namedReply{name, &recordv1.Timer{
+		Set: a.current.version + 1, Term: a.leadership.Term(), Due: due, Next: due, Message: command, Reply: reply,
+	}}
+	return &recordv1.Awaited{Kind: a.ref.Kind, Id: a.ref.ID, Timer: name, Deadline: due}, nil
+}
+
+// deferredKey is the key that the command would have been stored under, and the name of its timer.
+func (rs *replies) deferredKey(d *decision, command proto.Message, from origin) (*recordv1.Key, string) {
+	key := &recordv1.Key{AcceptedAt: from.acceptedAt, FingerprintAlgorithm: entity.FingerprintAlgorithm}
+	var id keyID
+	switch {
+	case from.command != nil:
+		id, key.Fingerprint = from.command.id, from.command.fingerprint
+	case d.fired != nil:
+		id, key.Fingerprint = timerKey(string(proto.MessageName(command)), d.fired.name, d.fired.timer.GetSet()), entity.Fingerprint(command)
+	default: // its lane deduplicates a carried command
+		return nil, entity.ReplyTimer("", fmt.Sprint(rs.a.current.version))
+	}
+	key.CommandType, key.Key = id.commandType, []byte(id.key)
+	return key, entity.ReplyTimer(id.commandType, id.key)
+}
+
+func (rs *replies) completeByHandler(d *decision, change entity.ReplyChange) error {
+	a := rs.a
+	timer, err := a.timers.get(change.Name)
+	if err != nil {
+		return a.timers.errUnread(err)
+	}
+	if change.Rejection == nil {
+		reply, err := a.encodeReply(change.Reply)
+		if err != nil {
+			return err
+		}
+		return rs.complete(d, namedReply{change.Name, timer}, ReplyByHandler, reply, nil)
+	}
+	err = a.checkHandlerError(change.Rejection)
+	if rejection, ok := errors.AsType[*entity.Rejection](err); ok {
+		return rs.complete(d, namedReply{change.Name, timer}, ReplyByHandler, nil, rejection)
+	}
+	return err
+}
+
+// abandon ends those that the handler of a deletion has left.
+func (rs *replies) abandon(d *decision) error {
+	left, err := rs.all()
+	for _, r := range left {
+		if err == nil && !d.planned.completes(r.name) {
+			err = rs.fallBack(d, r, ReplyByDeletion, &entity.Rejection{
+				Code: entity.NotFound, Reason: entity.ReplyAbandoned,
+				Message: "the entity was deleted before the reply was ready; the work that the command began may still take effect",
+			})
+		}
+	}
+	return err
+}
+
+// fallBack completes a reply without a handler: with its fallback, if it has one.
+func (rs *replies) fallBack(d *decision, r namedReply, by string, otherwise *entity.Rejection) error {
+	if fallback := r.timer.GetReply().GetOutcome().GetReply(); fallback != nil {
+		return rs.complete(d, r, by, fallback, nil)
+	}
+	return rs.complete(d, r, by, nil, otherwise)
+}
+
+// complete adds the end of a reply to a decision. The key's window begins now.
+func (rs *replies) complete(d *decision, r namedReply, by string, reply *recordv1.Payload, rejection *entity.Rejection) error {
+	a := rs.a
+	deferred := r.timer.GetReply()
+	key, result := proto.CloneOf(deferred.GetKey()), proto.CloneOf(deferred.GetOutcome())
+	result.Decision, result.Reply, result.Version = recordv1.Outcome_EXECUTED, reply, a.current.version+1
+	if rejection != nil {
+		if err := a.reject(result, rejection); err != nil {
+			return err
+		}
+	}
+	if key != nil {
+		key.ExpiresAt = a.expiry()
+	}
+	if stored := deferred.GetCarrier(); stored != nil {
+		carrier, err := (&anypb.Any{TypeUrl: stored.GetType(), Value: stored.GetData()}).UnmarshalNew()
+		if err != nil {
+			return a.timers.errUnread(err)
+		}
+		rs.report(d, carrier, protoref.Entity(deferred.GetCarriedFrom()), rejection)
+	}
+	changes := d.replyChanges()
+	changes.completed = append(changes.completed, completion{r, &recordv1.KeyRecord{Key: key, Outcome: result}, by})
+	return nil
+}
+
+// report tells a source how its command has ended. carrier is nil if the command was not a source's.
+func (rs *replies) report(d *decision, carrier proto.Message, source entity.Ref, rejection *entity.Rejection) {
+	if carrier == nil {
+		return
+	}
+	if event := rs.a.cfg.Registry.Report(carrier, rejection); event != nil {
+		d.emitted = append(d.emitted, entity.Emission{To: source, Event: event})
+	}
+}
+
+// addReplies puts planned changes into a commit that has its rows, and into its changes of timers.
+func addReplies(commit *recordv1.Commit, planned *replyChanges, changes *timerChanges) error {
+	changes.replies = planned
+	if planned == nil {
+		return nil
+	}
+	var injected error
+	for _, done := range planned.completed {
+		changes.put(done.name, nil)
+		if done.stored.GetKey() != nil {
+			commit.Completed = append(commit.Completed, done.stored)
+		}
+		injected = cmp.Or(injected, fault.Point(fault.BeforeReply))
+	}
+	if injected != nil {
+		return entity.Errorf(entity.NotExecuted, "%v", injected)
+	}
+	if r := planned.deferred; r != nil {
+		result := r.timer.GetReply().GetOutcome()
+		result.Rows, result.Emitted = emitted(commit.GetRows())
+		changes.put(r.name, r.timer)
+	}
+	return nil
+}
+
+// expire ends a reply at its deadline. No handler runs, so none can keep it from ending.
+func (rs *replies) expire(c *admission.Call, r namedReply, now time.Time) {
+	a := rs.a
+	d, commit, changes := &decision{state: a.current.state, now: now}, a.emptyCommit(), &timerChanges{}
+	err := rs.fallBack(d, r, ReplyByDeadline, &entity.Rejection{
+		Code: entity.FailedPrecondition, Reason: entity.ReplyTimeout,
+		Message: "the reply was not ready by its deadline; the work that the command began may still take effect",
+	})
+	if err == nil && len(d.emitted) > 0 { // the report to a source
+		var event *recordv1.Row
+		if event, err = a.newEvent(d.emitted[0], 0, origin{acceptedAt: now.UnixNano(), hops: 1}); err == nil {
+			err = a.out.appendEvent(commit, event)
+		}
+	}
+	if err = cmp.Or(err, addReplies(commit, d.planned, changes), a.timers.addTo(commit, d, changes)); err != nil {
+		c.Refuse(err)
+		return
+	}
+	a.advance(&proposal{
+		commit: commit, after: snapshot{commit.GetBaseVersion() + 1, d.state}, timers: changes,
+		then: []func(error){func(err error) { c.Answer(nil, err) }},
+	})
+}
+
+// proposed lets the next message find the replies as they will be.
+func (rs *replies) proposed(changes *replyChanges) {
+	if changes == nil {
+		return
+	}
+	if rs.closing == nil {
+		rs.closing = map[string]*recordv1.Timer{}
+	}
+	if changes.deferred != nil {
+		rs.count++
+	}
+	for _, done := range changes.completed {
+		rs.count--
+		rs.closing[done.name] = done.timer
+	}
+}
+
+// committed counts what a commit has deferred and completed, and answers those who wait.
+func (rs *replies) committed(changes *replyChanges) {
+	a := rs.a
+	if changes == nil {
+		return
+	}
+	metrics := a.cfg.Metrics
+	if changes.deferred != nil {
+		metrics.Add(ports.RepliesDeferred, "", 1)
+		_ = fault.Point(fault.ReplyDeferred)
+	}
+	for _, done := range changes.completed {
+		delete(rs.closing, done.name)
+		metrics.Add(ports.RepliesCompleted, done.by, 1)
+		key, result := done.stored.GetKey(), done.stored.GetOutcome()
+		if key == nil {
+			continue
+		}
+		metrics.Add(ports.ReplyAge, "", int(max(0, a.cfg.Clock().UnixNano()-done.timer.GetReply().GetSince())/int64(time.Millisecond)))
+		switch byTimer, rejected := strings.HasPrefix(key.GetCommandType(), timerCommands), result.GetDecision() == recordv1.Outcome_REJECTED; {
+		case byTimer && rejected:
+			_, name, _ := strings.Cut(string(key.GetKey()), "/")
+			metrics.Add(ports.TimersRejected, "", 1)
+			a.cfg.Logger.Warn(LogTimerRejected, a.attr(), slog.String("timer", name), slog.String("reason", timerqueue.RejectedPrefix+result.GetReason()+": "+result.GetMessage()))
+		case rejected:
+			metrics.Add(ports.Rejected, "", 1)
+		case !byTimer:
+			metrics.Add(ports.Executed, "", 1)
+		}
+		rs.answerWaits(done)
+	}
+}

@@ -1,0 +1,188 @@
+package activation
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/config"
+	"writ/actors/internal/ports"
+	"writ/internal/fault"
+	"writ/internal/util/trace"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Calls wait for a deferred reply in memory only. The command has taken effect by then, so a wait
+// that ends without the reply is always OUTCOME_UNKNOWN, which every client retries with the same key.
+
+const (
+	// maxReplyWait bounds the wait of a call without a deadline.
+	maxReplyWait = 30 * time.Second
+	// A wait ends a tenth of its time, and at most replyMargin, before the call's deadline. So the
+	// caller hears why, and does not take the node for dead.
+	replyMargin = 250 * time.Millisecond
+	// retryCrowded is the hint for a caller for whom there is no room to wait.
+	retryCrowded = time.Second
+)
+
+// replyWait is a submit or a cancel that waits for a pending reply.
+type replyWait struct {
+	call      *admission.Call
+	name      string
+	due       int64
+	set       uint64 // the version that the command produced
+	first     bool   // the call that executed the command
+	timer     *time.Timer
+	stopWatch func() bool // ends the watch on the caller
+}
+
+func (w *replyWait) stop() {
+	w.timer.Stop()
+	w.stopWatch()
+}
+
+func (rs *replies) waited() bool { return len(rs.waits) > 0 }
+
+// find finds the reply that is pending under a key, or that a commit in flight completes.
+// Its timer is nil if there is none.
+func (rs *replies) find(id keyID) (r namedReply, err error) {
+	if rs.count+len(rs.closing) == 0 {
+		return r, nil
+	}
+	r.name = entity.ReplyTimer(id.commandType, id.key)
+	r.timer = rs.closing[r.name]
+	if r.timer == nil {
+		r.timer, err = rs.a.timers.get(r.name)
+	}
+	return r, err
+}
+
+// attach deals with a command whose key is pending, and reports whether it has.
+func (rs *replies) attach(c *admission.Call, s *submit) bool {
+	switch r, err := rs.find(s.id); {
+	case err != nil:
+		c.Refuse(rs.a.timers.errUnread(err))
+	case r.timer == nil:
+		return false
+	case !sameCommand(s, r.timer.GetReply().GetKey()):
+		rs.a.refuseFinally(c, errKeyReused())
+	default:
+		rs.await(c, r, false)
+	}
+	return true
+}
+
+// deferReply proposes the commit of a client's command that has deferred its reply.
+func (rs *replies) deferReply(c *admission.Call, d *decision, commit *recordv1.Commit, span trace.Span) {
+	a := rs.a
+	if size := proto.Size(commit); size > a.cfg.Limits.Record {
+		a.commands.undecided(c, config.TooLarge("record", "Record", size, a.cfg.Limits.Record), span)
+		return
+	}
+	p := &proposal{commit: commit, after: snapshot{commit.GetBaseVersion() + 1, d.state}, timers: d.changes}
+	a.logOnCommit(p, d)
+	if span != nil {
+		span.Set(slog.Bool("writ.deferred", true), slog.Int("writ.rows", len(commit.GetRows())))
+		p.then = append(p.then, span.End)
+	}
+	r := *d.deferred()
+	p.then = append(p.then, func(err error) {
+		if err != nil {
+			c.Refuse(err)
+			return
+		}
+		rs.await(c, r, true)
+	})
+	a.advance(p)
+}
+
+// await has a call wait. From here on it counts as a wait and not as work in progress.
+func (rs *replies) await(c *admission.Call, r namedReply, first bool) {
+	a := rs.a
+	w := &replyWait{call: c, name: r.name, due: r.timer.GetDue(), set: r.timer.GetSet(), first: first}
+	if s, ok := c.Work.(*submit); ok && s.noWait {
+		c.Refuse(rs.errPending(entity.InFlight, w, "ask for its outcome").Retry(retryInFlight))
+		return
+	}
+	limits := &a.cfg.Limits
+	if full := c.EnterWait(&a.node.replyWaits, admission.Bound{Field: "ReplyWaits", Max: int64(limits.ReplyWaits)}, limits); full != nil {
+		c.Refuse(rs.errPending(entity.OutcomeUnknown, w, "too many calls wait for replies on node "+a.cfg.Node+", so retry later with the same key").
+			With("limit", config.LimitName(full.Field)).Retry(retryCrowded))
+		return
+	}
+	timeout := maxReplyWait
+	if !c.Deadline.IsZero() {
+		left := time.Until(c.Deadline)
+		timeout = min(timeout, left-min(left/10, replyMargin))
+	}
+	system, self := a.node.system, a.self
+	over := func() { system.Send(self, w) }
+	w.timer, w.stopWatch = time.AfterFunc(timeout, over), context.AfterFunc(c.Caller, over)
+	if rs.waits == nil {
+		rs.waits = map[string][]*replyWait{}
+	}
+	rs.waits[r.name] = append(rs.waits[r.name], w)
+}
+
+// errPending answers a call without the reply. Only a command that is committed has begun for certain.
+func (rs *replies) errPending(reason entity.Reason, w *replyWait, advice string) *entity.Error {
+	if w.set > rs.a.committed.version {
+		return entity.Errorf(reason, "a command with this key is being executed: %s", advice)
+	}
+	until := time.Unix(0, w.due).UTC().Format(time.RFC3339)
+	return entity.Errorf(reason, "the command has begun, and its reply is pending until %s at the latest: %s", until, advice).With(entity.PendingUntil, until)
+}
+
+// answerWaits gives the outcome of a committed completion to those who wait for it.
+func (rs *replies) answerWaits(done completion) {
+	waits, key, result := rs.waits[done.name], done.stored.GetKey(), done.stored.GetOutcome()
+	delete(rs.waits, done.name)
+	injected := fault.Point(fault.AfterReply)
+	for _, w := range waits {
+		w.stop()
+		switch s, submits := w.call.Work.(*submit); {
+		case injected != nil:
+			w.call.Refuse(entity.Errorf(entity.OutcomeUnknown, "%v", injected))
+		case !submits:
+			w.call.Answer(outcomeResponse(key, result), nil)
+		default:
+			if !w.first {
+				rs.a.cfg.Metrics.Add(ports.Attached, "", 1)
+			}
+			w.call.Answer(forwardSubmit(submitResponse(key, result, s.tag, !w.first)), nil)
+		}
+	}
+}
+
+// endWait ends a wait that has taken too long, or whose caller has left.
+func (rs *replies) endWait(w *replyWait) {
+	waits := rs.waits[w.name]
+	at := slices.Index(waits, w)
+	if at < 0 {
+		return // answered already
+	}
+	rs.waits[w.name] = slices.Delete(waits, at, at+1)
+	if len(waits) == 1 {
+		delete(rs.waits, w.name)
+	}
+	w.stop()
+	w.call.Metrics = ports.NoMetrics{} // nothing has gone wrong
+	w.call.Refuse(rs.errPending(entity.OutcomeUnknown, w, "retry with the same key to keep waiting"))
+}
+
+// dropWaits ends all waits with the activation. The calls do not go on to the next one, since on
+// the way they could be refused as not executed.
+func (rs *replies) dropWaits() {
+	for _, waits := range rs.waits {
+		for _, w := range waits {
+			w.stop()
+			w.call.Refuse(entity.Errorf(entity.OutcomeUnknown, "the entity has stopped on node %s while the call waited for its reply: retry with the same key", rs.a.cfg.Node))
+		}
+	}
+	clear(rs.waits)
+}

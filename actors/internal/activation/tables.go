@@ -1,0 +1,192 @@
+package activation
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/tidwall/btree"
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/actors/internal/config"
+	"writ/internal/format"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// tables is the part of an activation that reads and writes the entity's tables.
+type tables struct {
+	a       *activation
+	pending *pendingEntries // the changes of commits in flight, or nil
+}
+
+// pendingEntries are an entity's tables as its commits in flight leave them. The store may
+// have applied any number of these commits already: each key that they touch is hidden here.
+type pendingEntries struct {
+	byKey btree.Map[string, pendingEntry]
+	// dropped is the version of the last deletion of the entity. Until that is committed,
+	// nothing in the store counts.
+	dropped uint64
+}
+
+type pendingEntry struct {
+	entry *entity.Entry
+	by    uint64 // version that the commit leads to
+}
+
+func (p *pendingEntries) First(from, to string) (first *entity.Entry, _ error) {
+	p.byKey.Ascend(from, func(key string, e pendingEntry) bool {
+		if key < to {
+			first = e.entry
+		}
+		return false
+	})
+	return first, nil
+}
+
+// currentTables are the tables as the next message finds them.
+type currentTables struct{ a *activation }
+
+func (t currentTables) First(from, to string) (*entity.Entry, error) {
+	switch pending := t.a.tables.pending; {
+	case pending == nil:
+		return storedTables(t).First(from, to)
+	case pending.dropped > t.a.committed.version:
+		return entity.FirstOver(pending, nil, from, to)
+	default:
+		return entity.FirstOver(pending, storedTables(t), from, to)
+	}
+}
+
+type storedTables struct{ a *activation }
+
+func (t storedTables) First(from, to string) (*entity.Entry, error) {
+	e, err := t.a.shard.Store.FirstEntry(t.a.ref, from, to)
+	return e, t.a.node.unreadTable(t.a.ref, err)
+}
+
+// unreadTable is the answer when the store fails; nil stays nil.
+func (n *Node) unreadTable(ref entity.Ref, err error) error {
+	if err == nil || entity.ReasonOf(err) != "" {
+		return err
+	}
+	n.cfg.Logger.Error("cannot read a table", slog.String("entity", ref.String()), slog.Any("error", err))
+	return n.errUnread(err)
+}
+
+// compose adds to a commit what a handler did to tables.
+func (t *tables) compose(commit *recordv1.Commit, d *decision) error {
+	limits := &t.a.cfg.Limits
+	switch {
+	case d.deleted: // Apply drops them
+		return t.checkDroppable()
+	case len(d.entries) == 0:
+		return nil
+	case len(d.entries) > limits.Entries:
+		return entity.TooMany("changed entries of tables", config.LimitName("Entries"), len(d.entries), limits.Entries)
+	case t.a.cfg.Format() < format.Tables:
+		return errOldFormat("tables")
+	}
+	for _, e := range d.entries {
+		if len(e.Data) > limits.State {
+			return config.TooLarge("entry of a table", "State", len(e.Data), limits.State)
+		}
+		m := &recordv1.Mutation{Bucket: recordv1.Bucket_TABLES, Subkey: []byte(e.Key), Delete: e.Type == ""}
+		if !m.GetDelete() {
+			m.Value = &recordv1.Payload{Type: e.Type, Schema: t.a.def.Schema(), Data: e.Data}
+		}
+		commit.Mutations = append(commit.Mutations, m)
+	}
+	return nil
+}
+
+func errOldFormat(what string) error {
+	return entity.Errorf(entity.NotExecuted, `%s need format %d: upgrade all nodes, then run "writ cluster upgrade"`, what, format.Tables)
+}
+
+// checkDroppable bounds what a deletion costs every replica in one step. Entries in flight are not
+// counted: the limits of the leadership bound those.
+func (t *tables) checkDroppable() error {
+	a := t.a
+	limit := a.cfg.Limits.DroppedEntries
+	n, err := a.shard.Store.CountEntries(a.ref, limit+1)
+	if n > limit {
+		return entity.TooMany("entries to delete with their entity (delete some first), at least", config.LimitName("DroppedEntries"), n, limit)
+	}
+	return a.node.unreadTable(a.ref, err)
+}
+
+// proposed lets the next message find the tables as they will be.
+func (t *tables) proposed(p *proposal) {
+	if p.commit.GetTombstone() {
+		t.pending = &pendingEntries{dropped: p.after.version}
+	}
+	for _, m := range p.commit.GetMutations() {
+		if m.GetBucket() != recordv1.Bucket_TABLES {
+			continue
+		}
+		if t.pending == nil {
+			t.pending = &pendingEntries{}
+		}
+		e := &entity.Entry{Key: string(m.GetSubkey()), Type: m.GetValue().GetType(), Data: m.GetValue().GetData()}
+		t.pending.byKey.Set(e.Key, pendingEntry{e, p.after.version})
+	}
+}
+
+// committed forgets what the store has now.
+func (t *tables) committed(p *proposal) {
+	if t.pending == nil {
+		return
+	}
+	for _, m := range p.commit.GetMutations() {
+		key := string(m.GetSubkey())
+		if e, _ := t.pending.byKey.Get(key); m.GetBucket() == recordv1.Bucket_TABLES && e.by <= p.after.version {
+			t.pending.byKey.Delete(key)
+		}
+	}
+}
+
+// errUnpinned ends the first run of a query that turns out to read a table. So other queries
+// never pay for a pinned view.
+var errUnpinned = errors.New("the query needs tables")
+
+type unpinnedTables struct{}
+
+func (unpinnedTables) First(string, string) (*entity.Entry, error) { return nil, errUnpinned }
+
+type pinnedTables struct {
+	q       *Query
+	entries entity.Entries
+}
+
+func (t pinnedTables) First(from, to string) (*entity.Entry, error) {
+	e, err := t.entries.First(from, to)
+	return e, t.q.node.unreadTable(t.q.ref, err)
+}
+
+// maxPin is for how long a query may read tables: a file that must grow waits for it.
+const maxPin = 2 * time.Second
+
+// runPinned runs a query on state and tables of one version. The store has all that the
+// activation knew to be committed, so a linearizable read stays one.
+func (q *Query) runPinned(minimum uint64) (result proto.Message, version uint64, err error) {
+	store := q.node.storeOf(q.shard)
+	if store == nil {
+		return nil, 0, ErrNoReplica(q.node.cfg.Node, q.shard)
+	}
+	ctx, cancel := context.WithTimeoutCause(context.Background(), maxPin,
+		entity.Errorf(entity.TooLarge, "the query has read tables for more than %v: paginate its result", maxPin))
+	defer cancel()
+	rec, entries, err := store.PinEntity(ctx, q.ref)
+	state, undecoded := decodeState(q.node.cfg.Registry.Kind(q.ref.Kind), rec)
+	if err := cmp.Or(err, undecoded); err != nil {
+		return nil, 0, q.node.unreadTable(q.ref, err)
+	}
+	if state.version < minimum { // the replica was replaced meanwhile
+		return nil, 0, versionNotReached(state.version, minimum)
+	}
+	result, err = q.run(state.state, pinnedTables{q, entries})
+	return result, state.version, err
+}

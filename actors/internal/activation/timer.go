@@ -1,0 +1,610 @@
+package activation
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/config"
+	"writ/actors/internal/nanos"
+	"writ/actors/internal/ports"
+	"writ/actors/internal/timerqueue"
+	"writ/internal/util/protoref"
+	"writ/internal/util/trace"
+	"writ/internal/util/truncate"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+const (
+	// MaxTimerName is the longest name of a timer: a key is made of it.
+	MaxTimerName = 200
+	// timerCommands begin the command types under which timers' commands are
+	// decided: no message has such a name, so no client's key can be one of theirs.
+	timerCommands = "timer "
+	// maxTimers bounds the timers of an entity that is deleted.
+	maxTimers = 100_000
+	// reserveHint ends the reason of a stored message with an unknown field.
+	reserveHint = " (if the field was removed, reserve its number)"
+)
+
+// LogTimerRejected is the message of the warning that a node logs when a timer's command is rejected.
+const LogTimerRejected = "a timer's command was rejected"
+
+// timerKey names one setting of a timer: however often it is tried, its command is
+// decided once.
+func timerKey(command, name string, set uint64) keyID {
+	return keyID{timerCommands + command, fmt.Sprintf("%d/%s", set, name)}
+}
+
+// timers is the part of an activation that sets and fires the entity's durable timers.
+type timers struct {
+	a       *activation
+	pending map[string]pendingTimer // the timers that commits in flight have changed
+}
+
+// timerChanges is what a decision makes of the entity's timers, by name; nil is
+// gone. The order is that of the mutations.
+type timerChanges struct {
+	names   []string
+	byName  map[string]*recordv1.Timer
+	replies *replyChanges // that some of these timers hold; nil: none
+}
+
+func (t *timerChanges) put(name string, timer *recordv1.Timer) {
+	if t.byName == nil {
+		t.byName = map[string]*recordv1.Timer{}
+	}
+	if _, known := t.byName[name]; !known {
+		t.names = append(t.names, name)
+	}
+	t.byName[name] = timer
+}
+
+// then adds later changes. Either may be nil.
+func (t *timerChanges) then(later *timerChanges) *timerChanges {
+	if t == nil || later == nil {
+		return cmp.Or(t, later)
+	}
+	for _, name := range later.names {
+		t.put(name, later.byName[name])
+	}
+	return t
+}
+
+// pendingTimer is a timer as a commit in flight leaves it.
+type pendingTimer struct {
+	timer *recordv1.Timer // nil: gone
+	by    uint64          // version that the commit leads to
+}
+
+// get is a timer as the next message finds it, nil if there is none.
+func (t *timers) get(name string) (*recordv1.Timer, error) {
+	if p, pending := t.pending[name]; pending {
+		return p.timer, nil
+	}
+	return t.a.shard.Store.Timer(t.a.ref, name)
+}
+
+// compose adds to a commit what a handler did to timers. fired is the timer
+// whose message it handled, if any: what the handler says of it counts more.
+func (t *timers) compose(commit *recordv1.Commit, d *decision, from origin) error {
+	a := t.a
+	changes := &timerChanges{}
+	if d.fired != nil {
+		changes.put(d.fired.name, t.rearmed(d.fired, commit))
+	}
+	for _, change := range d.timers {
+		if !config.ValidName(change.Name, MaxTimerName) || isSchedule(change.Name) {
+			return a.handlerFailed("it named a timer %q: a name has 1 to %d bytes and does not begin with %s", truncate.UTF8(change.Name, 64), MaxTimerName, entity.SchedulePrefix)
+		}
+		if entity.IsReplyTimer(change.Name) {
+			return a.handlerFailed("it named a timer %q, which is the name of a pending reply", change.Name)
+		}
+		timer, err := t.changed(changes, change, d.now, from)
+		if err != nil {
+			return err
+		}
+		if timer == nil && (change.Set != nil || !change.MoveTo.IsZero()) {
+			continue // moved, but there is none
+		}
+		if timer != nil {
+			timer.Set, timer.Term = commit.GetBaseVersion()+1, a.leadership.Term()
+		}
+		changes.put(change.Name, timer)
+	}
+	if len(changes.names) > a.cfg.Limits.Timers {
+		return entity.TooMany("changed timers", config.LimitName("Timers"), len(changes.names), a.cfg.Limits.Timers)
+	}
+	if err := addReplies(commit, d.planned, changes); err != nil {
+		return err
+	}
+	if d.deleted {
+		if err := t.cancelAll(changes); err != nil {
+			return err
+		}
+	}
+	return t.addTo(commit, d, changes)
+}
+
+// addTo puts changes of timers into a commit and into its decision.
+func (t *timers) addTo(commit *recordv1.Commit, d *decision, changes *timerChanges) error {
+	for _, name := range changes.names {
+		m := &recordv1.Mutation{Bucket: recordv1.Bucket_TIMERS, Subkey: []byte(name)}
+		if timer := changes.byName[name]; timer == nil {
+			m.Delete = true
+		} else {
+			data, err := proto.MarshalOptions{Deterministic: true}.Marshal(timer)
+			if err != nil {
+				return t.a.handlerFailed("its timer: %v", err)
+			}
+			m.Value = &recordv1.Payload{Type: string(timer.ProtoReflect().Descriptor().FullName()), Schema: 1, Data: data}
+		}
+		commit.Mutations = append(commit.Mutations, m)
+	}
+	d.changes = changes
+	return nil
+}
+
+// changed is a timer after a change; nil if it is cancelled, or moved and not there.
+func (t *timers) changed(changes *timerChanges, change entity.TimerChange, now time.Time, from origin) (*recordv1.Timer, error) {
+	if change.Set != nil {
+		return t.build(change.Set, now, from)
+	}
+	if change.MoveTo.IsZero() {
+		return nil, nil
+	}
+	timer, known := changes.byName[change.Name]
+	if !known {
+		var err error
+		if timer, err = t.get(change.Name); err != nil {
+			return nil, t.errUnread(err)
+		}
+	}
+	if timer == nil {
+		return nil, nil
+	}
+	timer = proto.CloneOf(timer)
+	moveTimerCause(timer, nanos.Due(change.MoveTo))
+	timer.Due, timer.Attempts, timer.Reason = nanos.Due(change.MoveTo), 0, ""
+	timer.Next = timer.GetDue()
+	if timer.GetCalendar().GetMonths() > 0 { // the series moves along, as with Every
+		timer.Calendar.Start = timer.GetDue()
+	}
+	return timer, nil
+}
+
+func (t *timers) errUnread(err error) error {
+	t.a.cfg.Logger.Error("cannot read a timer", t.a.attr(), slog.Any("error", err))
+	return entity.Errorf(entity.NotExecuted, "a timer could not be read: retry with the same key; the log of node %s says why", t.a.cfg.Node)
+}
+
+// build makes a timer of what a handler has set.
+func (t *timers) build(set *entity.Timer, now time.Time, from origin) (*recordv1.Timer, error) {
+	a := t.a
+	message := set.Command
+	if set.Event != nil {
+		message = set.Event
+	}
+	switch {
+	case (set.Command == nil) == (set.Event == nil) || !message.ProtoReflect().IsValid():
+		return nil, a.handlerFailed("it set a timer with no message, or with two")
+	case set.Command != nil && a.def.Command(string(message.ProtoReflect().Descriptor().FullName())) == nil:
+		return nil, a.handlerFailed("it set a timer for command %s, which the kind does not handle", message.ProtoReflect().Descriptor().FullName())
+	case set.Event != nil && (!config.ValidName(set.To.Kind, config.MaxKindName) || !config.ValidName(set.To.ID, a.cfg.Limits.Name)):
+		return nil, a.handlerFailed("it set a timer for an event to kind %q, id %q of %d bytes: a kind is a text of 1 to %d bytes, an id of 1 to %d",
+			truncate.UTF8(set.To.Kind, config.MaxKindName), truncate.UTF8(set.To.ID, 32), len(set.To.ID), config.MaxKindName, a.cfg.Limits.Name)
+	case set.Every != 0 && set.Every < time.Millisecond:
+		return nil, a.handlerFailed("it set a timer for every %v", set.Every)
+	}
+	payload, err := a.encode(message)
+	if err != nil {
+		return nil, a.handlerFailed("its timer: %v", err)
+	}
+	if size, limit := len(payload.GetData()), a.cfg.Limits.Event; size > limit {
+		return nil, config.TooLarge("timer's message", "Event", size, limit)
+	}
+	due, calendar, err := t.firstDue(set, now)
+	if err != nil {
+		return nil, err
+	}
+	timer := &recordv1.Timer{Due: due, Next: due, Message: payload, Every: int64(set.Every), Calendar: calendar, Trace: from.trace}
+	t.setCause(timer, set.Cron != "" || repeats(timer) && !set.At.IsZero(), now, from)
+	if !repeats(timer) && due <= from.awaited.GetDeadline() {
+		timer.Awaited = from.awaited
+	}
+	if set.Event != nil {
+		timer.Destination = &recordv1.Ref{Tenant: a.ref.Tenant, Kind: set.To.Kind, Id: set.To.ID}
+	}
+	switch set.CatchUp {
+	case entity.CatchUpOnce:
+	case entity.CatchUpSkip:
+		timer.CatchUp = recordv1.Timer_SKIP
+	case entity.CatchUpAll:
+		timer.CatchUp = recordv1.Timer_ALL
+	}
+	return timer, nil
+}
+
+// rearmed is a timer after it has fired: nil, or its next time.
+func (t *timers) rearmed(fired *firedTimer, commit *recordv1.Commit) *recordv1.Timer {
+	if fired.following == 0 {
+		return nil
+	}
+	timer := proto.CloneOf(fired.timer)
+	timer.Due, timer.Next, timer.Attempts, timer.Reason = fired.following, fired.following, 0, fired.rejection
+	timer.Set, timer.Term = commit.GetBaseVersion()+1, t.a.leadership.Term()
+	return timer
+}
+
+// cancelAll cancels every timer that the entity has, those of commits in flight
+// included, except its schedules.
+func (t *timers) cancelAll(changes *timerChanges) error {
+	names, err := t.a.shard.Store.TimerNames(t.a.ref, maxTimers+1)
+	if err != nil {
+		return t.errUnread(err)
+	}
+	if len(names) > maxTimers {
+		return entity.TooMany("timers", "timers of an entity that can be deleted", len(names), maxTimers)
+	}
+	for _, name := range slices.Concat(names, slices.Collect(maps.Keys(t.pending)), changes.names) {
+		if !isSchedule(name) {
+			changes.put(name, nil)
+		}
+	}
+	return nil
+}
+
+// proposed lets the next message find the timers as they will be.
+func (t *timers) proposed(p *proposal) {
+	if p.timers == nil {
+		return
+	}
+	if t.pending == nil {
+		t.pending = map[string]pendingTimer{}
+	}
+	for name, timer := range p.timers.byName {
+		t.pending[name] = pendingTimer{timer, p.after.version}
+	}
+	t.a.replies.proposed(p.timers.replies)
+}
+
+// committed tells the shard actor when the next of them is due.
+func (t *timers) committed(p *proposal) {
+	if p.timers == nil {
+		return
+	}
+	next := int64(0)
+	for name, timer := range p.timers.byName {
+		if t.pending[name].by <= p.after.version {
+			delete(t.pending, name)
+		}
+		if at := timer.GetNext(); at != 0 && (next == 0 || at < next) {
+			next = at
+		}
+	}
+	if next != 0 {
+		t.a.supervisor.TimerSet(t.a.leadership, next)
+	}
+	t.a.replies.committed(p.timers.replies)
+}
+
+// firedTimer is the timer whose message is in hand.
+type firedTimer struct {
+	name  string
+	timer *recordv1.Timer
+	span  trace.Span // nil: not traced
+	// following is the occurrence to set it to afterwards; 0 if it does not repeat.
+	following int64
+	rejection string // the reason, if its command was rejected
+}
+
+// plan finds the following occurrence, and reports whether this one is to be skipped.
+func (f *firedTimer) plan(now int64) (skip bool, err error) {
+	if !repeats(f.timer) {
+		return false, nil
+	}
+	f.following, err = occurrenceAfter(f.timer, f.timer.GetDue())
+	if err != nil || f.following > now || f.timer.GetCatchUp() == recordv1.Timer_ALL {
+		return false, err
+	}
+	f.following, err = occurrenceAfter(f.timer, now)
+	return f.timer.GetCatchUp() == recordv1.Timer_SKIP, err
+}
+
+// fire does what a timer says, unless it was moved, cancelled or done meanwhile.
+func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
+	a := t.a
+	timer, err := t.get(f.Name)
+	if err != nil {
+		c.Refuse(t.errUnread(err))
+		return
+	}
+	if isSchedule(f.Name) && t.reschedule(c, f.Name, timer) {
+		return
+	}
+	now := a.cfg.Clock()
+	switch {
+	case timer.GetSet() != f.Set || timer.GetNext() == 0:
+		a.settled(func(err error) { c.Answer(nil, asNotExecuted(err)) })
+		return
+	case tooEarly(timer, a.leadership.Term(), now, a.cfg.TimerSkew):
+		c.Refuse(entity.Errorf(entity.NotExecuted, "the timer is not due yet"))
+		return
+	}
+	if err := a.checkCapacity(); err != nil {
+		c.Refuse(err)
+		return
+	}
+	fired := &firedTimer{name: f.Name, timer: timer}
+	late := max(0, now.UnixNano()-timer.GetDue()) // an operator can fire it early
+	switch skip, err := fired.plan(now.UnixNano()); {
+	case timer.GetReply() != nil && a.def != nil:
+		a.replies.expire(c, namedReply{f.Name, timer}, now)
+	case a.out.full() && late > int64(timerqueue.LateAfter):
+		t.postpone(c, fired, "the entity's outbox is full")
+	case a.out.full():
+		c.Refuse(a.out.errFull())
+	case err != nil:
+		t.awaitUpgrade(c, fired, now, late, err.Error())
+	case skip:
+		d := &decision{state: a.current.state, now: now, fired: fired}
+		t.conclude(c, d, a.emptyCommit(), late, ports.TimersSkipped)
+	case timer.GetDestination() != nil:
+		t.fireEvent(c, fired, now, late)
+	default:
+		t.fireCommand(c, fired, now, late)
+	}
+}
+
+// tooEarly reports that a timer must wait. One that was set in another term, maybe
+// by another node's clock, waits longer.
+func tooEarly(timer *recordv1.Timer, term uint64, now time.Time, skew time.Duration) bool {
+	return now.UnixNano() < timerqueue.EarliestFiring(timer, term, skew)
+}
+
+// postpone leaves a timer to be tried again, and stores the reason once, for operators.
+func (t *timers) postpone(c *admission.Call, fired *firedTimer, reason string) {
+	reason = truncate.UTF8(reason, t.a.cfg.Limits.Text)
+	if fired.timer.GetReason() == reason {
+		c.Refuse(entity.Errorf(entity.NotExecuted, "%s", reason))
+		return
+	}
+	timer := proto.CloneOf(fired.timer)
+	timer.Reason = reason
+	t.replace(c, fired.name, timer, nil)
+}
+
+// fireEvent writes the row of a delayed event and gives it its numbers.
+func (t *timers) fireEvent(c *admission.Call, fired *firedTimer, now time.Time, late int64) {
+	a := t.a
+	d := &decision{state: a.current.state, now: now, fired: fired}
+	to := protoref.Entity(fired.timer.GetDestination())
+	numbered, err := a.out.lastNumber(to)
+	if err != nil {
+		c.Refuse(err)
+		return
+	}
+	commit := a.emptyCommit()
+	fired.span = t.fireSpan(fired.name, fired.timer)
+	from := t.firingOrigin(fired, now)
+	commit.Rows = []*recordv1.Row{{
+		Source: protoref.Of(a.ref), Epoch: a.leadership.Epoch(), Sequence: a.sequence + 1, Destination: protoref.Of(to), LaneSequence: numbered + 1,
+		Event: fired.timer.GetMessage(), AcceptedAt: from.acceptedAt, Hops: from.hops, Trace: from.trace, CausedAt: from.causedAt,
+		Awaited: from.awaited,
+	}}
+	commit.Rows[0].Cause = eventCause(commit.GetRows()[0], 0, from)
+	if err := a.out.copyToSinks(commit); err != nil {
+		endSpan(fired.span, err)
+		c.Refuse(err)
+		return
+	}
+	t.conclude(c, d, commit, late, ports.TimersFired)
+}
+
+// fireCommand runs a timer's command and stores its outcome under the timer's key.
+func (t *timers) fireCommand(c *admission.Call, fired *firedTimer, now time.Time, late int64) {
+	a := t.a
+	timer := fired.timer
+	name := timer.GetMessage().GetType()
+	var h *entity.Handler
+	if a.def != nil {
+		h = a.def.Command(name)
+	}
+	if h == nil {
+		t.awaitUpgrade(c, fired, now, late, "the kind does not handle command "+name)
+		return
+	}
+	command := h.Type.New().Interface()
+	if err := proto.Unmarshal(timer.GetMessage().GetData(), command); err != nil {
+		t.fail(c, fired, now, "the command's bytes are not a "+name, true)
+		return
+	}
+	if path, found := entity.DropReserved(command); found {
+		t.awaitUpgrade(c, fired, now, late, "command "+name+" has a field that the node does not know: "+truncate.UTF8(path, 256)+reserveHint)
+		return
+	}
+	id := timerKey(name, fired.name, timer.GetSet())
+	inFlightID := commandEntry(a.ref, id.commandType, id.key)
+	if a.cfg.Hands.Count(inFlightID) {
+		t.fail(c, fired, now, a.crashReason(), false)
+		return
+	}
+	ctx := entity.NewContext(a.ref, entity.Ref{}, now.UTC())
+	ctx.SetDue(time.Unix(0, timer.GetDue()).UTC())
+	ctx.SetCaller(&entity.Caller{Timer: fired.name})
+	fired.span = t.fireSpan(fired.name, timer)
+	d := &decision{fired: fired}
+	commit, result, err := a.execute(d, h, ctx, command, inFlightID, t.firingOrigin(fired, now))
+	if err != nil {
+		endSpan(fired.span, err)
+		t.unfired(c, fired, now, err)
+		return
+	}
+	if result.GetDecision() == recordv1.Outcome_REJECTED {
+		fired.rejection = truncate.UTF8(timerqueue.RejectedPrefix+result.GetReason()+": "+result.GetMessage(), a.cfg.Limits.Text)
+		if h.Private() && !repeats(timer) { // no outcome is stored, so a retry runs the handler again
+			endSpan(fired.span, nil)
+			t.fail(c, fired, now, fired.rejection, true)
+			return
+		}
+	}
+	result.Trace = traceAfter(fired.span, "")
+	if d.deferred() == nil {
+		commit.Key = &recordv1.Key{
+			CommandType: id.commandType, Key: []byte(id.key), AcceptedAt: now.UnixNano(),
+			FingerprintAlgorithm: entity.FingerprintAlgorithm, Fingerprint: entity.Fingerprint(command),
+			ExpiresAt: a.expiry(),
+		}
+		commit.Outcome = result
+	}
+	if size := proto.Size(commit); size > a.cfg.Limits.Record {
+		err := config.TooLarge("record", "Record", size, a.cfg.Limits.Record)
+		endSpan(fired.span, err)
+		t.fail(c, fired, now, err.Error(), false)
+		return
+	}
+	t.conclude(c, d, commit, late, ports.TimersFired)
+}
+
+// unfired deals with a timer whose command has no outcome.
+func (t *timers) unfired(c *admission.Call, fired *firedTimer, now time.Time, err error) {
+	if e, ok := errors.AsType[*entity.Error](err); ok && e.Reason == entity.NotYet {
+		timer := proto.CloneOf(fired.timer)
+		timer.Next, timer.Term, timer.Reason = nanos.Of(now.Add(e.RetryAfter)), t.a.leadership.Term(), e.Error()
+		t.replace(c, fired.name, timer, nil)
+		return
+	}
+	if mustWait(err) {
+		// The first reason stays: the text may differ at each try, and each change is a commit.
+		if reason := fired.timer.GetReason(); now.UnixNano()-fired.timer.GetDue() > int64(timerqueue.LateAfter) && (reason == "" || strings.HasPrefix(reason, timerqueue.RejectedPrefix)) {
+			t.postpone(c, fired, err.Error())
+		} else {
+			c.Refuse(err)
+		}
+		return
+	}
+	if _, failed := errors.AsType[*handlerError](err); failed {
+		t.a.stopAccepting()
+	}
+	t.fail(c, fired, now, err.Error(), false)
+}
+
+// awaitUpgrade deals with a timer that this node does not know how to do: set by a
+// newer node, in a rolling upgrade. It waits for this node's upgrade, and is parked
+// only when it is late by more than that takes.
+func (t *timers) awaitUpgrade(c *admission.Call, fired *firedTimer, now time.Time, late int64, reason string) {
+	if late < int64(t.a.cfg.UpgradePatience) {
+		t.postpone(c, fired, reason)
+		return
+	}
+	t.fail(c, fired, now, reason, true)
+}
+
+// conclude proposes the commit of a timer that was done. A decision that a
+// handler made brings its changes of timers along; any other has its timer set
+// again, or removed.
+func (t *timers) conclude(c *admission.Call, d *decision, commit *recordv1.Commit, late int64, as ports.Counter) {
+	a := t.a
+	fired := d.fired
+	if d.changes == nil {
+		if err := t.compose(commit, d, origin{}); err != nil {
+			endSpan(fired.span, err)
+			c.Refuse(err)
+			return
+		}
+	}
+	p := &proposal{commit: commit, after: snapshot{commit.GetBaseVersion() + 1, d.state}, timers: d.changes}
+	a.logOnCommit(p, d)
+	if fired.span != nil {
+		p.then = append(p.then, fired.span.End)
+	}
+	p.then = append(p.then, func(err error) {
+		if err == nil {
+			a.cfg.Metrics.Add(as, lateness(late), 1)
+			a.cfg.Metrics.Add(ports.TimerLateness, "", int(late/int64(time.Millisecond)))
+		}
+		if err == nil && fired.rejection != "" {
+			a.cfg.Metrics.Add(ports.TimersRejected, "", 1)
+			a.cfg.Logger.Warn(LogTimerRejected, a.attr(), slog.String("timer", fired.name), slog.String("reason", fired.rejection))
+		}
+		c.Answer(nil, err)
+	})
+	if key := commit.GetKey(); key != nil {
+		a.commands.track(keyID{key.GetCommandType(), string(key.GetKey())}, p)
+	}
+	a.advance(p)
+}
+
+// lateness classes how late a timer fired: a label.
+func lateness(late int64) string {
+	for _, class := range []struct {
+		limit time.Duration
+		name  string
+	}{{100 * time.Millisecond, "100ms"}, {time.Second, "1s"}, {10 * time.Second, "10s"}, {time.Minute, "1m"}} {
+		if late <= int64(class.limit) {
+			return class.name
+		}
+	}
+	return "more"
+}
+
+// fail counts a failure through the log. The timer is tried again later; after
+// too many it is parked, until an operator retries it, or a handler moves, sets or cancels it.
+func (t *timers) fail(c *admission.Call, fired *firedTimer, now time.Time, reason string, park bool) {
+	a := t.a
+	timer := proto.CloneOf(fired.timer)
+	timer.Attempts++
+	timer.Reason = truncate.UTF8(reason, a.cfg.Limits.Text)
+	limit := a.cfg.MaxAttempts
+	if strings.HasPrefix(reason, crashed) {
+		limit = a.cfg.MaxCrashes
+	}
+	retry := a.cfg.Retry
+	pause := retry.First
+	for range timer.GetAttempts() {
+		pause = min(2*pause, retry.Most)
+	}
+	timer.Next, timer.Term = now.Add(pause).UnixNano(), a.leadership.Term()
+	parked := park || int(timer.GetAttempts()) >= limit
+	if parked {
+		timer.Next = 0
+	}
+	t.replace(c, fired.name, timer, func() {
+		a.cfg.Metrics.Add(ports.TimersFailed, "", 1)
+		if parked {
+			a.cfg.Metrics.Add(ports.TimersParked, "", 1)
+			a.cfg.Logger.Warn("a timer is parked", a.attr(), slog.String("timer", fired.name), slog.String("reason", timer.GetReason()))
+		}
+	})
+}
+
+// replace proposes a commit that changes one timer and nothing else; a nil timer is
+// removed. committed may be nil.
+func (t *timers) replace(c *admission.Call, name string, timer *recordv1.Timer, committed func()) {
+	a := t.a
+	changes := &timerChanges{}
+	changes.put(name, timer)
+	d := &decision{state: a.current.state}
+	commit := a.emptyCommit()
+	if err := t.addTo(commit, d, changes); err != nil {
+		c.Refuse(err)
+		return
+	}
+	p := &proposal{commit: commit, after: snapshot{commit.GetBaseVersion() + 1, a.current.state}, timers: changes}
+	p.then = []func(error){func(err error) {
+		if err == nil && committed != nil {
+			committed()
+		}
+		c.Answer(nil, err)
+	}}
+	a.advance(p)
+}

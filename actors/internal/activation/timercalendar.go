@@ -1,0 +1,55 @@
+package activation
+
+import (
+	"time"
+
+	"writ/actors/entity"
+	"writ/actors/internal/nanos"
+	"writ/internal/format"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+func repeats(timer *recordv1.Timer) bool { return timer.GetEvery() > 0 || timer.GetCalendar() != nil }
+
+// firstDue is when a new timer is due, and its calendar if it has one.
+func (t *timers) firstDue(set *entity.Timer, now time.Time) (int64, *recordv1.Timer_Calendar, error) {
+	at := set.At
+	if at.IsZero() {
+		at = now.Add(set.After)
+	}
+	calendar, err := set.Calendar(at)
+	switch {
+	case err != nil:
+		return 0, nil, t.a.handlerFailed("its timer: %v", err)
+	case calendar == nil:
+		return nanos.Due(at), nil, nil
+	case t.a.cfg.Format() < format.Calendars: // an older node would fire it once and remove it
+		return 0, nil, entity.Errorf(entity.NotExecuted, `timers with Cron or Months need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Calendars)
+	}
+	stored := &recordv1.Timer_Calendar{Cron: set.Cron, Months: uint32(set.Months), Zone: set.Zone} //nolint:gosec // checked by Calendar
+	if set.Months > 0 {
+		stored.Start = nanos.Due(at)
+	}
+	switch {
+	case set.At.IsZero() && set.After == 0:
+		at = calendar.After(now)
+	case set.Cron != "":
+		at = calendar.After(time.Unix(0, nanos.Due(at)-1))
+	}
+	return nanos.Due(at), stored, nil
+}
+
+// occurrenceAfter is a repeating timer's first occurrence that is later than a time, which must
+// not be before the timer is due. It fails only if this node does not know the timer's zone.
+func occurrenceAfter(timer *recordv1.Timer, after int64) (int64, error) {
+	if every := timer.GetEvery(); every > 0 {
+		return nanos.Add(after-(after-timer.GetDue())%every, time.Duration(every)), nil
+	}
+	stored := timer.GetCalendar()
+	set := entity.Timer{Cron: stored.GetCron(), Months: int(stored.GetMonths()), Zone: stored.GetZone()}
+	calendar, err := set.Calendar(time.Unix(0, stored.GetStart()))
+	if calendar == nil {
+		return 0, err
+	}
+	return nanos.Due(calendar.After(time.Unix(0, after))), nil
+}

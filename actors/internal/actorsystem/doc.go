@@ -1,0 +1,2 @@
+// Package actorsystem runs protoactor actors on a shared pool of goroutines, with mailboxes that rarely allocate.
+package actorsystem

@@ -1,0 +1,113 @@
+package actorsystem
+
+import (
+	"context"
+	"log/slog"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/asynkron/protoactor-go/actor"
+)
+
+// quiet passes warnings on and drops the actor system's smaller talk.
+type quiet struct{ slog.Handler }
+
+func (q quiet) Enabled(ctx context.Context, level slog.Level) bool {
+	return level >= slog.LevelWarn && q.Handler.Enabled(ctx, level)
+}
+
+func (q quiet) WithAttrs(attrs []slog.Attr) slog.Handler { return quiet{q.Handler.WithAttrs(attrs)} }
+
+func (q quiet) WithGroup(name string) slog.Handler { return quiet{q.Handler.WithGroup(name)} }
+
+// System runs the actors and the background goroutines of one runtime. It is safe for
+// concurrent use.
+type System struct {
+	proto      *actor.ActorSystem
+	dispatcher dispatcher
+	names      atomic.Uint64
+	spawners   sync.Pool // of *spawner
+	goroutines sync.WaitGroup
+	shutdown   sync.Once // protoactor panics if it is shut down twice
+}
+
+// New starts an actor system that writes its warnings to log. Stop it with Close.
+func New(log *slog.Logger) *System {
+	system := actor.NewActorSystem(actor.WithLoggerFactory(func(*actor.ActorSystem) *slog.Logger {
+		return slog.New(quiet{log.Handler()})
+	}))
+	// By default the process registry is spread over 32,768 maps, which take ten megabytes once all
+	// are used and cause a cache miss for every spawn. A single bucket still has 32 locks. The two
+	// processes that the system has already registered are never looked up by name.
+	buckets := &system.ProcessRegistry.LocalPIDs.LocalPIDs
+	*buckets = append((*buckets)[:0:0], (*buckets)[0])
+	return &System{proto: system}
+}
+
+// Send puts a message into an actor's mailbox. It never blocks.
+func (s *System) Send(to *actor.PID, message any) { s.proto.Root.Send(to, message) }
+
+// Go runs work in a goroutine that Close waits for.
+func (s *System) Go(work func()) { s.goroutines.Go(work) }
+
+// Close waits for all goroutines and running handlers. The caller must have stopped the actors.
+func (s *System) Close() {
+	s.shutdown.Do(s.proto.Shutdown)
+	s.goroutines.Wait()
+	s.dispatcher.close()
+}
+
+// rootPrefix starts the name of every root actor, and therefore the names of its descendants.
+const rootPrefix = "shard-"
+
+// SpawnRoot starts an actor that has no parent.
+func (s *System) SpawnRoot(a actor.Actor) (*actor.PID, error) {
+	own := s.newSpawner() // not pooled: the root restarts its children with the same producer
+	own.next = a
+	return s.proto.Root.SpawnNamed(own.props, rootPrefix+s.name())
+}
+
+// Actors returns the number of live actors.
+func (s *System) Actors() (n int) {
+	for _, name := range s.proto.ProcessRegistry.LocalPIDs.LocalPIDs[0].Keys() {
+		if strings.HasPrefix(name, rootPrefix) {
+			n++
+		}
+	}
+	return n
+}
+
+// spawner holds props that are used for one actor after the other. That is possible because
+// no actor is ever restarted, so the producer is called only while spawning.
+type spawner struct {
+	props *actor.Props
+	next  actor.Actor
+}
+
+func (s *System) newSpawner() *spawner {
+	sp := &spawner{}
+	// What has failed is stopped and started again from the store, never restarted with
+	// what it had in memory.
+	stop := actor.NewOneForOneStrategy(0, 0, func(any) actor.Directive { return actor.StopDirective })
+	sp.props = actor.PropsFromProducer(func() actor.Actor { return sp.next }, actor.WithSupervisor(stop),
+		actor.WithMailbox(func() actor.Mailbox { return &mailbox{dispatcher: &s.dispatcher} }))
+	return sp
+}
+
+// Spawn starts a child. Its name is one that no actor of this runtime has had: late messages
+// for an actor that has stopped would reach a successor of the same name.
+func (s *System) Spawn(parent actor.SpawnerContext, child actor.Actor) (*actor.PID, error) {
+	sp, _ := s.spawners.Get().(*spawner)
+	if sp == nil {
+		sp = s.newSpawner()
+	}
+	sp.next = child
+	pid, err := parent.SpawnNamed(sp.props, s.name())
+	sp.next = nil
+	s.spawners.Put(sp)
+	return pid, err
+}
+
+func (s *System) name() string { return strconv.FormatUint(s.names.Add(1), 36) }

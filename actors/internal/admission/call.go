@@ -1,0 +1,137 @@
+package admission
+
+import (
+	"context"
+	"time"
+
+	"writ/actors/entity"
+	"writ/actors/internal/config"
+	"writ/actors/internal/ports"
+)
+
+// Call is one unit of work. It passes from the entry point to the shard actor and then to an
+// activation. Only its current owner touches it, and it is answered exactly once.
+type Call struct {
+	Ref entity.Ref
+	// Work is the request. The activation chooses its action by the type of this value.
+	Work any
+	// Caller (which may be nil) and deadline tell whether the caller is still waiting. Once the work
+	// has begun, it is completed regardless.
+	Caller   context.Context //nolint:containedctx // a call is one request
+	Deadline time.Time
+	Size     int64         // in bytes, as counted by the gauges
+	Metrics  ports.Metrics // counts the refusal, if there is one
+	// The answer goes to Done if that is set, and otherwise to Reply, which must have a buffer.
+	Reply chan Answer
+	Done  func(Answer)
+
+	shard, entity *Gauge // the gauges that count this call; either may be nil
+	answered      bool
+}
+
+// Answer is the result of a call.
+type Answer struct {
+	Value any
+	Err   error
+}
+
+// Answer ends the call. Only the first answer counts.
+func (c *Call) Answer(value any, err error) {
+	if c.answered {
+		return
+	}
+	c.answered = true
+	c.leaveEntity()
+	if c.shard != nil {
+		c.shard.leave(c.Size)
+	}
+	if err != nil {
+		c.Metrics.Add(ports.Refused, string(entity.ReasonOf(err)), 1)
+	}
+	if c.Done != nil {
+		c.Done(Answer{value, err})
+		return
+	}
+	c.Reply <- Answer{value, err}
+}
+
+// Refuse ends the call with an error.
+func (c *Call) Refuse(err error) { c.Answer(nil, err) }
+
+// leaveEntity takes the call out of the entity's count.
+func (c *Call) leaveEntity() {
+	if c.entity != nil {
+		c.entity.leave(c.Size)
+		c.entity = nil
+	}
+}
+
+// Abandoned reports that nobody waits for the call any more.
+func (c *Call) Abandoned() bool {
+	return c.Caller != nil && c.Caller.Err() != nil || !c.Deadline.IsZero() && !time.Now().Before(c.Deadline)
+}
+
+// ErrAbandoned returns the answer to a call whose caller has stopped waiting.
+func ErrAbandoned() *entity.Error {
+	return entity.Errorf(entity.NotExecuted, "the deadline passed, or the caller cancelled, before the call was started")
+}
+
+// EnterShard counts the call in one of its shard's gauges. It returns an error if that is full.
+func (c *Call) EnterShard(g *Gauge, number uint32, limits *config.Limits) error {
+	full := g.enter(c.Size, Bound{"ShardCalls", int64(limits.ShardCalls)}, Bound{"ShardBytes", limits.ShardBytes})
+	if full != nil {
+		return Overloaded(*full, "shard %d has too much work in progress", number)
+	}
+	c.shard = g
+	return nil
+}
+
+// EnterEntity counts the call in one of its entity's gauges. It returns the limit that the call
+// would exceed, or nil if the call was counted.
+func (c *Call) EnterEntity(g *Gauge, limits *config.Limits) (full *Bound) {
+	c.leaveEntity()
+	full = g.enter(c.Size, EntityCalls(limits), Bound{"EntityBytes", limits.EntityBytes})
+	if full == nil {
+		c.entity = g
+	}
+	return full
+}
+
+// EnterWait moves the call from the gauges of work in progress to a gauge of waiting calls, so that
+// it cannot cause commands to be refused. It returns the limit that the call would exceed, or nil.
+func (c *Call) EnterWait(g *Gauge, items Bound, limits *config.Limits) (full *Bound) {
+	if c.shard != g { // otherwise the call already waited in an earlier activation
+		full = g.enter(c.Size, items, Bound{"ShardBytes", limits.ShardBytes})
+		if full != nil {
+			return full
+		}
+		c.shard.leave(c.Size)
+		c.shard = g
+	}
+	c.leaveEntity()
+	return nil
+}
+
+// EntityCalls returns the limit on the number of calls in progress for one entity.
+func EntityCalls(limits *config.Limits) Bound { return Bound{"EntityCalls", int64(limits.EntityCalls)} }
+
+// retryOverload is the hint for a caller that was refused for load.
+const retryOverload = 200 * time.Millisecond
+
+// Overloaded returns the error for work that is refused because a limit is reached.
+func Overloaded(full Bound, format string, args ...any) *entity.Error {
+	return entity.Overload(config.LimitName(full.Field), full.Max, format, args...).Retry(retryOverload)
+}
+
+// ErrCrowded returns the error for a call to an entity that has reached a limit.
+func ErrCrowded(full Bound) *entity.Error {
+	return Overloaded(full, "the entity has too much work in progress")
+}
+
+// NewCall begins a call. How long the caller waits is the context's, also that of a
+// call from another node: gRPC carries the time that is left, which needs no two
+// clocks to agree.
+func NewCall(ctx context.Context) *Call {
+	deadline, _ := ctx.Deadline()
+	return &Call{Caller: ctx, Deadline: deadline}
+}

@@ -1,0 +1,171 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"unicode/utf8"
+
+	"writ/actors/entity"
+)
+
+// Limits bound the runtime's input and the output of handlers. Sizes are in
+// bytes.
+type Limits struct {
+	// Command, State, Event and Reply bound one encoded message each.
+	Command int
+	State   int
+	Event   int
+	Reply   int
+	// Rows is the maximum number of events that one command or event may emit.
+	Rows int
+	// Timers is the number of timers that one message may set, move or cancel.
+	Timers int
+	// Entries is the number of table entries that one message may put or
+	// delete. DroppedEntries is the number that may be removed by deleting an
+	// entity. State bounds the size of each entry.
+	Entries        int
+	DroppedEntries int
+	// Record bounds the whole commit record.
+	Record int
+	// Name bounds tenant and id, Key an idempotency key.
+	Name int
+	Key  int
+	// Text bounds a rejection's message and a park reason; longer ones are
+	// truncated.
+	Text int
+	// Hops is the length of a chain of events after which its lane is parked.
+	Hops int
+	// Outbox is the number of an entity's unacknowledged outbox events above
+	// which its commands are refused; events are still handled.
+	Outbox int
+	// ShardCalls and ShardBytes bound the work in progress in one shard; calls
+	// and deliveries are counted separately. EntityCalls and EntityBytes do the
+	// same for one entity, so that a stuck handler cannot use up the shard's
+	// capacity.
+	ShardCalls  int
+	ShardBytes  int64
+	EntityCalls int
+	EntityBytes int64
+	// Activations and ActivationBytes bound the number of a shard's entities
+	// that stay in memory, and the encoded size of their states. Above either
+	// limit, the least recently used entities are deactivated, except those
+	// with work in progress or events in transit.
+	Activations     int
+	ActivationBytes int64
+	// Waits is the number of reads that wait for a version in one shard. They
+	// are counted separately, so that they never cause a command to be refused.
+	Waits int
+	// PendingReplies is the number of deferred replies that one entity may have. ReplyWaits is the
+	// number of calls that wait for such replies on one node; further callers are told to retry.
+	PendingReplies int
+	ReplyWaits     int
+	// Proposals and ProposalBytes bound the records that wait to be committed
+	// by a shard's leader. Above either limit, new work is refused.
+	Proposals     int
+	ProposalBytes int
+}
+
+// DefaultLimits fit a node that carries messages of up to 16 MiB.
+func DefaultLimits() Limits {
+	return Limits{
+		Command:         4 << 20,
+		State:           4 << 20,
+		Event:           4 << 20,
+		Reply:           4 << 20,
+		Rows:            1_000,
+		Timers:          1_000,
+		Entries:         10_000,
+		DroppedEntries:  250_000,
+		Record:          12 << 20,
+		Name:            255,
+		Key:             255,
+		Text:            2 << 10,
+		Hops:            64,
+		Outbox:          100_000,
+		ShardCalls:      16_384,
+		ShardBytes:      64 << 20,
+		EntityCalls:     2_048,
+		EntityBytes:     16 << 20,
+		Activations:     16_384,
+		ActivationBytes: 64 << 20,
+		Waits:           1_024,
+		PendingReplies:  1_000,
+		ReplyWaits:      2_048,
+		Proposals:       65_536,
+		ProposalBytes:   64 << 20,
+	}
+}
+
+// Validate checks the limits against each other.
+func (l Limits) Validate() error {
+	var errs []error
+	for _, v := range []struct {
+		field string
+		value int64
+	}{
+		{"Command", int64(l.Command)},
+		{"State", int64(l.State)},
+		{"Event", int64(l.Event)},
+		{"Reply", int64(l.Reply)},
+		{"Rows", int64(l.Rows)},
+		{"Timers", int64(l.Timers)},
+		{"Entries", int64(l.Entries)},
+		{"DroppedEntries", int64(l.DroppedEntries)},
+		{"Record", int64(l.Record)},
+		{"Name", int64(l.Name)},
+		{"Key", int64(l.Key)},
+		{"Text", int64(l.Text)},
+		{"Hops", int64(l.Hops)},
+		{"Outbox", int64(l.Outbox)},
+		{"ShardCalls", int64(l.ShardCalls)},
+		{"ShardBytes", l.ShardBytes},
+		{"EntityCalls", int64(l.EntityCalls)},
+		{"EntityBytes", l.EntityBytes},
+		{"Activations", int64(l.Activations)},
+		{"ActivationBytes", l.ActivationBytes},
+		{"Waits", int64(l.Waits)},
+		{"PendingReplies", int64(l.PendingReplies)},
+		{"ReplyWaits", int64(l.ReplyWaits)},
+		{"Proposals", int64(l.Proposals)},
+		{"ProposalBytes", int64(l.ProposalBytes)},
+	} {
+		errs = append(errs, entity.CheckLimit(LimitName(v.field), v.value))
+	}
+	if largest := l.State + max(l.Event, l.Reply); l.Record < largest {
+		errs = append(errs, fmt.Errorf("limit entities.Record (%d) is below an entities.State with an entities.Event or entities.Reply (%d)", l.Record, largest))
+	}
+	if l.ShardBytes < int64(l.Command) {
+		errs = append(errs, fmt.Errorf("limit entities.ShardBytes (%d) is below limit entities.Command (%d)", l.ShardBytes, l.Command))
+	}
+	if l.EntityCalls > l.ShardCalls {
+		errs = append(errs, fmt.Errorf("limit entities.EntityCalls (%d) is above limit entities.ShardCalls (%d)", l.EntityCalls, l.ShardCalls))
+	}
+	// A key of the store, made of several of these, is at most 32 KiB.
+	if l.Name > 4096 || l.Key > 4096 {
+		errs = append(errs, errors.New("limits entities.Name and entities.Key must be at most 4096"))
+	}
+	return errors.Join(errs...)
+}
+
+// LimitName is the name of one of Limits in docs/reference/limits.md.
+func LimitName(field string) string { return "entities." + field }
+
+// TooLarge is the refusal of something whose bytes are over a limit.
+func TooLarge(what, field string, size, limit int) *entity.Error {
+	return entity.OverLimit(what, LimitName(field), size, limit)
+}
+
+// ValidRef reports whether an entity with this name can exist.
+func (l Limits) ValidRef(ref entity.Ref) bool {
+	return ValidName(ref.Tenant, l.Name) && ValidName(ref.Kind, MaxKindName) && ValidName(ref.ID, l.Name)
+}
+
+// ValidName reports whether a text can be part of an entity's name.
+func ValidName(s string, limit int) bool { return s != "" && len(s) <= limit && utf8.ValidString(s) }
+
+// MaxKindName is the longest name of a kind. A kind need not be defined here: its
+// lane is then parked.
+const MaxKindName = 64
+
+// JournalEntry leaves room for what wraps an entry in a table and in an event.
+func (l Limits) JournalEntry() int { return min(l.State, l.Event) / 4 }

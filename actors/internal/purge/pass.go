@@ -1,0 +1,281 @@
+package purge
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"writ/actors/entity"
+	"writ/actors/internal/actorsystem"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/config"
+	"writ/actors/internal/nanos"
+	"writ/actors/internal/ports"
+	"writ/actors/internal/relay"
+	"writ/actors/sink"
+	"writ/internal/fault"
+	"writ/internal/util/protoref"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// laneName identifies a lane.
+type laneName struct{ source, destination entity.Ref }
+
+// pass is one round over the entities and lanes that are due. It runs in its own goroutine.
+type pass struct {
+	Shard
+	cfg    *config.Config
+	system *actorsystem.System
+	sender *relay.Sender
+
+	after laneName
+	more  bool // a page was full
+
+	lanes    map[laneName]uint64 // to be closed, with what they have confirmed
+	requests []*nodev1.DeliverRequest
+	entities []*recordv1.Purge
+	idle     []*admission.Call
+}
+
+func (p *pass) run(ctx context.Context) error {
+	if err := p.plan(); err != nil {
+		return err
+	}
+	// After the plan: whatever it has seen confirmed was sent with a lower stamp.
+	fence := p.sender.NewFence(p.Leadership)
+	p.expire(ctx)
+	_, asked := p.send(ctx, p.requests)
+	closed := p.closeLanes(ctx, fence)
+	return errors.Join(asked, closed, p.propose(ctx, p.entities))
+}
+
+// plan reads what is due.
+func (p *pass) plan() error {
+	p.lanes = map[laneName]uint64{}
+	store, queued := p.Store, 0
+	err := store.QueuedLanes(p.after.source, p.after.destination, maxPage, func(source, destination entity.Ref) {
+		p.after, queued = laneName{source, destination}, queued+1
+		p.lanes[p.after] = 0
+	})
+	p.more = queued == maxPage
+	if !p.more {
+		p.after = laneName{}
+	}
+	var due []entity.Ref
+	// After a restore nothing expires before the waiting events have arrived. Queued lanes go on:
+	// a closed one would keep its source from taking those events.
+	if err == nil && !p.cfg.TimersHeld() {
+		due, err = store.DueEntities(p.Leadership.LogTime(), maxPage)
+	}
+	if err != nil {
+		return err
+	}
+	p.more = p.more || len(due) == maxPage
+	for _, ref := range due {
+		if len(p.lanes)+len(p.requests) >= 2*maxPage {
+			p.more = true
+			break
+		}
+		if err := p.planEntity(ref); err != nil {
+			return err
+		}
+	}
+	for name := range p.lanes {
+		lane, err := store.Lane(name.source, name.destination)
+		if err != nil {
+			return err
+		}
+		p.lanes[name] = lane.GetConfirmed()
+	}
+	return nil
+}
+
+func (p *pass) planEntity(ref entity.Ref) error {
+	rec, err := p.Store.Entity(ref)
+	if err != nil || rec.GetDue() == 0 || rec.GetDue() > p.Leadership.LogTime() { // it was used meanwhile
+		return err
+	}
+	def := p.cfg.Registry.Kind(ref.Kind)
+	step := &recordv1.Purge{Step: recordv1.Purge_RESCHEDULE, Entity: protoref.Of(ref), Number: rec.GetVersion(), Due: retryTime(p.cfg, p.Leadership, def)}
+	ledger, _ := sink.LedgerOf(rec) // one that cannot be read is treated as any other state
+	destinations, sources, err := p.Store.Peers(ref, maxPeers)
+	switch {
+	case err != nil:
+		return err
+	case def == nil && ledger != nil && len(sources) > 0:
+		step.Due = 0 // a sink's entity is due again when its next mark is removed
+	case def == nil && len(ledger.GetPending()) > 0: // it waits for its calls
+	case def == nil && ledger != nil, rec.GetState() == nil && def != nil && def.PurgesDeleted():
+		step.Step = recordv1.Purge_REMOVE_ENTITY
+		for _, to := range destinations {
+			p.lanes[laneName{ref, to}] = 0
+		}
+		for _, from := range sources {
+			p.requests = append(p.requests, requestFor(&recordv1.Purge{Step: recordv1.Purge_QUEUE_LANE}, from, ref))
+		}
+	case def == nil: // a node with a newer version may know the kind
+	case rec.GetState() != nil && def.IdleExpiry() > 0:
+		// If the entity is deleted its version rises, and the step is refused.
+		p.idle = append(p.idle, &admission.Call{Ref: ref, Work: &IdleExpiry{Version: rec.GetVersion()}})
+	default:
+		step.Due = 0 // the kind has dropped the option
+	}
+	p.entities = append(p.entities, step)
+	return nil
+}
+
+// retryTime is the log time at which an entity is looked at again.
+func retryTime(cfg *config.Config, leadership ports.Leadership, def *entity.Definition) int64 {
+	window := config.DefaultWindow
+	if def != nil {
+		window = cfg.WindowOf(def)
+	} else if cfg.Window != nil {
+		window = cfg.Window("")
+	}
+	return nanos.Add(leadership.LogTime(), min(max(window/nanos.WindowSlices, minPurgeRetry), maxPurgeRetry))
+}
+
+// closeLanes takes lanes through all their steps. Those that get stuck stay in the queue.
+func (p *pass) closeLanes(ctx context.Context, fence []byte) error {
+	if len(p.lanes) == 0 {
+		return nil
+	}
+	select {
+	case <-time.After(fenceAge):
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	names := slices.SortedFunc(maps.Keys(p.lanes), func(a, b laneName) int {
+		return cmp.Or(relay.CompareRefs(&a.source, &b.source), relay.CompareRefs(&a.destination, &b.destination))
+	})
+	var steps []*recordv1.Purge
+	for _, name := range names {
+		steps = append(steps, &recordv1.Purge{
+			Step: recordv1.Purge_CLOSE_LANE, Entity: protoref.Of(name.source), Other: protoref.Of(name.destination), Number: p.lanes[name],
+		})
+	}
+	if err := p.propose(ctx, steps); err != nil {
+		return err
+	}
+	var requests []*nodev1.DeliverRequest
+	own := p.Store.Range()
+	for _, name := range names {
+		lane, err := p.Store.Lane(name.source, name.destination)
+		if err != nil {
+			return err
+		}
+		if lane.GetClosing() {
+			step := &recordv1.Purge{Step: recordv1.Purge_REMOVE_MARK, Number: lane.GetConfirmed(), Fence: fence, SourceFirst: own.First, SourceLast: own.Last}
+			requests = append(requests, requestFor(step, name.destination, name.source))
+		}
+	}
+	// A deposed leader may have read a lane that its successor closed. Its own fence would be too low.
+	if err := p.await(ctx, 1, func(_ int, done func(error)) { p.Leadership.Barrier(done) }); err != nil {
+		return err
+	}
+	if err := fault.Point(fault.LaneClosed); err != nil {
+		return err
+	}
+	removed, failed := p.send(ctx, requests)
+	if err := fault.Point(fault.MarkRemoved); err != nil {
+		return err
+	}
+	steps = steps[:0]
+	for _, req := range removed {
+		event := req.GetRows()[0]
+		steps = append(steps, &recordv1.Purge{Step: recordv1.Purge_REMOVE_LANE, Entity: event.GetSource(), Other: event.GetDestination()})
+	}
+	return errors.Join(failed, p.propose(ctx, steps))
+}
+
+// requestFor asks the shard of an entity for a step. It travels as a delivery of an empty row.
+func requestFor(step *recordv1.Purge, to, from entity.Ref) *nodev1.DeliverRequest {
+	return &nodev1.DeliverRequest{Purge: step, Rows: []*recordv1.Row{{Source: protoref.Of(from), Destination: protoref.Of(to), LaneSequence: 1}}}
+}
+
+// send returns the requests that were carried out, and the error of one that was not.
+func (p *pass) send(ctx context.Context, requests []*nodev1.DeliverRequest) (done []*nodev1.DeliverRequest, failed error) {
+	byShard := map[uint32][]int{}
+	results := make([]error, len(requests))
+	for i, req := range requests {
+		shard := p.cfg.ShardOf(protoref.Entity(req.GetRows()[0].GetDestination()))
+		byShard[shard], results[i] = append(byShard[shard], i), relay.ErrNoAnswer
+	}
+	ctx, cancel := context.WithTimeout(ctx, p.cfg.SendTimeout)
+	defer cancel()
+	var shards sync.WaitGroup
+	for _, all := range byShard {
+		shards.Go(func() {
+			for places := range slices.Chunk(all, relay.MaxBatchLanes) {
+				batch := &nodev1.DeliverBatchRequest{}
+				for _, i := range places {
+					batch.Lanes = append(batch.Lanes, requests[i])
+				}
+				if p.cfg.Courier.DeliverBatch(ctx, batch, func(lane int, _ *nodev1.DeliverResponse, err error) { results[places[lane]] = err }) != nil {
+					return
+				}
+			}
+		})
+	}
+	shards.Wait()
+	for i, err := range results {
+		failed = cmp.Or(failed, err)
+		if err == nil {
+			done = append(done, requests[i])
+		}
+	}
+	return done, failed
+}
+
+// propose commits steps. A step that Apply refuses is out of date, which is no error.
+func (p *pass) propose(ctx context.Context, steps []*recordv1.Purge) error {
+	for page := range slices.Chunk(steps, relay.MaxBatchLanes) { // commands get in between
+		if err := p.await(ctx, len(page), func(i int, done func(error)) {
+			p.Leadership.Propose(&recordv1.Record{Body: &recordv1.Record_Purge{Purge: page[i]}}, func(err error) {
+				if err == nil {
+					p.cfg.Metrics.Add(ports.PurgeSteps, page[i].GetStep().String(), 1)
+				} else if e, ok := errors.AsType[*entity.Error](err); ok && e.Details["refused"] == "version" {
+					err = nil
+				}
+				done(err)
+			})
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// await starts n pieces of work, and returns the first of their errors.
+func (p *pass) await(ctx context.Context, n int, start func(i int, done func(error))) (failed error) {
+	results := make(chan error, n)
+	for i := range n {
+		start(i, func(err error) { results <- err })
+	}
+	for range n {
+		select {
+		case err := <-results:
+			failed = cmp.Or(failed, err)
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return failed
+}
+
+// expire has idle entities deleted by their activations, which may be answering reads. One that
+// fails is rescheduled with the others.
+func (p *pass) expire(ctx context.Context) {
+	for page := range slices.Chunk(p.idle, maxExpiring) {
+		_ = p.await(ctx, len(page), func(i int, done func(error)) {
+			c := page[i]
+			c.Metrics, c.Done = p.cfg.Metrics, func(a admission.Answer) { done(a.Err) }
+			p.system.Send(p.Actor, c)
+		})
+	}
+}

@@ -1,0 +1,170 @@
+package purge
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"writ/actors/entity"
+	"writ/actors/internal/actorsystem"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/config"
+	"writ/actors/internal/ports"
+	"writ/actors/internal/relay"
+	"writ/internal/format"
+	"writ/internal/util/protoref"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// A shard's leader removes deleted entities, and the lanes from and to them, in passes:
+//
+//  1. It asks the sources of a due entity's marks to queue their lanes for closing.
+//  2. It closes its own drained lanes: those that are queued, and those of due entities.
+//  3. It has their destinations remove the marks (fence.go), and then removes the lanes.
+//  4. It removes each due entity that has nothing left, and reschedules the others.
+//
+// Each step is a record that Apply checks, and the queue is in the store, so a new leader carries
+// on. Activations take no part. One that still holds a removed number has its next record refused,
+// and is replaced.
+const (
+	// maxPage bounds the entities, and the queued lanes, of one pass.
+	maxPage = 2048
+	// maxPeers bounds the lanes and the marks that a pass takes of one entity.
+	maxPeers = 256
+	// maxExpiring limits the number of idle entities that are being deleted at once.
+	maxExpiring = 128
+	// fenceAge is how old a fence is when it takes effect, so that it stops few live deliveries.
+	fenceAge = 500 * time.Millisecond
+	// An entity that still has lanes is looked at again after a slice of its window, within these bounds.
+	minPurgeRetry = 2 * time.Second
+	maxPurgeRetry = time.Hour
+)
+
+// Shard describes the shard and the term that a purger works for.
+type Shard struct {
+	Number     uint32
+	Store      ports.Store
+	Leadership ports.Leadership
+	// Actor is the shard actor. It must route the calls that it receives from the purger, and pass every
+	// Message to Purger.Receive.
+	Actor *actor.PID
+}
+
+// Purger removes expired keys, deleted entities and their lanes during one term of a shard. Its
+// methods must be called by the shard actor.
+type Purger struct {
+	Shard
+	cfg    *config.Config
+	system *actorsystem.System
+	sender *relay.Sender
+
+	expiring bool // an Expire record is in flight
+	// cancel stops the running pass. It is nil if no pass is running.
+	cancel context.CancelFunc
+	// resume is where the next pass continues among the queued lanes, so that lanes whose destination
+	// is down do not starve the others.
+	resume laneName
+}
+
+// Message is a message that a shard actor receives on behalf of its purger.
+type Message struct {
+	from *Purger
+	// pass is the pass that has ended, or nil if the message reports the result of an Expire record.
+	pass *pass
+}
+
+// New returns the purger of a new term.
+func New(cfg *config.Config, system *actorsystem.System, sender *relay.Sender, shard Shard) *Purger {
+	return &Purger{Shard: shard, cfg: cfg, system: system, sender: sender}
+}
+
+// Tick starts whatever removal is due. The shard actor calls it at each of its own ticks.
+func (p *Purger) Tick() {
+	p.expireKeys()
+	p.startPass()
+}
+
+// Receive handles a message. Messages from the purgers of earlier terms are ignored.
+func (p *Purger) Receive(m *Message) {
+	switch {
+	case m.from != p:
+	case m.pass == nil:
+		p.expiring = false
+	default:
+		p.cancel, p.resume = nil, m.pass.after
+		if m.pass.more {
+			p.startPass()
+		}
+	}
+}
+
+// Stop cancels the running pass at the end of the term.
+func (p *Purger) Stop() {
+	if p.cancel != nil {
+		p.cancel()
+	}
+}
+
+// expireKeys proposes a record that removes the idempotency keys whose window has passed.
+func (p *Purger) expireKeys() {
+	if p.expiring {
+		return
+	}
+	through, ok := p.Store.Expirable(p.Leadership.LogTime())
+	if !ok {
+		return
+	}
+	p.expiring = true
+	rec := &recordv1.Record{Body: &recordv1.Record_Expire{Expire: &recordv1.Expire{ThroughGeneration: through}}}
+	// The result does not matter: keys that are not removed now are found again later.
+	p.Leadership.Propose(rec, func(error) { p.system.Send(p.Actor, &Message{from: p}) })
+}
+
+// startPass starts a pass in its own goroutine, unless one is running.
+func (p *Purger) startPass() {
+	if p.cancel != nil || !p.Store.UsesPurge() || p.cfg.Format() < format.Purge {
+		return
+	}
+	ctx, cancel := context.WithCancel(p.Leadership.Context())
+	p.cancel = cancel
+	pass := &pass{Shard: p.Shard, cfg: p.cfg, system: p.system, sender: p.sender, after: p.resume}
+	p.system.Go(func() {
+		defer cancel()
+		err := pass.run(ctx)
+		if err != nil && ctx.Err() == nil {
+			p.cfg.Metrics.Add(ports.PurgeFailures, "", 1)
+			p.cfg.Logger.Debug("a purge pass failed", slog.Uint64("shard", uint64(p.Number)), slog.Any("error", err))
+		}
+		pass.more = pass.more && err == nil
+		p.system.Send(p.Actor, &Message{p, pass})
+	})
+}
+
+// IdleExpiry deletes an entity that is still at a version.
+type IdleExpiry struct{ Version uint64 }
+
+// Request is the work of a call in which another shard asks for a step.
+type Request struct {
+	Step *recordv1.Purge
+	// From is the entity at the other end of the lane.
+	From entity.Ref
+}
+
+// Take commits a step that another shard asks for, and answers the call.
+func (p *Purger) Take(c *admission.Call, req *Request) {
+	step := &recordv1.Purge{Step: req.Step.GetStep(), Entity: protoref.Of(c.Ref), Other: protoref.Of(req.From)}
+	switch step.GetStep() { //nolint:exhaustive // a shard takes the others by itself
+	case recordv1.Purge_QUEUE_LANE:
+	case recordv1.Purge_REMOVE_MARK:
+		step.Number, step.Fence = req.Step.GetNumber(), req.Step.GetFence()
+		step.SourceFirst, step.SourceLast = req.Step.GetSourceFirst(), req.Step.GetSourceLast()
+		step.Due = retryTime(p.cfg, p.Leadership, nil)
+	default:
+		c.Refuse(entity.Errorf(entity.Invalid, "a delivery cannot ask for the step %v", step.GetStep()))
+		return
+	}
+	p.Leadership.Propose(&recordv1.Record{Body: &recordv1.Record_Purge{Purge: step}}, func(err error) { c.Answer(&nodev1.DeliverResponse{}, err) })
+}

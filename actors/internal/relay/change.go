@@ -1,0 +1,76 @@
+package relay
+
+import (
+	"cmp"
+	"context"
+
+	"writ/actors/entity"
+	"writ/actors/internal/config"
+	"writ/actors/internal/ports"
+	"writ/actors/internal/small"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Change is an operator's change of a lane.
+type Change struct {
+	To     entity.Ref
+	Update *recordv1.LaneUpdate
+	Err    error // the commit result
+}
+
+// SkipAtDestination makes the destination of a lane mark the lane's first row as
+// applied and skipped. This precedes the lane's own record because copies of
+// the row may be in a mailbox or on the network, and whichever arrives first
+// decides. taken is false if there is nothing to mark; Apply then refuses the
+// lane's record or finds it already done.
+func SkipAtDestination(ctx context.Context, cfg *config.Config, store ports.Store, source, destination entity.Ref, sequence uint64) (taken bool, err error) {
+	lane, err := store.Lane(source, destination)
+	if err != nil || lane.GetConfirmed()+1 != sequence {
+		return false, err
+	}
+	events, err := store.Rows(source, destination, sequence, 1, 0)
+	if err != nil || len(events) == 0 || events[0].GetLaneSequence() != sequence || events[0].GetEvent() == nil {
+		return false, err
+	}
+	events[0].Event = nil
+	ctx, cancel := context.WithTimeout(ctx, cfg.SendTimeout)
+	defer cancel()
+	answer, err := DeliverOne(ctx, cfg.Courier, &nodev1.DeliverRequest{Rows: events})
+	switch {
+	case err != nil:
+		return false, entity.Errorf(entity.OutcomeUnknown, "whether %v has skipped the row is not known (%v): repeat the skip", destination, err)
+	case answer.GetApplied() < sequence:
+		return false, entity.Errorf(entity.NotExecuted, "%v has applied the lane only up to row %d, so row %d cannot be skipped: run writ audit --deep for details",
+			destination, answer.GetApplied(), sequence)
+	case answer.GetSkipped() != sequence:
+		return false, entity.Errorf(entity.Invalid, "%v has applied row %d: replay or resume the lane, and it will be confirmed", destination, sequence)
+	}
+	return true, nil
+}
+
+// DeliverOne sends a batch of one lane.
+func DeliverOne(ctx context.Context, by ports.Transport, lane *nodev1.DeliverRequest) (answer *nodev1.DeliverResponse, transient error) {
+	req := &nodev1.DeliverBatchRequest{Shard: lane.GetShard(), Lanes: []*nodev1.DeliverRequest{lane}}
+	err := by.DeliverBatch(ctx, req, func(_ int, a *nodev1.DeliverResponse, err error) { answer, transient = a, err })
+	if answer == nil {
+		return nil, cmp.Or(transient, err, ErrNoAnswer)
+	}
+	return answer, nil
+}
+
+// changed handles the commit result of an operator's change, and restarts the
+// lane.
+func (r *relay) changed(l *Lane, err error) {
+	change := small.Shift(&l.changes)
+	change.Err = err
+	if entity.ReasonOf(err) != entity.NotExecuted {
+		r.reload(l)
+		r.release(l)
+		l.verdict = nil
+		if l.sending != nil {
+			l.sending.outdated.Store(true)
+		}
+	}
+	r.sender.system.Send(r.Owner, change)
+}

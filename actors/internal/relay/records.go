@@ -1,0 +1,164 @@
+package relay
+
+import (
+	"log/slog"
+	"time"
+
+	"writ/actors/internal/ports"
+	"writ/internal/util/protoref"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// This file holds the records that a relay writes about its lanes:
+// acknowledgements, refused attempts, parking, and operators' changes. The
+// leader commits each of them after the send that it reports and before the
+// next send that depends on it.
+
+// written is the commit result of a lane's record.
+type written struct {
+	lane   *Lane
+	update *recordv1.LaneUpdate
+	err    error
+}
+
+// ackDue says that a lane's next confirmation may be written.
+type ackDue struct{ lane *Lane }
+
+// write proposes the next record of a lane, if one is due. Confirmations come first:
+// only the first row of a lane can be counted or skipped.
+func (r *relay) write(l *Lane) {
+	switch {
+	case l.writing:
+	case l.applied > l.state.acked && !l.writeFailed:
+		r.ack(l)
+	case len(l.changes) > 0:
+		r.propose(l, l.changes[0].Update)
+	case l.verdict != nil && l.pause == nil:
+		r.settle(l, l.verdict)
+	}
+}
+
+// ack removes the rows that the destination has applied. A busy lane is
+// acknowledged once per interval, unless its rows would fill memory or the
+// outbox.
+func (r *relay) ack(l *Lane) {
+	now := time.Now()
+	wait := r.cfg.ConfirmInterval - now.Sub(l.ackedAt)
+	flows := !l.awaited() && l.retry == nil && l.state.attempts == 0 && l.state.open()
+	if wait > 0 && flows && l.applied-l.state.acked < maxLaneEvents && r.Counts.Pending.Load() < int64(r.cfg.Limits.Outbox/2) {
+		if l.ackTimer == nil {
+			l.ackTimer = time.AfterFunc(wait, func() { r.tell(ackDue{l}) })
+		}
+		return
+	}
+	l.stopAckTimer()
+	l.ackedAt = now
+	r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Confirm{Confirm: l.applied}})
+}
+
+func (l *Lane) stopAckTimer() {
+	if l.ackTimer != nil {
+		l.ackTimer.Stop()
+		l.ackTimer = nil
+	}
+}
+
+// settle proposes a decision.
+func (r *relay) settle(l *Lane, d *verdict) {
+	switch {
+	case l.state.status != recordv1.Lane_ACTIVE || d.sequence <= l.state.acked && !d.park:
+		l.verdict = nil // a record whose commit result was lost has done it
+	case d.skip:
+		r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Skip{Skip: d.sequence}})
+	case d.park || int(l.state.attempts) >= r.maxAttempts(d):
+		park := &recordv1.Park{LaneSequence: d.sequence, Reason: d.reason}
+		r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Park{Park: park}})
+	default:
+		attempt := &recordv1.Attempt{LaneSequence: d.sequence, Count: l.state.attempts + 1, Reason: d.reason}
+		r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Attempt{Attempt: attempt}})
+	}
+}
+
+// maxAttempts is the number of attempts after which a lane is parked.
+func (r *relay) maxAttempts(d *verdict) int {
+	if d.kind == nodev1.Refusal_CRASHED {
+		return r.cfg.MaxCrashes
+	}
+	return r.cfg.MaxAttempts
+}
+
+// propose hands a change of a lane's record to the log.
+func (r *relay) propose(l *Lane, u *recordv1.LaneUpdate) {
+	l.writing = true
+	r.records++
+	rec := &recordv1.Record{Body: &recordv1.Record_Lane{Lane: &recordv1.LaneUpdate{Source: r.Name, Destination: protoref.Of(l.to), Change: u.GetChange()}}}
+	then := func(err error) { r.tell(&written{l, u, err}) }
+	if l.awaited() {
+		r.Leadership.Propose(rec, then)
+		return
+	}
+	// An acknowledgement is batched into an entry that is written anyway. If it
+	// is lost, the rows are resent and acknowledged again, without effect.
+	r.Leadership.ProposeWithin(ackBatchDelay, rec, then)
+}
+
+// flushNow commits delayed records now: a barrier triggers an entry, which
+// includes everything queued.
+func (r *relay) flushNow() { r.Leadership.Barrier(func(error) {}) }
+
+// written acts on the commit result of a lane's record.
+func (r *relay) written(m *written) {
+	l := m.lane
+	l.writing = false
+	r.records--
+	switch {
+	case len(l.changes) > 0 && l.changes[0].Update == m.update:
+		r.changed(l, m.err)
+	case m.err == nil:
+		r.committed(l, m.update)
+	case !r.stopped():
+		r.cfg.Logger.Debug("a lane update failed", r.attr(), slog.Any("error", m.err))
+		r.backOff(l, 0).transient = true
+		l.writeFailed = true
+		r.reload(l) // it may have taken effect
+	}
+	r.step(l)
+}
+
+// committed does to a lane what Apply has done to its record.
+func (r *relay) committed(l *Lane, u *recordv1.LaneUpdate) {
+	switch d := l.verdict; change := u.GetChange().(type) {
+	case *recordv1.LaneUpdate_Confirm:
+		r.acknowledged(l, change.Confirm)
+	case *recordv1.LaneUpdate_Attempt:
+		l.state.attempts = change.Attempt.GetCount()
+		r.cfg.Metrics.Add(ports.Attempts, d.kind.String(), 1)
+		if int(l.state.attempts) < r.maxAttempts(d) && !r.stopped() { // else settle parks the lane
+			l.verdict = nil
+			r.backOff(l, 0)
+		}
+	case *recordv1.LaneUpdate_Skip:
+		l.state.attempts, l.verdict = 0, nil
+	case *recordv1.LaneUpdate_Park:
+		l.state.status, l.verdict = recordv1.Lane_PARKED, nil
+		r.cfg.Metrics.Add(ports.Parks, d.kind.String(), 1)
+		r.cfg.Logger.Warn("a lane is parked", r.attr(), slog.String("destination", l.to.String()),
+			slog.Uint64("row", change.Park.GetLaneSequence()), slog.String("reason", change.Park.GetReason()))
+	}
+}
+
+// acknowledged takes note that rows have left the outbox.
+func (r *relay) acknowledged(l *Lane, through uint64) {
+	if through <= l.state.acked {
+		return
+	}
+	events := through - l.state.acked
+	l.state.acked, l.state.attempts, l.applied = through, 0, max(l.applied, through)
+	r.Counts.Pending.Add(-int64(events))
+	r.cfg.Metrics.Add(ports.Confirms, "", int(events))
+}
+
+// ackBatchDelay is how long an acknowledgement may wait for other records, to share their log entry
+// and its sync.
+const ackBatchDelay = 100 * time.Millisecond

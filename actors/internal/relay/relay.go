@@ -1,0 +1,269 @@
+package relay
+
+import (
+	"log/slog"
+	"runtime/debug"
+	"slices"
+	"sync/atomic"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"writ/actors/entity"
+	"writ/actors/internal/config"
+	"writ/actors/internal/ports"
+	"writ/actors/internal/small"
+	"writ/internal/util/protoref"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Source describes the entity whose outbox a relay drains.
+type Source struct {
+	Ref entity.Ref
+	// Name is Ref as a message, shared by all records of the entity.
+	Name *recordv1.Ref
+	// Owner is the entity's activation.
+	Owner      *actor.PID
+	Leadership ports.Leadership
+	Store      ports.Store
+	Counts     *Counts
+	// Errors receives the transient errors of the entity's lanes.
+	Errors *TransientErrors
+}
+
+// Counts holds the counters that a relay shares with its activation and the shard actor.
+type Counts struct {
+	// Pending counts unacknowledged events, including those of commits in flight. The activation adds
+	// the events that it numbers, and the relay subtracts those that are acknowledged.
+	Pending atomic.Int64
+	// Relaying counts busy lanes and messages on their way to the relay. Only the activation raises it
+	// from 0, so an activation that reads 0 can stop without leaving events undelivered.
+	Relaying atomic.Int64
+}
+
+// Messages to a relay. It also accepts a *recordv1.Commit whose events are committed, and a *Change,
+// which it sends back to its owner with the commit result.
+type (
+	// WaitingLanes lists the destinations of the undelivered events that an activation found at its start.
+	WaitingLanes []entity.Ref
+	// RoutesChanged reports that shards may have new leaders, so paused lanes should retry at once.
+	RoutesChanged struct{}
+	// Stop stops the relay once its records are committed, or immediately if Now is set.
+	Stop struct{ Now bool }
+)
+
+// MaybeIdle tells an activation that its relay may be idle.
+type MaybeIdle struct{}
+
+// relay drains the outbox of one entity and owns its lanes. It is a child of the entity's
+// activation, and lives only while there are events to send. Lanes do not wait for each other.
+type relay struct {
+	// These do not change after the start, so the sender and timers can read them.
+	Source
+	cfg    *config.Config
+	sender *Sender
+	self   *actor.PID
+
+	// lanes holds all busy lanes, and up to MaxIdleLanes others.
+	lanes   small.Map[entity.Ref, *Lane]
+	records int // number of records in flight
+	// ending is set when the relay starts nothing new. It stops when its records have their results.
+	ending atomic.Bool
+	ended  bool
+	// reports is set while the relay still has to tell its owner that it has drained the outbox.
+	reports bool
+}
+
+// New returns the actor that drains an entity's outbox. If report is set, the relay sends
+// MaybeIdle to its owner the first time that the outbox is empty. first may be nil; otherwise it
+// saves the relay from reading that lane.
+func New(s *Sender, source Source, report bool, first *Lane) actor.Actor {
+	r := &relay{Source: source, cfg: s.cfg, sender: s, reports: report}
+	if first != nil {
+		r.lanes.Set(first.to, first)
+	}
+	return r
+}
+
+// tell sends a message to the relay itself. It may be called from any goroutine.
+func (r *relay) tell(message any) { r.sender.system.Send(r.self, message) }
+
+// MaxIdleLanes is the number of an entity's lanes up to which those at rest stay in
+// memory. Busy entities emit to the same ones again; others to ever new ones.
+const MaxIdleLanes = 64
+
+// Receive takes one message. If the store or this package's own code fails, the relay
+// ends and takes the activation along: the next ones read everything again.
+func (r *relay) Receive(c actor.Context) {
+	defer func() {
+		if p := recover(); p != nil {
+			r.cfg.Logger.Error("a relay failed", r.attr(), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
+			r.end(true)
+		}
+		if r.ending.Load() && r.records <= 0 && !r.ended {
+			r.ended = true
+			c.Stop(c.Self())
+		}
+	}()
+	switch m := c.Message().(type) {
+	case *actor.Started:
+		r.self = c.Self()
+	case *actor.Stopping:
+		r.ended = true
+		r.end(true)
+	case Stop:
+		r.end(m.Now)
+	case *written:
+		r.written(m)
+	default:
+		if !r.stopped() {
+			r.work(m)
+		}
+	}
+	if r.reports && r.Counts.Relaying.Load() == 0 {
+		r.reports = false
+		r.sender.system.Send(r.Owner, MaybeIdle{})
+	}
+}
+
+// work takes a message that may lead to deliveries and records.
+func (r *relay) work(message any) {
+	switch m := message.(type) {
+	case WaitingLanes:
+		for _, to := range m {
+			r.step(r.lane(to))
+		}
+		r.taken()
+	case *recordv1.Commit:
+		r.grow(m.GetRows())
+		r.taken()
+	case *Change:
+		l := r.lane(m.To)
+		l.changes = append(l.changes, m)
+		if l.writing {
+			r.flushNow()
+		}
+		r.step(l)
+		r.taken()
+	case *job:
+		r.sent(m)
+		r.step(m.lane)
+	case *pause:
+		if m.lane.pause == m { // else it was ended before
+			m.lane.endPause()
+			r.step(m.lane)
+		}
+	case ackDue:
+		if m.lane.ackTimer != nil {
+			m.lane.stopAckTimer()
+			r.step(m.lane)
+		}
+	case RoutesChanged:
+		for l := range r.lanes.Values() {
+			if l.pause != nil && l.pause.transient {
+				l.endPause()
+				r.step(l)
+			}
+		}
+	}
+}
+
+// taken counts off a piece of work from the activation, after the lanes that it made
+// busy were counted in. What a stopped relay has left undone stays counted.
+func (r *relay) taken() {
+	if !r.stopped() {
+		r.Counts.Relaying.Add(-1)
+	}
+}
+
+func (r *relay) attr() slog.Attr { return slog.String("entity", r.Ref.String()) }
+
+// stopped may be called from any goroutine.
+func (r *relay) stopped() bool { return r.ending.Load() || r.Leadership.Context().Err() != nil }
+
+// end has the relay end. now: without waiting for its records.
+func (r *relay) end(now bool) {
+	if !r.ending.Swap(true) {
+		for l := range r.lanes.Values() {
+			r.release(l)
+		}
+	}
+	if now {
+		r.records = 0
+	} else if r.records > 0 {
+		r.flushNow()
+	}
+}
+
+// release takes back what refers to a lane: its timers, and what operators are told.
+func (r *relay) release(l *Lane) {
+	l.endPause()
+	l.stopAckTimer()
+	r.resetRetries(l)
+}
+
+// lane finds a lane in memory or in the store.
+func (r *relay) lane(to entity.Ref) *Lane {
+	l := r.lanes.Get(to)
+	if l == nil {
+		state, _ := r.read(to)
+		l = &Lane{to: to, state: state, applied: state.acked}
+		r.lanes.Set(to, l)
+	}
+	return l
+}
+
+// read reads a lane's record, or ends the relay.
+func (r *relay) read(to entity.Ref) (laneState, bool) {
+	stored, err := r.Store.Lane(r.Ref, to)
+	if err != nil && !r.stopped() {
+		r.cfg.Logger.Error("cannot read a lane", r.attr(), slog.Any("error", err))
+		r.end(false)
+	}
+	return stateOf(stored), err == nil
+}
+
+// reload takes a lane's record from the store.
+func (r *relay) reload(l *Lane) {
+	if state, ok := r.read(l.to); ok {
+		r.acknowledged(l, state.acked)
+		l.state = state
+	}
+}
+
+// grow takes in the rows of a commit.
+func (r *relay) grow(events []*recordv1.Row) {
+	for _, event := range events {
+		if l := r.lanes.Get(protoref.Entity(event.GetDestination())); l != nil && l.state.numbered >= event.GetLaneSequence() && l.quiescent() {
+			// The row was delivered already, or the lane was purged and begins again.
+			l.state, _ = r.read(l.to)
+			l.applied = l.state.acked
+		}
+	}
+	// Backwards, so that a lane is known in its whole length before it is sent.
+	for _, event := range slices.Backward(events) {
+		l := r.lane(protoref.Entity(event.GetDestination()))
+		l.state.numbered = max(l.state.numbered, event.GetLaneSequence())
+		r.step(l, event)
+	}
+}
+
+// step does what is due in a lane. It follows everything that happens to one.
+func (r *relay) step(l *Lane, fresh ...*recordv1.Row) {
+	if r.stopped() {
+		return
+	}
+	r.write(l)
+	r.send(l, fresh)
+	switch busy := !l.quiescent(); {
+	case busy && !l.busy:
+		l.busy = true
+		r.Counts.Relaying.Add(1)
+	case !busy && l.busy:
+		l.busy = false
+		r.Counts.Relaying.Add(-1)
+		r.release(l)
+	}
+	if !l.busy && r.lanes.Len() > MaxIdleLanes {
+		r.lanes.Delete(l.to)
+	}
+}

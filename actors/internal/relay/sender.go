@@ -1,0 +1,346 @@
+package relay
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/actors/internal/actorsystem"
+	"writ/actors/internal/config"
+	"writ/actors/internal/ports"
+	"writ/actors/internal/small"
+	"writ/internal/fault"
+	"writ/internal/util/trace"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Bounds of a batch, and of one lane's delivery in it. A larger row travels alone.
+const (
+	MaxBatchLanes = 256
+	maxBatchBytes = 1 << 20
+	maxLaneEvents = 512
+	// smallLaneBytes is what a lane may take of memory that is scarce: while it
+	// is queued, and on a route whose unanswered rows have used up half of
+	// their budget.
+	smallLaneBytes = 2 << 10
+)
+
+var (
+	errEventGone = errors.New("the event is no longer in the outbox")
+	ErrNoAnswer  = errors.New("the destination's node gave no answer for the lane")
+)
+
+// job is the delivery of one lane's next rows. The sender has it from queue until it
+// sends it back to the relay, once; it never looks into lane.
+type job struct {
+	relay   *relay
+	lane    *Lane
+	to      entity.Ref
+	from    uint64
+	attempt int             // 1, and one more for each failure and refusal since the lane's last success
+	events  []*recordv1.Row // nil: they are read when their batch is packed
+	// outdated is set by the relay when an operator has changed the lane. The job is no longer
+	// packed. If it has left, its answer tells how far the destination is, and counts nothing
+	// against a row.
+	outdated atomic.Bool
+
+	stamp     []byte
+	recipient *recipient
+	bytes     int64
+	spans     []trace.Span
+
+	last   uint64 // that was sent; 0: none
+	answer *nodev1.DeliverResponse
+	err    error
+}
+
+// Sender packs the deliveries of all relays of a node into batches by destination
+// shard, and sends the batches for one node together. Each lane goes back to its relay as soon as its own answer is there. It is safe
+// for concurrent use.
+type Sender struct {
+	cfg     *config.Config
+	system  *actorsystem.System
+	ticks   atomic.Uint64   // the last part of a stamp; see stamp.go
+	bundler ports.Bundler   // nil if the transport is none
+	life    context.Context //nolint:containedctx // ends the batches in flight at close
+	cancel  context.CancelFunc
+	wg      sync.WaitGroup
+
+	mu     sync.Mutex
+	routes map[routeKey]*route
+	shared map[slotKey]*sendSlot
+}
+
+// routeKey keeps apart the lanes that are likely to be slow: however many they are, the
+// others do not queue behind them.
+type routeKey struct {
+	shard   uint32
+	retry   bool // they have failed or were refused
+	outside bool // their destinations are of no kind of this program: sinks
+}
+
+// outsideTimeouts is how many times longer than an entity a sink is waited for.
+const outsideTimeouts = 4
+
+// unanswered counts deliveries in flight.
+type unanswered struct {
+	lanes int
+	bytes int64
+}
+
+// route is what is sent to one shard. It takes half of the capacity that the
+// shard has for deliveries, and a quarter of an entity's.
+type route struct {
+	unanswered
+	key        routeKey
+	timeout    time.Duration             // of a batch
+	recipients map[entity.Ref]*recipient // those with jobs, queued or in flight
+	ready      []*recipient              // those with queued jobs and room; they take turns
+	open       int                       // batches in flight
+	planned    bool                      // from when it joins a departure until its batch is packed
+	alone      sendSlot                  // for batches that share no call
+}
+
+// recipient is what is sent to one entity.
+type recipient struct {
+	unanswered
+	jobs  []*job
+	ready bool // it stands in route.ready, or a job of it is being packed
+}
+
+// NewSender returns the sender of a runtime. Stop it with Close.
+func NewSender(cfg *config.Config, system *actorsystem.System) *Sender {
+	life, cancel := context.WithCancel(context.Background())
+	bundler, _ := cfg.Courier.(ports.Bundler)
+	return &Sender{
+		cfg: cfg, system: system, bundler: bundler, life: life, cancel: cancel,
+		routes: map[routeKey]*route{}, shared: map[slotKey]*sendSlot{},
+	}
+}
+
+// queue has a job travel with one of the next batches to its shard.
+func (s *Sender) queue(j *job) {
+	key := routeKey{retry: j.attempt > 1, outside: s.cfg.Registry.Kind(j.to.Kind) == nil}
+	key.shard = s.cfg.ShardOf(j.to)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.routes[key]
+	if r == nil {
+		r = &route{key: key, recipients: map[entity.Ref]*recipient{}, timeout: s.cfg.SendTimeout}
+		if key.outside {
+			r.timeout *= outsideTimeouts
+		}
+		s.routes[key] = r
+	}
+	j.recipient = r.recipients[j.to]
+	if j.recipient == nil {
+		j.recipient = &recipient{}
+		r.recipients[j.to] = j.recipient
+	}
+	j.recipient.jobs = append(j.recipient.jobs, j)
+	s.offer(r, j.recipient)
+}
+
+// offer has a recipient take its turn if it may. The caller holds mu.
+func (s *Sender) offer(r *route, t *recipient) {
+	if limits := &s.cfg.Limits; !t.ready && len(t.jobs) > 0 && 4*t.lanes < limits.EntityCalls && 4*t.bytes < limits.EntityBytes {
+		t.ready = true
+		r.ready = append(r.ready, t)
+	}
+	s.plan(r)
+}
+
+// sendable reports whether a route has a job that may go. The caller holds mu.
+func (s *Sender) sendable(r *route) bool {
+	limits := &s.cfg.Limits
+	return len(r.ready) > 0 && 2*r.lanes < limits.ShardCalls && 2*r.bytes < limits.ShardBytes && s.life.Err() == nil
+}
+
+// batch is one batch of a route.
+type batch struct {
+	route  *route
+	jobs   []*job // those that have an answer are nil
+	events int
+	bytes  int64
+}
+
+// pack takes the jobs of one batch and reads their rows. The caller holds mu.
+func (s *Sender) pack(r *route) *batch {
+	p := &batch{route: r}
+	for len(p.jobs) < MaxBatchLanes && p.bytes < maxBatchBytes && s.sendable(r) {
+		t := small.Shift(&r.ready)
+		j, limit := small.Shift(&t.jobs), maxBatchBytes
+		if 4*r.bytes >= s.cfg.Limits.ShardBytes {
+			limit = smallLaneBytes
+		}
+		r.lanes, t.lanes = r.lanes+1, t.lanes+1
+		s.mu.Unlock() // the store may have to wait for the disk
+		err := j.read(limit)
+		if err != nil {
+			s.finish(r, j, nil, err)
+		}
+		s.mu.Lock()
+		if err == nil {
+			r.bytes, t.bytes, p.bytes = r.bytes+j.bytes, t.bytes+j.bytes, p.bytes+j.bytes
+			p.events += len(j.events)
+			if p.bytes <= maxBatchBytes {
+				p.jobs = append(p.jobs, j)
+			} else { // together they might be too large for a message
+				r.open++
+				s.wg.Go(func() { s.send("", &batch{route: r, jobs: []*job{j}}) })
+			}
+		}
+		t.ready = false
+		s.offer(r, t)
+	}
+	r.open++
+	return p
+}
+
+// read fetches a job's rows, all of one epoch.
+func (j *job) read(bytes int) error {
+	j.stamp = stampOf(j.relay.Leadership, j.relay.sender.ticks.Load()) // first: while the relay still runs
+	if j.relay.stopped() {
+		return context.Canceled
+	}
+	if j.events == nil {
+		limit := maxLaneEvents
+		if j.attempt > 1 {
+			limit = 1 // a probe: what is sent in vain should be little
+		}
+		events, err := j.relay.Store.Rows(j.relay.Ref, j.to, j.from, limit, bytes)
+		if err != nil {
+			return fmt.Errorf("read rows: %w", err)
+		}
+		if len(events) == 0 || events[0].GetLaneSequence() != j.from {
+			return errEventGone
+		}
+		j.events = events
+	}
+	if j.outdated.Load() { // after the reading, so that no row younger than a pause leaves
+		return context.Canceled
+	}
+	for i, event := range j.events {
+		if event.GetEpoch() != j.events[0].GetEpoch() {
+			j.events = j.events[:i]
+			break
+		}
+		j.last, j.bytes = event.GetLaneSequence(), j.bytes+int64(proto.Size(event))
+	}
+	return nil
+}
+
+// send sends batches in one call, to the given node if there are several, and finishes each
+// of their jobs.
+func (s *Sender) send(node string, batches ...*batch) {
+	if err := fault.Point(fault.BeforeSend); err != nil {
+		for _, p := range batches {
+			s.end(p, err)
+		}
+		return
+	}
+	requests := make([]*nodev1.DeliverBatchRequest, len(batches))
+	for i, p := range batches {
+		requests[i] = s.request(p)
+	}
+	answered := func(batch, lane int, answer *nodev1.DeliverResponse, err error) {
+		if p := batches[batch]; p.jobs[lane] != nil {
+			j := p.jobs[lane]
+			p.jobs[lane] = nil
+			s.finish(p.route, j, answer, cmp.Or(fault.Point(fault.AfterSend), err))
+		}
+	}
+	ctx, cancel := context.WithTimeout(s.life, batches[0].route.timeout)
+	defer cancel()
+	if len(batches) > 1 {
+		s.bundler.DeliverBundle(ctx, node, requests, answered, func(batch int, err error) { s.end(batches[batch], err) })
+		return
+	}
+	s.end(batches[0], s.cfg.Courier.DeliverBatch(ctx, requests[0], func(lane int, answer *nodev1.DeliverResponse, err error) {
+		answered(0, lane, answer, err)
+	}))
+}
+
+// end finishes the jobs of a batch that got no answer.
+func (s *Sender) end(p *batch, err error) {
+	for _, j := range p.jobs {
+		switch {
+		case j == nil:
+		default:
+			s.finish(p.route, j, nil, cmp.Or(err, ErrNoAnswer))
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p.route.open--
+}
+
+// request puts the jobs of a batch in order, and makes its message.
+func (s *Sender) request(p *batch) *nodev1.DeliverBatchRequest {
+	jobs := p.jobs
+	// Lanes to one entity stand together, and so share its record. Their order does not
+	// depend on which relay ran first, so that a simulation repeats.
+	slices.SortFunc(jobs, func(a, b *job) int {
+		if a.recipient != b.recipient {
+			return CompareRefs(&a.to, &b.to)
+		}
+		return CompareRefs(&a.relay.Ref, &b.relay.Ref)
+	})
+	req, events := &nodev1.DeliverBatchRequest{Shard: p.route.key.shard, Lanes: make([]*nodev1.DeliverRequest, len(jobs))}, 0
+	for i, j := range jobs {
+		req.Lanes[i], j.spans = &nodev1.DeliverRequest{Rows: j.events, Stamp: j.stamp}, s.sendSpans(j, j.events)
+		events += len(j.events)
+	}
+	s.cfg.Metrics.Add(ports.RowsSent, "", events)
+	return req
+}
+
+func CompareRefs(a, b *entity.Ref) int {
+	if byID := cmp.Compare(a.ID, b.ID); byID != 0 {
+		return byID
+	}
+	return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Tenant, b.Tenant))
+}
+
+// finish frees a job's capacity and hands it back to its relay.
+func (s *Sender) finish(r *route, j *job, answer *nodev1.DeliverResponse, err error) {
+	j.err = err
+	if err == nil {
+		j.answer = answer
+	}
+	endSends(j.spans, j.events, answer, err)
+	t := j.recipient
+	s.mu.Lock()
+	r.lanes, r.bytes, t.lanes, t.bytes = r.lanes-1, r.bytes-j.bytes, t.lanes-1, t.bytes-j.bytes
+	if t.lanes == 0 && len(t.jobs) == 0 {
+		delete(r.recipients, j.to)
+	}
+	s.offer(r, t)
+	s.mu.Unlock()
+	if !j.relay.stopped() {
+		j.relay.tell(j)
+	}
+}
+
+// Close drops what is queued, breaks off what is in flight, and waits for it.
+func (s *Sender) Close() {
+	s.mu.Lock()
+	s.cancel()
+	for _, r := range s.routes {
+		s.cancelSlot(&r.alone)
+	}
+	for _, d := range s.shared {
+		s.cancelSlot(d)
+	}
+	s.mu.Unlock()
+	s.wg.Wait()
+}

@@ -1,0 +1,52 @@
+package relay
+
+import (
+	"errors"
+	"log/slog"
+
+	"writ/actors/internal/spanattr"
+	"writ/internal/util/protoref"
+	"writ/internal/util/trace"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// sendSpans are those of one delivery, by row; nil if no row's trace is sampled.
+func (s *Sender) sendSpans(j *job, events []*recordv1.Row) []trace.Span {
+	if s.cfg.Tracer == nil {
+		return nil
+	}
+	var spans []trace.Span
+	for i, event := range events {
+		if event.GetTrace() == "" {
+			continue
+		}
+		span := s.cfg.Tracer.Follow(event.GetTrace(), trace.Send, append(append(spanattr.Entity("writ.destination", protoref.Entity(event.GetDestination())), spanattr.Event(event)...),
+			slog.Int("writ.attempt", j.attempt), slog.Int("writ.rows", len(events)))...)
+		if span == nil {
+			continue
+		}
+		if spans == nil {
+			spans = make([]trace.Span, len(events))
+		}
+		spans[i] = span
+	}
+	return spans
+}
+
+// endSends ends the spans of one delivery.
+func endSends(spans []trace.Span, events []*recordv1.Row, answer *nodev1.DeliverResponse, err error) {
+	for i, span := range spans {
+		switch n := events[i].GetLaneSequence(); {
+		case span == nil:
+		case err != nil:
+			span.End(err)
+		case n <= answer.GetApplied():
+			span.End(nil)
+		case n == answer.GetApplied()+1 && answer.GetRefusal() != nil:
+			span.End(spanattr.RefusedError(answer.GetRefusal()))
+		default:
+			span.End(errors.New("the destination did not accept the event"))
+		}
+	}
+}

@@ -1,0 +1,123 @@
+// Package small provides containers that allocate nothing while they are small. Most activations handle
+// one command and emit to one lane, and a Go map for that would cost more than the activation itself.
+package small
+
+import (
+	"iter"
+	"maps"
+)
+
+// Queue is a queue. It must not be copied after its first use.
+type Queue[T any] struct {
+	items  []T
+	front  int
+	inline [2]T
+}
+
+// maxKeptCapacity is the capacity above which an empty queue gives its memory back.
+const maxKeptCapacity = 256
+
+func (q *Queue[T]) Len() int { return len(q.items) - q.front }
+
+func (q *Queue[T]) Push(item T) {
+	switch {
+	case q.items == nil:
+		q.items = q.inline[:0]
+	case len(q.items) == cap(q.items) && 2*q.front >= len(q.items):
+		n := copy(q.items, q.items[q.front:])
+		clear(q.items[n:])
+		q.items, q.front = q.items[:n], 0
+	}
+	outgrown := len(q.items) == cap(q.items)
+	q.items = append(q.items, item)
+	if outgrown {
+		clear(q.inline[:])
+	}
+}
+
+// Pop takes the oldest item of a queue that is not empty.
+func (q *Queue[T]) Pop() T {
+	var zero T
+	item := q.items[q.front]
+	q.items[q.front] = zero
+	q.front++
+	if q.front == len(q.items) {
+		q.items, q.front = q.items[:0], 0
+		if cap(q.items) > maxKeptCapacity {
+			q.items = nil
+		}
+	}
+	return item
+}
+
+// Map is a map that holds one pair inline. The zero value is empty.
+type Map[K comparable, V any] struct {
+	key   K
+	value V
+	used  bool
+	rest  map[K]V
+}
+
+func (m *Map[K, V]) Lookup(key K) (V, bool) {
+	if m.used && m.key == key {
+		return m.value, true
+	}
+	value, ok := m.rest[key]
+	return value, ok
+}
+
+// Get returns the zero value for a key that is absent.
+func (m *Map[K, V]) Get(key K) V {
+	value, _ := m.Lookup(key)
+	return value
+}
+
+func (m *Map[K, V]) Set(key K, value V) {
+	if _, inRest := m.rest[key]; !inRest && (!m.used || m.key == key) {
+		m.key, m.value, m.used = key, value, true
+		return
+	}
+	if m.rest == nil {
+		m.rest = map[K]V{}
+	}
+	m.rest[key] = value
+}
+
+func (m *Map[K, V]) Delete(key K) {
+	if m.used && m.key == key {
+		*m = Map[K, V]{rest: m.rest}
+		return
+	}
+	delete(m.rest, key)
+}
+
+// Clear empties the map and releases its memory.
+func (m *Map[K, V]) Clear() { *m = Map[K, V]{} }
+
+func (m *Map[K, V]) Len() int {
+	if m.used {
+		return len(m.rest) + 1
+	}
+	return len(m.rest)
+}
+
+// Values yields in no particular order. Pairs may be deleted meanwhile.
+func (m *Map[K, V]) Values() iter.Seq[V] {
+	return func(yield func(V) bool) {
+		if !m.used || yield(m.value) {
+			maps.Values(m.rest)(yield)
+		}
+	}
+}
+
+// Shift takes the first of a queue.
+func Shift[T any](queue *[]T) T {
+	q := *queue
+	first := q[0]
+	clear(q[:1])
+	*queue = q[1:]
+	if len(q) == 1 {
+		*queue = q[:0] // keeps its room
+	}
+	return first
+}

@@ -1,0 +1,2 @@
+// Package timerqueue finds the durable timers of a shard that are due, and passes them to their entities.
+package timerqueue

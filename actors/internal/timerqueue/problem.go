@@ -1,0 +1,36 @@
+package timerqueue
+
+import (
+	"strings"
+	"time"
+
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// The problems that a timer can have. They are labels of a metric, too.
+const (
+	Parked   = "parked"
+	Late     = "late"
+	Rejected = "rejected"
+)
+
+const (
+	// LateAfter is how long a timer is overdue before that is a problem.
+	LateAfter = time.Minute
+	// RejectedPrefix begins the reason of a timer whose command was rejected.
+	RejectedPrefix = "rejected: "
+)
+
+// Problem classifies a timer that needs attention, and is empty for any other. now is in
+// Unix nanoseconds.
+func Problem(timer *recordv1.Timer, now int64) string {
+	switch {
+	case timer.GetNext() == 0:
+		return Parked
+	case now-timer.GetDue() > int64(LateAfter):
+		return Late
+	case strings.HasPrefix(timer.GetReason(), RejectedPrefix):
+		return Rejected
+	}
+	return ""
+}

@@ -1,0 +1,375 @@
+package timerqueue
+
+import (
+	"log/slog"
+	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"writ/actors/entity"
+	"writ/actors/internal/actorsystem"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/config"
+	"writ/actors/internal/nanos"
+	"writ/actors/internal/ports"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Firing is a timer whose time has come.
+type Firing struct {
+	Name string
+	Set  uint64
+}
+
+// EarliestFiring is when a timer may be tried in a term.
+func EarliestFiring(timer *recordv1.Timer, term uint64, skew time.Duration) int64 {
+	if timer.GetTerm() == term {
+		return timer.GetNext()
+	}
+	return nanos.Add(timer.GetNext(), skew)
+}
+
+const (
+	// maxFiring bounds the timers of a shard that fire at once.
+	maxFiring = 256
+	// timerPage is the number of timers read at once.
+	timerPage = 128
+	// retryTimer is the time before a timer that could not be tried is tried again.
+	retryTimer = time.Second
+	// slowTimers is how long a pass waits for room before it goes on without those
+	// who take it up.
+	slowTimers = time.Second
+)
+
+// Queue is the shard actor's side of durable timers. It knows when the next one is due,
+// from the store after a new leadership and from commits afterwards, and asks the store
+// only then: without timers it does nothing at all. A pass goes over all timers
+// that are due, in order of their time; those that fire already are passed over,
+// and looked at again when they are done.
+type Queue struct {
+	Shard
+	cfg    *config.Config
+	system *actorsystem.System
+
+	next         int64 // wall clock, nanoseconds; 0: none known
+	lastNow      int64 // what the clock said last
+	wake         *time.Timer
+	passing      bool
+	reading      bool
+	stalled      bool      // the pass waits for room
+	since        time.Time // it has waited since then
+	again        bool      // another pass is due
+	position     string
+	earliestLeft int64 // earliest time that the pass has left over
+	// firing: true if a pass has met the timer again meanwhile. It may have been
+	// moved, or set again, and its time is then known to nobody else.
+	firing map[timerID]bool
+	// fires: how many of an entity's timers are firing. slow: entities whose timers
+	// take up the room and do not get on; true if a pass has passed over one.
+	fires map[entity.Ref]int
+	slow  map[entity.Ref]bool
+	// uncompared are schedules whose timers may not be what this program declares.
+	uncompared map[timerID]struct{}
+}
+
+// timerID names a timer.
+type timerID struct {
+	ref  entity.Ref
+	name string
+}
+
+type dueTimer struct {
+	timerID
+	timer *recordv1.Timer
+}
+
+// Shard describes the shard and the term that a queue works for.
+type Shard struct {
+	Number     uint32
+	Store      ports.Store
+	Leadership ports.Leadership
+	// Actor is the shard actor. It must pass every Message that it receives to Queue.Receive.
+	Actor *actor.PID
+}
+
+// Message is a message that a shard actor receives on behalf of its timer queue.
+type Message interface{ term() ports.Leadership }
+
+// inTerm names the leadership that a message belongs to. Messages of other terms are ignored.
+type inTerm struct{ leadership ports.Leadership }
+
+func (m inTerm) term() ports.Leadership { return m.leadership }
+
+type (
+	// timerSet reports that a commit has set timers, the earliest of which is due at next.
+	timerSet struct {
+		inTerm
+		next int64
+	}
+	// timerDue reports that the next timer is due.
+	timerDue struct{ inTerm }
+	// timerRead carries a page of due timers.
+	timerRead struct {
+		inTerm
+		due      []dueTimer
+		position string
+		next     int64
+		err      error
+	}
+	// timerDone carries the result of an attempt to fire a timer.
+	timerDone struct {
+		inTerm
+		id  timerID
+		err error
+	}
+)
+
+// TimerSet returns the message that tells a queue that a timer is due at next.
+func TimerSet(leadership ports.Leadership, next int64) Message {
+	return &timerSet{inTerm{leadership}, next}
+}
+
+// Start returns the timer queue of a new term, and starts its first pass.
+func Start(cfg *config.Config, system *actorsystem.System, shard Shard) *Queue {
+	t := &Queue{
+		Shard: shard, cfg: cfg, system: system,
+		firing: map[timerID]bool{}, fires: map[entity.Ref]int{}, slow: map[entity.Ref]bool{}, uncompared: schedules(cfg.Registry),
+	}
+	t.pass()
+	return t
+}
+
+// Stop stops the queue at the end of its term.
+func (t *Queue) Stop() {
+	if t.wake != nil {
+		t.wake.Stop()
+	}
+}
+
+// Receive handles a message. It calls route with each call that an entity must execute.
+func (t *Queue) Receive(message Message, route func(*admission.Call)) {
+	if message.term() != t.Leadership {
+		return
+	}
+	switch m := message.(type) {
+	case *timerSet:
+		t.arm(m.next)
+	case *timerDue:
+		t.checkDue()
+	case *timerRead:
+		t.timersRead(m, route)
+	case *timerDone:
+		t.timerDone(m)
+	}
+}
+
+// Tick does the queue's periodic work. The shard actor calls it at each of its own ticks.
+func (t *Queue) Tick(now time.Time) {
+	t.relieve(now)
+	t.checkDue()
+}
+
+func (t *Queue) tell(message Message) { t.system.Send(t.Actor, message) }
+
+func (t *Queue) attr() slog.Attr { return slog.Uint64("shard", uint64(t.Number)) }
+
+// arm sees to it that a pass begins at a time.
+func (t *Queue) arm(at int64) {
+	if at == 0 || (t.next != 0 && t.next <= at) {
+		return
+	}
+	t.next = at
+	if t.wake != nil {
+		t.wake.Stop()
+	}
+	t.wake = time.AfterFunc(time.Unix(0, at).Sub(t.cfg.Clock()), func() { t.tell(&timerDue{inTerm{t.Leadership}}) })
+}
+
+// checkDue begins a pass if its time has come. It is called with every tick as well,
+// since clocks can be set. If the clock was set back, what is to be tried again
+// would wait for a time that is far away now, and only the store knows what else is
+// due.
+func (t *Queue) checkDue() {
+	now := t.cfg.Clock().UnixNano()
+	back := now < t.lastNow
+	t.lastNow = now
+	if !back && (t.next == 0 || now < t.next) {
+		return
+	}
+	t.next = 0
+	t.pass()
+}
+
+func (t *Queue) pass() {
+	if t.passing {
+		t.again = true
+		return
+	}
+	if t.cfg.TimersHeld() {
+		t.arm(t.cfg.Clock().Add(retryTimer).UnixNano())
+		return
+	}
+	t.passing, t.again, t.position, t.earliestLeft = true, false, "", 0
+	t.read()
+}
+
+// read reads on in a goroutine of its own.
+func (t *Queue) read() {
+	t.reading, t.stalled = true, false
+	after, until := t.position, t.cfg.Clock().UnixNano()
+	t.system.Go(func() {
+		page := &timerRead{inTerm: inTerm{t.Leadership}}
+		page.next, page.err = t.Store.DueTimers(after, until, timerPage, func(position string, ref entity.Ref, name string, timer *recordv1.Timer) {
+			page.position, timer.Message = position, nil // the entity reads it when its turn comes: a page of them can be large
+			page.due = append(page.due, dueTimer{timerID{ref, name}, timer})
+		})
+		t.tell(page)
+	})
+}
+
+// timersRead fires what was read and goes on with the pass.
+func (t *Queue) timersRead(p *timerRead, route func(*admission.Call)) {
+	t.reading = false
+	if p.err != nil {
+		t.cfg.Logger.Error("cannot read timers", t.attr(), slog.Any("error", p.err))
+		t.remember(t.cfg.Clock().Add(retryTimer).UnixNano())
+		t.conclude()
+		return
+	}
+	t.compareSchedules(route)
+	for _, due := range p.due {
+		t.fire(due, route)
+	}
+	if len(p.due) < timerPage {
+		t.remember(p.next)
+		t.conclude()
+		return
+	}
+	t.position = p.position
+	t.readOn()
+}
+
+// readOn reads on if there is room.
+func (t *Queue) readOn() {
+	room := maxFiring - timerPage - len(t.firing)
+	for ref := range t.slow {
+		room += t.fires[ref]
+	}
+	t.stalled = room < 0
+	if !t.stalled {
+		t.read()
+		return
+	}
+	t.since = time.Now()
+}
+
+// relieve is called with every tick. If the pass has waited for room for long, the
+// entity that takes up most of it is slow: its timers no longer count, and those
+// that are not firing yet are passed over until the others have fired. Else one
+// handler that does not return would stop all timers of the shard.
+func (t *Queue) relieve(now time.Time) {
+	if !t.passing || !t.stalled || t.reading || now.Sub(t.since) < slowTimers {
+		return
+	}
+	var slowest entity.Ref
+	limit := 0
+	for ref, n := range t.fires {
+		if _, known := t.slow[ref]; !known && (n > limit || n == limit && ref.String() < slowest.String()) {
+			slowest, limit = ref, n
+		}
+	}
+	if limit == 0 {
+		return
+	}
+	t.slow[slowest] = false
+	t.cfg.Logger.Warn("an entity's timers take long: the others of the shard no longer wait for them", t.attr(), slog.String("entity", slowest.String()), slog.Int("firing", limit))
+	t.readOn()
+}
+
+// remember notes a time at which something is left to do.
+func (t *Queue) remember(at int64) {
+	if at != 0 && (t.earliestLeft == 0 || at < t.earliestLeft) {
+		t.earliestLeft = at
+	}
+}
+
+// conclude ends a pass.
+func (t *Queue) conclude() {
+	t.passing = false
+	t.arm(t.earliestLeft)
+	if t.again {
+		t.pass()
+	}
+}
+
+// fire has a timer's entity do what it says.
+func (t *Queue) fire(due dueTimer, route func(*admission.Call)) {
+	if _, fires := t.firing[due.timerID]; fires {
+		t.firing[due.timerID] = true
+		return
+	}
+	if _, slow := t.slow[due.ref]; slow {
+		t.slow[due.ref] = true
+		return
+	}
+	if at := EarliestFiring(due.timer, t.Leadership.Term(), t.cfg.TimerSkew); at > t.cfg.Clock().UnixNano() {
+		t.remember(at)
+		return
+	}
+	t.firing[due.timerID] = false
+	t.fires[due.ref]++
+	id := due.timerID
+	route(&admission.Call{
+		Ref: due.ref, Work: &Firing{Name: due.name, Set: due.timer.GetSet()}, Metrics: t.cfg.Metrics,
+		Done: func(a admission.Answer) { t.tell(&timerDone{inTerm{t.Leadership}, id, a.Err}) },
+	})
+}
+
+// timerDone takes note of a timer that was done, or could not be.
+func (t *Queue) timerDone(m *timerDone) {
+	met := t.firing[m.id]
+	delete(t.firing, m.id)
+	if m.err == nil {
+		delete(t.uncompared, m.id)
+	}
+	t.fires[m.id.ref]--
+	if t.fires[m.id.ref] == 0 {
+		met = met || t.slow[m.id.ref]
+		delete(t.fires, m.id.ref)
+		delete(t.slow, m.id.ref)
+	}
+	switch now := t.cfg.Clock(); {
+	case m.err != nil:
+		t.arm(now.Add(retryTimer).UnixNano())
+	case met:
+		t.arm(now.UnixNano())
+	}
+	if t.passing && t.stalled && !t.reading {
+		t.readOn()
+	}
+}
+
+// schedules are those of all kinds and shards.
+func schedules(registry *entity.Registry) map[timerID]struct{} {
+	all := map[timerID]struct{}{}
+	for def := range registry.All() {
+		for _, s := range def.Schedules() {
+			all[timerID{s.Entity, s.Name}] = struct{}{}
+		}
+	}
+	return all
+}
+
+// compareSchedules fires the schedules that were not compared in this term.
+func (t *Queue) compareSchedules(route func(*admission.Call)) {
+	for id := range t.uncompared {
+		switch owns, known := t.cfg.Owns(t.Number, id.ref); {
+		case !known:
+			t.remember(t.cfg.Clock().Add(retryTimer).UnixNano())
+		case owns:
+			t.fire(dueTimer{timerID: id}, route)
+		default:
+			delete(t.uncompared, id)
+		}
+	}
+}

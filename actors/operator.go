@@ -1,0 +1,135 @@
+package actors
+
+import (
+	"context"
+
+	"writ/actors/entity"
+	"writ/actors/internal/activation"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/config"
+	"writ/actors/internal/relay"
+	"writ/internal/util/protoref"
+	journalv1 "writ/proto/writ/journal/v1"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// Delete deletes an entity of a shard that this node leads, without running a handler. It returns
+// when the deletion is committed. A ledger of journals only forgets its counts of missing entries.
+func (r *Runtime) Delete(ctx context.Context, number uint32, ref entity.Ref) (err error) {
+	c := admission.NewCall(ctx)
+	c.Work = activation.ForcedDeletion{}
+	if c.Ref, _, err = r.node.CheckRef(ref.Tenant, &writv1.EntityRef{Kind: ref.Kind, Id: ref.ID}); err != nil {
+		return err
+	}
+	_, err = r.enter(ctx, number, c)
+	return err
+}
+
+// Maintain has an entity of a shard that this node leads do a part of its background work for
+// journals and read models. It reports whether that has committed anything. An error without an
+// [entity.Reason] says why the entity cannot get on.
+func (r *Runtime) Maintain(ctx context.Context, number uint32, ref entity.Ref, work *journalv1.Maintenance) (bool, error) {
+	if r.cfg.Journals.Plan(ref.Kind) == nil {
+		return false, entity.Errorf(entity.Invalid, "kind %q has neither a journal nor a projection", ref.Kind)
+	}
+	c := admission.NewCall(ctx)
+	c.Ref, c.Work = ref, work
+	result, err := r.enter(ctx, number, c)
+	if stuck, ok := result.(error); ok {
+		return false, stuck
+	}
+	return result == true, err
+}
+
+// UpdateLane carries out an operator's change of a lane of a shard that this node
+// leads: resume, pause or skip. It returns when the change is committed. A skip is
+// committed at the destination first; if the second half is lost, repeating the skip
+// completes it, and so does the relay when the lane goes on.
+func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv1.LaneUpdate) (err error) {
+	switch update.GetChange().(type) {
+	case *recordv1.LaneUpdate_Resume, *recordv1.LaneUpdate_Pause, *recordv1.LaneUpdate_Skip:
+	default:
+		return entity.Errorf(entity.Invalid, "a lane change must be resume, pause or skip")
+	}
+	source := protoref.Entity(update.GetSource())
+	if !r.cfg.Limits.ValidRef(source) {
+		return entity.Errorf(entity.Invalid, "the lane's source is not a valid entity name")
+	}
+	destination := protoref.Entity(update.GetDestination())
+	if sequence := update.GetSkip(); sequence != 0 {
+		store := r.storeOf(number)
+		if store == nil {
+			return activation.ErrNoReplica(r.cfg.Node, number)
+		}
+		taken, err := relay.SkipAtDestination(ctx, &r.cfg, store, source, destination, sequence)
+		if err != nil {
+			return err
+		}
+		if taken {
+			defer func() {
+				if err != nil {
+					err = entity.Errorf(entity.OutcomeUnknown, "%v has skipped the row, but its lane may not have recorded that (%v): repeat the skip", destination, err)
+				}
+			}()
+		}
+	}
+	c := admission.NewCall(ctx)
+	c.Ref = source
+	c.Work = &relay.Change{To: destination, Update: update}
+	_, err = r.enter(ctx, number, c)
+	return err
+}
+
+// SettleCall commits an operator's decision on a call whose outcome is unknown,
+// in a shard that this node leads.
+func (r *Runtime) SettleCall(ctx context.Context, number uint32, req *nodev1.SettleCallRequest) error {
+	c := admission.NewCall(ctx)
+	c.Ref, c.Work = protoref.Entity(req.GetEntity()), req
+	_, err := r.enter(ctx, number, c)
+	return err
+}
+
+// HoldSinkCalls stops a shard's new calls to sinks until release is called, and waits for the open
+// ones until ctx ends. It returns how many are still open. A seal interrupts calls as a change of
+// leader does, which parks the lanes of sinks that cannot repeat a call safely.
+func (r *Runtime) HoldSinkCalls(ctx context.Context, number uint32) (open int, release func()) {
+	s := r.shard(number)
+	if s == nil {
+		return 0, func() {}
+	}
+	return s.HoldSinkCalls(ctx)
+}
+
+// QuieterHalf is the percentage of a shard's recent changes on this node that went to the less
+// busy half of its range: near 50 under an even load, and 0 if one entity has them all.
+func (r *Runtime) QuieterHalf(number uint32) uint32 {
+	s := r.shard(number)
+	if s == nil {
+		return 0
+	}
+	return s.QuieterHalf()
+}
+
+// ChangeTimer carries out an operator's change of a timer in a shard that this node leads. It
+// returns when the change is committed; a timer that is retried or fired runs after that.
+func (r *Runtime) ChangeTimer(ctx context.Context, number uint32, req *nodev1.ChangeTimerRequest) error {
+	c := admission.NewCall(ctx)
+	c.Ref, c.Work = protoref.Entity(req.GetEntity()), req
+	if !r.cfg.Limits.ValidRef(c.Ref) || !config.ValidName(req.GetName(), activation.MaxTimerName) {
+		return entity.Errorf(entity.Invalid, "give the tenant, kind and id of the entity, and the name of the timer")
+	}
+	_, err := r.enter(ctx, number, c)
+	return err
+}
+
+// LaneTrouble is what the rows of a lane wait for on their way, if this node leads the
+// shard of the source and has tried to send them; "" if nothing is known.
+func (r *Runtime) LaneTrouble(number uint32, source, destination entity.Ref) string {
+	s := r.shard(number)
+	if s == nil {
+		return ""
+	}
+	return s.TransientErrors.Of(source, destination)
+}
