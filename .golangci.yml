@@ -194,8 +194,10 @@ linters:
           list-mode: lax
           files:
             - "**/actors/*.go"
+            - "**/actors/internal/**"
             - "!$test"
           allow: [
+            writ/actors/internal/,
             writ/actors/entity$, writ/actors/sink$, writ/internal/fault$, writ/internal/format$, writ/internal/lineage$,
             writ/internal/platform/, writ/internal/util/,
             writ/proto/, writ/sharding$,
@@ -434,7 +436,7 @@ linters:
           deny: [{pkg: github.com/hashicorp/memberlist, desc: only sharding/membership}]
         protoactor-in-actors:
           list-mode: lax
-          files: [$all, "!**/actors/*.go"]
+          files: [$all, "!**/actors/*.go", "!**/actors/internal/**"]
           deny: [{pkg: github.com/asynkron/protoactor-go, desc: only actors}]
         kafka-in-its-connector:
           list-mode: lax
@@ -467,7 +469,8 @@ linters:
         no-grpc-in-the-core:
           list-mode: lax
           files: [
-            "**/actors/*.go", "**/actors/source/*.go", "**/connectors/**", "**/persistence/**", "**/sharding/**", "!$test",
+            "**/actors/*.go", "**/actors/internal/**",
+            "**/actors/source/*.go", "**/connectors/**", "**/persistence/**", "**/sharding/**", "!$test",
             "**/internal/admin/auditlog/*.go", "**/internal/admin/guarantee/*.go", "**/internal/api/query/*.go",
             "**/internal/crashloop/*.go", "**/internal/localnode/*.go", "**/internal/verify/*.go",
           ]

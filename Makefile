@@ -16,7 +16,7 @@ BENCHSTAT_VERSION          := v0.0.0-20250813145418-2f7363a06fe1
 IMAGE    ?= writ:dev
 # Packages for the race detector. Stores and replicas have their turn every night: their
 # libraries alone take minutes to compile for it. Whoever changes them: make race RACE=./persistence/...
-RACE     ?= ./actors ./internal/api/mux ./actors/client ./internal/api/gateway ./internal/api/route ./internal/api/admission ./sharding/cluster ./sharding/membership
+RACE     ?= ./actors ./actors/internal/... ./internal/api/mux ./actors/client ./internal/api/gateway ./internal/api/route ./internal/api/admission ./sharding/cluster ./sharding/membership
 FUZZ     ?= 50000
 COUNT    ?= 10
 BENCH    ?= .
