@@ -63,9 +63,26 @@ func WithCaughtUp(ctx context.Context, notify func()) context.Context {
 	return context.WithValue(ctx, caughtUpKey{}, notify)
 }
 
-// CaughtUp is a reader's side of [WithCaughtUp]. A restored cluster holds its timers until then.
+// CaughtUp calls the function given to [WithCaughtUp]. A reader calls it each time it reaches the end
+// of its system. A restored cluster holds its timers until the first call, and the source's lag is the
+// time since the latest one.
 func CaughtUp(ctx context.Context) {
 	if notify, ok := ctx.Value(caughtUpKey{}).(func()); ok {
 		notify()
 	}
+}
+
+type restoreKey struct{}
+
+// WithRestore returns a context that tells a reader that the cluster was restored since the source was
+// created. A restore moves positions back, possibly to records that their system has deleted since.
+// The epoch is higher after each restore.
+func WithRestore(ctx context.Context, epoch uint64) context.Context {
+	return context.WithValue(ctx, restoreKey{}, epoch)
+}
+
+// RestoreEpoch returns the epoch given to [WithRestore], or 0.
+func RestoreEpoch(ctx context.Context) uint64 {
+	epoch, _ := ctx.Value(restoreKey{}).(uint64)
+	return epoch
 }

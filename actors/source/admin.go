@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/api/auth"
+	"writ/internal/util/pause"
 	sourcev1 "writ/proto/writ/source/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -136,7 +137,7 @@ func (s *Sources) Retry(ctx context.Context, req *sourcev1.RetryRequest) (*sourc
 	res, deadline := &sourcev1.RetryResponse{}, time.Now().Add(settleWait)
 	for _, number := range req.GetNumbers() {
 		p, err := s.readProblem(ctx, d.intake, number)
-		for err == nil && p.GetState() == sourcev1.Problem_RETRYING && time.Now().Before(deadline) && pause(ctx, settlePoll) {
+		for err == nil && p.GetState() == sourcev1.Problem_RETRYING && time.Now().Before(deadline) && pause.For(ctx, settlePoll) {
 			p, err = s.readProblem(ctx, d.intake, number)
 		}
 		if err != nil {
@@ -217,7 +218,7 @@ func (s *Sources) awaitForgotten(ctx context.Context, intake entity.Ref) error {
 		if list := in.GetList(); err != nil || list.GetPagesAnswered() == list.GetPages() && (len(left) == 0 || left[0].GetNumber() > list.GetForgetThrough()) {
 			return err
 		}
-		if time.Now().After(deadline) || !pause(ctx, settlePoll) {
+		if time.Now().After(deadline) || !pause.For(ctx, settlePoll) {
 			return entity.Errorf(entity.OutcomeUnknown, "the problems are still being deleted in the background: repeat the command to wait for that")
 		}
 	}
@@ -249,7 +250,7 @@ func (s *Sources) Seek(ctx context.Context, req *sourcev1.SeekRequest) (*sourcev
 	res := &sourcev1.SeekResponse{Before: in.GetPositions(), After: map[string]string{}, Done: req.GetConfirmed()}
 	batch := &sourcev1.Batch{After: in.GetBatches()}
 	if to != "current" {
-		if batch.Positions, err = d.reader.Seek(ctx, in.GetPositions(), to); err != nil {
+		if batch.Positions, err = d.reader.Seek(withRestore(ctx, state, in), in.GetPositions(), to); err != nil {
 			return nil, entity.Errorf(entity.Invalid, "source %s cannot continue at %.100q: %v", name, to, err)
 		}
 	}

@@ -45,8 +45,8 @@ func webhookOutcome(res *writv1.SubmitResponse, err error) string {
 // collector shows the intakes that this node leads. Their counts are stored, so that they
 // continue at the next leader.
 type collector struct {
-	sources                                               *Sources
-	records, failing, stopped, lastProblem, open, expired *prometheus.Desc
+	sources                                                    *Sources
+	records, failing, stopped, lastProblem, open, expired, lag *prometheus.Desc
 }
 
 // Collector gives the metrics of all sources.
@@ -62,12 +62,13 @@ func (s *Sources) Collector() prometheus.Collector {
 		desc("writ_source_last_problem_timestamp_seconds", "When a record of a source was last unreadable or rejected; 0 if never."),
 		desc("writ_source_open_problems", "Listed records of a source that have had no effect, or whose outcome is unknown."),
 		desc("writ_source_expired_problems_total", "Open problems that were removed by age, or because the list was full."),
+		desc("writ_source_lag_seconds", "Time since the reader of a topic or table last had read everything, or since it started on this node."),
 	}
 }
 
 func (c collector) Describe(out chan<- *prometheus.Desc) {
 	c.sources.webhooks.Describe(out)
-	for _, desc := range []*prometheus.Desc{c.records, c.failing, c.stopped, c.lastProblem, c.open, c.expired} {
+	for _, desc := range []*prometheus.Desc{c.records, c.failing, c.stopped, c.lastProblem, c.open, c.expired, c.lag} {
 		out <- desc
 	}
 }
@@ -103,6 +104,9 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 			out <- prometheus.MustNewConstMetric(c.records, prometheus.CounterValue, float64(n), name, outcome)
 		}
 		gauge(c.stopped, boolToFloat(isStop(failure)))
+		if atEnd, reading := s.lag.Load(name); reading && !stored.GetPaused() {
+			gauge(c.lag, atEnd.(*stopwatch).elapsed().Seconds())
+		}
 		gauge(c.lastProblem, float64(in.GetLastProblemAt().GetSeconds()))
 		if list := in.GetList(); list != nil || extended(state) && problemCount(in) == 0 {
 			gauge(c.open, float64(list.GetOpen()))

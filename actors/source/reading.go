@@ -9,12 +9,15 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
 	"writ/connectors"
+	"writ/internal/lineage"
+	"writ/internal/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 )
@@ -40,10 +43,10 @@ func (s *Sources) Run(ctx context.Context) {
 		format   uint32
 	}
 	var running map[version]context.CancelFunc
-	for pause(ctx, manageInterval) {
+	for pause.For(ctx, manageInterval) {
 		state := s.cfg.Meta()
 		if len(running)+len(state.GetSources()) == 0 {
-			pause(ctx, 3*manageInterval) // a cluster without sources need not wake so often
+			pause.For(ctx, 3*manageInterval) // a cluster without sources need not wake so often
 		}
 		wanted := map[version]context.CancelFunc{}
 		for name, stored := range state.GetSources() {
@@ -79,20 +82,17 @@ func (s *Sources) Behind(among func(entity.Ref) bool) string {
 	return ""
 }
 
-// pause reports whether the context has outlasted it.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
-}
-
 // serve gives an intake its retention, and keeps its reader running. After any error it starts
 // again from the committed position, so it need not know what became of its last batch.
 func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name string) {
 	d, broken := s.definition(state, name) // if this binary lacks a kind that it names
-	for wait := time.Duration(0); pause(ctx, wait); wait = min(max(2*wait, minBackoff), maxBackoff) {
+	atEnd := &stopwatch{}
+	atEnd.reset()
+	if d.system != "webhook" {
+		s.lag.Store(name, atEnd)
+		defer s.lag.CompareAndDelete(name, atEnd)
+	}
+	for wait := time.Duration(0); ctx.Err() == nil && pause.For(ctx, wait); wait = min(max(2*wait, minBackoff), maxBackoff) {
 		in, err := s.readIntake(ctx, d.intake)
 		if err != nil {
 			continue
@@ -112,9 +112,10 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		}
 		r := &reading{sources: s, definition: d, extended: extended(state), batches: in.GetBatches(), failure: in.GetFailure()}
 		if err = broken; err == nil {
-			notifying := connectors.WithCaughtUp(ctx, func() {
+			notifying := connectors.WithCaughtUp(withRestore(ctx, state, in), func() {
 				if r.failure == "" { // else a part of the system cannot be read
 					s.caughtUp.Store(name, true)
+					atEnd.reset()
 				}
 			})
 			err = d.reader.Read(notifying, in.GetPositions(), func(records []connectors.Record) error {
@@ -134,6 +135,28 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 			_ = r.commit(ctx, &sourcev1.Batch{Failure: failure})
 		}
 	}
+}
+
+// stopwatch measures the time since its latest reset. It is safe for concurrent use.
+type stopwatch struct{ start atomic.Pointer[time.Time] }
+
+func (w *stopwatch) reset() {
+	now := time.Now()
+	w.start.Store(&now)
+}
+
+func (w *stopwatch) elapsed() time.Duration { return time.Since(*w.start.Load()) }
+
+// withRestore tells a reader of the cluster's latest restore, if its source existed before that.
+func withRestore(ctx context.Context, state *nodev1.MetaState, in *sourcev1.Intake) context.Context {
+	restore, existed := lineage.Latest(state), len(in.GetPositions()) > 0
+	if created := in.GetList().GetCreatedAt(); created != nil {
+		existed = created.AsTime().UnixNano() < restore.GetRestoredAt()
+	}
+	if !existed {
+		return ctx
+	}
+	return connectors.WithRestore(ctx, restore.GetEpoch())
 }
 
 // failureOf is a reader's error as the intake stores it.
@@ -212,7 +235,7 @@ func (r *reading) commit(ctx context.Context, batch *sourcev1.Batch) error {
 		if err == nil {
 			r.batches, r.failure = batch.GetAfter()+1, batch.GetFailure()
 		}
-		if reason := entity.ReasonOf(err); reason != entity.Overloaded && reason != entity.NotExecuted || !pause(ctx, minBackoff) {
+		if reason := entity.ReasonOf(err); reason != entity.Overloaded && reason != entity.NotExecuted || !pause.For(ctx, minBackoff) {
 			return err
 		}
 	}

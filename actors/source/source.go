@@ -67,6 +67,7 @@ type Sources struct {
 	refusals refusals
 	parsed   sync.Map // name → parsed
 	caughtUp sync.Map // names
+	lag      sync.Map // name → *stopwatch since the reader on this node last reached the end
 }
 
 type parsed struct {

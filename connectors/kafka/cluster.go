@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"net"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -30,6 +33,8 @@ type Cluster struct {
 	User     connectors.Text      `json:"user"`
 	Password connectors.Secret    `json:"password"`
 	OAuth    *oauth.Client        `json:"oauth" format:"4"`
+	// Extensions are sent with an OAuth token. Confluent Cloud needs "logicalCluster", for example.
+	Extensions map[string]string `json:"sasl_extensions" format:"5"`
 	connectors.Certificates
 }
 
@@ -40,6 +45,9 @@ const (
 )
 
 const dialTimeout = 10 * time.Second
+
+// RFC 7628 defines the form of SASL extensions.
+var extensionName, extensionValue = regexp.MustCompile(`^[A-Za-z]+$`), regexp.MustCompile(`^[ -~]+$`)
 
 // Validate checks how the settings go together.
 func (c *Cluster) Validate() error {
@@ -57,8 +65,19 @@ func (c *Cluster) Validate() error {
 		return errors.New(`"user", "password" and a "sasl" of PLAIN or SCRAM go together: give all three, or none`)
 	case (mechanism == saslOAuth) != (c.OAuth != nil):
 		return errors.New(`"sasl": "OAUTHBEARER" and "oauth" go together`)
+	case c.Extensions != nil && mechanism != saslOAuth:
+		return errors.New(`"sasl_extensions" needs "sasl": "OAUTHBEARER"`)
 	case mechanism == saslIAM && !c.TLS:
 		return errors.New(`"sasl": "AWS_MSK_IAM" needs "tls": true`)
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.Extensions)) {
+		value := c.Extensions[name]
+		if !extensionName.MatchString(name) || name == "auth" || !extensionValue.MatchString(value) {
+			return fmt.Errorf(`"sasl_extensions": %.64q: a name has only letters and is not "auth", and a value is printable ASCII`, name)
+		}
+		if strings.Contains(strings.ToLower(value), "secret:") {
+			return errors.New(`"sasl_extensions" are stored and sent as they are written, so they cannot hold secrets`)
+		}
 	}
 	return c.ValidateTLS(c.TLS || c.OAuth != nil, `add "tls": true`)
 }
@@ -113,7 +132,7 @@ func (c *Cluster) mechanism(secrets connectors.Secrets) sasl.Mechanism {
 	case saslIAM:
 		var chain awsauth.Chain
 		return aws.ManagedStreamingIAM(func(ctx context.Context) (aws.Auth, error) {
-			key, err := chain.Credentials(ctx)
+			key, err := chain.CredentialsOnce(ctx)
 			return aws.Auth{AccessKey: key.AccessKey, SecretKey: key.SecretKey, SessionToken: key.SessionToken, UserAgent: "writ"}, err
 		})
 	case saslOAuth:
@@ -121,7 +140,7 @@ func (c *Cluster) mechanism(secrets connectors.Secrets) sasl.Mechanism {
 			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 			defer cancel()
 			token, err := c.OAuth.Token(ctx, secrets, c.Certificates)
-			return sasloauth.Auth{Token: token}, err
+			return sasloauth.Auth{Token: token, Extensions: c.Extensions}, err
 		})
 	}
 	return plain.Plain(func(ctx context.Context) (plain.Auth, error) {

@@ -211,6 +211,13 @@ func (t *topic) poll(ctx context.Context, take func([]connectors.Record) error) 
 				return fmt.Errorf("read %s: %w", t.stream(e.Partition), e.Err)
 			}
 		}
+		if len(t.backlog) == 0 { // the end that this fetch shows is the next one to reach
+			fetches.EachPartition(func(p kgo.FetchTopicPartition) {
+				if len(p.Records) > 0 {
+					t.backlog[p.Partition] = p.LastStableOffset
+				}
+			})
+		}
 		var records []connectors.Record
 		fetches.EachRecord(func(r *kgo.Record) {
 			records, idle = append(records, t.record(r)), false

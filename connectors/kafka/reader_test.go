@@ -216,3 +216,44 @@ func TestReaderCheckNeedsPermissionToRead(t *testing.T) {
 		t.Errorf("a topic that may not be read: %v", err)
 	}
 }
+
+// The reader catches up with an empty topic, and then meets more records than one fetch returns.
+func TestReaderThatFallsBehindHasNotCaughtUp(t *testing.T) {
+	t.Parallel()
+	cluster := servers.Kafka(t, 1, "in")
+	reader, err := kafka.OpenReader(fmt.Appendf(nil, `{"brokers": [%q], "topic": "in"}`, cluster.ListenAddrs()[0]), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	producer, err := kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.DefaultProduceTopic("in"), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer producer.Close()
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	const backlog = 6
+	read, readWhenTold := 0, 0
+	_ = reader.Read(connectors.WithCaughtUp(ctx, func() {
+		if read > 0 {
+			readWhenTold = read
+			stop()
+		}
+	}), nil, func(records []connectors.Record) error {
+		for _, r := range records {
+			if r.Name != "" {
+				read++
+				continue
+			}
+			for range backlog { // the start is stored after the end was looked up, and before the first fetch
+				if err := producer.ProduceSync(ctx, kgo.SliceRecord(make([]byte, 600<<10))).FirstErr(); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	})
+	if readWhenTold != backlog {
+		t.Errorf("it has caught up after %d of %d records", readWhenTold, backlog)
+	}
+}

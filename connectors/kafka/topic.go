@@ -32,7 +32,7 @@ type topic struct {
 	name    string
 	id      [16]byte
 	leaders []int32 // by partition; negative for none
-	// backlog has the partitions that are not read yet up to where they ended at the start.
+	// backlog maps partitions to the end offsets that the reader must reach before it has caught up.
 	backlog map[int32]int64
 }
 

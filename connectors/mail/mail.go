@@ -204,7 +204,7 @@ func (m *mailer) greet(c *client, auth *login) error {
 	}
 	err := c.Auth(auth)
 	if err != nil {
-		m.OAuth.Forget()
+		m.OAuth.Rejected(auth.secret)
 	}
 	return err
 }

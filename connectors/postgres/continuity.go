@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -27,6 +26,9 @@ type tableState struct {
 	oldest   int64
 	// newest is the highest txid in the table, -1 if it is empty.
 	newest int64
+	// wal is the end of the write-ahead log. replayed is the end of the log that the server replayed
+	// before it became the primary. Each is 0 if the server does not tell it.
+	wal, replayed int64
 }
 
 // snapshot leaves out the transactions after the table's newest row, down to atLeast. They
@@ -43,6 +45,8 @@ func (c *cursor) probe(ctx context.Context) error {
 	columns := []string{
 		"(select system_identifier from pg_control_system())",
 		"case when pg_is_in_recovery() then 0 else ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int8 end",
+		"case when pg_is_in_recovery() then 0 else (pg_current_wal_lsn() - '0/0')::int8 end",
+		"coalesce((pg_last_wal_replay_lsn() - '0/0')::int8, 0)",
 	}
 	for i, column := range columns {
 		_, err := c.conn.Exec(ctx, "select "+column)
@@ -53,39 +57,50 @@ func (c *cursor) probe(ctx context.Context) error {
 			return err
 		}
 	}
+	// A table that is rewritten looks empty to older snapshots, so each transaction locks the table
+	// before it takes its snapshot. A user with permissions on single columns may not do that.
+	const lockSQL = `select case when has_table_privilege(t, 'select') then '; lock table ' || t::text || ' in access share mode' else '' end
+		from cast($1::text as regclass) t`
+	if err := c.conn.QueryRow(ctx, lockSQL, c.table).Scan(&c.lock); err != nil {
+		return err
+	}
 	c.identity = strings.Join(columns, ", ")
 	return nil
 }
 
 // The server parses the table's name, and returns it quoted. A row with a null, an invented or a
-// repeated position would be passed over, so the table must not allow one.
+// repeated position would be passed over, so the table must not allow one. The primary key of a
+// partitioned table has to include the partition key, so there the id's default keeps ids unique.
 const inspectTable = `
 select t::text, %s, (select oid::int8 from pg_database where datname = current_database()),
 	extract(epoch from date_trunc('second', pg_postmaster_start_time()))::int8,
 	pg_is_in_recovery(), row_security_active(t), pg_current_snapshot()::text,
 	exists (select from pg_attribute join pg_attrdef on adrelid = attrelid and adnum = attnum
 		where attrelid = t and attname = 'txid' and attnotnull and pg_get_expr(adbin, adrelid) = 'pg_current_xact_id()'),
-	exists (select from pg_attribute join pg_constraint on conrelid = attrelid and conkey = array[attnum]
-		where attrelid = t and attname = 'id' and contype = 'p' and atttypid in ('int4'::regtype, 'int8'::regtype)),
+	exists (select from pg_attribute join pg_constraint on conrelid = attrelid and conkey[1] = attnum
+		where attrelid = t and attname = 'id' and contype = 'p' and atttypid in ('int4'::regtype, 'int8'::regtype)
+		and (cardinality(conkey) = 1 or partitioned and (atthasdef or attidentity <> ''))), partitioned,
 	(select min(seqrelid::regclass::text) from pg_sequence join pg_depend on classid = 'pg_class'::regclass and objid = seqrelid
 		join pg_attribute on attrelid = refobjid and attnum = refobjsubid
 		where refobjid = t and attname = 'id' and (seqcache > 1 or seqincrement < 0))
-from cast($1::text as regclass) t`
+from cast($1::text as regclass) t, lateral (select relkind = 'p' as partitioned from pg_class where oid = t) p`
 
 // inspect checks what must hold for any position.
 func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 	t := &tableState{}
 	var current string
-	var rowSecurity, hasTxid, hasID bool
+	var rowSecurity, hasTxid, hasID, partitioned bool
 	var unordered *string
 	o := &t.origin
-	err := c.conn.QueryRow(ctx, fmt.Sprintf(inspectTable, c.identity), c.table).Scan(&t.quoted, &o.server, &o.timeline, &o.database,
-		&o.started, &t.standby, &rowSecurity, &current, &hasTxid, &hasID, &unordered)
+	err := c.conn.QueryRow(ctx, fmt.Sprintf(inspectTable, c.identity), c.table).Scan(&t.quoted, &o.server, &o.timeline, &t.wal, &t.replayed,
+		&o.database, &o.started, &t.standby, &rowSecurity, &current, &hasTxid, &hasID, &partitioned, &unordered)
 	switch {
 	case err != nil:
 		return nil, err
 	case !hasTxid:
 		return nil, errors.New("the table needs the column: txid xid8 not null default pg_current_xact_id()")
+	case !hasID && partitioned:
+		return nil, errors.New("the partitioned table needs the column id bigserial, and a primary key (id, PARTITION KEY) with id first")
 	case !hasID:
 		return nil, errors.New("the table needs the column: id bigserial primary key")
 	case rowSecurity:
@@ -101,8 +116,8 @@ func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 		return nil, fmt.Errorf("the server's snapshot %.100q is malformed", current)
 	}
 	t.oldest = oldest.next
-	// This is the first statement to lock the table. Until then it can still be truncated or
-	// recreated, which no snapshot hides, so only now is it asked which table it is.
+	// If view could not lock the table, this statement does. Until then the table can be truncated or
+	// recreated, which no snapshot hides, so the table's identity is read only here.
 	if err := c.conn.QueryRow(ctx, `select coalesce((select txid::text::int8 from `+t.quoted+` o order by o.txid desc limit 1), -1),
 		t::oid::int8, coalesce(pg_relation_filenode(t)::int8, 0) from cast($1::text as regclass) t`, t.quoted).Scan(&t.newest, &o.table, &o.file); err != nil {
 		return nil, err
@@ -150,6 +165,14 @@ func (c *cursor) verify(ctx context.Context, t *tableState) error {
 	if was.started == 0 {
 		return c.findAnchors(ctx, t)
 	}
+	if failover {
+		if t.replayed != 0 && t.replayed < c.at.wal {
+			return c.stop("the new primary was promoted before it had replayed the log of the rows that were read last, so it has probably lost commits")
+		}
+		c.at.wal = 0 // it belongs to the old timeline
+		c.doubts = append(c.doubts, fmt.Errorf("the server has failed over from timeline %d to %d. Writ found no lost commit, but cannot detect all: "+
+			"if replication was asynchronous, compare the last rows with their entities. Then forget this problem", was.timeline, is.timeline))
+	}
 	if c.bounded && c.at.id < c.last && !interrupted { // the rest of a backlog is not scanned for every page
 		return nil
 	}
@@ -169,32 +192,63 @@ func (c *cursor) verifyAnchor(ctx context.Context, t *tableState, a *anchor, int
 	if a.txid == 0 {
 		return nil
 	}
-	var txid int64
-	var payload []byte
 	compare := interrupted && c.strict
-	err := c.conn.QueryRow(ctx, fmt.Sprintf(`select txid::text::int8, case when %t then payload end from %s where id = %d`, compare, t.quoted, a.id)).Scan(&txid, &payload)
-	switch found := err == nil; {
-	case err != nil && !errors.Is(err, pgx.ErrNoRows):
+	row, err := c.readAnchor(ctx, t, fmt.Sprintf("id = %d", a.id), compare)
+	switch found := row.txid != 0; {
+	case err != nil:
 		return err
-	case found && txid == a.txid && (!compare || crc32.ChecksumIEEE(payload) == a.checksum):
-	case interrupted, found && (unproven || c.at.passed(txid, a.id)):
+	case row.txid == a.txid && (!compare || a.sameContent(row)):
+	case interrupted, found && (unproven || c.at.passed(row.txid, a.id)):
 		return c.stop(fmt.Sprintf("row %d, which was read, is gone or has changed: the server has lost commits in a failover or a restore, or the table was reloaded", a.id))
 	default:
-		a.txid, a.checksum = 0, 0
+		*a = anchor{id: a.id}
 	}
 	return nil
 }
 
 // findAnchors chooses the anchors for a position that was not reached by reading.
 func (c *cursor) findAnchors(ctx context.Context, t *tableState) error {
-	var a anchor
-	var payload []byte
-	err := c.conn.QueryRow(ctx, fmt.Sprintf(`select id, txid::text::int8, payload from %s o where %s order by o.id desc limit 1`, t.quoted, c.at.behind())).Scan(&a.id, &a.txid, &payload)
-	if err != nil && !errors.Is(err, pgx.ErrNoRows) {
-		return err
-	}
-	a.checksum = crc32.ChecksumIEEE(payload)
+	a, err := c.readAnchor(ctx, t, c.at.behind()+" order by o.id desc", true)
 	c.at.highest, c.at.latest = a, a
+	return err
+}
+
+// readAnchor returns the first row of a selection, or the zero anchor if there is none. The
+// checksum of the payload is valid only if withPayload is set.
+func (c *cursor) readAnchor(ctx context.Context, t *tableState, selection string, withPayload bool) (a anchor, err error) {
+	var key, recordType string
+	var payload []byte
+	err = c.conn.QueryRow(ctx, fmt.Sprintf(`select %s, case when %t then payload end from %s o where %s limit 1`,
+		rowColumns, withPayload, t.quoted, selection)).Scan(&a.txid, &a.id, &key, &recordType, &payload)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return anchor{}, nil
+	}
+	a.sign(key, recordType, payload)
+	return a, err
+}
+
+// checkAfterRestore reports rows that were deleted after the backup from which Writ was restored. A
+// clean-up deletes the oldest rows first, so no unread row is missing while the highest anchor exists.
+func (c *cursor) checkAfterRestore(ctx context.Context, t *tableState) error {
+	epoch := connectors.RestoreEpoch(ctx)
+	if epoch <= c.at.epoch {
+		return nil
+	}
+	c.at.epoch = epoch
+	if c.at.highest.txid != 0 {
+		return nil
+	}
+	const advice = "Writ was restored to an earlier position, and rows that were deleted after its backup have had no effect in the restored cluster. " +
+		"Insert them again, then forget this problem"
+	read := max(c.at.highest.id, c.at.id, 0)
+	switch next, err := c.readAnchor(ctx, t, fmt.Sprintf("id > %d order by o.id", read), false); {
+	case err != nil:
+		return err
+	case next.id > read+1:
+		c.doubts = append(c.doubts, fmt.Errorf("ids %d to %d are not in the table. %s", read+1, next.id-1, advice))
+	case next.id == 0 && read > 0:
+		c.doubts = append(c.doubts, fmt.Errorf("id %d and any later ones are not in the table. %s", read, advice))
+	}
 	return nil
 }
 

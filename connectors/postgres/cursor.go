@@ -2,9 +2,10 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"hash/crc32"
 	"math"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -14,6 +15,9 @@ import (
 const (
 	pollRows  = 500
 	pollBytes = 4 << 20
+
+	// rowColumns are the columns of a row that precede its payload in a query.
+	rowColumns = "txid::text::int8, id, coalesce(aggregateid::text, ''), coalesce(type::text, '')"
 )
 
 // cursor reads a table from a position on. After an error it must not be used again.
@@ -32,7 +36,14 @@ type cursor struct {
 	bounded bool
 	// identity is the SQL for what this server lets the user know of it.
 	identity string
-	// full: the latest page was cut off by its limits.
+	// lock is the SQL that locks the table, or empty if the user may not lock it.
+	lock string
+	// url is the connection string of conn, and connected is when conn was opened.
+	url       string
+	connected time.Time
+	// doubts are findings that do not stop the source. next reports them as one problem.
+	doubts []error
+	// full is set if next has returned before it reached the end of a snapshot.
 	full bool
 }
 
@@ -47,6 +58,7 @@ func (c *cursor) view(ctx context.Context, fn func(context.Context, *tableState)
 	}
 	// Without row_security, a policy that is added meanwhile raises an error instead of hiding rows.
 	begin := pgx.TxOptions{BeginQuery: "begin isolation level repeatable read read only; set local row_security = off"}
+	begin.BeginQuery += c.lock
 	return pgx.BeginTxFunc(ctx, c.conn, begin, func(pgx.Tx) error {
 		t, err := c.inspect(ctx)
 		if err != nil {
@@ -63,10 +75,17 @@ func (c *cursor) next(ctx context.Context) (records []connectors.Record, held, e
 		if err := c.verify(ctx, t); err != nil {
 			return err
 		}
+		if err := c.checkAfterRestore(ctx, t); err != nil {
+			return err
+		}
 		before := c.at.String()
-		if c.at.byTxid {
+		switch {
+		case len(c.doubts) > 0:
+			records = []connectors.Record{{Stream: outboxStream, Position: before, Name: "table " + t.quoted, Err: errors.Join(c.doubts...)}}
+			c.doubts, c.full = nil, true
+		case c.at.byTxid:
 			records, held, err = c.nextByTxid(ctx, t)
-		} else {
+		default:
 			records, err = c.nextBySnapshot(ctx, t)
 		}
 		switch {
@@ -133,8 +152,7 @@ func (c *cursor) nextByTxid(ctx context.Context, t *tableState) (records []conne
 
 // fetch reads the first rows of a selection. advance moves the position behind a row.
 func (c *cursor) fetch(ctx context.Context, t *tableState, selection string, advance func(txid, id int64)) (records []connectors.Record, err error) {
-	rows, err := c.conn.Query(ctx, fmt.Sprintf(`select txid::text::int8, id, coalesce(aggregateid::text, ''), coalesce(type::text, ''), payload
-		from %s o where %s limit %d`, t.quoted, selection, pollRows))
+	rows, err := c.conn.Query(ctx, fmt.Sprintf(`select %s, payload from %s o where %s limit %d`, rowColumns, t.quoted, selection, pollRows))
 	if err != nil {
 		return nil, err
 	}
@@ -145,9 +163,9 @@ func (c *cursor) fetch(ctx context.Context, t *tableState, selection string, adv
 		if err := rows.Scan(&row.txid, &row.id, &r.Key, &r.Type, &r.Body); err != nil {
 			return nil, err
 		}
-		row.checksum = crc32.ChecksumIEEE(r.Body)
+		row.sign(r.Key, r.Type, r.Body)
 		advance(row.txid, row.id)
-		c.at.latest = row
+		c.at.latest, c.at.wal = row, t.wal
 		if row.id >= c.at.highest.id {
 			c.at.highest = row
 		}
@@ -165,7 +183,7 @@ func (c *cursor) seek(ctx context.Context, to string) error {
 		return err
 	}
 	return c.view(ctx, func(ctx context.Context, t *tableState) error {
-		c.at, c.sought = position{origin: t.origin}, true
+		c.at, c.sought = position{origin: t.origin, epoch: connectors.RestoreEpoch(ctx)}, true
 		switch to {
 		case "earliest":
 		case "latest":

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"fmt"
+	"hash/crc32"
 	"slices"
 	"strconv"
 	"strings"
@@ -73,8 +74,19 @@ type origin struct {
 
 // anchor is a row that was read. While it is still there, its commit was not lost.
 type anchor struct {
-	id, txid int64 // txid is 0 if there is no such row
-	checksum uint32
+	id, txid int64  // txid is 0 if there is no such row
+	payload  uint32 // checksum
+	routing  uint32 // checksum of aggregateid and type; 0 if an earlier release stored the anchor
+}
+
+// sign sets the anchor's checksums from the columns of its row.
+func (a *anchor) sign(key, recordType string, payload []byte) {
+	a.payload, a.routing = crc32.ChecksumIEEE(payload), crc32.ChecksumIEEE([]byte(key+"\x00"+recordType))
+}
+
+// sameContent reports whether a row has the columns that the anchor had when it was read.
+func (a *anchor) sameContent(row anchor) bool {
+	return a.payload == row.payload && (a.routing == 0 || a.routing == row.routing)
 }
 
 // position says which rows were read: those of the transactions in done, and of the further
@@ -87,6 +99,10 @@ type position struct {
 	highest, latest anchor
 	// byTxid marks a position in the order of (txid, id): reading is then one transaction ahead of done.
 	byTxid bool
+	// wal is the end of the server's write-ahead log when the latest row was read, or 0 if unknown.
+	wal int64
+	// epoch is the latest restore of Writ after which the table was checked for deleted rows.
+	epoch uint64
 }
 
 // A position starts with the three fields that release 2e14838 wrote. That release ignores what
@@ -95,6 +111,9 @@ const (
 	basicForm    = "txid %d id %d table %d"
 	originForm   = " server %d database %d timeline %d started %d file %d highest %d/%d/%x latest %d/%d/%x"
 	snapshotForm = " done %s reading %s"
+	// Version 0.3.0 ignores this last part, and drops it when it stores a position.
+	extensionMark = " routing "
+	extensionForm = "%x/%x wal %x epoch %d"
 )
 
 func parsePosition(text string) (position, error) {
@@ -102,8 +121,13 @@ func parsePosition(text string) (position, error) {
 	var txid int64
 	var done, reading string
 	o := &p.origin
+	if _, extension, found := strings.Cut(text, extensionMark); found {
+		if _, err := fmt.Sscanf(extension, extensionForm, &p.highest.routing, &p.latest.routing, &p.wal, &p.epoch); err != nil {
+			return p, fmt.Errorf("%.200q is not a position in a table: %w", text, err)
+		}
+	}
 	n, _ := fmt.Sscanf(text, basicForm+originForm+snapshotForm, &txid, &p.id, &o.table, &o.server, &o.database, &o.timeline, &o.started, &o.file,
-		&p.highest.id, &p.highest.txid, &p.highest.checksum, &p.latest.id, &p.latest.txid, &p.latest.checksum, &done, &reading)
+		&p.highest.id, &p.highest.txid, &p.highest.payload, &p.latest.id, &p.latest.txid, &p.latest.payload, &done, &reading)
 	switch n {
 	case 3, 14:
 		p.moveTo(txid, p.id)
@@ -137,7 +161,8 @@ func (p *position) String() string {
 	}
 	o := p.origin
 	return fmt.Sprintf(basicForm+originForm, txid, p.id, o.table, o.server, o.database, o.timeline, o.started, o.file,
-		p.highest.id, p.highest.txid, p.highest.checksum, p.latest.id, p.latest.txid, p.latest.checksum) + snapshots
+		p.highest.id, p.highest.txid, p.highest.payload, p.latest.id, p.latest.txid, p.latest.payload) + snapshots +
+		extensionMark + fmt.Sprintf(extensionForm, p.highest.routing, p.latest.routing, p.wal, p.epoch)
 }
 
 // blank reports whether no row is behind the position, so that it fits any table.

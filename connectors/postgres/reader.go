@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"writ/connectors"
+	"writ/internal/util/pause"
 )
 
 const (
@@ -31,6 +32,8 @@ type reader struct {
 	Start   string            `json:"start"`
 	secrets connectors.Secrets
 	byTxid  bool
+	// maxConnAge is how long a connection is used before the server's name is resolved again.
+	maxConnAge time.Duration
 }
 
 // OpenReader checks the settings of a source. It does no I/O. The reader is a [connectors.Seeker].
@@ -45,7 +48,7 @@ func OpenTxidReader(settings []byte, secrets connectors.Secrets) (connectors.Rea
 }
 
 func openReader(settings []byte, secrets connectors.Secrets, byTxid bool) (*reader, error) {
-	r := &reader{Start: "earliest", secrets: secrets, byTxid: byTxid}
+	r := &reader{Start: "earliest", secrets: secrets, byTxid: byTxid, maxConnAge: 30 * time.Second}
 	if err := connectors.Decode(settings, r); err != nil {
 		return r, err
 	}
@@ -100,17 +103,32 @@ func (r *reader) Seek(ctx context.Context, _ map[string]string, to string) (map[
 }
 
 func (r *reader) connect(ctx context.Context) (*cursor, error) {
+	c := &cursor{table: r.Table, strict: !r.byTxid}
+	return c, r.refresh(ctx, c)
+}
+
+// refresh gives a cursor a new connection if it has none, if the secret has changed, or if its
+// connection is old. After a switchover, the old primary may still accept reads while the secret or
+// the server's name leads to the new one.
+func (r *reader) refresh(ctx context.Context, c *cursor) error {
+	if url, err := r.URL.Read(r.secrets); err != nil || url == c.url && time.Since(c.connected) < r.maxConnAge {
+		return err
+	}
 	config, err := Config(r.URL, r.secrets)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	// A pooler in transaction mode does not keep named prepared statements.
 	config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec
+	if c.conn != nil {
+		c.close(ctx) // first, because the user may be limited to one connection
+	}
 	conn, err := pgx.ConnectConfig(ctx, config.ConnConfig)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return &cursor{conn: conn, table: r.Table, strict: !r.byTxid}, nil
+	c.conn, c.url, c.connected, c.identity = conn, config.ConnString(), time.Now(), ""
+	return nil
 }
 
 // open connects and finds the place to continue at.
@@ -142,18 +160,20 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 		return err
 	}
 	defer c.close(ctx)
-	for free, short := time.Now(), 0; ; {
+	for free, snapshots := time.Now(), 0; ; {
+		if err := r.refresh(ctx, c); err != nil {
+			return err
+		}
 		records, held, err := c.next(ctx)
 		switch {
 		case err != nil:
 		case len(records) > 0 || held == nil:
 			err, free = take(records), time.Now()
-			// The first short page may only complete the snapshot of the stored position.
-			short++
-			if c.full {
-				short = 0
+			if !c.full {
+				snapshots++
 			}
-			if short > 1 && err == nil {
+			// The first snapshot to be completed may be the old one of the stored position.
+			if !c.full && snapshots > 1 && err == nil {
 				connectors.CaughtUp(ctx)
 			}
 		case time.Since(free) > heldMax:
@@ -162,13 +182,8 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 		if err != nil {
 			return err
 		}
-		if len(records) > 0 {
-			continue
-		}
-		select {
-		case <-ctx.Done():
+		if len(records) == 0 && !pause.For(ctx, pollEvery) {
 			return errors.Join(held, ctx.Err())
-		case <-time.After(pollEvery):
 		}
 	}
 }

@@ -25,6 +25,8 @@ type outbox struct {
 	start     string
 	byTxid    bool
 	positions map[string]string
+	epoch     uint64 // of Writ's latest restore
+	problems  []string
 }
 
 func newOutbox(t *testing.T, db *servers.Database) *outbox {
@@ -81,10 +83,12 @@ func (o *outbox) read() (payloads []string, err error) {
 		return nil, err
 	}
 	defer c.close(o.t.Context())
-	records, _, err := c.next(o.t.Context())
+	records, _, err := c.next(connectors.WithRestore(o.t.Context(), o.epoch))
 	for _, r := range records {
 		o.positions[r.Stream] = r.Position
-		if r.Name != "" {
+		if r.Err != nil {
+			o.problems = append(o.problems, r.Err.Error())
+		} else if r.Name != "" {
 			payloads = append(payloads, string(r.Body))
 		}
 	}
@@ -103,6 +107,16 @@ func (o *outbox) expectError(stop bool, want string) {
 	if got, err := o.read(); errors.Is(err, connectors.ErrStopped) != stop || !strings.Contains(fmt.Sprint(err), want) {
 		o.t.Fatalf("read %q, error: %v; want %q, stop: %t", got, err, want, stop)
 	}
+}
+
+// expectProblem reads once, and expects one problem in place of rows.
+func (o *outbox) expectProblem(want string) {
+	o.t.Helper()
+	o.expect("")
+	if len(o.problems) != 1 || !strings.Contains(o.problems[0], want) {
+		o.t.Fatalf("the problems are %q; want one with %q", o.problems, want)
+	}
+	o.problems = nil
 }
 
 func (o *outbox) seek(to string) {
@@ -127,9 +141,11 @@ func TestOutbox(t *testing.T) {
 		"late commits": lateCommits, "row lock": rowLock, "contended row": contendedRow, "start": startAndSeek, "earlier release": earlierRelease,
 		"unfit table": unfitTable, "restored dump": restoredDump, "row security": rowSecurity, "pgbouncer": behindPgBouncer,
 		"failover": failover, "restored server": restoredServer, "replaced server": replacedServer, "caught up": caughtUp,
+		"failover with equal payloads": equalPayloads, "failover with a lost lower id": lostLowerID, "switched server": switchedServer,
+		"clean-up and restore": cleanUpAndRestore, "migration": migration, "partitions": partitions, "column grants": columnGrants,
 	} {
 		t.Run(name, func(t *testing.T) {
-			if testing.Short() && (name == "failover" || strings.HasSuffix(name, " server")) {
+			if testing.Short() && (strings.HasPrefix(name, "failover") || strings.HasSuffix(name, " server")) {
 				t.Skip("starts further servers")
 			}
 			test(newOutbox(t, db))
@@ -284,7 +300,7 @@ func restoredDump(o *outbox) {
 
 	o.run("insert into TABLE (txid, payload) values ('5', '3')")
 	o.expectError(true, "row 3 was not read")
-	// The truncation commits while the reader, which has its snapshot already, waits for the lock.
+	// The truncation commits while the reader waits for the lock.
 	truncate, read := o.session(), make(chan error, 1)
 	truncate("begin; truncate TABLE")
 	go func() {
@@ -331,7 +347,7 @@ func failover(o *outbox) {
 	complete.expectError(false, "standby")
 
 	standby.Query(o.t, "select pg_promote()")
-	complete.expect("")
+	complete.expectProblem("timeline 1 to 2")
 	lossy.expectError(true, "lost transactions")
 	// It is still noticed once the new primary has used those transaction ids again.
 	lossy.add(30, "3")
@@ -383,4 +399,129 @@ func caughtUp(o *outbox) {
 	if readWhenTold < backlog {
 		o.t.Errorf("it has caught up after %d of %d rows", readWhenTold, backlog)
 	}
+}
+
+// The new primary reuses the ids and txids of the lost rows, for another entity. The log's position is
+// left out of the stored one, as on a server that withholds it.
+func equalPayloads(o *outbox) {
+	const row = "begin; insert into TABLE (aggregateid, payload) values (%d, '1'); commit;"
+	o.add(5, "1")
+	standby := o.db.Copy(o.t, true)
+	o.run(strings.Repeat(fmt.Sprintf(row, 1), 10))
+	o.expect(strings.Repeat("1", 15))
+	at, err := parsePosition(o.positions[outboxStream])
+	o.must(err)
+	at.wal = 0
+	o.positions[outboxStream] = at.String()
+	o = o.on(standby)
+	standby.Query(o.t, "select pg_promote()")
+	o.run(strings.Repeat(fmt.Sprintf(row, 2), 30))
+	o.expectError(true, "row 15, which was read, is gone or has changed")
+}
+
+// Both anchors are the row with the higher id, which the standby has.
+func lostLowerID(o *outbox) {
+	lost := o.session()
+	lost("begin;" + insert + "('1')")
+	o.add(1, "2")
+	standby := o.db.Copy(o.t, true)
+	lost("commit")
+	o.expect("12")
+	o = o.on(standby)
+	standby.Query(o.t, "select pg_promote()")
+	o.expectError(true, "lost commits")
+	o.seek("latest")
+	o.add(1, "3")
+	o.expect("3")
+}
+
+// The old server keeps running after the secret has changed, or the name has moved to the new one.
+func switchedServer(o *outbox) {
+	o.add(1, "1")
+	next := o.on(o.db.Copy(o.t, false))
+	next.add(1, "2")
+	r, url := o.reader(), o.db.URL
+	r.secrets, r.maxConnAge = func(string) (string, error) { return url, nil }, time.Hour
+	done, idle := errors.New("done"), 0
+	err := r.Read(o.t.Context(), nil, func(records []connectors.Record) error {
+		url = next.db.URL
+		if len(records) > 0 && string(records[len(records)-1].Body) == "2" {
+			return done
+		}
+		idle++
+		if idle > 5 {
+			return errors.New("the old server is still read")
+		}
+		return nil
+	})
+	if !errors.Is(err, done) {
+		o.t.Error(err)
+	}
+	c, err := r.connect(o.t.Context())
+	o.must(err)
+	defer c.close(o.t.Context())
+	first := c.conn
+	c.connected = c.connected.Add(-r.maxConnAge)
+	o.must(r.refresh(o.t.Context(), c))
+	if c.conn == first || !first.IsClosed() {
+		o.t.Error("an old connection is kept")
+	}
+}
+
+func cleanUpAndRestore(o *outbox) {
+	blank := o.on(o.db)
+	o.add(5, "1")
+	o.expect("11111")
+	restored, intact := o.on(o.db), o.on(o.db)
+	o.add(20, "2")
+	intact.epoch = 1
+	intact.expect(strings.Repeat("2", 20))
+	o.run("delete from TABLE where id < 25")
+	o.add(1, "3")
+	restored.epoch, blank.epoch = 1, 1
+	restored.expectProblem("ids 6 to 24 are not in the table")
+	restored.expect("23")
+	blank.expectProblem("ids 1 to 24 are not in the table")
+	blank.expect("23")
+
+	o.run("delete from TABLE") // without a further restore, that is the application's business
+	restored.expect("")
+	restored.epoch = 2
+	restored.expectProblem("id 26 and any later ones")
+}
+
+// The migration rewrites the table, and commits while the reader waits for the lock.
+func migration(o *outbox) {
+	o.add(5, "1")
+	o.expect("11111")
+	migrate, read := o.session(), make(chan error, 1)
+	migrate("begin; alter table TABLE add uid uuid default gen_random_uuid()")
+	go func() {
+		_, err := o.read()
+		read <- err
+	}()
+	wait.Until(o.t, "the reader waits", func() bool { return len(o.run("select pid from pg_locks where not granted")) > 0 })
+	migrate("commit")
+	o.must(<-read)
+	o.add(1, "2")
+	o.expect("2")
+}
+
+func partitions(o *outbox) {
+	const partitioned = `drop table TABLE; create table TABLE (id bigserial, day int not null default 1,
+		txid xid8 not null default pg_current_xact_id(), aggregateid int, type text, payload jsonb, primary key (%s)) partition by list (day);
+		create table day1 partition of TABLE for values in (1); create table day2 partition of TABLE for values in (2)`
+	o.run(fmt.Sprintf(partitioned, "day, id"))
+	o.expectError(false, "(id, PARTITION KEY)")
+	o.run(fmt.Sprintf(partitioned, "id, day"))
+	o.run("insert into TABLE (day, payload) values (2, '1'), (1, '2'), (2, '3')")
+	o.expect("123")
+	o.run("drop table day1; insert into TABLE (day, payload) values (2, '4')")
+	o.expect("4")
+}
+
+func columnGrants(o *outbox) {
+	o.add(1, "1")
+	o.run("create role columns login password 'p'; grant select (id, txid, aggregateid, type, payload) on TABLE to columns")
+	o.on(&servers.Database{URL: "postgres://columns:p@" + o.db.Addr + "/postgres?sslmode=disable"}).expect("1")
 }

@@ -139,7 +139,7 @@ func TestKafkaLoginWithoutPassword(t *testing.T) {
 	useRole(t)
 	t.Setenv("AWS_REGION", "eu-west-1")
 	_, config := trusted(t)
-	for mechanism, want := range map[string]string{"AWS_MSK_IAM": "/eu-west-1/kafka-cluster/aws4_request", "OAUTHBEARER": "auth=Bearer token-number-1"} {
+	for mechanism, want := range map[string]string{"AWS_MSK_IAM": "/eu-west-1/kafka-cluster/aws4_request", "OAUTHBEARER": "auth=Bearer token-number-1\x01logicalCluster=lkc-1"} {
 		cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "t"), kfake.TLS(config))
 		must(t, err)
 		t.Cleanup(cluster.Close)
@@ -165,12 +165,12 @@ func TestKafkaLoginWithoutPassword(t *testing.T) {
 		})
 		settings := `{"brokers": ["` + cluster.ListenAddrs()[0] + `"], "topic": "t", "tls": true, "sasl": "` + mechanism + `"`
 		if mechanism == "OAUTHBEARER" {
-			settings += ", " + tokenEndpoint(t)
+			settings += `, "sasl_extensions": {"logicalCluster": "lkc-1"}, ` + tokenEndpoint(t)
 		}
 		c := open(t, "kafka", settings+"}", secrets())
 		send(t, c, "taken", lane("a", 1)...)
 		says(t, login.Load(), want)
 		equal(t, "the role's session token is sent", strings.Contains(fmt.Sprint(login.Load()), "session-"), mechanism == "AWS_MSK_IAM")
-		equal(t, "format", c.Promise().Format, 4)
+		equal(t, "format", c.Promise().Format, map[string]uint32{"AWS_MSK_IAM": 4, "OAUTHBEARER": 5}[mechanism])
 	}
 }

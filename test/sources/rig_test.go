@@ -179,6 +179,10 @@ func (r *rig) expectHealth(name, fault string, warning bool) {
 			return fmt.Errorf("the console warns of %v", overview.Warnings)
 		}
 		metrics := r.metrics()
+		if status, err := r.sources.Status(ctx, &sourcev1.StatusRequest{Name: name}); err != nil ||
+			status.GetType() != "webhook" && !strings.Contains(metrics, `writ_source_lag_seconds{source="`+name+`"}`) {
+			return errors.Join(err, errors.New("no node shows the source's lag"))
+		}
 		if strings.Contains(metrics, `writ_source_failing{source="`+name+`"} 1`) != (fault != "") ||
 			strings.Contains(metrics, `writ_source_stopped{source="`+name+`"} 1`) != strings.HasPrefix(fault, "stopped") ||
 			fault == "" && strings.Contains(metrics, `writ_source_open_problems{source="`+name+`"} 0`) == warning {

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"time"
 
 	"golang.org/x/oauth2"
 	"golang.org/x/oauth2/clientcredentials"
@@ -34,6 +35,34 @@ type Client struct {
 type grant struct {
 	id, secret string
 	token      *oauth2.Token
+	// issued is when the token was obtained, and rejected when a receiver first rejected it.
+	issued, rejected time.Time
+	// futile counts the tokens directly before this one that were rejected while they were fresh.
+	futile int
+}
+
+// Identity providers limit or charge for tokens. If a receiver rejects new tokens too, another one will
+// hardly help, so the time between requests doubles from firstBackoff to maxBackoff. The rejected token
+// stays in use meanwhile, so calls succeed as soon as the receiver accepts it.
+const (
+	freshFor     = time.Minute
+	firstBackoff = 30 * time.Second
+	maxBackoff   = time.Hour
+)
+
+func (g *grant) rejectedFresh() bool {
+	return !g.rejected.IsZero() && g.rejected.Sub(g.issued) < freshFor
+}
+
+// usable reports whether the token is to be sent again instead of being replaced.
+func (g *grant) usable() bool {
+	if !g.token.Valid() {
+		return false
+	}
+	if g.rejected.IsZero() {
+		return true
+	}
+	return g.rejectedFresh() && g.futile > 0 && time.Since(g.issued) < min(firstBackoff<<min(g.futile-1, 10), maxBackoff)
 }
 
 // UnmarshalJSON implements [encoding/json.Unmarshaler].
@@ -62,8 +91,8 @@ func (c *Client) Secrets() []connectors.Secret {
 	return []connectors.Secret{c.ClientID.Secret, c.ClientSecret}
 }
 
-// Token returns a valid access token. It requests one if the last has expired, was rejected, or
-// was obtained with other credentials.
+// Token returns a valid access token. It requests a new one if the last has expired, was obtained
+// with other credentials, or was rejected and its backoff is over.
 func (c *Client) Token(ctx context.Context, secrets connectors.Secrets, certificates connectors.Certificates) (string, error) {
 	id, noID := c.ClientID.Read(secrets)
 	secret, noSecret := c.ClientSecret.Read(secrets)
@@ -77,13 +106,20 @@ func (c *Client) Token(ctx context.Context, secrets connectors.Secrets, certific
 	case <-ctx.Done():
 		return "", fmt.Errorf("no OAuth token from %s: %w", c.TokenURL, ctx.Err())
 	}
-	if !g.token.Valid() || g.id != id || g.secret != secret {
+	if g.id != id || g.secret != secret {
+		g = grant{}
+	}
+	if !g.usable() {
 		token, err := c.request(ctx, id, secret, secrets, certificates)
 		if err != nil {
 			basic := base64.StdEncoding.EncodeToString([]byte(url.QueryEscape(id) + ":" + url.QueryEscape(secret)))
 			return "", fmt.Errorf("no OAuth token from %s: %.300s", c.TokenURL, connectors.Redact(err.Error(), secret, basic))
 		}
-		g = grant{id, secret, token}
+		next := grant{id: id, secret: secret, token: token, issued: time.Now()}
+		if g.rejectedFresh() {
+			next.futile = g.futile + 1
+		}
+		g = next
 	}
 	return g.token.AccessToken, nil
 }
@@ -110,14 +146,17 @@ func (c *Client) request(ctx context.Context, id, secret string, secrets connect
 	return flow.Token(context.WithValue(ctx, oauth2.HTTPClient, client))
 }
 
-// Forget drops the token after a receiver has rejected it.
-func (c *Client) Forget() {
+// Rejected records that a receiver has rejected a token. It ignores a token that was already replaced.
+func (c *Client) Rejected(token string) {
 	if c == nil {
 		return
 	}
 	select {
-	case <-c.cache:
-		c.cache <- grant{}
-	default: // in use; if it is still the rejected token, the next rejection drops it
+	case g := <-c.cache:
+		if g.token != nil && g.token.AccessToken == token && g.rejected.IsZero() {
+			g.rejected = time.Now()
+		}
+		c.cache <- g
+	default: // the cache is in use; the next rejection of this token is recorded
 	}
 }

@@ -4,11 +4,13 @@ package web
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptrace"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -115,7 +117,7 @@ func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 	}
 	defer response.Body.Close()
 	if response.StatusCode == http.StatusUnauthorized {
-		r.oauth.Forget()
+		r.oauth.Rejected(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
 	}
 
 	// Read past the cut, so that a secret that lies across it is recognised.
@@ -139,7 +141,11 @@ func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 // that alert arrives after the request was written, but the server has not read it.
 func certificateRejected(err error) bool {
 	alert, ok := errors.AsType[*net.OpError](err)
-	return ok && alert.Op == "remote error" && strings.Contains(alert.Err.Error(), "certificate")
+	// These are the codes of RFC 8446, section 6.2. crypto/tls does not export the type of a received
+	// alert, so each is compared with the text that crypto/tls gives to the same code.
+	aboutCertificate := []tls.AlertError{42, 43, 44, 45, 46, 48, 116}
+	return ok && alert.Op == "remote error" &&
+		slices.ContainsFunc(aboutCertificate, func(code tls.AlertError) bool { return alert.Err.Error() == code.Error() })
 }
 
 // OK reports whether the status is one of success.

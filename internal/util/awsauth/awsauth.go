@@ -57,7 +57,15 @@ func (c *Chain) Region(ctx context.Context) (string, error) {
 }
 
 // Credentials returns the current credentials.
-func (c *Chain) Credentials(ctx context.Context) (Credentials, error) {
+func (c *Chain) Credentials(ctx context.Context) (Credentials, error) { return c.retrieve(ctx, true) }
+
+// CredentialsOnce is like Credentials, but does not cache credentials without an expiry time, such as
+// those from a file. It is for callers that log in rarely and do not learn of a rejection.
+func (c *Chain) CredentialsOnce(ctx context.Context) (Credentials, error) {
+	return c.retrieve(ctx, false)
+}
+
+func (c *Chain) retrieve(ctx context.Context, keepStatic bool) (Credentials, error) {
 	loaded, err := c.load(ctx)
 	if err != nil {
 		return Credentials{}, err
@@ -66,6 +74,9 @@ func (c *Chain) Credentials(ctx context.Context) (Credentials, error) {
 	if err != nil {
 		c.Reset() // a credentials file may appear later
 		return Credentials{}, fmt.Errorf("no AWS credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the process a profile or a role: %w", err)
+	}
+	if !found.CanExpire && !keepStatic {
+		c.Reset()
 	}
 	return Credentials{found.AccessKeyID, found.SecretAccessKey, found.SessionToken}, nil
 }

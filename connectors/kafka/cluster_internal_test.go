@@ -1,0 +1,28 @@
+package kafka
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestIAMLoginFollowsTheCredentialsFile(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "credentials")
+	for name, value := range map[string]string{
+		"AWS_SHARED_CREDENTIALS_FILE": file, "AWS_CONFIG_FILE": file + ".none", "AWS_EC2_METADATA_DISABLED": "true",
+		"AWS_ACCESS_KEY_ID": "", "AWS_PROFILE": "", "AWS_WEB_IDENTITY_TOKEN_FILE": "", "AWS_REGION": "eu-west-1",
+	} {
+		t.Setenv(name, value)
+	}
+	mechanism := (&Cluster{SASL: saslIAM}).mechanism(nil)
+	for _, key := range []string{"FIRSTKEY", "RENEWEDKEY"} {
+		if err := os.WriteFile(file, fmt.Appendf(nil, "[default]\naws_access_key_id = %s\naws_secret_access_key = s\n", key), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, login, err := mechanism.Authenticate(t.Context(), "localhost:9098"); err != nil || !strings.Contains(string(login), key) {
+			t.Errorf("%v: the login is %s, want the key %s", err, login, key)
+		}
+	}
+}
