@@ -41,7 +41,7 @@ linters:
           files:
             - "**/actors/entity/*.go"
             - "!$test"
-          allow: [$gostd, google.golang.org/protobuf, github.com/robfig/cron/v3, writ/proto/writ/sink/v1$]
+          allow: [$gostd, google.golang.org/protobuf, github.com/robfig/cron/v3, writ/internal/commandjson$, writ/proto/writ/sink/v1$]
           deny: [{pkg: net, desc: entity only declares types}]
         proto: # Generated code.
           list-mode: lax
@@ -259,6 +259,7 @@ linters:
             - "!$test"
           allow: [
             writ/actors/entity$, writ/connectors$, writ/connectors/, writ/internal/api/gateway$, writ/internal/commandjson$,
+            writ/internal/lineage$,
             writ/internal/api/apilimits$, writ/internal/api/auth$, writ/internal/api/grpcerr$, writ/internal/api/header$,
             writ/internal/definitions$, writ/internal/fault$, writ/internal/format$,
             writ/internal/platform/, writ/internal/util/,

@@ -102,6 +102,10 @@ func settle(c *entity.Context, b *accountv1.Balance, m money) error {
 }
 
 // post tells the statement that this account's balance has changed.
+//
+// Day comes from the clock, so it can differ when a restored cluster repeats the command. Do not copy
+// that into a request to an http sink, whose receiver expects the same body under the same key. Take
+// such a date from the command instead.
 func post(c *entity.Context, amount int64, currency, reference string) {
 	Posted.Emit(c, StatementID, &accountv1.Posted{
 		AmountMinor: amount,

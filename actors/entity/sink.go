@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"writ/internal/commandjson"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
@@ -195,7 +196,11 @@ func decodeAnswer[Q, A proto.Message](raw *sinkv1.Answer) (a Answer[Q, A], err e
 	if len(a.Body) == 0 || a.Reply.ProtoReflect().Descriptor().Fields().Len() == 0 {
 		return a, nil
 	}
-	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(a.Body, a.Reply); err != nil {
+	err = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(a.Body, a.Reply)
+	if err == nil && a.Declined == nil {
+		err = commandjson.CheckDiscarded(a.Body, a.Reply.ProtoReflect().Descriptor())
+	}
+	if err != nil {
 		if a.Declined == nil {
 			return a, fmt.Errorf("the call took effect, but its body is not a %s (%w): deploy a reply type that fits, or one without fields, and replay the lane", proto.MessageName(a.Reply), err)
 		}

@@ -49,8 +49,21 @@ func AddCounts(a, b *sinkv1.Counts) *sinkv1.Counts {
 type draft struct{ *sinkv1.Ledger }
 
 func edit(l *sinkv1.Ledger) draft {
-	return draft{&sinkv1.Ledger{Pending: slices.Clone(l.GetPending()), Ended: slices.Clone(l.GetEnded()), Counts: AddCounts(l.GetCounts(), nil)}}
+	d := draft{&sinkv1.Ledger{Pending: slices.Clone(l.GetPending()), Ended: slices.Clone(l.GetEnded()), Counts: AddCounts(l.GetCounts(), nil)}}
+	for i, call := range d.Ended {
+		if hasReason(call) {
+			d.Ended[i] = proto.CloneOf(call)
+			d.Ended[i].Reason = ""
+		}
+	}
+	return d
 }
+
+func hasReason(call *sinkv1.Call) bool { return call.GetReason() != "" }
+
+// HasEndedReasons reports whether a ledger holds the reasons of ended calls, as versions up to 0.3.0
+// stored them. Any commit of the ledger removes them.
+func HasEndedReasons(l *sinkv1.Ledger) bool { return slices.ContainsFunc(l.GetEnded(), hasReason) }
 
 // pending is a copy of the pending call of an event, or nil. Of calls that share a named key, it
 // is the first that is unknown.
@@ -123,9 +136,11 @@ func (d draft) keep(call *sinkv1.Call) bool {
 	return true
 }
 
+// end moves a call to the ledger's ended ones, which nothing expires. It drops the call's body and
+// its reason, because a receiver's error text may quote personal data.
 func (d draft) end(call *sinkv1.Call, state sinkv1.Call_State) {
 	d.drop(call)
-	call.State, call.NotBefore, call.Revision, call.Body = state, 0, 0, nil
+	call.State, call.NotBefore, call.Revision, call.Body, call.Reason = state, 0, 0, nil, ""
 	d.Ended = append(d.Ended[max(0, len(d.Ended)+1-endedMax):], call)
 }
 
@@ -143,6 +158,9 @@ func (d draft) decide(call *sinkv1.Call, state sinkv1.Call_State) {
 // Settle writes an operator's verdict on an unknown call into a copy of the ledger. The same
 // verdict may be given again.
 func Settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, error) {
+	if req.GetEraseReasons() {
+		return edit(l).Ledger, nil
+	}
 	call, state := pending(l, req.GetEventId()), req.GetVerdict()
 	switch {
 	case state != sinkv1.Call_TAKEN && state != sinkv1.Call_OPEN && state != sinkv1.Call_REFUSED:

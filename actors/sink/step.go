@@ -142,8 +142,9 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 		if guarded(call) {
 			return k.unknown(d, call, fmt.Sprintf("it was tried for %v", limit))
 		}
+		why := refusal(nodev1.Refusal_UNDELIVERABLE, "it was tried for %v: %s", limit, call.GetReason())
 		d.end(call, sinkv1.Call_REFUSED) // a replay has the whole time again
-		return Step{Ledger: d.Ledger, Refusal: refusal(nodev1.Refusal_UNDELIVERABLE, "it was tried for %v: %s", limit, call.GetReason())}
+		return Step{Ledger: d.Ledger, Refusal: why}
 	}
 	// A definition that has changed may have fixed the cause. A wait that is longer than
 	// any pause comes of another leader's clock.

@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"slices"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	adminclient "writ/internal/admin/client"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -34,6 +37,9 @@ func (c *clusterCompactCommand) Run(ctx context.Context, std streams, cluster *a
 	if len(replicas) == 0 {
 		return fmt.Errorf("no replica matches --shard %v and --node %q: see \"writ cluster shards\"", c.Shard, c.Node)
 	}
+	if err := c.eraseCallReasons(ctx, std, admin, replicas); err != nil {
+		return err
+	}
 	for i := range replicas {
 		r := &replicas[i]
 		res, err := admin.CompactReplica(ctx, &nodev1.CompactReplicaRequest{Shard: r.Shard, Node: r.Node})
@@ -50,6 +56,26 @@ func (c *clusterCompactCommand) Run(ctx context.Context, std streams, cluster *a
 	}
 	if c.JSON {
 		return printJSON(std.out, map[string][]compactedReplica{"replicas": replicas})
+	}
+	return nil
+}
+
+// eraseCallReasons removes the receivers' error texts that versions up to 0.3.0 left in the ledgers
+// of sinks. It runs before the compaction, which then removes their bytes.
+func (c *clusterCompactCommand) eraseCallReasons(ctx context.Context, std streams, admin nodev1.AdminServiceClient, replicas []compactedReplica) error {
+	for i, r := range replicas {
+		if !c.PurgeLog || i > 0 && replicas[i-1].Shard == r.Shard {
+			continue
+		}
+		res, err := admin.EraseCallReasons(ctx, &nodev1.EraseCallReasonsRequest{Shard: r.Shard})
+		if status.Code(err) == codes.Unimplemented {
+			fmt.Fprintf(std.err, "warning: receivers' error texts remain in shard %d: upgrade all nodes, and run this again\n", r.Shard)
+		} else if err != nil {
+			return fmt.Errorf("nothing was compacted, because receivers' error texts could not be erased in shard %d: %w", r.Shard, err)
+		}
+		for _, name := range res.GetUndefinedSinks() {
+			fmt.Fprintf(std.err, "warning: error texts of the removed sink %s remain in shard %d: define the sink again, and repeat this\n", name, r.Shard)
+		}
 	}
 	return nil
 }

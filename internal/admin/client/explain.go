@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"writ/actors/entity"
 	"writ/internal/util/userjson"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -109,6 +110,12 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 	case recordv1.Outcome_EXECUTED:
 		x.decide("Key %q: %s was executed once, accepted %s, and produced version %d.", key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetVersion())
 	case recordv1.Outcome_REJECTED:
+		if entity.Unfinished(outcome.GetReason()) {
+			x.decide("Key %q: %s was accepted %s and deferred its reply, which ended without a result: %s: %s. "+
+				"It may have taken effect, so do not send it with a new key. Every retry gets this answer.",
+				key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetReason(), outcome.GetMessage())
+			break
+		}
 		if outcome.GetDeferred() {
 			x.decide("Key %q: %s was accepted %s and deferred its reply, which ended in a rejection at version %d: %s: %s. Writ has not undone the command's changes, and every retry gets this answer.",
 				key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetVersion(), outcome.GetReason(), outcome.GetMessage())

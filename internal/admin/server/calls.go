@@ -4,37 +4,52 @@ import (
 	"context"
 	"errors"
 
+	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// CountCalls adds up a store's ledgers. It finds them by their marks: one without any has
-// counted nothing.
+// CountCalls adds up a store's ledgers.
 func CountCalls(ctx context.Context, store *persistence.Store, sinks *sink.Set) (*nodev1.CountCallsResponse, error) {
 	res := &nodev1.CountCallsResponse{BySink: map[string]*sinkv1.Counts{}, ClosedBySink: map[string]uint64{}}
+	err := eachLedger(ctx, store, sinks.MayBe, func(ref entity.Ref, rec *recordv1.EntityRecord, ledger *sinkv1.Ledger) error {
+		res.ClosedBySink[ref.Kind] += rec.GetClosed()
+		res.BySink[ref.Kind] = sink.AddCounts(res.GetBySink()[ref.Kind], ledger.GetCounts())
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	res.Purged, err = store.PurgedEvents()
+	return res, err
+}
+
+// eachLedger visits the entities of the selected kinds that have applied marks. A ledger without
+// marks has ended no call. The ledger is nil if the entity's state is of another type.
+func eachLedger(ctx context.Context, store *persistence.Store, selected func(kind string) bool,
+	visit func(entity.Ref, *recordv1.EntityRecord, *sinkv1.Ledger) error,
+) error {
 	for at := (persistence.LaneName{}); ctx.Err() == nil; {
 		marks, err := store.MarksAfter(at, pageRows)
-		if err != nil {
-			return nil, err
-		}
-		if len(marks) == 0 {
-			res.Purged, err = store.PurgedEvents()
-			return res, err
+		if err != nil || len(marks) == 0 {
+			return err
 		}
 		for _, m := range marks {
-			if to := m.Destination; to != at.Destination && sinks.MayBe(to.Kind) {
+			if to := m.Destination; to != at.Destination && selected(to.Kind) {
 				rec, unread := store.Entity(to)
 				ledger, err := sink.LedgerOf(rec)
 				if err = errors.Join(unread, err); err != nil {
-					return nil, err
+					return err
 				}
-				res.ClosedBySink[to.Kind] += rec.GetClosed()
-				res.BySink[to.Kind] = sink.AddCounts(res.GetBySink()[to.Kind], ledger.GetCounts())
+				if err := visit(to, rec, ledger); err != nil {
+					return err
+				}
 			}
 			at = m.LaneName
 		}
 	}
-	return nil, ctx.Err()
+	return ctx.Err()
 }

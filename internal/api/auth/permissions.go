@@ -102,6 +102,7 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	nodev1.AdminService_MoveShard_FullMethodName:         OrderCluster,
 	nodev1.AdminService_Split_FullMethodName:             OrderCluster,
 	nodev1.AdminService_CompactReplica_FullMethodName:    OrderCluster,
+	nodev1.AdminService_EraseCallReasons_FullMethodName:  OrderCluster,
 	nodev1.AdminService_PurgeLog_FullMethodName:          OrderCluster,
 	nodev1.AdminService_DeleteEntities_FullMethodName:    OrderCluster,
 	nodev1.AdminService_Upgrade_FullMethodName:           OrderCluster,

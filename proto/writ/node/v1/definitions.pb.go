@@ -608,7 +608,9 @@ type SettleCallRequest struct {
 	Attempts uint32 `protobuf:"varint,3,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	// TAKEN: the call took effect. OPEN: it did not, and must be retried.
 	// REFUSED: it did not, and is abandoned.
-	Verdict       v11.Call_State `protobuf:"varint,4,opt,name=verdict,proto3,enum=writ.sink.v1.Call_State" json:"verdict,omitempty"`
+	Verdict v11.Call_State `protobuf:"varint,4,opt,name=verdict,proto3,enum=writ.sink.v1.Call_State" json:"verdict,omitempty"`
+	// Settle no call, and only remove the reasons of the ledger's ended calls.
+	EraseReasons  bool `protobuf:"varint,5,opt,name=erase_reasons,json=eraseReasons,proto3" json:"erase_reasons,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -671,6 +673,13 @@ func (x *SettleCallRequest) GetVerdict() v11.Call_State {
 	return v11.Call_State(0)
 }
 
+func (x *SettleCallRequest) GetEraseReasons() bool {
+	if x != nil {
+		return x.EraseReasons
+	}
+	return false
+}
+
 type SettleCallResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -707,6 +716,95 @@ func (*SettleCallResponse) Descriptor() ([]byte, []int) {
 	return file_writ_node_v1_definitions_proto_rawDescGZIP(), []int{8}
 }
 
+type EraseCallReasonsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EraseCallReasonsRequest) Reset() {
+	*x = EraseCallReasonsRequest{}
+	mi := &file_writ_node_v1_definitions_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EraseCallReasonsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EraseCallReasonsRequest) ProtoMessage() {}
+
+func (x *EraseCallReasonsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_definitions_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EraseCallReasonsRequest.ProtoReflect.Descriptor instead.
+func (*EraseCallReasonsRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_definitions_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *EraseCallReasonsRequest) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+type EraseCallReasonsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Sinks whose ledgers still hold such texts, because the sinks are not defined.
+	UndefinedSinks []string `protobuf:"bytes,1,rep,name=undefined_sinks,json=undefinedSinks,proto3" json:"undefined_sinks,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *EraseCallReasonsResponse) Reset() {
+	*x = EraseCallReasonsResponse{}
+	mi := &file_writ_node_v1_definitions_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EraseCallReasonsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EraseCallReasonsResponse) ProtoMessage() {}
+
+func (x *EraseCallReasonsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_definitions_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EraseCallReasonsResponse.ProtoReflect.Descriptor instead.
+func (*EraseCallReasonsResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_definitions_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *EraseCallReasonsResponse) GetUndefinedSinks() []string {
+	if x != nil {
+		return x.UndefinedSinks
+	}
+	return nil
+}
+
 type CountCallsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shard         uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -716,7 +814,7 @@ type CountCallsRequest struct {
 
 func (x *CountCallsRequest) Reset() {
 	*x = CountCallsRequest{}
-	mi := &file_writ_node_v1_definitions_proto_msgTypes[9]
+	mi := &file_writ_node_v1_definitions_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -728,7 +826,7 @@ func (x *CountCallsRequest) String() string {
 func (*CountCallsRequest) ProtoMessage() {}
 
 func (x *CountCallsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_definitions_proto_msgTypes[9]
+	mi := &file_writ_node_v1_definitions_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -741,7 +839,7 @@ func (x *CountCallsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountCallsRequest.ProtoReflect.Descriptor instead.
 func (*CountCallsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_definitions_proto_rawDescGZIP(), []int{9}
+	return file_writ_node_v1_definitions_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CountCallsRequest) GetShard() uint32 {
@@ -765,7 +863,7 @@ type CountCallsResponse struct {
 
 func (x *CountCallsResponse) Reset() {
 	*x = CountCallsResponse{}
-	mi := &file_writ_node_v1_definitions_proto_msgTypes[10]
+	mi := &file_writ_node_v1_definitions_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -777,7 +875,7 @@ func (x *CountCallsResponse) String() string {
 func (*CountCallsResponse) ProtoMessage() {}
 
 func (x *CountCallsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_definitions_proto_msgTypes[10]
+	mi := &file_writ_node_v1_definitions_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -790,7 +888,7 @@ func (x *CountCallsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountCallsResponse.ProtoReflect.Descriptor instead.
 func (*CountCallsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_definitions_proto_rawDescGZIP(), []int{10}
+	return file_writ_node_v1_definitions_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CountCallsResponse) GetBySink() map[string]*v11.Counts {
@@ -867,13 +965,18 @@ const file_writ_node_v1_definitions_proto_rawDesc = "" +
 	"\x10DefinitionChange\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04what\x18\x02 \x01(\tR\x04what\x12\"\n" +
-	"\fconsequences\x18\x03 \x03(\tR\fconsequences\"\xab\x01\n" +
+	"\fconsequences\x18\x03 \x03(\tR\fconsequences\"\xd0\x01\n" +
 	"\x11SettleCallRequest\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x19\n" +
 	"\bevent_id\x18\x02 \x01(\tR\aeventId\x12\x1a\n" +
 	"\battempts\x18\x03 \x01(\rR\battempts\x122\n" +
-	"\averdict\x18\x04 \x01(\x0e2\x18.writ.sink.v1.Call.StateR\averdict\"\x14\n" +
-	"\x12SettleCallResponse\")\n" +
+	"\averdict\x18\x04 \x01(\x0e2\x18.writ.sink.v1.Call.StateR\averdict\x12#\n" +
+	"\rerase_reasons\x18\x05 \x01(\bR\feraseReasons\"\x14\n" +
+	"\x12SettleCallResponse\"/\n" +
+	"\x17EraseCallReasonsRequest\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\"C\n" +
+	"\x18EraseCallReasonsResponse\x12'\n" +
+	"\x0fundefined_sinks\x18\x01 \x03(\tR\x0eundefinedSinks\")\n" +
 	"\x11CountCallsRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\"\xdf\x02\n" +
 	"\x12CountCallsResponse\x12E\n" +
@@ -900,7 +1003,7 @@ func file_writ_node_v1_definitions_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_definitions_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_writ_node_v1_definitions_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_writ_node_v1_definitions_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_writ_node_v1_definitions_proto_goTypes = []any{
 	(Definition_Class)(0),             // 0: writ.node.v1.Definition.Class
 	(*Definition)(nil),                // 1: writ.node.v1.Definition
@@ -912,27 +1015,29 @@ var file_writ_node_v1_definitions_proto_goTypes = []any{
 	(*DefinitionChange)(nil),          // 7: writ.node.v1.DefinitionChange
 	(*SettleCallRequest)(nil),         // 8: writ.node.v1.SettleCallRequest
 	(*SettleCallResponse)(nil),        // 9: writ.node.v1.SettleCallResponse
-	(*CountCallsRequest)(nil),         // 10: writ.node.v1.CountCallsRequest
-	(*CountCallsResponse)(nil),        // 11: writ.node.v1.CountCallsResponse
-	nil,                               // 12: writ.node.v1.ChangeDefinitionsRequest.SetEntry
-	nil,                               // 13: writ.node.v1.CountCallsResponse.BySinkEntry
-	nil,                               // 14: writ.node.v1.CountCallsResponse.ClosedBySinkEntry
-	(*v1.Ref)(nil),                    // 15: writ.record.v1.Ref
-	(v11.Call_State)(0),               // 16: writ.sink.v1.Call.State
-	(*v11.Counts)(nil),                // 17: writ.sink.v1.Counts
+	(*EraseCallReasonsRequest)(nil),   // 10: writ.node.v1.EraseCallReasonsRequest
+	(*EraseCallReasonsResponse)(nil),  // 11: writ.node.v1.EraseCallReasonsResponse
+	(*CountCallsRequest)(nil),         // 12: writ.node.v1.CountCallsRequest
+	(*CountCallsResponse)(nil),        // 13: writ.node.v1.CountCallsResponse
+	nil,                               // 14: writ.node.v1.ChangeDefinitionsRequest.SetEntry
+	nil,                               // 15: writ.node.v1.CountCallsResponse.BySinkEntry
+	nil,                               // 16: writ.node.v1.CountCallsResponse.ClosedBySinkEntry
+	(*v1.Ref)(nil),                    // 17: writ.record.v1.Ref
+	(v11.Call_State)(0),               // 18: writ.sink.v1.Call.State
+	(*v11.Counts)(nil),                // 19: writ.sink.v1.Counts
 }
 var file_writ_node_v1_definitions_proto_depIdxs = []int32{
 	1,  // 0: writ.node.v1.DefinitionInfo.definition:type_name -> writ.node.v1.Definition
 	0,  // 1: writ.node.v1.ListDefinitionsRequest.class:type_name -> writ.node.v1.Definition.Class
 	2,  // 2: writ.node.v1.ListDefinitionsResponse.definitions:type_name -> writ.node.v1.DefinitionInfo
 	0,  // 3: writ.node.v1.ChangeDefinitionsRequest.class:type_name -> writ.node.v1.Definition.Class
-	12, // 4: writ.node.v1.ChangeDefinitionsRequest.set:type_name -> writ.node.v1.ChangeDefinitionsRequest.SetEntry
+	14, // 4: writ.node.v1.ChangeDefinitionsRequest.set:type_name -> writ.node.v1.ChangeDefinitionsRequest.SetEntry
 	7,  // 5: writ.node.v1.ChangeDefinitionsResponse.changes:type_name -> writ.node.v1.DefinitionChange
-	15, // 6: writ.node.v1.SettleCallRequest.entity:type_name -> writ.record.v1.Ref
-	16, // 7: writ.node.v1.SettleCallRequest.verdict:type_name -> writ.sink.v1.Call.State
-	13, // 8: writ.node.v1.CountCallsResponse.by_sink:type_name -> writ.node.v1.CountCallsResponse.BySinkEntry
-	14, // 9: writ.node.v1.CountCallsResponse.closed_by_sink:type_name -> writ.node.v1.CountCallsResponse.ClosedBySinkEntry
-	17, // 10: writ.node.v1.CountCallsResponse.BySinkEntry.value:type_name -> writ.sink.v1.Counts
+	17, // 6: writ.node.v1.SettleCallRequest.entity:type_name -> writ.record.v1.Ref
+	18, // 7: writ.node.v1.SettleCallRequest.verdict:type_name -> writ.sink.v1.Call.State
+	15, // 8: writ.node.v1.CountCallsResponse.by_sink:type_name -> writ.node.v1.CountCallsResponse.BySinkEntry
+	16, // 9: writ.node.v1.CountCallsResponse.closed_by_sink:type_name -> writ.node.v1.CountCallsResponse.ClosedBySinkEntry
+	19, // 10: writ.node.v1.CountCallsResponse.BySinkEntry.value:type_name -> writ.sink.v1.Counts
 	11, // [11:11] is the sub-list for method output_type
 	11, // [11:11] is the sub-list for method input_type
 	11, // [11:11] is the sub-list for extension type_name
@@ -951,7 +1056,7 @@ func file_writ_node_v1_definitions_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_definitions_proto_rawDesc), len(file_writ_node_v1_definitions_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   14,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -7472,7 +7472,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\vLookupLanes\x12 .writ.node.v1.LookupLanesRequest\x1a!.writ.node.v1.LookupLanesResponse\x12R\n" +
 	"\vNoteCrashes\x12 .writ.node.v1.NoteCrashesRequest\x1a!.writ.node.v1.NoteCrashesResponse\x12L\n" +
 	"\tGuarantee\x12\x1e.writ.node.v1.GuaranteeRequest\x1a\x1f.writ.node.v1.GuaranteeResponse\x12C\n" +
-	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xef\x11\n" +
+	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xd2\x12\n" +
 	"\fAdminService\x12C\n" +
 	"\x06Status\x12\x1b.writ.node.v1.StatusRequest\x1a\x1c.writ.node.v1.StatusResponse\x12O\n" +
 	"\n" +
@@ -7508,7 +7508,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"SettleCall\x12\x1f.writ.node.v1.SettleCallRequest\x1a .writ.node.v1.SettleCallResponse\x12O\n" +
 	"\n" +
-	"CountCalls\x12\x1f.writ.node.v1.CountCallsRequest\x1a .writ.node.v1.CountCallsResponseB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
+	"CountCalls\x12\x1f.writ.node.v1.CountCallsRequest\x1a .writ.node.v1.CountCallsResponse\x12a\n" +
+	"\x10EraseCallReasons\x12%.writ.node.v1.EraseCallReasonsRequest\x1a&.writ.node.v1.EraseCallReasonsResponseB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
 
 var (
 	file_writ_node_v1_node_proto_rawDescOnce sync.Once
@@ -7662,13 +7663,15 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*ChangeDefinitionsRequest)(nil),  // 134: writ.node.v1.ChangeDefinitionsRequest
 	(*SettleCallRequest)(nil),         // 135: writ.node.v1.SettleCallRequest
 	(*CountCallsRequest)(nil),         // 136: writ.node.v1.CountCallsRequest
-	(*SearchResponse)(nil),            // 137: writ.node.v1.SearchResponse
-	(*SplitResponse)(nil),             // 138: writ.node.v1.SplitResponse
-	(*ResumeResponse)(nil),            // 139: writ.node.v1.ResumeResponse
-	(*ListDefinitionsResponse)(nil),   // 140: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 141: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 142: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 143: writ.node.v1.CountCallsResponse
+	(*EraseCallReasonsRequest)(nil),   // 137: writ.node.v1.EraseCallReasonsRequest
+	(*SearchResponse)(nil),            // 138: writ.node.v1.SearchResponse
+	(*SplitResponse)(nil),             // 139: writ.node.v1.SplitResponse
+	(*ResumeResponse)(nil),            // 140: writ.node.v1.ResumeResponse
+	(*ListDefinitionsResponse)(nil),   // 141: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 142: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 143: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 144: writ.node.v1.CountCallsResponse
+	(*EraseCallReasonsResponse)(nil),  // 145: writ.node.v1.EraseCallReasonsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
 	105, // 0: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
@@ -7811,46 +7814,48 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	134, // 137: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
 	135, // 138: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
 	136, // 139: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	6,   // 140: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	10,  // 141: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	14,  // 142: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	16,  // 143: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	18,  // 144: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	20,  // 145: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	82,  // 146: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	84,  // 147: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	86,  // 148: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	137, // 149: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	37,  // 150: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	41,  // 151: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	45,  // 152: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	49,  // 153: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	52,  // 154: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	71,  // 155: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	73,  // 156: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	138, // 157: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	48,  // 158: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	93,  // 159: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	75,  // 160: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	139, // 161: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	77,  // 162: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	88,  // 163: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	54,  // 164: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	56,  // 165: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	79,  // 166: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	64,  // 167: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	61,  // 168: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	63,  // 169: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
-	67,  // 170: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	69,  // 171: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	58,  // 172: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	90,  // 173: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	140, // 174: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	141, // 175: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	142, // 176: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	143, // 177: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	140, // [140:178] is the sub-list for method output_type
-	102, // [102:140] is the sub-list for method input_type
+	137, // 140: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
+	6,   // 141: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	10,  // 142: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	14,  // 143: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	16,  // 144: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	18,  // 145: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	20,  // 146: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	82,  // 147: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	84,  // 148: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	86,  // 149: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	138, // 150: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	37,  // 151: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	41,  // 152: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	45,  // 153: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	49,  // 154: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	52,  // 155: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	71,  // 156: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	73,  // 157: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	139, // 158: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	48,  // 159: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	93,  // 160: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	75,  // 161: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	140, // 162: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	77,  // 163: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	88,  // 164: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	54,  // 165: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	56,  // 166: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	79,  // 167: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	64,  // 168: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	61,  // 169: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	63,  // 170: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
+	67,  // 171: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	69,  // 172: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	58,  // 173: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	90,  // 174: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	141, // 175: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	142, // 176: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	143, // 177: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	144, // 178: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	145, // 179: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
+	141, // [141:180] is the sub-list for method output_type
+	102, // [102:141] is the sub-list for method input_type
 	102, // [102:102] is the sub-list for extension type_name
 	102, // [102:102] is the sub-list for extension extendee
 	0,   // [0:102] is the sub-list for field type_name

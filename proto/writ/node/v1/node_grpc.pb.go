@@ -532,6 +532,7 @@ const (
 	AdminService_ChangeDefinitions_FullMethodName = "/writ.node.v1.AdminService/ChangeDefinitions"
 	AdminService_SettleCall_FullMethodName        = "/writ.node.v1.AdminService/SettleCall"
 	AdminService_CountCalls_FullMethodName        = "/writ.node.v1.AdminService/CountCalls"
+	AdminService_EraseCallReasons_FullMethodName  = "/writ.node.v1.AdminService/EraseCallReasons"
 )
 
 // AdminServiceClient is the client API for AdminService service.
@@ -607,6 +608,9 @@ type AdminServiceClient interface {
 	SettleCall(ctx context.Context, in *SettleCallRequest, opts ...grpc.CallOption) (*SettleCallResponse, error)
 	// CountCalls adds up the ledgers of one shard.
 	CountCalls(ctx context.Context, in *CountCallsRequest, opts ...grpc.CallOption) (*CountCallsResponse, error)
+	// EraseCallReasons removes receivers' error texts from the ended calls in one shard's ledgers.
+	// Versions up to 0.3.0 stored them there.
+	EraseCallReasons(ctx context.Context, in *EraseCallReasonsRequest, opts ...grpc.CallOption) (*EraseCallReasonsResponse, error)
 }
 
 type adminServiceClient struct {
@@ -933,6 +937,16 @@ func (c *adminServiceClient) CountCalls(ctx context.Context, in *CountCallsReque
 	return out, nil
 }
 
+func (c *adminServiceClient) EraseCallReasons(ctx context.Context, in *EraseCallReasonsRequest, opts ...grpc.CallOption) (*EraseCallReasonsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EraseCallReasonsResponse)
+	err := c.cc.Invoke(ctx, AdminService_EraseCallReasons_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AdminServiceServer is the server API for AdminService service.
 // All implementations must embed UnimplementedAdminServiceServer
 // for forward compatibility.
@@ -1006,6 +1020,9 @@ type AdminServiceServer interface {
 	SettleCall(context.Context, *SettleCallRequest) (*SettleCallResponse, error)
 	// CountCalls adds up the ledgers of one shard.
 	CountCalls(context.Context, *CountCallsRequest) (*CountCallsResponse, error)
+	// EraseCallReasons removes receivers' error texts from the ended calls in one shard's ledgers.
+	// Versions up to 0.3.0 stored them there.
+	EraseCallReasons(context.Context, *EraseCallReasonsRequest) (*EraseCallReasonsResponse, error)
 	mustEmbedUnimplementedAdminServiceServer()
 }
 
@@ -1099,6 +1116,9 @@ func (UnimplementedAdminServiceServer) SettleCall(context.Context, *SettleCallRe
 }
 func (UnimplementedAdminServiceServer) CountCalls(context.Context, *CountCallsRequest) (*CountCallsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CountCalls not implemented")
+}
+func (UnimplementedAdminServiceServer) EraseCallReasons(context.Context, *EraseCallReasonsRequest) (*EraseCallReasonsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method EraseCallReasons not implemented")
 }
 func (UnimplementedAdminServiceServer) mustEmbedUnimplementedAdminServiceServer() {}
 func (UnimplementedAdminServiceServer) testEmbeddedByValue()                      {}
@@ -1597,6 +1617,24 @@ func _AdminService_CountCalls_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AdminService_EraseCallReasons_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EraseCallReasonsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).EraseCallReasons(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_EraseCallReasons_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).EraseCallReasons(ctx, req.(*EraseCallReasonsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // AdminService_ServiceDesc is the grpc.ServiceDesc for AdminService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -1699,6 +1737,10 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CountCalls",
 			Handler:    _AdminService_CountCalls_Handler,
+		},
+		{
+			MethodName: "EraseCallReasons",
+			Handler:    _AdminService_EraseCallReasons_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

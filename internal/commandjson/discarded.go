@@ -1,0 +1,54 @@
+package commandjson
+
+import (
+	"fmt"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// CheckDiscarded returns an error if protojson's DiscardUnknown would drop data that was meant for
+// the message: an enum name that is not declared, or a field that is spelled differently. The text
+// must be one that protojson accepts. Fields that the message does not have are allowed.
+func CheckDiscarded(text []byte, message protoreflect.MessageDescriptor) error {
+	v, err := ParseAny(text)
+	if err != nil {
+		return err
+	}
+	return checkDiscardedIn(v, message)
+}
+
+func checkDiscardedIn(v *Value, message protoreflect.MessageDescriptor) error {
+	if message.FullName().Parent() == "google.protobuf" { // these have JSON forms of their own
+		return nil
+	}
+	for i, name := range v.Names {
+		field := Field(message, name)
+		if field == nil {
+			if err := checkSpelling(v, name, message); err != nil {
+				return err
+			}
+		} else if err := checkDiscardedField(&v.Members[i], field); err != nil {
+			return fmt.Errorf("%q: %w", name, err)
+		}
+	}
+	return nil
+}
+
+func checkDiscardedField(v *Value, field protoreflect.FieldDescriptor) (err error) {
+	values := []Value{*v}
+	if field.Cardinality() == protoreflect.Repeated {
+		values = v.Members
+	}
+	if field.IsMap() {
+		field = field.MapValue()
+	}
+	for i := 0; i < len(values) && err == nil; i++ {
+		switch {
+		case field.Enum() != nil && values[i].Sort == Text:
+			err = checkValue(nil, &values[i], field)
+		case field.Message() != nil:
+			err = checkDiscardedIn(&values[i], field.Message())
+		}
+	}
+	return err
+}
