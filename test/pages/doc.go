@@ -1,5 +1,6 @@
-// Package pages checks README.md and docs against the program and the tree. It types
-// every block of commands as its reader would, on machines of its own ([Blocks] finds
-// them); it looks up the commands, flags, tests and links that the text names. That the
-// pages name metrics that exist, cmd/node/node checks: there is a node to ask.
+// Package pages checks README.md and the manual against the binary and the source tree. Its tests
+// run every block of commands as a reader would, on isolated machines, and check that the
+// subcommands, flags, tests, alerts and links that the text names exist. [Blocks] finds the blocks.
+//
+// The tests of cmd/node/cli and cmd/node/node generate the reference pages with [Generated].
 package pages

@@ -3,11 +3,9 @@ package node_test
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"net/url"
 	"os"
 	"os/exec"
@@ -16,60 +14,15 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"writ/cmd/node/node"
-	nodev1 "writ/proto/writ/node/v1"
 )
 
 const deployDir = "../../../deploy"
-
-// known are the names of all metrics that a node that has worked has.
-func known(text string) map[string]bool {
-	names := map[string]bool{}
-	for line := range strings.Lines(text) {
-		if name, ok := strings.CutPrefix(line, "# TYPE "); ok {
-			fields := strings.Fields(name)
-			names[fields[0]] = true
-			if fields[1] == "histogram" {
-				for _, part := range []string{"_bucket", "_sum", "_count"} {
-					names[fields[0]+part] = true
-				}
-			}
-		}
-	}
-	return names
-}
-
-// idleSink defines a sink without events. It needs a receiver, because nodes check it.
-func idleSink(t *testing.T) string {
-	t.Helper()
-	receiver := httptest.NewServer(http.NotFoundHandler())
-	t.Cleanup(receiver.Close)
-	return `{"webhook": {"url": "` + receiver.URL + `"}}`
-}
 
 // TestRulesAndDashboardNameRealMetrics covers that no alert waits for a metric that
 // does not exist, and that all names promised are there.
 func TestRulesAndDashboardNameRealMetrics(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, func(cfg *node.Config) { newActing().conf(cfg); cfg.AuditInterval = 50 * time.Millisecond })
-	if _, err := c.admin().ChangeDefinitions(t.Context(), &nodev1.ChangeDefinitionsRequest{
-		Class: nodev1.Definition_SINK, Set: map[string]string{"unused": idleSink(t)},
-	}); err != nil {
-		t.Fatal(err)
-	}
-	c.defineSource()
-	text := eventually(t, func(ctx context.Context) (string, error) {
-		text := c.metrics(ctx, "n1")
-		if !strings.Contains(text, "writ_audit_finished_timestamp_seconds{") {
-			return "", errors.New("not recounted yet")
-		}
-		return text, nil
-	})
-	names := known(text)
-	for name := range node.DescribedMetrics() { // these have series only on a node with a read model
-		names[name] = names[name] || strings.HasPrefix(name, "writ_projection_")
-	}
+	names := seriesNames(allMetrics(t))
 	for _, promised := range []string{
 		"writ_effects_total", "writ_idempotency_keys_registered_total", "writ_effect_per_key_ratio", "writ_idempotency_pending_age_seconds_bucket",
 		"writ_idempotency_oldest_pending_age_seconds", "writ_idempotency_configured_ttl_seconds", "writ_guarantee_precondition_met",

@@ -3,11 +3,9 @@ package node
 import (
 	"context"
 	"errors"
-	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/internal/telemetry"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -33,21 +31,5 @@ func (n *Node) Recount(ctx context.Context) { n.auditor.Round(ctx) }
 // Current reports whether the node has had the newest state of the meta group.
 func (n *Node) Current() bool { return n.local.Parts() != nil && n.local.Parts().HasCaughtUp() }
 
-// DescribedMetrics are the names of what the runtime and the proposals are counted
-// by, those included that have no value yet.
-func DescribedMetrics() map[string]bool {
-	registry := telemetry.NewMetrics().Registry
-	described := make(chan *prometheus.Desc)
-	go func() {
-		registry.Describe(described)
-		telemetry.NewProjections(nil).Describe(described)
-		close(described)
-	}()
-	names := map[string]bool{}
-	for d := range described {
-		_, name, _ := strings.Cut(d.String(), `fqName: "`)
-		name, _, _ = strings.Cut(name, `"`)
-		names[name] = true
-	}
-	return names
-}
+// Registry returns the registry of the node's metrics.
+func (n *Node) Registry() *prometheus.Registry { return n.metrics.Registry }

@@ -1,77 +1,137 @@
 package node_test
 
 import (
-	"context"
-	"errors"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
-	"time"
 
-	"writ/cmd/node/node"
-	nodev1 "writ/proto/writ/node/v1"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"writ/test/pages"
 )
 
-// Every metric that the pages name is one that a node has: what it shows, or a
-// counter with labels that nothing has raised yet.
-func TestPagesNameRealMetrics(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 1, func(cfg *node.Config) { cfg.AuditInterval = 50 * time.Millisecond })
-	c.defineSource()
-	c.setDefinition(nodev1.Definition_SINK, idleSink(t))
-	text := eventually(t, func(ctx context.Context) (string, error) {
-		text := c.metrics(ctx, "n1")
-		if !strings.Contains(text, "writ_audit_finished_timestamp_seconds{") {
-			return "", errors.New("not recounted yet")
+const treeRoot = "../../.."
+
+// metric is one row of the manual's reference of metrics.
+type metric struct {
+	kind, help string
+	labels     []string
+}
+
+var (
+	descFields = regexp.MustCompile(`^Desc\{fqName: "(\w+)", help: ("(?:[^"\\]|\\.)*"),.* constLabels: \{(.*)\}, variableLabels: \{(.*)\}\}$`)
+	labelName  = regexp.MustCompile(`(?:^|,)(\w+)`)
+	metricName = regexp.MustCompile(`\bwrit_[a-z0-9_]*[a-z0-9](?:_?\*)?`)
+)
+
+// allMetrics starts a node and returns Writ's metrics by name, including those that have no series yet.
+func allMetrics(t *testing.T) map[string]metric {
+	t.Helper()
+	registry := newCluster(t, 1, nil).nodes["n1"].Registry()
+	described := make(chan *prometheus.Desc)
+	go func() {
+		registry.Describe(described)
+		close(described)
+	}()
+	metrics := map[string]metric{}
+	for desc := range described {
+		fields := descFields.FindStringSubmatch(desc.String())
+		if fields == nil {
+			t.Errorf("cannot parse %s", desc)
+			continue
 		}
-		return text, nil
-	})
-	names := known(text)
-	for name := range node.DescribedMetrics() {
-		names[name] = true
+		m := metric{kind: kindByName(fields[1])}
+		m.help, _ = strconv.Unquote(fields[2]) // the pattern matches only a quoted string
+		for _, label := range labelName.FindAllStringSubmatch(fields[3]+","+fields[4], -1) {
+			m.labels = append(m.labels, label[1])
+		}
+		metrics[fields[1]] = m
 	}
-	word := regexp.MustCompile(`\bwrit_[a-z0-9_]*[a-z0-9](\*|_\*)?`)
-	const root = "../../.."
-	pages := []string{filepath.Join(root, "README.md")}
-	err := filepath.WalkDir(filepath.Join(root, "docs"), func(path string, e fs.DirEntry, err error) error {
-		if err == nil && !e.IsDir() && strings.HasSuffix(path, ".md") {
-			pages = append(pages, path)
+	maps.DeleteFunc(metrics, func(name string, _ metric) bool { return !strings.HasPrefix(name, "writ_") })
+	addGathered(t, registry, metrics)
+	return metrics
+}
+
+// kindByName returns the type that a metric's name implies. A description does not include the type.
+func kindByName(name string) string {
+	if strings.HasSuffix(name, "_total") {
+		return "counter"
+	}
+	return "gauge"
+}
+
+// addGathered marks the histograms, and adds the metrics of collectors that do not describe themselves.
+func addGathered(t *testing.T, registry *prometheus.Registry, metrics map[string]metric) {
+	t.Helper()
+	families, err := registry.Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, family := range families {
+		name, kind := family.GetName(), strings.ToLower(family.GetType().String())
+		if !strings.HasPrefix(name, "writ_") {
+			continue
+		}
+		if kind != "histogram" && kind != kindByName(name) {
+			t.Errorf("%s is a %s: the names of counters, and only those, end in _total", name, kind)
+		}
+		m, described := metrics[name]
+		if !described {
+			for _, label := range family.GetMetric()[0].GetLabel() {
+				m.labels = append(m.labels, label.GetName())
+			}
+		}
+		metrics[name] = metric{kind: kind, help: family.GetHelp(), labels: m.labels}
+	}
+}
+
+// seriesNames returns the names that a query can use.
+func seriesNames(metrics map[string]metric) map[string]bool {
+	names := map[string]bool{}
+	for name, m := range metrics {
+		names[name] = true
+		if m.kind == "histogram" {
+			names[name+"_bucket"], names[name+"_sum"], names[name+"_count"] = true, true, true
+		}
+	}
+	return names
+}
+
+// TestReference generates the manual's page of metrics, and checks that no other page names an unknown one.
+func TestReference(t *testing.T) {
+	t.Parallel()
+	metrics := allMetrics(t)
+	var table strings.Builder
+	table.WriteString("| Metric | Type | Labels | Meaning |\n|---|---|---|---|\n")
+	for _, name := range slices.Sorted(maps.Keys(metrics)) {
+		m := metrics[name]
+		table.WriteString(pages.Row(pages.Code(name), m.kind, pages.Code(m.labels...), pages.Prose(m.help)))
+	}
+	pages.Generated(t, filepath.Join(treeRoot, "docs/reference/metrics.md"), table.String())
+
+	names := slices.Collect(maps.Keys(seriesNames(metrics)))
+	err := filepath.WalkDir(filepath.Join(treeRoot, "docs"), func(path string, _ fs.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(path, ".md") {
+			return err
+		}
+		text, err := os.ReadFile(path)
+		for _, name := range metricName.FindAllString(string(text), -1) {
+			prefix, wildcard := strings.CutSuffix(name, "*")
+			matches := func(known string) bool { return known == name || wildcard && strings.HasPrefix(known, prefix) }
+			volume := len(name) == len("writ_n1") // of Docker Compose
+			if !volume && !slices.ContainsFunc(names, matches) {
+				t.Errorf("%s names %s, which is no metric", path, name)
+			}
 		}
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	found := 0
-	for _, page := range pages {
-		text, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, name := range word.FindAllString(string(text), -1) {
-			if strings.HasPrefix(name, "writ_n") && len(name) == len("writ_n1") { // a volume of the README
-				continue
-			}
-			found++
-			begin, open := strings.CutSuffix(name, "*")
-			if !names[name] && (!open || !anyBegins(names, begin)) {
-				t.Errorf("%s names %s, which is no metric", page, name)
-			}
-		}
-	}
-	if found < 10 {
-		t.Errorf("only %d names of metrics were found on the pages: the pattern fits no more", found)
-	}
-}
-
-func anyBegins(names map[string]bool, with string) bool {
-	for name := range names {
-		if strings.HasPrefix(name, with) {
-			return true
-		}
-	}
-	return false
 }

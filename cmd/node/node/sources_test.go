@@ -22,12 +22,6 @@ func (c *testCluster) setDefinition(class nodev1.Definition_Class, text string) 
 	}
 }
 
-// defineSource makes the node show the metrics of sources.
-func (c *testCluster) defineSource() {
-	c.t.Helper()
-	c.setDefinition(nodev1.Definition_SOURCE, `{"webhook": {"secret": "secret:s", "retry_horizon": "1h"}, "routes": {"*": "ignore"}}`)
-}
-
 // A sink that subscribes to all of a kind gets what a source's command emits, but not the
 // report of a rejection.
 func TestSourceToSink(t *testing.T) {
