@@ -14,6 +14,8 @@ NATS_SERVER_VERSION        := v2.10.29
 BENCHSTAT_VERSION          := v0.0.0-20250813145418-2f7363a06fe1
 
 IMAGE    ?= writ:dev
+# What "writ version" prints as the commit. It is empty outside a git clone.
+COMMIT   ?= $(shell git describe --always --dirty=-modified --abbrev=12 --exclude='*' 2>/dev/null)
 # Packages for the race detector. Stores and replicas have their turn every night: their
 # libraries alone take minutes to compile for it. Whoever changes them: make race RACE=./persistence/...
 RACE     ?= ./actors ./actors/internal/... ./internal/api/mux ./actors/client ./internal/api/gateway ./internal/api/route ./internal/api/admission ./sharding/cluster ./sharding/membership
@@ -81,6 +83,11 @@ generate: tools-generate ## Generate Go code from proto/
 	go run ./cmd/protogen internal/scaffold/_project/proto
 	go generate ./examples/billing
 
+# The same tests fail in "make test" if a page is stale.
+.PHONY: reference
+reference: ## Generate the manual's pages of subcommands, environment variables and metrics
+	WRIT_REFERENCE=write go test -vet=off -count=1 -run '^TestReference$$' ./cmd/node/cli ./cmd/node/node
+
 .PHONY: check-generate
 check-generate: tools-generate ## Fail if the generated code in git is not what proto/ says
 	bin/buf lint
@@ -90,8 +97,8 @@ check-generate: tools-generate ## Fail if the generated code in git is not what 
 	untracked=$$(git ls-files --others --exclude-standard -- proto 2>/dev/null || true); \
 	[ -z "$$untracked" ] || { echo "not in git: $$untracked"; exit 1; }
 
-# The release that users' programs were written against.
-RELEASE := 2e14838de082735daa639a78401f508fa6581add
+# The last release, 0.3.0. Programs that were written against it must keep working.
+RELEASE := e8d77c5a322dac725e9f2773b90cbed90cd1ee9b
 
 .PHONY: compat
 compat: tools-generate ## Fail if a public Go package or a proto has changed incompatibly since the last release
@@ -118,7 +125,7 @@ lint: tools-lint ## Lint, and check the imports between layers
 .PHONY: build
 build: ## Build the program, dist/writ, a static binary; dist/node is its name of version 0.1
 	@[ -e dist/writ ] || echo 'Building Writ. The first time this takes a minute or two.'
-	go build -ldflags '-s -w' -o dist/ ./cmd/node ./examples/transfers
+	go build -ldflags '-s -w -X writ/cmd/node/cli.commit=$(COMMIT)' -o dist/ ./cmd/node ./examples/transfers
 	@ln -f dist/node dist/writ
 
 ## Tests. The -timeout of a package is for what hangs, some times what it takes: each test
@@ -315,7 +322,7 @@ package: build ## A Debian package and an archive of the working tree, in dist/
 	@scripts/package dist/writ dist
 
 .PHONY: release
-release: ## Program, package, archive, module and image of TAG=v0.2.0
+release: ## Program, package, archive, module and image of TAG=v0.4.0
 	@scripts/release '$(TAG)'
 
 ## Running it.

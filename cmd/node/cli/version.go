@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"runtime"
+	"runtime/debug"
 
 	"writ/cmd/node/node"
 	"writ/internal/format"
@@ -25,6 +27,29 @@ func formatRange(newest uint32) string {
 	return fmt.Sprintf("%d to %d", format.Base, newest)
 }
 
+// versionText describes the binary. The commit has a line of its own, because scripts parse the first.
 func versionText() string {
-	return fmt.Sprintf("writ %s (%s, %s/%s), formats %s", node.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH, formatRange(format.Max))
+	build, _ := debug.ReadBuildInfo()
+	return fmt.Sprintf("writ %s (%s, %s/%s), formats %s\ncommit %s",
+		node.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH, formatRange(format.Max), commitOf(commit, build))
+}
+
+// commit is set through the linker by "make build" and scripts/release.
+var commit string //nolint:gochecknoglobals // the linker can set only a variable
+
+// commitOf returns the commit that the linker set, or else the one that Go recorded in build, which may be nil.
+func commitOf(linked string, build *debug.BuildInfo) string {
+	if linked != "" || build == nil {
+		return cmp.Or(linked, "unknown")
+	}
+	revision, suffix := "unknown", ""
+	for _, setting := range build.Settings {
+		switch {
+		case setting.Key == "vcs.revision":
+			revision = setting.Value[:min(len(setting.Value), 12)]
+		case setting.Key == "vcs.modified" && setting.Value == "true":
+			suffix = "-modified"
+		}
+	}
+	return revision + suffix
 }
