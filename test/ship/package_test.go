@@ -27,9 +27,34 @@ func TestPackage(t *testing.T) {
 			t.Error(out)
 		}
 	})
+	t.Run("the manual has no dead links", func(t *testing.T) {
+		if out := sh.run(t, `cd root/usr/share/doc/writ; for page in $(find . -name '*.md'); do
+			for target in $(grep -oE '\]\([A-Za-z0-9_-]*[./][A-Za-z0-9_./-]*[#)]' $page | tr -d ']()#'); do
+				[ -e "$(dirname $page)/$target" ] || echo "$page links to $target"
+			done
+		done`); out != "" {
+			t.Error(out)
+		}
+	})
+	t.Run("the default settings work", func(t *testing.T) { runUnits(t, sh, ownAddress()) })
+	t.Run("the settings for TLS work", func(t *testing.T) {
+		need(t, "openssl")
+		addr := ownAddress()
+		// The certificates are made by the manual's own commands.
+		sh.run(t, `rm -r root/var/lib/writ writ-backup; cd root/etc/writ
+			sed -n '/new="openssl/,/subjectAltName/p' "$TREE/docs/operate/security.md" | sed s/127.0.0.1/`+addr+`/ | bash -e
+			openssl rand -base64 32 >gossip.key
+			sed -i -E "s,^#(WRIT_(TLS_[A-Z]+|CA|GOSSIP_KEY_FILE))=,\1=$HERE/root," writ.env backup.env`)
+		sh.env = append(sh.env, "WRIT_CA="+sh.run(t, `echo "$HERE/root/etc/writ/ca.crt"`))
+		runUnits(t, sh, addr)
+	})
+}
 
+// runUnits runs the command lines of both units with their settings, on addr instead of 127.0.0.1.
+func runUnits(t *testing.T, sh *shell, addr string) {
+	t.Helper()
 	unit := func(key string) string { return sh.run(t, "sed -n s/^"+key+"=//p writ.service") }
-	addr, start := ownAddress(), strings.Fields(unit("ExecStart"))
+	start := strings.Fields(unit("ExecStart"))
 	settings := unit("Environment") + "\n" + sh.run(t, "sed s/127.0.0.1/"+addr+"/ "+unit("EnvironmentFile"))
 	sh.run(t, `"$PROGRAM" serve --help`, regexp.MustCompile(`WRIT_\w+`).FindAllString(settings, -1)...)
 	node := exec.Command(start[0], start[1:]...)
