@@ -26,26 +26,52 @@ func TestPages(t *testing.T) {
 		if err != nil {
 			t.Errorf("%s: %v", path, err)
 		}
-		if len(blocks) == 0 {
+		if len(blocks) == 0 || path == afterReadme {
 			return
 		}
 		t.Run(strings.TrimSuffix(filepath.Base(path), ".md"), func(t *testing.T) {
 			t.Parallel() // they wait most of the time
 			r := reader{page: path, program: program, machines: map[string]*machine{}}
 			r.prepare(t, blocks)
-			for _, b := range blocks {
-				if !t.Run(fmt.Sprintf("line%d", b.Line), func(t *testing.T) { r.block(t, b) }) {
-					return // a reader is stuck here, too
-				}
+			if !r.follow(t, blocks) {
+				return
 			}
-			if path == tutorial {
+			switch path {
+			case tutorial:
 				r.block(t, pages.Block{Text: afterTutorial})
+			case "README.md":
+				r.page = afterReadme
+				r.follow(t, blocksOf(t, afterReadme))
 			}
 		})
 	})
 }
 
-const tutorial = "docs/start/tutorial.md"
+const (
+	tutorial = "docs/start/tutorial.md"
+	// afterReadme continues with the containers that README.md has started.
+	afterReadme = "docs/start/grow.md"
+)
+
+func blocksOf(t *testing.T, page string) []pages.Block {
+	t.Helper()
+	blocks, err := pages.Blocks(read(t, page))
+	if err != nil {
+		t.Fatalf("%s: %v", page, err)
+	}
+	return blocks
+}
+
+// follow runs each block as a subtest. It stops at the first that fails, as a reader would, and returns false.
+func (r *reader) follow(t *testing.T, blocks []pages.Block) bool {
+	t.Helper()
+	for _, b := range blocks {
+		if !t.Run(fmt.Sprintf("line%d", b.Line), func(t *testing.T) { r.block(t, b) }) {
+			return false
+		}
+	}
+	return true
+}
 
 // afterTutorial holds the tutorial to what it says, and types the calls of its project's README.
 const afterTutorial = `go run ./rate 2>&1 | grep ' 2 votes'
@@ -108,17 +134,13 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 // startCluster follows the page that starts a cluster on host1 to host3, and sends one command.
 func (r *reader) startCluster(t *testing.T) {
 	t.Helper()
-	blocks, err := pages.Blocks(read(t, "docs/operate/cluster.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, b := range append(blocks, pages.Block{Text: deposit}) {
+	for _, b := range append(blocksOf(t, "docs/operate/cluster.md"), pages.Block{Text: deposit}) {
 		r.block(t, b)
 	}
 }
 
 // deposit is what README has its reader send first.
-const deposit = `writ submit --kind account --id alice --key order-1 --command writ.account.v1.Deposit --json '{"amount_minor": 500, "currency": "EUR"}'
+const deposit = `writ submit --kind account --id alice --key order-1 --command Deposit --data '{"amount_minor": 500, "currency": "EUR"}'
 `
 
 // beforeRestore leaves what the restore procedure starts from: a backup of a cluster that has stopped.
