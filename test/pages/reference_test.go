@@ -7,6 +7,8 @@ import (
 	"testing"
 )
 
+var goComment = regexp.MustCompile(`(?m)^\s*//.*$`)
+
 // The reference is generated from a running node and from the parser of the command line. This test
 // searches the source for what those two could miss: a metric that appears only under some condition,
 // and a variable that sets no flag.
@@ -22,7 +24,7 @@ func TestReferenceIsComplete(t *testing.T) {
 				if strings.HasSuffix(path, "_test.go") || strings.Contains(path, "/fault/") || strings.Contains(path, "/wait/") {
 					return // only Writ's own tests use these
 				}
-				for _, m := range pattern.FindAllStringSubmatch(text, -1) {
+				for _, m := range pattern.FindAllStringSubmatch(goComment.ReplaceAllString(text, ""), -1) {
 					found++
 					if !strings.Contains(defined, "`"+m[1]+"`") {
 						t.Errorf("%s has %s, which docs/reference/%s does not define", path, m[1], page)
