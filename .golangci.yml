@@ -138,11 +138,12 @@ linters:
           list-mode: strict
           files:
             - "**/persistence/*.go"
+            - "**/persistence/internal/**"
             - "!$test"
           allow: [
             $gostd, writ/actors/entity$, writ/internal/fault$, writ/internal/format$,
             writ/internal/platform/, writ/internal/util/,
-            writ/proto/writ/record/v1$, writ/sharding$, github.com/bits-and-blooms/bloom/v3,
+            writ/persistence/internal/, writ/proto/writ/record/v1$, writ/sharding$, github.com/bits-and-blooms/bloom/v3,
             github.com/cespare/xxhash/v2, github.com/tidwall/btree, go.etcd.io/bbolt, google.golang.org/protobuf,
             github.com/klauspost/compress/s2,
           ]
@@ -429,7 +430,7 @@ linters:
         bbolt-in-persistence:
           list-mode: lax
           # A test of cmd/node/node corrupts files on purpose.
-          files: [$all, "!**/persistence/*.go", "!**/cmd/node/node/*_test.go"]
+          files: [$all, "!**/persistence/*.go", "!**/persistence/internal/**", "!**/cmd/node/node/*_test.go"]
           deny: [{pkg: go.etcd.io/bbolt, desc: only persistence}]
         memberlist-in-membership:
           list-mode: lax
@@ -519,7 +520,7 @@ linters:
       # Examples print: their output is what is compared.
       - {path: 'example_test\.go', linters: [forbidigo], text: 'slog'}
       # Clock and randomness are banned only where the bytes must be the same on every replica.
-      - {path-except: '^(persistence/[^/]+\.go|actors/(entity|account)/|sharding/[^/]+\.go)', linters: [forbidigo], text: 'state machine'}
+      - {path-except: '^(persistence/[^/]+\.go|persistence/internal/|actors/(entity|account)/|sharding/[^/]+\.go)', linters: [forbidigo], text: 'state machine'}
       - {path: '_test\.go', linters: [forbidigo], text: 'state machine'}
       - {path: '^(cmd|examples)/', linters: [forbidigo], text: 'slog'}
       # If the terminal is closed, there is nowhere to report the error.

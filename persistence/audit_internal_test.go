@@ -1,9 +1,7 @@
 package persistence
 
 import (
-	"bytes"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -12,7 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/format"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/memtable"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -58,45 +57,47 @@ func validStore(tb testing.TB) *Store {
 func TestAuditFinds(t *testing.T) {
 	t.Parallel()
 	a, b, x, y := entity.Ref{Tenant: "t", Kind: "k", ID: "a"}, entity.Ref{Tenant: "t", Kind: "k", ID: "b"}, entity.Ref{Tenant: "t", Kind: "k", ID: "x"}, entity.Ref{Tenant: "t", Kind: "k", ID: "y"}
-	rowOf := func(from entity.Ref, n uint64) string { return string(appendNumber([]byte(laneKey(from, x)), n)) }
-	set := func(b bucket, key string, value []byte) func(*Store) {
-		return func(s *Store) { s.active.set(b, key, &item{value: value, hash: 1}) }
+	rowOf := func(from entity.Ref, n uint64) string {
+		return string(codec.AppendNumber([]byte(codec.LaneKey(from, x)), n))
+	}
+	set := func(b codec.Bucket, key string, value []byte) func(*Store) {
+		return func(s *Store) { s.active.Set(b, key, &memtable.Item{Value: value, Hash: 1}) }
 	}
 	tests := []struct {
 		name   string
 		tamper func(*Store)
 		want   string
 	}{
-		{"a row is missing", set(outboxBucket, rowOf(a, 2), nil), "found row 3 where row 2 should be"},
-		{"the last row is missing", set(outboxBucket, rowOf(a, 3), nil), "2 rows are in the outbox, should be 3"},
-		{"a row too many", set(outboxBucket, rowOf(a, 4), []byte{}), "4 rows are in the outbox"},
-		{"a row of no lane", set(outboxBucket, rowOf(y, 1), []byte{}), "is in no lane"},
-		{"a row before all lanes", set(outboxBucket, "\x00", []byte{}), "is in no lane"},
-		{"an outbox that differs", set(outboxBucket, rowOf(a, 2), []byte{1}), "bucket outbox"},
-		{"an entity that differs", set(stateBucket, stateKey(a), entityValue{version: 1, sequence: 3, decided: 1, deleted: true}.encode()), "bucket state"},
-		{"an effect too many", set(stateBucket, stateKey(a), entityValue{version: 1, sequence: 3, decided: 2}.encode()), "commands decided: counted 3, the counters say 2"},
-		{"a version too many", set(stateBucket, stateKey(a), entityValue{version: 2, sequence: 3, decided: 1}.encode()), "commits: counted 3"},
-		{"an event too many", set(stateBucket, stateKey(b), entityValue{version: 1, sequence: 4, decided: 1}.encode()), "has emitted 4 events, its lanes have numbered 3"},
-		{"an entity that cannot be read", set(stateBucket, stateKey(a), []byte{0xff}), "state"},
-		{"a state of no entity", set(stateBucket, "\x09", []byte{}), "key is not a tuple"},
+		{"a row is missing", set(codec.OutboxBucket, rowOf(a, 2), nil), "found row 3 where row 2 should be"},
+		{"the last row is missing", set(codec.OutboxBucket, rowOf(a, 3), nil), "2 rows are in the outbox, should be 3"},
+		{"a row too many", set(codec.OutboxBucket, rowOf(a, 4), []byte{}), "4 rows are in the outbox"},
+		{"a row of no lane", set(codec.OutboxBucket, rowOf(y, 1), []byte{}), "is in no lane"},
+		{"a row before all lanes", set(codec.OutboxBucket, "\x00", []byte{}), "is in no lane"},
+		{"an outbox that differs", set(codec.OutboxBucket, rowOf(a, 2), []byte{1}), "bucket outbox"},
+		{"an entity that differs", set(codec.StateBucket, codec.StateKey(a), codec.Entity{Version: 1, Sequence: 3, Decided: 1, Deleted: true}.Encode()), "bucket state"},
+		{"an effect too many", set(codec.StateBucket, codec.StateKey(a), codec.Entity{Version: 1, Sequence: 3, Decided: 2}.Encode()), "commands decided: counted 3, the counters say 2"},
+		{"a version too many", set(codec.StateBucket, codec.StateKey(a), codec.Entity{Version: 2, Sequence: 3, Decided: 1}.Encode()), "commits: counted 3"},
+		{"an event too many", set(codec.StateBucket, codec.StateKey(b), codec.Entity{Version: 1, Sequence: 4, Decided: 1}.Encode()), "has emitted 4 events, its lanes have numbered 3"},
+		{"an entity that cannot be read", set(codec.StateBucket, codec.StateKey(a), []byte{0xff}), "state"},
+		{"a state of no entity", set(codec.StateBucket, "\x09", []byte{}), "key is not a tuple"},
 		{"a key is missing", func(s *Store) {
-			key := appendPart(appendPart(appendRef(nil, a), ""), "a")
-			s.active.set(idemBucket, idemKeyOf(1, key), &item{})
+			key := codec.AppendPart(codec.AppendPart(codec.AppendRef(nil, a), ""), "a")
+			s.active.Set(codec.IdemBucket, codec.IdemKey(1, key), &memtable.Item{})
 		}, "generation 1 holds 1 keys"},
-		{"a lane confirmed too far", set(lanesBucket, laneKey(a, x), laneValue{numbered: 3, confirmed: 1, status: 1}.encode()), "rows confirmed: counted 1"},
-		{"a lane skipped", set(lanesBucket, laneKey(a, x), laneValue{numbered: 3, skipped: 1, status: 1}.encode()), "rows skipped: counted 1"},
-		{"a lane numbered too far", set(lanesBucket, laneKey(a, x), laneValue{numbered: 4, status: 1}.encode()), "rows numbered: counted 7"},
-		{"a parked lane that says it is active", set(lanesBucket, laneKey(a, x), laneValue{numbered: 3}.encode()), "is ACTIVE, listed as stopped: true"},
-		{"a lane that cannot be read", set(lanesBucket, laneKey(a, x), []byte{0xff}), "cannot be read"},
-		{"a parked lane not listed", set(parkedBucket, laneKey(a, x), nil), "is PARKED, listed as stopped: false"},
-		{"a lane listed that is not there", set(parkedBucket, laneKey(x, a), []byte{}), "is listed as stopped, but does not exist"},
-		{"an event applied too often", set(appliedBucket, laneKey(a, y), appliedValue{epoch: 1, sequence: 2}.encode()), "events applied: counted 3, the counters say 2"},
-		{"a mark that cannot be read", set(appliedBucket, laneKey(a, y), []byte{0xff}), "cannot be read"},
-		{"a timer from nowhere", set(timersBucket, "t", []byte{}), "bucket timers"},
-		{"keys expired from nowhere", func(s *Store) { s.meta.Counters.KeysExpired++ }, "effects beside keys live and expired: counted 2, the counters say 3"},
-		{"rows pending", func(s *Store) { s.meta.Counters.RowsPending-- }, "rows in the outbox: counted 6, the counters say 5"},
-		{"lanes parked", func(s *Store) { s.meta.Counters.LanesParked-- }, "lanes parked: counted 1, the counters say 0"},
-		{"a hash", func(s *Store) { s.meta.Hashes[0]++ }, "bucket state"},
+		{"a lane confirmed too far", set(codec.LanesBucket, codec.LaneKey(a, x), codec.Lane{Numbered: 3, Acked: 1, Status: 1}.Encode()), "rows confirmed: counted 1"},
+		{"a lane skipped", set(codec.LanesBucket, codec.LaneKey(a, x), codec.Lane{Numbered: 3, Skipped: 1, Status: 1}.Encode()), "rows skipped: counted 1"},
+		{"a lane numbered too far", set(codec.LanesBucket, codec.LaneKey(a, x), codec.Lane{Numbered: 4, Status: 1}.Encode()), "rows numbered: counted 7"},
+		{"a parked lane that says it is active", set(codec.LanesBucket, codec.LaneKey(a, x), codec.Lane{Numbered: 3}.Encode()), "is ACTIVE, listed as stopped: true"},
+		{"a lane that cannot be read", set(codec.LanesBucket, codec.LaneKey(a, x), []byte{0xff}), "cannot be read"},
+		{"a parked lane not listed", set(codec.ParkedBucket, codec.LaneKey(a, x), nil), "is PARKED, listed as stopped: false"},
+		{"a lane listed that is not there", set(codec.ParkedBucket, codec.LaneKey(x, a), []byte{}), "is listed as stopped, but does not exist"},
+		{"an event applied too often", set(codec.AppliedBucket, codec.LaneKey(a, y), codec.Mark{Epoch: 1, Sequence: 2}.Encode()), "events applied: counted 3, the counters say 2"},
+		{"a mark that cannot be read", set(codec.AppliedBucket, codec.LaneKey(a, y), []byte{0xff}), "cannot be read"},
+		{"a timer from nowhere", set(codec.TimersBucket, "t", []byte{}), "bucket timers"},
+		{"keys expired from nowhere", func(s *Store) { s.machine.Header.Counters.KeysExpired++ }, "effects beside keys live and expired: counted 2, the counters say 3"},
+		{"rows pending", func(s *Store) { s.machine.Header.Counters.RowsPending-- }, "rows in the outbox: counted 6, the counters say 5"},
+		{"lanes parked", func(s *Store) { s.machine.Header.Counters.LanesParked-- }, "lanes parked: counted 1, the counters say 0"},
+		{"a hash", func(s *Store) { s.machine.Header.Hashes[0]++ }, "bucket state"},
 	}
 	for _, flushed := range []bool{false, true} {
 		for _, tt := range tests {
@@ -126,35 +127,13 @@ func TestAuditFinds(t *testing.T) {
 
 func TestAuditNamesAHundredFindings(t *testing.T) {
 	t.Parallel()
+	const maxFindings = 100
 	s := validStore(t)
 	for i := range uint64(300) {
-		s.active.set(outboxBucket, string(appendNumber([]byte("\x00stray"), i)), &item{value: []byte{}})
+		s.active.Set(codec.OutboxBucket, string(codec.AppendNumber([]byte("\x00stray"), i)), &memtable.Item{Value: []byte{}})
 	}
 	a, err := s.Audit(t.Context())
-	if err != nil || len(a.Findings) != findingsMax+1 || !strings.HasPrefix(a.Findings[findingsMax], "and ") {
+	if err != nil || len(a.Findings) != maxFindings+1 || !strings.HasPrefix(a.Findings[maxFindings], "and ") {
 		t.Errorf("%d findings, %v", len(a.Findings), err)
 	}
-}
-
-// FuzzFile: whatever stands in a file, reading it ends, with content or an
-// error, and never panics.
-func FuzzFile(f *testing.F) {
-	s := validStore(f)
-	if err := s.Close(); err != nil {
-		f.Fatal(err)
-	}
-	good, err := os.ReadFile(s.cfg.Path)
-	if err != nil {
-		f.Fatal(err)
-	}
-	f.Add(uint16(0), []byte{})
-	f.Add(uint16(4096), []byte{1, 2, 3})
-	f.Add(uint16(3*4096+8), []byte{0xff, 0xff})
-	f.Fuzz(func(t *testing.T, at uint16, patch []byte) {
-		b := bytes.Clone(good)
-		copy(b[int(at)%len(b):], patch)
-		if c, err := readFile(bytes.NewReader(b), int64(len(b)), false); err == nil && c.head.Format == format.Base && bytes.Equal(b, good) && c.head.Index != 1 {
-			t.Error("the file was misread")
-		}
-	})
 }

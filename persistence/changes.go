@@ -6,7 +6,8 @@ import (
 	"errors"
 
 	"writ/actors/entity"
-	recordv1 "writ/proto/writ/record/v1"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/shardfile"
 )
 
 // ChangeNumber is the number of the last change that was applied. It is the same on every
@@ -14,10 +15,8 @@ import (
 func (s *Store) ChangeNumber() uint64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return changeNumber(s.meta)
+	return codec.ChangeNumber(s.machine.Header)
 }
-
-func changeNumber(head *recordv1.ShardMeta) uint64 { return head.Counters.Changes + head.ChangeOffset }
 
 // ChangePlace says how far the changes of a shard are told. It holds on every replica, and in
 // the shard's descendants.
@@ -51,21 +50,21 @@ var (
 // Changes visits the next few entities that have changed behind a place, each as it is now,
 // and moves the place. They are those of a kind, or with an id that one.
 func (s *Store) Changes(of entity.Ref, at *ChangePlace, visit Visitor) (step Step, err error) {
-	kind := kindKey(of.Tenant, of.Kind)
-	err = s.read(func(v *view) error {
-		now := changeNumber(s.meta)
+	kind := codec.KindKey(of.Tenant, of.Kind)
+	err = s.read(func(v *shardfile.View) error {
+		now := codec.ChangeNumber(s.machine.Header)
 		switch {
-		case at.Epoch < s.meta.Epoch:
+		case at.Epoch < s.machine.Header.Epoch:
 			return ErrRestored
-		case at.Epoch > s.meta.Epoch || at.Seen > now:
+		case at.Epoch > s.machine.Header.Epoch || at.Seen > now:
 			return ErrBehind
 		}
 		at.Seen = now
 		changed := func(e Selected) bool { return e.Changed < at.Next || visit(e) }
-		switch n := s.indexStats.byKey[kind]; {
+		switch n := s.machine.Stats.Kind(kind); {
 		case n == nil:
 		case of.ID != "":
-			e, ok, err := selected(Place{ID: of.ID}, v.get(stateBucket, stateKey(of)).value)
+			e, ok, err := selected(Place{ID: of.ID}, v.Get(codec.StateBucket, codec.StateKey(of)).Value)
 			if err != nil {
 				return err
 			}
@@ -84,7 +83,7 @@ func (s *Store) Changes(of entity.Ref, at *ChangePlace, visit Visitor) (step Ste
 }
 
 // allChanged serves a place that is older than what is remembered.
-func (st *Step) allChanged(v *view, kind string, at *ChangePlace, changed Visitor) error {
+func (st *Step) allChanged(v *shardfile.View, kind string, at *ChangePlace, changed Visitor) error {
 	if at.Then == 0 {
 		at.Then = at.Seen + 1
 	}
@@ -99,21 +98,21 @@ func (st *Step) allChanged(v *view, kind string, at *ChangePlace, changed Visito
 	return nil
 }
 
-func (st *Step) recentlyChanged(v *view, r *recent, kind []byte, at *ChangePlace, visit Visitor) error {
+func (st *Step) recentlyChanged(v *shardfile.View, r *recent, kind []byte, at *ChangePlace, visit Visitor) error {
 	wantsMore := true
 	for number, raw := range r.from(at.Next) {
 		if !bytes.HasPrefix(raw, kind) {
 			continue
 		}
-		st.More = !wantsMore || st.Looked == stepLength
+		st.More = !wantsMore || st.Looked == maxStepPairs
 		if st.More {
 			at.Next = number
 			return nil
 		}
 		st.Looked++
 		key := string(raw)
-		id, _, _ := cutPart(key[len(kind):]) // Apply has made the key
-		e, ok, err := selected(Place{ID: id}, v.get(stateBucket, key).value)
+		id, _, _ := codec.CutPart(key[len(kind):]) // Apply has made the key
+		e, ok, err := selected(Place{ID: id}, v.Get(codec.StateBucket, key).Value)
 		if err != nil {
 			return err
 		}
@@ -129,12 +128,12 @@ func (st *Step) recentlyChanged(v *view, r *recent, kind []byte, at *ChangePlace
 // more, or until the context ends. It moves the place over the changes of others: they
 // would push it out of what is remembered.
 func (s *Store) AwaitChange(ctx context.Context, of entity.Ref, at *ChangePlace) {
-	key := kindKey(of.Tenant, of.Kind)
+	key := codec.KindKey(of.Tenant, of.Kind)
 	if of.ID != "" {
-		key = stateKey(of)
+		key = codec.StateKey(of)
 	}
 	s.mu.Lock()
-	if s.state.closed || s.meta.Seal != nil || s.recent.mayHave([]byte(key), at.Next) {
+	if s.state.closed || s.machine.Header.Seal != nil || s.recent.mayHave([]byte(key), at.Next) {
 		s.mu.Unlock()
 		return
 	}
@@ -146,7 +145,7 @@ func (s *Store) AwaitChange(ctx context.Context, of entity.Ref, at *ChangePlace)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.recent.leave(key, w) {
-			at.Next = changeNumber(s.meta) + 1
+			at.Next = codec.ChangeNumber(s.machine.Header) + 1
 		}
 	}
 	at.Next = max(at.Next, w.number)

@@ -6,24 +6,27 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/logentry"
 )
 
 const (
-	// auditsKept is the number of audits whose hash is remembered.
+	// auditsKept is the number of recent audits whose state hash is remembered.
 	auditsKept = 16
-	// hashesKept is the number of entries whose hash is remembered, to be compared
-	// with that of a new leader.
+	// hashesKept is the number of recent entries whose state hash is remembered, for comparison with
+	// the hash of a new leader.
 	hashesKept = 64
-	// differencesKept bounds the memory for what is found to differ.
+	// differencesKept limits the number of remembered differences from other replicas.
 	differencesKept = 16
 )
 
-// audits is what a store remembers for comparison with other replicas. It is in
-// memory only and not part of the content.
+// audits holds the state hashes that a store remembers for comparison with other replicas. It is kept
+// in memory only, and is not part of the content.
 type audits struct {
-	due         []string // of the entry in hand
+	due         []string // audits that the current entry has a checkpoint for
 	checkpoints []checkpoint
-	hashes      [hashesKept]checkpoint // by index, modulo their number
+	hashes      [hashesKept]checkpoint // by index, modulo hashesKept
 	differences []string
 }
 
@@ -33,12 +36,11 @@ type checkpoint struct {
 	hash  uint64
 }
 
-// remember notes the state hash at the end of an entry.
-func (s *Store) remember(index uint64) {
-	a, hash := &s.audits, contentHash(s.meta)
+// remember records the state hash after an entry. It reports whether the entry had a checkpoint.
+func (a *audits) remember(index, hash uint64) bool {
 	a.hashes[index%hashesKept] = checkpoint{index: index, hash: hash}
 	if len(a.due) == 0 {
-		return
+		return false
 	}
 	for _, audit := range a.due {
 		a.checkpoints = append(a.checkpoints, checkpoint{audit: audit, index: index, hash: hash})
@@ -47,35 +49,35 @@ func (s *Store) remember(index uint64) {
 		a.checkpoints = append(a.checkpoints[:0], a.checkpoints[over:]...)
 	}
 	a.due = a.due[:0]
-	s.tell()
+	return true
 }
 
-// compare looks whether a new leader had the same content as this replica at the
-// index it names. A difference is an alarm and changes nothing: every replica
-// must treat the record alike.
-func (s *Store) compare(t *termStart) {
-	known := s.audits.hashes[t.index%hashesKept]
-	// Nothing is remembered of index 0: there the slot is merely unused.
-	if len(t.hash) == 0 || t.index == 0 || known.index != t.index || bytes.Equal(hashBytes(known.hash), t.hash) {
+// compare checks whether a new leader had the same content as this replica at the index that its
+// TermStart names. A difference is only reported, because all replicas must apply the record alike.
+func (a *audits) compare(t *logentry.TermStart, cfg Config) {
+	known := a.hashes[t.Index%hashesKept]
+	// Index 0 is excluded because an unused slot would match it.
+	if len(t.Hash) == 0 || t.Index == 0 || known.index != t.Index || bytes.Equal(codec.HashBytes(known.hash), t.Hash) {
 		return
 	}
-	text := fmt.Sprintf("content differs from that of leader %s at index %d: %016x here, %x there", t.node, t.index, known.hash, t.hash)
-	s.cfg.Logger.Error("replicas differ", slog.Uint64("shard", uint64(s.cfg.Shard)), slog.String("difference", text))
-	if len(s.audits.differences) < differencesKept {
-		s.audits.differences = append(s.audits.differences, text)
+	text := fmt.Sprintf("content differs from that of leader %s at index %d: %016x here, %x there",
+		t.Node, t.Index, known.hash, t.Hash)
+	cfg.Logger.Error("replicas differ", slog.Uint64("shard", uint64(cfg.Shard)), slog.String("difference", text))
+	if len(a.differences) < differencesKept {
+		a.differences = append(a.differences, text)
 	}
 }
 
-// WaitCheckpoint waits for the checkpoint of an audit to be applied, and returns
-// its index and the state hash there. The last 16 audits are remembered, in
-// memory only: after a restart, wait with a deadline.
+// WaitCheckpoint waits until the checkpoint of an audit is applied, and returns its index and the state
+// hash there. The store remembers only the last 16 checkpoints, and none across a restart, so ctx
+// should have a deadline.
 func (s *Store) WaitCheckpoint(ctx context.Context, audit string) (index uint64, hash []byte, err error) {
 	for {
 		s.mu.RLock()
-		news, err := s.news, cmp.Or(s.usable(), s.CheckSeal())
+		updated, err := s.updated, cmp.Or(s.usable(), s.checkSeal())
 		for _, c := range s.audits.checkpoints {
 			if c.audit == audit {
-				index, hash = c.index, hashBytes(c.hash)
+				index, hash = c.index, codec.HashBytes(c.hash)
 			}
 		}
 		s.mu.RUnlock()
@@ -86,7 +88,7 @@ func (s *Store) WaitCheckpoint(ctx context.Context, audit string) (index uint64,
 			return 0, nil, err
 		}
 		select {
-		case <-news:
+		case <-updated:
 		case <-ctx.Done():
 			return 0, nil, ctx.Err()
 		}

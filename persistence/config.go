@@ -53,8 +53,6 @@ type Config struct {
 	// Logger is silent if nil.
 	Logger *slog.Logger
 
-	// anyIdentity skips the comparison of the identity.
-	anyIdentity bool
 	// orphan lets a sealed store be read: see [Orphan].
 	orphan bool
 }

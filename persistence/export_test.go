@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +12,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/keyindex"
+	"writ/persistence/internal/memtable"
+	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -27,7 +30,7 @@ func (s *Store) Abandon() {
 var errAbandoned = fmt.Errorf("%w: abandoned", ErrFailed)
 
 // LimitFile lets every commit fail that needs the file to grow.
-func (s *Store) LimitFile() { s.file.db.MaxSize = 1 }
+func (s *Store) LimitFile() { s.file.DB().MaxSize = 1 }
 
 // Dump is everything that two stores must agree on which have applied the same
 // log: content, index and configuration.
@@ -38,39 +41,39 @@ func (s *Store) DumpContent() string { return s.dump(false) }
 
 func (s *Store) dump(raft bool) string {
 	var b strings.Builder
-	c, err := s.scan(context.Background())
+	c, err := s.beginScan(context.Background())
 	if err != nil {
 		return err.Error()
 	}
 	defer c.close()
-	for _, bucket := range buckets {
-		pairs := newLevel().sorted(bucket)
+	for _, bucket := range codec.Buckets {
+		pairs := memtable.NewLevel().Sorted(bucket)
 		keep := func(key string, value []byte) error {
-			pairs.Set(key, &item{value: value})
+			pairs.Set(key, &memtable.Item{Value: value})
 			return nil
 		}
-		if bucket != idemBucket {
-			_ = c.each(bucket, "", keep)
+		if bucket != codec.IdemBucket {
+			_ = c.Each(bucket, "", keep)
 		}
-		for _, n := range c.numbers {
-			if bucket != idemBucket {
+		for _, n := range c.Numbers {
+			if bucket != codec.IdemBucket {
 				break
 			}
-			_ = c.each(bucket, idemKeyOf(n, nil), keep)
-			for x, block := c.file.index(n), uint32(0); x != nil && block < x.blocks; block++ {
-				c.parts(x).outcomes(block, func(tuple, record []byte) bool { return keep(idemKeyOf(n, tuple), record) == nil })
+			_ = c.Each(bucket, codec.IdemKey(n, nil), keep)
+			for x, block := c.File().Keys().Index(n), uint32(0); x != nil && block < x.Blocks; block++ {
+				c.ReadOutcomes(x, block, func(tuple, record []byte) bool { return keep(codec.IdemKey(n, tuple), record) == nil })
 			}
 		}
-		pairs.Scan(func(key string, it *item) bool {
-			fmt.Fprintf(&b, "%s %q %x\n", bucketNames[bucket], key, it.value)
+		pairs.Scan(func(key string, it *memtable.Item) bool {
+			fmt.Fprintf(&b, "%s %q %x\n", codec.BucketNames[bucket], key, it.Value)
 			return true
 		})
 	}
-	for _, n := range c.numbers {
-		g := c.generations[n]
+	for _, n := range c.Numbers {
+		g := c.Generations[n]
 		fmt.Fprintf(&b, "generation %d keys %d hash %x last %d\n", n, g.Keys, g.Hash, g.AcceptedLast)
 	}
-	m := proto.CloneOf(c.meta)
+	m := proto.CloneOf(c.Header)
 	m.ReplicaGeneration = 0
 	if !raft {
 		m.Index, m.Term, m.Configuration, m.ConfigurationIndex = 0, 0, nil, 0
@@ -80,38 +83,34 @@ func (s *Store) dump(raft bool) string {
 	return b.String()
 }
 
-// FilePairs counts the pairs in buckets of the file, levels aside.
+// FilePairs counts the pairs in the named buckets of the file, without the unflushed levels.
 func (s *Store) FilePairs(tb testing.TB, names ...string) (n int) {
 	tb.Helper()
-	f, err := os.Open(s.cfg.Path)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	defer func() { _ = f.Close() }()
-	info, err := f.Stat()
-	if err != nil {
-		tb.Fatal(err)
-	}
-	p, err := openPages(f, info.Size())
-	if err != nil {
-		tb.Fatal(err)
-	}
-	if err := p.walk("meta", func(path []string, key, value []byte) error {
-		switch b := bucketNamed(path[0]); {
-		case !slices.Contains(names, path[0]):
-		case !s.Packed():
-			n++
-		case b != idemBucket:
-			var r blockReader
-			for must(r.open(uint32(b), key, value)); r.next(); {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	v := shardfile.NewView(s.file, nil, nil)
+	defer v.Close()
+	for _, name := range names {
+		if b := codec.Bucket(slices.Index(codec.BucketNames[:], name)); b != codec.IdemBucket {
+			c := v.Cursor(b, "")
+			for ok := c.First(); ok; ok = c.Next() {
 				n++
 			}
-		case key[0] == outcomePart:
-			return readOutcomes(value[crcSize:], func(_, _ []byte) bool { n++; return true })
+		} else if err := s.file.DB().View(func(tx *bolt.Tx) error {
+			idem := tx.Bucket([]byte(name))
+			return idem.ForEachBucket(func(generation []byte) error {
+				c := keyindex.NewChecker(codec.ReadNumber(string(generation)), &recordv1.Generation{})
+				return idem.Bucket(generation).ForEach(func(key, value []byte) error {
+					if s.file.Packed() {
+						return c.Read(key, value, func(_, _ []byte) { n++ })
+					}
+					n++
+					return nil
+				})
+			})
+		}); err != nil {
+			tb.Fatal(err)
 		}
-		return nil
-	}); err != nil {
-		tb.Fatal(err)
 	}
 	return n
 }
@@ -120,72 +119,34 @@ func (s *Store) FilePairs(tb testing.TB, names ...string) (n int) {
 func (s *Store) News() <-chan struct{} {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.news
+	return s.updated
 }
 
 // HoldFlush keeps the flusher busy until release is called.
 func (s *Store) HoldFlush() (release func()) {
 	released := make(chan struct{})
-	s.tasks <- func() { <-released }
+	s.flusher.tasks <- func() { <-released }
 	return func() { close(released) }
 }
 
-// RewriteHead changes the head of a file that is not open.
+// RewriteHead changes the header of a file that is not open.
 func RewriteHead(tb testing.TB, path string, change func(*recordv1.ShardMeta)) {
 	tb.Helper()
-	rewrite(tb, path, func(tx *bolt.Tx) error {
-		head, err := readHead(tx)
-		if err != nil {
-			return err
-		}
-		change(head)
-		return putHead(tx, head)
-	})
+	if err := shardfile.RewriteHeaders(path, func(m *recordv1.ShardMeta, _ map[uint64]*recordv1.Generation) { change(m) }); err != nil {
+		tb.Fatal(err)
+	}
 }
 
-// RewriteGenerations changes the heads of all key generations of a file that is
-// not open.
+// RewriteGenerations changes the headers of all key generations of a file that is not open.
 func RewriteGenerations(tb testing.TB, path string, change func(*recordv1.Generation)) {
 	tb.Helper()
-	rewrite(tb, path, func(tx *bolt.Tx) error {
-		meta := tx.Bucket([]byte(bucketNames[metaBucket]))
-		heads := map[string]*recordv1.Generation{}
-		c := meta.Cursor()
-		for key, value := c.Seek([]byte(generationPrefix)); strings.HasPrefix(string(key), generationPrefix); key, value = c.Next() {
-			head := &recordv1.Generation{}
-			if err := readSummed(string(key), value, head); err != nil {
-				return err
-			}
-			change(head)
-			heads[string(key)] = head
+	if err := shardfile.RewriteHeaders(path, func(_ *recordv1.ShardMeta, all map[uint64]*recordv1.Generation) {
+		for _, g := range all {
+			change(g)
 		}
-		for key, head := range heads {
-			if err := putSummed(tx, []byte(key), head); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-}
-
-func rewrite(tb testing.TB, path string, change func(*bolt.Tx) error) {
-	tb.Helper()
-	db, err := bolt.Open(path, fileMode, nil)
-	if err != nil {
+	}); err != nil {
 		tb.Fatal(err)
 	}
-	if err := db.Update(change); err != nil {
-		tb.Fatal(err)
-	}
-	if err := db.Close(); err != nil {
-		tb.Fatal(err)
-	}
-}
-
-func readHead(tx *bolt.Tx) (*recordv1.ShardMeta, error) {
-	head := &recordv1.ShardMeta{}
-	value := tx.Bucket([]byte(bucketNames[metaBucket])).Get([]byte(headKey))
-	return head, proto.Unmarshal(value, head)
 }
 
 // ScanLanes yields every lane with the number of its rows, until yield returns false.
@@ -214,45 +175,45 @@ func (s *Store) ScanApplied(yield func(destination, source entity.Ref, applied *
 func (s *Store) Packed() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.file.packed
+	return s.file.Packed()
 }
 
 // Runs is the number of runs in each generation of the file.
 func (s *Store) Runs() (runs []int) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for _, x := range s.file.keys {
-		runs = append(runs, len(x.runs))
+	for _, x := range s.file.Keys().All() {
+		runs = append(runs, len(x.Header(0).Runs))
 	}
 	return runs
 }
 
 // CompactInSteps is Compact with steps of so many bytes.
 func (s *Store) CompactInSteps(ctx context.Context, step int64, pause Pause) error {
-	return s.compact(ctx, step, pause)
+	return s.flusher.compact(ctx, step, pause)
 }
 
 // OutgrowMap has the next flush find the file too large for its memory map.
 func (s *Store) OutgrowMap() {
-	_ = s.inFlusher(func() error {
-		s.file.mapped = 1
+	_ = s.flusher.do(func() error {
+		s.file.MapSize = 1
 		return nil
 	})
 }
 
 // KeyHash is the hash under which runs index an idempotency key.
 func KeyHash(ref entity.Ref, commandType, key string) uint64 {
-	return keyHash(appendPart(appendPart(appendRef(nil, ref), commandType), key))
+	return keyindex.KeyHash(codec.AppendPart(codec.AppendPart(codec.AppendRef(nil, ref), commandType), key))
 }
 
 // BeginHalvingInSteps is BeginHalving with steps of so many bytes.
 func (s *Store) BeginHalvingInSteps(children [2]Child, step int64) (*Halving, error) {
-	return s.beginHalving(children, step)
+	return s.flusher.beginSplit(children, step)
 }
 
 // OpenReads is the number of read transactions on the file.
 func (s *Store) OpenReads() int {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.file.db.Stats().OpenTxN
+	return s.file.DB().Stats().OpenTxN
 }

@@ -1,148 +1,175 @@
 package persistence
 
 import (
-	"context"
-	"errors"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/fault"
-	recordv1 "writ/proto/writ/record/v1"
+	"writ/persistence/internal/memtable"
+	"writ/persistence/internal/shardfile"
 )
 
-// run is the flusher: it alone writes the file, one thing after the other.
-func (s *Store) run() {
-	defer close(s.done)
-	tick := time.NewTicker(s.cfg.FlushInterval)
+// flusher is the goroutine that writes a store's file. Besides flushes it runs every other task that
+// writes the file, one at a time: steps of a compaction or split, and the installation of a snapshot.
+type flusher struct {
+	*contents
+	requested chan struct{} // requests a flush; capacity 1
+	changed   chan struct{} // wakes an idle flusher; capacity 1
+	tasks     chan func()
+	done      chan struct{} // closed when the goroutine has ended
+
+	copying *copying // the compaction or split in progress, or nil
+}
+
+func startFlusher(c *contents) *flusher {
+	f := &flusher{
+		contents:  c,
+		requested: make(chan struct{}, 1),
+		changed:   make(chan struct{}, 1),
+		tasks:     make(chan func()),
+		done:      make(chan struct{}),
+	}
+	go f.run()
+	return f
+}
+
+func (f *flusher) run() {
+	defer close(f.done)
+	tick := time.NewTicker(f.cfg.FlushInterval)
 	defer tick.Stop()
-	var put postponed
-	// The ticker of an idle store stops: a node may have hundreds, and each would wake it
-	// at another moment.
-	var changed <-chan struct{} // not nil while it is stopped
+	var delay postponed
+	// An idle store stops its ticker, because a node may have hundreds of stores, and each would wake
+	// it at a different moment.
+	var changed <-chan struct{} // not nil while the ticker is stopped
 	for {
 		select {
 		case <-tick.C:
-			if !s.dirty() {
+			if !f.dirty() {
 				tick.Stop()
-				put, changed = postponed{}, s.changed
-			} else if !s.postpone(&put) {
-				put = postponed{}
-				s.flush()
+				delay, changed = postponed{}, f.changed
+			} else if !f.postpone(&delay) {
+				delay = postponed{}
+				f.flush()
 			}
 		case <-changed:
 			changed = nil
-			tick.Reset(s.cfg.FlushInterval)
-		case <-s.kick:
-			put = postponed{}
-			s.flush()
-		case task := <-s.tasks:
+			tick.Reset(f.cfg.FlushInterval)
+		case <-f.requested:
+			delay = postponed{}
+			f.flush()
+		case task := <-f.tasks:
 			task()
-		case <-s.closing:
-			s.endCompaction(ErrClosed)
-			s.flush()
+		case <-f.closing:
+			f.endCopy(ErrClosed)
+			f.flush()
 			return
 		}
 	}
 }
 
-// inFlusher runs a task between two flushes, unless the store has failed or is closed.
-func (s *Store) inFlusher(task func() error) error {
+// do runs a task in the flusher goroutine, between two flushes, unless the store has failed or is closed.
+func (f *flusher) do(task func() error) error {
 	done := make(chan error, 1)
 	select {
-	case s.tasks <- func() {
-		s.mu.RLock()
-		err := s.usable()
-		s.mu.RUnlock()
+	case f.tasks <- func() {
+		f.mu.RLock()
+		err := f.usable()
+		f.mu.RUnlock()
 		if err == nil {
 			err = task()
 		}
 		done <- err
 	}:
 		return <-done
-	case <-s.done:
+	case <-f.done:
 		return ErrClosed
 	}
 }
 
-// A flush costs by the pages that it touches, and a busy shard touches the same ones in every
-// interval. So intervals share a flush as long as each brings new records: a few if there are
-// busyRecords, and one more for each intervalBytes that the last flush wrote. A restart replays
-// what was not flushed, which Config.FlushRecords and maxReplay bound.
+// The cost of a flush depends on the pages that it touches, and a busy shard touches the same pages in
+// every interval. A flush is therefore postponed as long as each interval brings new records: by
+// busyIntervals if there are at least busyRecords, plus one interval for each intervalBytes that the
+// last flush wrote. Config.FlushRecords and maxReplay limit how much a restart must replay.
 const (
 	busyRecords   = 200
 	busyIntervals = 5
 	maxIntervals  = 20
 	intervalBytes = 256 << 10
 	maxReplay     = 24 << 20
-	// maxFlushCost is the heap that a flush may take per byte of Config.FlushBytes.
+	// maxFlushCost is the heap that a flush may use per byte of Config.FlushBytes.
 	maxFlushCost = 6
 )
 
-// postponed is how often a flush was put off, and the records it had then.
+// postponed records how often the next flush was postponed, and how many records it had the last time.
 type postponed struct{ times, records int }
 
 // postpone reports whether the flush that is due may wait for another interval.
-func (s *Store) postpone(p *postponed) bool {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	arrived, intervals := s.active.records-p.records, int(s.file.written/intervalBytes)
+func (f *flusher) postpone(p *postponed) bool {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	arrived, intervals := f.state.records-p.records, int(f.file.Written()/intervalBytes)
 	if arrived >= busyRecords {
 		intervals += busyIntervals
 	}
-	p.times, p.records = p.times+1, s.active.records
-	return arrived > 0 && p.times < min(intervals, maxIntervals) && !s.full()
+	p.times, p.records = p.times+1, f.state.records
+	return arrived > 0 && p.times < min(intervals, maxIntervals) && !f.full()
 }
 
 // full reports whether the active level must be flushed without delay. The caller holds mu.
-func (s *Store) full() bool {
-	l := s.active
-	heap := float64(l.bytes) * max(1, s.state.flushCost/maxFlushCost)
-	return l.records >= s.cfg.FlushRecords || l.logged >= maxReplay || heap >= float64(s.cfg.FlushBytes())
+func (f *flusher) full() bool {
+	heap := float64(f.active.Bytes()) * max(1, f.state.flushCost/maxFlushCost)
+	return f.state.records >= f.cfg.FlushRecords || f.state.logged >= maxReplay || heap >= float64(f.cfg.FlushBytes())
 }
 
-// noteChange says that there is something to flush. The caller holds mu.
-func (s *Store) noteChange() {
-	s.state.change++
+// noteChange records that there is something to flush. The caller holds mu.
+func (f *flusher) noteChange() {
+	f.state.change++
 	select {
-	case s.changed <- struct{}{}:
+	case f.changed <- struct{}{}:
 	default:
 	}
 }
 
-// askFlush asks for a flush, if none is asked for.
-func (s *Store) askFlush() {
+// request asks for a flush without waiting for it.
+func (f *flusher) request() {
 	select {
-	case s.kick <- struct{}{}:
+	case f.requested <- struct{}{}:
 	default:
 	}
 }
 
-// flush writes what was applied so far. A failure ends the store's changes and
-// is reported once.
-func (s *Store) flush() {
-	if s.dirty() {
-		s.flushNow()
+// dirty reports whether a healthy store has changes that are not in the file.
+func (f *flusher) dirty() bool {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.usable() == nil && f.state.change != f.state.flushed.change
+}
+
+// flush writes the applied changes, if there are any.
+func (f *flusher) flush() {
+	if f.dirty() {
+		f.flushNow()
 	}
 }
 
-// flushNow writes a batch even if it has no changes.
-func (s *Store) flushNow() {
-	s.cfg.FlushDue()
-	release := s.takeSlot()
+// flushNow writes a batch even if it is empty. An error fails the store.
+func (f *flusher) flushNow() {
+	f.cfg.FlushDue()
+	release := f.takeSlot()
 	defer release()
-	b := s.freeze()
+	b, at := f.freeze()
 	if b == nil {
 		return
 	}
-	ended := s.cfg.Flushing()
-	var file *shardFile
-	err := guard(s.cfg.Path, func() (err error) {
+	ended := f.cfg.Flushing()
+	var file *shardfile.File
+	err := shardfile.Guard(f.cfg.Path, func() (err error) {
 		if err = fault.Point(fault.BeforeFlush); err == nil {
-			file, err = s.file.write(b)
+			file, err = f.file.Write(b)
 		}
-		if err == nil && file.packed {
-			err = file.manageCache(s.file, b.level, s.cfg.CacheBytes())
+		if err == nil && file.Packed() {
+			err = file.ManageCache(f.file, b.Level, f.cfg.CacheBytes())
 		}
 		return err
 	})
@@ -150,111 +177,88 @@ func (s *Store) flushNow() {
 		err = fault.Point(fault.AfterFlush)
 	}
 	ended()
+	if err == nil {
+		f.publish(file, at)
+		f.mirror(b)
+		err = f.growMap()
+	}
 	if err != nil {
-		s.giveUp(err)
-		return
-	}
-	s.publish(file, b)
-	s.mirror(b)
-	if err := s.growMap(); err != nil {
-		s.giveUp(err)
+		f.failAndReport(err)
 	}
 }
 
-// publish has readers look into the file for what a batch held.
-func (s *Store) publish(file *shardFile, b *batch) {
-	s.mu.Lock()
-	s.useFile(file)
-	s.frozen = nil
-	s.state.flushed = b.position
-	// Each page is held twice, as blocks and as a buffer. Every flush writes a few pages
-	// whatever its size.
-	s.state.flushCost = 2 * float64(file.written) / float64(max(b.level.bytes, 1<<20))
-	s.tell()
-	s.mu.Unlock()
-	file.filters.recount(file.keys)
-}
-
-// useFile takes a file with the same content as the one before. The caller holds mu.
-func (s *Store) useFile(file *shardFile) {
-	s.file = file
-	if file.packed {
-		for _, g := range s.generations {
-			g.seen = filter{}
-		}
-	}
-}
-
-func (s *Store) dirty() bool {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.usable() == nil && s.state.change != s.state.flushed.change
-}
-
-// takeSlot waits for the node's flush slot. A store that is being closed does
-// not wait, nor does one that is about to split: its commands would wait with it.
-func (s *Store) takeSlot() (release func()) {
-	if s.cfg.FlushSlot == nil || s.compaction != nil && s.compaction.copied() {
+// takeSlot waits for one of the node's flush slots. A store that is being closed does not wait. Nor
+// does one that is about to split, because its commands would be delayed with it.
+func (f *flusher) takeSlot() (release func()) {
+	if f.cfg.FlushSlot == nil || f.copying != nil && f.copying.Done() {
 		return func() {}
 	}
 	select {
-	case s.cfg.FlushSlot <- struct{}{}:
-		return func() { <-s.cfg.FlushSlot }
-	case <-s.closing:
+	case f.cfg.FlushSlot <- struct{}{}:
+		return func() { <-f.cfg.FlushSlot }
+	case <-f.closing:
 		return func() {}
 	}
 }
 
-// freeze puts a new level on top of the active one. Apply goes on at once.
-func (s *Store) freeze() *batch {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.usable() != nil {
-		return nil
+// freeze turns the active level into the frozen one, and returns it as a batch. Apply continues with a
+// new level. The batch is nil if the store has failed.
+func (f *flusher) freeze() (*shardfile.Batch, position) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.usable() != nil {
+		return nil, position{}
 	}
-	b := &batch{
-		level:       s.active,
-		head:        proto.CloneOf(s.meta),
-		generations: make(map[uint64]*recordv1.Generation, len(s.generations)),
-		stats:       s.indexStats.takeChanges(s.compaction != nil && s.compaction.last == nil),
-		position:    position{change: s.state.change, index: s.meta.Index, term: s.meta.Term},
+	b := &shardfile.Batch{
+		Level:       f.active,
+		Header:      proto.CloneOf(f.machine.Header),
+		Generations: f.machine.Generations.Headers(),
+		Stats:       f.machine.Stats.TakeChanges(f.copying != nil && !f.copying.Started()),
 	}
-	for _, g := range s.generations {
-		b.generations[g.number] = g.head()
-	}
-	s.frozen, s.active = s.active, newLevel()
+	f.frozen, f.active = f.active, memtable.NewLevel()
+	f.state.records, f.state.logged = 0, 0
 	select {
-	case <-s.kick: // it was about the level that is frozen now
+	case <-f.requested: // this flush satisfies the request
 	default:
 	}
-	return b
+	return b, position{change: f.state.change, index: b.Header.Index, term: b.Header.Term}
 }
 
-// WaitFlushed waits until the file stands for index, and asks for a flush if it does
-// not yet. If index is above the last applied one, the entries between hold nothing
-// for Apply or have not been applied yet; then it waits for the flush of everything
-// that was applied before the call.
-func (s *Store) WaitFlushed(ctx context.Context, index uint64) error {
-	s.mu.RLock()
-	want := s.state.change
-	flushed, news, err := s.state.flushed, s.news, s.usable()
-	s.mu.RUnlock()
-	if flushed.index >= index || flushed.change >= want {
+// publish switches readers from the frozen level to the file that contains it.
+func (f *flusher) publish(file *shardfile.File, at position) {
+	f.mu.Lock()
+	f.useFile(file)
+	// A flush holds each page twice, as blocks and as a buffer. The minimum divisor allows for the few
+	// pages that even the smallest flush writes.
+	f.state.flushCost = 2 * float64(file.Written()) / float64(max(f.frozen.Bytes(), 1<<20))
+	f.frozen = nil
+	f.state.flushed = at
+	f.notify()
+	f.mu.Unlock()
+	file.Keys().TrimFilters()
+}
+
+// useFile switches to another file without changing the content. The caller holds mu.
+func (f *flusher) useFile(file *shardfile.File) {
+	f.file = file
+	if file.Packed() {
+		f.machine.Generations.DropBlooms()
+	}
+}
+
+// growMap reopens the file if it needs a larger memory map. Long reads are ended, and start again.
+func (f *flusher) growMap() error {
+	if !f.file.OutgrowsMap() {
 		return nil
 	}
-	for err == nil {
-		s.askFlush()
-		select {
-		case <-news:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-		s.mu.RLock()
-		flushed, news, err = s.state.flushed, s.news, s.usable()
-		s.mu.RUnlock()
-		if flushed.change >= want {
-			return nil
-		}
+	f.file.EndScans()
+	f.scans.Lock()
+	defer f.scans.Unlock()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	file, err := f.file.Reopen()
+	if err == nil {
+		f.file = file
 	}
-	return errors.Join(err)
+	return err
 }

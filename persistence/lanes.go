@@ -1,145 +1,163 @@
 package persistence
 
 import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/shardfile"
+	"writ/persistence/internal/wire"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// updateLane changes the sending side of a lane. It does not raise the source's
-// version.
-//
-// A lane is ACTIVE, PARKED or PAUSED:
-//
-//	ACTIVE → PARKED (park), PAUSED (pause)
-//	PAUSED → PARKED (park), ACTIVE (resume)
-//	PARKED → ACTIVE (resume)
-//
-// Confirmations, attempts and skips are taken in any of them and change none.
-func (s *Store) updateLane(u *laneUpdate) error {
-	a := &s.apply
-	a.key = appendName(a.key[:0], u.source)
-	if err := s.checkOwner(a.key, u.source); err != nil {
-		return err
-	}
-	a.key = appendName(a.key, u.destination)
-	key := string(a.key)
-	old, lane := s.lane(key)
-	if !old.exists() {
-		return refuse("lane", "lane %v to %v does not exist", u.source.ref(), u.destination.ref())
-	}
-	if lane.closing && u.change != laneConfirm {
-		return refuse("lane", "the lane is empty and is being removed")
-	}
-	before := lane
-	if err := s.changeLane(u, key, &lane); err != nil {
-		return err
-	}
-	s.indexLane(key, &before, &lane)
-	s.put(lanesBucket, key, lane.encode(), old)
-	return nil
+// LaneName is the name of a lane or of an applied mark. As a position, the zero value
+// stands before all.
+type LaneName struct{ Source, Destination entity.Ref }
+
+// LaneState is a lane with its name.
+type LaneState struct {
+	LaneName
+	Lane *recordv1.Lane
 }
 
-func (s *Store) changeLane(u *laneUpdate, key string, lane *laneValue) error {
-	switch u.change {
-	case laneConfirm:
-		return s.confirm(key, lane, u.sequence)
-	case laneAttempt:
-		return attempt(lane, u)
-	case lanePark:
-		lane.status, lane.reason = recordv1.Lane_PARKED, u.reason
-	case laneResume:
-		if !u.resume {
-			return refuse("record", "the record does not say what to do")
+// MarkState is an applied mark with the name of its lane.
+type MarkState struct {
+	LaneName
+	Mark *recordv1.Applied
+}
+
+// Which says which lanes a walk is for. Its cost depends on how many those are, not on how
+// many were ever opened.
+type Which int
+
+const (
+	// EveryLane that was ever opened.
+	EveryLane Which = iota
+	// StandingLanes are parked or paused.
+	StandingLanes
+	// OpenLanes hold rows, or stand.
+	OpenLanes
+)
+
+// LanesOf are at most limit lanes in the order of (source, destination), after a position.
+func (s *Store) LanesOf(which Which, at LaneName, limit int) ([]LaneState, error) {
+	in := [][]codec.Bucket{EveryLane: {codec.LanesBucket}, StandingLanes: {codec.ParkedBucket}, OpenLanes: {codec.ParkedBucket, codec.OutboxBucket}}
+	return s.lanes("", at, limit, in[which]...)
+}
+
+// LanesFrom is LanesOf for one source: every lane, or those in which rows wait. With no
+// destination the position stands before all lanes of its source.
+func (s *Store) LanesFrom(at LaneName, waiting bool, limit int) ([]LaneState, error) {
+	in := codec.LanesBucket
+	if waiting {
+		in = codec.OutboxBucket
+	}
+	return s.lanes(string(codec.AppendRef(nil, at.Source)), at, limit, in)
+}
+
+// WaitingLanes are the lanes of a source in which rows wait, by destination.
+func (s *Store) WaitingLanes(source entity.Ref) (map[entity.Ref]*recordv1.Lane, error) {
+	list, err := s.LanesFrom(LaneName{Source: source}, true, math.MaxInt)
+	lanes := make(map[entity.Ref]*recordv1.Lane, len(list))
+	for _, l := range list {
+		lanes[l.Destination] = l.Lane
+	}
+	return lanes, err
+}
+
+// MarksAfter are at most limit applied marks in the order of (destination, source), after a
+// position.
+func (s *Store) MarksAfter(at LaneName, limit int) ([]MarkState, error) {
+	return s.marks("", at, limit)
+}
+
+// MarksOf are the first applied marks of one destination.
+func (s *Store) MarksOf(destination entity.Ref, limit int) ([]MarkState, error) {
+	return s.marks(string(codec.AppendRef(nil, destination)), LaneName{}, limit)
+}
+
+// lanes are the first of those that any of the buckets names.
+func (s *contents) lanes(prefix string, at LaneName, limit int, in ...codec.Bucket) (list []LaneState, err error) {
+	for _, b := range in {
+		if err := s.walk(b, prefix, at.Source, at.Destination, limit, func(v *shardfile.View, source, destination entity.Ref, value []byte) error {
+			if b != codec.LanesBucket {
+				value = v.Get(codec.LanesBucket, codec.LaneKey(source, destination)).Value
+			}
+			lane := &recordv1.Lane{}
+			list = append(list, LaneState{LaneName{source, destination}, lane})
+			return proto.Unmarshal(value, lane)
+		}); err != nil {
+			return nil, err
 		}
-		if lane.status != recordv1.Lane_ACTIVE {
-			lane.status, lane.reason, lane.attempts = recordv1.Lane_ACTIVE, nil, 0
+	}
+	if len(in) > 1 {
+		slices.SortStableFunc(list, func(a, b LaneState) int {
+			return cmp.Compare(codec.LaneKey(a.Source, a.Destination), codec.LaneKey(b.Source, b.Destination))
+		})
+		list = slices.CompactFunc(list, func(a, b LaneState) bool { return a.LaneName == b.LaneName })
+	}
+	return list[:min(len(list), max(limit, 0))], nil
+}
+
+func (s *contents) marks(prefix string, at LaneName, limit int) (list []MarkState, err error) {
+	err = s.walk(codec.AppliedBucket, prefix, at.Destination, at.Source, limit, func(_ *shardfile.View, destination, source entity.Ref, value []byte) error {
+		mark := &recordv1.Applied{}
+		list = append(list, MarkState{LaneName{source, destination}, mark})
+		return proto.Unmarshal(value, mark)
+	})
+	return list, err
+}
+
+// walk visits the lanes that a bucket's keys begin with, after a position: each once, and as
+// it is at its step.
+func (s *contents) walk(b codec.Bucket, prefix string, first, second entity.Ref, limit int, visit func(v *shardfile.View, first, second entity.Ref, value []byte) error) error {
+	from := ""
+	if second != (entity.Ref{}) {
+		from = codec.PrefixEnd(codec.LaneKey(first, second))
+		if from == "" {
+			return nil // there is no key behind it
 		}
-	case laneSkip:
-		return s.skip(key, lane, u.sequence)
-	case lanePause:
-		if lane.status == recordv1.Lane_PARKED {
-			return refuse("lane", "the lane is parked: %s", lane.reason)
+	}
+	return s.inSteps(b, prefix, from, func(v *shardfile.View, c *shardfile.Cursor) (next string, err error) {
+		limit--
+		if limit < 0 {
+			return "", nil
 		}
-		lane.status, lane.reason = recordv1.Lane_PAUSED, u.reason
-	default:
-		return refuse("record", "the record does not say what to do")
-	}
-	return nil
+		first, second, _, err := codec.CutLane(c.Key())
+		if err != nil {
+			return "", err
+		}
+		return codec.PrefixEnd(codec.LaneKey(first, second)), visit(v, first, second, c.Value())
+	})
 }
 
-// confirm removes the rows that the destination has applied.
-func (s *Store) confirm(key string, lane *laneValue, through uint64) error {
-	if through > lane.numbered {
-		return refuse("lane", "confirmed is %d, but the lane's last row is %d", through, lane.numbered)
-	}
-	if through <= lane.confirmed {
-		return nil
-	}
-	for n := lane.confirmed + 1; n <= through; n++ {
-		row := s.rowKey(key, n)
-		s.delete(outboxBucket, row, s.apply.view.get(outboxBucket, row))
-	}
-	rows := through - lane.confirmed
-	lane.confirmed, lane.attempts = through, 0
-	if lane.status == recordv1.Lane_ACTIVE {
-		lane.reason = nil // it was the refused row's
-	}
-	s.meta.Counters.Confirmed += rows
-	s.meta.Counters.RowsPending -= rows
-	return nil
+// OldestRow is the earliest acceptance time among the first rows of all lanes that
+// are active, Unix nanoseconds; 0 if no row waits. It reads one row per lane. It is called
+// often, so it takes no snapshot, which would have Apply copy all that it then changes.
+func (s *Store) OldestRow(ctx context.Context) (acceptedAt int64, err error) {
+	err = s.inSteps(codec.OutboxBucket, "", "", func(v *shardfile.View, c *shardfile.Cursor) (string, error) {
+		lane := c.Key()[:len(c.Key())-codec.NumberSize]
+		active, err := activeLane(v, lane)
+		for event := (wire.Scanner{Rest: c.Value()}); active && event.Next(); {
+			if at := int64(event.Varint); event.Number == codec.EventAcceptedAtField && (acceptedAt == 0 || at < acceptedAt) {
+				acceptedAt = at
+			}
+		}
+		return codec.PrefixEnd(lane), cmp.Or(err, ctx.Err())
+	})
+	return acceptedAt, err
 }
 
-// attempt counts a refused delivery of the first row.
-func attempt(lane *laneValue, u *laneUpdate) error {
-	if u.sequence != lane.confirmed+1 || u.sequence > lane.numbered {
-		return refuse("lane", "row %d is not the first of the lane", u.sequence)
+// Lane is one lane, nil if it was never opened.
+func (s *Store) Lane(source, destination entity.Ref) (*recordv1.Lane, error) {
+	lane := &recordv1.Lane{}
+	if ok, err := s.value(codec.LanesBucket, codec.LaneKey(source, destination), lane); !ok {
+		return nil, err
 	}
-	if u.count <= lane.attempts {
-		return refuse("lane", "attempt %d after %d", u.count, lane.attempts)
-	}
-	lane.attempts = u.count
-	if lane.status == recordv1.Lane_ACTIVE {
-		lane.reason = u.reason
-	}
-	return nil
-}
-
-// skip takes the event out of the first row. The row stays and keeps its number:
-// its destination marks it applied without a handler, so the lane has no gap.
-func (s *Store) skip(key string, lane *laneValue, sequence uint64) error {
-	row := s.rowKey(key, sequence)
-	old := s.apply.view.get(outboxBucket, row)
-	if sequence != lane.confirmed+1 || !old.exists() {
-		return refuse("lane", "row %d is not the first of the lane", sequence)
-	}
-	kept, err := withoutEvent(old.value)
-	if err != nil {
-		panic(err) // damage: a value that this code did not write
-	}
-	lane.attempts = 0
-	if len(kept) == len(old.value) {
-		return nil // skipped before
-	}
-	s.put(outboxBucket, row, kept, old)
-	lane.skipped++
-	s.meta.Counters.Skipped++
-	return nil
-}
-
-// indexLane keeps the bucket parked, which lists the lanes that stand still.
-func (s *Store) indexLane(key string, before, now *laneValue) {
-	if before.status == now.status && string(before.reason) == string(now.reason) {
-		return
-	}
-	if before.status == recordv1.Lane_PARKED {
-		s.meta.Counters.LanesParked--
-	}
-	if now.status == recordv1.Lane_PARKED {
-		s.meta.Counters.LanesParked++
-	}
-	old := s.apply.view.get(parkedBucket, key)
-	if now.status == recordv1.Lane_ACTIVE {
-		s.delete(parkedBucket, key, old)
-		return
-	}
-	s.put(parkedBucket, key, encodeParked(now.confirmed+1, now.reason), old)
+	return lane, nil
 }

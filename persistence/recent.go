@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"iter"
 	"sort"
+
+	"writ/persistence/internal/codec"
 )
 
 // recent is which entities have changed lately, and who waits for the next change. It only
@@ -51,7 +53,7 @@ func (r *recent) add(number uint64, key string) {
 	l.changes = append(l.changes, change{number, uint32(len(l.keys)), uint32(len(l.keys) + len(key))})
 	l.keys = append(l.keys, key...)
 	if len(r.waits) > 0 {
-		kind, _ := cutKind(key)
+		kind, _ := codec.CutKind(key)
 		r.wake(kind, number)
 		r.wake(key, number)
 	}

@@ -10,7 +10,13 @@ import (
 	"strings"
 
 	"writ/actors/entity"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/shardfile"
+	"writ/persistence/internal/wire"
 )
+
+// Index names a secondary index of a kind.
+type Index = codec.Index
 
 // Selection says which entities of a kind are meant.
 type Selection struct {
@@ -50,7 +56,7 @@ type Selected struct {
 
 // State is the name of the state's message, and its bytes.
 func (e Selected) State() (message, data []byte) {
-	return bytesField(e.state, 1), bytesField(e.state, 3)
+	return wire.BytesField(e.state, 1), wire.BytesField(e.state, 3)
 }
 
 // Visitor receives an entity and returns whether it wants another. Apply waits
@@ -60,8 +66,8 @@ type Visitor func(Selected) bool
 
 // selected reads an entity's record. It is false for one that has never had a state.
 func selected(at Place, record []byte) (Selected, bool, error) {
-	v, err := parseEntity(record)
-	return Selected{at, v.version, v.deleted, v.indexed, v.state, v.changed}, err == nil && (v.deleted || v.state != nil), err
+	v, err := codec.ParseEntity(record)
+	return Selected{at, v.Version, v.Deleted, v.Indexed, v.State, v.Changed}, err == nil && (v.Deleted || v.State != nil), err
 }
 
 // Step is what one short read has found.
@@ -75,55 +81,53 @@ type Step struct {
 	Unindexed, Failed int64
 }
 
-func kindKey(tenant, kind string) string { return string(appendPart(appendPart(nil, tenant), kind)) }
-
 // Select visits the next few entities of a selection behind a place. Without a visitor it
 // only counts, and all of a kind at once.
-func (s *Store) Select(sel Selection, behind Place, visit Visitor) (step Step, err error) {
-	kind := kindKey(sel.Tenant, sel.Kind)
-	err = s.read(func(v *view) error {
-		switch n := s.indexStats.byKey[kind]; {
+func (s *Store) Select(sel Selection, after Place, visit Visitor) (step Step, err error) {
+	kind := codec.KindKey(sel.Tenant, sel.Kind)
+	err = s.read(func(v *shardfile.View) error {
+		switch n := s.machine.Stats.Kind(kind); {
 		case n == nil:
 			return nil
 		case sel.Index.Name != "":
 			step.Unindexed, step.Failed = n.Live-n.Indexed[sel.Index], n.Failed[sel.Index]
-			return step.byIndex(v, kind, sel, behind, visit)
-		case visit == nil && sel.Prefix == "" && behind == Place{}:
+			return step.byIndex(v, kind, sel, after, visit)
+		case visit == nil && sel.Prefix == "" && after == Place{}:
 			step.Count = int(n.Live)
 			if sel.Deleted {
 				step.Count += int(n.Deleted)
 			}
 			return nil
 		}
-		return step.byID(v, kind, sel, behind.ID, visit)
+		return step.byID(v, kind, sel, after.ID, visit)
 	})
 	return step, err
 }
 
-func (st *Step) byID(v *view, kind string, sel Selection, behind string, visit Visitor) error {
-	c, from := v.cursor(stateBucket, kind), kind
-	if behind != "" {
-		from = after(string(appendPart([]byte(kind), behind)))
+func (st *Step) byID(v *shardfile.View, kind string, sel Selection, after string, visit Visitor) error {
+	c, from := v.Cursor(codec.StateBucket, kind), kind
+	if after != "" {
+		from = codec.PrefixEnd(string(codec.AppendPart([]byte(kind), after)))
 	}
-	st.More = c.seek(from)
-	for wantsMore := true; st.More && wantsMore && st.Looked < stepLength; st.Looked++ {
-		id, subkey, err := cutPart(c.key[len(kind):])
+	st.More = c.Seek(from)
+	for wantsMore := true; st.More && wantsMore && st.Looked < maxStepPairs; st.Looked++ {
+		id, subkey, err := codec.CutPart(c.Key()[len(kind):])
 		if err != nil {
 			return err
 		}
 		st.Last.ID = id
 		if !strings.HasPrefix(id, sel.Prefix) {
 			// The ids of one length stand together, and among them those with the prefix.
-			length := c.key[:len(c.key)-len(id)-len(subkey)]
+			length := c.Key()[:len(c.Key())-len(id)-len(subkey)]
 			if len(id) >= len(sel.Prefix) && id < sel.Prefix {
-				st.More = c.seek(length + sel.Prefix)
+				st.More = c.Seek(length + sel.Prefix)
 			} else {
-				st.More = c.behind(length)
+				st.More = c.SeekPast(length)
 			}
 			continue
 		}
 		if subkey == "\x00" {
-			e, ok, err := selected(st.Last, c.value)
+			e, ok, err := selected(st.Last, c.Value())
 			if err != nil {
 				return err
 			}
@@ -132,29 +136,29 @@ func (st *Step) byID(v *view, kind string, sel Selection, behind string, visit V
 				wantsMore = visit == nil || visit(e)
 			}
 		}
-		st.More = c.next()
+		st.More = c.Next()
 	}
 	return nil
 }
 
-func (st *Step) byIndex(v *view, kind string, sel Selection, behind Place, visit Visitor) error {
-	index := sel.Index.prefix(kind)
-	c, from := v.cursor(indexesBucket, index), index+valueKey(sel.From)
-	if behind.ID != "" {
-		from = max(from, after(string(appendPart([]byte(index+valueKey(behind.Value)), behind.ID))))
+func (st *Step) byIndex(v *shardfile.View, kind string, sel Selection, after Place, visit Visitor) error {
+	index := sel.Index.Prefix(kind)
+	c, from := v.Cursor(codec.IndexesBucket, index), index+codec.ValueKey(sel.From)
+	if after.ID != "" {
+		from = max(from, codec.PrefixEnd(string(codec.AppendPart([]byte(index+codec.ValueKey(after.Value)), after.ID))))
 	}
 	wantsMore := true
-	for ok := c.seek(from); ok; ok = c.next() {
-		value, rest, _ := strings.Cut(c.key[len(index):], valueEnd)
-		value = strings.ReplaceAll(value, valueZero, "\x00")
+	for ok := c.Seek(from); ok; ok = c.Next() {
+		value, rest, _ := strings.Cut(c.Key()[len(index):], codec.ValueEnd)
+		value = strings.ReplaceAll(value, codec.ValueZero, "\x00")
 		if sel.To != "" && value >= sel.To {
 			break
 		}
-		st.More = !wantsMore || st.Looked == stepLength
+		st.More = !wantsMore || st.Looked == maxStepPairs
 		if st.More {
 			break
 		}
-		id, _, err := cutPart(rest)
+		id, _, err := codec.CutPart(rest)
 		if err != nil {
 			return err
 		}
@@ -165,7 +169,7 @@ func (st *Step) byIndex(v *view, kind string, sel Selection, behind Place, visit
 		}
 		st.Count++
 		if visit != nil {
-			e, ok, err := selected(st.Last, v.get(stateBucket, kind+rest).value)
+			e, ok, err := selected(st.Last, v.Get(codec.StateBucket, kind+rest).Value)
 			if !ok {
 				return cmp.Or(err, errors.New("an index refers to an entity that does not exist"))
 			}
@@ -179,31 +183,20 @@ func (st *Step) byIndex(v *view, kind string, sel Selection, behind Place, visit
 // yield is false. yield copies what it keeps. Keys that will be forgotten last come first, but
 // within a generation they are in no order of time: after each one, enough may end the walk.
 func (s *Store) KeysOf(ref entity.Ref, yield func(version uint64, key []byte) bool, enough func() bool) error {
-	name := appendRef(nil, ref)
-	visit := func(record []byte) bool { return yield(versionOfKey(record), bytesField(record, 1)) }
+	name := codec.AppendRef(nil, ref)
+	visit := func(record []byte) bool { return yield(codec.VersionOfKey(record), wire.BytesField(record, 1)) }
 	return s.scanned(context.Background(), func(c *scan) error {
-		for _, n := range slices.Backward(c.numbers) {
-			at := c.cursor(idemBucket, idemKeyOf(n, name))
-			for ok := at.first(); ok; ok = at.next() {
-				if !visit(at.value) {
+		for _, n := range slices.Backward(c.Numbers) {
+			at := c.Cursor(codec.IdemBucket, codec.IdemKey(n, name))
+			for ok := at.First(); ok; ok = at.Next() {
+				if !visit(at.Value()) {
 					return nil
 				}
 			}
-			if stored := c.file.index(n); stored != nil && !c.storedKeysOf(stored, name, visit) || enough() {
+			if !c.StoredKeysOf(n, name, visit) || enough() {
 				break
 			}
 		}
 		return nil
 	})
-}
-
-// versionOfKey reads outcome.version of a KeyRecord.
-func versionOfKey(record []byte) uint64 {
-	s := scanner{rest: bytesField(record, 2)}
-	for s.next() {
-		if s.number == 6 {
-			return s.uint()
-		}
-	}
-	return 0
 }

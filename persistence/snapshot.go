@@ -1,28 +1,25 @@
 package persistence
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 
-	bolt "go.etcd.io/bbolt"
-
 	"writ/internal/fault"
 	"writ/internal/platform/durable"
 	"writ/internal/platform/system"
+	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// CopyFile writes a copy of the file, as of the last flush, under a new name
-// into dir, and returns its path and its meta. The copy is complete and on disk.
-// It is the caller's to remove. The file's pages are pinned for the time of
-// copying only, so stream from the copy, however slow the receiver.
+// CopyFile copies the shard file, as of the last flush, to a new file in dir. It returns the path and
+// header of the copy, which is synced, and which the caller must remove. The shard file's pages are
+// pinned only while it is copied, so a slow receiver can read the copy without making the file grow.
 //
-// The copy is checked: bytes are copied without a look at them, and the receiver of a
-// damaged file would refuse it again and again, while its sender knew of nothing.
+// CopyFile verifies the copy. Otherwise a receiver would refuse a corrupt file again and again, while
+// the sender never learned of the corruption.
 func (s *Store) CopyFile(dir string) (path string, meta *recordv1.ShardMeta, err error) {
 	path, err = s.copyFile(dir)
 	if err == nil {
@@ -30,45 +27,21 @@ func (s *Store) CopyFile(dir string) (path string, meta *recordv1.ShardMeta, err
 			err = errors.Join(err, os.Remove(path))
 		}
 	}
-	if damage, ok := errors.AsType[*Damage](err); ok {
-		damage.Path = s.cfg.Path
+	if corruption, ok := errors.AsType[*Damage](err); ok {
+		corruption.Path = s.cfg.Path
 	}
 	if err != nil {
-		return "", nil, fmt.Errorf("copy shard file: %w", s.noticed(err))
+		return "", nil, fmt.Errorf("copy shard file: %w", s.failIfCorrupt(err))
 	}
 	return path, meta, nil
 }
 
-// copyChunk is how much of a copy is in the page cache at a time.
-const copyChunk = 16 << 20
-
-func (s *Store) copyFile(dir string) (path string, err error) {
+func (c *contents) copyFile(dir string) (path string, err error) {
 	f, err := os.CreateTemp(dir, "shard-*.copy")
 	if err != nil {
 		return "", err
 	}
-	err = s.scanned(context.Background(), func(c *scan) error {
-		from, err := c.pin(nil)
-		if err != nil {
-			return err
-		}
-		buf := make([]byte, min(from.size, 1<<20))
-		for at := int64(0); at < from.size; at += int64(len(buf)) {
-			buf = buf[:min(int64(len(buf)), from.size-at)]
-			if _, err := from.ReadAt(buf, at); err != nil {
-				return cmp.Or[error](from.stopped, &Damage{Path: s.cfg.Path, What: "cannot be read", Err: err})
-			}
-			if _, err := f.WriteAt(buf, at); err != nil {
-				return err
-			}
-			if at > 0 && at%copyChunk == 0 {
-				if err := system.SyncAndEvict(f); err != nil {
-					return err
-				}
-			}
-		}
-		return f.Truncate(from.size) // an earlier attempt may have copied more
-	})
+	err = c.scanned(context.Background(), func(s *scan) error { return s.CopyFile(f) })
 	if err == nil {
 		err = fault.Point(fault.Snapshot)
 	}
@@ -81,63 +54,51 @@ func (s *Store) copyFile(dir string) (path string, err error) {
 	return f.Name(), nil
 }
 
-// Replace swaps a received snapshot file in: it is verified, stamped with this
-// replica's generation, made durable, and takes the place of the shard file by
-// one rename, so that content and index change as one. Everything applied before
-// and not flushed is dropped. The path must be in the file system of the shard
-// file; the file is gone afterwards. On a *[Damage] of the received file, and
-// other errors before the rename, the store is as it was.
+// Replace installs a received snapshot file, which must be in the same file system as the shard file.
+// It verifies the snapshot, writes this replica's generation into it, and renames it over the shard
+// file, so that content and index change atomically. Unflushed changes are dropped. An error before
+// the rename, including a *[Damage] of the snapshot, leaves the store unchanged.
 //
-// It belongs to the state machine's goroutine, and waits for a flush on its way
-// and for readers of the old file.
+// Replace waits for a running flush and for the readers of the old file.
 func (s *Store) Replace(path string) error {
-	if err := s.inFlusher(func() error { return s.replaceFile(path) }); err != nil {
+	if err := s.flusher.do(func() error { return s.flusher.replaceFile(path) }); err != nil {
 		return fmt.Errorf("replace shard file: %w", err)
 	}
 	return nil
 }
 
-// replaceFile runs in the flusher, so no flush is on its way.
-func (s *Store) replaceFile(path string) error {
-	want := s.cfg
-	want.QuickOpen = 0
-	file, c, err := openFile(path, want, false)
+func (f *flusher) replaceFile(path string) error {
+	opened, err := shardfile.Open(path, shardfile.Options{Identity: f.cfg.identity(0), FilterBytes: f.cfg.FilterBytes})
 	if err != nil {
 		return err
 	}
-	if err = guard(path, func() error { return stamp(file, c.head, s.cfg.Generation) }); err == nil {
+	opened.Summary.Header.ReplicaGeneration = f.cfg.Generation
+	if err = opened.File.WriteHeader(opened.Summary.Header); err == nil {
 		err = fault.Point(fault.Restore)
 	}
 	if err != nil {
-		return errors.Join(err, guard(path, file.close))
+		return errors.Join(err, opened.File.Close())
 	}
-	s.endCompaction(errors.New("the shard file was replaced by a snapshot"))
-	return s.swap(path, file, func() { _ = fault.Point(fault.Restored) }, func() { s.adopt(file, c) })
+	f.endCopy(errors.New("the shard file was replaced by a snapshot"))
+	return f.swap(opened.File, func() { _ = fault.Point(fault.Restored) }, func() { f.adopt(opened) })
 }
 
-// stamp makes a received file this replica's.
-func stamp(file *shardFile, head *recordv1.ShardMeta, generation uint64) error {
-	head.ReplicaGeneration = generation
-	file.db.NoFreelistSync = !file.packed
-	return file.db.Update(func(tx *bolt.Tx) error { return putHead(tx, head) })
-}
-
-// swap renames a file into the shard file's place, calls adopt under the lock, and closes the old
-// file. Once the rename has happened the old file is gone, so an error after it ends the store.
-func (s *Store) swap(path string, file *shardFile, renamed, adopt func()) error {
-	old := s.file
-	if err := os.Rename(path, s.cfg.Path); err != nil {
-		return errors.Join(err, guard(path, file.close))
+// swap renames a file over the shard file, calls adopt while holding mu, and closes the old file. An
+// error after the rename fails the store, because the old file is gone.
+func (f *flusher) swap(file *shardfile.File, renamed, adopt func()) error {
+	old := f.file
+	if err := file.Rename(f.cfg.Path); err != nil {
+		return errors.Join(err, file.Close())
 	}
 	renamed()
-	err := durable.SyncDir(filepath.Dir(s.cfg.Path))
-	s.mu.Lock()
+	err := durable.SyncDir(filepath.Dir(f.cfg.Path))
+	f.mu.Lock()
 	adopt()
-	s.tell()
+	f.notify()
 	if err != nil {
-		s.fail(err)
-		err = s.state.failure
+		f.fail(err)
+		err = f.state.failure
 	}
-	s.mu.Unlock()
-	return errors.Join(err, guard(s.cfg.Path, old.close))
+	f.mu.Unlock()
+	return errors.Join(err, old.Close())
 }

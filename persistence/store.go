@@ -1,80 +1,44 @@
 package persistence
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"sync"
-	"sync/atomic"
 
-	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/entity"
 	"writ/internal/format"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/keyindex"
+	"writ/persistence/internal/logentry"
+	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
 // ErrClosed is returned by the methods of a closed store.
 var ErrClosed = errors.New("store is closed")
 
-// ErrFailed is wrapped by every refusal of a store that could not read or write
-// its file. What was applied before can still be read.
+// ErrFailed is wrapped by the errors of a store that could not read or write its file. The content
+// that was applied before the failure can still be read.
 var ErrFailed = errors.New("store has failed")
 
-// Store is one shard's data: a bbolt file and, over it, what was applied since
-// the last flush.
+// Damage is the error for a shard file that is corrupt, or that belongs to another shard.
+type Damage = shardfile.CorruptionError
+
+// Store holds one shard's data: a bbolt file, and in memory the changes since the last flush.
 //
-// Apply, SetConfiguration and Replace belong to one goroutine, Raft's for its
-// state machine. All other methods are safe for concurrent use. A goroutine of
-// the store, the flusher, is the only writer of the file; Close waits for it.
+// Apply, SetConfiguration and Replace must be called from one goroutine, the one that applies the Raft
+// log. All other methods are safe for concurrent use. Only the store's flusher goroutine writes the file.
 type Store struct {
-	cfg Config
-	// scans is held by each long read, so that the file can be closed without waiting under mu.
-	scans sync.RWMutex
-	// seal is meta.Seal, for those who do not hold mu.
-	seal atomic.Pointer[recordv1.Seal]
-
-	mu          sync.RWMutex // guards what follows, down to the blank line
-	file        *shardFile   // only the flusher replaces it
-	active      *level
-	frozen      *level // being written; nil if no flush is on its way
-	meta        *recordv1.ShardMeta
-	generations generations
-	indexStats  indexStats
-	recent      recent
-	state       state
-	audits      audits
-	news        chan struct{} // closed, and made again, when waiters should look again
-
-	kick    chan struct{} // asks for a flush; capacity 1
-	changed chan struct{} // wakes an idle flusher; capacity 1
-	tasks   chan func()   // for the flusher
-	closing chan struct{} // closed by Close
-	done    chan struct{} // closed by the flusher when it has ended
-	once    sync.Once
-
-	apply      applier     // of the state machine's goroutine
-	compaction *compaction // of the flusher; nil if none is under way
+	*contents
+	flusher   *flusher
+	closeOnce sync.Once
 }
 
-// state is where a store stands.
-type state struct {
-	change  uint64   // raised by every entry and configuration
-	flushed position // what the file stands for
-	failure error    // set once; ends all changes
-	closed  bool
-	// verified: all of the file has been checked since it was opened.
-	verified bool
-	// flushCost is the heap that the last flush took per byte that it flushed.
-	flushCost float64
-}
-
-// position is a point in a store's history.
-type position struct{ change, index, term uint64 }
-
-// Create makes a new, empty shard file and opens it. It is an error if the file
-// exists.
+// Create creates an empty shard file and opens it. It fails if the file exists.
 func Create(cfg Config) (*Store, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.Validate(); err != nil {
@@ -83,14 +47,14 @@ func Create(cfg Config) (*Store, error) {
 	if cfg.GenerationWidth <= 0 {
 		return nil, errors.New("create store: generation width is not set")
 	}
-	if err := createFile(cfg.Path, newHead(cfg)); err != nil {
+	if err := shardfile.Create(cfg.Path, newHeader(cfg)); err != nil {
 		return nil, fmt.Errorf("create store: %w", err)
 	}
 	return Open(cfg)
 }
 
-// newHead is the meta of a store that holds nothing.
-func newHead(cfg Config) *recordv1.ShardMeta {
+// newHeader returns the header of an empty store.
+func newHeader(cfg Config) *recordv1.ShardMeta {
 	return &recordv1.ShardMeta{
 		Format:            format.Base,
 		ClusterId:         cfg.ClusterID,
@@ -100,58 +64,62 @@ func newHead(cfg Config) *recordv1.ShardMeta {
 		Epoch:             cfg.Epoch,
 		ReplicaGeneration: cfg.Generation,
 		Counters:          &recordv1.Counters{},
-		Hashes:            make([]uint64, len(bucketsOf(format.Base))),
+		Hashes:            make([]uint64, len(codec.BucketsOf(format.Base))),
 		GenerationWidth:   int64(cfg.GenerationWidth),
 	}
 }
 
-// Open opens a shard file and checks its integrity and identity, which reads all
-// of it unless [Config.QuickOpen] applies. The error is a *[Damage] for everything that is odd about the file
-// itself, and any other error for what may pass: the file does not exist, cannot
-// be opened, is in use.
+// Open opens a shard file and checks its integrity and identity. That reads the whole file, unless
+// [Config.QuickOpen] applies. The error is a *[Damage] if the file itself is at fault. Other errors may
+// be transient, for example if the file does not exist or is in use.
 func Open(cfg Config) (*Store, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("open store: %w", err)
 	}
-	file, c, err := openFile(cfg.Path, cfg, true)
+	opened, err := shardfile.Open(cfg.Path, shardfile.Options{
+		Identity: cfg.identity(cfg.Generation), QuickOpen: cfg.QuickOpen, FilterBytes: cfg.FilterBytes,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("open store: %w", err)
 	}
-	s := &Store{
-		cfg:     cfg,
-		news:    make(chan struct{}),
-		kick:    make(chan struct{}, 1),
-		changed: make(chan struct{}, 1),
-		tasks:   make(chan func()),
-		closing: make(chan struct{}),
-		done:    make(chan struct{}),
+	_ = os.Remove(cfg.Path + shardfile.TempSuffix) // a crash may have left an unfinished compaction
+	c := newContents(cfg, opened)
+	return &Store{contents: c, flusher: startFlusher(c)}, nil
+}
+
+// identity returns the identity that the file must have. With generation 0, any replica's file matches.
+func (c Config) identity(generation uint64) *shardfile.Identity {
+	return &shardfile.Identity{
+		ClusterID: c.ClusterID, Shard: c.Shard, Range: c.Range, Epoch: c.Epoch, Generation: generation,
 	}
-	s.apply.digest = xxhash.New()
-	s.adopt(file, c)
-	_ = os.Remove(cfg.Path + tempSuffix) // a crash may have left a compaction unfinished
-	go s.run()
-	return s, nil
 }
 
-// adopt makes a file's content the store's, and drops what was in memory. The
-// caller holds mu, or is alone.
-func (s *Store) adopt(file *shardFile, c *content) {
-	s.file, s.meta, s.generations = file, c.head, c.generations
-	s.state.verified = c.verified
-	s.indexStats = c.indexStats
-	s.seal.Store(c.head.Seal)
-	s.recent.reset(changeNumber(c.head))
-	s.active, s.frozen = newLevel(), nil
-	s.state.flushed = position{change: s.state.change, index: c.head.Index, term: c.head.Term}
+// Verify makes the full check of [Open] on a received snapshot file that is not open, and returns its
+// header. It does not compare the replica generation, which is the sender's, and does not change the file.
+func Verify(path string, want Config) (*recordv1.ShardMeta, error) {
+	header, err := shardfile.Verify(path, want.identity(0))
+	if err != nil {
+		return nil, fmt.Errorf("verify store: %w", err)
+	}
+	return header, nil
 }
 
-// Close flushes what was applied, ends the flusher and closes the file once all
-// readers have left. It is safe to call it twice. The error is that of the last
-// flush or of closing the file.
+// Peek reads the header of a shard file that is not open. It verifies only the header's checksum, so
+// the rest of the file may be corrupt.
+func Peek(path string) (*recordv1.ShardMeta, error) {
+	header, err := shardfile.Peek(path)
+	if err != nil {
+		return nil, fmt.Errorf("peek into store: %w", err)
+	}
+	return header, format.Check("shard file "+path, header.Format)
+}
+
+// Close flushes the applied changes, stops the flusher, and closes the file once all readers have
+// finished. It may be called more than once. It returns the error of the last flush or of closing the file.
 func (s *Store) Close() error {
-	s.once.Do(func() { close(s.closing) })
-	<-s.done
+	s.closeOnce.Do(func() { close(s.closing) })
+	<-s.flusher.done
 	s.mu.Lock()
 	if s.state.closed {
 		s.mu.Unlock()
@@ -160,152 +128,174 @@ func (s *Store) Close() error {
 	s.state.closed = true
 	s.recent.wakeAll()
 	err, file := s.state.failure, s.file
-	s.tell()
+	s.notify()
 	s.mu.Unlock()
-	return errors.Join(err, guard(s.cfg.Path, file.close))
+	return errors.Join(err, file.Close())
 }
 
-// tell wakes everyone who waits for news. The caller holds mu.
-func (s *Store) tell() {
-	close(s.news)
-	s.news = make(chan struct{})
-}
-
-// usable is nil as long as the store takes changes. The caller holds mu.
-func (s *Store) usable() error {
-	if s.state.closed {
-		return ErrClosed
-	}
-	return s.state.failure
-}
-
-// fail ends all changes for good. It is true the first time. The caller holds
-// mu.
-func (s *Store) fail(err error) bool {
-	if s.state.failure != nil {
-		return false
-	}
-	s.state.failure = fmt.Errorf("%w: %w", ErrFailed, err)
-	s.logFailure(err)
-	s.tell()
-	return true
-}
-
-// giveUp ends all changes for good and has the replica shut down.
-func (s *Store) giveUp(err error) {
+// Apply applies the log entry with the given Raft index. The result depends only on the content and the
+// entry, and Apply never waits for a flush. Each record takes effect completely or not at all, and
+// readers see either none or all of the entry. An entry whose index is not above the last one is skipped.
+//
+// Results has one value per record: nil if the record took effect, or an [*entity.Error] with the
+// reason NOT_EXECUTED, for which [Refused] names the failed check.
+//
+// An error means that the entry cannot be decoded or the file cannot be read. No part of the entry
+// will reach the file, and the replica must stop.
+func (s *Store) Apply(index, term uint64, entry []byte) (results []error, err error) {
 	s.mu.Lock()
-	first := s.fail(err)
-	s.mu.Unlock()
-	if first {
-		s.cfg.OnFailure(err)
+	defer s.mu.Unlock()
+	if err := s.usable(); err != nil {
+		return nil, fmt.Errorf("apply entry %d: %w", index, err)
 	}
+	if index <= s.machine.Header.Index {
+		return make([]error, logentry.CountRecords(entry)), nil
+	}
+	if err := s.withView(func(v *shardfile.View) error {
+		results, err = s.machine.Apply(v, index, term, entry)
+		return err
+	}); err != nil {
+		s.fail(err)
+		return nil, fmt.Errorf("apply entry %d: %w", index, err)
+	}
+	s.state.records += len(results)
+	s.state.logged += len(entry)
+	s.flusher.noteChange()
+	if s.audits.remember(index, codec.ContentHash(s.machine.Header)) {
+		s.notify()
+	}
+	if s.flusher.full() {
+		s.flusher.request()
+	}
+	return results, nil
 }
 
-// noticed gives the store up if a read has met damage: its replica would go on leading,
-// and refuse for ever what needs the page. The next to open the file looks at all of it.
-func (s *Store) noticed(err error) error {
-	if _, damaged := errors.AsType[*Damage](err); damaged {
-		s.giveUp(err)
+// Refused returns the name of the check that a record failed in Apply, such as "term", "version" or
+// "key". It returns "" for any other result.
+func Refused(result error) string {
+	var e *entity.Error
+	if !errors.As(result, &e) || e.Reason != entity.NotExecuted {
+		return ""
 	}
-	return err
+	return e.Details["refused"]
 }
 
-func (s *Store) logFailure(err error) {
-	attrs := []any{slog.Uint64("shard", uint64(s.cfg.Shard)), slog.Any("error", err)}
-	var d *Damage
-	if errors.As(err, &d) && d.stack != nil {
-		attrs = append(attrs, slog.String("stack", string(d.stack)))
+// SetConfiguration records a committed Raft configuration and its index. The next flush stores it.
+func (s *Store) SetConfiguration(index uint64, raftConfiguration []byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	header := s.machine.Header
+	if index <= header.ConfigurationIndex {
+		return
 	}
-	s.cfg.Logger.Error("store has failed", attrs...)
+	header.ConfigurationIndex, header.Configuration = index, append([]byte{}, raftConfiguration...)
+	s.flusher.noteChange()
 }
 
-// Meta is the head of the applied state, flushed or not. The caller owns it.
+// Meta returns a copy of the header of the applied content, whether it is flushed or not.
 func (s *Store) Meta() *recordv1.ShardMeta {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return proto.CloneOf(s.meta)
+	return proto.CloneOf(s.machine.Header)
 }
 
-// Format is the newest format of the entries that were applied.
+// Format returns the highest format of any applied entry.
 func (s *Store) Format() uint32 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.meta.Format
+	return s.machine.Header.Format
 }
 
-// StateHash is the hash of the applied content and the index it stands for: what
-// a TermStart carries.
+// StateHash returns the last applied index and the hash of the content there. A new leader sends both
+// in its TermStart record.
 func (s *Store) StateHash() (index uint64, hash []byte) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.meta.Index, hashBytes(contentHash(s.meta))
+	return s.machine.Header.Index, codec.HashBytes(codec.ContentHash(s.machine.Header))
 }
 
-// FlushedIndex is the Raft index, and its term, that the file stands for.
+// FlushedIndex returns the Raft index and term of the last entry that is in the file.
 func (s *Store) FlushedIndex() (index, term uint64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.state.flushed.index, s.state.flushed.term
 }
 
-// UnflushedBytes is about the memory taken by what was applied and not flushed.
+// UnflushedBytes estimates the memory of the changes that are applied but not flushed.
 func (s *Store) UnflushedBytes() int64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	n := s.active.bytes
-	if s.frozen != nil {
-		n += s.frozen.bytes
-	}
-	return n
+	return s.active.Bytes() + s.frozen.Bytes()
 }
 
-// MemoryBytes estimates the heap that the store holds: unflushed data, the buffers of a flush
-// that is under way, and the filters of idempotency keys.
+// MemoryBytes estimates the heap that the store uses: unflushed data, the buffers of a running flush,
+// and the filters of idempotency keys.
 func (s *Store) MemoryBytes() int64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	n := s.active.bytes + s.file.filters.bytes.Load()
-	if s.frozen != nil {
-		n += int64(float64(s.frozen.bytes) * (1 + s.state.flushCost))
-	}
-	if !s.file.packed {
-		n += int64(s.meta.Counters.KeysLive) * filterBytesPerKey
+	n := s.active.Bytes() + s.file.Keys().FilterBytes() + int64(float64(s.frozen.Bytes())*(1+s.state.flushCost))
+	if !s.file.Packed() {
+		n += int64(s.machine.Header.Counters.KeysLive) * keyindex.BloomBytesPerKey
 	}
 	return n
 }
 
-// ExpiredThrough is the latest acceptance time among the forgotten keys, Unix
-// nanoseconds. A command issued at or before it must not be executed: whether it
-// has been is not known any more.
+// FileBytes returns the size of the shard file, and how much of it holds content. The rest consists of
+// free pages, which later flushes reuse.
+func (s *Store) FileBytes() (total, live int64) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if s.state.closed {
+		return 0, 0
+	}
+	return s.file.Size()
+}
+
+// ExpiredThrough returns the latest acceptance time of any expired key, in Unix nanoseconds. A command
+// that was issued at or before this time must be refused, because it may have been executed already.
 func (s *Store) ExpiredThrough() int64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.meta.ExpiredThrough
+	return s.machine.Header.ExpiredThrough
 }
 
-// Expirable says up to which generation an Expire record would forget keys at
-// the given log time. It is false if there is nothing to forget.
+// Expirable returns the last key generation that has ended by the given log time. It returns false if
+// no live generation has ended.
 func (s *Store) Expirable(logTime int64) (throughGeneration uint64, ok bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for _, g := range s.generations {
-		if generationEnd(g.number, s.meta.GenerationWidth) > logTime {
+	for _, g := range s.machine.Generations {
+		if codec.GenerationEnd(g.Number, s.machine.Header.GenerationWidth) > logTime {
 			break
 		}
-		throughGeneration, ok = g.number, true
+		throughGeneration, ok = g.Number, true
 	}
 	return throughGeneration, ok
 }
 
-// SetConfiguration remembers a committed Raft configuration and its index. It
-// reaches the file with the next flush.
-func (s *Store) SetConfiguration(index uint64, raftConfiguration []byte) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if index <= s.meta.ConfigurationIndex {
-		return
+// WaitFlushed requests a flush if necessary, and waits until the file contains the given index. If the
+// index is above the last applied one, it waits for everything that was applied before the call.
+func (s *Store) WaitFlushed(ctx context.Context, index uint64) error {
+	s.mu.RLock()
+	want := s.state.change
+	flushed, updated, err := s.state.flushed, s.updated, s.usable()
+	s.mu.RUnlock()
+	if flushed.index >= index || flushed.change >= want {
+		return nil
 	}
-	s.meta.ConfigurationIndex = index
-	s.meta.Configuration = append([]byte{}, raftConfiguration...)
-	s.noteChange()
+	for err == nil {
+		s.flusher.request()
+		select {
+		case <-updated:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		s.mu.RLock()
+		flushed, updated, err = s.state.flushed, s.updated, s.usable()
+		s.mu.RUnlock()
+		if flushed.change >= want {
+			return nil
+		}
+	}
+	return err
 }

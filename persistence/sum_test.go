@@ -119,7 +119,7 @@ func TestEveryBitOfTheHeadsIsNoticed(t *testing.T) {
 // What no hash speaks of decides what is forgotten.
 func TestADamagedHeadIsNamed(t *testing.T) {
 	t.Parallel()
-	for name, part := range map[string]string{"head": "head does not match", "generation/": "head of generation"} {
+	for name, part := range map[string]string{"head": "header does not match", "generation/": "header of generation"} {
 		t.Run(name, func(t *testing.T) {
 			cfg := golden(t)
 			rewriteMeta(t, cfg.Path, func(key string, value []byte) []byte {

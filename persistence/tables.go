@@ -7,40 +7,42 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
 // FirstEntry is the first entry of an entity's tables in from ≤ key < to, nil if there is none.
 func (s *Store) FirstEntry(ref entity.Ref, from, to string) (e *entity.Entry, err error) {
-	err = s.read(func(v *view) (err error) {
-		e, err = v.firstEntry(ref, from, to)
+	err = s.read(func(v *shardfile.View) (err error) {
+		e, err = firstEntry(v, ref, from, to)
 		return err
 	})
 	return e, err
 }
 
-func (v *view) firstEntry(ref entity.Ref, from, to string) (*entity.Entry, error) {
-	prefix := string(appendRef(make([]byte, 0, keyCapacity), ref))
-	c := v.cursor(tablesBucket, prefix)
-	c.end = prefix + to
-	if !c.seek(prefix + from) {
+func firstEntry(v *shardfile.View, ref entity.Ref, from, to string) (*entity.Entry, error) {
+	prefix := string(codec.AppendRef(make([]byte, 0, codec.KeyCapacity), ref))
+	c := v.Cursor(codec.TablesBucket, prefix)
+	c.End = prefix + to
+	if !c.Seek(prefix + from) {
 		return nil, nil
 	}
 	p := &recordv1.Payload{}
-	if err := proto.Unmarshal(c.value, p); err != nil {
+	if err := proto.Unmarshal(c.Value(), p); err != nil {
 		return nil, err
 	}
-	return &entity.Entry{Key: c.key[len(prefix):], Type: p.GetType(), Data: p.GetData()}, nil
+	return &entity.Entry{Key: c.Key()[len(prefix):], Type: p.GetType(), Data: p.GetData()}, nil
 }
 
 // CountEntries counts the entries of an entity's tables, up to most.
-func (s *Store) CountEntries(ref entity.Ref, maximum int) (n int, err error) {
-	err = s.inSteps(tablesBucket, string(appendRef(nil, ref)), "", func(_ *view, c *cursor) (string, error) {
+func (s *Store) CountEntries(ref entity.Ref, limit int) (n int, err error) {
+	err = s.inSteps(codec.TablesBucket, string(codec.AppendRef(nil, ref)), "", func(_ *shardfile.View, c *shardfile.Cursor) (string, error) {
 		n++
-		if n >= maximum {
+		if n >= limit {
 			return "", nil
 		}
-		return c.key + "\x00", nil
+		return c.Key() + "\x00", nil
 	})
 	return n, err
 }
@@ -50,9 +52,9 @@ func (s *Store) CountEntries(ref entity.Ref, maximum int) (n int, err error) {
 // mapped again or closed. The release does not wait for the reader, which may be a handler
 // that hangs.
 func (s *Store) PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.EntityRecord, entity.Entries, error) {
-	c, err := s.scan(ctx)
+	c, err := s.beginScan(ctx)
 	if err != nil {
-		return nil, nil, s.noticed(err)
+		return nil, nil, s.failIfCorrupt(err)
 	}
 	if err := s.checkReadable(); err != nil {
 		c.close()
@@ -66,7 +68,7 @@ func (s *Store) PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.Entity
 		c.close()
 	})
 	rec := &recordv1.EntityRecord{}
-	return rec, p, s.noticed(p.read(func() error { return proto.Unmarshal(c.get(stateBucket, stateKey(ref)).value, rec) }))
+	return rec, p, s.failIfCorrupt(p.read(func() error { return proto.Unmarshal(c.Get(codec.StateBucket, codec.StateKey(ref)).Value, rec) }))
 }
 
 type pinnedEntity struct {
@@ -84,27 +86,13 @@ func (p *pinnedEntity) read(access func() error) error {
 	if p.ended != nil {
 		return p.ended
 	}
-	return guard(p.scan.path, access)
+	return shardfile.Guard(p.store.cfg.Path, access)
 }
 
 func (p *pinnedEntity) First(from, to string) (e *entity.Entry, err error) {
 	err = p.read(func() (err error) {
-		e, err = p.scan.firstEntry(p.ref, from, to)
+		e, err = firstEntry(&p.scan.View, p.ref, from, to)
 		return err
 	})
-	return e, p.store.noticed(err)
-}
-
-// dropTables removes all entries of the entity whose tombstone is applied. The leader has
-// bounded their number.
-func (s *Store) dropTables() {
-	v := s.apply.view
-	var keys []string // first: a cursor does not survive a change of its level
-	c := v.cursor(tablesBucket, string(s.apply.plan.name))
-	for ok := c.first(); ok; ok = c.next() {
-		keys = append(keys, c.key)
-	}
-	for _, key := range keys {
-		s.delete(tablesBucket, key, v.get(tablesBucket, key))
-	}
+	return e, p.store.failIfCorrupt(err)
 }

@@ -1,0 +1,232 @@
+package persistence
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/logentry"
+	"writ/persistence/internal/machine"
+	"writ/persistence/internal/memtable"
+	"writ/persistence/internal/shardfile"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// contents is a shard's data behind one lock: the file, the unflushed levels on top of it, and the
+// state machine. The Store reads and applies through it, and the flusher replaces its file.
+type contents struct {
+	cfg Config
+	// scans is read-locked by each long read. Reopening the file waits on it instead of on mu.
+	scans sync.RWMutex
+	// seal mirrors the header's seal, for callers that do not hold mu.
+	seal    atomic.Pointer[recordv1.Seal]
+	closing chan struct{} // closed by Close
+
+	mu      sync.RWMutex    // guards all following fields
+	file    *shardfile.File // replaced only by the flusher
+	active  *memtable.Level
+	frozen  *memtable.Level // the level that is being flushed, or nil
+	machine *machine.Machine
+	recent  recent
+	audits  audits
+	state   state
+	updated chan struct{} // closed and replaced by notify
+}
+
+// state tracks the progress and health of a store.
+type state struct {
+	change  uint64   // incremented by every entry and configuration
+	flushed position // the last change that is in the file
+	// records and logged are the number of records and the bytes of log entries in the active level.
+	records, logged int
+	failure         error // set once; the store accepts no changes afterwards
+	closed          bool
+	// verified is true once the whole file has been checked since it was opened.
+	verified bool
+	// flushCost is the heap that the last flush needed per flushed byte.
+	flushCost float64
+}
+
+// position is a point in a store's history.
+type position struct{ change, index, term uint64 }
+
+func newContents(cfg Config, opened *shardfile.Opened) *contents {
+	c := &contents{cfg: cfg, closing: make(chan struct{}), updated: make(chan struct{})}
+	c.machine = machine.New(machine.Hooks{
+		EntityChanged: c.recent.add,
+		TermStarted:   func(t *logentry.TermStart) { c.audits.compare(t, cfg) },
+		Checkpoint:    func(audit string) { c.audits.due = append(c.audits.due, audit) },
+		Sealed: func(seal *recordv1.Seal) {
+			c.seal.Store(seal)
+			c.recent.wakeAll()
+			c.notify()
+		},
+	})
+	c.adopt(opened)
+	return c
+}
+
+// adopt replaces all content by that of a file, and drops the unflushed levels. The caller holds mu.
+func (c *contents) adopt(opened *shardfile.Opened) {
+	header := opened.Summary.Header
+	c.file, c.machine.Summary = opened.File, opened.Summary
+	c.state.verified = opened.Verified
+	c.seal.Store(header.Seal)
+	c.recent.reset(codec.ChangeNumber(header))
+	c.active, c.frozen = memtable.NewLevel(), nil
+	c.state.records, c.state.logged = 0, 0
+	c.state.flushed = position{change: c.state.change, index: header.Index, term: header.Term}
+}
+
+// notify wakes all goroutines that wait for a flush, a checkpoint or a failure. The caller holds mu.
+func (c *contents) notify() {
+	close(c.updated)
+	c.updated = make(chan struct{})
+}
+
+// usable returns nil as long as the store accepts changes. The caller holds mu.
+func (c *contents) usable() error {
+	if c.state.closed {
+		return ErrClosed
+	}
+	return c.state.failure
+}
+
+// fail makes the store refuse all further changes. It returns false if the store had failed before.
+// The caller holds mu.
+func (c *contents) fail(err error) bool {
+	if c.state.failure != nil {
+		return false
+	}
+	c.state.failure = fmt.Errorf("%w: %w", ErrFailed, err)
+	attrs := []any{slog.Uint64("shard", uint64(c.cfg.Shard)), slog.Any("error", err)}
+	if corruption, ok := errors.AsType[*Damage](err); ok && corruption.Stack != nil {
+		attrs = append(attrs, slog.String("stack", string(corruption.Stack)))
+	}
+	c.cfg.Logger.Error("store has failed", attrs...)
+	c.notify()
+	return true
+}
+
+// failAndReport fails the store and calls Config.OnFailure, which shuts the replica down.
+func (c *contents) failAndReport(err error) {
+	c.mu.Lock()
+	first := c.fail(err)
+	c.mu.Unlock()
+	if first {
+		c.cfg.OnFailure(err)
+	}
+}
+
+// failIfCorrupt fails the store if err reports corruption, and returns err. Otherwise the replica would
+// stay leader and forever refuse the commands that need the corrupt page.
+func (c *contents) failIfCorrupt(err error) error {
+	if _, corrupt := errors.AsType[*Damage](err); corrupt {
+		c.failAndReport(err)
+	}
+	return err
+}
+
+// checkSeal returns the error with which a sealed store refuses records and reads, or nil.
+func (c *contents) checkSeal() error {
+	if c.seal.Load() == nil {
+		return nil
+	}
+	return machine.SealedError(c.cfg.Shard)
+}
+
+// checkReadable refuses a read of a sealed store, because a child may have changed the entity since.
+func (c *contents) checkReadable() error {
+	if c.cfg.orphan {
+		return nil
+	}
+	return c.checkSeal()
+}
+
+// withView calls access with a view of the applied content. The caller holds mu.
+func (c *contents) withView(access func(*shardfile.View) error) error {
+	return shardfile.Guard(c.cfg.Path, func() error {
+		v := c.file.Borrow(c.active, c.frozen)
+		defer v.Release()
+		return access(v)
+	})
+}
+
+// read runs a short read of the applied content. It blocks Apply, so the work must be bounded.
+func (c *contents) read(access func(*shardfile.View) error) error {
+	return c.failIfCorrupt(c.readLocked(access))
+}
+
+func (c *contents) readLocked(access func(*shardfile.View) error) error {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	if c.state.closed {
+		return ErrClosed
+	}
+	if err := c.checkReadable(); err != nil {
+		return err
+	}
+	return c.withView(access)
+}
+
+// scan is a long read in progress. Close and Replace wait for it.
+type scan struct {
+	*shardfile.Scan
+	release func()
+	// differences is a copy of audits.differences.
+	differences []string
+}
+
+func (s *scan) close() {
+	s.Close()
+	s.release()
+}
+
+// scanned runs a long read on one consistent view. It starts again if the file was replaced or
+// reopened meanwhile.
+func (c *contents) scanned(ctx context.Context, read func(*scan) error) error {
+	for {
+		s, err := c.beginScan(ctx)
+		if err == nil {
+			err = shardfile.Guard(c.cfg.Path, func() error {
+				defer s.close()
+				return read(s)
+			})
+		}
+		if !errors.Is(err, shardfile.ErrReopened) {
+			return c.failIfCorrupt(err)
+		}
+	}
+}
+
+// beginScan takes a snapshot of the content. The scan ends early when ctx ends or the store is closed.
+// The caller must close it.
+func (c *contents) beginScan(ctx context.Context) (_ *scan, err error) {
+	c.scans.RLock()
+	defer func() {
+		if err != nil {
+			c.scans.RUnlock()
+		}
+	}()
+	c.mu.Lock() // not RLock, because a snapshot modifies the level
+	defer c.mu.Unlock()
+	if c.state.closed {
+		return nil, ErrClosed
+	}
+	s := &scan{release: c.scans.RUnlock, differences: append([]string{}, c.audits.differences...)}
+	s.Scan, err = shardfile.NewScan(c.file, c.active.Snapshot(), c.frozen, &c.machine.Summary, func() error {
+		select {
+		case <-c.closing:
+			return ErrClosed
+		case <-ctx.Done():
+			return context.Canceled
+		default:
+			return nil
+		}
+	})
+	return s, err
+}

@@ -1,0 +1,99 @@
+package block
+
+import (
+	"bytes"
+
+	bolt "go.etcd.io/bbolt"
+
+	"writ/persistence/internal/codec"
+)
+
+// Cursor iterates over the pairs in a bucket of blocks, like a bbolt cursor over plain pairs. A key
+// that it returns is valid until the next move.
+type Cursor struct {
+	blocks *bolt.Cursor
+	seed   uint32
+	bound  []byte
+	block  reader
+}
+
+// NewCursor returns a cursor over a bucket that was written with the given seed.
+func NewCursor(in *bolt.Bucket, seed uint32) *Cursor { return &Cursor{blocks: in.Cursor(), seed: seed} }
+
+// Reset points the cursor at another bucket, and keeps its buffer. A nil bucket detaches it.
+func (c *Cursor) Reset(in *bolt.Bucket, seed uint32) {
+	c.blocks, c.seed = nil, seed
+	if in != nil {
+		c.blocks = in.Cursor()
+	}
+}
+
+// Attached reports whether the cursor has a bucket.
+func (c *Cursor) Attached() bool { return c.blocks != nil }
+
+// find opens the block whose range contains a key.
+func (c *Cursor) find(key []byte) {
+	bound, stored := c.blocks.Seek(key)
+	if bound != nil && bytes.Equal(bound, key) {
+		bound, stored = c.blocks.Next()
+	}
+	codec.Must(c.block.open(c.seed, bound, stored))
+	if bytes.Compare(c.block.key, key) > 0 || bytes.Compare(key, bound) >= 0 {
+		panic(ErrMissing)
+	}
+	c.bound = bound
+}
+
+// follow opens the next block, and checks that it begins where the current one ends.
+func (c *Cursor) follow(bound, stored []byte) {
+	codec.Must(c.block.open(c.seed, bound, stored))
+	if !bytes.Equal(c.block.key, c.bound) {
+		panic(ErrMissing)
+	}
+	c.bound = bound
+}
+
+// step moves to the next pair of the open block.
+func (c *Cursor) step() bool {
+	ok := c.block.next()
+	codec.Must(c.block.err)
+	return ok
+}
+
+// Get returns the value of a key, or nil. It reads exactly one block.
+func (c *Cursor) Get(key []byte) []byte {
+	for c.find(key); c.step(); {
+		if order := bytes.Compare(c.block.key, key); order == 0 {
+			return c.block.value
+		} else if order > 0 {
+			break
+		}
+	}
+	return nil
+}
+
+// First moves to the first pair. The key is nil if the bucket is empty.
+func (c *Cursor) First() (key, value []byte) { return c.Seek(nil) }
+
+// Seek moves to the first pair at or after a key. The key is nil if there is none.
+func (c *Cursor) Seek(from []byte) (key, value []byte) {
+	if string(from) >= lastBound {
+		return nil, nil
+	}
+	c.find(from)
+	for key, value = c.Next(); key != nil && bytes.Compare(key, from) < 0; {
+		key, value = c.Next()
+	}
+	return key, value
+}
+
+// Next moves to the next pair. The key is nil after the last pair.
+func (c *Cursor) Next() (key, value []byte) {
+	for !c.step() {
+		if string(c.bound) == lastBound {
+			return nil, nil
+		}
+		c.follow(c.blocks.Next())
+	}
+	return c.block.key, c.block.value
+}

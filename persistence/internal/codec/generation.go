@@ -1,0 +1,23 @@
+package codec
+
+import "math"
+
+// GenerationOf is the generation of a key that expires at the given log time.
+func GenerationOf(expiresAt, width int64) uint64 {
+	if expiresAt <= 0 {
+		return 0
+	}
+	n := uint64(expiresAt) / uint64(width)
+	if uint64(expiresAt)%uint64(width) > 0 {
+		n++
+	}
+	return n
+}
+
+// GenerationEnd is the log time at which a generation has passed.
+func GenerationEnd(n uint64, width int64) int64 {
+	if n > uint64(math.MaxInt64/width) {
+		return math.MaxInt64
+	}
+	return int64(n) * width
+}

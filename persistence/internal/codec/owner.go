@@ -1,0 +1,37 @@
+package codec
+
+import (
+	"encoding/binary"
+	"strings"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// OwnerOf is the hash of the entity that a pair belongs to, and follows in a split. It is false for
+// the few pairs that belong to the whole shard. Only the key counts, because a deleted pair has no
+// value. A key begins with its entity's name, unless it has a case here.
+func OwnerOf(b Bucket, key string) (hash uint64, owned bool) {
+	switch {
+	case b == IdemBucket:
+		key = key[NumberSize:]
+	case b == TimersBucket && strings.HasPrefix(key, TimerDuePrefix), b == PurgeBucket && strings.HasPrefix(key, PurgeDue):
+		key = key[min(len(key), 1+NumberSize):]
+	case b == PurgeBucket && strings.HasPrefix(key, PurgeLane):
+		key = key[len(PurgeLane):]
+	case b == PurgeBucket:
+		return 0, false
+	case b == IndexesBucket:
+		key = indexedEntity(key)
+	}
+	_, rest, err := CutRef(key)
+	return xxhash.Sum64String(key[:len(key)-len(rest)]), err == nil
+}
+
+// indexedEntity is the key of the record that a key of the bucket indexes names.
+func indexedEntity(key string) string {
+	kind, rest := CutKind(key)
+	_, rest, _ = CutPart(rest)
+	_, revision := binary.Uvarint([]byte(rest[:min(len(rest), binary.MaxVarintLen32)]))
+	_, id, _ := strings.Cut(rest[max(revision, 0):], ValueEnd)
+	return kind + id
+}

@@ -1,0 +1,224 @@
+package codec
+
+import (
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"writ/persistence/internal/wire"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Values are encoded here by hand, field by field in ascending order and without
+// zeros, so that their bytes, which the state hash is computed over, are the
+// same for every version of the protobuf library. What a record brings along
+// (states, outcomes, rows) is stored as it came.
+
+// Entity is an EntityRecord whose state stays encoded.
+type Entity struct {
+	Version, Sequence, Decided uint64
+	State                      []byte // encoded Payload; nil if unset
+	Deleted                    bool
+	Changed                    uint64
+	Indexed                    []byte // encoded Indexed
+	Due                        int64
+	Retired, Closed            uint64
+	Replies                    uint64
+}
+
+func ParseEntity(b []byte) (v Entity, err error) {
+	s := wire.Scanner{Rest: b}
+	for s.Next() {
+		switch s.Number {
+		case 1:
+			v.Version = s.Uint()
+		case 2:
+			v.Sequence = s.Uint()
+		case 3:
+			v.Decided = s.Uint()
+		case 4:
+			v.State = s.Bytes()
+		case 5:
+			v.Deleted = s.Flag()
+		case 6:
+			v.Changed = s.Uint()
+		case 7:
+			v.Indexed = s.Bytes()
+		case 8:
+			v.Due = int64(s.Uint())
+		case 9:
+			v.Retired = s.Uint()
+		case 10:
+			v.Closed = s.Uint()
+		case 40:
+			v.Replies = s.Uint()
+		default:
+			s.Unknown()
+		}
+	}
+	return v, s.Err
+}
+
+func (v Entity) Encode() []byte {
+	b := make([]byte, 0, len(v.State)+len(v.Indexed)+32)
+	b = wire.AppendUint(b, 1, v.Version)
+	b = wire.AppendUint(b, 2, v.Sequence)
+	b = wire.AppendUint(b, 3, v.Decided)
+	if v.State != nil {
+		b = wire.AppendBytes(b, 4, v.State)
+	}
+	b = wire.AppendUint(b, 5, protowire.EncodeBool(v.Deleted))
+	b = wire.AppendUint(b, 6, v.Changed)
+	if len(v.Indexed) > 0 {
+		b = wire.AppendBytes(b, 7, v.Indexed)
+	}
+	b = wire.AppendUint(wire.AppendUint(wire.AppendUint(b, 8, uint64(v.Due)), 9, v.Retired), 10, v.Closed)
+	return wire.AppendUint(b, 40, v.Replies)
+}
+
+// Lane is a Lane.
+type Lane struct {
+	Numbered, Acked, Skipped uint64
+	Status                   recordv1.Lane_Status
+	Reason                   []byte
+	Attempts                 uint64
+	Closing                  bool
+}
+
+// Pending is the number of rows in the outbox.
+func (v Lane) Pending() uint64 { return v.Numbered - v.Acked }
+
+func ParseLane(b []byte) (v Lane, err error) {
+	s := wire.Scanner{Rest: b}
+	for s.Next() {
+		switch s.Number {
+		case 1:
+			v.Numbered = s.Uint()
+		case 2:
+			v.Acked = s.Uint()
+		case 3:
+			v.Skipped = s.Uint()
+		case 4:
+			v.Status = recordv1.Lane_Status(s.Uint())
+		case 5:
+			v.Reason = s.Bytes()
+		case 6:
+			v.Attempts = s.Uint()
+		case 7:
+			v.Closing = s.Flag()
+		default:
+			s.Unknown()
+		}
+	}
+	return v, s.Err
+}
+
+func (v Lane) Encode() []byte {
+	b := make([]byte, 0, len(v.Reason)+32)
+	b = wire.AppendUint(b, 1, v.Numbered)
+	b = wire.AppendUint(b, 2, v.Acked)
+	b = wire.AppendUint(b, 3, v.Skipped)
+	b = wire.AppendUint(b, 4, uint64(v.Status))
+	if len(v.Reason) > 0 {
+		b = wire.AppendBytes(b, 5, v.Reason)
+	}
+	return wire.AppendUint(wire.AppendUint(b, 6, v.Attempts), 7, protowire.EncodeBool(v.Closing))
+}
+
+// Mark is an Applied.
+type Mark struct {
+	Epoch, Sequence, Skipped uint64
+	Opened                   []byte
+}
+
+func ParseMark(b []byte) (v Mark, err error) {
+	s := wire.Scanner{Rest: b}
+	for s.Next() {
+		switch s.Number {
+		case 1:
+			v.Epoch = s.Uint()
+		case 2:
+			v.Sequence = s.Uint()
+		case 3:
+			v.Skipped = s.Uint()
+		case 4:
+			v.Opened = s.Bytes()
+		default:
+			s.Unknown()
+		}
+	}
+	return v, s.Err
+}
+
+func (v Mark) Encode() []byte {
+	b := wire.AppendUint(make([]byte, 0, 16), 1, v.Epoch)
+	b = wire.AppendUint(wire.AppendUint(b, 2, v.Sequence), 3, v.Skipped)
+	if len(v.Opened) > 0 {
+		b = wire.AppendBytes(b, 4, v.Opened)
+	}
+	return b
+}
+
+// EncodeKeyRecord makes a KeyRecord of an encoded Key and Outcome.
+func EncodeKeyRecord(key, outcome []byte) []byte {
+	b := make([]byte, 0, len(key)+len(outcome)+12)
+	b = wire.AppendBytes(b, 1, key)
+	if outcome != nil {
+		b = wire.AppendBytes(b, 2, outcome)
+	}
+	return b
+}
+
+// EncodeParked makes the value of the bucket parked: where and why a lane
+// stands.
+func EncodeParked(sequence uint64, reason []byte) []byte {
+	b := wire.AppendUint(nil, 1, sequence)
+	if len(reason) > 0 {
+		b = wire.AppendBytes(b, 2, reason)
+	}
+	if b == nil {
+		b = []byte{}
+	}
+	return b
+}
+
+// WithoutPayload is a row as it was, but for its event: what stands in the place
+// of a skipped row.
+func WithoutPayload(event []byte) ([]byte, error) {
+	kept := make([]byte, 0, len(event))
+	s := wire.Scanner{Rest: event}
+	for s.Next() {
+		if s.Number != eventPayloadField {
+			kept = append(kept, s.Raw...)
+		}
+	}
+	return kept, s.Err
+}
+
+// Clone copies bytes out of the entry. It is never nil: nil means deleted.
+func Clone(b []byte) []byte { return append(make([]byte, 0, len(b)), b...) }
+
+// Must panics as bbolt does on a damaged page. guard turns both into a *Damage.
+func Must(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+// Numbers of Row.event and Row.accepted_at.
+const (
+	eventPayloadField    protowire.Number = 6
+	EventAcceptedAtField protowire.Number = 7
+)
+
+// IsLedger reports whether this is a sink's entity.
+func (v Entity) IsLedger() bool { return string(wire.BytesField(v.State, 1)) == "writ.sink.v1.Ledger" }
+
+// VersionOfKey reads outcome.version of a KeyRecord.
+func VersionOfKey(record []byte) uint64 {
+	s := wire.Scanner{Rest: wire.BytesField(record, 2)}
+	for s.Next() {
+		if s.Number == 6 {
+			return s.Uint()
+		}
+	}
+	return 0
+}

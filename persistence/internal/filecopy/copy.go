@@ -1,0 +1,264 @@
+// Package filecopy rewrites a shard file while the shard keeps changing. With one target, that
+// compacts the file. With two targets, it divides the file between the children of a split.
+//
+// The copy proceeds in key order, in steps between flushes. Each flush also writes to the targets those
+// of its changes that lie before the copy's position. A copy therefore needs neither a snapshot of the
+// file nor a backlog in memory.
+package filecopy
+
+import (
+	"errors"
+	"maps"
+	"os"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+
+	"writ/internal/fault"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/keyindex"
+	"writ/persistence/internal/memtable"
+	"writ/persistence/internal/shardfile"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Copy is a copy in progress. Except for Bytes, its methods must be called by the goroutine that
+// flushes the source file.
+type Copy struct {
+	targets []*target
+	// middle is the highest entity hash that belongs to the first of two targets.
+	middle uint64
+	// step is the number of bytes that one step copies.
+	step int64
+	// last holds the headers of the last flush.
+	last *shardfile.Batch
+	// The next three fields are the position. All buckets before bucket are copied, and so are its keys
+	// below next. For the idempotency keys of a packed file, next is a generation, and block is the
+	// first of its blocks that is not copied.
+	bucket codec.Bucket
+	next   string
+	block  uint32
+	// blocks holds the number of blocks in each generation when the copy began, or nil if the file was
+	// plain. Steps copy only these blocks, and flushes write all later keys to the targets. Keys are
+	// appended, so a paced copy that followed them might never catch up.
+	blocks map[uint64]uint32
+}
+
+// target is a file that a copy writes.
+type target struct {
+	path  string
+	file  *shardfile.File // nil until it is created
+	tally tally
+}
+
+// New prepares a copy into one file. Each step copies about the given number of bytes.
+func New(path string, step int64) *Copy {
+	return &Copy{targets: []*target{{path: path}}, step: step, bucket: codec.Buckets[0]}
+}
+
+// NewSplit prepares a copy into the files of two children.
+func NewSplit(children [2]codec.Child, step int64) *Copy {
+	c := New(children[0].Path, step)
+	c.targets, c.middle = append(c.targets, &target{path: children[1].Path}), children[0].Range.Last
+	for _, t := range c.targets {
+		t.tally.counters = &recordv1.Counters{}
+	}
+	return c
+}
+
+// Splits reports whether the copy has two targets.
+func (c *Copy) Splits() bool { return len(c.targets) == 2 }
+
+// Started reports whether Mirror has been called. The first batch must hold all statistics.
+func (c *Copy) Started() bool { return c.last != nil }
+
+// Done reports whether the targets hold everything that was flushed.
+func (c *Copy) Done() bool { return int(c.bucket) > codec.BucketCount }
+
+// Bytes returns the current size of the target files.
+func (c *Copy) Bytes() (size int64) {
+	for _, t := range c.targets {
+		if info, err := os.Stat(t.path); err == nil {
+			size += info.Size()
+		}
+	}
+	return size
+}
+
+// Create creates the target files. The caller must then flush the source and call Mirror and Begin.
+func (c *Copy) Create(source *shardfile.File) (err error) {
+	for _, t := range c.targets {
+		if t.file, err = source.CreateTarget(t.path); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Begin records which idempotency keys the steps must copy from the source.
+func (c *Copy) Begin(source *shardfile.File) {
+	if source.Packed() {
+		c.blocks = map[uint64]uint32{}
+		for _, x := range source.Keys().All() {
+			c.blocks[x.Generation] = x.Blocks
+		}
+	}
+}
+
+// Discard closes and deletes the target files.
+func (c *Copy) Discard() (err error) {
+	for _, t := range c.targets {
+		if t.file != nil {
+			err = errors.Join(err, t.file.Close(), os.Remove(t.path))
+		}
+	}
+	return err
+}
+
+// Result returns the open target of a finished copy into one file.
+func (c *Copy) Result() *shardfile.File { return c.targets[0].file }
+
+// Mirror writes to the targets those changes of a flushed batch that lie before the copy's position.
+func (c *Copy) Mirror(flushed *shardfile.Batch) error {
+	c.last = &shardfile.Batch{Header: flushed.Header, Generations: flushed.Generations}
+	b := *flushed
+	b.Level = memtable.NewLevel()
+	for _, in := range codec.Buckets {
+		flushed.Level.Sorted(in).Scan(func(key string, it *memtable.Item) bool {
+			copied := in < c.bucket || in == c.bucket && key < c.next || in == codec.IdemBucket && c.blocks != nil
+			if copied {
+				b.Level.Set(in, key, it)
+			}
+			return copied
+		})
+	}
+	return c.write(&b)
+}
+
+// Step copies the next pairs from the source. After the last step, it verifies that the targets add
+// up to the source's hashes. A *shardfile.CorruptionError always refers to the source.
+func (c *Copy) Step(source *shardfile.File) error {
+	err := shardfile.Guard(source.Path(), func() error {
+		from := shardfile.NewView(source, nil, nil)
+		defer from.Close()
+		b := *c.last
+		b.Level = c.read(from)
+		return c.write(&b)
+	})
+	switch {
+	case err != nil:
+	case c.Splits():
+		err = fault.Point(fault.Halve)
+	default:
+		err = fault.Point(fault.Compacting)
+	}
+	if err == nil && c.Done() {
+		err = c.verify(source, c.last.Header)
+	}
+	return err
+}
+
+// write gives each target its part of a batch.
+func (c *Copy) write(b *shardfile.Batch) error {
+	if !c.Splits() {
+		return c.targets[0].write(b)
+	}
+	levels, header := c.divide(b.Level), packedHeader(b.Header)
+	return c.inBoth(func(i int, t *target) error {
+		return t.write(&shardfile.Batch{Level: levels[i], Header: header, Generations: b.Generations, NoSync: b.NoSync})
+	})
+}
+
+func (t *target) write(b *shardfile.Batch) error {
+	t.tally.addLevel(b.Level)
+	b.Replaced = t.tally.remove
+	return t.guard(func() error {
+		file, err := t.file.Write(b)
+		if err == nil {
+			t.file = file
+		}
+		return err
+	})
+}
+
+// guard runs an access to the target, and reports corruption as a plain error, because the source file
+// is healthy and its store must not fail.
+func (t *target) guard(access func() error) error {
+	if err := shardfile.Guard(t.path, access); err != nil {
+		return errors.New(err.Error())
+	}
+	return nil
+}
+
+// verify checks that the content of the targets adds up to the hashes in the source's header.
+func (c *Copy) verify(source *shardfile.File, header *recordv1.ShardMeta) error {
+	for _, b := range codec.Buckets {
+		sum := uint64(0)
+		for _, t := range c.targets {
+			sum += t.tally.hash(b, t.file.Keys())
+		}
+		if sum != codec.HashOf(header, b) {
+			return &shardfile.CorruptionError{Path: source.Path(), What: "has content that does not match its hashes"}
+		}
+	}
+	return nil
+}
+
+// end returns the number of a generation's blocks that the steps must copy.
+func (c *Copy) end(x *keyindex.Index) uint32 {
+	if c.blocks == nil { // the file was empty when the copy began, and a flush has packed it since
+		return x.Blocks
+	}
+	return c.blocks[x.Generation]
+}
+
+// read collects the pairs of one step, and advances the position.
+func (c *Copy) read(from *shardfile.View) *memtable.Level {
+	l := memtable.NewLevel()
+	var digest xxhash.Digest
+	add := func(key string, value []byte) {
+		l.Set(c.bucket, key, &memtable.Item{Value: value, Hash: codec.PairHash(&digest, c.bucket, key, value)})
+	}
+	// walk returns false if the step is full before the last key with the prefix.
+	walk := func(prefix string) bool {
+		at := from.Cursor(c.bucket, prefix)
+		for ok := at.Seek(c.next); ok; ok = at.Next() {
+			if l.Bytes() >= c.step {
+				c.next = at.Key()
+				return false
+			}
+			add(at.Key(), at.Value())
+		}
+		return true
+	}
+	for ; !c.Done(); c.bucket, c.next = c.bucket+1, "" {
+		if c.bucket != codec.IdemBucket {
+			if !walk("") {
+				return l
+			}
+			continue
+		}
+		for _, n := range slices.Sorted(maps.Keys(c.last.Generations)) {
+			if n < codec.ReadNumber(c.next) {
+				continue
+			}
+			prefix, stored := codec.IdemKey(n, nil), from.File().Keys().Index(n)
+			if prefix > c.next {
+				c.next, c.block = prefix, 0
+			}
+			for ; stored != nil && c.block < c.end(stored); c.block++ {
+				if l.Bytes() >= c.step {
+					return l
+				}
+				from.ReadOutcomes(stored, c.block, func(tuple, record []byte) bool {
+					add(codec.IdemKey(n, tuple), record)
+					return true
+				})
+			}
+			if !walk(prefix) {
+				return l
+			}
+		}
+	}
+	return l
+}

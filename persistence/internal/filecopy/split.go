@@ -1,0 +1,110 @@
+package filecopy
+
+import (
+	"errors"
+	"sync"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/internal/format"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/keyindex"
+	"writ/persistence/internal/memtable"
+	"writ/persistence/internal/shardfile"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// ReadyFor reports whether the copy is done, and divides the hashes as the given children do.
+func (c *Copy) ReadyFor(children [2]codec.Child) bool {
+	return c.Done() && children[0].Range.Last == c.middle
+}
+
+// FinishSplit turns the targets into the children's first snapshots, and closes them. The batch holds
+// the changes and headers that the source does not have yet.
+func (c *Copy) FinishSplit(source *shardfile.File, last *shardfile.Batch, children [2]codec.Child) error {
+	var shared *unowned
+	err := shardfile.Guard(source.Path(), func() error {
+		v := shardfile.NewView(source, last.Level, nil)
+		defer v.Close()
+		shared = readUnowned(v)
+		return nil
+	})
+	if err == nil {
+		last.NoSync = true // the headers are written next, and their sync covers this write
+		err = c.write(last)
+	}
+	if err == nil {
+		err = c.verify(source, last.Header)
+	}
+	if err != nil {
+		return err
+	}
+	portions := shared.divide(last.Header, c.targets)
+	return c.inBoth(func(i int, t *target) error {
+		if err := t.finish(last, portions[i], children[i]); err != nil {
+			return err
+		}
+		return t.guard(t.file.Close)
+	})
+}
+
+// finish writes a child's share of the data that belongs to no entity, and the child's own header.
+func (t *target) finish(parent *shardfile.Batch, share portion, child codec.Child) error {
+	header := packedHeader(parent.Header)
+	if header.Seal != nil {
+		header.Index, header.Term = header.Seal.Index, header.Seal.Term
+	}
+	// The child's term must be higher than the parent's, because timers and delivery stamps compare terms.
+	header.Index, header.Term, header.Seal = header.Index+1, header.Term+1, nil
+	header.ConfigurationIndex, header.Configuration = header.Index, child.Configuration
+	header.Shard, header.ReplicaGeneration = child.Shard, child.Generation
+	header.RangeFirst, header.RangeLast = child.Range.First, child.Range.Last
+	header.Counters, header.ChangeOffset = share.counters, codec.ChangeNumber(parent.Header)-share.counters.Changes
+	return t.write(&shardfile.Batch{
+		Level: share.pairs, Header: header, Generations: parent.Generations, Stats: t.tally.stats.TakeChanges(true),
+		// Final also has all generation headers rewritten. That is needed because a key of the other
+		// child may have advanced a generation's acceptance time since its header was written here.
+		Final: func(keys *keyindex.Set) {
+			for _, b := range codec.BucketsOf(header.Format) {
+				header.Hashes[b-1] = t.tally.hash(b, keys)
+			}
+		},
+	})
+}
+
+// packedHeader copies a header, and raises its format to one that supports splits. A shard that has
+// been idle since the cluster's upgrade keeps an older format until it is sealed.
+func packedHeader(header *recordv1.ShardMeta) *recordv1.ShardMeta {
+	header = proto.CloneOf(header)
+	header.Format = max(header.Format, format.Splits)
+	header.Hashes = append(header.Hashes, make([]uint64, len(codec.BucketsOf(header.Format))-len(header.Hashes))...)
+	return header
+}
+
+// divide distributes the pairs of a level between the children. Pairs that belong to no entity go to
+// the first child.
+func (c *Copy) divide(l *memtable.Level) [2]*memtable.Level {
+	levels := [2]*memtable.Level{memtable.NewLevel(), memtable.NewLevel()}
+	for _, b := range codec.Buckets {
+		l.Sorted(b).Scan(func(key string, it *memtable.Item) bool {
+			if hash, owned := codec.OwnerOf(b, key); owned && hash > c.middle {
+				levels[1].Set(b, key, it)
+			} else {
+				levels[0].Set(b, key, it)
+			}
+			return true
+		})
+	}
+	return levels
+}
+
+// inBoth runs work for both targets concurrently, so that their syncs overlap.
+func (c *Copy) inBoth(work func(i int, t *target) error) error {
+	var errs [2]error
+	var both sync.WaitGroup
+	for i, t := range c.targets {
+		both.Go(func() { errs[i] = work(i, t) })
+	}
+	both.Wait()
+	return errors.Join(errs[:]...)
+}

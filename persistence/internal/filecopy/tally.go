@@ -1,0 +1,81 @@
+package filecopy
+
+import (
+	"github.com/cespare/xxhash/v2"
+
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/indexstats"
+	"writ/persistence/internal/keyindex"
+	"writ/persistence/internal/memtable"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// tally tracks the hashes and counters of a target, from the pairs that are written to it and replaced
+// in it. It leaves out idempotency keys, which the target's key index counts.
+type tally struct {
+	hashes [codec.BucketCount + 1]uint64
+	digest xxhash.Digest
+	// counters and stats are tracked only in a split. A compaction takes those of its source.
+	counters *recordv1.Counters
+	stats    indexstats.Table
+}
+
+// addLevel counts the pairs that a level writes.
+func (t *tally) addLevel(l *memtable.Level) {
+	for _, b := range codec.Buckets {
+		if b == codec.IdemBucket {
+			continue
+		}
+		l.Sorted(b).Scan(func(key string, it *memtable.Item) bool {
+			if it.Value != nil {
+				t.hashes[b] += it.Hash
+				t.count(b, key, it.Value, 1)
+			}
+			return true
+		})
+	}
+}
+
+// remove subtracts a pair that was overwritten or deleted.
+func (t *tally) remove(b codec.Bucket, key, value []byte) {
+	t.hashes[b] -= codec.PairHash(&t.digest, b, string(key), value)
+	t.count(b, string(key), value, -1)
+}
+
+// hash returns the hash of a bucket of the target, given the target's key index.
+func (t *tally) hash(b codec.Bucket, keys *keyindex.Set) (sum uint64) {
+	if b != codec.IdemBucket {
+		return t.hashes[b]
+	}
+	for _, x := range keys.All() {
+		sum += x.Hash
+	}
+	return sum
+}
+
+// count adds or subtracts a pair's share of the counters. It ignores parse errors, because a corrupt
+// value fails the comparison of the hashes.
+func (t *tally) count(b codec.Bucket, key string, value []byte, sign int64) {
+	n, times := t.counters, uint64(sign) // the sums wrap around
+	switch {
+	case n == nil:
+	case b == codec.StateBucket && codec.IsEntityKey(key):
+		v, _ := codec.ParseEntity(value)
+		n.Changes += times * v.Version
+		n.Decided += times * v.Decided
+		t.stats.Add(key, v, sign)
+	case b == codec.LanesBucket:
+		lane, _ := codec.ParseLane(value)
+		n.Numbered += times * lane.Numbered
+		n.Confirmed += times * lane.Acked
+		n.Skipped += times * lane.Skipped
+		if lane.Status == recordv1.Lane_PARKED {
+			n.LanesParked += times
+		}
+	case b == codec.OutboxBucket:
+		n.RowsPending += times
+	case b == codec.AppliedBucket:
+		mark, _ := codec.ParseMark(value)
+		n.Applied += times * mark.Sequence
+	}
+}

@@ -1,0 +1,110 @@
+package keyindex
+
+import (
+	"bytes"
+	"slices"
+
+	bolt "go.etcd.io/bbolt"
+
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/memtable"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Index describes the keys of one generation in a packed file. It does not change once a reader can
+// see it. Methods that read the file take its idem bucket.
+type Index struct {
+	Generation uint64
+	Keys, Hash uint64
+	// Blocks is the number of blocks of outcomes.
+	Blocks uint32
+	runs   []*run // oldest first
+	// merged lists the runs that were replaced by a merge. They stay in the file for one more flush,
+	// because readers of the previous Index may need them until this one is published.
+	merged []uint32
+}
+
+// Header returns the generation's summary as it is stored in a packed file.
+func (x *Index) Header(acceptedLast int64) *recordv1.Generation {
+	header := &recordv1.Generation{
+		Keys: x.Keys, Hash: x.Hash, AcceptedLast: acceptedLast, Blocks: x.Blocks, Merged: x.merged,
+	}
+	for _, r := range x.runs {
+		header.Runs = append(header.Runs, r.id)
+	}
+	return header
+}
+
+// ReadBlock visits the keys in block n of the generation's outcomes.
+func (x *Index) ReadBlock(idem *bolt.Bucket, n uint32, visit Visitor) {
+	partsOf(idem, x.Generation).outcomes(n, visit)
+}
+
+// StoredBlocks returns the blocks of outcomes with from ≤ number < to, as slices of bbolt's memory map.
+func (x *Index) StoredBlocks(idem *bolt.Bucket, from, to uint32) (blocks [][]byte) {
+	c, end := partsOf(idem, x.Generation).bucket.Cursor(), partKey(outcomePart, 0, to)
+	for key, b := c.Seek(partKey(outcomePart, 0, from)); key != nil && bytes.Compare(key, end) < 0; key, b = c.Next() {
+		blocks = append(blocks, b)
+	}
+	return blocks
+}
+
+// KeysOf visits the KeyRecords of the entity with the given encoded name, newest block first. It
+// returns false if the visitor has stopped the iteration.
+func (x *Index) KeysOf(idem *bolt.Bucket, name []byte, visit func(record []byte) bool) bool {
+	first, p, more := entityHash(name), partsOf(idem, x.Generation), true
+	last := first | (1<<32 - 1)
+	for _, r := range slices.Backward(x.runs) {
+		var blocks []uint32
+		for n := r.firstSegment(first); n < len(r.fences) && r.fences[n] <= last; n++ {
+			blocks = segment(p.get(segmentPart, r.id, uint32(n))).blocks(blocks, first, last)
+		}
+		slices.Sort(blocks)
+		for _, block := range slices.Backward(slices.Compact(blocks)) {
+			p.outcomes(block, func(tuple, record []byte) bool {
+				more = !bytes.HasPrefix(tuple, name) || visit(record)
+				return more
+			})
+			if !more {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// write appends the level's keys of this generation and adds a run for them. If there are no new
+// keys, it merges the runs from the given position on.
+func (x *Index) write(idem *bolt.Bucket, level *memtable.Level, from int) (err error) {
+	prefix := codec.AppendNumber(nil, x.Generation)
+	w := outcomeWriter{parts: parts{seed: partSeed(x.Generation)}, index: x}
+	if w.bucket, err = idem.CreateBucketIfNotExists(prefix); err != nil {
+		return err
+	}
+	w.bucket.FillPercent = 1
+	for _, id := range x.merged {
+		if err := w.deleteRun(id); err != nil {
+			return err
+		}
+	}
+	x.merged = nil
+	var tuple []byte
+	level.Sorted(codec.IdemBucket).Ascend(string(prefix), func(key string, it *memtable.Item) bool {
+		if key[:codec.NumberSize] != string(prefix) {
+			return false
+		}
+		tuple = append(tuple[:0], key[codec.NumberSize:]...)
+		err = w.add(tuple, it)
+		return err == nil
+	})
+	if err == nil {
+		err = w.endBlock()
+	}
+	if len(w.entries) > 0 {
+		from = growing().from(x.runs, len(w.entries))
+	}
+	if err == nil && (len(w.entries) > 0 || from < len(x.runs)) {
+		err = x.addRun(w.parts, w.entries, from)
+	}
+	return err
+}

@@ -1,0 +1,144 @@
+package keyindex
+
+import (
+	"encoding/binary"
+	"errors"
+	"slices"
+	"sync/atomic"
+
+	"writ/internal/fault"
+)
+
+// maxRun bounds the entries of a merged run, and so the memory of a flush: 32 MiB.
+const maxRun = 1 << 21
+
+// mergePolicy says when the newest runs of a generation become one: if there are enough of
+// them, and the oldest is no larger than a multiple of the others together. The multiple
+// bounds how often an entry is written again.
+type mergePolicy struct {
+	runs     int
+	multiple float64
+}
+
+// growing merges four runs of about the same size.
+func growing() mergePolicy { return mergePolicy{runs: 4, multiple: 0.5} }
+
+// finished leaves a generation that gets no more keys with one run, so that a lookup tests one
+// filter per generation however many keys the window holds.
+func finished() mergePolicy { return mergePolicy{runs: 2, multiple: 32} }
+
+// from is the first run to be merged with the later ones and with new entries.
+func (p mergePolicy) from(runs []*run, entries int) int {
+	from, count := len(runs), min(entries, 1)
+	for i, r := range slices.Backward(runs) {
+		if entries+r.entries > maxRun {
+			break
+		}
+		count++
+		if count >= p.runs && float64(r.entries) <= p.multiple*float64(entries) {
+			from = i
+		}
+		entries += r.entries
+	}
+	return from
+}
+
+// addRun writes a run of new entries and of the runs from a position on, which it replaces.
+func (x *Index) addRun(p parts, entries []runEntry, from int) error {
+	w := runWriter{parts: p, run: &run{}}
+	if n := len(x.runs); n > 0 {
+		w.run.id = x.runs[n-1].id + 1
+	}
+	slices.SortFunc(entries, compareEntries)
+	fresh := make(segment, 0, len(entries)*entrySize)
+	for _, e := range entries {
+		fresh = fresh.with(e)
+	}
+	readers := []*runReader{{left: fresh}}
+	for _, r := range x.runs[from:] {
+		readers = append(readers, &runReader{parts: p, id: r.id, segments: len(r.fences)})
+		x.merged = append(x.merged, r.id)
+	}
+	readers = slices.DeleteFunc(readers, func(r *runReader) bool { return !r.next() })
+	for len(readers) > 0 {
+		least := 0
+		for i, r := range readers {
+			if r.entry.hash < readers[least].entry.hash {
+				least = i
+			}
+		}
+		if err := w.add(readers[least].entry); err != nil {
+			return err
+		}
+		if !readers[least].next() {
+			readers = slices.Delete(readers, least, least+1)
+		}
+	}
+	if from < len(x.runs) {
+		if err := fault.Point(fault.MergeRuns); err != nil {
+			return err
+		}
+	}
+	x.runs = append(x.runs[:from:from], w.run)
+	return w.end()
+}
+
+type runReader struct {
+	parts
+	id             uint32
+	read, segments int
+	left           segment
+	entry          runEntry
+}
+
+func (r *runReader) next() bool {
+	if len(r.left) == 0 {
+		if r.read == r.segments {
+			return false
+		}
+		r.left = r.get(segmentPart, r.id, uint32(r.read))
+		r.read++
+	}
+	r.entry, r.left = r.left.at(0), r.left[entrySize:]
+	return true
+}
+
+type runWriter struct {
+	parts
+	run     *run
+	segment segment
+}
+
+func (w *runWriter) add(e runEntry) error {
+	w.segment = w.segment.with(e)
+	if w.segment.len() < segmentEntries {
+		return nil
+	}
+	return w.endSegment()
+}
+
+func (w *runWriter) endSegment() error {
+	s, r := w.segment, w.run
+	if len(s) == 0 {
+		return nil
+	}
+	n := uint32(len(r.fences))
+	r.fences, r.entries, w.segment = append(r.fences, s.at(0).hash), r.entries+s.len(), s[:0]
+	return errors.Join(
+		w.put(partKey(filterPart, r.id, n), newRibbon(s, probeOf)),
+		w.put(partKey(secondFilterPart, r.id, n), newRibbon(s, secondProbeOf)),
+		w.put(partKey(segmentPart, r.id, n), s))
+}
+
+func (w *runWriter) end() error {
+	if err := w.endSegment(); err != nil {
+		return err
+	}
+	r := w.run
+	r.filters = make([]atomic.Pointer[cachedFilter], len(r.fences))
+	b := binary.BigEndian.AppendUint64(nil, uint64(r.entries))
+	for _, fence := range r.fences {
+		b = binary.BigEndian.AppendUint64(b, fence)
+	}
+	return w.put(partKey(fencesPart, r.id, 0), b)
+}

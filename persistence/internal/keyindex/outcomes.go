@@ -1,0 +1,145 @@
+package keyindex
+
+import (
+	"bytes"
+	"encoding/binary"
+
+	"github.com/klauspost/compress/s2"
+	bolt "go.etcd.io/bbolt"
+
+	"writ/persistence/internal/block"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/memtable"
+	"writ/persistence/internal/wire"
+)
+
+// The bucket of a generation holds parts, which are written once and never changed: blocks of
+// outcomes, and the pieces of the runs that index them. A part's key is its type and two numbers.
+const (
+	filterPart       = 'd' // run, segment
+	secondFilterPart = 'e' // run, segment
+	fencesPart       = 'h' // run, 0
+	outcomePart      = 'o' // 0, block
+	segmentPart      = 'r' // run, segment
+
+	partKeySize = 1 + 4 + 4
+	// outcomeBlock is the size of a block of outcomes before compression. Compression removes the
+	// repeated names of kinds and messages. Answering a retry decompresses one block.
+	outcomeBlock = 16 << 10
+)
+
+func partKey(part byte, run, n uint32) []byte {
+	key := append(make([]byte, 0, partKeySize), part)
+	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(key, run), n)
+}
+
+// partSeed returns the checksum seed of a generation, so that a part of another generation fails the check.
+func partSeed(generation uint64) uint32 { return uint32(generation)<<8 | uint32(codec.IdemBucket) }
+
+// parts reads and writes the bucket of one generation.
+type parts struct {
+	bucket *bolt.Bucket
+	seed   uint32
+}
+
+func partsOf(idem *bolt.Bucket, generation uint64) parts {
+	bucket := idem.Bucket(codec.AppendNumber(nil, generation))
+	if bucket == nil {
+		panic(block.ErrMissing)
+	}
+	return parts{bucket, partSeed(generation)}
+}
+
+func (p parts) get(part byte, run, n uint32) []byte {
+	key := partKey(part, run, n)
+	body, err := block.Verify(p.seed, key, p.bucket.Get(key))
+	codec.Must(err)
+	return body
+}
+
+func (p parts) put(key, body []byte) error { return block.PutSummed(p.bucket, p.seed, key, body) }
+
+// outcomes visits the keys in block n.
+func (p parts) outcomes(n uint32, visit Visitor) {
+	codec.Must(readOutcomes(p.get(outcomePart, 0, n), visit))
+}
+
+// Visitor receives the tuple of an idempotency key, which it must not keep, and the encoded KeyRecord.
+// It returns false to stop.
+type Visitor func(tuple, record []byte) bool
+
+// readOutcomes decodes a block of outcomes. Each key is stored as the entity's encoded name and a
+// KeyRecord, both preceded by their size. The rest of the tuple is taken from the record.
+func readOutcomes(compressed []byte, visit Visitor) error {
+	b, err := s2.Decode(nil, compressed)
+	if err != nil {
+		return err
+	}
+	var tuple []byte
+	for len(b) > 0 {
+		var both [2][]byte
+		for i := range both {
+			size, n := binary.Uvarint(b)
+			if n <= 0 || size > uint64(len(b)-n) {
+				return block.ErrMalformed
+			}
+			both[i], b = b[n:][:size], b[n:][size:]
+		}
+		key := wire.BytesField(both[1], 1)
+		tuple = append(tuple[:0], both[0]...)
+		tuple = codec.AppendPart(codec.AppendPart(tuple, wire.BytesField(key, 1)), wire.BytesField(key, 2))
+		if !visit(tuple, both[1]) {
+			break
+		}
+	}
+	return nil
+}
+
+// outcomeWriter appends keys to one generation.
+type outcomeWriter struct {
+	parts
+	index *Index
+	// entries collects the entries of the new run, unsorted.
+	entries           []runEntry
+	block, compressed []byte
+}
+
+func (w *outcomeWriter) add(tuple []byte, it *memtable.Item) error {
+	w.entries = append(w.entries, runEntry{KeyHash(tuple), w.index.Blocks})
+	w.index.Keys++
+	w.index.Hash += it.Hash
+	w.block = codec.AppendPart(codec.AppendPart(w.block, tuple[:codec.NameSize(tuple)]), it.Value)
+	if len(w.block) < outcomeBlock {
+		return nil
+	}
+	return w.endBlock()
+}
+
+func (w *outcomeWriter) endBlock() error {
+	if len(w.block) == 0 {
+		return nil
+	}
+	w.compressed = s2.Encode(w.compressed[:cap(w.compressed)], w.block)
+	key := partKey(outcomePart, 0, w.index.Blocks)
+	w.index.Blocks++
+	w.block = w.block[:0]
+	return w.put(key, w.compressed)
+}
+
+// deleteRun removes all parts of a run.
+func (p parts) deleteRun(id uint32) error {
+	var keys [][]byte // collected first, because a deletion invalidates the cursor
+	c := p.bucket.Cursor()
+	for _, part := range []byte{filterPart, secondFilterPart, fencesPart, segmentPart} {
+		first := partKey(part, id, 0)
+		for key, _ := c.Seek(first); bytes.HasPrefix(key, first[:5]); key, _ = c.Next() {
+			keys = append(keys, key)
+		}
+	}
+	for _, key := range keys {
+		if err := p.bucket.Delete(key); err != nil {
+			return err
+		}
+	}
+	return nil
+}

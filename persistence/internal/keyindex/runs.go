@@ -1,0 +1,123 @@
+package keyindex
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"slices"
+	"sort"
+	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
+
+	"writ/persistence/internal/codec"
+)
+
+// A run is an immutable, sorted list of entries. Each entry holds the hash of a key and the number of
+// the block with its outcome. Every flush adds one run to a generation, and runs of similar size are
+// merged (merge.go). A run is divided into segments, each with a filter (ribbon.go). With a day of
+// generations, one new key in 250 still passes some filter. A second, independent filter, which is
+// not kept in memory, then rules the key out with one page read. Reading the segment takes four.
+//
+// Runs depend on when a replica flushed, so the state hash covers only the keys.
+const (
+	entrySize = 8 + 4
+	// segmentEntries is the size of a full segment. It is chosen so that two filters fill a page.
+	segmentEntries = 960
+)
+
+type runEntry struct {
+	hash  uint64
+	block uint32
+}
+
+func compareEntries(a, b runEntry) int {
+	return cmp.Or(cmp.Compare(a.hash, b.hash), cmp.Compare(a.block, b.block))
+}
+
+// segment is a list of encoded entries.
+type segment []byte
+
+func (s segment) len() int { return len(s) / entrySize }
+
+func (s segment) at(i int) runEntry {
+	e := s[i*entrySize:]
+	return runEntry{binary.BigEndian.Uint64(e), binary.BigEndian.Uint32(e[8:])}
+}
+
+func (s segment) with(e runEntry) segment {
+	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(s, e.hash), e.block)
+}
+
+// blocks appends the block numbers of the entries with first ≤ hash ≤ last.
+func (s segment) blocks(to []uint32, first, last uint64) []uint32 {
+	from := sort.Search(s.len(), func(i int) bool { return s.at(i).hash >= first })
+	for i := from; i < s.len() && s.at(i).hash <= last; i++ {
+		to = append(to, s.at(i).block)
+	}
+	return to
+}
+
+// KeyHash returns the hash under which runs index a key. Its upper 32 bits depend only on the entity,
+// so that the keys of one entity are adjacent in a run.
+func KeyHash(tuple []byte) uint64 {
+	return entityHash(tuple[:codec.NameSize(tuple)]) | xxhash.Sum64(tuple)>>32
+}
+
+// entityHash returns the upper 32 bits of KeyHash. It uses the lower bits of the name's hash, because
+// the upper ones select the shard and therefore vary less within it.
+func entityHash(name []byte) uint64 { return xxhash.Sum64(name) << 32 }
+
+// run is the part of a run that is kept in memory.
+type run struct {
+	id      uint32
+	entries int
+	fences  []uint64 // the first hash of each segment
+	// filters are loaded on first use, so that opening a file costs nothing per key.
+	filters []atomic.Pointer[cachedFilter]
+	cached  atomic.Int64 // total size of the loaded filters
+}
+
+// cachedFilter holds the filter of one segment. It is an array of the full size, which all segments
+// but a run's last one need, because a slice would cost each lookup another cache miss per run.
+type cachedFilter [maxBands * bandBytes]byte
+
+// readRun loads a run from its fences part, which holds the number of entries and then the fences.
+func readRun(p parts, id uint32) *run {
+	b := p.get(fencesPart, id, 0)
+	r := &run{id: id, entries: int(binary.BigEndian.Uint64(b))}
+	for b = b[8:]; len(b) > 0; b = b[8:] {
+		r.fences = append(r.fences, binary.BigEndian.Uint64(b))
+	}
+	r.filters = make([]atomic.Pointer[cachedFilter], len(r.fences))
+	return r
+}
+
+// firstSegment returns the first segment that can hold the given hash or a higher one.
+func (r *run) firstSegment(hash uint64) int {
+	// Hashes are spread evenly unless a few entities have most keys, so a guess is usually close.
+	from, to := 0, len(r.fences)
+	guess := int(hash >> 32 * uint64(to) >> 32)
+	if low, high := max(guess-2, 0), min(guess+2, to-1); low < high && r.fences[low] < hash && hash <= r.fences[high] {
+		from, to = low, high
+	}
+	i, _ := slices.BinarySearch(r.fences[from:to], hash)
+	return max(from+i-1, 0)
+}
+
+// lookUp returns the KeyRecord of a tuple if segment n of a run indexes it, or nil. It compares whole
+// tuples, because a hash collision must not replay the outcome of another key.
+func (p parts) lookUp(run, n uint32, hash uint64, tuple []byte) (record []byte) {
+	if !ribbon(p.get(secondFilterPart, run, n)).mayHold(secondProbeOf(hash)) {
+		return nil
+	}
+	for _, block := range segment(p.get(segmentPart, run, n)).blocks(nil, hash, hash) {
+		p.outcomes(block, func(stored, value []byte) bool {
+			if bytes.Equal(stored, tuple) {
+				record = value
+			}
+			return record == nil
+		})
+	}
+	return record
+}

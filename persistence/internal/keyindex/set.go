@@ -1,0 +1,173 @@
+package keyindex
+
+import (
+	"cmp"
+	"slices"
+	"sync/atomic"
+
+	bolt "go.etcd.io/bbolt"
+
+	"writ/persistence/internal/memtable"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Set holds the indexes of all generations in a packed file, as of one flush. A flush makes a new Set.
+type Set struct {
+	indexes []*Index // in ascending order of generation
+	filters *filterCache
+	// misses remembers hashes that passed no filter. A leader looks each new key up twice, before it
+	// runs the command and in Apply, and each lookup costs a CPU cache miss per run.
+	misses [256]atomic.Uint64
+}
+
+// filterCache accounts for the filters that a store keeps in memory.
+type filterCache struct {
+	limit func() int64
+	bytes atomic.Int64
+}
+
+// NewSet returns an empty Set that keeps at most filterBytes() of filters in memory.
+func NewSet(filterBytes func() int64) *Set { return &Set{filters: &filterCache{limit: filterBytes}} }
+
+// Empty returns an empty Set that shares the memory limit for filters with s.
+func (s *Set) Empty() *Set { return &Set{filters: s.filters} }
+
+// Load adds a stored generation to a Set that is not in use yet. Generations must be added in
+// ascending order.
+func (s *Set) Load(idem *bolt.Bucket, generation uint64, header *recordv1.Generation) {
+	x := &Index{Generation: generation, Keys: header.Keys, Hash: header.Hash, Blocks: header.Blocks, merged: header.Merged}
+	p := partsOf(idem, generation)
+	for _, id := range header.Runs {
+		x.runs = append(x.runs, readRun(p, id))
+	}
+	s.indexes = append(s.indexes, x)
+}
+
+// All returns the indexes in ascending order of generation.
+func (s *Set) All() []*Index { return s.indexes }
+
+func (s *Set) position(generation uint64) (int, bool) {
+	return slices.BinarySearchFunc(s.indexes, generation, func(x *Index, n uint64) int {
+		return cmp.Compare(x.Generation, n)
+	})
+}
+
+// Index returns the index of a generation, or nil if the file holds none of its keys.
+func (s *Set) Index(generation uint64) *Index {
+	if i, ok := s.position(generation); ok {
+		return s.indexes[i]
+	}
+	return nil
+}
+
+// Write appends a level's idempotency keys to their generations, and merges runs. Generations up to
+// and including expired are left out. It returns the Set that is valid after the commit, and the
+// indexes whose headers the caller must store.
+func (s *Set) Write(idem *bolt.Bucket, level *memtable.Level, expired uint64) (next *Set, changed []*Index, err error) {
+	next = s.Empty()
+	next.indexes = slices.DeleteFunc(slices.Clone(s.indexes), func(x *Index) bool { return x.Generation <= expired })
+	for _, n := range level.Generations() {
+		if i, ok := next.position(n); !ok && n > expired {
+			next.indexes = slices.Insert(next.indexes, i, &Index{Generation: n})
+		}
+	}
+	mayFinish := len(level.Generations()) > 0 // a flush does the final merge of at most one generation
+	for i, x := range next.indexes {
+		grows := slices.Contains(level.Generations(), x.Generation)
+		from := len(x.runs)
+		if !grows && mayFinish {
+			from = finished().from(x.runs, 0)
+			mayFinish = from == len(x.runs)
+		}
+		if !grows && from == len(x.runs) && len(x.merged) == 0 {
+			continue
+		}
+		x = new(*x)
+		next.indexes[i], changed = x, append(changed, x)
+		if err := x.write(idem, level, from); err != nil {
+			return nil, nil, err
+		}
+	}
+	return next, changed, nil
+}
+
+// FilterBytes returns the size of the filters that are in memory.
+func (s *Set) FilterBytes() int64 { return s.filters.bytes.Load() }
+
+// TrimFilters recounts the filters in memory, leaving out runs that no longer exist. If they exceed
+// the limit, it drops those of the oldest generations.
+func (s *Set) TrimFilters() {
+	kept, limit := int64(0), s.filters.limit()
+	for _, x := range slices.Backward(s.indexes) {
+		for _, r := range x.runs {
+			if kept+r.cached.Load() > limit {
+				for i := range r.filters {
+					r.filters[i].Store(nil)
+				}
+				r.cached.Store(0)
+			}
+			kept += r.cached.Load()
+		}
+	}
+	s.filters.bytes.Store(kept)
+}
+
+// filter returns the filter of segment n of a run, and caches it if the limit allows.
+func (s *Set) filter(idem func() *bolt.Bucket, x *Index, r *run, n int) ribbon {
+	if cached := r.filters[n].Load(); cached != nil {
+		return cached[:filterSize(min(segmentEntries, r.entries-n*segmentEntries))]
+	}
+	stored, cache := partsOf(idem(), x.Generation).get(filterPart, r.id, uint32(n)), s.filters
+	if size := int64(len(cachedFilter{})); cache.bytes.Load()+size <= cache.limit() {
+		cached := new(cachedFilter)
+		copy(cached[:], stored)
+		if r.filters[n].CompareAndSwap(nil, cached) {
+			r.cached.Add(size)
+			cache.bytes.Add(size)
+		}
+	}
+	return stored
+}
+
+// candidate is a segment whose range of hashes includes the hash that Find looks for.
+type candidate struct {
+	index  *Index
+	run, n uint32
+	filter ribbon
+}
+
+// Find returns the encoded KeyRecord of a tuple, or nil. It ignores generations before oldest. It calls
+// idem for the file's idem bucket only if the filters in memory cannot rule the key out.
+func (s *Set) Find(idem func() *bolt.Bucket, oldest uint64, tuple []byte) []byte {
+	hash := KeyHash(tuple)
+	miss := &s.misses[hash%uint64(len(s.misses))]
+	if hash != 0 && miss.Load() == hash {
+		return nil
+	}
+	probe, nowhere := probeOf(hash), true
+	candidates := make([]candidate, 0, 32)
+	for _, x := range slices.Backward(s.indexes) {
+		if x.Generation < oldest {
+			nowhere = false
+			break
+		}
+		for _, r := range x.runs {
+			for n := r.firstSegment(hash); n < len(r.fences) && r.fences[n] <= hash; n++ {
+				candidates = append(candidates, candidate{x, r.id, uint32(n), s.filter(idem, x, r, n)})
+			}
+		}
+	}
+	for _, c := range candidates {
+		if !c.filter.mayHold(probe) {
+			continue
+		}
+		nowhere = false
+		if record := partsOf(idem(), c.index.Generation).lookUp(c.run, c.n, hash, tuple); record != nil {
+			return record
+		}
+	}
+	if nowhere {
+		miss.Store(hash)
+	}
+	return nil
+}

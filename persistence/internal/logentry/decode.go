@@ -1,0 +1,578 @@
+// Package logentry decodes the entries of a shard's Raft log without copying their bytes.
+package logentry
+
+import (
+	"errors"
+	"fmt"
+	"math"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"writ/internal/format"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/wire"
+	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
+)
+
+// Body is the kind of a record: the number of its field in Record.
+type Body protowire.Number
+
+const (
+	BodyTermStart  Body = 3
+	BodyCommit     Body = 4
+	BodyLane       Body = 5
+	BodyExpire     Body = 6
+	BodyCheckpoint Body = 7
+	BodyReindex    Body = 10
+	BodyPurge      Body = 11
+	BodyNote       Body = 15
+	BodySeal       Body = 50
+)
+
+// Entry is a decoded log entry. Its slices are views into the entry's bytes, and
+// are used again for the next entry.
+type Entry struct {
+	Format  uint32
+	LogTime int64
+	Records []Record
+}
+
+type Record struct {
+	Epoch, Term uint64
+	Body        Body
+	Start       TermStart
+	Commit      Commit
+	Lane        LaneUpdate
+	Reindex     Reindex
+	Purge       Purge
+	Through     uint64 // of an Expire
+	Audit       []byte // of a Checkpoint
+	Seal        []byte // an encoded Seal
+}
+
+type TermStart struct {
+	Node  []byte
+	Index uint64
+	Hash  []byte
+}
+
+type Commit struct {
+	Entity          codec.Name
+	BaseVersion     uint64
+	Mutations       []Mutation
+	Key             Key
+	HasKey          bool
+	Outcome         []byte
+	Completed       []Completion
+	Events          []Event
+	Marks           []Mark
+	Tombstone       bool
+	FurtherVersions uint64 // versions
+
+	PurgeAt, ExpireAt int64
+	SequenceFloor     uint64
+}
+
+type Mutation struct {
+	Bucket  codec.Bucket
+	Entity  *codec.Name // nil: the record's
+	Subkey  []byte
+	Delete  bool
+	Value   []byte
+	Present bool // value is set
+	Indexed []byte
+}
+
+type Key struct {
+	CommandType, Key      []byte
+	AcceptedAt, ExpiresAt int64
+	Raw                   []byte
+}
+
+type Event struct {
+	Source, Destination           codec.Name
+	Epoch, Sequence, LaneSequence uint64
+	Raw                           []byte
+}
+
+type Mark struct {
+	Source              codec.Name
+	Epoch, LaneSequence uint64
+	Skipped             bool
+	Opened              []byte
+}
+
+type LaneUpdate struct {
+	Source, Destination codec.Name
+	Change              protowire.Number // field of LaneUpdate; 0 if unset
+	Sequence            uint64           // of confirm, skip, attempt, park
+	Count               uint64           // of attempt
+	Reason              []byte
+	Resume              bool
+}
+
+// Decode reads an entry. Records that make no sense are left to Apply, which
+// refuses them; what cannot be read at all is an error.
+func (e *Entry) Decode(b []byte) error {
+	e.Format, e.LogTime, e.Records = 0, 0, e.Records[:0]
+	s := wire.Scanner{Rest: b}
+	for s.Next() {
+		switch s.Number {
+		case 1:
+			// First of all: of a newer format nothing else can be judged.
+			e.Format = uint32(min(s.Uint(), math.MaxUint32))
+			if err := format.Check("the entry", e.Format); err != nil {
+				return err
+			}
+		case 2:
+			e.LogTime = int64(s.Uint())
+		case 3:
+			if err := e.grow().decode(s.Item()); err != nil {
+				return fmt.Errorf("record %d: %w", len(e.Records)-1, err)
+			}
+		default:
+			s.Unknown()
+		}
+	}
+	if s.Err != nil {
+		return s.Err
+	}
+	if e.Format < format.Base {
+		return fmt.Errorf("format %d is not known", e.Format)
+	}
+	for i := range e.Records {
+		if e.Records[i].Body == BodyNote && e.Format < format.Note {
+			return fmt.Errorf("record %d: a note in an entry of format %d", i, e.Format)
+		}
+	}
+	return nil
+}
+
+// grow adds a record, using the slices of an earlier one again.
+func (e *Entry) grow() *Record {
+	if n := len(e.Records); n < cap(e.Records) {
+		e.Records = e.Records[:n+1]
+	} else {
+		e.Records = append(e.Records, Record{})
+	}
+	r := &e.Records[len(e.Records)-1]
+	c := Commit{Mutations: r.Commit.Mutations[:0], Events: r.Commit.Events[:0], Marks: r.Commit.Marks[:0]}
+	*r = Record{Commit: c}
+	return r
+}
+
+// CountRecords is the number of records in an entry that will be skipped.
+func CountRecords(b []byte) int {
+	n := 0
+	s := wire.Scanner{Rest: b}
+	for s.Next() {
+		if s.Number == 3 {
+			n++
+		}
+	}
+	return n
+}
+
+func (r *Record) decode(b []byte) error {
+	s := wire.Scanner{Rest: b}
+	for s.Next() {
+		switch s.Number {
+		case 1:
+			r.Epoch = s.Uint()
+		case 2:
+			r.Term = s.Uint()
+		case 3, 4, 5, 6, 7, 10, 11, 15, 50:
+			if r.Body != 0 {
+				return wire.ErrTwice
+			}
+			r.Body = Body(s.Number)
+			if err := r.decodeBody(s.Bytes()); err != nil {
+				return err
+			}
+		default:
+			s.Unknown()
+		}
+	}
+	if s.Err == nil && r.Body == 0 {
+		return errors.New("record of no kind")
+	}
+	return s.Err
+}
+
+func (r *Record) decodeBody(b []byte) error {
+	switch r.Body {
+	case BodyTermStart:
+		return r.Start.decode(b)
+	case BodyCommit:
+		return r.Commit.decode(b)
+	case BodyLane:
+		return r.Lane.decode(b)
+	case BodyReindex:
+		return r.Reindex.decode(b)
+	case BodyPurge:
+		return r.Purge.decode(b)
+	case BodySeal:
+		r.Seal = b
+		return nil
+	case BodyExpire, BodyCheckpoint, BodyNote: // one field each
+	}
+	s := wire.Scanner{Rest: b}
+	for s.Next() {
+		switch {
+		case s.Number == 1 && r.Body == BodyExpire:
+			r.Through = s.Uint()
+		case s.Number == 1 && r.Body == BodyCheckpoint:
+			r.Audit = s.Bytes()
+		case s.Number == 1 && r.Body == BodyNote:
+			s.Bytes()
+		default:
+			s.Unknown()
+		}
+	}
+	return s.Err
+}
+
+func (t *TermStart) decode(b []byte) error {
+	s := wire.Scanner{Rest: b}
+	for s.Next() {
+		switch s.Number {
+		case 1:
+			t.Node = s.Bytes()
+		case 2:
+			t.Index = s.Uint()
+		case 3:
+			t.Hash = s.Bytes()
+		default:
+			s.Unknown()
+		}
+	}
+	return s.Err
+}
+
+func (c *Commit) decode(b []byte) error {
+	s := wire.Scanner{Rest: b}
+	var err error
+	for s.Next() && err == nil {
+		switch s.Number {
+		case 1:
+			c.Entity, err = decodeName(s.Bytes())
+		case 2:
+			c.BaseVersion = s.Uint()
+		case 3:
+			c.Mutations = append(c.Mutations, Mutation{})
+			err = c.Mutations[len(c.Mutations)-1].decode(s.Item())
+		case 4:
+			c.HasKey = true
+			err = c.Key.decode(s.Bytes())
+		case 5:
+			c.Outcome = s.Bytes()
+		case 6:
+			c.Events = append(c.Events, Event{})
+			err = c.Events[len(c.Events)-1].decode(s.Item())
+		case 7:
+			c.Marks = append(c.Marks, Mark{})
+			err = c.Marks[len(c.Marks)-1].decode(s.Item())
+		case 8:
+			c.Tombstone = s.Flag()
+		case 9:
+			c.FurtherVersions = s.Uint()
+		case 12:
+			c.PurgeAt = int64(s.Uint())
+		case 13:
+			c.ExpireAt = int64(s.Uint())
+		case 14:
+			c.SequenceFloor = s.Uint()
+		case 40:
+			c.Completed = append(c.Completed, Completion{})
+			err = c.Completed[len(c.Completed)-1].decode(s.Item())
+		default:
+			s.Unknown()
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return s.Err
+}
+
+func (m *Mutation) decode(b []byte) error {
+	s := wire.Scanner{Rest: b}
+	for s.Next() {
+		switch s.Number {
+		case 1:
+			m.Bucket = codec.Bucket(s.Uint())
+		case 2:
+			n, err := decodeName(s.Bytes())
+			if err != nil {
+				return err
+			}
+			m.Entity = &n
+		case 3:
+			m.Subkey = s.Bytes()
+		case 4:
+			m.Delete = s.Flag()
+		case 5:
+			m.Value, m.Present = s.Bytes(), true
+		case 6:
+			m.Indexed = s.Bytes()
+		default:
+			s.Unknown()
+		}
+	}
+	return s.Err
+}
+
+func (k *Key) decode(b []byte) error {
+	k.Raw = b
+	s := wire.Scanner{Rest: b}
+	for s.Next() {
+		switch s.Number {
+		case 1:
+			k.CommandType = s.Bytes()
+		case 2:
+			k.Key = s.Bytes()
+		case 3:
+			s.Uint() // fingerprint algorithm: the leader's business
+		case 4:
+			s.Bytes() // fingerprint
+		case 5:
+			k.AcceptedAt = int64(s.Uint())
+		case 6:
+			k.ExpiresAt = int64(s.Uint())
+		default:
+			s.Unknown()
+		}
+	}
+	return s.Err
+}
+
+// decode reads what Apply checks; the rest of the row is stored as it came.
+func (r *Event) decode(b []byte) error {
+	r.Raw = b
+	s := wire.Scanner{Rest: b}
+	var err error
+	for s.Next() && err == nil {
+		switch s.Number {
+		case 1:
+			r.Source, err = decodeName(s.Bytes())
+		case 2:
+			r.Epoch = s.Uint()
+		case 3:
+			r.Sequence = s.Uint()
+		case 4:
+			r.Destination, err = decodeName(s.Bytes())
+		case 5:
+			r.LaneSequence = s.Uint()
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return s.Err
+}
+
+func (m *Mark) decode(b []byte) error {
+	s := wire.Scanner{Rest: b}
+	var err error
+	for s.Next() && err == nil {
+		switch s.Number {
+		case 1:
+			m.Source, err = decodeName(s.Bytes())
+		case 2:
+			m.Epoch = s.Uint()
+		case 3:
+			m.LaneSequence = s.Uint()
+		case 4:
+			m.Skipped = s.Flag()
+		case 5:
+			m.Opened = s.Bytes()
+		default:
+			s.Unknown()
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return s.Err
+}
+
+func decodeName(b []byte) (n codec.Name, err error) {
+	s := wire.Scanner{Rest: b}
+	for s.Next() {
+		switch s.Number {
+		case 1:
+			n.Tenant = s.Bytes()
+		case 2:
+			n.Kind = s.Bytes()
+		case 3:
+			n.ID = s.Bytes()
+		default:
+			s.Unknown()
+		}
+	}
+	return n, s.Err
+}
+
+// Fields of LaneUpdate.
+const (
+	LaneAck     protowire.Number = 3
+	LaneAttempt protowire.Number = 4
+	LanePark    protowire.Number = 5
+	LaneResume  protowire.Number = 6
+	LaneSkip    protowire.Number = 7
+	LanePause   protowire.Number = 8
+)
+
+func (l *LaneUpdate) decode(b []byte) error {
+	s := wire.Scanner{Rest: b}
+	var err error
+	for s.Next() && err == nil {
+		if s.Number >= LaneAck && s.Number <= LanePause {
+			if l.Change != 0 {
+				return wire.ErrTwice
+			}
+			l.Change = s.Number
+		}
+		switch s.Number {
+		case 1:
+			l.Source, err = decodeName(s.Bytes())
+		case 2:
+			l.Destination, err = decodeName(s.Bytes())
+		case LaneAck, LaneSkip:
+			l.Sequence = s.Uint()
+		case LaneAttempt, LanePark, LanePause:
+			err = l.decodeChange(s.Bytes())
+		case LaneResume:
+			l.Resume = s.Flag()
+		default:
+			s.Unknown()
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return s.Err
+}
+
+// decodeChange reads an Attempt, a Park or a Pause.
+func (l *LaneUpdate) decodeChange(b []byte) error {
+	s := wire.Scanner{Rest: b}
+	for s.Next() {
+		switch {
+		case l.Change == LanePause && s.Number == 1,
+			l.Change == LanePark && s.Number == 2,
+			l.Change == LaneAttempt && s.Number == 3:
+			l.Reason = s.Bytes()
+		case l.Change != LanePause && s.Number == 1:
+			l.Sequence = s.Uint()
+		case l.Change == LaneAttempt && s.Number == 2:
+			l.Count = s.Uint()
+		default:
+			s.Unknown()
+		}
+	}
+	return s.Err
+}
+
+// ChangesContent reports whether an entry holds a record that can change content. A
+// TermStart, a checkpoint or a note does not, so it must not move the log time either:
+// elections, restarts and reads leave the content as it is. Log time may be late
+// by the idle time before a restart; it is never early.
+func (e *Entry) ChangesContent() bool {
+	for i := range e.Records {
+		if b := e.Records[i].Body; b != BodyTermStart && b != BodyCheckpoint && b != BodyNote {
+			return true
+		}
+	}
+	return false
+}
+
+// Reindex is a Reindex.
+type Reindex struct {
+	Entity  codec.Name
+	Changed uint64
+	Indexed []byte
+}
+
+func (r *Reindex) decode(b []byte) (err error) {
+	s := wire.Scanner{Rest: b}
+	for s.Next() && err == nil {
+		switch s.Number {
+		case 1:
+			r.Entity, err = decodeName(s.Bytes())
+		case 2:
+			r.Changed = s.Uint()
+		case 3:
+			r.Indexed = s.Bytes()
+		default:
+			s.Unknown()
+		}
+	}
+	return errors.Join(err, s.Err)
+}
+
+// Purge is a Purge.
+type Purge struct {
+	Step          recordv1.Purge_Step
+	Entity, Other codec.Name
+	Number        uint64
+	Due           int64
+	Fence         []byte
+	Sources       sharding.Range
+}
+
+func (p *Purge) decode(b []byte) (err error) {
+	s := wire.Scanner{Rest: b}
+	for s.Next() && err == nil {
+		switch s.Number {
+		case 1:
+			p.Step = recordv1.Purge_Step(s.Uint())
+		case 2:
+			p.Entity, err = decodeName(s.Bytes())
+		case 3:
+			p.Other, err = decodeName(s.Bytes())
+		case 4:
+			p.Number = s.Uint()
+		case 5:
+			p.Due = int64(s.Uint())
+		case 6:
+			p.Fence = s.Bytes()
+		case 50:
+			p.Sources.First = s.Uint()
+		case 51:
+			p.Sources.Last = s.Uint()
+		default:
+			s.Unknown()
+		}
+	}
+	return errors.Join(err, s.Err)
+}
+
+// A command whose reply is deferred has no stored key yet. A timer of its entity stands for it,
+// named after the key, and the commit that completes the reply replaces the timer by the key. The
+// entity's record counts these timers, so that an entity without any pays for no lookup.
+
+// Completion is a key that a commit stores for an earlier command.
+type Completion struct {
+	Key     Key
+	Outcome []byte
+}
+
+func (c *Completion) decode(b []byte) (err error) {
+	s := wire.Scanner{Rest: b}
+	for s.Next() && err == nil {
+		switch s.Number {
+		case 1:
+			err = c.Key.decode(s.Bytes())
+		case 2:
+			c.Outcome = s.Bytes()
+		default:
+			s.Unknown()
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return s.Err
+}

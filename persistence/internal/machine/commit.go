@@ -1,0 +1,132 @@
+package machine
+
+import (
+	"writ/internal/format"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/logentry"
+	"writ/persistence/internal/shardfile"
+)
+
+// commit carries out a checked commit as it stands in the plan.
+func (sm *Machine) commit(c *logentry.Commit) {
+	p, n := &sm.plan, sm.Header.Counters
+	v := p.value
+	v.Version += 1 + c.FurtherVersions
+	v.Sequence += uint64(len(c.Events))
+	statePut := false
+	for i := range c.Mutations {
+		m := &c.Mutations[i]
+		if m.Bucket == codec.StateBucket && len(m.Subkey) == 0 {
+			v.State, v.Indexed, statePut = m.Value, m.Indexed, m.Present
+			continue
+		}
+		if m.Bucket == codec.TimersBucket {
+			sm.countReply(&v, m)
+		}
+		sm.mutate(m)
+	}
+	if c.HasKey {
+		v.Decided++
+		n.Decided++
+		n.KeysLive++
+		sm.putKey(c)
+	}
+	sm.putCompleted(c, &v)
+	if c.Tombstone {
+		v.State = nil
+		sm.dropTables()
+	}
+	v.Deleted = c.Tombstone || (v.Deleted && !statePut)
+	if (statePut || c.Tombstone) && sm.Header.Format >= format.Catalog {
+		v.Changed = codec.ChangeNumber(sm.Header) + 1 + c.FurtherVersions
+		sm.hooks.EntityChanged(v.Changed, p.key)
+	}
+	v.Due = sm.dueAfter(c, v)
+	sm.putEntity(v)
+	for i := range c.Events {
+		event := &c.Events[i]
+		// No row has this number: even one of a removed lane between the same entities is deleted.
+		sm.put(codec.OutboxBucket, sm.eventKey(p.lanes[p.laneOf[i]].key, event.LaneSequence), codec.Clone(event.Raw), shardfile.Found{})
+	}
+	for i := range p.lanes {
+		sm.put(codec.LanesBucket, p.lanes[i].key, p.lanes[i].value.Encode(), p.lanes[i].old)
+	}
+	for i := range p.marks {
+		sm.put(codec.AppliedBucket, p.marks[i].key, p.marks[i].value.Encode(), p.marks[i].old)
+	}
+	n.Changes += 1 + c.FurtherVersions
+	n.Numbered += uint64(len(c.Events))
+	n.RowsPending += uint64(len(c.Events))
+	n.Applied += uint64(len(c.Marks))
+}
+
+// mutate changes a value beside the entity's own state.
+func (sm *Machine) mutate(m *logentry.Mutation) {
+	name := append(sm.key[:0], sm.plan.name...)
+	if m.Bucket == codec.TablesBucket {
+		sm.key = append(name, m.Subkey...) // a length would spoil the order of ranges
+	} else {
+		sm.key = codec.AppendPart(name, m.Subkey)
+	}
+	key := string(sm.key)
+	old := sm.view.Get(m.Bucket, key)
+	if m.Bucket == codec.TimersBucket {
+		sm.indexTimer(key, old.Value, m.Value)
+	}
+	if m.Delete {
+		sm.delete(m.Bucket, key, old)
+		return
+	}
+	sm.put(m.Bucket, key, codec.Clone(m.Value), old)
+}
+
+// putKey remembers an idempotency key and its outcome in its generation.
+func (sm *Machine) putKey(c *logentry.Commit) {
+	p := &sm.plan
+	g := sm.Generations.At(p.generation)
+	sm.key = append(codec.AppendNumber(sm.key[:0], p.generation), p.tuple...)
+	g.Hash += sm.put(codec.IdemBucket, string(sm.key), codec.EncodeKeyRecord(c.Key.Raw, c.Outcome), shardfile.Found{})
+	if g.Keys == 0 {
+		g.AcceptedLast = c.Key.AcceptedAt
+	}
+	g.Keys++
+	g.AcceptedLast = max(g.AcceptedLast, c.Key.AcceptedAt)
+	if !sm.view.File().Packed() {
+		sm.Generations.AddToBloom(g, p.tuple)
+	}
+}
+
+// eventKey is the key of a row in the outbox.
+func (sm *Machine) eventKey(lane string, sequence uint64) string {
+	sm.key = codec.AppendNumber(append(sm.key[:0], lane...), sequence)
+	return string(sm.key)
+}
+
+// dropTables removes all entries of the entity whose tombstone is applied. The leader has
+// bounded their number.
+func (sm *Machine) dropTables() {
+	v := sm.view
+	var keys []string // first: a cursor does not survive a change of its level
+	c := v.Cursor(codec.TablesBucket, string(sm.plan.name))
+	for ok := c.First(); ok; ok = c.Next() {
+		keys = append(keys, c.Key())
+	}
+	for _, key := range keys {
+		sm.delete(codec.TablesBucket, key, v.Get(codec.TablesBucket, key))
+	}
+}
+
+// indexTimer keeps the index of times beside a timer that changes; nil is absent.
+func (sm *Machine) indexTimer(key string, old, now []byte) {
+	before, had := codec.TimerDueKey(key, old)
+	after, has := codec.TimerDueKey(key, now)
+	if had == has && before == after {
+		return
+	}
+	if had {
+		sm.delete(codec.TimersBucket, before, sm.view.Get(codec.TimersBucket, before))
+	}
+	if has {
+		sm.put(codec.TimersBucket, after, codec.TimerDueValue(), sm.view.Get(codec.TimersBucket, after))
+	}
+}

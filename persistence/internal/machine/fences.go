@@ -1,0 +1,32 @@
+package machine
+
+import (
+	"bytes"
+
+	"writ/persistence/internal/codec"
+	"writ/sharding"
+)
+
+// raiseFence makes the fence at least a stamp for all hashes of a range.
+func (sm *Machine) raiseFence(sources sharding.Range, stamp []byte) {
+	v := sm.view
+	endStep := func(hash uint64) {
+		if !v.Get(codec.PurgeBucket, codec.FenceKey(hash)).Exists() {
+			sm.setPurge(codec.FenceKey(hash), v.FenceAt(hash))
+		}
+	}
+	if sources.First > 0 {
+		endStep(sources.First - 1)
+	}
+	endStep(sources.Last)
+	var lower []string // first: a cursor does not survive a change of its level
+	c, last := v.Cursor(codec.PurgeBucket, codec.PurgeFence), codec.FenceKey(sources.Last)
+	for ok := c.Seek(codec.FenceKey(sources.First)); ok && c.Key() <= last; ok = c.Next() {
+		if bytes.Compare(c.Value(), stamp) < 0 {
+			lower = append(lower, c.Key())
+		}
+	}
+	for _, key := range lower {
+		sm.setPurge(key, codec.Clone(stamp))
+	}
+}

@@ -1,0 +1,146 @@
+package machine
+
+import (
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/logentry"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// updateLane changes the sending side of a lane. It does not raise the source's
+// version.
+//
+// A lane is ACTIVE, PARKED or PAUSED:
+//
+//	ACTIVE → PARKED (park), PAUSED (pause)
+//	PAUSED → PARKED (park), ACTIVE (resume)
+//	PARKED → ACTIVE (resume)
+//
+// Confirmations, attempts and skips are taken in any of them and change none.
+func (sm *Machine) updateLane(u *logentry.LaneUpdate) error {
+	sm.key = codec.AppendName(sm.key[:0], u.Source)
+	if err := sm.checkOwner(sm.key, u.Source); err != nil {
+		return err
+	}
+	sm.key = codec.AppendName(sm.key, u.Destination)
+	key := string(sm.key)
+	old, lane := sm.lane(key)
+	if !old.Exists() {
+		return refuse("lane", "lane %v to %v does not exist", u.Source.Ref(), u.Destination.Ref())
+	}
+	if lane.Closing && u.Change != logentry.LaneAck {
+		return refuse("lane", "the lane is empty and is being removed")
+	}
+	before := lane
+	if err := sm.changeLane(u, key, &lane); err != nil {
+		return err
+	}
+	sm.indexLane(key, &before, &lane)
+	sm.put(codec.LanesBucket, key, lane.Encode(), old)
+	return nil
+}
+
+func (sm *Machine) changeLane(u *logentry.LaneUpdate, key string, lane *codec.Lane) error {
+	switch u.Change {
+	case logentry.LaneAck:
+		return sm.ack(key, lane, u.Sequence)
+	case logentry.LaneAttempt:
+		return attempt(lane, u)
+	case logentry.LanePark:
+		lane.Status, lane.Reason = recordv1.Lane_PARKED, u.Reason
+	case logentry.LaneResume:
+		if !u.Resume {
+			return refuse("record", "the record does not say what to do")
+		}
+		if lane.Status != recordv1.Lane_ACTIVE {
+			lane.Status, lane.Reason, lane.Attempts = recordv1.Lane_ACTIVE, nil, 0
+		}
+	case logentry.LaneSkip:
+		return sm.skip(key, lane, u.Sequence)
+	case logentry.LanePause:
+		if lane.Status == recordv1.Lane_PARKED {
+			return refuse("lane", "the lane is parked: %s", lane.Reason)
+		}
+		lane.Status, lane.Reason = recordv1.Lane_PAUSED, u.Reason
+	default:
+		return refuse("record", "the record does not say what to do")
+	}
+	return nil
+}
+
+// ack removes the rows that the destination has applied.
+func (sm *Machine) ack(key string, lane *codec.Lane, through uint64) error {
+	if through > lane.Numbered {
+		return refuse("lane", "confirmed is %d, but the lane's last row is %d", through, lane.Numbered)
+	}
+	if through <= lane.Acked {
+		return nil
+	}
+	for n := lane.Acked + 1; n <= through; n++ {
+		event := sm.eventKey(key, n)
+		sm.delete(codec.OutboxBucket, event, sm.view.Get(codec.OutboxBucket, event))
+	}
+	events := through - lane.Acked
+	lane.Acked, lane.Attempts = through, 0
+	if lane.Status == recordv1.Lane_ACTIVE {
+		lane.Reason = nil // it was the refused row's
+	}
+	sm.Header.Counters.Confirmed += events
+	sm.Header.Counters.RowsPending -= events
+	return nil
+}
+
+// attempt counts a refused delivery of the first row.
+func attempt(lane *codec.Lane, u *logentry.LaneUpdate) error {
+	if u.Sequence != lane.Acked+1 || u.Sequence > lane.Numbered {
+		return refuse("lane", "row %d is not the first of the lane", u.Sequence)
+	}
+	if u.Count <= lane.Attempts {
+		return refuse("lane", "attempt %d after %d", u.Count, lane.Attempts)
+	}
+	lane.Attempts = u.Count
+	if lane.Status == recordv1.Lane_ACTIVE {
+		lane.Reason = u.Reason
+	}
+	return nil
+}
+
+// skip takes the event out of the first row. The row stays and keeps its number:
+// its destination marks it applied without a handler, so the lane has no gap.
+func (sm *Machine) skip(key string, lane *codec.Lane, sequence uint64) error {
+	event := sm.eventKey(key, sequence)
+	old := sm.view.Get(codec.OutboxBucket, event)
+	if sequence != lane.Acked+1 || !old.Exists() {
+		return refuse("lane", "row %d is not the first of the lane", sequence)
+	}
+	kept, err := codec.WithoutPayload(old.Value)
+	if err != nil {
+		panic(err) // damage: a value that this code did not write
+	}
+	lane.Attempts = 0
+	if len(kept) == len(old.Value) {
+		return nil // skipped before
+	}
+	sm.put(codec.OutboxBucket, event, kept, old)
+	lane.Skipped++
+	sm.Header.Counters.Skipped++
+	return nil
+}
+
+// indexLane keeps the bucket parked, which lists the lanes that stand still.
+func (sm *Machine) indexLane(key string, before, now *codec.Lane) {
+	if before.Status == now.Status && string(before.Reason) == string(now.Reason) {
+		return
+	}
+	if before.Status == recordv1.Lane_PARKED {
+		sm.Header.Counters.LanesParked--
+	}
+	if now.Status == recordv1.Lane_PARKED {
+		sm.Header.Counters.LanesParked++
+	}
+	old := sm.view.Get(codec.ParkedBucket, key)
+	if now.Status == recordv1.Lane_ACTIVE {
+		sm.delete(codec.ParkedBucket, key, old)
+		return
+	}
+	sm.put(codec.ParkedBucket, key, codec.EncodeParked(now.Acked+1, now.Reason), old)
+}

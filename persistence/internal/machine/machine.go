@@ -1,0 +1,162 @@
+// Package machine is the state machine of a shard: it validates the records of log entries, and
+// applies them to the shard's content.
+//
+// The result depends only on the content and the entry. The package uses no clock, no randomness and no
+// map order, so all replicas that have applied the same entries have the same content. It does no
+// locking and no I/O of its own: it reads and writes through a [shardfile.View].
+package machine
+
+import (
+	"strconv"
+
+	"github.com/cespare/xxhash/v2"
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/format"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/logentry"
+	"writ/persistence/internal/shardfile"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Hooks tell the store about applied records. They must not change the content.
+type Hooks struct {
+	// EntityChanged receives the change number and the key of an entity whose state was written.
+	EntityChanged func(number uint64, key string)
+	// TermStarted receives the first record of a new leader.
+	TermStarted func(*logentry.TermStart)
+	// Checkpoint receives the name of an audit that wants the state hash after the current entry.
+	Checkpoint func(audit string)
+	// Sealed receives the seal that ends the shard.
+	Sealed func(*recordv1.Seal)
+}
+
+// Machine applies log entries to one shard. It is not safe for concurrent use.
+type Machine struct {
+	// Summary describes the content after the last applied entry. The store sets it when it opens a file.
+	shardfile.Summary
+	hooks Hooks
+
+	// The remaining fields are reused for every entry, to avoid allocations.
+	view   *shardfile.View
+	entry  logentry.Entry
+	plan   plan
+	digest *xxhash.Digest
+	key    []byte
+}
+
+// New returns a Machine without a Summary.
+func New(hooks Hooks) *Machine { return &Machine{hooks: hooks, digest: xxhash.New()} }
+
+// Apply decodes one log entry and writes its effects to the view. It returns one result per record: nil
+// if the record took effect, or the reason why it was refused. An error means that the entry cannot be
+// decoded. Apply panics if the file is corrupt.
+func (sm *Machine) Apply(v *shardfile.View, index, term uint64, entry []byte) ([]error, error) {
+	if err := sm.entry.Decode(entry); err != nil {
+		return nil, err
+	}
+	sm.view = v
+	header := sm.Header
+	sealed := header.Seal != nil
+	if sm.entry.ChangesContent() && !sealed {
+		header.LogTime = max(header.LogTime, sm.entry.LogTime)
+	}
+	// The file's format follows the log, so a binary that could apply all entries can also read the file.
+	if !sealed {
+		header.Format = max(header.Format, sm.entry.Format)
+	}
+	for len(header.Hashes) < len(codec.BucketsOf(header.Format)) {
+		header.Hashes = append(header.Hashes, 0)
+	}
+	results := make([]error, len(sm.entry.Records))
+	for i := range sm.entry.Records {
+		results[i] = sm.applyRecord(&sm.entry.Records[i], index, term)
+	}
+	header.Index, header.Term = index, term
+	return results, nil
+}
+
+func (sm *Machine) applyRecord(r *logentry.Record, index, term uint64) error {
+	if sm.Header.Seal != nil {
+		return SealedError(sm.Header.Shard)
+	}
+	if r.Body == logentry.BodyTermStart {
+		term = 0 // a leader proposes this record before it knows its term
+	}
+	if r.Epoch != sm.Header.Epoch || r.Term != term {
+		return refuse("term", "record of epoch %d, term %d in an entry of epoch %d, term %d",
+			r.Epoch, r.Term, sm.Header.Epoch, term)
+	}
+	switch r.Body {
+	case logentry.BodyTermStart:
+		sm.hooks.TermStarted(&r.Start)
+	case logentry.BodyCommit:
+		if err := sm.check(&r.Commit); err != nil {
+			return err
+		}
+		sm.commit(&r.Commit)
+	case logentry.BodyLane:
+		return sm.updateLane(&r.Lane)
+	case logentry.BodyReindex:
+		return sm.reindex(&r.Reindex)
+	case logentry.BodyPurge:
+		return sm.purge(&r.Purge)
+	case logentry.BodySeal:
+		return sm.seal(r.Seal, index, term)
+	case logentry.BodyExpire:
+		return sm.expire(r.Through)
+	case logentry.BodyCheckpoint:
+		if len(r.Audit) > 0 {
+			sm.hooks.Checkpoint(string(r.Audit))
+		}
+	case logentry.BodyNote:
+	}
+	return nil
+}
+
+// seal ends the shard. Its content does not change afterwards.
+func (sm *Machine) seal(encoded []byte, index, term uint64) error {
+	seal, own := &recordv1.Seal{}, codec.RangeOf(sm.Header)
+	switch {
+	case sm.Header.Format < format.Splits:
+		return refuse("record", "format %d has no splits", sm.Header.Format)
+	case proto.Unmarshal(encoded, seal) != nil || len(seal.Children) != 2 ||
+		!codec.Divides(codec.ChildrenOf(seal), sm.Header.Shard, own):
+		return refuse("record", "the seal does not divide the range %v between two new shards", own)
+	}
+	seal.Index, seal.Term = index, term
+	sm.Header.Seal = seal
+	sm.hooks.Sealed(seal)
+	return nil
+}
+
+// put writes a pair, updates its bucket's hash, and returns the pair's hash. Old must be the result of
+// looking the key up, or the zero value if the key is known not to exist.
+func (sm *Machine) put(b codec.Bucket, key string, value []byte, old shardfile.Found) uint64 {
+	hash := codec.PairHash(sm.digest, b, key, value)
+	sm.Header.Hashes[b-1] += hash - old.Hash(sm.digest, b, key)
+	sm.view.Put(b, key, value, hash, old)
+	return hash
+}
+
+// delete removes a pair, if it exists, and updates its bucket's hash. Old must be the result of
+// looking the key up.
+func (sm *Machine) delete(b codec.Bucket, key string, old shardfile.Found) {
+	if old.Exists() {
+		sm.Header.Hashes[b-1] -= old.Hash(sm.digest, b, key)
+		sm.view.Delete(b, key, old)
+	}
+}
+
+// refuse returns the result of a record that failed the named check and has no effect.
+func refuse(check, format string, args ...any) error {
+	return entity.Errorf(entity.NotExecuted, format, args...).With("refused", check)
+}
+
+// SealedError returns the error with which a shard that has split refuses records and reads.
+func SealedError(shard uint32) error {
+	number := strconv.FormatUint(uint64(shard), 10)
+	return entity.Errorf(entity.NotExecuted, "shard %s has been split", number).
+		With("refused", "sealed").With("shard", number)
+}

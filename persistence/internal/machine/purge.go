@@ -1,0 +1,173 @@
+package machine
+
+import (
+	"bytes"
+
+	"writ/internal/format"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/logentry"
+	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
+)
+
+func (sm *Machine) countPurged(add func(*codec.PurgeTotals)) {
+	totals := sm.view.PurgeTotals()
+	add(&totals)
+	sm.setPurge(codec.PurgeTotalsKey, totals.Encode())
+}
+
+// setPurge writes a pair of the bucket purge; nil deletes it.
+func (sm *Machine) setPurge(key string, value []byte) {
+	if old := sm.view.Get(codec.PurgeBucket, key); value == nil {
+		sm.delete(codec.PurgeBucket, key, old)
+	} else {
+		sm.put(codec.PurgeBucket, key, value, old)
+	}
+}
+
+// moveDue keeps the queue in step with the record of the entity in the plan.
+func (sm *Machine) moveDue(due int64) {
+	p := &sm.plan
+	if due == p.value.Due {
+		return
+	}
+	if p.value.Due != 0 {
+		sm.setPurge(codec.PurgeDueKey(p.value.Due, p.key), nil)
+	}
+	if due != 0 {
+		sm.setPurge(codec.PurgeDueKey(due, p.key), []byte(codec.Present))
+	}
+}
+
+// dueAfter is when the leader looks at an entity after a commit. One without a state is due when
+// the keys of that commit's time are forgotten.
+func (sm *Machine) dueAfter(c *logentry.Commit, v codec.Entity) int64 {
+	if v.State != nil {
+		return max(0, c.ExpireAt)
+	}
+	return codec.GenerationEnd(codec.GenerationOf(c.PurgeAt, sm.Header.GenerationWidth), sm.Header.GenerationWidth)
+}
+
+func (sm *Machine) purge(r *logentry.Purge) error {
+	if sm.Header.Format < format.Purge {
+		return refuse("record", "format %d has no purges", sm.Header.Format)
+	}
+	if err := sm.planEntity(r.Entity); err != nil {
+		return err
+	}
+	p := &sm.plan
+	lane := string(codec.AppendName(bytes.Clone(p.name), r.Other)) // or a mark: both begin with the own entity
+	if len(lane)+2*codec.NumberSize > codec.MaxKeySize || r.Due < 0 {
+		return refuse("size", "the names are too long, or the time is negative")
+	}
+	switch r.Step {
+	case recordv1.Purge_QUEUE_LANE:
+		if sm.view.Get(codec.LanesBucket, lane).Exists() {
+			sm.setPurge(codec.PurgeLane+lane, []byte(codec.Present))
+		}
+		return nil
+	case recordv1.Purge_CLOSE_LANE:
+		sm.closeLane(lane, r.Number)
+		return nil
+	case recordv1.Purge_REMOVE_MARK:
+		return sm.removeMark(lane, r)
+	case recordv1.Purge_REMOVE_LANE:
+		return sm.removeLane(lane)
+	case recordv1.Purge_REMOVE_ENTITY, recordv1.Purge_RESCHEDULE:
+		if !p.old.Exists() || p.value.Version != r.Number {
+			return refuse("version", "entity is at version %d, the record is based on %d", p.value.Version, r.Number)
+		}
+		if r.Step == recordv1.Purge_REMOVE_ENTITY && !sm.ownsMore() {
+			sm.removeEntity()
+			return nil
+		}
+		v := p.value
+		if r.Due == 0 && v.IsLedger() && !sm.view.Cursor(codec.AppliedBucket, string(p.name)).First() {
+			return nil // its last mark has gone since the leader looked, so nothing would queue it again
+		}
+		v.Due = r.Due
+		sm.putEntity(v)
+		return nil
+	case recordv1.Purge_STEP_UNSPECIFIED:
+	}
+	return refuse("record", "the record does not say what to do")
+}
+
+// closeLane stops a lane from taking rows, if it has delivered exactly so many and holds none.
+// Any other lane leaves the queue: its destination will ask again.
+func (sm *Machine) closeLane(key string, acked uint64) {
+	old, lane := sm.lane(key)
+	switch {
+	case lane.Closing:
+	case old.Exists() && lane.Status == recordv1.Lane_ACTIVE && lane.Acked == acked && lane.Pending() == 0:
+		lane.Closing = true
+		sm.put(codec.LanesBucket, key, lane.Encode(), old)
+		sm.setPurge(codec.PurgeLane+key, []byte(codec.Present))
+	default:
+		sm.setPurge(codec.PurgeLane+key, nil)
+	}
+}
+
+// removeMark forgets how far a closing lane was applied. The fence takes its place.
+func (sm *Machine) removeMark(key string, r *logentry.Purge) error {
+	old := sm.view.Get(codec.AppliedBucket, key)
+	mark, err := codec.ParseMark(old.Value)
+	codec.Must(err)
+	switch {
+	case !old.Exists():
+		return nil
+	case bytes.Compare(mark.Opened, r.Fence) >= 0:
+		return nil // a late copy of this request: the mark is that of a newer lane
+	case mark.Sequence != r.Number:
+		return refuse("applied", "the lane has confirmed %d events, applied are %d", r.Number, mark.Sequence)
+	case !r.Sources.Contains(sharding.Hash(r.Other.Ref())):
+		return refuse("record", "the fence for %v does not cover %v", r.Sources, r.Other.Ref())
+	}
+	sm.delete(codec.AppliedBucket, key, old)
+	sm.raiseFence(r.Sources, r.Fence)
+	sm.countPurged(func(t *codec.PurgeTotals) { t.Applied += mark.Sequence })
+	if v := sm.plan.value; v.IsLedger() { // a sink's entity goes after its last mark
+		v.Closed, v.Due = v.Closed+mark.Sequence, r.Due
+		sm.putEntity(v)
+	}
+	return nil
+}
+
+func (sm *Machine) removeLane(key string) error {
+	old, lane := sm.lane(key)
+	if !lane.Closing {
+		return refuse("lane", "the lane is not closing")
+	}
+	sm.delete(codec.LanesBucket, key, old)
+	sm.setPurge(codec.PurgeLane+key, nil)
+	sm.countPurged(func(t *codec.PurgeTotals) { t.Numbered, t.Skipped = t.Numbered+lane.Numbered, t.Skipped+lane.Skipped })
+	v := sm.plan.value
+	v.Retired += lane.Numbered
+	sm.putEntity(v)
+	return nil
+}
+
+// ownsMore reports whether the entity in the plan has anything stored beside its record and its keys.
+func (sm *Machine) ownsMore() bool {
+	for _, b := range [...]codec.Bucket{codec.LanesBucket, codec.AppliedBucket, codec.TimersBucket, codec.TablesBucket} {
+		if sm.view.Cursor(b, string(sm.plan.name)).First() {
+			return true
+		}
+	}
+	return false
+}
+
+func (sm *Machine) removeEntity() {
+	p := &sm.plan
+	v := p.value
+	sm.moveDue(0)
+	sm.moveInIndexes(codec.IndexKeys(p.key, v.Indexed), nil)
+	sm.Stats.Change(p.key, v, codec.Entity{})
+	sm.delete(codec.StateBucket, p.key, p.old)
+	if kind, _ := codec.CutKind(p.key); v.Sequence > sm.view.SequenceFloor(p.key) {
+		sm.setPurge(codec.PurgeFloor+kind, codec.AppendNumber(nil, v.Sequence))
+	}
+	sm.countPurged(func(t *codec.PurgeTotals) {
+		t.Entities, t.Versions, t.Decided = t.Entities+1, t.Versions+v.Version, t.Decided+v.Decided
+	})
+}

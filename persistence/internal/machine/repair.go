@@ -1,0 +1,68 @@
+package machine
+
+import (
+	"writ/actors/entity"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/shardfile"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Editor changes the content of a shard outside of its log. A restore uses it to reconcile shards
+// whose backups were taken at different times.
+type Editor struct{ sm *Machine }
+
+// Edit returns an Editor that writes to the given view. It is valid as long as the view is.
+func (sm *Machine) Edit(v *shardfile.View) Editor {
+	sm.view = v
+	return Editor{sm}
+}
+
+// RaiseLane counts a lane's events up to the given sequence as sent and acknowledged.
+func (e Editor) RaiseLane(source, destination entity.Ref, applied uint64) error {
+	sm, key := e.sm, codec.LaneKey(source, destination)
+	old, lane := sm.lane(key)
+	before, more := lane, applied-lane.Numbered
+	if err := sm.ack(key, &lane, lane.Numbered); err != nil {
+		return err
+	}
+	lane.Numbered, lane.Acked = applied, applied
+	if lane.Status == recordv1.Lane_PARKED { // the refused event has just been deleted
+		lane.Status, lane.Reason = recordv1.Lane_ACTIVE, nil
+	}
+	sm.indexLane(key, &before, &lane)
+	sm.put(codec.LanesBucket, key, lane.Encode(), old)
+	sm.Header.Counters.Numbered += more
+	sm.Header.Counters.Confirmed += more
+
+	old = sm.view.Get(codec.StateBucket, codec.StateKey(source))
+	record, err := codec.ParseEntity(old.Value)
+	record.Sequence += more
+	sm.put(codec.StateBucket, codec.StateKey(source), record.Encode(), old)
+	return err
+}
+
+// RaiseMark counts a lane's events up to the given sequence as skipped by the destination.
+func (e Editor) RaiseMark(source, destination entity.Ref, acked uint64) error {
+	sm, key := e.sm, codec.LaneKey(destination, source)
+	old := sm.view.Get(codec.AppliedBucket, key)
+	mark, err := codec.ParseMark(old.Value)
+	sm.Header.Counters.Applied += acked - mark.Sequence
+	mark.Epoch, mark.Sequence, mark.Skipped = max(mark.Epoch, 1), acked, acked
+	sm.put(codec.AppliedBucket, key, mark.Encode(), old)
+	return err
+}
+
+// CountSkipped adds to the number of a lane's skipped events.
+func (e Editor) CountSkipped(source, destination entity.Ref, events uint64) {
+	sm, key := e.sm, codec.LaneKey(source, destination)
+	old, lane := sm.lane(key)
+	lane.Skipped += events
+	sm.Header.Counters.Skipped += events
+	sm.put(codec.LanesBucket, key, lane.Encode(), old)
+}
+
+// PutEntity overwrites an entity's record. It updates only the hash of the state bucket.
+func (e Editor) PutEntity(ref entity.Ref, record []byte) {
+	key := codec.StateKey(ref)
+	e.sm.put(codec.StateBucket, key, record, e.sm.view.Get(codec.StateBucket, key))
+}

@@ -1,0 +1,75 @@
+package machine
+
+import (
+	"writ/actors/entity"
+	"writ/internal/format"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/logentry"
+)
+
+// checkReplies: a key is pending or stored, never both, and only a pending one is completed.
+func (sm *Machine) checkReplies(c *logentry.Commit) error {
+	p := &sm.plan
+	if c.HasKey && p.value.Replies > 0 && sm.hasTimer(replyTimer(&c.Key)) {
+		return refuse("key", "the idempotency key is pending")
+	}
+	if len(c.Completed) == 0 {
+		return nil
+	}
+	p.completed = p.completed[:0]
+	removed := map[string]bool{}
+	for i := range c.Mutations {
+		if m := &c.Mutations[i]; m.Bucket == codec.TimersBucket {
+			removed[string(m.Subkey)] = m.Delete
+		}
+	}
+	for i := range c.Completed {
+		done := &c.Completed[i]
+		name := replyTimer(&done.Key)
+		if sm.Header.Format < format.Replies || !removed[name] || !sm.hasTimer(name) {
+			return refuse("key", "completion %d does not end a pending reply", i)
+		}
+		delete(removed, name)
+		if err := sm.checkKey(&logentry.Commit{Key: done.Key, Outcome: done.Outcome}); err != nil {
+			return err
+		}
+		p.completed = append(p.completed, keyPlan{codec.Clone(p.tuple), p.generation})
+	}
+	return nil
+}
+
+func replyTimer(k *logentry.Key) string {
+	return entity.ReplyTimer(string(k.CommandType), string(k.Key))
+}
+
+// hasTimer looks for a timer of the entity in the plan.
+func (sm *Machine) hasTimer(name string) bool {
+	sm.key = codec.AppendPart(append(sm.key[:0], sm.plan.name...), name)
+	return sm.view.Get(codec.TimersBucket, string(sm.key)).Exists()
+}
+
+// countReply keeps the entity's count. It is called before the mutation of a timer is carried out.
+func (sm *Machine) countReply(v *codec.Entity, m *logentry.Mutation) {
+	if len(m.Subkey) != entity.ReplyTimerLength || !entity.IsReplyTimer(string(m.Subkey)) {
+		return
+	}
+	switch had := sm.hasTimer(string(m.Subkey)); {
+	case had && m.Delete:
+		v.Replies--
+	case !had && !m.Delete:
+		v.Replies++
+	}
+}
+
+// putCompleted stores the completed keys. It overwrites the plan of the commit's own key.
+func (sm *Machine) putCompleted(c *logentry.Commit, v *codec.Entity) {
+	p, n := &sm.plan, sm.Header.Counters
+	for i := range c.Completed {
+		done := &c.Completed[i]
+		v.Decided++
+		n.Decided++
+		n.KeysLive++
+		p.tuple, p.generation = append(p.tuple[:0], p.completed[i].tuple...), p.completed[i].generation
+		sm.putKey(&logentry.Commit{Key: done.Key, Outcome: done.Outcome})
+	}
+}

@@ -1,0 +1,303 @@
+package machine
+
+import (
+	"github.com/cespare/xxhash/v2"
+
+	"writ/internal/format"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/logentry"
+	"writ/persistence/internal/shardfile"
+)
+
+// plan is what a commit will change, worked out by its checks so that nothing is
+// looked up twice. The zero plan is ready for use; it is used again.
+type plan struct {
+	name       []byte // the entity's name, encoded: the prefix of its keys
+	key        string // of the entity's record
+	old        shardfile.Found
+	value      codec.Entity
+	tuple      []byte // of the idempotency key
+	generation uint64
+	completed  []keyPlan
+	lanes      []lanePlan
+	laneOf     []int // by row: its lane
+	marks      []markPlan
+	index      map[string]int // lanes or marks by key
+}
+
+type keyPlan struct {
+	tuple      []byte
+	generation uint64
+}
+
+type lanePlan struct {
+	key   string
+	old   shardfile.Found
+	value codec.Lane
+}
+
+type markPlan struct {
+	key   string
+	old   shardfile.Found
+	value codec.Mark
+}
+
+// check decides whether a commit takes effect, and fills the plan. The order of
+// the checks is fixed: it decides which refusal a record gets.
+func (sm *Machine) check(c *logentry.Commit) error {
+	if err := sm.checkEntity(c); err != nil {
+		return err
+	}
+	if err := sm.checkReplies(c); err != nil {
+		return err
+	}
+	if c.HasKey {
+		if err := sm.checkKey(c); err != nil {
+			return err
+		}
+	}
+	if err := sm.checkEvents(c); err != nil {
+		return err
+	}
+	if err := sm.checkMarks(c); err != nil {
+		return err
+	}
+	return sm.checkMutations(c)
+}
+
+// checkEntity: the entity is this shard's, and at the version that the decision
+// was made on.
+func (sm *Machine) checkEntity(c *logentry.Commit) error {
+	if err := sm.planEntity(c.Entity); err != nil {
+		return err
+	}
+	if version := sm.plan.value.Version; c.BaseVersion != version {
+		return refuse("version", "entity is at version %d, the record is based on %d", version, c.BaseVersion)
+	}
+	if (c.PurgeAt != 0 || c.ExpireAt != 0) && (sm.Header.Format < format.Purge || len(sm.plan.key)+2*codec.NumberSize > codec.MaxKeySize) {
+		return refuse("record", "the entity cannot be queued for a purge")
+	}
+	if p := &sm.plan; c.SequenceFloor > 0 {
+		if p.old.Exists() || c.SequenceFloor > sm.view.SequenceFloor(p.key) {
+			return refuse("lane", "the entity cannot begin at sequence %d", c.SequenceFloor)
+		}
+		p.value.Sequence, p.value.Retired = c.SequenceFloor, c.SequenceFloor
+	}
+	return nil
+}
+
+// planEntity begins the plan with the record of an entity of this shard.
+func (sm *Machine) planEntity(n codec.Name) error {
+	p := &sm.plan
+	p.name = codec.AppendName(p.name[:0], n)
+	if err := sm.checkOwner(p.name, n); err != nil {
+		return err
+	}
+	p.key = string(codec.AppendPart(p.name, ""))
+	if len(p.key) > codec.MaxKeySize {
+		return refuse("size", "the entity's name is too long")
+	}
+	p.old, p.value = sm.view.Get(codec.StateBucket, p.key), codec.Entity{}
+	if p.old.Exists() {
+		var err error
+		if p.value, err = codec.ParseEntity(p.old.Value); err != nil {
+			panic(err) // damage: a value that this code did not write
+		}
+	}
+	return nil
+}
+
+// checkOwner: an entity with the encoded name belongs to this shard.
+func (sm *Machine) checkOwner(encoded []byte, n codec.Name) error {
+	if len(n.Kind) == 0 {
+		return refuse("record", "the record names no entity")
+	}
+	if !codec.RangeOf(sm.Header).Contains(xxhash.Sum64(encoded)) { // what sharding.Hash computes
+		return refuse("range", "entity %v belongs to another shard", n.Ref())
+	}
+	return nil
+}
+
+// checkKey: the idempotency key has never been accepted, as far as is
+// remembered, and will be remembered.
+func (sm *Machine) checkKey(c *logentry.Commit) error {
+	p := &sm.plan
+	if c.Outcome == nil {
+		return refuse("record", "the record has a key but no outcome")
+	}
+	p.tuple = codec.AppendPart(append(p.tuple[:0], p.name...), c.Key.CommandType)
+	p.tuple = codec.AppendPart(p.tuple, c.Key.Key)
+	if len(p.tuple) > codec.MaxKeySize {
+		return refuse("size", "the idempotency key is too long")
+	}
+	if sm.view.FindKey(sm.Generations, p.tuple) != nil {
+		return refuse("key", "the idempotency key is in use")
+	}
+	p.generation = codec.GenerationOf(c.Key.ExpiresAt, sm.Header.GenerationWidth)
+	if p.generation <= sm.Header.ExpiredGeneration {
+		return refuse("expired", "the idempotency key expires in generation %d, forgotten are all up to %d", p.generation, sm.Header.ExpiredGeneration)
+	}
+	return nil
+}
+
+// checkEvents: rows continue the entity's sequence and their lanes' without a gap.
+func (sm *Machine) checkEvents(c *logentry.Commit) error {
+	p := &sm.plan
+	p.lanes, p.laneOf = p.lanes[:0], p.laneOf[:0]
+	if len(c.Events) == 0 {
+		return nil
+	}
+	p.reset()
+	for i := range c.Events {
+		event := &c.Events[i]
+		switch {
+		case !event.Source.Equal(c.Entity) || event.Epoch != sm.Header.Epoch:
+			return refuse("lane", "row %d comes from %v, epoch %d", i, event.Source.Ref(), event.Epoch)
+		case event.Sequence != p.value.Sequence+1+uint64(i):
+			return refuse("lane", "row %d has sequence %d, the entity's last is %d", i, event.Sequence, p.value.Sequence+uint64(i))
+		case len(event.Destination.Kind) == 0 || string(event.Destination.Tenant) != string(c.Entity.Tenant):
+			return refuse("lane", "row %d goes to %v", i, event.Destination.Ref())
+		}
+		at, err := sm.planLane(event.Destination)
+		if err != nil {
+			return err
+		}
+		lane := &p.lanes[at].value
+		if lane.Closing {
+			return refuse("lane", "row %d goes into a lane that is closing", i)
+		}
+		if event.LaneSequence != lane.Numbered+1 {
+			return refuse("lane", "row %d has lane sequence %d, the lane's last is %d", i, event.LaneSequence, lane.Numbered)
+		}
+		lane.Numbered++
+		p.laneOf = append(p.laneOf, at)
+	}
+	return nil
+}
+
+// planLane finds the lane to a destination in the plan, loaded if it is new.
+func (sm *Machine) planLane(destination codec.Name) (int, error) {
+	p := &sm.plan
+	key := codec.AppendName(append(sm.key[:0], p.name...), destination)
+	sm.key = key
+	if at, ok := p.index[string(key)]; ok {
+		return at, nil
+	}
+	if len(key)+codec.NumberSize > codec.MaxKeySize {
+		return 0, refuse("size", "the lane's names are too long")
+	}
+	lane := lanePlan{key: string(key)}
+	lane.old, lane.value = sm.lane(lane.key)
+	p.index[lane.key] = len(p.lanes)
+	p.lanes = append(p.lanes, lane)
+	return len(p.lanes) - 1, nil
+}
+
+// lane looks a lane up.
+func (sm *Machine) lane(key string) (shardfile.Found, codec.Lane) {
+	old := sm.view.Get(codec.LanesBucket, key)
+	if !old.Exists() {
+		return old, codec.Lane{}
+	}
+	value, err := codec.ParseLane(old.Value)
+	if err != nil {
+		panic(err) // damage: a value that this code did not write
+	}
+	return old, value
+}
+
+// checkMarks: events are applied once and in the order of their lane. A source
+// whose shard was restored counts on from where its backup stood, in a higher
+// epoch: its numbers may repeat, but must not leave a gap.
+func (sm *Machine) checkMarks(c *logentry.Commit) error {
+	p := &sm.plan
+	p.marks = p.marks[:0]
+	if c.FurtherVersions > 0 && c.FurtherVersions >= uint64(len(c.Marks)) {
+		return refuse("applied", "the record has %d further versions for %d events", c.FurtherVersions, len(c.Marks))
+	}
+	if len(c.Marks) == 0 {
+		return nil
+	}
+	p.reset()
+	for i := range c.Marks {
+		m := &c.Marks[i]
+		if len(m.Source.Kind) == 0 || string(m.Source.Tenant) != string(c.Entity.Tenant) {
+			return refuse("applied", "mark %d is for %v", i, m.Source.Ref())
+		}
+		at, err := sm.planMark(m.Source)
+		if err != nil {
+			return err
+		}
+		last := &p.marks[at].value
+		next := last.Sequence + 1
+		fits := m.LaneSequence == next && m.Epoch >= last.Epoch
+		restored := m.Epoch > last.Epoch && m.LaneSequence >= 1 && m.LaneSequence < next
+		if !fits && !restored {
+			return refuse("applied", "mark %d has epoch %d, lane sequence %d; applied is epoch %d, %d", i, m.Epoch, m.LaneSequence, last.Epoch, last.Sequence)
+		}
+		if last.Sequence == 0 {
+			last.Opened = m.Opened
+		}
+		last.Epoch, last.Sequence = m.Epoch, m.LaneSequence
+		switch {
+		case m.Skipped:
+			last.Skipped = m.LaneSequence
+		case m.LaneSequence <= last.Skipped: // a restored source has used the number again
+			last.Skipped = 0
+		}
+	}
+	return nil
+}
+
+func (sm *Machine) planMark(source codec.Name) (int, error) {
+	p := &sm.plan
+	key := codec.AppendName(append(sm.key[:0], p.name...), source)
+	sm.key = key
+	if at, ok := p.index[string(key)]; ok {
+		return at, nil
+	}
+	if len(key) > codec.MaxKeySize {
+		return 0, refuse("size", "the lane's names are too long")
+	}
+	m := markPlan{key: string(key)}
+	m.old = sm.view.Get(codec.AppliedBucket, m.key)
+	if m.old.Exists() {
+		var err error
+		if m.value, err = codec.ParseMark(m.old.Value); err != nil {
+			panic(err) // damage: a value that this code did not write
+		}
+	}
+	p.index[m.key] = len(p.marks)
+	p.marks = append(p.marks, m)
+	return len(p.marks) - 1, nil
+}
+
+// checkMutations: a record changes its own entity's state, timers and tables.
+func (sm *Machine) checkMutations(c *logentry.Commit) error {
+	for i := range c.Mutations {
+		m := &c.Mutations[i]
+		switch {
+		case m.Bucket != codec.StateBucket && m.Bucket != codec.TimersBucket && (m.Bucket != codec.TablesBucket || sm.Header.Format < format.Tables):
+			return refuse("mutation", "mutation %d is for bucket %d", i, m.Bucket)
+		case m.Entity != nil && !m.Entity.Equal(c.Entity):
+			return refuse("mutation", "mutation %d is for %v", i, m.Entity.Ref())
+		case m.Delete == m.Present:
+			return refuse("mutation", "mutation %d neither deletes nor sets a value, or both", i)
+		case len(sm.plan.name)+len(m.Subkey)+3*codec.NumberSize > codec.MaxKeySize:
+			return refuse("size", "the sub-key of mutation %d is too long", i)
+		case len(m.Indexed) > 0:
+			if err := sm.checkIndexed(m.Indexed); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// reset empties the index.
+func (p *plan) reset() {
+	if p.index == nil {
+		p.index = make(map[string]int)
+	}
+	clear(p.index)
+}

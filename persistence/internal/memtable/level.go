@@ -1,0 +1,147 @@
+// Package memtable holds the writes that were applied to a shard and are not yet in its file.
+package memtable
+
+import (
+	"slices"
+
+	"github.com/tidwall/btree"
+
+	"writ/persistence/internal/codec"
+)
+
+// Item is a value in memory. Once a level is shared with a reader or the flusher, its items do not
+// change.
+type Item struct {
+	Value []byte // nil if the key is deleted
+	Hash  uint64 // hash of the pair; 0 if the key is deleted
+	// Fresh is true if no older level and no file holds the key. Deleting such a key leaves nothing
+	// to write, which matters because most events are acknowledged before they reach the file.
+	Fresh bool
+}
+
+// Level holds the writes of one flush interval, for all buckets. A store writes to its active level
+// while the flusher writes the previous, frozen level to the file.
+type Level struct {
+	memtables   [codec.BucketCount + 1]memtable // indexed by bucket
+	generations []uint64
+	bytes       int64
+	shared      bool // a snapshot uses the same items
+	slabs       slabs
+}
+
+// itemOverhead is the approximate memory that an item needs in addition to its key and value.
+const itemOverhead = 112
+
+// NewLevel returns an empty level.
+func NewLevel() *Level {
+	l := &Level{}
+	for _, b := range codec.Buckets {
+		l.memtables[b].tree, l.memtables[b].hashed = btree.NewMap[string, *Item](0), !transient(b)
+	}
+	return l
+}
+
+// Bytes estimates the memory that the level uses. A nil level uses none.
+func (l *Level) Bytes() int64 {
+	if l == nil {
+		return 0
+	}
+	return l.bytes
+}
+
+// Generations returns the generations of the level's idempotency keys. A nil level has none.
+func (l *Level) Generations() []uint64 {
+	if l == nil {
+		return nil
+	}
+	return l.generations
+}
+
+// Set stores an item under a key, and returns the item that it replaces, or nil.
+func (l *Level) Set(b codec.Bucket, key string, it *Item) *Item {
+	old := l.memtables[b].set(key, it)
+	l.bytes += int64(len(it.Value))
+	if old != nil {
+		l.bytes -= freed(b, old.Value)
+	}
+	if old == nil || !transient(b) {
+		l.bytes += int64(len(key)) + itemOverhead
+	}
+	if b == codec.IdemBucket && !slices.Contains(l.generations, codec.ReadNumber(key)) {
+		l.generations = append(l.generations, codec.ReadNumber(key))
+	}
+	return old
+}
+
+// Put is like Set, but first copies the pair into the level's slabs, unless the bucket is transient.
+func (l *Level) Put(b codec.Bucket, key string, it Item) (stored, old *Item) {
+	if transient(b) {
+		stored = new(it)
+	} else {
+		key, it.Value = l.slabs.key(key), l.slabs.value(it.Value)
+		stored = l.slabs.item(it)
+	}
+	return stored, l.Set(b, key, stored)
+}
+
+// transient reports whether most pairs of a bucket are deleted before the flush.
+func transient(b codec.Bucket) bool { return b == codec.OutboxBucket }
+
+// freed returns the memory that a level gets back when it drops a value. Slabs are never freed.
+func freed(b codec.Bucket, value []byte) int64 {
+	if transient(b) || len(value) > maxInSlab {
+		return int64(len(value))
+	}
+	return 0
+}
+
+// Get returns the item under a key. The level may be nil.
+func (l *Level) Get(b codec.Bucket, key string) (*Item, bool) {
+	if l == nil {
+		return nil, false
+	}
+	it := l.memtables[b].get(key)
+	return it, it != nil
+}
+
+// Sorted returns the pairs of a bucket in key order. The result is valid until the next write.
+func (l *Level) Sorted(b codec.Bucket) *btree.Map[string, *Item] { return l.memtables[b].sorted() }
+
+// Change gives a new value to an item that Get has returned. Unless a snapshot shares the item, it is
+// changed in place, which saves a second lookup.
+func (l *Level) Change(b codec.Bucket, key string, it *Item, value []byte, hash uint64) {
+	if l.shared {
+		l.Set(b, key, &Item{Value: value, Hash: hash, Fresh: it.Fresh})
+		return
+	}
+	if !transient(b) {
+		value = l.slabs.value(value)
+	}
+	l.bytes += int64(len(value)) - freed(b, it.Value)
+	it.Value, it.Hash = value, hash
+}
+
+// Forget removes a fresh key, so that the flush has nothing to write for it.
+func (l *Level) Forget(b codec.Bucket, key string) {
+	old := l.memtables[b].set(key, nil)
+	if old == nil {
+		return
+	}
+	l.bytes -= freed(b, old.Value)
+	if transient(b) {
+		l.bytes -= int64(len(key)) + itemOverhead
+	} else {
+		l.bytes += int64(len(key)) + itemOverhead // a removal is one more entry in the list of writes
+	}
+}
+
+// Snapshot returns a read-only, copy-on-write copy of the level. The caller must exclude all other
+// use of the level during the call.
+func (l *Level) Snapshot() *Level {
+	c := &Level{generations: slices.Clip(l.generations)}
+	l.shared = true
+	for _, b := range codec.Buckets {
+		l.memtables[b].copyTo(&c.memtables[b])
+	}
+	return c
+}

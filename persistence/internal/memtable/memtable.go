@@ -1,0 +1,110 @@
+package memtable
+
+import (
+	"cmp"
+	"hash/maphash"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/tidwall/btree"
+)
+
+// memtable holds a level's pairs of one bucket. Most buckets are only read by key until the flush,
+// and each step down a large tree is a cache miss. So writes are appended to a list with a hash
+// index, and enter the tree when a reader needs their order.
+//
+// Readers may run concurrently with each other, but not with a writer.
+type memtable struct {
+	// hashed is false if everything goes through the tree: in a bucket that is scanned all the
+	// time, and in a snapshot.
+	hashed bool
+	writes []keyedItem // oldest first; snapshots share them
+	// latest maps the hash of a key to the last write with that hash, counted from 1. It holds no
+	// pointers, so the garbage collector does not look through it.
+	latest map[uint64]int32
+
+	mu     sync.Mutex // of readers that sort
+	tree   *btree.Map[string, *Item]
+	inTree int // the number of writes that the tree has taken
+}
+
+// keyedItem is one write. A nil item removes the key.
+type keyedItem struct {
+	key      string
+	item     *Item
+	previous int32 // the write before it with the same hash; 0: none
+}
+
+// indexSeed keeps clients from choosing keys that collide. No result depends on it.
+var indexSeed = maphash.MakeSeed() //nolint:gochecknoglobals // a constant of the process
+
+// get returns nil if the key is not there.
+func (m *memtable) get(key string) *Item {
+	if m.hashed {
+		return m.find(key, m.latest[maphash.String(indexSeed, key)])
+	}
+	it, _ := m.sorted().Get(key)
+	return it
+}
+
+// find follows the writes of one hash backwards.
+func (m *memtable) find(key string, from int32) *Item {
+	for ; from > 0; from = m.writes[from-1].previous {
+		if w := &m.writes[from-1]; w.key == key {
+			return w.item
+		}
+	}
+	return nil
+}
+
+// set stores an item, or removes the key if it is nil. It returns the item that was there, or nil.
+func (m *memtable) set(key string, it *Item) (old *Item) {
+	switch {
+	case m.hashed:
+		if m.latest == nil {
+			m.latest = map[uint64]int32{}
+		}
+		hash := maphash.String(indexSeed, key)
+		previous := m.latest[hash]
+		m.writes = append(m.writes, keyedItem{key, it, previous})
+		m.latest[hash] = int32(len(m.writes))
+		old = m.find(key, previous)
+	case it == nil:
+		old, _ = m.tree.Delete(key)
+	default:
+		old, _ = m.tree.Set(key, it)
+	}
+	return old
+}
+
+// sorted returns all pairs in key order. The tree is valid until the next write.
+func (m *memtable) sorted() *btree.Map[string, *Item] {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	writes := m.writes[m.inTree:]
+	if len(writes) == 0 {
+		return m.tree
+	}
+	order := make([]int, len(writes))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortFunc(order, func(a, b int) int {
+		return cmp.Or(strings.Compare(writes[a].key, writes[b].key), a-b)
+	})
+	for _, i := range order {
+		if w := writes[i]; w.item == nil {
+			m.tree.Delete(w.key)
+		} else {
+			m.tree.Load(w.key, w.item)
+		}
+	}
+	m.inTree = len(m.writes)
+	return m.tree
+}
+
+// copyTo makes a read-only snapshot in constant time. It counts as a write.
+func (m *memtable) copyTo(snapshot *memtable) {
+	snapshot.tree, snapshot.writes, snapshot.inTree = m.tree.Copy(), m.writes, m.inTree
+}

@@ -1,0 +1,165 @@
+package shardfile
+
+import (
+	"strings"
+
+	"github.com/tidwall/btree"
+
+	"writ/persistence/internal/block"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/memtable"
+)
+
+// Cursor iterates in key order over the pairs of one bucket whose keys begin with a prefix. It merges
+// the levels with the file, and skips deleted keys. A write to one of the view's levels invalidates it.
+//
+// In the idem bucket, the prefix must begin with a generation, and the keys of a packed file are left out.
+type Cursor struct {
+	// End, if not empty, is an exclusive upper limit for the keys. It keeps the cursor from skipping
+	// over deleted keys beyond the range of interest.
+	End string
+
+	prefix string
+	levels [2]levelCursor // newest first
+	file   fileCursor     // nil if the file has nothing to contribute
+	strip  int            // length of the key prefix that the file stores as the name of a nested bucket
+
+	fileKey, fileValue []byte
+
+	key   string
+	value []byte
+}
+
+// fileCursor iterates over a bucket of the file. A key is valid until the next move.
+type fileCursor interface {
+	First() (key, value []byte)
+	Seek(from []byte) (key, value []byte)
+	Next() (key, value []byte)
+}
+
+// levelCursor is a position in a level's tree.
+type levelCursor struct {
+	iter btree.MapIter[string, *memtable.Item]
+	used bool // the level has pairs in this bucket
+	ok   bool // false after the last pair
+}
+
+// Cursor returns a cursor that is not positioned yet.
+func (v *View) Cursor(b codec.Bucket, prefix string) *Cursor {
+	c := &Cursor{prefix: prefix}
+	for i, l := range []*memtable.Level{v.active, v.frozen} {
+		if l == nil {
+			continue
+		}
+		if tree := l.Sorted(b); tree.Len() > 0 {
+			c.levels[i] = levelCursor{iter: tree.Iter(), used: true}
+		}
+	}
+	if v.file.empty || v.file.packed && b == codec.IdemBucket {
+		return c
+	}
+	in := v.bucket(b)
+	if v.file.packed {
+		c.file = block.NewCursor(in, uint32(b))
+		return c
+	}
+	if b == codec.IdemBucket {
+		c.strip = codec.NumberSize
+		in = in.Bucket([]byte(prefix[:codec.NumberSize]))
+	}
+	if in != nil {
+		c.file = in.Cursor()
+	}
+	return c
+}
+
+// Key returns the key of the current pair. The caller may keep it.
+func (c *Cursor) Key() string { return c.key }
+
+// Value returns the value of the current pair. It is valid as long as the view is.
+func (c *Cursor) Value() []byte { return c.value }
+
+// Seek moves to the first pair at or after a key, and reports whether there is one.
+func (c *Cursor) Seek(key string) bool {
+	if key < c.prefix {
+		key = c.prefix
+	}
+	for i := range c.levels {
+		if l := &c.levels[i]; l.used {
+			l.ok = l.iter.Seek(key)
+		}
+	}
+	if c.file != nil {
+		if part := key[c.strip:]; part == "" {
+			c.fileKey, c.fileValue = c.file.First()
+		} else {
+			c.fileKey, c.fileValue = c.file.Seek([]byte(part))
+		}
+	}
+	return c.settle()
+}
+
+// First moves to the first pair, and reports whether there is one.
+func (c *Cursor) First() bool { return c.Seek(c.prefix) }
+
+// SeekPast moves to the first pair after all keys that begin with a prefix.
+func (c *Cursor) SeekPast(prefix string) bool {
+	if key := codec.PrefixEnd(prefix); key != "" {
+		return c.Seek(key)
+	}
+	c.key, c.value = "", nil
+	return false
+}
+
+// Next moves to the next pair. It must not be called after a move has returned false.
+func (c *Cursor) Next() bool {
+	c.skip(c.key)
+	return c.settle()
+}
+
+// skip advances each level, and the file, if it is positioned at the given key.
+func (c *Cursor) skip(key string) {
+	for i := range c.levels {
+		if l := &c.levels[i]; l.ok && l.iter.Key() == key {
+			l.ok = l.iter.Next()
+		}
+	}
+	if c.fileKey != nil && string(c.fileKey) == key[c.strip:] {
+		c.fileKey, c.fileValue = c.file.Next()
+	}
+}
+
+// settle makes the smallest key of the levels and the file the current one, with its newest value. It
+// skips deleted keys.
+func (c *Cursor) settle() bool {
+	for {
+		at := -1 // the source of the smallest key: a level, or 2 for the file
+		key := ""
+		for i := range c.levels {
+			l := &c.levels[i]
+			l.ok = l.ok && strings.HasPrefix(l.iter.Key(), c.prefix)
+			if l.ok && (at < 0 || l.iter.Key() < key) {
+				at, key = i, l.iter.Key()
+			}
+		}
+		if rest := c.prefix[c.strip:]; len(c.fileKey) < len(rest) || string(c.fileKey[:len(rest)]) != rest {
+			c.fileKey = nil
+		}
+		if c.fileKey != nil && (at < 0 || string(c.fileKey) < key[c.strip:]) {
+			at, key = 2, c.prefix[:c.strip]+string(c.fileKey)
+		}
+		if at < 0 || c.End != "" && key >= c.End {
+			c.key, c.value = "", nil
+			return false
+		}
+		c.key, c.value = key, c.fileValue
+		if at < 2 {
+			// Callers keep parts of the key, and those must not keep the level's slab in memory.
+			c.key, c.value = strings.Clone(key), c.levels[at].iter.Value().Value
+		}
+		if c.value != nil {
+			return true
+		}
+		c.skip(key)
+	}
+}

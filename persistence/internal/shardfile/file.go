@@ -1,0 +1,282 @@
+// Package shardfile reads, writes and checks the bbolt file of one shard.
+//
+// The file has the buckets that package codec describes, a meta bucket with the header, and a stats
+// bucket. From format 4 on the file is packed: pairs are stored in checksummed blocks (package block),
+// and idempotency keys in sorted runs (package keyindex). Older formats store plain pairs (plain.go).
+//
+// A [File] is an immutable handle to the file as of one flush, and [File.Write] returns the next one.
+// A [View] reads unflushed levels on top of a File, and a [Scan] keeps a view unchanged for a long read.
+// Reads panic if the file is corrupt, so they must run inside [Guard].
+package shardfile
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+
+	"writ/internal/format"
+	"writ/internal/platform/durable"
+	"writ/internal/platform/system"
+	"writ/persistence/internal/boltcheck"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/keyindex"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+const (
+	fileMode = 0o600
+	// minMapSize is the smallest memory map of a file. See mapFor.
+	minMapSize = 16 << (30 * (^uint(0) >> 63)) // 16 GiB on 64-bit systems
+	// lockTimeout limits the wait for a file that another process has open, and lockPause is the
+	// delay between two attempts to lock it.
+	lockTimeout = time.Second
+	lockPause   = 20 * time.Millisecond
+	// ascendingFill is the fill factor of pages in buckets whose keys are written in ascending order.
+	ascendingFill = 0.9
+
+	// TempSuffix is appended to the name of a shard file that is not complete yet.
+	TempSuffix = ".new"
+)
+
+// The stats bucket of a packed file holds the counts of package indexstats.
+const (
+	statsName = "stats"
+	statsSeed = 1 << 7
+)
+
+// File is an open shard file as of one flush. Readers share it, so a write returns a new File.
+type File struct {
+	path string
+	db   *bolt.DB
+	// raw is the file underneath db. Long reads use it to avoid filling the page cache.
+	raw *os.File
+	// MapSize is the size of the memory map.
+	MapSize int
+	// closing is closed to end the long reads of db, because closing db waits for them.
+	closing chan struct{}
+
+	packed bool
+	// empty is true if the file is plain and holds nothing. No reader looks into such a file, so the
+	// next flush can turn it into a packed one.
+	empty bool
+	keys  *keyindex.Set
+	views *viewPool
+	// written is the size of the pages that the last flush wrote.
+	written int64
+}
+
+// Packed reports whether the file holds blocks and runs instead of plain pairs.
+func (f *File) Packed() bool { return f.packed }
+
+// NeedsPacking reports whether the file is plain and has content, which only a copy can convert.
+func (f *File) NeedsPacking() bool { return !f.packed && !f.empty }
+
+// Keys returns the index of the file's idempotency keys. It is empty for a plain file.
+func (f *File) Keys() *keyindex.Set { return f.keys }
+
+// Written returns the size of the pages that the last write to the file wrote.
+func (f *File) Written() int64 { return f.written }
+
+// DB returns the open database. It is the same for all states of a file until the file is reopened.
+func (f *File) DB() *bolt.DB { return f.db }
+
+// Close ends all long reads, waits for the readers, and closes the file.
+func (f *File) Close() error {
+	f.EndScans()
+	f.views.drain()
+	return Guard(f.path, f.db.Close)
+}
+
+// EndScans makes every [Scan] of the file end with [ErrReopened] at its next step.
+func (f *File) EndScans() {
+	select {
+	case <-f.closing:
+	default:
+		close(f.closing)
+	}
+}
+
+// Rename moves a file that no reader uses yet. The caller must sync the directory.
+func (f *File) Rename(path string) error {
+	err := os.Rename(f.path, path)
+	if err == nil {
+		f.path = path
+	}
+	return err
+}
+
+// Size returns the size of the file, and how much of it holds content. The rest consists of free
+// pages and the list of them. Both results are 0 if the file cannot be read.
+func (f *File) Size() (total, live int64) {
+	err := Guard(f.path, func() error {
+		return f.db.View(func(tx *bolt.Tx) error {
+			total = tx.Size()
+			stats, pageSize := f.db.Stats(), int64(f.db.Info().PageSize)
+			free := int64(stats.FreePageN + stats.PendingPageN)
+			if f.packed {
+				free += boltcheck.FreelistPages(free, pageSize)
+			}
+			live = total - free*pageSize
+			return nil
+		})
+	})
+	if err != nil {
+		return 0, 0
+	}
+	return total, max(0, live)
+}
+
+// isEmpty reports whether a header describes a shard without content.
+func isEmpty(header *recordv1.ShardMeta) bool {
+	return header.GetCounters().GetChanges() == 0 &&
+		!slices.ContainsFunc(header.Hashes, func(h uint64) bool { return h != 0 })
+}
+
+var errInUse = errors.New("file is in use by another process")
+
+// openBolt opens an existing file for writing. It runs check on the locked file before bbolt reads it.
+// Every commit is synced, because an unsynced bbolt file can be corrupt after a power failure, and the
+// Raft log could not repair that.
+func openBolt(path string, check func(*os.File) error) (*File, error) {
+	f := &File{path: path, MapSize: mapFor(path), closing: make(chan struct{}), views: &viewPool{}}
+	options := &bolt.Options{
+		Timeout: lockTimeout,
+		// Each write decides whether to store the list of free pages. Without it, Open scans the file.
+		NoFreelistSync: true,
+		// This type reuses the lowest pages first, which keeps the busy part of the file small.
+		FreelistType:    bolt.FreelistArrayType,
+		InitialMmapSize: f.MapSize,
+		OpenFile: func(path string, _ int, _ os.FileMode) (_ *os.File, err error) {
+			f.raw, err = openChecked(path, check)
+			return f.raw, err
+		},
+	}
+	return f, Guard(path, func() (err error) {
+		if f.db, err = bolt.Open(path, fileMode, options); err == nil {
+			// Without preallocation the file ends with its last page, so any truncation is noticed.
+			f.db.AllocSize = 0
+		}
+		return err
+	})
+}
+
+func noCheck(*os.File) error { return nil }
+
+// mapFor returns the size of the memory map for a file, which leaves it space to grow. The map costs
+// only address space.
+func mapFor(path string) int {
+	info, err := os.Stat(path)
+	// Opening the file will report the error. A 32-bit system has no address space to spare.
+	if err != nil || info.Size() > math.MaxInt>>16 {
+		return minMapSize
+	}
+	return minMapSize + 4*int(info.Size()>>30<<30)
+}
+
+// OutgrowsMap reports whether a packed file has grown enough that it should be reopened with a larger
+// memory map. Otherwise bbolt would eventually remap it for each further GiB, and each time block
+// Apply until all long reads have ended.
+func (f *File) OutgrowsMap() bool { return f.packed && mapFor(f.path) > 2*f.MapSize }
+
+// Reopen closes the file and opens it with a memory map that fits its size. The caller must exclude
+// all readers.
+func (f *File) Reopen() (*File, error) {
+	if err := f.Close(); err != nil {
+		return nil, err
+	}
+	next, err := openBolt(f.path, noCheck)
+	if err != nil {
+		return nil, err
+	}
+	next.packed, next.empty, next.keys, next.written = f.packed, f.empty, f.keys, f.written
+	return next, nil
+}
+
+// openChecked opens, locks and checks a file. bbolt takes the same lock again afterwards.
+func openChecked(path string, check func(*os.File) error) (*os.File, error) {
+	f, err := os.OpenFile(path, os.O_RDWR, fileMode)
+	if err != nil {
+		return nil, err
+	}
+	if err = lock(f); err == nil {
+		err = check(f)
+	}
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// lock takes an exclusive lock on a file. It waits briefly in case the previous process is still exiting.
+func lock(f *os.File) error {
+	for waited := time.Duration(0); ; waited += lockPause {
+		taken, err := system.TryLock(f)
+		switch {
+		case taken:
+			return nil
+		case err != nil:
+			return fmt.Errorf("lock: %w", err)
+		case waited >= lockTimeout:
+			return errInUse
+		}
+		<-time.After(lockPause)
+	}
+}
+
+// Create creates a file that holds only a header. The file appears under its name only when it is
+// complete and synced.
+func Create(path string, header *recordv1.ShardMeta) error {
+	if _, err := os.Lstat(path); err == nil {
+		return fmt.Errorf("%s: %w", path, os.ErrExist)
+	}
+	temp := path + TempSuffix
+	if err := os.Remove(temp); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	db, err := bolt.Open(temp, fileMode, &bolt.Options{Timeout: lockTimeout, NoFreelistSync: true})
+	if err != nil {
+		return err
+	}
+	err = db.Update(func(tx *bolt.Tx) error {
+		for _, name := range codec.BucketNames[:1+len(codec.BucketsOf(format.Base))] {
+			if _, err := tx.CreateBucket([]byte(name)); err != nil {
+				return err
+			}
+		}
+		return putHeader(tx, header)
+	})
+	if err = errors.Join(err, db.Close()); err != nil {
+		return err
+	}
+	if err = os.Rename(temp, path); err != nil {
+		return err
+	}
+	return durable.SyncDir(filepath.Dir(path))
+}
+
+// CreateTarget creates and opens an empty file for a copy of f. Its first write makes it a packed
+// shard file. It shares the memory limit for key filters with f.
+func (f *File) CreateTarget(path string) (*File, error) {
+	if err := os.WriteFile(path, nil, fileMode); err != nil {
+		return nil, err
+	}
+	target, err := openBolt(path, noCheck)
+	if err != nil {
+		return nil, errors.Join(err, os.Remove(path))
+	}
+	target.empty, target.keys = true, f.keys.Empty()
+	return target, nil
+}
+
+func bucketIn(tx *bolt.Tx, b codec.Bucket) *bolt.Bucket {
+	return tx.Bucket([]byte(codec.BucketNames[b]))
+}
+
+// Path returns the file's current path.
+func (f *File) Path() string { return f.path }

@@ -1,0 +1,32 @@
+package shardfile
+
+import (
+	"bytes"
+	"encoding/binary"
+
+	"writ/persistence/internal/codec"
+)
+
+// PurgeTotals returns the sums of the counters of all purged entities, lanes and marks.
+func (v *View) PurgeTotals() (totals codec.PurgeTotals) {
+	if stored := v.Get(codec.PurgeBucket, codec.PurgeTotalsKey).Value; stored != nil {
+		_, err := binary.Decode(stored, binary.BigEndian, &totals)
+		codec.Must(err)
+	}
+	return totals
+}
+
+// SequenceFloor returns the highest event sequence of any purged entity that has the same tenant and
+// kind as the entity with the given key.
+func (v *View) SequenceFloor(stateKey string) uint64 {
+	kind, _ := codec.CutKind(stateKey)
+	return codec.ReadNumber(string(v.Get(codec.PurgeBucket, codec.PurgeFloor+kind).Value))
+}
+
+// FenceAt returns a copy of the fence for the source entity with the given hash, or codec.NoFence.
+func (v *View) FenceAt(hash uint64) []byte {
+	if c := v.Cursor(codec.PurgeBucket, codec.PurgeFence); c.Seek(codec.FenceKey(hash)) {
+		return bytes.Clone(c.Value())
+	}
+	return []byte(codec.NoFence)
+}

@@ -1,0 +1,183 @@
+package shardfile
+
+import (
+	"cmp"
+	"errors"
+	"os"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/internal/platform/system"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/memtable"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// ErrReopened ends a Scan whose file is being closed or reopened. The caller may start a new one.
+var ErrReopened = errors.New("the shard file was opened again")
+
+// Scan is a view for a long read, which does not change while the store applies entries and flushes.
+// It pins the file's pages, so the file grows meanwhile, and closing the file waits for it.
+type Scan struct {
+	View
+	// Header and Generations describe the content that the scan sees.
+	Header      *recordv1.ShardMeta
+	Generations map[uint64]*recordv1.Generation
+	// Numbers lists the live generations in ascending order.
+	Numbers []uint64
+
+	stopped func() error
+	steps   int
+}
+
+// scanStride is the number of steps between two checks whether a scan should end.
+const scanStride = 1024
+
+// NewScan begins a scan of the given levels, which must not change, on top of the file. The caller must
+// exclude writers during the call, and close the scan. The scan ends early if stopped returns an error.
+func NewScan(f *File, active, frozen *memtable.Level, summary *Summary, stopped func() error) (*Scan, error) {
+	s := &Scan{
+		View:        View{active: active, frozen: frozen, file: f},
+		Header:      proto.CloneOf(summary.Header),
+		Generations: summary.Generations.Headers(),
+		stopped:     stopped,
+	}
+	for _, g := range summary.Generations {
+		s.Numbers = append(s.Numbers, g.Number)
+	}
+	// Begin the transaction now, so that the file is not newer than the levels.
+	return s, Guard(f.path, func() error {
+		s.open()
+		return nil
+	})
+}
+
+// Step must be called for every pair that a scan reads. It returns an error if the scan should end.
+func (s *Scan) Step() error {
+	s.steps++
+	if s.steps%scanStride != 0 {
+		return nil
+	}
+	return s.ended()
+}
+
+func (s *Scan) ended() error {
+	if err := s.stopped(); err != nil {
+		return err
+	}
+	select {
+	case <-s.file.closing:
+		return ErrReopened
+	default:
+		return nil
+	}
+}
+
+// Each calls visit for every pair of a bucket whose key begins with the prefix.
+func (s *Scan) Each(b codec.Bucket, prefix string, visit func(key string, value []byte) error) error {
+	c := s.Cursor(b, prefix)
+	for ok := c.First(); ok; ok = c.Next() {
+		if err := s.Step(); err != nil {
+			return err
+		}
+		if err := visit(c.Key(), c.Value()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// PinnedShare returns the size of the pages that flushes have replaced but cannot reuse yet, as a
+// fraction of the file's size at the start of the scan.
+func (s *Scan) PinnedShare() float64 {
+	db := s.file.db
+	return float64(db.Stats().PendingPageN) * float64(db.Info().PageSize) / float64(s.tx.Size())
+}
+
+// CheckFile makes a full check of the file as the scan sees it, except for its identity. It calls
+// pause, unless that is nil, between reads. It does not fill the page cache.
+func (s *Scan) CheckFile(pause func() error) error {
+	f, err := s.pin(pause)
+	if err != nil {
+		return err
+	}
+	_, err = check(f, f.size, s.file.path, Options{})
+	return cmp.Or(f.stopped, err)
+}
+
+// copyChunk limits how much of a copy is in the page cache at a time.
+const copyChunk = 16 << 20
+
+// CopyFile copies the bytes of the file, as the scan sees it, to another file. The caller must sync it.
+func (s *Scan) CopyFile(to *os.File) error {
+	from, err := s.pin(nil)
+	if err != nil {
+		return err
+	}
+	buf := make([]byte, min(from.size, 1<<20))
+	for at := int64(0); at < from.size; at += int64(len(buf)) {
+		buf = buf[:min(int64(len(buf)), from.size-at)]
+		if _, err := from.ReadAt(buf, at); err != nil {
+			return cmp.Or[error](from.stopped, &CorruptionError{Path: s.file.path, What: "cannot be read", Err: err})
+		}
+		if _, err := to.WriteAt(buf, at); err != nil {
+			return err
+		}
+		if at > 0 && at%copyChunk == 0 {
+			if err := system.SyncAndEvict(to); err != nil {
+				return err
+			}
+		}
+	}
+	return to.Truncate(from.size) // an earlier attempt may have copied more
+}
+
+// pauseBytes is the amount of data that a pinnedFile reads between two pauses.
+const pauseBytes = 256 << 10
+
+// pinnedFile reads a shard file as it was when a scan began. bbolt does not overwrite any page that
+// the scan's transaction can reach, except for the two meta pages, so those are kept in memory.
+type pinnedFile struct {
+	scan  *Scan
+	metas []byte
+	size  int64
+	pause func() error // may be nil
+	read  int
+	// stopped is the reason why the scan has ended. It distinguishes that case from a read error.
+	stopped error
+}
+
+func (s *Scan) pin(pause func() error) (*pinnedFile, error) {
+	f := &pinnedFile{scan: s, size: s.tx.Size(), pause: pause, metas: make([]byte, 0, 2*s.file.db.Info().PageSize)}
+	if _, err := s.tx.WriteTo(f); len(f.metas) < cap(f.metas) {
+		return nil, err
+	}
+	return f, nil
+}
+
+// Write receives the meta pages from Tx.WriteTo, and then returns an error to end that copy.
+func (f *pinnedFile) Write(b []byte) (int, error) {
+	f.metas = append(f.metas, b...)
+	if len(f.metas) == cap(f.metas) {
+		return len(b), errEnough
+	}
+	return len(b), nil
+}
+
+func (f *pinnedFile) ReadAt(b []byte, at int64) (int, error) {
+	f.read += len(b)
+	if f.read >= pauseBytes {
+		f.read, f.stopped = 0, f.scan.ended()
+		if f.stopped == nil && f.pause != nil {
+			f.stopped = f.pause()
+		}
+	}
+	if f.stopped != nil {
+		return 0, f.stopped
+	}
+	n, err := system.ReadUncached(f.scan.file.raw, b, at)
+	if at < int64(len(f.metas)) {
+		copy(b, f.metas[at:])
+	}
+	return n, err
+}

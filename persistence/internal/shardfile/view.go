@@ -1,0 +1,245 @@
+package shardfile
+
+import (
+	"sync"
+
+	"github.com/cespare/xxhash/v2"
+	bolt "go.etcd.io/bbolt"
+
+	"writ/persistence/internal/block"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/keyindex"
+	"writ/persistence/internal/memtable"
+)
+
+// View reads a shard's content: the active level, then the frozen level, then the file. Its methods
+// panic if the file cannot be read, so they must run inside [Guard]. The values that they return are
+// valid until the view is closed or released.
+type View struct {
+	active, frozen *memtable.Level
+	file           *File
+	tx             *bolt.Tx
+	buckets        [codec.BucketCount + 1]*bolt.Bucket
+	// key and blocks are reused by every lookup in the file.
+	key    []byte
+	blocks [codec.BucketCount + 1]block.Cursor
+}
+
+// NewView returns a view that the caller must close. Both levels may be nil.
+func NewView(f *File, active, frozen *memtable.Level) *View {
+	return &View{active: active, frozen: frozen, file: f}
+}
+
+// File returns the file that the view reads.
+func (v *View) File() *File { return v.file }
+
+// Close ends the view's read transaction, if it has begun one.
+func (v *View) Close() {
+	if v.tx == nil {
+		return
+	}
+	_ = v.tx.Rollback() // fails only if the transaction has ended
+	v.tx = nil
+	for b, in := range v.buckets {
+		if in != nil {
+			v.buckets[b] = nil
+			v.blocks[b].Reset(nil, 0)
+		}
+	}
+}
+
+// open begins the read transaction, which pins the file's pages until Close.
+func (v *View) open() {
+	if v.tx != nil {
+		return
+	}
+	tx, err := v.file.db.Begin(false)
+	codec.Must(err)
+	v.tx = tx
+}
+
+// bucket returns a bucket of the file, and begins the read transaction if necessary.
+func (v *View) bucket(b codec.Bucket) *bolt.Bucket {
+	if v.buckets[b] == nil {
+		v.open()
+		v.buckets[b] = bucketIn(v.tx, b)
+	}
+	return v.buckets[b]
+}
+
+func (v *View) idem() *bolt.Bucket { return v.bucket(codec.IdemBucket) }
+
+// origin says where a lookup found its key.
+type origin uint8
+
+const (
+	absent origin = iota
+	inActive
+	inFrozen
+	inFile
+)
+
+// Found is the result of a lookup. The zero value describes a key that does not exist.
+type Found struct {
+	Value  []byte // nil if the key does not exist or is deleted
+	origin origin
+	item   *memtable.Item // set if a level has the key
+}
+
+// Exists reports whether the key has a value.
+func (f Found) Exists() bool { return f.Value != nil }
+
+// Hash returns the pair's share of its bucket's hash, which is 0 if the key does not exist.
+func (f Found) Hash(d *xxhash.Digest, b codec.Bucket, key string) uint64 {
+	switch {
+	case !f.Exists():
+		return 0
+	case f.item != nil:
+		return f.item.Hash
+	}
+	return codec.PairHash(d, b, key, f.Value)
+}
+
+// Get looks a key up, starting with the newest level.
+func (v *View) Get(b codec.Bucket, key string) Found {
+	if it, ok := v.active.Get(b, key); ok {
+		return Found{it.Value, inActive, it}
+	}
+	if it, ok := v.frozen.Get(b, key); ok {
+		return Found{it.Value, inFrozen, it}
+	}
+	if value := v.fromFile(b, key); value != nil {
+		return Found{value, inFile, nil}
+	}
+	return Found{}
+}
+
+func (v *View) fromFile(b codec.Bucket, key string) []byte {
+	v.key = append(v.key[:0], key...)
+	switch {
+	case v.file.empty:
+		return nil
+	case !v.file.packed:
+		return v.plainValue(b, v.key)
+	}
+	c := &v.blocks[b]
+	if !c.Attached() {
+		c.Reset(v.bucket(b), uint32(b))
+	}
+	return c.Get(v.key)
+}
+
+// Put writes a pair with the given hash to the active level. Old must be the result of Get for the
+// key, or the zero value if the caller knows that the key does not exist.
+func (v *View) Put(b codec.Bucket, key string, value []byte, hash uint64, old Found) {
+	if old.origin == inActive {
+		v.active.Change(b, key, old.item, value, hash)
+		return
+	}
+	// A caller that skipped Get may have missed a deletion of the key in the active level.
+	it, deleted := v.active.Put(b, key, memtable.Item{Value: value, Hash: hash, Fresh: old.origin == absent})
+	if deleted != nil {
+		it.Fresh = deleted.Fresh
+	}
+}
+
+// Delete records the deletion of an existing key in the active level. Old must be the result of Get.
+func (v *View) Delete(b codec.Bucket, key string, old Found) {
+	switch {
+	case old.origin != inActive:
+		v.active.Put(b, key, memtable.Item{})
+	case old.item.Fresh:
+		v.active.Forget(b, key)
+	default:
+		v.active.Change(b, key, old.item, nil, 0)
+	}
+}
+
+// FindKey returns the encoded KeyRecord of an idempotency key in one of the live generations, or nil.
+func (v *View) FindKey(live keyindex.Generations, tuple []byte) []byte {
+	switch {
+	case len(live) == 0:
+		return nil
+	case !v.file.packed:
+		return live.FindByBloom(tuple, func(n uint64) []byte {
+			return v.Get(codec.IdemBucket, codec.IdemKey(n, tuple)).Value
+		})
+	}
+	for _, l := range [...]*memtable.Level{v.active, v.frozen} {
+		for _, n := range l.Generations() {
+			if n < live[0].Number {
+				continue
+			}
+			v.key = append(codec.AppendNumber(v.key[:0], n), tuple...)
+			if it, ok := l.Get(codec.IdemBucket, string(v.key)); ok {
+				return it.Value
+			}
+		}
+	}
+	return v.file.keys.Find(v.idem, live[0].Number, tuple)
+}
+
+// StoredKeysOf visits the KeyRecords that a packed file holds of one entity in one generation. It
+// returns false if the visitor has stopped the iteration.
+func (v *View) StoredKeysOf(generation uint64, name []byte, visit func(record []byte) bool) bool {
+	x := v.file.keys.Index(generation)
+	return x == nil || x.KeysOf(v.idem(), name, visit)
+}
+
+// ReadOutcomes visits the idempotency keys in block n of a generation in a packed file.
+func (v *View) ReadOutcomes(x *keyindex.Index, n uint32, visit keyindex.Visitor) {
+	x.ReadBlock(v.idem(), n, visit)
+}
+
+// viewPool keeps the views of short reads, with their transactions, buckets and cursors, because
+// opening those costs more than a lookup. A pool belongs to one state of a file. It must be drained
+// before the file is written or closed, because bbolt may then wait for all transactions.
+type viewPool struct {
+	mu      sync.Mutex
+	idle    []*View
+	drained bool
+}
+
+// maxIdleViews limits the size of a pool. Further concurrent reads open their own views.
+const maxIdleViews = 8
+
+// Borrow returns a view from the file's pool. The caller must release it before the store moves on to
+// another state of the file.
+func (f *File) Borrow(active, frozen *memtable.Level) (v *View) {
+	p := f.views
+	p.mu.Lock()
+	if last := len(p.idle) - 1; last >= 0 {
+		v, p.idle = p.idle[last], p.idle[:last]
+	}
+	p.mu.Unlock()
+	if v == nil {
+		v = &View{}
+	}
+	v.active, v.frozen, v.file = active, frozen, f
+	return v
+}
+
+// Release returns a borrowed view to its pool.
+func (v *View) Release() {
+	p := v.file.views
+	v.active, v.frozen, v.file = nil, nil, nil // an idle view must not keep flushed levels in memory
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	keep := len(p.idle) < maxIdleViews
+	if p.drained || !keep {
+		v.Close()
+	}
+	if keep {
+		p.idle = append(p.idle, v)
+	}
+}
+
+// drain ends the transactions of the idle views. Those of borrowed views end when they are released.
+func (p *viewPool) drain() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.drained = true
+	for _, v := range p.idle {
+		v.Close()
+	}
+}

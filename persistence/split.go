@@ -1,0 +1,144 @@
+package persistence
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/filecopy"
+	"writ/persistence/internal/shardfile"
+	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
+)
+
+// splitStep is the number of bytes that a split copies between two flushes.
+const splitStep = 1 << 20
+
+var (
+	errSplitting = errors.New("the shard is being split")
+	errAborted   = errors.New("the split was aborted")
+)
+
+// Child describes one of the two shards that take over from a sealed one.
+type Child = codec.Child
+
+// SealOf returns the record that ends a shard and names its two children.
+func SealOf(children [2]Child) *recordv1.Seal { return codec.SealOf(children) }
+
+// ChildrenOf returns the children that a seal names. The seal must have been accepted by Apply.
+func ChildrenOf(seal *recordv1.Seal) [2]Child { return codec.ChildrenOf(seal) }
+
+// RangeOf returns the range of entity hashes that a shard file covers.
+func RangeOf(header *recordv1.ShardMeta) sharding.Range { return codec.RangeOf(header) }
+
+// Range returns the range of entity hashes that the shard covers.
+func (s *Store) Range() sharding.Range { return s.cfg.Range }
+
+// Seal returns the shard's seal, or nil if the shard has not split. The caller must not change it.
+func (s *Store) Seal() *recordv1.Seal { return s.seal.Load() }
+
+// CheckSeal returns nil until the shard has split. Afterwards it returns the NOT_EXECUTED error with
+// which the store refuses every record and read. [Refused] returns "sealed" for that error.
+func (s *Store) CheckSeal() error { return s.checkSeal() }
+
+// Halving divides a store's content between the files of two children, by entity hash, while Apply
+// continues. After the initial copy, every flush keeps both files up to date, so little is left to
+// write when the shard is sealed. [Halving.Finish] gives the files the same content on every replica,
+// no matter when the copy began.
+//
+// An error deletes the files and leaves the store unchanged, unless the copy has found corruption.
+// Installing a snapshot or closing the store also ends the copy.
+type Halving struct {
+	flusher *flusher
+	copying *copying
+}
+
+// Halve writes the files of both children without pauses. If the store is not sealed, the caller must
+// not apply entries meanwhile, and the store is divided as if its last entry were the seal.
+func (s *Store) Halve(ctx context.Context, children [2]Child) error {
+	h, err := s.BeginHalving(children)
+	if err == nil {
+		err = h.Copy(ctx, func() error { return nil })
+	}
+	if err == nil {
+		err = h.Finish(children)
+	}
+	return err
+}
+
+// BeginHalving creates the files of two children, whose generations and configurations may still
+// change. It ends any compaction or split that is in progress.
+func (s *Store) BeginHalving(children [2]Child) (*Halving, error) {
+	return s.flusher.beginSplit(children, splitStep)
+}
+
+func (f *flusher) beginSplit(children [2]Child, step int64) (*Halving, error) {
+	if !codec.Divides(children, f.cfg.Shard, f.cfg.Range) {
+		return nil, fmt.Errorf("split shard file: shards %d (%v) and %d (%v) do not divide shard %d (%v)",
+			children[0].Shard, children[0].Range, children[1].Shard, children[1].Range, f.cfg.Shard, f.cfg.Range)
+	}
+	h := &Halving{f, &copying{Copy: filecopy.NewSplit(children, step)}}
+	if err := h.abortOn(f.do(func() error {
+		f.endCopy(errSplitting)
+		return f.beginCopy(h.copying)
+	})); err != nil {
+		return nil, err
+	}
+	return h, nil
+}
+
+// abortOn ends the copy if err is not nil.
+func (h *Halving) abortOn(err error) error {
+	if err == nil {
+		return nil
+	}
+	h.flusher.abortCopy(h.copying, err)
+	return fmt.Errorf("split shard file: %w", err)
+}
+
+// Abort deletes the files, unless they are finished.
+func (h *Halving) Abort() { h.flusher.abortCopy(h.copying, errAborted) }
+
+// Copy copies the remaining content, and verifies that both files add up to the store's hashes.
+func (h *Halving) Copy(ctx context.Context, pause Pause) error {
+	return h.abortOn(h.flusher.copyAll(ctx, h.copying, pause))
+}
+
+// Sync flushes the store, which also updates both files. It fails if the copy has ended.
+func (h *Halving) Sync() error {
+	return h.abortOn(h.flusher.do(func() error {
+		h.flusher.flush()
+		return h.copying.err
+	}))
+}
+
+// Bytes returns the current size of both files.
+func (h *Halving) Bytes() int64 { return h.copying.Bytes() }
+
+// Finish turns the copied files into the children's first snapshots: complete shard files, synced and
+// closed. Their index and term are one higher than those of the seal.
+func (h *Halving) Finish(children [2]Child) error {
+	f, c := h.flusher, h.copying
+	return h.abortOn(f.do(func() error {
+		if c.ended || !c.ReadyFor(children) || !codec.Divides(children, f.cfg.Shard, f.cfg.Range) {
+			return cmp.Or(c.err, errors.New("the files of these children are not ready"))
+		}
+		// The unflushed changes go directly to the children, which need not wait for the parent's flush.
+		f.mu.Lock()
+		last := &shardfile.Batch{
+			Level:       f.active.Snapshot(),
+			Header:      proto.CloneOf(f.machine.Header),
+			Generations: f.machine.Generations.Headers(),
+		}
+		f.mu.Unlock()
+		if err := c.FinishSplit(f.file, last, children); err != nil {
+			return f.failIfCorrupt(err)
+		}
+		f.copying, c.ended = nil, true
+		return nil
+	}))
+}
