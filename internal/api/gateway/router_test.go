@@ -15,6 +15,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/api/apilimits"
+	"writ/internal/api/auth"
 	"writ/internal/api/grpcerr"
 	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
@@ -389,4 +390,24 @@ func TestPausesBeginAnew(t *testing.T) {
 			t.Errorf("answered after %v", took)
 		}
 	})
+}
+
+// During a rotation of the gossip key, a leader may not know the key of the node that forwards to it.
+func TestLeaderThatDistrustsTheNodeIsNoFinalError(t *testing.T) {
+	t.Parallel()
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": echoes(1)}, leader: "n2"})
+	secret, err := auth.NewNodeSecret([]byte("the new gossip key"))
+	must(t, err)
+	c.node(t, "n2", echoes(2), setup{secret: secret})
+	_, command := c.client("n1").Submit(ctx(t), deposit("k"))
+	_, read := c.client("n1").Read(ctx(t), &writv1.ReadRequest{Entity: deposit("k").GetEntity()})
+	_, events := deliver(ctx(t), c.routers["n1"], batch())
+	_, search := c.routers["n1"].Search(ctx(t), &nodev1.SearchRequest{ClusterId: clusterID, Leader: true}, nil)
+	for what, err := range map[string]error{
+		"command": grpcerr.FromStatus(ctx(t), command, true), "read": grpcerr.FromStatus(ctx(t), read, true), "events": events, "search": search,
+	} {
+		if entity.ReasonOf(err) != entity.NotExecuted {
+			t.Errorf("%s: %v, want NOT_EXECUTED", what, err)
+		}
+	}
 }

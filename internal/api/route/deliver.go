@@ -75,7 +75,7 @@ func (p *Peers) deliver(ctx context.Context, node string, req *nodev1.DeliverBat
 			}
 			return nil, err
 		})
-	return err
+	return retryIfDenied(node, err)
 }
 
 // BatchRef names the first destination of a batch; the host checks the others.

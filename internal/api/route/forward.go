@@ -2,11 +2,13 @@ package route
 
 import (
 	"context"
+	"errors"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/entity"
 	"writ/internal/api/grpcerr"
 	"writ/internal/api/mux"
 	nodev1 "writ/proto/writ/node/v1"
@@ -31,6 +33,21 @@ func newForwardStream(conn *grpc.ClientConn) *forwardStream {
 // Forward hands a client's call to a node. Only commands share a stream: the answer to a
 // read may be a large state, which would hold them up.
 func (p *Peers) Forward(ctx context.Context, node string, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+	resp, err := p.forward(ctx, node, req)
+	return resp, retryIfDenied(node, err)
+}
+
+// retryIfDenied turns another node's DENIED into NOT_EXECUTED. The client's call was authorized before it
+// was forwarded, so the refusal concerns this node's own key or certificate, for example while they are
+// rotated. A retry may succeed, and DENIED would make the client give up.
+func retryIfDenied(node string, err error) error {
+	if e, ok := errors.AsType[*entity.Error](err); ok && e.Reason == entity.Denied {
+		return entity.Errorf(entity.NotExecuted, "node %s refuses the calls of this node: %s", node, e.Message)
+	}
+	return err
+}
+
+func (p *Peers) forward(ctx context.Context, node string, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	if req.GetSubmit() == nil {
 		return invoke(ctx, p.pool, node, commands, req, nodev1.NodeServiceClient.Forward)
 	}

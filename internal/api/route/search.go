@@ -27,7 +27,7 @@ func (r *Router) Search(ctx context.Context, req *nodev1.SearchRequest, local Se
 		if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
 			err = entity.Errorf(entity.NotExecuted, "node %s does not answer", at.node)
 		}
-		return res, err
+		return res, retryIfDenied(at.node, err)
 	}
 	if req.GetLeader() {
 		res, err = toLeaderOf(ctx, r, req.GetShard(), r.cfg.LeaderWait, send)

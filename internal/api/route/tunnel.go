@@ -2,7 +2,6 @@ package route
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -55,7 +54,9 @@ func (t meshTransport) Tunnel(ctx, life context.Context, via, address string) (n
 	if err != nil {
 		end()
 		t.pool.release(l)
-		return nil, fmt.Errorf("tunnel through node %s: %w", via, err)
+		// gRPC gives a call the status that its dial error wraps, and the caller would mistake the
+		// intermediary's status for the answer of the node that it called.
+		return nil, fmt.Errorf("tunnel through node %s: %s", via, err.Error())
 	}
 	near, far := net.Pipe() // which gives the tunnel deadlines
 	context.AfterFunc(life, func() { _ = far.Close() })
@@ -135,11 +136,8 @@ func (s meshService) Tunnel(stream grpc.BidiStreamingServer[nodev1.TunnelFrame, 
 	}
 	conn, err := s.mesh.DialOnward(stream.Context(), first.GetAddress())
 	if err != nil {
-		reason := entity.NotExecuted
-		if errors.Is(err, mesh.ErrNotAPeer) {
-			reason = entity.Denied
-		}
-		return grpcerr.ToStatus(entity.Errorf(reason, "no tunnel to %q: %v", grpcerr.Short(first.GetAddress(), 64), err))
+		// An unknown address is no reason for DENIED: it may belong to a node that is restarting.
+		return grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "no tunnel to %q: %v", grpcerr.Short(first.GetAddress(), 64), err))
 	}
 	go func() { // the stream's context ends when this handler returns
 		select {

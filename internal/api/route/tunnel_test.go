@@ -3,18 +3,17 @@ package route
 import (
 	"bytes"
 	"context"
-	"errors"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
 	"writ/internal/api/apilimits"
+	"writ/internal/api/grpcerr"
 	"writ/internal/api/mesh"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -137,7 +136,32 @@ func TestTunnelLeadsOnlyToNodes(t *testing.T) {
 	t.Parallel()
 	tri, foreign := newTriangle(t, &echoLeader{}, true), listen(t, grpc.NewServer())
 	_, err := meshTransport{tri.caller}.Tunnel(t.Context(), t.Context(), "middle", foreign)
-	if status.Code(errors.Unwrap(err)) != codes.PermissionDenied {
+	if err == nil || !strings.Contains(err.Error(), mesh.ErrNotAPeer.Error()) {
 		t.Errorf("a tunnel to a server that is no node: %v", err)
+	}
+}
+
+// refusingMesh refuses every tunnel with one reason.
+type refusingMesh struct {
+	nodev1.UnimplementedMeshServiceServer
+	reason entity.Reason
+}
+
+func (m refusingMesh) Tunnel(grpc.BidiStreamingServer[nodev1.TunnelFrame, nodev1.TunnelFrame]) error {
+	return grpcerr.ToStatus(entity.Errorf(m.reason, "no tunnel"))
+}
+
+// Version 0.3.0 refuses a tunnel to a stopped node with DENIED.
+func TestRefusedTunnelIsNotThePeersAnswer(t *testing.T) {
+	t.Parallel()
+	for _, reason := range []entity.Reason{entity.Denied, entity.Invalid, entity.Overloaded, entity.OutcomeUnknown} {
+		tri, middle := newTriangle(t, &echoLeader{}, false), grpc.NewServer()
+		nodev1.RegisterMeshServiceServer(middle, refusingMesh{reason: reason})
+		tri.caller.addresses.(addressBook)["middle"] = listen(t, middle)
+		_, command := tri.submit(t.Context(), nil)
+		_, control := NewPeers(tri.caller).Report(t.Context(), "leader", &nodev1.ReportRequest{})
+		if entity.ReasonOf(command) != entity.NotExecuted || entity.ReasonOf(control) != entity.NotExecuted {
+			t.Errorf("after a refusal with %s, a command got %v and a control call %v", reason, command, control)
+		}
 	}
 }
