@@ -168,7 +168,7 @@ func (t *tokenTable) add(dec *json.Decoder) error {
 	if limits == nil {
 		return nil
 	}
-	return cmp.Or(limits.check(), t.setLimits(id, *limits))
+	return t.setLimits(id, *limits)
 }
 
 // Warnings name the tokens that are easy to guess, and those that have expired.

@@ -115,15 +115,16 @@ func checkTenant(tenant string) error {
 func parseIdentity(value []byte) (Identity, *TenantLimits, error) {
 	var entry struct {
 		Identity
-		Admin   bool          `json:"admin"`
-		Expires *string       `json:"expires"`
-		Limits  *TenantLimits `json:"limits"`
+		Admin   bool                       `json:"admin"`
+		Expires *string                    `json:"expires"`
+		Limits  map[string]json.RawMessage `json:"limits"`
 	}
 	dec := json.NewDecoder(bytes.NewReader(value))
 	dec.DisallowUnknownFields()
-	if json.Unmarshal(value, &entry.Tenant) != nil && dec.Decode(&entry) != nil {
-		return Identity{}, nil, errors.New(`the value must be a tenant, or an object with "tenant" and optionally "name", "admin": true, "expires", ` +
-			`the lists "may", "kinds" and "tenants", and "limits" with the whole numbers "rate", "in_flight" and "streams"`)
+	if json.Unmarshal(value, &entry.Tenant) != nil {
+		if err := dec.Decode(&entry); err != nil {
+			return Identity{}, nil, entryError(err)
+		}
 	}
 	id := entry.Identity
 	switch {
@@ -144,7 +145,25 @@ func parseIdentity(value []byte) (Identity, *TenantLimits, error) {
 	id.own = id.Tenant
 	slices.Sort(id.Kinds) // nodes compare their tables
 	slices.Sort(id.Tenants)
-	return id, entry.Limits, cmp.Or(err, id.check())
+	if err = cmp.Or(err, id.check()); err != nil || entry.Limits == nil {
+		return id, nil, err
+	}
+	limits, err := parseLimits(entry.Limits)
+	return id, limits, err
+}
+
+// entryError explains why an entry of the token table does not decode. It quotes neither values nor unknown
+// names, which could be misplaced tokens.
+func entryError(err error) error {
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
+		field := wrong.Field[strings.LastIndexByte(wrong.Field, '.')+1:]
+		want := map[string]string{
+			"name": "a string", "tenant": "a string", "expires": "a string", "admin": "true or false", "limits": "an object",
+		}[field]
+		return fmt.Errorf("%q must be %s", field, cmp.Or(want, "a list of strings"))
+	}
+	return errors.New(`the value must be a tenant, or an object with "tenant" and optionally "name", "admin": true, "expires", ` +
+		`the lists "may", "kinds" and "tenants", and "limits" with the whole numbers "rate", "in_flight" and "streams"`)
 }
 
 func withIncluded(given []Permission) ([]Permission, error) {

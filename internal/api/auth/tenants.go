@@ -1,8 +1,11 @@
 package auth
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"math"
 	"slices"
 	"strings"
 	"unicode"
@@ -13,19 +16,34 @@ import (
 // TenantLimits bound one tenant's load on each node. Zero is no limit.
 type TenantLimits struct {
 	// Rate is in calls per second.
-	Rate int `json:"rate"`
+	Rate int
 	// InFlight is the number of calls in progress.
-	InFlight int `json:"in_flight"`
+	InFlight int
 	// Streams is the number of open change streams.
-	Streams int `json:"streams"`
+	Streams int
 }
 
-func (l TenantLimits) check() error {
+// parseLimits reads the "limits" of an entry in the token table. It accepts a whole number in any of JSON's
+// notations, because tools that generate the table may write 500 as 500.0.
+func parseLimits(fields map[string]json.RawMessage) (*TenantLimits, error) {
 	const maximum = 1_000_000_000
-	if l == (TenantLimits{}) || min(l.Rate, l.InFlight, l.Streams) < 0 || max(l.Rate, l.InFlight, l.Streams) > maximum {
-		return errors.New(`"limits" must set "rate", "in_flight" or "streams" to a positive whole number, at most 1000000000`)
+	limits := new(TenantLimits)
+	targets := map[string]*int{"rate": &limits.Rate, "in_flight": &limits.InFlight, "streams": &limits.Streams}
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		target := targets[strings.ToLower(name)] // encoding/json ignores case in the other fields too
+		if target == nil {
+			return nil, errors.New(`"limits" has an unknown field: it takes "rate", "in_flight" and "streams"`)
+		}
+		var n float64
+		if json.Unmarshal(fields[name], &n) != nil || n < 0 || n > maximum || n != math.Trunc(n) {
+			return nil, fmt.Errorf(`%q in "limits" must be a positive whole number without quotation marks, at most %d`, name, maximum)
+		}
+		*target = int(n)
 	}
-	return nil
+	if *limits == (TenantLimits{}) {
+		return nil, errors.New(`"limits" must set "rate", "in_flight" or "streams" to a positive whole number`)
+	}
+	return limits, nil
 }
 
 // setLimits gives an entry's limits to every tenant that its token acts for.
