@@ -16,9 +16,21 @@ type keyFlags struct {
 	entityFlags `embed:""`
 	Key         string        `required:"" help:"Idempotency key."`
 	IssuedAt    issuedAt      `placeholder:"RFC3339" help:"When the command was first sent. If the key may have been forgotten since then, the result is EXPIRED."`
-	Command     string        `required:"" placeholder:"TYPE" help:"Full name of the command's message, e.g. writ.account.v1.Deposit."`
+	Command     string        `required:"" placeholder:"TYPE" help:"Name of the command's message, such as Deposit or writ.account.v1.Deposit."`
 	Timeout     time.Duration `help:"How long to retry. Default: 60s, or 5s if no node is reachable."`
 	JSON        bool          `name:"json" help:"Print one JSON object: {\"state\",\"outcome\",\"rejection\",\"executed\",\"replayed\"}."`
+}
+
+// ask makes a call about the key. If the node refuses a short command name, ask repeats it with the full name.
+func (k keyFlags) ask(ctx context.Context,
+	call func(ctx context.Context, kind, id, key, command string, opts ...client.KeyOptions) (*client.KeyOutcome, error),
+) (*client.KeyOutcome, error) {
+	opts := client.KeyOptions{IssuedAt: time.Time(k.IssuedAt)}
+	res, err := call(ctx, k.Kind, k.ID, k.Key, k.Command, opts)
+	if full, ok := fullName(k.Command, err); ok {
+		return call(ctx, k.Kind, k.ID, k.Key, full, opts)
+	}
+	return res, err
 }
 
 // keyResult is what --json prints.
@@ -101,7 +113,7 @@ type outcomeCommand struct {
 func (c *outcomeCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	res, err := cl.Outcome(ctx, c.Kind, c.ID, c.Key, c.Command, client.KeyOptions{IssuedAt: time.Time(c.IssuedAt)})
+	res, err := c.ask(ctx, cl.Outcome)
 	if err != nil {
 		return err
 	}
@@ -119,7 +131,7 @@ type cancelCommand struct {
 func (c *cancelCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	res, err := cl.Cancel(ctx, c.Kind, c.ID, c.Key, c.Command, client.KeyOptions{IssuedAt: time.Time(c.IssuedAt)})
+	res, err := c.ask(ctx, cl.Cancel)
 	if err != nil {
 		return err
 	}

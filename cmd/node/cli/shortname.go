@@ -5,16 +5,21 @@ import (
 	"strings"
 
 	"writ/actors/client"
+	"writ/internal/api/grpcerr"
 	"writ/internal/commandjson"
 )
 
-// fullName resolves the short name of a command or query. refusal is a node's answer to a call
-// with that name, which lists the kind's full names: this binary may know none of them.
+// fullName resolves the short name of a command or query, which this binary may not know. It reads the full
+// name from refusal, a node's answer to a call with the short name.
 func fullName(name string, refusal error) (full string, ok bool) {
 	e, ok := errors.AsType[*client.Error](refusal)
 	if !ok || e.Reason != client.ReasonInvalid || strings.Contains(name, ".") {
 		return "", false
 	}
+	if full := e.Details[grpcerr.FullNameDetail]; full != "" {
+		return full, true
+	}
+	// Nodes up to version 0.3.0 send no such detail, but list the kind's messages in a text that is fixed.
 	_, listed, _ := strings.Cut(e.Message, " is not registered for this kind; registered: ")
 	full, err := commandjson.FullName(name, strings.Split(listed, ", "))
 	return full, err == nil && full != name

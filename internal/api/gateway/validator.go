@@ -3,6 +3,7 @@ package gateway
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -91,7 +92,8 @@ func (f *validator) submit(ctx context.Context, from entity.Caller, req *writv1.
 	}
 	handler, err := f.payload("command", f.commands[def.Name()], def.Command, req.GetCommand())
 	if err != nil {
-		return nil, f.hintAtQuery(def, req.GetCommand().GetTypeUrl(), err)
+		url := req.GetCommand().GetTypeUrl()
+		return nil, withFullName(f.hintAtQuery(def, url, err), url, def.Commands())
 	}
 	if err := handler.Admit(from); err != nil {
 		return nil, err
@@ -134,7 +136,10 @@ func (f *validator) read(req *writv1.ReadRequest) error {
 		return nil
 	}
 	_, err = f.payload("query", f.queries[def.Name()], def.Query, req.GetQuery())
-	return err
+	if err != nil {
+		return withFullName(err, req.GetQuery().GetTypeUrl(), def.Queries())
+	}
+	return nil
 }
 
 func knownConsistency(c writv1.Consistency) error {
@@ -159,7 +164,7 @@ func (f *validator) outcome(ctx context.Context, req *writv1.OutcomeRequest) (*w
 	name := req.GetCommandType()
 	handler := def.Command(name)
 	if handler == nil {
-		return nil, f.hintAtQuery(def, name, unknownType("command", name, f.commands[def.Name()]))
+		return nil, withFullName(f.hintAtQuery(def, name, unknownType("command", name, f.commands[def.Name()])), name, def.Commands())
 	}
 	if err := handler.Admit(entity.Caller{}); err != nil { // else a client could cancel a source's key
 		return nil, err
@@ -288,6 +293,17 @@ func (f *validator) hintAtQuery(def *entity.Definition, url string, refusal erro
 		return refusal
 	}
 	return entity.Errorf(entity.Invalid, `%s is a query, so ask it with Read or "writ read --query": %s`, query, unknownType("command", name, f.commands[def.Name()]).Message)
+}
+
+// withFullName adds a message's full name to the refusal of its short name, so that a client which does not
+// know the kind can repeat the call.
+func withFullName(refusal error, url string, known []string) error {
+	name := url[strings.LastIndexByte(url, '/')+1:]
+	full, err := commandjson.FullName(name, known)
+	if e, ok := errors.AsType[*entity.Error](refusal); ok && err == nil && full != name {
+		return e.With(grpcerr.FullNameDetail, full)
+	}
+	return refusal
 }
 
 func unknownType(what, name, registered string) *entity.Error {

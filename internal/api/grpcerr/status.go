@@ -19,6 +19,10 @@ import (
 // Domain is the domain in the ErrorInfo of every status that Writ creates.
 const Domain = "writ"
 
+// FullNameDetail is the detail that holds the full name of a command or query that was refused under its
+// short name.
+const FullNameDetail = "full_name"
+
 // An answer without an outcome, on the wire.
 type outcome struct {
 	reason entity.Reason
